@@ -131,6 +131,10 @@ func (v *view) changeRows(ctx context.Context, past uint64) (rows [][]byte, thro
 	return rows, v.position, it.Error()
 }
 
+// watchGrace is how much longer than other calls a running watch waits for a leader, so that a slow
+// election does not disconnect every watcher.
+const watchGrace = 10*time.Second - LeaderTimeout
+
 // ChangeRows is Graph.ChangeRows of a shard of the cluster.
 func (r *Router) ChangeRows(ctx context.Context, want ChangesWant) (rows ChangeRows, err error) {
 	p := toReadHere
@@ -138,6 +142,9 @@ func (r *Router) ChangeRows(ctx context.Context, want ChangesWant) (rows ChangeR
 		p = toReadLeader
 	}
 	begun := time.Now()
+	if want.Wait > 0 {
+		begun = begun.Add(watchGrace)
+	}
 	for attempt := 0; ; attempt++ {
 		node := r.choose(want.Shard, attempt, p)
 		var s Service

@@ -175,7 +175,8 @@ type sender struct {
 	uncounted        bool // unacked may differ from the rows that the store has up to given
 	waiters          waiters
 	ended            bool // run has returned
-	failed           bool // the receiver has failed where it runs: waiting is in vain
+	failed           bool // the receiver has failed or has no leader: waiting is in vain
+	progress         deliveryProgress
 
 	// Of run.
 	trimmed  uint64
@@ -455,6 +456,7 @@ func (s *sender) ack(cursor uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failed = false
+	s.progress.responded()
 	if cursor <= s.acked {
 		return
 	}
@@ -533,7 +535,7 @@ func (s *sender) lostUnless(acked bool) error {
 	if acked {
 		return nil
 	}
-	return fmt.Errorf("shard %d does not lead, or shard %d has failed: %w", s.o.m.cfg.ID, s.to, ErrInverseLate)
+	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.m.cfg.ID, s.to, ErrInverseLate)
 }
 
 // end ends all waits for good.
@@ -544,12 +546,13 @@ func (s *sender) end() {
 	s.releaseAll()
 }
 
-// note takes the error of a delivery. Where the receiver has failed, not only
-// lost its leader, nobody waits for it until a delivery comes through again.
+// note records the error of a delivery. If the receiver has failed, or has had no reachable leader
+// for LeaderTimeout, writes do not wait for it until it responds again.
 func (s *sender) note(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed = errors.Is(err, shard.ErrFault); s.failed {
+	s.progress.failed(err)
+	if s.failed = errors.Is(err, shard.ErrFault) || s.progress.leaderless() >= LeaderTimeout; s.failed {
 		s.releaseAll()
 	}
 }

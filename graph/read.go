@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv/shard"
@@ -110,7 +111,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 	}
 	if v == nil || v.position < fresh.pos {
 		r.drop(id)
-		if v, err = mb.machine.acquireAt(ctx, r.g.cfg.FreshWait, fresh); err != nil {
+		if v, err = mb.machine.acquireAt(ctx, mb.freshWait(r.g.cfg.FreshWait), fresh); err != nil {
 			return nil, err
 		}
 		r.views = append(r.views, v)
@@ -170,6 +171,15 @@ func (r *reading) end() (string, error) {
 		return "", gone
 	}
 	return r.out.Encode(), nil
+}
+
+// freshWait returns how long a read may wait for the replica to catch up. A replica without a leader
+// receives nothing, so the read returns to the router at once.
+func (mb *member) freshWait(limit time.Duration) time.Duration {
+	if s := mb.group.Load(); s != nil && !s.Served() {
+		return 0
+	}
+	return limit
 }
 
 func (mb *member) confirm(ctx context.Context) error {

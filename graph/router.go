@@ -83,13 +83,17 @@ type RouterConfig struct {
 	Replicas func(shard uint32) []string
 	// Service returns the calls of another node.
 	Service func(node string) (Service, error)
-	// Patience is how long a call without a deadline looks for a leader. Default 10 s.
+	// Patience is how long a call looks for a leader. The default is LeaderTimeout.
 	Patience time.Duration
 }
 
+// LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
+// its deadline is. It covers an ordinary election, yet reports a lost quorum within 3 seconds.
+const LeaderTimeout = 2500 * time.Millisecond
+
 // Router answers calls for all shards of a cluster: each by the node that leads its
 // shard, reads also by a replica on this node. Batches are spread over the nodes. A
-// call that found no leader is repeated, within its deadline, where it is certain that
+// call that found no leader is repeated, for up to Patience, where it is certain that
 // nothing was changed (RULES B5). All methods may be called concurrently.
 type Router struct {
 	cfg     RouterConfig
@@ -103,7 +107,7 @@ var _ Service = (*Graph)(nil)
 // NewRouter returns a router.
 func NewRouter(cfg RouterConfig) *Router {
 	if cfg.Patience == 0 {
-		cfg.Patience = 10 * time.Second
+		cfg.Patience = LeaderTimeout
 	}
 	r := &Router{cfg: cfg}
 	r.feeds = newFeeds(cfg.Local, r.ChangeRows)
@@ -206,10 +210,11 @@ func again(err error, p purpose) bool {
 	return p != toWrite && (errors.Is(err, ErrCut) || errors.Is(err, ErrTooFresh) || errors.Is(err, ErrReplicaBehind))
 }
 
-// pause waits before the next attempt; false: the deadline or the patience ends.
+// pause waits before the next attempt and reports whether there is time for one. The first attempt
+// is always retried, because it may have spent all the time on a former leader.
 func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 	d := min(attemptFirst<<min(attempt, 10), attemptLast)
-	if _, bounded := ctx.Deadline(); !bounded && time.Since(begun) > r.cfg.Patience {
+	if attempt > 0 && time.Since(begun) > r.cfg.Patience {
 		return false
 	}
 	select {

@@ -260,7 +260,7 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 // A shard without a leader is waited for, but no longer than the caller waits.
 func TestACallWithoutALeaderEnds(t *testing.T) {
 	tn := newTown(t)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Hour) // with a deadline it has no patience of its own
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	var calls atomic.Int64
 	gone := func() error {

@@ -109,12 +109,23 @@ func (c *calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err != nil {
 		return nil, err
 	}
-	if deadline, ok := ctx.Deadline(); !ok || deadline.Sub(start) > c.limits.MaxCallTime {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.limits.MaxCallTime)
-		defer cancel()
-	}
+	ctx, cancel := context.WithDeadline(ctx, handlerDeadline(ctx, start, c.limits.MaxCallTime))
+	defer cancel()
 	return handle(ctx, req)
+}
+
+// maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.
+const maxResponseMargin = 100 * time.Millisecond
+
+// handlerDeadline returns when a handler must give up: after limit, or shortly before the client's
+// deadline. At that deadline gRPC resets the stream, and the client would not learn whether its
+// write was applied.
+func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout := deadline.Sub(start)
+		limit = min(limit, timeout-min(timeout/10, maxResponseMargin))
+	}
+	return start.Add(limit)
 }
 
 // hold counts the bytes of a request, which the caller takes off again, error or

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
@@ -317,5 +318,26 @@ func TestTheLogOfFaultsIsThrottled(t *testing.T) {
 	th.second = 0
 	if skipped, ok := th.allow(); !ok || skipped != 1000-allowed {
 		t.Errorf("skipped %d, want %d", skipped, 1000-allowed)
+	}
+}
+
+// gRPC resets the stream at the client's deadline, which hides the outcome of a write.
+func TestHandlerDeadlinePrecedesClientDeadline(t *testing.T) {
+	r := newRig(t, nil)
+	deadlines := make(chan time.Time, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	info := &grpc.UnaryServerInfo{FullMethod: healthpb.Health_Check_FullMethodName}
+	_, err := r.calls.unary(ctx, nil, info, func(ctx context.Context, _ any) (any, error) {
+		deadline, _ := ctx.Deadline()
+		deadlines <- deadline
+		return nil, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, _ := ctx.Deadline()
+	if margin := client.Sub(<-deadlines); margin <= 0 || margin > time.Second {
+		t.Errorf("the handler's deadline is %v before the client's", margin)
 	}
 }

@@ -113,6 +113,8 @@ func (c *cli) hint(code codes.Code, message string, info *errdetails.ErrorInfo) 
 		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read"
 	case info != nil && info.Reason == "DISK_FULL":
 		return "make room on the disk of the server's data directory; disk.reserve_bytes in its configuration says how much stays free"
+	case info != nil && (info.Reason == "NOT_LEADER" || info.Reason == "UNREACHABLE"):
+		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
 	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
 		return "the write may have taken effect or not; edge writes may be repeated freely, increments with the same --request-id"
 	case info != nil && info.Reason == "INVERSE_PENDING":

@@ -235,12 +235,13 @@ func (d *daemon) add(src, dst uint64) {
 }
 
 // write makes a call that may be repeated, and repeats it where the leader of a cluster gave way in the
-// middle of it, as clients do: its outcome is unknown, or that of its inverse. A node alone has no such excuse.
+// middle of it, as clients do: its outcome is unknown, or that of its inverse, or the election was slow.
+// A node alone has no such excuse.
 func (d *daemon) write(call func(context.Context) error) {
 	d.t.Helper()
 	err := call(testCtx(d.t))
 	for range 10 {
-		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" || !d.clustered {
+		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NOT_LEADER" && reason != "UNREACHABLE" || !d.clustered {
 			break
 		}
 		err = call(testCtx(d.t))

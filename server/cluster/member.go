@@ -414,10 +414,12 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 	return res.Err
 }
 
-// propose asks the nodes with a replica of the catalog until one leads it.
+// propose asks the nodes with a replica of the catalog until one leads it, for up to
+// graph.LeaderTimeout.
 func (m *Member) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
 	res, err := m.replicas.catalog.propose(ctx, cmd)
-	for turn := 0; again(err) && ctx.Err() == nil; turn++ {
+	start := time.Now()
+	for turn := 0; again(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; turn++ {
 		node := m.source(turn)
 		var moved *graph.MovedError
 		if errors.As(err, &moved) && moved.Leader != "" {
