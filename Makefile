@@ -66,7 +66,7 @@ cluster: build ## Build and start three nodes on this machine (DATA_DIR)
 	@mkdir -p $(DATA_DIR)
 	@echo
 	@echo 'Three nodes on the ports 7410, 7420 and 7430, their logs in $(DATA_DIR)/node*.log; Ctrl-C stops them.'
-	@echo 'Within half a minute each shard has three replicas. Try in a second terminal:'
+	@echo 'When all three say "liana ready", each shard has three replicas. Then try in a second terminal:'
 	@echo '  bin/liana --addr 127.0.0.1:7410 cluster status'
 	@echo '  bin/liana --addr 127.0.0.1:7420 edge add user:42 like note:7'
 	@echo '  bin/liana --addr 127.0.0.1:7430 edge count note:7 like --in --linearizable'

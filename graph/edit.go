@@ -198,6 +198,9 @@ func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResu
 	if g.cfg.Edits != nil && !g.cfg.Edits() {
 		return r.editByIncrements(ctx, es)
 	}
+	if err := r.permit(toWrite); err != nil {
+		return nil, err
+	}
 	if !r.alone() {
 		return r.spreadEdits(ctx, es)
 	}

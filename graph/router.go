@@ -83,6 +83,8 @@ type RouterConfig struct {
 	Replicas func(shard uint32) []string
 	// Service returns the calls of another node.
 	Service func(node string) (Service, error)
+	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
+	Writable func() error
 	// Patience is how long a call looks for a leader. The default is LeaderTimeout.
 	Patience time.Duration
 }
@@ -259,8 +261,19 @@ func (r *Router) enter(ctx context.Context, node string) (context.Context, trail
 	return trail.Begin(ctx, node)
 }
 
+// permit returns an error if calls of this purpose are currently rejected.
+func (r *Router) permit(p purpose) error {
+	if p != toWrite || r.cfg.Writable == nil {
+		return nil
+	}
+	return r.cfg.Writable()
+}
+
 // one makes a call that concerns one shard.
 func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(context.Context, Service) error) error {
+	if err := r.permit(p); err != nil {
+		return err
+	}
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
 		id := r.cfg.Local.shardOf(slot)
@@ -310,6 +323,9 @@ type share struct {
 func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int) uint32,
 	call func(ctx context.Context, s Service, pick []int) (token string, retry []int, err error),
 ) (token string, left []int, err error) {
+	if err := r.permit(p); err != nil {
+		return "", nil, err
+	}
 	left = make([]int, n)
 	for i := range left {
 		left[i] = i

@@ -48,6 +48,9 @@ type Scrub struct {
 }
 
 var (
+	// ErrBootstrapping rejects a write to a new cluster whose shards do not have all their
+	// voters yet. Nothing was changed.
+	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
 	// ErrNoCluster: the server was attached without a cluster.
 	ErrNoCluster = errors.New("the node has no cluster")
 	// ErrClusterRefused: an operation on the cluster is not possible now, or never. Its

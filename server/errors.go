@@ -101,6 +101,7 @@ func rules() []rule {
 		{is: shard.ErrLogLost, code: codes.DataLoss, reason: "LOG_LOST"},
 
 		{is: ErrClusterRefused, code: codes.FailedPrecondition, reason: "CLUSTER_REFUSED", detail: true, long: true},
+		{is: ErrBootstrapping, code: codes.Unavailable, reason: "BOOTSTRAPPING", retry: later, detail: true},
 		{is: ErrNoCluster, code: codes.Unimplemented, reason: "NO_CLUSTER"},
 		{is: ErrCacheAway, code: codes.Unavailable, reason: "CACHE_AWAY", retry: later, detail: true},
 		{is: ErrNoCache, code: codes.FailedPrecondition, reason: "NO_CACHE", detail: true},

@@ -44,6 +44,9 @@ type realServer struct {
 	peer      string // address for other nodes
 	flags     []string
 	command   *exec.Cmd
+	// awaitReady returns once the server accepts writes. In a new replicated cluster, that
+	// is only after enough nodes have joined.
+	awaitReady func()
 }
 
 // startReal starts lianad over a new data directory and waits until it serves. Where it founds a
@@ -98,11 +101,21 @@ func (s *realServer) listen() error {
 		return err
 	}
 	limit := time.AfterFunc(startLimit, func() { _ = s.command.Process.Kill() }) // ends the read below
-	line, err := bufio.NewReader(stdout).ReadString('\n')
+	lines := bufio.NewReader(stdout)
+	line, err := lines.ReadString('\n')
 	if !limit.Stop() || err != nil || !strings.Contains(line, "grpc="+s.addr) {
 		s.kill()
 		return fmt.Errorf("start-up line %q, %v\n%.4000s", line, err, log.String())
 	}
+	s.awaitReady = sync.OnceFunc(func() {
+		if strings.HasPrefix(line, "liana waiting ") {
+			limit.Reset(startLimit)
+			defer limit.Stop()
+			if _, err := lines.ReadString('\n'); err != nil {
+				s.t.Errorf("the server did not become ready: %v", err)
+			}
+		}
+	})
 	return nil
 }
 
@@ -112,9 +125,10 @@ func (s *realServer) kill() {
 	_ = s.command.Wait()         // it was killed
 }
 
-// do runs a command line against the server.
+// do runs a command line against the server, once it is ready.
 func (s *realServer) do(line string) string {
 	s.t.Helper()
+	s.awaitReady()
 	return must(s.t, strings.Fields("--addr "+s.addr+" "+line)...)
 }
 

@@ -77,6 +77,15 @@ type domain interface {
 type backend struct {
 	domain
 	server.Operator
+	member *cluster.Member
+}
+
+// Ready implements server.Operator.
+func (b backend) Ready() error {
+	if err := b.Operator.Ready(); err != nil {
+		return err
+	}
+	return b.member.Bootstrapped()
 }
 
 // reached reports whether every node of the cluster knows what a feature level brought.
@@ -363,6 +372,7 @@ func (m *membership) firstMap(schema *graph.Schema) *catalog.Map {
 	mp := &catalog.Map{
 		Version: 1, ClusterID: m.id.ClusterID, Timeline: m.id.Timeline, PageKey: m.id.TokenKey,
 		Level: self.Level, SettingsVersion: 1, Replication: max(1, m.cfg.Cluster.Replication), Schema: []byte(schema.YAML()),
+		Bootstrapping: m.cfg.Cluster.Replication > 1,
 		Nodes: []catalog.Node{{
 			ID: self.ID, PeerAddr: self.PeerAddr, GRPCAddr: self.GRPCAddr, Gateway: self.Gateway, Storage: self.Storage,
 			Zone: self.Zone, State: catalog.Active, Level: self.Level, Changed: 1,
@@ -399,6 +409,7 @@ func (n *node) openRouter() error {
 	m := n.cluster
 	m.router = graph.NewRouter(graph.RouterConfig{
 		Local: n.graph, Self: m.id.NodeID, Replicas: m.member.ReplicasOf, Service: m.pool.Service,
+		Writable: m.member.Bootstrapped,
 	})
 	return nil
 }

@@ -129,6 +129,7 @@ func (p *place) ready(launched *process) {
 func (p *place) restart() {
 	p.f.t.Helper()
 	p.start("--peer-addr", p.peer)
+	p.daemon().awaitReady()
 }
 
 func (p *place) daemon() *daemon {
@@ -193,6 +194,14 @@ func (f *fleet) settled() {
 	var last *pb.GetClusterResponse
 	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		if last = f.look(); atRest(last) {
+			for _, p := range f.places {
+				p.mu.Lock()
+				d, up := p.d, p.up
+				p.mu.Unlock()
+				if up {
+					d.awaitReady()
+				}
+			}
 			return
 		}
 	}

@@ -132,6 +132,7 @@ type daemon struct {
 	changes  pb.ChangesClient
 	activity pb.ActivityClient
 
+	waiting   bool // it has printed "liana waiting", and "liana ready" has not been read yet
 	clustered bool // other nodes have replicas of its shards
 }
 
@@ -141,7 +142,15 @@ func startDaemon(t *testing.T, dir string, more ...string) *daemon {
 	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, more...)...)...).daemon()
 }
 
-// daemon waits until the process is ready.
+// awaitReady waits until a node of a new cluster accepts writes.
+func (d *daemon) awaitReady() {
+	d.t.Helper()
+	if d.waiting {
+		d.waiting = d.process.daemon().waiting
+	}
+}
+
+// daemon waits until the process is ready, or is waiting for the other nodes of a new cluster.
 func (p *process) daemon() *daemon {
 	t := p.t
 	t.Helper()
@@ -149,7 +158,8 @@ func (p *process) daemon() *daemon {
 	select {
 	case line := <-d.lines:
 		rest, ok := strings.CutPrefix(line, "liana ready ")
-		if !ok {
+		rest, d.waiting = strings.CutPrefix(rest, "liana waiting ")
+		if !ok && !d.waiting {
 			t.Fatalf("first line %q", line)
 		}
 		for _, w := range strings.Fields(rest) {

@@ -69,6 +69,9 @@ func newStart(h host) *cobra.Command {
 and logs on standard error. SIGINT or SIGTERM stops it: calls in flight are
 answered first. A second signal ends it at once; nothing acknowledged is lost.
 
+A new cluster with --replication 3 is not ready and rejects writes until three
+nodes have joined and hold every shard. Its nodes print "liana waiting" first.
+
 Exit codes: 0 stopped; 1 could not start or had to end; 2 wrong flags or
 configuration; 3 ended with calls unanswered.`,
 		Example: "  lianad start\n  lianad start --data-dir /var/lib/liana --grpc-addr 127.0.0.1:0 --log-format json",

@@ -110,11 +110,18 @@ const notReadyInterval = 10 * time.Second
 // serve announces the node when it is ready and returns when it is to stop: nil
 // after a signal, else why it cannot go on.
 func serve(srv *server.Server, n *node, signals <-chan os.Signal, stdout io.Writer, log *slog.Logger) error {
-	ready := srv.Ready()
+	ready, firstMap := srv.Ready(), n.cluster.board.Newer(0)
 	waiting := time.NewTicker(notReadyInterval)
 	defer waiting.Stop()
 	for {
 		select {
+		case <-firstMap:
+			firstMap = nil
+			if n.cluster.board.Map().Bootstrapping {
+				// The node cannot become ready until others join, and they need its address.
+				printAddresses("waiting", srv, n, stdout)
+				log.Info("not ready yet", "reason", n.cluster.member.Bootstrapped())
+			}
 		case <-ready:
 			ready = nil // announced once
 			waiting.Stop()
@@ -132,11 +139,16 @@ func serve(srv *server.Server, n *node, signals <-chan os.Signal, stdout io.Writ
 	}
 }
 
-// announce prints the one line that says that the node serves, and where.
-func announce(srv *server.Server, n *node, stdout io.Writer) {
+// printAddresses prints a start-up line: the state of the node and where it listens.
+func printAddresses(state string, srv *server.Server, n *node, stdout io.Writer) {
 	id := n.dir.Identity()
-	fmt.Fprintf(stdout, "liana ready grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
-		srv.GRPCAddr(), srv.HTTPAddr(), srv.RESPAddr(), n.cluster.ports.peerAddr(), word(n.dir.Path()), id.Shards, os.Getpid())
+	fmt.Fprintf(stdout, "liana %s grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
+		state, srv.GRPCAddr(), srv.HTTPAddr(), srv.RESPAddr(), n.cluster.ports.peerAddr(), word(n.dir.Path()), id.Shards, os.Getpid())
+}
+
+// announce prints the line that says that the node serves, and hints on a terminal.
+func announce(srv *server.Server, n *node, stdout io.Writer) {
+	printAddresses("ready", srv, n, stdout)
 	if !isTerminal(stdout) {
 		return
 	}

@@ -27,15 +27,15 @@ func Startable(m *Map, plan Plan, sit Situation, limits Limits) []Step {
 		shards[m.Shards[i].ID] = &m.Shards[i]
 	}
 	total, load := 0, make(map[string]int)
-	take := func(s *Shard, to string) {
+	take := func(s *Shard, to, next string) {
 		total++
-		for _, node := range parties(s, to, sit) {
+		for _, node := range parties(s, to, next, sit) {
 			load[node]++
 		}
 	}
 	for _, s := range shards { // any order: sums
 		if s.Moving != nil {
-			take(s, s.Moving.To)
+			take(s, s.Moving.To, s.Moving.Next)
 		}
 	}
 	var begin []Step
@@ -46,29 +46,32 @@ func Startable(m *Map, plan Plan, sit Situation, limits Limits) []Step {
 			continue
 		}
 		full := limits.Total > 0 && total >= limits.Total
-		for _, node := range parties(s, step.To, sit) {
+		for _, node := range parties(s, step.To, step.Next, sit) {
 			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
 		}
 		// A step that must wait keeps its shard: a later one was planned on top of it.
 		begun[s.ID] = true
 		if !full {
-			take(s, step.To)
+			take(s, step.To, step.Next)
 			begin = append(begin, step)
 		}
 	}
 	return begin
 }
 
-// parties are the nodes that a move to a node costs something: that one, and the leader
+// parties are the nodes that a move costs something: those that gain a copy, and the leader
 // who sends the copy. Where the leader is not known, the first copy stands for it. A move
 // that only gives up a copy costs nothing.
-func parties(s *Shard, to string, sit Situation) []string {
+func parties(s *Shard, to, next string, sit Situation) []string {
 	if to == "" {
 		return nil
 	}
 	leader, known := sit.Leaders[s.ID]
 	if !known && len(s.Replicas) > 0 {
 		leader = s.Replicas[0].Node
+	}
+	if next != "" {
+		return []string{to, next, leader}
 	}
 	return []string{to, leader} // never the same: to has no copy yet
 }
@@ -152,11 +155,11 @@ func CheckRemoval(m *Map, node string, sit Situation) error {
 func copiesOn(m *Map, node string) []*Shard {
 	var held []*Shard
 	for i := range m.Shards {
-		if s := &m.Shards[i]; s.On(node) >= 0 || s.Moving != nil && s.Moving.To == node {
+		if s := &m.Shards[i]; s.On(node) >= 0 || s.Moving.Adds(node) {
 			held = append(held, s)
 		}
 	}
-	if s := &m.Catalog; s.On(node) >= 0 || s.Moving != nil && s.Moving.To == node {
+	if s := &m.Catalog; s.On(node) >= 0 || s.Moving.Adds(node) {
 		held = append(held, s)
 	}
 	return held

@@ -108,11 +108,17 @@ func (e *encoder) shard(s *Shard) {
 	if s.Gen > 0 {
 		has |= shardGen
 	}
+	if s.Moving != nil && s.Moving.Next != "" {
+		has |= shardMoveNext
+	}
 	e.byte(has)
 	if s.Moving != nil {
 		e.optional(s.Moving.From)
 		e.optional(s.Moving.To)
 		e.number(s.Moving.To, s.Moving.ID)
+	}
+	if has&shardMoveNext != 0 {
+		e.id(s.Moving.Next)
 	}
 	if s.Splitting != nil {
 		e.uvarint(uint64(s.Splitting.At))
@@ -123,11 +129,12 @@ func (e *encoder) shard(s *Shard) {
 	}
 }
 
-// What a shard has beside its copies. Only nodes of SplitLevel read the last two.
+// What a shard has beside its copies. Only nodes of SplitLevel read splits and generations.
 const (
-	shardMoves  = 1
-	shardSplits = 2
-	shardGen    = 4
+	shardMoves    = 1
+	shardSplits   = 2
+	shardGen      = 4
+	shardMoveNext = 8
 )
 
 // decoder reads what an encoder wrote. After the first field that does not fit it is
@@ -278,11 +285,16 @@ func (d *decoder) shard() Shard {
 	s := Shard{ID: d.shardID(), Changed: d.uvarint(maxVersion)}
 	s.First, s.Last = uint16(d.uvarint(NumSlots-1)), uint16(d.uvarint(NumSlots-1))
 	s.Replicas = d.replicas()
-	has := d.byte(shardMoves | shardSplits | shardGen)
+	has := d.byte(shardMoves | shardSplits | shardGen | shardMoveNext)
 	if has&shardMoves != 0 {
 		v := Move{From: d.optional(), To: d.optional()}
 		v.ID = d.number(v.To)
+		if has&shardMoveNext != 0 {
+			v.Next = d.id()
+		}
 		s.Moving = &v
+	} else if has&shardMoveNext != 0 {
+		d.bad = true
 	}
 	if has&shardSplits != 0 {
 		s.Splitting = &Split{At: uint16(d.uvarint(NumSlots - 1)), New: uint32(d.uvarint(NumSlots - 1))}

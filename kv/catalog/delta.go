@@ -181,6 +181,9 @@ func (d Delta) Encode() []byte {
 	return e.b
 }
 
+// bootstrappingFlag is the bit of the encoded replication that stores Map.Bootstrapping.
+const bootstrappingFlag = 8
+
 // head writes all of a map that is no list, but the schema.
 func (e *encoder) head(m *Map) {
 	e.uvarint(m.Version)
@@ -188,7 +191,11 @@ func (e *encoder) head(m *Map) {
 	e.uint64(m.Timeline)
 	e.uvarint(uint64(m.Level))
 	e.uvarint(m.SettingsVersion)
-	e.uvarint(uint64(m.Replication))
+	replication := uint64(m.Replication)
+	if m.Bootstrapping {
+		replication |= bootstrappingFlag
+	}
+	e.uvarint(replication)
 	e.bytes(m.PageKey)
 }
 
@@ -208,7 +215,8 @@ func (d *decoder) head() Map {
 	m := Map{Version: d.uvarint(maxVersion), ClusterID: d.string(MaxClusterID), Timeline: d.uint64()}
 	m.Level = d.level()
 	m.SettingsVersion = d.uvarint(maxVersion)
-	m.Replication = int(d.uvarint(MaxReplication))
+	replication := d.uvarint(MaxReplication | bootstrappingFlag)
+	m.Replication, m.Bootstrapping = int(replication&^bootstrappingFlag), replication&bootstrappingFlag != 0
 	m.PageKey = d.bytes(MaxPageKey)
 	return m
 }

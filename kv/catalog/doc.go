@@ -28,9 +28,11 @@
 //	         | [1] state: 1 active, 2 draining, 3 removed
 //	         | bytes peer address | bytes gRPC address | bytes zone
 //	shard    uvarint shard | uvarint changed | uvarint first slot | uvarint last slot
-//	         | uvarint n | n × replica | [1] sum of: 1 a move, 2 a split, 4 a generation; these
+//	         | uvarint n | n × replica | [1] sum of: 1 a move, 2 a split, 4 a generation,
+//	         8 a move with a next node; these
 //	replica  id | number
-//	move     optional from | optional to | number
+//	move     optional from | optional to | number | id of the next node, if flagged
+//	replication uvarint, plus 8 while the cluster is bootstrapping
 //	split    uvarint first slot of the new shard | uvarint new shard
 //	generation uvarint, not 0
 //	number   [1] 0, or 1 and [8] the number in the replica's id

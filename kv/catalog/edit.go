@@ -102,8 +102,8 @@ type NameReplica struct {
 // BeginMove records that a copy of a shard is to move; see Move. The node it moves to
 // must be an active storage node.
 type BeginMove struct {
-	Shard    uint32
-	From, To string
+	Shard          uint32
+	From, To, Next string
 }
 
 // FinishMove records that the move of a shard has been made. Its copy on To takes the
@@ -185,6 +185,9 @@ func (c BeginMove) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
 	e.optional(c.From)
 	e.optional(c.To)
+	if c.Next != "" {
+		e.id(c.Next)
+	}
 }
 
 func (c FinishMove) encode(e *encoder)     { e.uvarint(uint64(c.Shard)) }
@@ -267,7 +270,11 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		c.ID = d.number(c.Node)
 		return c, nil
 	case kindBeginMove:
-		return BeginMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}, nil
+		c := BeginMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}
+		if len(d.rest) > 0 {
+			c.Next = d.id()
+		}
+		return c, nil
 	case kindFinishMove:
 		return FinishMove{Shard: d.shardID()}, nil
 	case kindCancelMove:

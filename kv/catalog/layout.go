@@ -167,7 +167,8 @@ func (l *layout) addSpread(s *Shard, index map[string]int) {
 // addMove counts the move of a shard as made, unless its target is lost or takes no copy.
 func (l *layout) addMove(p *spread, index map[string]int, held bool) {
 	v := p.shard.Moving
-	if v.To != "" && (held || !l.places[index[v.To]].home) {
+	unusable := func(node string) bool { return node != "" && (held || !l.places[index[node]].home) }
+	if unusable(v.To) || unusable(v.Next) {
 		l.plan.Cancel = append(l.plan.Cancel, p.shard.ID)
 		return
 	}
@@ -176,6 +177,9 @@ func (l *layout) addMove(p *spread, index map[string]int, held bool) {
 	}
 	if v.To != "" {
 		p.at = append(p.at, index[v.To])
+	}
+	if v.Next != "" {
+		p.at = append(p.at, index[v.Next])
 	}
 }
 

@@ -48,6 +48,10 @@ type Map struct {
 	Replication     int    // copies wanted of each shard, 1 to MaxReplication
 	Schema          []byte // text; what it means is the caller's affair
 
+	// Bootstrapping is set in the first map of a replicated cluster. It is cleared for good
+	// by the edit after which every shard and the catalog have Replication replicas.
+	Bootstrapping bool
+
 	// KeysVersion is the version that changed Keys last. 0: there never were any.
 	KeysVersion uint64
 	Keys        []byte // the API keys of clients, hashed; text of the caller's, as Schema
@@ -145,6 +149,21 @@ type Replica struct {
 type Move struct {
 	From, To string // node ids
 	ID       string // replica id of the copy on To; "" until made
+	// Next, if not empty, is a second node that gains a replica. A shard grows from one
+	// replica to three this way: both learners catch up before either is promoted, because
+	// a group of two voters tolerates no failure. FinishMove turns Next into the next To.
+	Next string
+}
+
+// Adds reports whether the move gives node a replica. A nil move adds none.
+func (v *Move) Adds(node string) bool {
+	return v != nil && node != "" && (v.To == node || v.Next == node)
+}
+
+// fullyReplicated reports whether every shard and the catalog have Replication replicas.
+func (m *Map) fullyReplicated() bool {
+	short := func(s Shard) bool { return len(s.Replicas) < m.Replication }
+	return !short(m.Catalog) && !slices.ContainsFunc(m.Shards, short)
 }
 
 // Split is what a shard is to be split into.

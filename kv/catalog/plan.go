@@ -19,11 +19,12 @@ type Plan struct {
 	Stuck []Stuck
 }
 
-// Step is one move to make: From and To as in Move.
+// Step is one move to make: From, To and Next as in Move. A step with Next is followed by
+// the step to that node.
 type Step struct {
-	Shard    uint32
-	From, To string
-	Reason   Reason
+	Shard          uint32
+	From, To, Next string
+	Reason         Reason
 }
 
 // Stuck says why a shard cannot be helped and what people can do.
@@ -119,7 +120,9 @@ func (l *layout) repair() {
 
 // grow makes the copies that a shard lacks.
 func (l *layout) grow(k int) {
-	for p := &l.spreads[k]; len(p.at) < l.copies(len(p.at)); {
+	p := &l.spreads[k]
+	single, first := len(p.at) == 1, len(l.plan.Steps)
+	for len(p.at) < l.copies(len(p.at)) {
 		if n := len(p.at); n%2 == 1 && n+1 < l.copies(n) && l.room(p) < 2 {
 			l.plan.Stuck = append(l.plan.Stuck, Stuck{Shard: p.shard.ID, Why: fmt.Sprintf(
 				"%s stays at %d of %d copies until two more nodes can take one: with a single one more, one more node must not fail",
@@ -132,6 +135,9 @@ func (l *layout) grow(k int) {
 			return
 		}
 		l.step(k, -1, to, ForCopies)
+		if single && len(p.at) == 3 {
+			l.plan.Steps[first].Next = l.places[to].node.ID
+		}
 	}
 }
 

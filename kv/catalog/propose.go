@@ -76,7 +76,7 @@ func (c RegisterNode) propose(w *working) (change, error) {
 func (w *working) holds(node string) int {
 	count := 0
 	for _, s := range append([]Shard{w.m.Catalog}, w.m.Shards...) {
-		if s.On(node) >= 0 || s.Moving != nil && s.Moving.To == node {
+		if s.On(node) >= 0 || s.Moving.Adds(node) {
 			count++
 		}
 	}
@@ -172,7 +172,7 @@ func (c NameReplica) propose(w *working) (change, error) {
 		s.Replicas[i].ID = c.ID
 	case s.Moving != nil && s.Moving.To == c.Node:
 		err = name(s.Moving.ID)
-		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.ID}
+		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.ID, Next: s.Moving.Next}
 	default:
 		err = fmt.Errorf("%w: a copy of shard %d on node %q", ErrUnknown, c.Shard, c.Node)
 	}
@@ -188,7 +188,7 @@ func (c BeginMove) propose(w *working) (change, error) {
 		return change{}, err
 	}
 	if s.Moving != nil {
-		if s.Moving.From != c.From || s.Moving.To != c.To {
+		if s.Moving.From != c.From || s.Moving.To != c.To || s.Moving.Next != c.Next {
 			return change{}, moves(&s)
 		}
 		return change{shards: []Shard{s}}, nil // under way already
@@ -196,9 +196,11 @@ func (c BeginMove) propose(w *working) (change, error) {
 	if s.Splitting != nil {
 		return change{}, fmt.Errorf("%w: shard %d is being split into %d: it moves when that is done", ErrRefused, s.ID, s.Splitting.New)
 	}
-	s.Moving = &Move{From: c.From, To: c.To}
-	if n := w.m.Node(c.To); n != nil && n.State != Active {
-		return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRefused, c.Shard, c.To, n.State)
+	s.Moving = &Move{From: c.From, To: c.To, Next: c.Next}
+	for _, to := range []string{c.To, c.Next} {
+		if n := w.m.Node(to); n != nil && n.State != Active {
+			return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRefused, c.Shard, to, n.State)
+		}
 	}
 	return w.to(s)
 }
@@ -225,6 +227,9 @@ func (c FinishMove) propose(w *working) (change, error) {
 		s.Replicas[i] = arrived
 	}
 	s.Moving = nil
+	if v.Next != "" {
+		s.Moving = &Move{To: v.Next}
+	}
 	return w.to(s)
 }
 

@@ -128,7 +128,7 @@ func (s *simulation) begin(step Step) {
 	s.moves[step.Reason]++
 	s.reason[step.Shard] = step.Reason
 	s.since[step.Shard] = s.rounds
-	s.edit(BeginMove{Shard: step.Shard, From: step.From, To: step.To})
+	s.edit(BeginMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
 	if step.To != "" {
 		s.number++
 		s.edit(NameReplica{Shard: step.Shard, Node: step.To, ID: ReplicaID(step.To, s.number)})
@@ -147,6 +147,9 @@ func (s *simulation) finish() {
 		gone := s.w.shard(id).Moving.From
 		s.edit(FinishMove{Shard: id})
 		delete(s.since, id)
+		if v := s.w.shard(id).Moving; v != nil { // the second replica of a growing shard
+			s.begin(Step{Shard: id, To: v.To, Reason: ForCopies})
+		}
 		if s.sit.Leaders[id] == gone && gone != "" {
 			delete(s.sit.Leaders, id) // Raft elects another
 			s.sit.Leaders[id] = s.w.shard(id).Replicas[0].Node

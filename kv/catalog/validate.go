@@ -33,7 +33,7 @@ func (m *Map) Validate() error {
 }
 
 func (m *Map) validateUnfounded() error {
-	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 ||
+	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
 		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
 		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
 		return errors.New("a map of version 0 has content")
@@ -175,6 +175,14 @@ func (m *Map) validateHolder(shard uint32, node, id string) error {
 
 func (m *Map) validateMove(s *Shard) error {
 	v := s.Moving
+	if v.Next != "" {
+		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.On(v.Next) >= 0 {
+			return fmt.Errorf("shard %d: a move to two nodes must grow the shard from one replica to three", s.ID)
+		}
+		if err := m.validateHolder(s.ID, v.Next, ""); err != nil {
+			return err
+		}
+	}
 	switch {
 	case v.From == "" && v.To == "":
 		return fmt.Errorf("shard %d has a move from nowhere to nowhere", s.ID)

@@ -143,6 +143,7 @@ func (w *working) make(c change) {
 		s.Changed = w.m.Version
 		w.putShard(s)
 	}
+	w.m.Bootstrapping = w.m.Bootstrapping && !w.m.fullyReplicated()
 }
 
 func (w *working) putShard(s Shard) {

@@ -178,9 +178,10 @@ func observe(reports map[string]*peerv1.GetReplicasResponse) map[uint32]seenShar
 			}
 			s := seenShard{id: r.GetShard(), leader: node, term: r.GetTerm()}
 			for _, m := range r.GetMembers() {
+				lag := lagOf(reports, r, m.GetReplica())
 				s.members = append(s.members, member{
 					replica: m.GetReplica(), node: shard.NodeOf(m.GetReplica()), voter: m.GetVoter(),
-					lag: lagOf(reports, r, m.GetReplica()), failed: stops(reports, s.id, m.GetReplica()),
+					lag: lag, empty: lag >= r.GetApplied(), failed: stops(reports, s.id, m.GetReplica()),
 				})
 			}
 			out[s.id] = s
@@ -236,7 +237,11 @@ func (l *leader) make(ctx context.Context, version uint64, c change, leads strin
 		}
 		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
 	case promote:
-		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
+		err := at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
+		if err != nil || c.second == "" {
+			return err
+		}
+		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case handOver:
 		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
 	case removeOf:
@@ -252,6 +257,9 @@ func (c change) String() string {
 	case addTo:
 		return "add a learner on " + c.node
 	case promote:
+		if c.second != "" {
+			return "promote " + c.replica + " and " + c.second
+		}
 		return "promote " + c.replica
 	case handOver:
 		return "hand the leadership to " + c.replica

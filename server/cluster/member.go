@@ -110,6 +110,9 @@ func wanted(s *catalog.Shard) []string {
 	if s.Moving != nil && s.Moving.To != "" && !slices.Contains(out, s.Moving.To) {
 		out = append(out, s.Moving.To)
 	}
+	if s.Moving != nil && s.Moving.Next != "" {
+		out = append(out, s.Moving.Next)
+	}
 	return out
 }
 

@@ -70,7 +70,7 @@ func maxDead(mp *catalog.Map, configured int) int {
 
 // holds reports whether a node has a copy, or is about to.
 func holds(mp *catalog.Map, node string) bool {
-	on := func(s *catalog.Shard) bool { return s.On(node) >= 0 || s.Moving != nil && s.Moving.To == node }
+	on := func(s *catalog.Shard) bool { return s.On(node) >= 0 || s.Moving.Adds(node) }
 	for i := range mp.Shards {
 		if on(&mp.Shards[i]) {
 			return true
@@ -118,7 +118,7 @@ func planned(mp *catalog.Map, sit catalog.Situation) []catalog.Edit {
 		edits = append(edits, catalog.CancelMove{Shard: id})
 	}
 	for _, s := range catalog.Startable(mp, plan, sit, moveLimits()) {
-		edits = append(edits, catalog.BeginMove{Shard: s.Shard, From: s.From, To: s.To})
+		edits = append(edits, catalog.BeginMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
 	}
 	return edits
 }

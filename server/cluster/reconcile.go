@@ -18,7 +18,11 @@ type member struct {
 	voter         bool
 	lag           uint64 // entries that the leader has and it has not
 	failed        bool   // it has stopped on its node
+	empty         bool   // it has applied nothing yet, so a small lag may still be a large snapshot
 }
+
+// caughtUp reports whether m, a learner, can be promoted.
+func (m member) caughtUp() bool { return m.lag <= promoteLag && !m.failed && !m.empty }
 
 // canLead reports whether m can be given the leadership.
 func (m member) canLead() bool { return m.voter && !m.failed && m.lag <= leadLag }
@@ -37,6 +41,7 @@ type change struct {
 	shard   uint32
 	node    string // whose replica it is about
 	replica string
+	second  string       // for promote: another learner to promote immediately afterward
 	edit    catalog.Edit // where nothing is to be changed but the map
 }
 
@@ -72,17 +77,22 @@ func next(s seenShard, want []string, alive func(node string) bool) change {
 }
 
 // addMissing brings a wanted node without a voter one step on: the one that has a
-// learner already before any other.
+// learner already before any other. A single voter that grows to three or more waits
+// until two learners have caught up, because two voters tolerate no failure.
 func (s seenShard) addMissing(want []string, alive func(string) bool) (change, bool) {
 	missing, waiting := "", false
+	needsPair := s.voters() == 1 && len(want) >= 3
+	partner := "" // a learner that has caught up and waits for a second one
 	for _, node := range want {
 		m, ok := s.on(node)
 		switch {
 		case ok && m.voter:
 		case !alive(node):
 			waiting = true // its turn comes when it is back, or it is replaced
-		case ok && m.lag <= promoteLag && !m.failed:
-			return change{kind: promote, shard: s.id, node: node, replica: m.replica}, true
+		case ok && m.caughtUp() && needsPair && partner == "":
+			partner, waiting = m.replica, true
+		case ok && m.caughtUp():
+			return change{kind: promote, shard: s.id, node: node, replica: m.replica, second: partner}, true
 		case ok:
 			return change{kind: wait, shard: s.id, node: node, replica: m.replica}, true
 		case missing == "":
@@ -93,6 +103,16 @@ func (s seenShard) addMissing(want []string, alive func(string) bool) (change, b
 		return change{kind: addTo, shard: s.id, node: missing}, true
 	}
 	return change{kind: wait, shard: s.id}, waiting
+}
+
+func (s seenShard) voters() int {
+	n := 0
+	for _, m := range s.members {
+		if m.voter {
+			n++
+		}
+	}
+	return n
 }
 
 // removeSurplus takes a member off a node where none is wanted: those first whose

@@ -9,6 +9,8 @@ import (
 
 func voter(node string) member { return member{replica: node + "-1", node: node, voter: true} }
 
+func learner(node string) member { return member{replica: node + "-1", node: node} }
+
 func TestNextChange(t *testing.T) {
 	all := func(string) bool { return true }
 	without := func(dead ...string) func(string) bool {
@@ -40,6 +42,12 @@ func TestNextChange(t *testing.T) {
 		{"caught up", "a", []member{voter("a"), caughtUp}, []string{"a", "c"}, all, promote, "c"},
 		{"a wanted node is away", "a", []member{voter("a")}, []string{"a", "b"}, without("b"), wait, ""},
 		{"another is not held up by it", "a", []member{voter("a")}, []string{"a", "b", "c"}, without("b"), addTo, "c"},
+		{"one to three: the second learner before any promotion", "a", []member{voter("a"), caughtUp}, []string{"a", "c", "b"}, all, addTo, "b"},
+		{"one to three: the second learner is behind", "a", []member{voter("a"), learner("b"), behind}, []string{"a", "b", "c"}, all, wait, "c"},
+		{"one to three: the second learner awaits its snapshot", "a", []member{voter("a"), learner("b"), {node: "c", empty: true}}, []string{"a", "b", "c"}, all, wait, "c"},
+		{"one to three: the second learner is down", "a", []member{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, without("c"), wait, ""},
+		{"one to three: both have caught up", "a", []member{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, all, promote, "c"},
+		{"one to three: interrupted between promotions", "a", []member{voter("a"), voter("b"), caughtUp}, []string{"a", "b", "c"}, all, promote, "c"},
 		{"move: the new one first", "a", []member{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"}, all, addTo, "d"},
 		{"move: the old one then", "b", []member{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, removeOf, "a"},
 		{"the leader hands over first", "a", []member{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, handOver, "b"},

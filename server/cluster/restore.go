@@ -25,6 +25,9 @@ type Restorer interface {
 // BeginRestore implements server.Backup. The schema in force has to know all that the rows
 // are of: where that of the backup says more, it is put into force first.
 func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
+	if err := m.Bootstrapped(); err != nil {
+		return nil, err
+	}
 	if have, need := m.Map().Level, max(req.GetLevel(), catalog.RestoreLevel); have < need {
 		return nil, fmt.Errorf("%w: it needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
 			graph.ErrRestore, need, have)

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -40,7 +41,26 @@ func StartCluster(ctx context.Context, name, dir string, nodes, replication int,
 	if err := c.WaitAtRest(ctx, formTime); err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), c.Stop())
 	}
+	for _, node := range c.nodes {
+		if err := node.awaitServing(ctx); err != nil {
+			return nil, errors.Join(fmt.Errorf("start %s: %w", node.name, err), c.Stop())
+		}
+	}
 	return c, nil
+}
+
+// awaitServing waits until the node reports that it is ready. The nodes of a new cluster
+// learn one by one that it accepts writes.
+func (s *lianaServer) awaitServing(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for {
+		res, err := healthpb.NewHealthClient(s.conns[0]).Check(ctx, &healthpb.HealthCheckRequest{})
+		if err != nil || res.GetStatus() == healthpb.HealthCheckResponse_SERVING {
+			return err
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
 }
 
 // AddNode starts one more node; the first founds the cluster.

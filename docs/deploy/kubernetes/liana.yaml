@@ -138,6 +138,7 @@ metadata:
 spec:
   serviceName: liana-nodes
   replicas: 2
+  # No pod of a new cluster is ready until three have joined, so they must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: liana, set: more}

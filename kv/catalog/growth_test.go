@@ -1,0 +1,63 @@
+package catalog
+
+import "testing"
+
+// bootstrapping returns a new cluster of three nodes that has one replica of three.
+func bootstrapping(t *testing.T) *working {
+	t.Helper()
+	m := *cluster(t, 3, 1, 1)
+	m.Replication, m.Bootstrapping = 3, true
+	return newWorking(m)
+}
+
+// applyEncoded applies an edit after a round trip through its encoding, and verifies that the
+// resulting map survives one too.
+func applyEncoded(t *testing.T, w *working, e Edit) {
+	t.Helper()
+	_, e, err := ParseCommand(mustCommand(t, AnyVersion, e))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.apply(AnyVersion, e); err != nil {
+		t.Fatal(err)
+	}
+	m, err := DecodeMap(w.m.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustEqual(t, m, w.published())
+}
+
+func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
+	w := bootstrapping(t)
+	for _, s := range Startable(&w.m, MakePlan(&w.m, Situation{}), Situation{}, Limits{}) {
+		applyEncoded(t, w, BeginMove{Shard: s.Shard, To: s.To, Next: s.Next})
+		mustEqual(t, MakePlan(&w.m, Situation{}.with(s.Next)).Cancel, []uint32{s.Shard})
+		for _, node := range []string{s.To, s.Next} {
+			if !w.m.Bootstrapping {
+				t.Fatalf("bootstrapping ended before shard %d had a replica on %s", s.Shard, node)
+			}
+			applyEncoded(t, w, NameReplica{Shard: s.Shard, Node: node, ID: ReplicaID(node, 1)})
+			applyEncoded(t, w, FinishMove{Shard: s.Shard})
+		}
+	}
+	applyEncoded(t, w, SetReplication{Copies: 5})
+	if w.m.Bootstrapping {
+		t.Error("a cluster that was fully replicated is bootstrapping")
+	}
+}
+
+func TestLoweringTheReplicationEndsBootstrapping(t *testing.T) {
+	w := bootstrapping(t)
+	applyEncoded(t, w, SetReplication{Copies: 1})
+	if w.m.Bootstrapping {
+		t.Error("the cluster is still bootstrapping")
+	}
+}
+
+func TestTheFormatOfGrowthIsFrozen(t *testing.T) {
+	m := sample()
+	m.Bootstrapping = true
+	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
+	mustBeGolden(t, "growth.v2", append(m.Encode(), mustCommand(t, 5, BeginMove{To: "b", Next: "d"})...))
+}
