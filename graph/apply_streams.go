@@ -11,12 +11,13 @@ import (
 // numbered by the sender's change counter; a delivery says after which number it
 // begins, so gaps are told from losses.
 //
+// All streams of a shard share one epoch, restore.epoch.
+//
 // Invariant: trimmed <= acknowledged by the peer <= last.
 type stream struct {
 	peer uint32
 
 	// Outgoing.
-	outEpoch uint64
 	trimmed  uint64 // rows up to here are deleted
 	last     uint64 // of the last record given, or reach
 	reach    uint64 // the peer has to come so far, whether or not records lead there
@@ -26,7 +27,6 @@ type stream struct {
 	open     rowWriter // records of the entry being applied
 
 	// Incoming.
-	inEpoch   uint64
 	inOpen    bool   // something was delivered, or is inherited
 	cursor    uint64 // up to here everything is applied
 	inDirty   bool
@@ -47,7 +47,7 @@ func (m *Machine) stream(peer uint32) *stream {
 	if s, ok := old[peer]; ok {
 		return s
 	}
-	s := &stream{peer: peer, outEpoch: m.restore.epoch, inEpoch: m.restore.epoch}
+	s := &stream{peer: peer}
 	all := maps.Clone(old)
 	all[peer] = s
 	m.streams.Store(&all)
@@ -84,7 +84,7 @@ func (m *Machine) applyDeliver(kind byte, body []byte) (deliverResult, error) {
 	}
 	s := m.stream(v.from)
 	switch {
-	case v.epoch != s.inEpoch:
+	case v.epoch != m.restore.epoch:
 		return deliverResult{cursor: s.cursor, refused: "another epoch"}, nil
 	case !s.inOpen && !m.follows(v.pred):
 		return deliverResult{cursor: s.cursor, refused: "records of its predecessor are missing"}, nil
@@ -164,7 +164,7 @@ func (m *Machine) applyTrim(body []byte) error {
 		return err
 	}
 	s := m.stream(t.to)
-	if t.epoch != s.outEpoch || t.pos <= s.trimmed || t.pos > s.last {
+	if t.epoch != m.restore.epoch || t.pos <= s.trimmed || t.pos > s.last {
 		return nil
 	}
 	s.trimmed, s.outDirty = t.pos, true

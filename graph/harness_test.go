@@ -247,3 +247,5 @@ func (w *world) stores() string {
 
 // lastOf is the position of the last change of a slot by the shard that owns it.
 func (g *Graph) lastOf(s Slot) uint64 { return g.lastChange(g.shardOf(s), s) }
+
+func likesOfNote(id uint64) ListKey { return ListKey{Vertex: Vertex{2, id}, Type: 1, Dir: In} }

@@ -19,6 +19,8 @@ import (
 //	stream out  version [1] | epoch, trimmed [8 each], after a split also reach [8] | predecessor [4] | base [8]
 //	stream in   version [1] | epoch, cursor [8 each]
 //	owners      as owners.go draws it
+//
+// The epoch in a stream row is informational. The machine loads its epoch from the restore row.
 const (
 	metaVersion   = 1
 	metaBounded   = 2
@@ -141,13 +143,13 @@ func (m *Machine) cutChangeFloor(b kv.Batch) error {
 func (m *Machine) cutStream(b kv.Batch, s *stream) error {
 	if s.outDirty {
 		s.outDirty = false
-		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.peer), encodeOut(s)); err != nil {
+		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.peer), encodeOut(m.restore.epoch, s)); err != nil {
 			return err
 		}
 	}
 	if s.inDirty {
 		s.inDirty = false
-		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.peer), encodeStream(s.inEpoch, s.cursor))
+		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.peer), encodeStream(m.restore.epoch, s.cursor))
 	}
 	return nil
 }
@@ -158,12 +160,12 @@ func encodeStream(epoch, pos uint64) []byte {
 }
 
 // encodeOut writes what no split has touched as it always was.
-func encodeOut(s *stream) []byte {
+func encodeOut(epoch uint64, s *stream) []byte {
 	if s.reach == 0 && s.pred == (predecessor{}) {
-		return encodeStream(s.outEpoch, s.trimmed)
+		return encodeStream(epoch, s.trimmed)
 	}
 	b := append(make([]byte, 0, outSize), outVersion)
-	for _, v := range []uint64{s.outEpoch, s.trimmed, s.reach} {
+	for _, v := range []uint64{epoch, s.trimmed, s.reach} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, s.pred.shard), s.pred.base)
@@ -171,21 +173,21 @@ func encodeOut(s *stream) []byte {
 
 func (s *stream) decodeOut(b []byte) (err error) {
 	if len(b) == streamSize {
-		s.outEpoch, s.trimmed, err = decodeStream(b)
+		_, s.trimmed, err = decodeStream(b)
 		s.last = s.trimmed
 		return err
 	}
 	if len(b) != outSize || b[0] != outVersion {
 		return kv.Corruptionf("row of an outgoing stream: %d bytes", len(b))
 	}
-	s.outEpoch, s.trimmed, s.reach = binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
+	s.trimmed, s.reach = binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
 	s.pred = predecessor{binary.BigEndian.Uint32(b[25:]), binary.BigEndian.Uint64(b[29:])}
 	s.last = max(s.trimmed, s.reach)
 	return nil
 }
 
 func (s *stream) decodeIn(b []byte) (err error) {
-	s.inEpoch, s.cursor, err = decodeStream(b)
+	_, s.cursor, err = decodeStream(b)
 	s.inOpen = true
 	s.delivered.Store(s.cursor)
 	return err

@@ -87,7 +87,7 @@ func (o *outbox) lead(leading bool) {
 // more, its first answer says so. o.mu is held.
 func (o *outbox) start(ctx context.Context, to uint32, s *stream) *sender {
 	snd := &sender{
-		o: o, to: to, epoch: s.outEpoch,
+		o: o, to: to, epoch: o.m.restore.epoch,
 		acked: s.trimmed, trimmed: s.trimmed, scanTo: s.last, given: s.last, reach: s.reach, pred: s.pred,
 		uncounted: s.last > s.trimmed, wake: make(chan struct{}, 1),
 	}

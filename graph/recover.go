@@ -84,8 +84,8 @@ func (m *Machine) applySkip(body []byte) (deliverResult, error) {
 		return deliverResult{}, err
 	}
 	s := m.stream(k.from)
-	if m.recoveries > 0 && s.inEpoch == k.epoch && s.cursor == k.cursor && k.to > k.cursor {
-		s.cursor, s.inDirty = k.to, true
+	if m.recoveries > 0 && m.restore.epoch == k.epoch && s.cursor == k.cursor && k.to > k.cursor {
+		s.cursor, s.inOpen, s.inDirty = k.to, true, true
 	}
 	return deliverResult{cursor: s.cursor}, nil
 }

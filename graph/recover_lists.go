@@ -164,7 +164,7 @@ func (m *Machine) arriving(cmd []byte, do func(*record)) error {
 		return err
 	}
 	s := m.stream(d.from)
-	if d.epoch != s.inEpoch {
+	if d.epoch != m.restore.epoch {
 		return nil
 	}
 	for _, row := range d.rows {

@@ -289,11 +289,11 @@ func (m *Machine) childRows(id uint32, o owners) []kv.Row {
 	}
 	for _, s := range m.sortedStreams() {
 		if s.last > 0 {
-			out := stream{outEpoch: s.outEpoch, reach: s.last, pred: predecessor{m.cfg.ID, s.last}}
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.peer), Value: encodeOut(&out)})
+			out := stream{reach: s.last, pred: predecessor{m.cfg.ID, s.last}}
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.peer), Value: encodeOut(m.restore.epoch, &out)})
 		}
 		if s.inOpen {
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.peer), Value: encodeStream(s.inEpoch, s.cursor)})
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.peer), Value: encodeStream(m.restore.epoch, s.cursor)})
 		}
 	}
 	return rows

@@ -135,7 +135,7 @@ func (s *shards) next(from, to uint32, n int) *delivery {
 	acked := s.acked[[2]uint32{from, to}]
 	rows, last, err := v.outboxRows(to, acked, st.last, deliveryBytes)
 	must(s.t, err)
-	d := &delivery{from: from, after: acked, version: m.schema.Version, rows: rows}
+	d := &delivery{from: from, epoch: m.restore.epoch, after: acked, version: m.schema.Version, rows: rows}
 	if len(rows) > n {
 		d.rows = rows[:n]
 	}

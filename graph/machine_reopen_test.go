@@ -1,0 +1,292 @@
+package graph
+
+import (
+	"fmt"
+	"math/rand"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Two sets of state machines apply the same random log. One set keeps running, and the other is
+// reopened from its store after every entry. Their results, their state in memory and their stored
+// rows must be equal.
+func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
+	seeds := int64(12)
+	if raceEnabled {
+		seeds = 3
+	}
+	if os.Getenv("LIANA_LONG") != "" {
+		seeds = 400
+	}
+	applied, ran := map[byte]bool{}, int64(0)
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := newReopenTest(t, seed, applied)
+			for range 3 {
+				r.steps(60)
+				r.backupAndRestore()
+			}
+			r.steps(100)
+			r.compareStores()
+			ran++
+		})
+	}
+	if ran < seeds {
+		return
+	}
+	m := newTestMachine(t, 0, 1)
+	defer m.Close()
+	for kind := range byte(255) {
+		_, err := m.command([]byte{kind})
+		if known := err == nil || err.Error() != errUnknownCommand(kind).Error(); known && !applied[kind] {
+			t.Errorf("command kind %#x was never applied; add it to reopenTest.randomCommand", kind)
+		}
+	}
+}
+
+type reopenTest struct {
+	t                 *testing.T
+	rng               *rand.Rand
+	running, reopened *shards
+	restores          uint64
+	restoring         bool
+}
+
+func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest {
+	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed))}
+	r.running, r.reopened = newLots(t, 2).shards, newLots(t, 2).shards
+	for _, s := range []*shards{r.running, r.reopened} {
+		s.small = seed%2 == 0
+		for _, m := range s.machines {
+			s.shrink(m)
+		}
+	}
+	r.running.applied = func(id uint32, e shard.Entry, want []any) {
+		for _, cmd := range e.Commands {
+			applied[cmd[0]] = true
+		}
+		r.replay(id, e, want)
+	}
+	return r
+}
+
+// replay applies an entry to the second set of machines, reopens the machine and compares it.
+func (r *reopenTest) replay(id uint32, e shard.Entry, want []any) {
+	running, s := r.running.machines[id], r.reopened
+	s.ahead = r.running.ahead
+	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {
+		r.t.Fatalf("shard %d, entry %d (%.40x): the reopened machine returned %+v, want %+v", id, e.Index, e.Commands, got, want)
+	}
+	s.machines[id].Close()
+	s.open(id)
+	// Repair commands at random make inverse records that do not match their lists.
+	running.cfg.Misfit, s.machines[id].cfg.Misfit = nil, nil
+	if running.AfterEntry().Cut || running.restore.shut() {
+		return // The running machine completes a split or a restore when it writes its batch.
+	}
+	r.compare(fmt.Sprintf("shard %d after entry %d (%.40x)", id, e.Index, e.Commands), replicatedState(s.machines[id]), replicatedState(running))
+}
+
+// replicatedState formats the fields that must survive a restart.
+func replicatedState(m *Machine) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n", m.timeline, m.schema.Version, m.pos, m.changeFloor, m.recoveries)
+	fmt.Fprintf(&b, "totals %x\nfamily %v\nbirth %v\nretained %v\nowners %v\n", m.totals.encode(), m.family, m.birth, m.retained, m.owners)
+	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.backfills, m.marks.of, m.marks.jobs, m.restore.encode())
+	for _, s := range m.sortedStreams() {
+		if s.last > 0 || s.cursor > 0 || s.inOpen {
+			fmt.Fprintln(&b, "stream", s.peer, "out", s.trimmed, s.last, s.reach, s.pred, "in", s.inOpen, s.cursor)
+		}
+	}
+	return b.String()
+}
+
+func (r *reopenTest) compare(what, reopened, running string) {
+	got, want := strings.Split(reopened, "\n"), strings.Split(running, "\n")
+	for i := range min(len(got), len(want)) {
+		if got[i] != want[i] {
+			r.t.Fatalf("%s:\nreopened: %s\nrunning:  %s", what, got[i], want[i])
+		}
+	}
+}
+
+func (r *reopenTest) compareStores() {
+	for _, s := range []*shards{r.running, r.reopened} {
+		for range 2 { // The second pass gives every view the rows of all shards.
+			for _, m := range s.machines {
+				cutNow(r.t, m, s.index)
+			}
+		}
+	}
+	for id, m := range r.running.machines {
+		r.compare(fmt.Sprintf("rows of shard %d", id), contents(r.t, r.reopened.machines[id]), contents(r.t, m))
+	}
+}
+
+func (r *reopenTest) steps(n int) {
+	s := r.running
+	for range n {
+		ids := s.ids()
+		m, peer := s.machines[ids[r.rng.Intn(len(ids))]], ids[r.rng.Intn(len(ids))]
+		s.ahead += r.rng.Int63n(3 * time.Second.Microseconds())
+		if r.rng.Intn(4) == 0 {
+			cutNow(r.t, m, s.index)
+			if d := s.next(m.cfg.ID, peer, 1+r.rng.Intn(9)); d != nil && peer != m.cfg.ID {
+				s.deliver(peer, d, true)
+			}
+			continue
+		}
+		var cmds [][]byte
+		for want := 1 + r.rng.Intn(3); len(cmds) < want; {
+			if cmd := r.randomCommand(m, peer); cmd != nil {
+				cmds = append(cmds, cmd)
+			}
+		}
+		s.apply(m, r.rng.Intn(2) == 0, cmds...)
+	}
+}
+
+// randomCommand returns a command for m, or nil if the kind it drew is not applicable now.
+func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
+	rng, s, view := r.rng, r.running, m.view.Load()
+	vertex := Vertex{VertexType(1 + rng.Intn(2)), uint64(1 + rng.Intn(12))}
+	ref := CounterRef{Key: fmt.Sprint("key", rng.Intn(4))}
+	if rng.Intn(2) == 0 {
+		ref = CounterRef{Vertex: Vertex{2, vertex.ID}, Metric: 1}
+	}
+	expiry := rng.Int63n(2) * (s.ahead + rng.Int63n(time.Minute.Microseconds()))
+	switch rng.Intn(28) {
+	case 0:
+		inc := increments{requestID: fmt.Sprint(rng.Intn(5)), ordinals: []uint32{0}, items: []Increment{{Counter: ref, Delta: 1, ExpireAt: expiry}}}
+		return inc.encode()
+	case 1:
+		return encodeSetCounter(&ref, rng.Int63n(9), expiry)
+	case 2:
+		return encodeRemoveCounter(&ref)
+	case 3:
+		return encodeEdits([]CounterEdit{{Counter: ref, Kind: counter.Add, Value: -2}}, []int{0})
+	case 4:
+		return []byte{cmdExpire}
+	case 5:
+		return trim{to: peer, epoch: m.restore.epoch, pos: s.acked[[2]uint32{m.cfg.ID, peer}]}.encode()
+	case 6:
+		return encodeClaims(s.machines[peer].owners)
+	case 7:
+		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
+			return split{uint32(len(s.machines)), (m.own.First + m.own.Last) / 2}.encode()
+		}
+	case 8:
+		return markCommand{VertexOp(1 + rng.Intn(3)), vertex}.encode()
+	case 9, 10, 11:
+		if len(view.jobs) > 0 {
+			j := view.jobs[rng.Intn(len(view.jobs))]
+			if j.through {
+				return endCommand{j.vertex, j.job}.encode()
+			}
+			return stepCommand{j.vertex, j.job, j.at, 4}.encode()
+		}
+	case 12:
+		return encodeInit(77, withFriendsAndFavorites(r.t), 2)
+	case 13:
+		step, ok, err := view.nextBackfill(2, 100)
+		if must(r.t, err); ok {
+			return step.encode()
+		}
+	case 14:
+		return encodeGiven(SlotOf(vertex))
+	case 15:
+		return encodeTell([]EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(1 + rng.Intn(12))}})
+	case 16:
+		return (&amendment{name: fmt.Sprint(rng.Intn(9)), counter: CounterRef{Vertex: Vertex{1, vertex.ID}, Metric: 1}, delta: 1}).encode()
+	case 17:
+		return encodeSeal(1 + uint64(rng.Intn(9)))
+	case 18:
+		return encodeEmpty(likesOfNote(vertex.ID))
+	case 19:
+		return encodeRetain(Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
+	case 20:
+		if rng.Intn(4) == 0 {
+			return RecoverCommand()
+		}
+	case 21:
+		if peer != m.cfg.ID {
+			return skip{from: peer, epoch: m.restore.epoch, to: 1}.encode()
+		}
+	default:
+		var ms []Mutation
+		for range 12 {
+			if mu := randomMutation(rng, []EdgeType{1, 1, 2, 3, 4, friend}); mu.Type != friend || mu.Src < mu.Dst {
+				ms = append(ms, mu)
+			}
+		}
+		return mutateCommand(ms...)
+	}
+	return nil
+}
+
+func withFriendsAndFavorites(t *testing.T) *Schema {
+	doc := defaultDoc()
+	doc.Version = 3
+	doc.Edges = append(doc.Edges, edgeDoc{Name: "friend", ID: 5, From: "user", To: "user", Symmetric: true})
+	doc.Vertices[0].Metrics = append(doc.Vertices[0].Metrics,
+		metricDoc{Name: "favorites_received", ID: 2, Derived: &derivedDoc{Sum: "favorite", Over: "published"}})
+	s, err := newSchema(doc)
+	must(t, err)
+	return s
+}
+
+// backupAndRestore restores the current data rows, with other commands between the phases. One
+// restore in four is canceled.
+func (r *reopenTest) backupAndRestore() {
+	s := r.running
+	s.settle()
+	r.compareStores()
+	rows, position := map[uint32][]byte{}, uint64(0)
+	for id, m := range s.machines {
+		rows[id], position = restorableRows(r.t, s.store, m.own), max(position, m.pos)
+	}
+	schema := s.machines[0].schema.encode()
+	phases := []restoreOp{restoreBegin, restoreStage, restoreClose, restoreSwitch, restoreOpen}
+	if r.rng.Intn(4) == 0 {
+		phases = []restoreOp{restoreBegin, restoreStage, restoreDrop}
+	}
+	r.restores++
+	r.restoring = true
+	for _, op := range phases {
+		for _, id := range s.ids() {
+			c := restoreCommand{op: op, id: r.restores, position: position, schema: schema, last: true, rows: rows[id]}
+			if refused := s.restoreStep(id, c); refused != "" {
+				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, refused)
+			}
+		}
+		if op == restoreSwitch {
+			clear(s.acked)
+		}
+		r.steps(3)
+	}
+	r.restoring = false
+}
+
+func restorableRows(t *testing.T, store kv.Reader, own *Claim) []byte {
+	it, err := store.NewIter(dataSpan(own))
+	must(t, err)
+	defer it.Close()
+	var b backup.Builder
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.Value()
+		must(t, err)
+		if restorable(it.Key()) {
+			b.Add(it.Key(), value)
+		}
+	}
+	must(t, it.Error())
+	return b.Content
+}
