@@ -249,3 +249,10 @@ func (w *world) stores() string {
 func (g *Graph) lastOf(s Slot) uint64 { return g.lastChange(g.shardOf(s), s) }
 
 func likesOfNote(id uint64) ListKey { return ListKey{Vertex: Vertex{2, id}, Type: 1, Dir: In} }
+
+// setDelivering stops or resumes the delivery of inverse edges. No write may be in progress.
+func (w *world) setDelivering(on bool) {
+	for _, mb := range w.g.replicas() {
+		mb.machine.outbox.lead(on)
+	}
+}

@@ -21,6 +21,8 @@ type reading struct {
 	least  uint64  // a position that every view has to be at
 	gone   error   // of a view that was let go: see view.still
 	out    Token
+	// awaitAllInverses is set if a token had no room to list its pending inverse edges.
+	awaitAllInverses bool
 }
 
 // newReading prepares a read under ro, and under the token of an earlier page.
@@ -38,6 +40,10 @@ func (g *Graph) newReading(ro ReadOptions, page string) (*reading, error) {
 			return nil, err
 		}
 		r.tokens = append(r.tokens, t)
+		if t.Others {
+			r.level = Linearizable
+			r.awaitAllInverses = r.awaitAllInverses || t.Undelivered
+		}
 	}
 	return r, nil
 }
@@ -70,6 +76,9 @@ func (r *reading) at(ctx context.Context, slot Slot) (*view, error) {
 			return nil, err
 		}
 		if v.serves(slot) {
+			if v.timeline != r.out.Timeline {
+				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, ErrTooFresh)
+			}
 			r.g.activity.slots[slot].reads.Add(1)
 			v.m.reads.Add(1)
 			r.out.see(slot, r.g.lastChange(id, slot))
@@ -95,19 +104,16 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 	if err := mb.machine.atHand(ctx, slot); err != nil {
 		return nil, err
 	}
-	v := r.view(id)
+	v, fresh := r.view(id), r.needs(mb, slot)
 	if v == nil {
 		if err := r.admit(ctx, mb); err != nil {
 			return nil, r.g.moved(id, err)
 		}
-	}
-	fresh, others := r.needs(mb, slot)
-	if others && r.level != Linearizable {
-		if err := mb.confirm(ctx); err != nil {
-			return nil, r.g.moved(id, err)
+		if r.awaitAllInverses {
+			if fresh.incoming, err = r.outboxEnds(ctx, id, slot); err != nil {
+				return nil, err
+			}
 		}
-		r.drop(id)
-		v = nil
 	}
 	if v == nil || v.position < fresh.pos {
 		r.drop(id)
@@ -117,6 +123,17 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 		r.views = append(r.views, v)
 	}
 	return v, nil
+}
+
+// outboxEnds is Graph.outboxEnds with the timeout and the error of a read that waits for a token.
+func (r *reading) outboxEnds(ctx context.Context, id uint32, slot Slot) ([]streamPosition, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.g.cfg.FreshWait)
+	defer cancel()
+	ends, ok := r.g.outboxEnds(ctx, id, slot)
+	if !ok {
+		return nil, fmt.Errorf("shard %d: cannot confirm that the token's inverse edges have arrived: %w", id, ErrTooFresh)
+	}
+	return ends, nil
 }
 
 // admit refuses a read that the replica must not answer now. It is asked before the view
@@ -197,14 +214,11 @@ type freshness struct {
 	incoming []streamPosition
 }
 
-// needs gathers what the tokens say about slot. others is true where a token had
-// no room for all slots it has seen.
-func (r *reading) needs(mb *member, slot Slot) (f freshness, others bool) {
+// needs gathers what the tokens say about slot.
+func (r *reading) needs(mb *member, slot Slot) (f freshness) {
 	f.pos = r.least
 	for _, t := range r.tokens {
-		pos := t.position(slot)
-		f.pos = max(f.pos, pos)
-		others = others || t.Others && pos == 0
+		f.pos = max(f.pos, t.position(slot))
 		for _, p := range t.Pending {
 			if p.Dst != slot {
 				continue
@@ -216,7 +230,7 @@ func (r *reading) needs(mb *member, slot Slot) (f freshness, others bool) {
 			f.incoming = append(f.incoming, streamPosition{p.Src, p.Pos})
 		}
 	}
-	return f, others
+	return f
 }
 
 // list opens a list in a view that is fresh enough for it.

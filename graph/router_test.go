@@ -308,6 +308,7 @@ func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
 	g.owners.Store(&founding)
 	g.schema.Store(DefaultSchema())
 	g.cfg.Node = &shard.Node{}
+	g.timeline.Store(m.timeline)
 	var exists [1]bool
 	if _, err := g.HasEdges(t.Context(), ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, shard.ErrNotLeader) {
 		t.Errorf("answered %v, %v", exists, err)

@@ -4,11 +4,12 @@ package graph
 // the client: its reads see its writes through any replica. Unlike a token it has room for
 // every slot. It is used by one goroutine.
 type Session struct {
-	timeline uint64
-	seen     map[Slot]uint64
-	every    *[NumSlots]uint64 // in place of seen, once there is much: faster, and smaller
-	pending  []PendingInverse
-	others   bool
+	timeline    uint64
+	seen        map[Slot]uint64
+	every       *[NumSlots]uint64 // in place of seen, once there is much: faster, and smaller
+	pending     []PendingInverse
+	others      bool
+	undelivered bool
 }
 
 // NewSession returns a session that has seen nothing.
@@ -80,6 +81,7 @@ func (s *Session) Join(text string) error {
 	}
 	s.Read(text)
 	s.others = s.others || t.Others
+	s.undelivered = s.undelivered || t.Undelivered
 	own := Token{Pending: s.pending, Others: s.others}
 	for _, p := range t.Pending {
 		own.await(p)
@@ -90,7 +92,7 @@ func (s *Session) Join(text string) error {
 
 // Token is the token of all that the session has seen.
 func (s *Session) Token() string {
-	t := Token{Timeline: s.timeline, Others: s.others, Pending: s.pending}
+	t := Token{Timeline: s.timeline, Others: s.others, Undelivered: s.undelivered, Pending: s.pending}
 	for slot := Slot(0); slot < NumSlots && !t.Others; slot++ { // with more than fit, all is said by Others
 		if pos := s.position(slot); pos > 0 {
 			t.see(slot, pos)

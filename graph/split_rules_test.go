@@ -386,7 +386,7 @@ func TestRule41_ATokenOfTheParentIsGoodAtTheChild(t *testing.T) {
 		}
 	}
 	// Whoever asks the parent for a slot that it gave away is told where it is.
-	r := &reading{g: w.g, level: MinimizeLatency}
+	r := &reading{g: w.g, level: MinimizeLatency, out: Token{Timeline: w.g.Timeline()}}
 	defer r.close()
 	if v, err := r.of(ctx, 0, SlotOf(Vertex{1, high})); err != nil || v.own.owns(SlotOf(Vertex{1, high})) {
 		t.Errorf("the parent's view: %v, or it owns the slot still", err)

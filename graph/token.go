@@ -15,9 +15,14 @@ import (
 //	           | n | n × (source shard, position, destination slot) | CRC-32C [4] )
 type Token struct {
 	Timeline uint64
-	Others   bool // more slots than fit: reads elsewhere must be linearizable
-	Seen     []SlotPosition
-	Pending  []PendingInverse
+	// Others is set if a position did not fit in Seen or Pending. It may belong to any slot, even
+	// a listed one, so every read with this token must be linearizable.
+	Others bool
+	// Undelivered is set if a write returned before its inverse edge was applied. If Others is set
+	// too, a read must wait for everything that other shards have queued for the shard it reads.
+	Undelivered bool
+	Seen        []SlotPosition
+	Pending     []PendingInverse
 }
 
 // SlotPosition is a position of a slot.
@@ -38,7 +43,10 @@ type PendingInverse struct {
 
 const (
 	tokenVersion = 2
-	tokenOthers  = 1
+
+	// Flag bits.
+	tokenOthers      = 1
+	tokenUndelivered = 2
 )
 
 // see adds that the holder has seen slot up to pos.
@@ -102,6 +110,7 @@ func mergeTokens(timeline uint64, texts []string) (string, error) {
 			return "", ErrOldTimeline
 		}
 		out.Others = out.Others || t.Others
+		out.Undelivered = out.Undelivered || t.Undelivered
 		for _, s := range t.Seen {
 			out.see(s.Slot, s.Pos)
 		}
@@ -118,6 +127,9 @@ func (t *Token) Encode() string {
 	b := append(stack[:0], tokenVersion, 0)
 	if t.Others {
 		b[1] |= tokenOthers
+	}
+	if t.Undelivered {
+		b[1] |= tokenUndelivered
 	}
 	b = binary.BigEndian.AppendUint64(b, t.Timeline)
 	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
@@ -156,6 +168,7 @@ func ParseToken(text string) (*Token, error) {
 		return nil, bad("of another version")
 	}
 	t := &Token{Others: body[1]&tokenOthers != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
+	t.Undelivered = body[1]&tokenUndelivered != 0
 	d := decoder{b: body[10:]}
 	for n := d.count(); n > 0 && d.err == nil; n-- {
 		t.Seen = append(t.Seen, SlotPosition{d.slot(), d.uvarint()})

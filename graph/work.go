@@ -178,8 +178,7 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 	return mb.machine.received(a.from) && !routes.older(*g.owners.Load())
 }
 
-// await asks all other shards what they have for a slot of a shard; false: not all could
-// say, or one believes that the slot is another's.
+// await is outboxEnds with a timeout and with backoff after a failure.
 func (g *worker) await(ctx context.Context, own uint32, slot Slot) (from []streamPosition, ok bool) {
 	begun := g.cfg.Now()
 	if begun.Before(g.silent) {
@@ -192,6 +191,12 @@ func (g *worker) await(ctx context.Context, own uint32, slot Slot) (from []strea
 	}()
 	ctx, cancel := context.WithTimeout(ctx, workStep)
 	defer cancel()
+	return g.outboxEnds(ctx, own, slot)
+}
+
+// outboxEnds returns the last position that each other shard has queued for shard own. It returns
+// false if a shard does not respond or does not know that own is the owner of slot.
+func (g *Graph) outboxEnds(ctx context.Context, own uint32, slot Slot) (from []streamPosition, ok bool) {
 	var heard [NumSlots]bool
 	hear := func(c *Claim) {
 		for s := int(c.First); s <= int(c.Last); s++ {

@@ -266,6 +266,8 @@ func (g *Graph) awaitStream(ctx context.Context, from, to uint32, pos, routing u
 // end as seen or as pending.
 func (w *write) token() string {
 	t := Token{Timeline: w.g.Timeline()}
+	t.Undelivered = w.wait != WaitBoth && len(w.waits) > 0 ||
+		slices.ContainsFunc(w.results, func(r MutationResult) bool { return r.Outcome == InversePending })
 	for i := range w.ms {
 		if t.Others {
 			break

@@ -43,12 +43,12 @@ func NewReader(router *graph.Router, g *graph.Graph, c *cache.Reader) *Reader {
 
 // options are what a read of some questions asks of caches. ok is false where they have no say.
 func (r *Reader) options(ro graph.ReadOptions, page string, questions int) (opt cache.Options, ok bool) {
-	if ro.Level > graph.AtLeastAsFresh {
+	opt.Token, ok = tokenOf(ro.Token, page)
+	if ro.Level > graph.AtLeastAsFresh || opt.Token.Others {
 		r.cache.Stats().Linearizable.Add(uint64(questions))
 		return opt, false
 	}
 	opt.AnyAge = ro.Level == graph.AtLeastAsFresh
-	opt.Token, ok = tokenOf(ro.Token, page)
 	return opt, ok
 }
 
