@@ -115,7 +115,8 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 			}
 		}
 	}
-	if v == nil || v.position < fresh.pos {
+	// A view that was acquired for another slot may predate the deliveries that this slot needs.
+	if v == nil || v.position < fresh.pos || len(fresh.incoming) > 0 {
 		r.drop(id)
 		if v, err = mb.machine.acquireAt(ctx, mb.freshWait(r.g.cfg.FreshWait), fresh); err != nil {
 			return nil, err
