@@ -42,7 +42,7 @@ BENCH       ?= .
 help: ## List the targets
 	@awk 'BEGIN { FS = ":.*## " } \
 	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
-	  /^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	  /^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## Build bin/lianad, bin/liana and bin/lianabench
@@ -89,9 +89,12 @@ clean: ## Remove what was built and measured (never a data directory)
 ##@ Tests
 
 .PHONY: test
-test: ## Run every test with the race detector (TEST_FLAGS)
+test: ## Run the tests that need only Go (TEST_FLAGS)
+	$(PLAIN) go test -short -vet=off $(TEST_FLAGS) ./...
+
+.PHONY: test-integration
+test-integration: ## Run all tests with the race detector, real servers and a browser (TEST_FLAGS)
 	@.ci/deps
-	$(PLAIN) go test $(TEST_FLAGS) ./cmd/arch ./graph
 	$(RACE) go test -race -vet=off -p 2 -timeout 25m $(TEST_FLAGS) $(TEST_PKGS)
 
 .PHONY: test-long

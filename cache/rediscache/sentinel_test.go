@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 const sentinelMaster = "liana"
@@ -71,9 +71,7 @@ func isMaster(s *server, o redis.UniversalOptions) error {
 // told that it is none, and then one that dies. No answer is wrong on the way, and
 // Redis is used again after each.
 func TestOracleOnSentinelFailovers(t *testing.T) {
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip("redis-server is not installed")
-	}
+	testenv.Program(t, "redis-server")
 	pair, opts := startSentinels(t)
 	dial := func(change ...func(*redis.UniversalOptions)) redis.UniversalClient {
 		return newClient(t, opts, change...)

@@ -49,6 +49,7 @@ var layers = []layer{
 	{"server/web", []string{"proto/liana/v1", "server/web/gateway"}},
 	{"server/auth", nil},
 	{"server/freeport", nil},
+	{"server/testenv", nil},
 	{"server/tracing", []string{"graph/trail"}},
 	{"server/activity", []string{"proto/liana/v1"}},
 	{"server/console", []string{"graph", "proto/liana/v1"}},

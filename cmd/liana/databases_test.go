@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // databaseServer is a MariaDB or PostgreSQL server of a test, over a directory of its own.
@@ -70,10 +71,7 @@ func runTool(t *testing.T, command *exec.Cmd) {
 // startMariaDB starts a MariaDB whose own time zone is +05:30.
 func startMariaDB(t *testing.T) *databaseServer {
 	t.Helper()
-	binary, err := exec.LookPath("mariadbd")
-	if err != nil {
-		t.Skip("MariaDB is not installed (package mariadb-server)")
-	}
+	binary := testenv.Program(t, "mariadbd")
 	dir := databaseDir(t)
 	as := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
@@ -100,6 +98,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 // startPostgres starts a PostgreSQL whose own time zone is +05:30 too.
 func startPostgres(t *testing.T) *databaseServer {
 	t.Helper()
+	testenv.Integration(t)
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if path, err := exec.LookPath("initdb"); err == nil {
 		found = append(found, path)

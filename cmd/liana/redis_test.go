@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // redisServer is a redis-server of a test.
@@ -27,9 +28,7 @@ type redisServer struct {
 // startRedis starts a redis-server that keeps its data over restarts.
 func startRedis(t *testing.T, args ...string) *redisServer {
 	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip("redis-server is not installed (package redis-server)")
-	}
+	testenv.Program(t, "redis-server")
 	s := &redisServer{t: t, addr: freeport.Addr()}
 	_, port, _ := net.SplitHostPort(s.addr)
 	s.args = append([]string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", t.TempDir(),

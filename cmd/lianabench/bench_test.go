@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/report"
 	"github.com/lianadb/liana/cmd/lianabench/target"
 	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -60,9 +60,7 @@ func openDir(t *testing.T) string {
 
 func needRedis(t *testing.T) {
 	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip("redis-server is not installed")
-	}
+	testenv.Program(t, "redis-server")
 }
 
 func TestRunComparesSystemsInTurn(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 const deployDir = "../../docs/deploy"
@@ -151,10 +153,7 @@ func TestKubernetesManifestsStartNodes(t *testing.T) {
 
 // The unit of systemd is well formed, as far as systemd can say of a program that is not installed.
 func TestServiceUnitIsWellFormed(t *testing.T) {
-	tool, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skip("there is no systemd-analyze")
-	}
+	tool := testenv.Program(t, "systemd-analyze")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // fleet is a cluster of processes whose connections to each other go through a
@@ -48,6 +49,7 @@ func newFleet(t *testing.T, nodes int, more ...string) *fleet {
 // newFleetOf is newFleet with another number of voters.
 func newFleetOf(t *testing.T, nodes, replication int, more ...string) *fleet {
 	t.Helper()
+	testenv.Integration(t)
 	board, err := newSwitchboard()
 	if err != nil {
 		t.Fatal(err)

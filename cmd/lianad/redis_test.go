@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // redisServer is a redis-server of a test.
@@ -37,9 +38,7 @@ func startRedis(t *testing.T, args ...string) *redisServer {
 // newRedisServer is a server that is to be started, on an address of its own.
 func newRedisServer(t *testing.T) *redisServer {
 	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip("redis-server is not installed")
-	}
+	testenv.Program(t, "redis-server")
 	s := &redisServer{t: t, addr: freeport.Addr()}
 	t.Cleanup(s.kill)
 	return s

@@ -22,14 +22,13 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // tool runs a program of Redis against a port.
 func tool(t *testing.T, addr, stdin string, name string, args ...string) string {
 	t.Helper()
-	if _, err := exec.LookPath(name); err != nil {
-		t.Skip(name + " is not installed")
-	}
+	testenv.Program(t, name)
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		t.Fatal(err)
@@ -117,6 +116,7 @@ func TestClientsOfRedis(t *testing.T) {
 		}
 	})
 	t.Run("ioredis", func(t *testing.T) {
+		testenv.Program(t, "node")
 		modules, err := filepath.Abs("../../docs/examples/node/node_modules") // where the documents' examples have run
 		if err != nil {
 			t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // redisCluster is a Redis Cluster whose masters are servers of a test.
@@ -45,9 +46,7 @@ func startReplicatedRedisCluster(t *testing.T) *redisCluster {
 
 func startRedisClusterOf(t *testing.T, servers int, how ...string) *redisCluster {
 	t.Helper()
-	if _, err := exec.LookPath("redis-cli"); err != nil {
-		t.Skip("redis-cli is not installed")
-	}
+	testenv.Program(t, "redis-cli")
 	c := &redisCluster{t: t}
 	args := []string{"create"}
 	for range servers {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // browser is a Chromium without a window, spoken to by its DevTools protocol.
@@ -27,10 +29,7 @@ type browser struct {
 
 func startBrowser(t *testing.T) *browser {
 	t.Helper()
-	path, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("no chromium; .ci/deps installs it")
-	}
+	path := testenv.Program(t, "chromium")
 	dir := t.TempDir()
 	args := []string{
 		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",

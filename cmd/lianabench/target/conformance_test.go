@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -23,7 +23,7 @@ type form struct {
 }
 
 func TestRedisConforms(t *testing.T) {
-	needs(t, "redis-server")
+	testenv.Program(t, "redis-server")
 	for name, f := range map[string]form{"redis-fsync": {lists: true, out: true}, "redis": {lists: true, out: true}, "redis-bitmap": {}} {
 		t.Run(name, func(t *testing.T) {
 			s := start(t, name, Options{Lists: f.lists})
@@ -36,6 +36,7 @@ func TestRedisConforms(t *testing.T) {
 }
 
 func TestPostgresConforms(t *testing.T) {
+	testenv.Integration(t)
 	if _, err := postgresBin(); err != nil {
 		t.Skip(err)
 	}
@@ -72,13 +73,6 @@ func TestStartNamesTheFault(t *testing.T) {
 	_, err := Start(t.Context(), "liana", t.TempDir(), Options{Liana: LianaOptions{Binary: "/nonexistent/lianad"}})
 	if !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("error %v", err)
-	}
-}
-
-func needs(t *testing.T, program string) {
-	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("%s is not installed", program)
 	}
 }
 
