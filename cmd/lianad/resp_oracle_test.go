@@ -26,7 +26,6 @@ var exclusions = []struct {
 	answer   string // how Liana's error begins
 }{
 	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, anyText, "ERR value is not an integer"},
-	{"commands on numbers that Redis would take a vertex for", numberCommands, freeVertex, "WRONGTYPE"},
 	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, noVertex, "ERR the key names no vertex"},
 	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, anyField, "ERR the schema has no such metric"},
 	{"an expiry of a vertex as a whole", expireCommands, onVertex, "ERR the metrics of a vertex"},
@@ -126,6 +125,10 @@ func TestCases9And35OnRedisToo(t *testing.T) {
 // try compares one line.
 func (o *oracle) try(args []string) {
 	o.t.Helper()
+	if o.mixesTypes(args) {
+		o.excluded["a number and a hash under one key"]++
+		return
+	}
 	liana, err := o.liana.do(args...)
 	if err != nil {
 		o.t.Fatalf("%q to Liana: %v", args, err)
@@ -394,10 +397,14 @@ func anyText(_ *oracle, args []string) bool {
 
 func onVertex(_ *oracle, args []string) bool { return isVertex(args[1]) }
 
-// freeVertex: Redis has nothing under the key, or does not look at what it has.
-func freeVertex(o *oracle, args []string) bool {
-	overwrites := slices.Contains([]string{"set", "setnx", "setex", "psetex"}, name(args))
-	return isVertex(args[1]) && (overwrites || o.typeOf(args[1]) == "none")
+// mixesTypes reports whether a command uses a vertex key as a number while it holds a hash, or
+// the reverse. Liana keeps both under such a key, which Redis cannot do.
+func (o *oracle) mixesTypes(args []string) bool {
+	if len(args) < 2 || !isVertex(args[1]) {
+		return false
+	}
+	holds := o.typeOf(args[1])
+	return holds == "hash" && slices.Contains(numberCommands, name(args)) || holds == "string" && strings.HasPrefix(name(args), "h")
 }
 
 func noVertex(o *oracle, args []string) bool {

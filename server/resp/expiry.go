@@ -83,15 +83,23 @@ func (p *planner) expire(args [][]byte, unit string) {
 	if bad == "" {
 		bad = wrong
 	}
-	if bad == "" && k.isHash {
-		bad = "ERR the metrics of a vertex do not expire together"
-	}
 	if bad != "" {
 		p.fail(bad)
 		return
 	}
 	p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
-	p.add(replyApplied)
+	if k.isVertex {
+		p.metrics(k.vertex, counter.Look, true)
+	}
+	p.add(replyExpire)
+}
+
+func replyExpire(c *conn, s *step, res []graph.EditResult) {
+	if onlyHash(res) {
+		c.w.error("ERR the metrics of a vertex do not expire together")
+		return
+	}
+	replyApplied(c, s, res)
 }
 
 func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
@@ -119,16 +127,13 @@ func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
 }
 
 func planPersist(p *planner, args [][]byte) {
-	k, bad := p.key(args[1])
-	switch {
-	case bad != "":
+	ref, bad := p.number(args[1])
+	if bad != "" {
 		p.fail(bad)
-	case k.isHash:
-		p.add(replyZero)
-	default:
-		p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: counter.IfExpiring})
-		p.add(replyApplied)
+		return
 	}
+	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Expire, If: counter.IfExpiring})
+	p.add(replyApplied)
 }
 
 func planTTL(p *planner, args [][]byte)         { p.remaining(args, replyTTL) }
@@ -143,10 +148,7 @@ func (p *planner) remaining(args [][]byte, reply func(*conn, *step, []graph.Edit
 		return
 	}
 	p.look(k)
-	s := p.add(reply)
-	if s.n = p.now; k.isHash {
-		s.reply = replyNoTTL
-	}
+	p.add(reply).n = p.now
 }
 
 // Answers for a key that is not there, and for one that does not expire.
@@ -154,17 +156,6 @@ const (
 	ttlAbsent  = -2
 	ttlLasting = -1
 )
-
-// replyNoTTL answers for a vertex: it never expires as a whole.
-func replyNoTTL(c *conn, _ *step, res []graph.EditResult) {
-	for i := range res {
-		if res[i].Before.Exists {
-			c.w.int(ttlLasting)
-			return
-		}
-	}
-	c.w.int(ttlAbsent)
-}
 
 func replyTTL(c *conn, s *step, res []graph.EditResult) {
 	ttl(c, res, s.n, 1_000_000)
@@ -181,6 +172,8 @@ func replyPExpireTime(c *conn, _ *step, res []graph.EditResult) { ttl(c, res, 0,
 func ttl(c *conn, res []graph.EditResult, since, each int64) {
 	b := res[0].Before
 	switch {
+	case onlyHash(res):
+		c.w.int(ttlLasting)
 	case !b.Exists:
 		c.w.int(ttlAbsent)
 	case b.ExpireAt == 0:

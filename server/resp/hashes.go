@@ -18,7 +18,7 @@ func (p *planner) hash(name []byte, none func(*conn, *step, []graph.EditResult))
 	case bad != "":
 		p.fail(bad)
 		return v, true
-	case !k.isHash:
+	case !k.isVertex:
 		p.look(k)
 		p.add(func(c *conn, s *step, res []graph.EditResult) {
 			if res[0].Before.Exists {
@@ -211,7 +211,7 @@ func (p *planner) fields(args [][]byte, none, reply func(*conn, *step, []graph.E
 	if done {
 		return
 	}
-	p.look(key{vertex: v, isHash: true})
+	p.metrics(v, counter.Look, true)
 	p.add(reply).n = int64(v.Type)
 }
 

@@ -21,24 +21,22 @@ const (
 // errKey is what Redis would take as a key and Liana does not.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
-// key is what the first argument of a command names: a counter of its own, or a vertex with
-// its metrics.
+// key is what the first argument of a command names. Every key can hold a number. A key that
+// also names a vertex has the metrics of that vertex as a hash. The two are independent, so
+// adding a vertex type to the schema does not affect any number.
 type key struct {
-	ref    graph.CounterRef // where it is no vertex
-	vertex graph.Vertex
-	isHash bool
+	ref      graph.CounterRef // of the number
+	vertex   graph.Vertex
+	isVertex bool
 }
 
-// key reads a key. "note:7" names vertex 7 where the schema has the type note; every other
-// text is a key of its own, "note:07" too.
+// key parses a key. "note:7" names vertex 7 if the schema has the type note; "note:07" does not.
 func (p *planner) key(b []byte) (key, string) {
 	if len(b) == 0 || len(b) > graph.MaxCounterKey {
 		return key{}, errKey
 	}
-	if v, ok := vertexOf(p.schema, b); ok {
-		return key{vertex: v, isHash: true}, ""
-	}
-	return key{ref: graph.CounterRef{Key: string(b)}}, ""
+	v, ok := vertexOf(p.schema, b)
+	return key{ref: graph.CounterRef{Key: string(b)}, vertex: v, isVertex: ok}, ""
 }
 
 func vertexOf(s *graph.Schema, b []byte) (graph.Vertex, bool) {
@@ -57,32 +55,28 @@ func vertexOf(s *graph.Schema, b []byte) (graph.Vertex, bool) {
 // number reads the key of a command on numbers.
 func (p *planner) number(b []byte) (graph.CounterRef, string) {
 	k, bad := p.key(b)
-	if bad == "" && k.isHash {
-		bad = errWrongType
-	}
 	return k.ref, bad
 }
 
 // look adds reads of all that a key holds.
 func (p *planner) look(k key) { p.all(k, counter.Look, true) }
 
-// all adds an edit of each counter of a key; derived ones only where asked for.
+// all adds an edit of the number of a key, followed by one for each of its metrics.
 func (p *planner) all(k key, kind counter.EditKind, derived bool) {
-	if !k.isHash {
-		p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: kind})
-		return
-	}
-	first := true
-	for _, m := range p.schema.Metrics(k.vertex.Type) {
-		if m.Derived && !derived {
-			continue
-		}
-		e := graph.CounterEdit{Counter: graph.CounterRef{Vertex: k.vertex, Metric: m.ID}, Kind: kind}
-		if first {
-			p.b.edit(e)
-		} else {
-			p.b.more(e)
-		}
-		first = false
+	p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: kind})
+	if k.isVertex {
+		p.metrics(k.vertex, kind, derived)
 	}
 }
+
+// metrics adds an edit of each metric of a vertex, including derived ones if derived is true.
+func (p *planner) metrics(v graph.Vertex, kind counter.EditKind, derived bool) {
+	for _, m := range p.schema.Metrics(v.Type) {
+		if derived || !m.Derived {
+			p.b.more(graph.CounterEdit{Counter: graph.CounterRef{Vertex: v, Metric: m.ID}, Kind: kind})
+		}
+	}
+}
+
+// onlyHash reports whether the results of planner.all show metrics but no number.
+func onlyHash(res []graph.EditResult) bool { return !res[0].Before.Exists && present(res[1:]) > 0 }

@@ -53,18 +53,16 @@ func planType(p *planner, args [][]byte) {
 		return
 	}
 	p.look(k)
-	s := p.add(replyType)
-	if s.text = "string"; k.isHash {
-		s.text = "hash"
-	}
+	p.add(replyType)
 }
 
-func replyType(c *conn, s *step, res []graph.EditResult) {
-	for i := range res {
-		if res[i].Before.Exists {
-			c.w.simple(s.text)
-			return
-		}
+func replyType(c *conn, _ *step, res []graph.EditResult) {
+	switch {
+	case res[0].Before.Exists:
+		c.w.simple("string")
+	case onlyHash(res):
+		c.w.simple("hash")
+	default:
+		c.w.simple("none")
 	}
-	c.w.simple("none")
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // transaction is what MULTI has gathered. All its keys have to lie in one slot: then it is
@@ -88,7 +89,7 @@ func planExec(p *planner, _ [][]byte) {
 	for _, args := range tx.queue {
 		p.again(args)
 	}
-	if !p.oneSlot(from) || len(p.b.edits)-from > maxEdits {
+	if !p.oneSlot(from) && !p.oneVertexKey(from) || len(p.b.edits)-from > maxEdits {
 		p.b.cutBack(steps, from)
 		p.from, p.cmd = from, p.c.server.catalog.byName["exec"]
 		p.fail(errCrossSlot)
@@ -105,4 +106,28 @@ func (p *planner) oneSlot(from int) bool {
 		}
 	}
 	return true
+}
+
+// oneVertexKey reports whether the edits from there on all belong to one key that names a vertex,
+// and store values in either its number or its hash. The two are in different slots, but
+// commands such as DEL and TTL address both and must remain usable in a transaction.
+func (p *planner) oneVertexKey(from int) bool {
+	var first graph.Vertex
+	var storesNumber, storesHash bool
+	for i, e := range p.b.edits[from:] {
+		v, ok, isNumber := e.Counter.Vertex, true, e.Counter.Key != ""
+		if isNumber {
+			v, ok = vertexOf(p.schema, []byte(e.Counter.Key))
+		}
+		if i == 0 {
+			first = v
+		}
+		if !ok || v != first {
+			return false
+		}
+		if e.Kind == counter.Add || e.Kind == counter.Put {
+			storesNumber, storesHash = storesNumber || isNumber, storesHash || !isNumber
+		}
+	}
+	return !storesNumber || !storesHash
 }

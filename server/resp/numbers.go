@@ -2,7 +2,6 @@ package resp
 
 import (
 	"math"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -71,28 +70,20 @@ func (p *planner) one(name []byte, kind counter.EditKind, reply func(*conn, *ste
 
 func planMGet(p *planner, args [][]byte) {
 	for _, a := range args[1:] {
-		k, bad := p.key(a)
+		ref, bad := p.number(a)
 		if bad != "" {
 			p.fail(bad)
 			return
 		}
-		if !k.isHash {
-			p.look(k)
-		}
+		p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Look})
 	}
-	p.add(replyMany).args = slices.Clone(args[1:])
+	p.add(replyMany)
 }
 
-// replyMany answers numbers; a key that holds a hash is as one that is not there.
 func replyMany(c *conn, s *step, res []graph.EditResult) {
-	c.w.array(len(s.args))
-	for _, a := range s.args {
-		if _, ok := vertexOf(c.b.schema, a); ok {
-			c.w.null()
-			continue
-		}
-		replyBefore(c, s, res)
-		res = res[1:]
+	c.w.array(len(res))
+	for i := range res {
+		replyBefore(c, s, res[i:])
 	}
 }
 

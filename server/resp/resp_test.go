@@ -47,7 +47,7 @@ func TestCommands(t *testing.T) {
 		{"HINCRBY note:7 views 9223372036854775807", "-" + errOverflow},
 		{"HINCRBY user:1 likes_received 1", "-ERR likes_received is derived from edges and cannot be written"}, {"HGET user:1 likes_received", "nil"},
 		{"DEL note:7 note:8", ":1"}, {"HGETALL note:7", "[]"}, {"TYPE note:7", "+none"},
-		{"GET note:7", "-" + errWrongType}, {"INCR note:7", "-" + errWrongType}, {"SET note:7 1", "-" + errWrongType},
+		{"GET note:7", "nil"}, {"INCR note:7", ":1"}, {"SET note:7 1", "+OK"},
 		{"INCR note:07", ":1"}, {"INCR note:x", ":1"}, {"INCR nosuch:7", ":1"}, {"INCR note:0", ":1"}, {"INCR note:18446744073709551615", ":1"},
 		{"HGET note:07 views", "-" + errWrongType}, {"HSET plain views 1", "-" + errNoVertex}, {"HGET plain views", "nil"}, {"HGETALL plain", "[]"}, {"HLEN plain", ":0"},
 		{"HMGET plain a b", "[nil nil]"}, {"HDEL plain a", ":0"},

@@ -25,7 +25,7 @@ import (
 
 // store is a Backend of one shard without a log: the counters of the state machine.
 type store struct {
-	schema *graph.Schema
+	schema atomic.Pointer[graph.Schema]
 
 	mu     sync.Mutex
 	state  *counter.State
@@ -47,7 +47,9 @@ func newStore(t testing.TB) *store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &store{schema: graph.DefaultSchema(), state: state}
+	s := &store{state: state}
+	s.schema.Store(graph.DefaultSchema())
+	return s
 }
 
 func (s *store) hook(set func()) {
@@ -56,7 +58,7 @@ func (s *store) hook(set func()) {
 	set()
 }
 
-func (s *store) Schema() *graph.Schema { return s.schema }
+func (s *store) Schema() *graph.Schema { return s.schema.Load() }
 func (s *store) Timeline() uint64      { return 7 }
 
 func refOf(c graph.CounterRef) counter.Ref {
@@ -80,7 +82,7 @@ func (s *store) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph
 	now := s.now()
 	for i, e := range es {
 		bounds := counter.Bounds{}
-		if def, ok := s.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
+		if def, ok := s.Schema().MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
 			bounds = counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64}
 		}
 		r, err := s.state.Edit(counter.Edit{
