@@ -161,6 +161,12 @@ func decodeMutations(n names, batch []*pb.Mutation) ([]graph.Mutation, error) {
 		if err != nil {
 			return nil, below(index("mutations", i), err)
 		}
+		if op == graph.OpDelete && m.GetTime() != 0 {
+			return nil, invalid(index("mutations", i)+".time", "0 with DELETE", "a DELETE removes the edge whatever its time; omit the time")
+		}
+		if op == graph.OpDelete && len(m.GetProperties()) > 0 {
+			return nil, invalid(index("mutations", i)+".properties", "none with DELETE", "a DELETE removes the whole edge; use UPDATE to remove properties")
+		}
 		props, err := graph.EncodeProps(m.GetProperties())
 		if err != nil {
 			return nil, below(index("mutations", i), err)

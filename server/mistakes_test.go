@@ -96,6 +96,8 @@ func makeMistakes(t *testing.T, r *rig) []mistake {
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
 		{"batch, id 0", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: 2}), "mutations[1].src_id"},
 		{"batch, properties", batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}), "mutations[0].properties"},
+		{"delete with a time", batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: 1, DstId: 2, Time: 5}), "mutations[1].time"},
+		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: 1, DstId: 2, Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
 		{"no dst_ids", has([]uint64{1}, nil), "dst_ids"},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"neither one nor pairs", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},

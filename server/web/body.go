@@ -45,8 +45,10 @@ func (d *Door) readBody(w http.ResponseWriter, r *http.Request) error {
 		return &refusal{http: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "the body cannot be read"}
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // from here on the connection is read to see its end
-	if !takes {
-		b = nil // means nothing
+	// Some HTTP libraries send an empty object with every request.
+	if content := bytes.TrimSpace(b); !takes && len(content) > 0 && string(content) != "{}" {
+		return &refusal{http: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,
+			message: "a " + r.Method + " request takes no body; put its fields in the query string"}
 	}
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil

@@ -1,7 +1,10 @@
 package web
 
 import (
+	"bytes"
 	"cmp"
+	"fmt"
+	"io"
 	"net/http"
 	"regexp"
 	"slices"
@@ -12,6 +15,7 @@ import (
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -111,8 +115,37 @@ func (rs routes) checkQuery(next runtime.HandlerFunc) runtime.HandlerFunc {
 				return
 			}
 		}
+		if err := rt.checkBody(r, params); err != nil {
+			write(w, http.StatusBadRequest, mistake(err.Error()))
+			return
+		}
 		next(w, r, params)
 	}
+}
+
+// checkBody rejects a body that contradicts the path. The gateway would ignore the body's value.
+func (rt route) checkBody(r *http.Request, params map[string]string) error {
+	if !rt.body || len(rt.path) == 0 {
+		return nil
+	}
+	var read bytes.Buffer
+	body := dynamicpb.NewMessage(rt.input)
+	if err := newMarshaler().NewDecoder(io.TeeReader(r.Body, &read)).Decode(body); err != nil {
+		return err
+	}
+	r.Body = io.NopCloser(&read)
+	for _, name := range rt.path {
+		value, set := protoreflect.ValueOfMessage(body), false
+		for part := range strings.SplitSeq(name, ".") {
+			m := value.Message()
+			field := m.Descriptor().Fields().ByName(protoreflect.Name(part))
+			value, set = m.Get(field), m.Has(field)
+		}
+		if set && value.String() != params[name] {
+			return fmt.Errorf("field %q differs between the path and the body; omit it from the body", name)
+		}
+	}
+	return nil
 }
 
 func queryOf(r *http.Request) (map[string][]string, error) {
