@@ -23,7 +23,7 @@ import (
 
 func TestSchemaAndStatus(t *testing.T) {
 	_, addr := startFake(t)
-	if out := must(t, "schema", "show", "--addr", addr); out != "vertex_types:\n  - name: user\n" {
+	if out := must(t, "schema", "show", "--addr", addr); out != graph.DefaultSchema().YAML() {
 		t.Errorf("got %q", out)
 	}
 	if s := asMessage(t, new(lianav1.GetSchemaResponse), "schema", "show", "--addr", addr); s.Version != 1 {

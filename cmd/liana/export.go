@@ -53,11 +53,14 @@ func (c *cli) exportEdgesCommand() *cobra.Command {
 	flags, kind := new(exportFlags), ""
 	cmd := &cobra.Command{
 		Use:   "edges",
-		Short: "Write all edges as CSV, JSON lines or Parquet",
+		Short: "Write all visible edges as CSV, JSON lines or Parquet",
 		Long: `Write all edges, by source vertex. CSV has the columns src,type,dst,time,properties:
 vertices as type:id, time in microseconds since 1970, properties as a JSON object.
 JSON lines hold one edge each, as the API's Edge. Parquet has the columns src_type,
 src_id, type, dst_type, dst_id, time and properties.
+
+An edge of a symmetric type appears once, with the smaller id as its source. The edges of
+hidden vertices are not exported; only a backup keeps them.
 ` + exportText,
 		Example: `  liana export edges --output edges.csv
   liana export edges --type like --format parquet --output likes.parquet
@@ -157,6 +160,14 @@ func writeWhole(name string, fill func(w io.Writer) error) (err error) {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
 	if err := os.Rename(f.Name(), name); err != nil {
+		return fmt.Errorf("writing %s: %w", name, err)
+	}
+	// The new name survives a power loss only after the directory is synced.
+	dir, err := os.Open(filepath.Dir(name))
+	if err == nil {
+		err = errors.Join(dir.Sync(), dir.Close())
+	}
+	if err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
 	return nil

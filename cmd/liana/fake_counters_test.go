@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -109,7 +110,7 @@ func (f *fakeServer) Delete(_ context.Context, r *lianav1.DeleteCounterRequest) 
 }
 
 func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lianav1.GetSchemaResponse, error) {
-	return &lianav1.GetSchemaResponse{Yaml: "vertex_types:\n  - name: user\n", Version: 1}, nil
+	return &lianav1.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML(), Version: 1}, nil
 }
 
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {

@@ -38,7 +38,9 @@ type fakeServer struct {
 	received int    // mutations that came in
 	pageCap  int    // edges in a page at most, as if cut by bytes
 	cluster  string
-	check    []*lianav1.CheckResponse
+	// states holds the vertices that are not plain, by type:id.
+	states map[string]lianav1.VertexState
+	check  []*lianav1.CheckResponse
 	// wholeCluster is what the last check asked for.
 	wholeCluster bool
 	last         map[string]any        // the newest request of some calls
@@ -65,7 +67,7 @@ var fakeEnds = map[string][2]string{"like": {"user", "note"}, "follow": {"user",
 func startFake(t *testing.T) (*fakeServer, string) {
 	t.Helper()
 	f := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, counters: map[string]*lianav1.Counter{},
-		pageCap: maxPageSize, cluster: "c1", last: map[string]any{}}
+		pageCap: maxPageSize, cluster: "c1", last: map[string]any{}, states: map[string]lianav1.VertexState{}}
 	return f, f.serve(t)
 }
 
@@ -221,8 +223,9 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	answer := &lianav1.HasEdgesResponse{Token: f.token()}
-	for _, dst := range r.GetDstIds() {
-		answer.Exists = append(answer.Exists, f.edges[edgeKey{r.GetType(), r.GetSrcIds()[0], dst}] != nil)
+	for i, dst := range r.GetDstIds() {
+		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
+		answer.Exists = append(answer.Exists, f.edges[edgeKey{r.GetType(), src, dst}] != nil)
 	}
 	return answer, nil
 }

@@ -147,7 +147,7 @@ func migrate(t *testing.T, n int, write func(add bool, user, note int) error, ad
 	began := time.Now()
 	// While both sides are written: likes taken back in the moment of their import are
 	// there again; those are repaired.
-	v := verifyJSON(t, 0, append(verifies, "--full", "--repair")...)
+	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(began), v)
 	stop()
 	if v = verifyJSON(t, 0, append(verifies, "--full")...); v.Source != v.Liana || v.Source < uint64(n)/2 {

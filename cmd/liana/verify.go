@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -15,6 +17,8 @@ import (
 type verifyFlags struct {
 	full       bool
 	repair     bool
+	dryRun     bool
+	saveDir    string
 	samples    int
 	tolerance  time.Duration
 	duplicates string
@@ -25,13 +29,19 @@ func (f *verifyFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.full, "full", false, "compare every edge, both ways, instead of samples")
 	flags.BoolVar(&f.repair, "repair", false, "change the edges of Liana that still differ to what the source has")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "with --repair: show what would change, and change nothing")
+	flags.StringVar(&f.saveDir, "save-dir", "", "with --repair: directory in which edges are saved before they are deleted or overwritten (default: the current one)")
 	flags.IntVar(&f.samples, "samples", 1000, "how many edges are drawn without --full")
 	flags.DurationVar(&f.tolerance, "tolerance", time.Second, "by how much times may differ")
 	flags.StringVar(&f.duplicates, "duplicates", "first", "of several rows of one edge, the one that counts: first, or last")
 	flags.IntVar(&f.shown, "limit", 100, "differences to show; all are counted")
+	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
 func (f *verifyFlags) check() error {
+	if !f.repair && (f.dryRun || f.saveDir != "") {
+		return usagef("--dry-run and --save-dir require --repair")
+	}
 	if f.duplicates != "first" && f.duplicates != "last" {
 		return usagef("--duplicates: want first or last, got %q", f.duplicates)
 	}
@@ -56,6 +66,12 @@ the source had and that are not found there again are told, and stay: their rows
 deleted, or have ids with leading zeros (007), which cannot be looked up. The source speaks
 for all edges of the type: do not repair where some came from elsewhere. Where more than
 10,000 differ, nothing is repaired.
+
+Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
+and prints the command that imports them again. --repair --dry-run changes nothing.
+
+For a symmetric type, a row in either direction stands for the edge. Edges of vertices that
+are hidden, or are being hidden, restored or deleted, are neither compared nor repaired.
 
 Exit codes: 0 no difference, 1 differences found, 2 could not compare.`
 
@@ -109,7 +125,8 @@ func (c *cli) verifyRedisCommand() *cobra.Command {
 		Long: "Compare keys of a Redis with the edges and counters of Liana. The keys are told as in\n\"import redis\". Counters are all compared, with --full.\n\n" +
 			verifyText,
 		Example: `  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
-  liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' --counter 'views:{note}=note:views' --full`,
+  liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' --counter 'views:{note}=note:views' --full
+  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note' --full --repair --dry-run`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := flags.verifyFlags.check(); err != nil {
@@ -117,6 +134,12 @@ func (c *cli) verifyRedisCommand() *cobra.Command {
 			}
 			if err := flags.keyFlags.check(time.Now()); err != nil {
 				return err
+			}
+			if !flags.full && !slices.ContainsFunc(flags.keys, func(k *keyMapping) bool { return k.edges != nil }) {
+				return usagef("counters are not sampled: add --full to compare them")
+			}
+			if !flags.full && slices.ContainsFunc(flags.keys, func(k *keyMapping) bool { return k.edges == nil }) {
+				c.complain("warning: counters are not sampled: add --full to compare them")
 			}
 			keys, err := c.openKeys(cmd.Context(), args[0], &flags.keyFlags)
 			if err != nil {
@@ -161,6 +184,14 @@ type verdict struct {
 	Repaired  uint64       `json:"repaired"`
 	Different uint64       `json:"different"`
 	Shown     []difference `json:"differences"`
+	// Edges of the source that were not compared because one of their vertices is inactive.
+	Skipped uint64 `json:"skipped_edges"`
+	// Counts that were not compared because their lists are longer than maxNeighbors.
+	SkippedCounts uint64 `json:"skipped_counts"`
+	// What a repair would change; set only by --dry-run.
+	Plan *repairPlan `json:"plan,omitempty"`
+	// Files with the edges that the repair deleted or overwrote.
+	Saved []string `json:"saved_files,omitempty"`
 }
 
 func (c *cli) verify(cmd *cobra.Command, flags *verifyFlags, side otherSide, kinds []*mapping, counters *counterLoader) error {
@@ -171,13 +202,11 @@ func (c *cli) verify(cmd *cobra.Command, flags *verifyFlags, side otherSide, kin
 	if v.client, err = c.graph(); err != nil {
 		return err
 	}
-	for _, m := range kinds {
-		if err := c.probe(ctx, v.client, m); err != nil {
-			return &exitError{exitNotChecked, err}
-		}
-		v.addKind(m)
+	if err := v.addKinds(ctx, kinds); err != nil {
+		return &exitError{exitNotChecked, err}
 	}
 	v.calls = &loader{timeout: c.timeout, retryFor: defaultRetryFor}
+	v.inactive = &inactiveVertices{client: v.client, calls: v.calls}
 	if flags.full {
 		err = v.compareAll(ctx, c.stallLimit(cmd, exportStall))
 	} else {
@@ -191,6 +220,32 @@ func (c *cli) verify(cmd *cobra.Command, flags *verifyFlags, side otherSide, kin
 	}
 	if v.verdict.Different > 0 {
 		return &exitError{code: exitFaults}
+	}
+	return nil
+}
+
+// addKinds checks the edge types to compare against the schema, and notes which are symmetric.
+func (v *verification) addKinds(ctx context.Context, kinds []*mapping) error {
+	response, err := ask(ctx, v.cli, v.admin, lianav1.AdminClient.GetSchema, new(lianav1.GetSchemaRequest))
+	if err != nil {
+		return err
+	}
+	// An option that this client does not know could change what counts as a difference.
+	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
+	if err != nil {
+		return fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
+	}
+	for _, m := range kinds {
+		if err := v.probe(ctx, v.client, m); err != nil {
+			return err
+		}
+		def, ok := schema.EdgeType(m.Type)
+		if !ok {
+			return fmt.Errorf("edge type %q was added to the schema just now; run the command again", m.Type)
+		}
+		if v.kind(m) < 0 {
+			v.kinds = append(v.kinds, comparedType{m, def.Symmetric})
+		}
 	}
 	return nil
 }
@@ -229,6 +284,15 @@ func (v verdict) print(w io.Writer) {
 		fmt.Fprintf(w, "; %d rows of the source are no edges", v.Rejected)
 	}
 	fmt.Fprintln(w)
+	if v.Skipped > 0 {
+		fmt.Fprintf(w, "not compared: %d edges of vertices that are hidden, or are being hidden, restored or deleted\n", v.Skipped)
+	}
+	if v.SkippedCounts > 0 {
+		fmt.Fprintf(w, "not compared: %d counts of lists with more than %d edges; use --full\n", v.SkippedCounts, maxNeighbors)
+	}
+	if p := v.Plan; p != nil {
+		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %d edges\n", p.Add, p.Update, p.Delete)
+	}
 }
 
 // otherSide is what Liana is compared with.
@@ -241,6 +305,9 @@ type otherSide interface {
 	look(ctx context.Context, m *mapping, edges []edgeID) (rowReader, error)
 	// count is how many edges a vertex has now, or false where that is not cheap to say.
 	count(ctx context.Context, m *mapping, d lianav1.Direction, id uint64) (n uint64, known bool, err error)
+	// neighbors returns the ids at the other ends of a list whose count is known. It may stop
+	// after limit ids, and may repeat some.
+	neighbors(ctx context.Context, m *mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
 	// unknownTime is what rows without a time have in its place.
 	unknownTime() int64
 }

@@ -18,7 +18,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 	edge(5, 1).Time, edge(5, 1).Properties = 5e6, map[string]string{"device": "phone"}
 	delete(f.edges, edgeKey{"like", 6, 2})
 	f.put("like", 8, 1, 5e6, nil)
-	repair := redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair")...)
+	repair := redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)
 	if v := verifyJSON(t, 0, repair...); v.Repaired != 3 {
 		t.Errorf("got %+v", v)
 	}
@@ -33,7 +33,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 	}
 
 	// Members of likes:007 were read, but are not found under the key likes:7.
-	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair")...)
+	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
 	v := verifyJSON(t, exitFaults, samples...)
 	if edge(7, 1) == nil || edge(7, 2) == nil || v.Shown[0].Source != "not found again" {
 		t.Errorf("edges of an id with leading zeros: %v %v, %+v", edge(7, 1), edge(7, 2), v)
@@ -57,7 +57,7 @@ func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
 	for i := range uint64(maxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
-	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")...)
+	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
 	r.expect(t, exitFaults, "nothing is repaired")
 	if got := f.size(); got != maxSuspects+1 {
 		t.Errorf("%d edges are left of %d", got, maxSuspects+1)
@@ -66,7 +66,7 @@ func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
 
 func TestRemedies(t *testing.T) {
 	id := edgeID{0, 1, 2}
-	v := &verification{kinds: []*mapping{{Type: "like"}}, had: map[edgeID]bool{}}
+	v := &verification{kinds: []comparedType{{mapping: &mapping{Type: "like"}}}, had: map[edgeID]bool{}}
 	row := func() *sourceEdge {
 		return &sourceEdge{fact{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
 	}
@@ -104,7 +104,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	for user := uint64(5); user <= 8; user++ {
 		f.put("like", user, 1, 100e6, nil)
 	}
-	v := verifyJSON(t, exitFaults, redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair")...)...)
+	v := verifyJSON(t, exitFaults, redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
 	for user := uint64(5); user <= 7; user++ {
 		if f.edges[edgeKey{"like", user, 1}] == nil {
 			t.Errorf("the like of user %d, which the Redis has, was deleted: %+v", user, v)
@@ -112,5 +112,27 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	}
 	if f.edges[edgeKey{"like", 8, 1}] != nil {
 		t.Error("an edge that the source never had is still there")
+	}
+}
+
+// Edges of inactive vertices are neither added again nor counted toward the limit of a repair.
+func TestRepairSkipsInactiveVertices(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likers:1", maxSuspects+1)
+	s.run("SADD likers:2 1 2 3 4")
+	f, addr := startFake(t)
+	f.mu.Lock()
+	f.states = map[string]lianav1.VertexState{
+		"note:1": lianav1.VertexState_VERTEX_HIDDEN, "user:1": lianav1.VertexState_VERTEX_HIDING,
+		"user:2": lianav1.VertexState_VERTEX_RESTORING, "user:3": lianav1.VertexState_VERTEX_DELETING,
+	}
+	f.mu.Unlock()
+	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
+	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != maxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
+		t.Errorf("got %+v and %d edges", v, f.size())
+	}
+	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
+		t.Errorf("sampled: got %+v", v)
 	}
 }

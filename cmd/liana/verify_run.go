@@ -26,8 +26,9 @@ type verification struct {
 	client   lianav1.GraphClient
 	counters *counterLoader
 	calls    *loader // for calls that are repeated while the server is away
+	inactive *inactiveVertices
 	// The edge types that are compared, each once.
-	kinds   []*mapping
+	kinds   []comparedType
 	verdict verdict
 	// What differed so far, to be looked at again; at most maxSuspects.
 	suspects []edgeID
@@ -47,14 +48,27 @@ const (
 	lookPause = 500 * time.Millisecond
 )
 
-func (v *verification) addKind(m *mapping) {
-	if v.kind(m) < 0 {
-		v.kinds = append(v.kinds, m)
+// comparedType is an edge type that is compared.
+type comparedType struct {
+	*mapping
+	symmetric bool
+}
+
+// identify names an edge as an export does: a symmetric edge has the smaller id as its source.
+func (v *verification) identify(kind, src, dst uint64) edgeID {
+	if v.kinds[kind].symmetric && src > dst {
+		src, dst = dst, src
 	}
+	return edgeID{kind, src, dst}
+}
+
+func (v *verification) endpoints(id edgeID) []vertexID {
+	m := v.kinds[id.kind]
+	return []vertexID{{m.From, id.src}, {m.To, id.dst}}
 }
 
 func (v *verification) kind(m *mapping) int {
-	return slices.IndexFunc(v.kinds, func(k *mapping) bool { return k.Type == m.Type })
+	return slices.IndexFunc(v.kinds, func(k comparedType) bool { return k.Type == m.Type })
 }
 
 // read hands the facts of rows to each. Counters are compared on the way.
@@ -85,15 +99,16 @@ func (v *verification) read(ctx context.Context, rows rowReader, each func(fact,
 			continue
 		}
 		m := new(lianav1.Mutation)
-		if err := row.mapping.apply(m, row.fields); err != nil {
+		err = row.mapping.apply(m, row.fields)
+		id := v.identify(uint64(v.kind(row.mapping)), m.SrcId, m.DstId)
+		if err != nil || v.kinds[id.kind].symmetric && id.src == id.dst { // a symmetric type has no loops
 			v.verdict.Rejected++
-			id := edgeID{uint64(v.kind(row.mapping)), m.SrcId, m.DstId}
 			if _, suspect := v.had[id]; suspect {
 				v.had[id] = true // the source has it, whatever an import makes of its time
 			}
 			continue
 		}
-		f := fact{edgeID: edgeID{uint64(v.kind(row.mapping)), m.SrcId, m.DstId}, time: m.Time}
+		f := fact{edgeID: id, time: m.Time}
 		if m.Time == v.side.unknownTime() {
 			f.time = 0
 		}
@@ -142,7 +157,7 @@ func (v *verification) compareAll(ctx context.Context, stall time.Duration) erro
 	if err != nil {
 		return err
 	}
-	if err := v.merge(a, b); err != nil {
+	if err := v.merge(ctx, a, b); err != nil {
 		return err
 	}
 	return v.lookAgain(ctx)
@@ -153,7 +168,8 @@ func factOf(kind uint64, e *lianav1.Edge) fact {
 }
 
 // merge walks through both sides in the order of edges.
-func (v *verification) merge(source, own *factMerger) error {
+func (v *verification) merge(ctx context.Context, source, own *factMerger) error {
+	var missing []edgeID
 	a, errA := source.next()
 	b, errB := own.next()
 	for errA == nil || errB == nil {
@@ -168,7 +184,12 @@ func (v *verification) merge(source, own *factMerger) error {
 		}
 		switch {
 		case order < 0:
-			v.suspect(a.edgeID, true)
+			if missing = append(missing, a.edgeID); len(missing) == lookupBatch {
+				if err := v.suspectMissing(ctx, missing); err != nil {
+					return err
+				}
+				missing = missing[:0]
+			}
 		case order > 0:
 			v.suspect(b.edgeID, false)
 		case v.differ(a, b) != "":
@@ -187,6 +208,22 @@ func (v *verification) merge(source, own *factMerger) error {
 		if !errors.Is(err, io.EOF) {
 			return err
 		}
+	}
+	return v.suspectMissing(ctx, missing)
+}
+
+// suspectMissing notes edges that the export lacks. It skips those of inactive vertices first,
+// because one hidden vertex can have more than maxSuspects edges.
+func (v *verification) suspectMissing(ctx context.Context, ids []edgeID) (err error) {
+	all := len(ids)
+	if v.more > 0 { // The comparison has failed already, so further lookups are not worth their cost.
+		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
+	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
+		return err
+	}
+	v.verdict.Skipped += uint64(all - len(ids))
+	for _, id := range ids {
+		v.suspect(id, true)
 	}
 	return nil
 }
@@ -217,6 +254,7 @@ func (v *verification) differ(source, own fact) string {
 type dispute struct {
 	difference
 	id     edgeID
+	own    *lianav1.Edge // nil if Liana does not have the edge
 	remedy *lianav1.Mutation
 }
 
@@ -228,16 +266,17 @@ func (v *verification) lookAgain(ctx context.Context) error {
 	if v.flags.repair && !repair {
 		v.complain("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", maxSuspects)
 	}
-	first := len(v.suspects)
-	found, err := v.disputes(ctx)
-	v.verdict.Settled += uint64(first - len(found))
+	found, settled, err := v.disputes(ctx)
+	v.verdict.Settled += settled
+	if repair && v.flags.dryRun {
+		v.verdict.Plan, repair = planRepair(found), false
+	}
 	hasRemedy := func(d dispute) bool { return d.remedy != nil }
 	for attempt := 0; repair && err == nil && slices.ContainsFunc(found, hasRemedy) && attempt < looks; attempt++ {
-		before := len(found)
 		if err = v.repair(ctx, found); err == nil {
-			found, err = v.disputes(ctx)
+			found, settled, err = v.disputes(ctx)
+			v.verdict.Repaired += settled
 		}
-		v.verdict.Repaired += uint64(max(before-len(found), 0))
 	}
 	if err != nil {
 		return err
@@ -250,47 +289,37 @@ func (v *verification) lookAgain(ctx context.Context) error {
 }
 
 // disputes looks at the suspects until both sides agree or they have been looked at often
-// enough.
-func (v *verification) disputes(ctx context.Context) (found []dispute, err error) {
+// enough. It returns those that still differ, and the number on which the sides now agree.
+func (v *verification) disputes(ctx context.Context) (found []dispute, agreed uint64, err error) {
 	for look := 1; look <= looks && len(v.suspects) > 0; look++ {
 		if look > 1 {
 			if err := wait(ctx, lookPause); err != nil {
-				return nil, err
+				return nil, 0, err
 			}
 		}
 		found = nil
-		for part := range slices.Chunk(v.suspects, 200) {
+		for part := range slices.Chunk(v.suspects, lookupBatch) {
 			some, err := v.look(ctx, part)
 			if err != nil {
-				return nil, err
+				return nil, 0, err
 			}
+			agreed += uint64(len(part) - len(some))
 			found = append(found, some...)
+		}
+		if look == looks {
+			all := len(found)
+			found, err = withoutInactive(ctx, v.inactive, found, func(d dispute) []vertexID { return v.endpoints(d.id) })
+			if err != nil {
+				return nil, 0, err
+			}
+			v.verdict.Skipped += uint64(all - len(found))
 		}
 		v.suspects = nil
 		for _, d := range found {
 			v.suspects = append(v.suspects, d.id)
 		}
 	}
-	return found, nil
-}
-
-// repair brings Liana to the source's side.
-func (v *verification) repair(ctx context.Context, found []dispute) error {
-	for part := range slices.Chunk(found, 1000) {
-		request := new(lianav1.MutateEdgesRequest)
-		for _, d := range part {
-			if d.remedy != nil {
-				request.Mutations = append(request.Mutations, d.remedy)
-			}
-		}
-		if len(request.Mutations) == 0 {
-			continue
-		}
-		if _, err := again(ctx, v.calls, v.client.MutateEdges, request); err != nil {
-			return err
-		}
-	}
-	return nil
+	return found, agreed, nil
 }
 
 func (v *verification) tell(d difference) {
@@ -304,27 +333,32 @@ func (v *verification) tell(d difference) {
 func (v *verification) look(ctx context.Context, ids []edgeID) ([]dispute, error) {
 	own := make([]*lianav1.Edge, len(ids))
 	work, inner := errgroup.WithContext(ctx)
-	work.SetLimit(16)
+	work.SetLimit(lookupCalls)
 	for i, id := range ids {
 		work.Go(func() (err error) { own[i], err = v.get(inner, id); return err })
 	}
 	if err := work.Wait(); err != nil {
 		return nil, err
 	}
-	source := make(map[edgeID]*sourceEdge)
+	// Rejected rows were counted when they were first read.
+	defer func(n uint64) { v.verdict.Rejected = n }(v.verdict.Rejected)
+	source := make(map[edgeID][]*sourceEdge)
 	for kind, m := range v.kinds {
 		of := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.kind != uint64(kind) })
 		if len(of) == 0 {
 			continue
 		}
-		rows, err := v.side.look(ctx, m, of)
+		if m.symmetric {
+			for _, id := range slices.Clone(of) {
+				of = append(of, edgeID{id.kind, id.dst, id.src})
+			}
+		}
+		rows, err := v.side.look(ctx, m.mapping, of)
 		if err != nil {
 			return nil, err
 		}
 		err = v.read(ctx, rows, func(f fact, row *lianav1.Mutation) error {
-			if _, known := source[f.edgeID]; !known || v.flags.duplicates == "last" {
-				source[f.edgeID] = &sourceEdge{f, row}
-			}
+			source[f.edgeID] = append(source[f.edgeID], &sourceEdge{f, row})
 			return nil
 		})
 		if err != nil {
@@ -333,11 +367,29 @@ func (v *verification) look(ctx context.Context, ids []edgeID) ([]dispute, error
 	}
 	var out []dispute
 	for i, id := range ids {
-		if d := v.judge(id, source[id], own[i]); d != nil {
-			out = append(out, dispute{*d, id, v.remedy(id, source[id], own[i])})
+		row := v.chooseRow(source[id], own[i])
+		if d := v.judge(id, row, own[i]); d != nil {
+			out = append(out, dispute{*d, id, own[i], v.remedy(id, row, own[i])})
 		}
 	}
 	return out, nil
+}
+
+// chooseRow returns the row of an edge that --duplicates selects, or nil if there is none. If a
+// symmetric edge has rows in both directions, Liana may agree with either: Redis has no order
+// that would say which one an import read first.
+func (v *verification) chooseRow(rows []*sourceEdge, own *lianav1.Edge) *sourceEdge {
+	if len(rows) == 0 {
+		return nil
+	}
+	if v.flags.duplicates == "last" {
+		slices.Reverse(rows)
+	}
+	i := slices.IndexFunc(rows, func(r *sourceEdge) bool { return r.row.SrcId != rows[0].row.SrcId })
+	if i >= 0 && own != nil && v.differ(rows[i].fact, factOf(rows[i].kind, own)) == "" {
+		return rows[i]
+	}
+	return rows[0]
 }
 
 // sourceEdge is an edge as the source has it, and as an import would send it.

@@ -46,13 +46,23 @@ func (o *tableOrigin) look(ctx context.Context, _ *mapping, edges []edgeID) (row
 	return o.these(rows), err
 }
 
-func (o *tableOrigin) count(ctx context.Context, _ *mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
-	here, there := o.column("src"), o.column("dst")
+// listColumns returns the columns with the owner of a list and with its neighbors.
+func (o *tableOrigin) listColumns(d lianav1.Direction) (owner, neighbor int) {
 	if d == lianav1.Direction_IN {
-		here, there = there, here
+		return o.column("dst"), o.column("src")
 	}
-	n, err := o.Count(ctx, there, here, id)
+	return o.column("src"), o.column("dst")
+}
+
+func (o *tableOrigin) count(ctx context.Context, _ *mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
+	owner, neighbor := o.listColumns(d)
+	n, err := o.Count(ctx, neighbor, owner, id)
 	return n, true, err
+}
+
+func (o *tableOrigin) neighbors(ctx context.Context, _ *mapping, d lianav1.Direction, id uint64, limit int) ([]string, error) {
+	owner, neighbor := o.listColumns(d)
+	return o.Distinct(ctx, neighbor, owner, id, limit)
 }
 
 func (o *keyOrigin) unknownTime() int64 { return o.flags.instead }
@@ -89,8 +99,8 @@ func (o *keyOrigin) look(ctx context.Context, m *mapping, edges []edgeID) (rowRe
 	return &keyRows{flags: o.flags, reader: &items}, err
 }
 
-// count is known where one pattern alone has the vertex's edges.
-func (o *keyOrigin) count(ctx context.Context, m *mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
+// listKey returns the key that holds a list, or false unless exactly one countable key does.
+func (o *keyOrigin) listKey(m *mapping, d lianav1.Direction, id uint64) (kind rediskeys.Kind, name string, ok bool) {
 	var keys []*keyMapping
 	for _, key := range o.flags.keys {
 		if key.edges != nil && key.edges.Type == m.Type {
@@ -98,9 +108,22 @@ func (o *keyOrigin) count(ctx context.Context, m *mapping, d lianav1.Direction, 
 		}
 	}
 	if len(keys) != 1 || keys[0].inbound != (d == lianav1.Direction_IN) || keys[0].Kind == rediskeys.Bitmap {
+		return kind, "", false
+	}
+	name, _ = keys[0].key(edgeID{src: id, dst: id})
+	return keys[0].Kind, name, true
+}
+
+func (o *keyOrigin) count(ctx context.Context, m *mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
+	kind, name, ok := o.listKey(m, d, id)
+	if !ok {
 		return 0, false, nil
 	}
-	name, _ := keys[0].key(edgeID{src: id, dst: id})
-	n, err := o.source.Size(ctx, keys[0].Kind, name)
+	n, err := o.source.Size(ctx, kind, name)
 	return n, true, err
+}
+
+func (o *keyOrigin) neighbors(ctx context.Context, m *mapping, d lianav1.Direction, id uint64, limit int) ([]string, error) {
+	kind, name, _ := o.listKey(m, d, id)
+	return o.source.Scan(ctx, kind, name, limit)
 }

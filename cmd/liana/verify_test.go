@@ -57,7 +57,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			if v.Different != 3 || !slices.Equal(v.Shown, want) {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Repaired != 3 || v.Different != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir", t.TempDir())...); v.Repaired != 3 || v.Different != 0 {
 				t.Errorf("got %+v", v)
 			}
 			if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != n || v.Liana != n || v.Settled != 0 {
@@ -146,4 +146,13 @@ func TestFactsAreSorted(t *testing.T) {
 			t.Errorf("%d edges are missing", len(want))
 		}
 	}
+}
+
+func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likers:1", maxNeighbors+1)
+	_, addr := startFake(t)
+	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
+	wantOutput(t, exitFaults, "not compared: 1 counts", verify...)
 }

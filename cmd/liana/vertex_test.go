@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -18,6 +19,9 @@ func (f *fakeServer) DeleteVertex(_ context.Context, r *lianav1.DeleteVertexRequ
 
 func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest) (*lianav1.VertexJob, error) {
 	f.keep("hide vertex", r)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.states[vertexText(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_HIDING, Total: 7}, nil
 }
 
@@ -28,7 +32,10 @@ func (f *fakeServer) RestoreVertex(_ context.Context, r *lianav1.RestoreVertexRe
 
 func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequest) (*lianav1.VertexJob, error) {
 	f.keep("vertex job", r)
-	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_HIDDEN, Total: 7, Done: 7}, nil
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	state := cmp.Or(f.states[vertexText(r.Vertex)], lianav1.VertexState_VERTEX_PLAIN)
+	return &lianav1.VertexJob{Vertex: r.Vertex, State: state, Total: 7, Done: 7}, nil
 }
 
 func (f *fakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*lianav1.ListJobsResponse, error) {

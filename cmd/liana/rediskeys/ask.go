@@ -96,6 +96,24 @@ func (s *Source) Size(ctx context.Context, kind Kind, key string) (uint64, error
 	return uint64(n.Val()), nil
 }
 
+// Scan returns the members of one key. It reads in small steps, and stops once it has at least
+// limit members. As with SSCAN, a member can appear more than once.
+func (s *Source) Scan(ctx context.Context, kind Kind, key string, limit int) ([]string, error) {
+	var names []string
+	for v := (&value{key: key}); ; {
+		err := s.read(ctx, []Pattern{{Kind: kind}}, []*value{v})
+		if err = errors.Join(err, v.err); err != nil {
+			return nil, fmt.Errorf("reading the members of %s: %w", key, err)
+		}
+		for _, m := range v.members {
+			names = append(names, m.name)
+		}
+		if v.cursor == 0 || len(names) >= limit {
+			return names, nil
+		}
+	}
+}
+
 // Sample returns about n members of random keys. Where few keys fit a pattern, it finds fewer.
 func (s *Source) Sample(ctx context.Context, patterns []Pattern, n int) (Items, error) {
 	const ofEach = 3 // members of one key at most

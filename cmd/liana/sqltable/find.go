@@ -2,6 +2,7 @@ package sqltable
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"math"
@@ -52,6 +53,22 @@ func (t *Table) Count(ctx context.Context, different, where int, value uint64) (
 		return 0, fmt.Errorf("counting in table %s: %w", t.name, err)
 	}
 	return strconv.ParseUint(text, 10, 64)
+}
+
+// Distinct returns up to limit of the values that Count counts, as text.
+func (t *Table) Distinct(ctx context.Context, different, where int, value uint64, limit int) ([]string, error) {
+	arg, holds, err := t.number(where, value)
+	if err != nil || !holds {
+		return nil, err
+	}
+	var values []string
+	each := func(row []sql.RawBytes) error { values = append(values, string(row[0])); return nil }
+	statement := fmt.Sprintf("SELECT DISTINCT %[1]s FROM %[2]s WHERE %[3]s = %[4]s AND %[1]s IS NOT NULL LIMIT %[5]d",
+		t.names[different], t.from(), t.names[where], t.db.parameter(1), limit)
+	if err := t.db.query(ctx, func() { values = nil }, each, statement, arg); err != nil {
+		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
+	}
+	return values, nil
 }
 
 // number is an argument to compare a column with, or false where the column cannot hold the
