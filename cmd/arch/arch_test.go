@@ -31,6 +31,7 @@ type layer struct {
 var layers = []layer{
 	{"edgelist", nil},
 	{"kv", nil},
+	{"kv/localpath", nil},
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/pebblekv", []string{"kv"}},
 	{"kv/shard", []string{"kv"}},

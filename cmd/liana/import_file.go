@@ -60,6 +60,9 @@ answered then counts as already there. The progress file goes when all is done.`
 }
 
 func (c *cli) importFile(cmd *cobra.Command, name string, flags *fileFlags) error {
+	if name == "-" && flags.progressFile != "" {
+		return usagef("--progress-file: an import from the standard input cannot be resumed; import a file instead")
+	}
 	file, err := openImport(name, c.stdin, flags.gzip)
 	if err != nil {
 		return err

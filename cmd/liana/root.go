@@ -90,8 +90,8 @@ skipped rows.`,
   liana edge list note:7 like --in --limit 10`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if err := errors.Join(c.checkRootFlags(), cmd.ValidateFlagGroups()); err != nil {
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			if err := errors.Join(c.checkRootFlags(), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
 			c.started = true
@@ -123,6 +123,9 @@ skipped rows.`,
 func (c *cli) checkRootFlags() error {
 	if c.format != "table" && c.format != "json" {
 		return usagef("-o: want table or json, got %q", c.format)
+	}
+	if strings.Contains(c.addr, "@") {
+		return usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
 	}
 	if c.timeout <= 0 {
 		return usagef("--timeout: want a duration above 0, such as 10s, got %s", c.timeout)

@@ -30,6 +30,9 @@ func (f *secureFlags) register(flags *pflag.FlagSet) {
 // credentials are for the connection to addr, on which key is sent.
 func (f *secureFlags) credentials(addr string, key apiKey) (credentials.TransportCredentials, error) {
 	ca, cert, certKey := cmp.Or(f.ca, os.Getenv("LIANA_CA")), cmp.Or(f.cert, os.Getenv("LIANA_CERT")), cmp.Or(f.key, os.Getenv("LIANA_CERT_KEY"))
+	if f.key != "" && cert == "" {
+		return nil, usagef("--cert-key requires --cert")
+	}
 	if !f.tls && ca == "" && cert == "" {
 		if host, _, err := net.SplitHostPort(addr); key != "" && !f.insecure && (err != nil || !auth.Loopback(host)) {
 			return nil, usagef("--addr: %s is another machine, and everybody on the way could read the API key: add --ca FILE or --tls, or --insecure", addr)

@@ -6,11 +6,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/target"
 	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/kv/localpath"
 )
 
 // config is what all commands share.
@@ -73,6 +75,13 @@ func (c *config) validate() (workload.IDs, error) {
 		if !slices.Contains(target.Names(), name) {
 			return workload.IDs{}, fmt.Errorf("--targets: %q is none of %v", name, target.Names())
 		}
+	}
+	if strings.Contains(c.liana.Addr, "@") {
+		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
+	}
+	err := errors.Join(localpath.Check("--work-dir", c.workDir), localpath.Check("--html", c.html), localpath.Check("--lianad", c.liana.Binary))
+	if err != nil {
+		return workload.IDs{}, err
 	}
 	binary, err := filepath.Abs(c.liana.Binary)
 	if err != nil {

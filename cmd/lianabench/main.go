@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/server/auth"
 )
 
 func main() {
@@ -20,7 +22,7 @@ func main() {
 	err := newRoot().ExecuteContext(ctx)
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "lianabench:", err)
+		fmt.Fprintln(os.Stderr, "lianabench:", auth.Veil(err.Error()))
 		os.Exit(1)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/localpath"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/peer"
@@ -225,6 +226,9 @@ func (l listsConfig) options() edgelist.Options {
 
 // validate names every field that is wrong, by its YAML name.
 func (c config) validate() error {
+	if err := c.validateLocations(); err != nil {
+		return err
+	}
 	var errs []error
 	add := func(wrong bool, format string, args ...any) {
 		if wrong {
@@ -351,6 +355,9 @@ func (f *flags) load() (config, error) {
 }
 
 func readFile(path string, c *config) error {
+	if err := localpath.Check("--config", path); err != nil {
+		return err
+	}
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("config: %w", err)

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/localpath"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/peer"
@@ -176,6 +177,9 @@ func (s *stopped) survivors(paths []string) ([]cluster.Survivor, error) {
 	var out []cluster.Survivor
 	there := false
 	for _, path := range paths {
+		if err := localpath.Check("REPORT", path); err != nil {
+			return nil, usageError{err}
+		}
 		b, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err

@@ -99,11 +99,13 @@ func (c redisConfig) validate() error {
 		}
 		return nil
 	}
+	// The list is checked before it is split, because a password can contain commas and spaces.
+	if strings.ContainsAny(c.Addrs, "@=") {
+		return errors.New("redis.addrs: want host:port; a user is named by redis.username, a password is in the file of redis.password_file or in " + redisPasswordEnv)
+	}
 	var errs []error
 	for _, addr := range c.addrs() {
-		if strings.Contains(addr, "@") { // it is not shown
-			errs = append(errs, errors.New("redis.addrs: want host:port; a user is named by redis.username, a password is in the file of redis.password_file or in "+redisPasswordEnv))
-		} else if _, _, err := net.SplitHostPort(addr); err != nil {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
 			errs = append(errs, fmt.Errorf("redis.addrs: %q is not host:port, such as 127.0.0.1:6379", addr))
 		}
 	}

@@ -69,13 +69,22 @@ func IDOf(secret string) string {
 // Secrets where something else belongs: an API key, or a password in a URL.
 var (
 	strayKey      = regexp.MustCompile(prefix + `([0-9A-Za-z]+)_[0-9A-Za-z]+`)
-	strayPassword = regexp.MustCompile(`(://[^\s/:@]*):\S*@`)
+	strayPassword = regexp.MustCompile(`(://[^\s/:]*):\S*@`)
+	// Inside a quoted string, a password can also contain spaces.
+	quotedPassword = regexp.MustCompile(`("[\w+.:-]+://[^\s"/:]*):(?:[^"\\]|\\.)*@`)
+	// MySQL data source names have no scheme: user:password@tcp(host)/database.
+	dsnPassword = regexp.MustCompile(`:[^\s"](?:[^"\\\n]|\\.)*@(tcp|unix)\(`)
+	// The end of a parameter is unknown, so the rest of the quoted string or line is removed.
+	parameterPassword = regexp.MustCompile(`(?i)((?:password|passwd|pwd)=)(?:[^"\\\n]|\\.)+`)
 )
 
 // Veil takes API keys and the passwords of URLs out of a text. People put them where something
 // else belongs, and what is refused is then told in errors and logs.
 func Veil(text string) string {
 	text = strayKey.ReplaceAllString(text, prefix+"${1}_…")
+	text = parameterPassword.ReplaceAllString(text, "${1}…")
+	text = quotedPassword.ReplaceAllString(text, "${1}:…@")
+	text = dsnPassword.ReplaceAllString(text, ":…@${1}(")
 	return strayPassword.ReplaceAllString(text, "${1}:…@")
 }
 

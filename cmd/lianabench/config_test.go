@@ -1,0 +1,21 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+func TestConfigRejectsURLs(t *testing.T) {
+	for _, flag := range []string{"work-dir", "html", "lianad", "liana-addr"} {
+		c, cmd := new(config), new(cobra.Command)
+		c.addFlags(cmd, nil)
+		if err := cmd.Flags().Set(flag, "s3://app:12/s3cr@bucket/x"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.validate(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
+			t.Errorf("--%s: got %v", flag, err)
+		}
+	}
+}

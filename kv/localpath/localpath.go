@@ -1,0 +1,21 @@
+// Package localpath rejects URLs in arguments and settings that take a local path.
+package localpath
+
+import (
+	"fmt"
+	"regexp"
+)
+
+// urlPrefix matches a URL scheme (RFC 3986, section 3.1). One slash is enough, because path
+// cleaning in scripts turns "s3://" into "s3:/". A single letter is a Windows drive.
+var urlPrefix = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):/`)
+
+// Check returns an error if path looks like a URL. The error begins with name, the argument or
+// setting that holds the path. It shows only the scheme, because a URL can contain credentials.
+func Check(name, path string) error {
+	match := urlPrefix.FindStringSubmatch(path)
+	if match == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %s:// URLs are not supported: use a path on a local or mounted file system", name, match[1])
+}
