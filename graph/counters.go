@@ -42,7 +42,7 @@ func (g *Graph) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32
 	parts := g.splitIncrements(ins, ordinals, requestID)
 	for i := range parts {
 		p := &parts[i]
-		p.propose(g, p.cmd.encode)
+		p.propose(ctx, g, p.cmd.encode)
 	}
 	ctx, step := trail.Begin(ctx, "log")
 	defer step.End()
@@ -98,16 +98,16 @@ func (g *Graph) checkIncrements(ins []Increment, requestID string) error {
 	s, now := g.Schema(), g.now()
 	for i := range ins {
 		in := &ins[i]
-		field := fmt.Sprintf("increments[%d]", i)
-		if err := g.checkCounter(s, field+".counter", &in.Counter, true); err != nil {
-			return err
+		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
+		if g.checkCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
+			return g.checkCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
-			return invalid(field+".max", "at least min", "%d, below %d", in.Max, in.Min)
+			return invalid(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
 		}
 		// With an id it may be a repeated call, which is answered as the first was.
 		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
-			return invalid(field+".expire_at", "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
+			return invalid(field("expire_at"), "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
 		}
 	}
 	return nil

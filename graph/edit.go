@@ -122,7 +122,7 @@ func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResul
 	parts := g.splitEdits(es)
 	for i := range parts {
 		p := &parts[i]
-		p.propose(g, func() []byte { return encodeEdits(es, p.pick) })
+		p.propose(ctx, g, func() []byte { return encodeEdits(es, p.pick) })
 	}
 	ctx, step := trail.Begin(ctx, "log")
 	defer step.End()
@@ -198,13 +198,16 @@ func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResu
 	if g.cfg.Edits != nil && !g.cfg.Edits() {
 		return r.editByIncrements(ctx, es)
 	}
-	if err := r.permit(toWrite); err != nil {
-		return nil, err
-	}
 	if !r.alone() {
 		return r.spreadEdits(ctx, es)
 	}
+	permit, err := r.admit(ctx, toWrite, len(es))
+	if err != nil {
+		return nil, err
+	}
+	defer permit.Release()
 	results, err := g.EditCounters(ctx, es)
+	permit.Release() // Retries acquire their own.
 	if again(err, toWrite) {
 		return r.spreadEdits(ctx, es)
 	}

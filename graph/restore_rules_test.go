@@ -115,7 +115,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 	}
 	must(t, w.g.Rest(context.Background(), 1, maxRest))
 	late := newWrite(w.g, w.g.Schema(), ms, WaitForward) // past the admission, which rests, too
-	late.propose()
+	late.propose(t.Context())
 	late.collect(context.Background())
 	saved := w.save(1)
 	for try := range 20 {

@@ -102,6 +102,8 @@ type Router struct {
 	leaders [MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
 	feeds   *feeds
 	plain   [MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
+
+	admission routerAdmission
 }
 
 var _ Service = (*Graph)(nil)
@@ -111,7 +113,7 @@ func NewRouter(cfg RouterConfig) *Router {
 	if cfg.Patience == 0 {
 		cfg.Patience = LeaderTimeout
 	}
-	r := &Router{cfg: cfg}
+	r := &Router{cfg: cfg, admission: newRouterAdmission()}
 	r.feeds = newFeeds(cfg.Local, r.ChangeRows)
 	return r
 }
@@ -261,19 +263,13 @@ func (r *Router) enter(ctx context.Context, node string) (context.Context, trail
 	return trail.Begin(ctx, node)
 }
 
-// permit returns an error if calls of this purpose are currently rejected.
-func (r *Router) permit(p purpose) error {
-	if p != toWrite || r.cfg.Writable == nil {
-		return nil
-	}
-	return r.cfg.Writable()
-}
-
 // one makes a call that concerns one shard.
 func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(context.Context, Service) error) error {
-	if err := r.permit(p); err != nil {
+	permit, err := r.admit(ctx, p, 1)
+	if err != nil {
 		return err
 	}
+	defer permit.Release()
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
 		id := r.cfg.Local.shardOf(slot)
@@ -284,6 +280,7 @@ func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(contex
 			err = attemptOf(inner, p, func(ctx context.Context) error { return call(ctx, s) })
 			step.End()
 		}
+		permit.Release() // See batch.
 		if !again(err, p) {
 			if p != toReadHere {
 				r.learn(id, node, err)
@@ -323,9 +320,11 @@ type share struct {
 func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int) uint32,
 	call func(ctx context.Context, s Service, pick []int) (token string, retry []int, err error),
 ) (token string, left []int, err error) {
-	if err := r.permit(p); err != nil {
+	permit, err := r.admit(ctx, p, n)
+	if err != nil {
 		return "", nil, err
 	}
+	defer permit.Release()
 	left = make([]int, n)
 	for i := range left {
 		left[i] = i
@@ -335,6 +334,8 @@ func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int
 	for attempt := 0; ; attempt++ {
 		shares := r.divide(left, attempt, p, shardOf)
 		r.ask(ctx, shares, p, call)
+		// Items that wait for a leader must not use up the capacity of the healthy shards.
+		permit.Release()
 		left, err = nil, nil
 		for i := range shares {
 			s := &shares[i]

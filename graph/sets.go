@@ -64,7 +64,9 @@ type SetPage struct {
 
 // Combine returns a page of two edge lists combined.
 func (r *Router) Combine(ctx context.Context, ro ReadOptions, q SetQuery) (SetPage, error) {
-	return r.cfg.Local.combine(ctx, r, ro, q)
+	lists := r.admission.throttle(r)
+	defer lists.yield()
+	return r.cfg.Local.combine(ctx, lists, ro, q)
 }
 
 // Combine is Router.Combine over the shards of this node.

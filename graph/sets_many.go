@@ -43,7 +43,9 @@ type ManyResult struct {
 // shorter than A are read, and their peers looked for in A; in the others A's peers are looked
 // for. Either takes one call for each node that leads some of them.
 func (r *Router) IntersectMany(ctx context.Context, ro ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
-	return r.cfg.Local.intersectMany(ctx, r, ro, q)
+	lists := r.admission.throttle(r)
+	defer lists.yield()
+	return r.cfg.Local.intersectMany(ctx, lists, ro, q)
 }
 
 // IntersectMany is Router.IntersectMany over the shards of this node.

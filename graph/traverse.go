@@ -79,7 +79,12 @@ type TraverseEnd struct {
 // each node that leads some, for as many vertices of a hop as a call may answer. It ends
 // soon after ctx.
 func (r *Router) Traverse(ctx context.Context, ro ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
-	return r.cfg.Local.traverse(ctx, r, ro, q, tell)
+	lists := r.admission.throttle(r)
+	defer lists.yield()
+	return r.cfg.Local.traverse(ctx, lists, ro, q, func(rs []Reached) error {
+		lists.yield() // A client that reads slowly must not hold a slot.
+		return tell(rs)
+	})
 }
 
 // Traverse is Router.Traverse over the shards of this node.

@@ -31,9 +31,9 @@ func (g *Graph) normalizeAll(s *Schema, ms []Mutation) error {
 	}
 	now := g.now()
 	for i := range ms {
-		field := func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }
-		if err := g.normalize(s, field, &ms[i], now); err != nil {
-			return err
+		// Formatting field paths costs far more than the checks, so it is done only for an error.
+		if g.normalize(s, func(name string) string { return name }, &ms[i], now) != nil {
+			return g.normalize(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ func (g *Graph) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]Mutatio
 	if err := g.admit(ctx, w); err != nil {
 		return nil, "", err
 	}
-	w.propose()
+	w.propose(ctx)
 	inner, step := trail.Begin(ctx, "log")
 	w.collect(inner)
 	step.End()
@@ -67,10 +67,10 @@ type part struct {
 }
 
 // propose hands the part's command to its shard.
-func (p *part) propose(g *Graph, command func() []byte) {
+func (p *part) propose(ctx context.Context, g *Graph, command func() []byte) {
 	s, err := g.running(p.shard)
 	if err == nil {
-		p.p, err = s.ProposeAsync(command(), shard.Client)
+		p.p, err = s.Submit(ctx, command(), shard.Client)
 	}
 	p.err = g.moved(p.shard, err)
 }
@@ -131,10 +131,10 @@ func (g *Graph) admit(ctx context.Context, w *write) error {
 	return nil
 }
 
-func (w *write) propose() {
+func (w *write) propose(ctx context.Context) {
 	for i := range w.parts {
 		p := &w.parts[i]
-		p.propose(w.g, func() []byte { return encodeMutate(w.ms, p.pick) })
+		p.propose(ctx, w.g, func() []byte { return encodeMutate(w.ms, p.pick) })
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -115,6 +116,8 @@ type Attachment struct {
 	Backup  Backup     // may be nil
 	// Others are the other nodes by id, to ask what they are busy with; nil: there are none.
 	Others func() map[string]pb.ActivityClient
+	// Admission, if non-nil, returns the state of admission control.
+	Admission func() (small, batch admission.Stats)
 	// Metrics are shown beside the server's own.
 	Metrics []prometheus.Collector
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/trail"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -51,6 +52,8 @@ type calls struct {
 	waiters sync.WaitGroup
 
 	slowLog, faultLog throttle
+
+	rejections admission.Pacer
 }
 
 func newCalls(cfg Config, log *slog.Logger, m *callMetrics) *calls {
@@ -85,9 +88,13 @@ func (c *calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	c.inFlight.Add(1)
 	size, tooMuch := c.hold(req)
 	ctx, way := c.follow(ctx, start)
+	callCtx := ctx // The timeout that is added below is canceled before the deferred function runs.
 	defer func() {
 		c.inFlight.Add(-1)
 		c.bytes.Add(-size)
+		if err != nil && c.need(info.FullMethod) == auth.Write {
+			c.paceRejection(callCtx, err, req, size)
+		}
 		err = c.leave(ctx, info.FullMethod, start, c.caught(info.FullMethod, recover(), err))
 		if ours(info.FullMethod) {
 			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), way, "code", status.Code(err).String())
@@ -95,7 +102,7 @@ func (c *calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 		c.witness(ctx, info.FullMethod, caller, req, start, err)
 	}()
 	if ours(info.FullMethod) { // health answers under any load
-		if err := c.enter(info.FullMethod, &c.inFlight, c.limits.MaxCalls); err != nil {
+		if err := c.enter(info.FullMethod, &c.inFlight, c.maxCalls(info.FullMethod)); err != nil {
 			return nil, err
 		}
 		if tooMuch != nil {
@@ -135,7 +142,7 @@ func (c *calls) hold(req any) (size int64, err error) {
 	if m, ok := req.(proto.Message); ok {
 		size = int64(proto.Size(m))
 	}
-	if c.bytes.Add(size) > int64(c.limits.MaxCallBytes) {
+	if c.bytes.Add(size) > int64(c.limits.MaxCallBytes) && size > smallRequestBytes {
 		err = fmt.Errorf("%w (allowed: %d bytes of requests)", errTooManyCalls, c.limits.MaxCallBytes)
 	}
 	return size, err

@@ -40,6 +40,7 @@ func (e emitter) shard(st graph.ShardStatus) {
 	e.gauge("liana_shard_sick", "1 where the disk under the shard is sick: slow, or a call to it hangs.", flag(st.Raft.Sick != ""), "shard", id)
 	e.counter("liana_shard_gave_way_total", "Leaderships handed over because the disk is sick.", float64(st.Raft.GaveWay), "shard", id)
 	e.counter("liana_shard_installs_total", "States taken over from other replicas since the start.", float64(st.Raft.Installs), "shard", id)
+	e.gauge("liana_shard_term", "Raft term of the replica. It rises with every election.", float64(st.Raft.Term), "shard", id)
 	e.gauge("liana_shard_applied", "Index of the last applied log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Number of the last change.", float64(st.Position), "shard", id)
 	e.counter("liana_shard_misfits_total", "Changes that did not fit the other end of their edge, which was made to fit.", float64(st.Misfits), "shard", id)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/auth"
@@ -94,7 +95,8 @@ func rules() []rule {
 		{is: edgelist.ErrFull, code: codes.ResourceExhausted, reason: "LIST_FULL"},
 
 		{is: shard.ErrNotLeader, code: codes.Unavailable, reason: "NOT_LEADER", retry: soon},
-		{is: shard.ErrBusy, code: codes.ResourceExhausted, reason: "BUSY", retry: soon},
+		{is: shard.ErrBusy, code: codes.ResourceExhausted, reason: "BUSY", retry: later},
+		{is: admission.ErrOverloaded, code: codes.ResourceExhausted, reason: "OVERLOADED", retry: later},
 		{is: shard.ErrTooLarge, code: codes.InvalidArgument, reason: "COMMAND_TOO_LARGE"},
 		{is: shard.ErrStopped, code: codes.Unavailable, reason: "STOPPING", retry: later},
 		{is: shard.ErrFault, code: codes.Unavailable, reason: "SHARD_FAILED", retry: later},

@@ -149,6 +149,11 @@ func (n nodeMetrics) Collect(ch chan<- prometheus.Metric) {
 	if a.Cluster != nil {
 		one.scrub(a.Cluster.Scrubbed())
 	}
+	if a.Admission != nil {
+		small, batch := a.Admission()
+		one.admission("small", small)
+		one.admission("batch", batch)
+	}
 	if a.Cache != nil {
 		for _, f := range a.Cache.Figures() {
 			one.cache(f)

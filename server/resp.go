@@ -56,7 +56,7 @@ func (c *calls) witnessRESP(caller *auth.Caller, from net.Addr, command, request
 
 func (s *Server) respBackend() resp.Backend {
 	if a := s.calls.attached.Load(); a != nil {
-		return a.Backend
+		return pacedRESPBackend{a.Backend, s.calls}
 	}
 	return nil
 }

@@ -56,6 +56,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			return nil
 		}
 		if err := s.answer(stream, r); err != nil {
+			s.paceRejection(stream.Context(), err, nil, r.size)
 			return err
 		}
 	}

@@ -217,6 +217,7 @@ func (n *node) attachment() server.Attachment {
 		Others:  others(n.cluster, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		Backup:  n.cluster.member,
 	}
+	a.Admission = n.cluster.router.AdmissionStats
 	if n.caches != nil {
 		a.Cache = &n.caches.panel
 	}

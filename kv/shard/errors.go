@@ -16,7 +16,7 @@ var (
 	// ErrNotLeader: this replica does not lead, or its term is not open yet.
 	// Nothing was proposed; retry at the leader.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrBusy: the queue is full. Nothing was proposed; retry later.
+	// ErrBusy: the queue is full or congested. Nothing was proposed; retry later.
 	ErrBusy = errors.New("too many proposals waiting")
 	// ErrTooLarge: the command is over MaxCommand bytes, or empty. Nothing was
 	// proposed; a retry fails in the same way.

@@ -37,8 +37,8 @@ type fsm struct {
 	policy  cutPolicy
 	fault   *fault
 	replica string // id, of this node's
-	// begin and end tell of calls that may wait for the disk.
-	begin, end func()
+	// applying times the current entry, and committing the write to the state store.
+	applying, committing callTimer
 	// installed is called after a snapshot was installed, with mu held.
 	installed func(installedRow) error
 
@@ -84,7 +84,7 @@ func newFSM(shard uint32, store kv.Store, m Machine, f *fault) (*fsm, error) {
 	}
 	s := &fsm{
 		shard: shard, store: store, machine: m, policy: cutEveryBatch, fault: f,
-		applied: p, installedAt: installed, begin: func() {}, end: func() {},
+		applied: p, installedAt: installed,
 	}
 	s.cut.Store(&p)
 	s.reached.Store(p.index)
@@ -97,8 +97,8 @@ func newFSM(shard uint32, store kv.Store, m Machine, f *fault) (*fsm, error) {
 // applied were applied before a restart and are skipped. After a fault nothing
 // is applied any more, and applied does not move: a restart begins there.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
-	s.begin()
-	defer s.end()
+	s.applying.begin()
+	defer s.applying.end()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	responses := make([]any, len(logs))
@@ -124,6 +124,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 			continue
 		}
 		members = members || log.Type == raft.LogConfiguration
+		s.applying.begin() // A long batch that makes progress does not hang.
 		responses[i], err = s.applyLog(log)
 		if err != nil {
 			return fmt.Errorf("shard %d: entry %d: %w", s.shard, log.Index, err)
@@ -256,7 +257,7 @@ func (s *fsm) cutNow() error {
 			return err
 		}
 	}
-	if err := b.Commit(kv.NoSync); err != nil {
+	if err := s.commit(b); err != nil {
 		return fmt.Errorf("shard %d: commit of entry %d: %w", s.shard, s.applied.index, err)
 	}
 	s.pending, s.installedAt, s.births = 0, installedRow{}, nil
@@ -266,6 +267,12 @@ func (s *fsm) cutNow() error {
 	s.machine.Publish(at.index)
 	s.fresh.reached(at.index)
 	return nil
+}
+
+func (s *fsm) commit(b kv.Batch) error {
+	s.committing.begin()
+	defer s.committing.end()
+	return b.Commit(kv.NoSync)
 }
 
 // lead tells the machine, once each time, that this replica leads or not.

@@ -333,7 +333,7 @@ func (p *proposer) abandon(reason error) {
 //
 // When ctx ends first, the error tells what became of the command: see Wait.
 func (s *Shard) Propose(ctx context.Context, cmd []byte) (any, error) {
-	p, err := s.ProposeAsync(cmd, Client)
+	p, err := s.Submit(ctx, cmd, Client)
 	if err != nil {
 		return nil, err
 	}
@@ -344,16 +344,22 @@ func (s *Shard) Propose(ctx context.Context, cmd []byte) (any, error) {
 // applied in the order of the calls that proposed them, but one that fails
 // does not stop those behind it. cmd must not be changed any more.
 func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
+	return s.Submit(context.Background(), cmd, class)
+}
+
+// Submit is ProposeAsync on behalf of a request. If ctx ends before the command is put into a log
+// entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
+func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommand {
 		return nil, fmt.Errorf("shard %d: %w: %d bytes, may be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommand)
 	}
-	return s.queue.push(cmd, class)
+	return s.queue.push(ctx, cmd, class)
 }
 
 // Tick replicates an entry without commands: the log time moves, so what is
 // due at that time is done. It returns once the entry is applied here.
 func (s *Shard) Tick(ctx context.Context) error {
-	p, err := s.queue.push(nil, System)
+	p, err := s.queue.push(ctx, nil, System)
 	if err != nil {
 		return err
 	}

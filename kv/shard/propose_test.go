@@ -96,16 +96,16 @@ func TestAFullQueueRefusesClientsAndTakesTheSystem(t *testing.T) {
 func TestTheQueueIsBoundedInBytesButTakesOneCommandOfAnySize(t *testing.T) {
 	q := newQueue(1, 100, 10)
 	q.open()
-	if _, err := q.push(make([]byte, 50), Client); err != nil {
+	if _, err := q.push(t.Context(), make([]byte, 50), Client); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := q.push([]byte("a"), Client); !errors.Is(err, ErrBusy) {
+	if _, err := q.push(t.Context(), []byte("a"), Client); !errors.Is(err, ErrBusy) {
 		t.Fatalf("over the bound: %v", err)
 	}
 	q.close(ErrNotLeader)
 	q.open()
 	for range 2 {
-		if _, err := q.push(make([]byte, 5), Client); err != nil {
+		if _, err := q.push(t.Context(), make([]byte, 5), Client); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -116,7 +116,7 @@ func TestGatheringKeepsTheOrderAndTheBounds(t *testing.T) {
 	q.open()
 	var all []*Proposal
 	for _, size := range []int{1, 2, 30, 4, 5, 6, 7} {
-		p, err := q.push(make([]byte, size), Client)
+		p, err := q.push(t.Context(), make([]byte, size), Client)
 		if err != nil {
 			t.Fatal(err)
 		}

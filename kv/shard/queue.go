@@ -5,25 +5,36 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"time"
+)
+
+// A queue is congested, and rejects Client proposals, if more than congestedBytes are waiting and
+// the oldest proposal has waited for more than congestedDelay. Neither is enough alone: a burst
+// drains quickly, and a short queue behind a slow sync is not overload.
+const (
+	congestedBytes = 512 << 10
+	congestedDelay = time.Second
 )
 
 // Class says whether a proposal may be refused for want of space.
 type Class uint8
 
 const (
-	// Client proposals are refused with ErrBusy when the queue is full.
+	// Client proposals are refused with ErrBusy when the queue is full or congested.
 	Client Class = iota
 	// System proposals keep the shards going (deliveries, trims, job steps).
 	// They are never refused for space: their number is bounded by their makers.
 	System
 )
 
-// Proposal is a command on its way. It is made by ProposeAsync.
+// Proposal is a command on its way. It is made by Submit or ProposeAsync.
 type Proposal struct {
-	queue *queue
-	cmd   []byte // nil for a tick: an entry without a command
-	class Class
-	taken bool // in an entry, or answered; guarded by queue.mu
+	queue  *queue
+	cmd    []byte // nil for a tick: an entry without a command
+	class  Class
+	ctx    context.Context // if it ends while the command is queued, the command is dropped
+	queued time.Time
+	taken  bool // in an entry, or answered; guarded by queue.mu
 
 	done   chan struct{}
 	result any // result and err are set before done is closed
@@ -57,6 +68,15 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	}
 }
 
+// expired returns the error of the proposal's context. It also compares the deadline with now,
+// because the timer of a context fires late in an overloaded process.
+func (p *Proposal) expired(now time.Time) error {
+	if deadline, ok := p.ctx.Deadline(); ok && !now.Before(deadline) {
+		return context.DeadlineExceeded
+	}
+	return p.ctx.Err()
+}
+
 func (p *Proposal) answer(result any, err error) {
 	p.result, p.err = result, err
 	close(p.done)
@@ -75,10 +95,11 @@ type queue struct {
 	items  []*Proposal
 	// slots and size count proposals from push to answer: waiting ones and
 	// those in entries on their way.
-	slots, size int
-	waiting     int
-	refused     uint64
-	deaf        bool // nobody has to be woken for what is pushed
+	slots, size  int
+	waiting      int
+	waitingBytes int
+	refused      uint64
+	deaf         bool // nobody has to be woken for what is pushed
 }
 
 func newQueue(shard uint32, commands, bytes int) *queue {
@@ -89,12 +110,12 @@ func newQueue(shard uint32, commands, bytes int) *queue {
 }
 
 // push queues a command, or says why it cannot be proposed.
-func (q *queue) push(cmd []byte, class Class) (*Proposal, error) {
-	p := &Proposal{queue: q, cmd: cmd, class: class, done: make(chan struct{})}
+func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
+	p := &Proposal{queue: q, cmd: cmd, class: class, ctx: ctx, queued: time.Now(), done: make(chan struct{})}
 	q.mu.Lock()
 	err := q.closed
 	if err == nil && class == Client && q.slots > 0 &&
-		(q.slots >= q.commands || q.size+len(cmd) > q.bytes) {
+		(q.slots >= q.commands || q.size+len(cmd) > q.bytes || q.congested(p.queued)) {
 		q.refused++
 		err = ErrBusy
 	}
@@ -104,6 +125,7 @@ func (q *queue) push(cmd []byte, class Class) (*Proposal, error) {
 	}
 	q.items = append(q.items, p)
 	q.waiting++
+	q.waitingBytes += len(cmd)
 	q.slots++
 	q.size += len(cmd)
 	deaf := q.deaf
@@ -112,6 +134,11 @@ func (q *queue) push(cmd []byte, class Class) (*Proposal, error) {
 		q.poke()
 	}
 	return p, nil
+}
+
+// congested requires q.mu.
+func (q *queue) congested(now time.Time) bool {
+	return q.waitingBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }
 
 // listen says whether the proposer is to be woken for what is pushed. While it waits for
@@ -131,12 +158,15 @@ func (q *queue) poke() {
 }
 
 // take removes the first proposals, at most count and bytes of them but at
-// least one if any waits, and appends them to dst.
+// least one if any waits, and appends them to dst. It drops those that have expired.
 func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := 0
+	n, now := 0, time.Now()
 	for _, p := range q.items {
+		if err := p.expired(now); err != nil {
+			q.withdrawLocked(p, err)
+		}
 		if !p.taken { // otherwise withdrawn
 			if len(dst) > 0 && (len(dst) >= count || bytes < len(p.cmd)) {
 				break
@@ -144,6 +174,7 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 			bytes -= len(p.cmd)
 			p.taken = true
 			q.waiting--
+			q.waitingBytes -= len(p.cmd)
 			dst = append(dst, p)
 		}
 		q.items[n] = nil
@@ -161,11 +192,16 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 func (q *queue) withdraw(p *Proposal, err error) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.withdrawLocked(p, err)
+}
+
+func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	if p.taken {
 		return false
 	}
 	p.taken = true
 	q.waiting--
+	q.waitingBytes -= len(p.cmd)
 	q.slots--
 	q.size -= len(p.cmd)
 	p.answer(nil, fmt.Errorf("shard %d: withdrawn before it was proposed: %w", q.shard, err))
@@ -209,7 +245,7 @@ func (q *queue) close(reason error) {
 			p.answer(nil, fmt.Errorf("shard %d: %w", q.shard, q.closed))
 		}
 	}
-	q.items, q.waiting = nil, 0
+	q.items, q.waiting, q.waitingBytes = nil, 0, 0
 }
 
 // empty reports whether every proposal has its answer.

@@ -105,8 +105,8 @@ func (s *Shard) open(cfg ShardConfig) error {
 		return err
 	}
 	s.fsm.installed, s.fsm.replica = s.installed, s.replica
-	s.fsm.begin = func() { s.node.disk.begin(&s.works.apply) }
-	s.fsm.end = func() { s.node.disk.end(&s.works.apply) }
+	s.fsm.applying = callTimer{s.node.disk, &s.works.apply}
+	s.fsm.committing = callTimer{s.node.disk, &s.works.commit}
 	if _, _, err := s.log.discardStale(s.fsm.installedAt); err != nil {
 		return err
 	}

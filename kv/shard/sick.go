@@ -19,6 +19,9 @@ const (
 	// makes the disk sick. It is less than the time after which its own shard fails: the
 	// others have given way by then.
 	stallPart = 2
+	// applyTimes is how many times StoreTimeout applying one entry may take. Applying is mostly CPU
+	// work, so its duration says little about the disk. The bound only catches a read that hangs.
+	applyTimes = 3
 	// slowPart is the part of it that storing entries takes on a slow disk, if it does so
 	// for all of it.
 	slowPart = 10
@@ -36,7 +39,7 @@ const (
 type work struct{ began atomic.Int64 } // by the clock of disk, 0: none
 
 // works are the calls of one replica that the watch looks at. Each is of one goroutine.
-type works struct{ log, stable, apply work }
+type works struct{ log, stable, commit, apply work }
 
 // disk is what a node knows of the disk under its stores.
 type disk struct {
@@ -79,6 +82,24 @@ func (d *disk) begin(w *work) (began int64) {
 
 func (d *disk) end(w *work) { w.began.Store(0) }
 
+// callTimer tells a disk when calls of one kind begin and end. The zero value does nothing.
+type callTimer struct {
+	disk *disk
+	work *work
+}
+
+func (t callTimer) begin() {
+	if t.disk != nil {
+		t.disk.begin(t.work)
+	}
+}
+
+func (t callTimer) end() {
+	if t.disk != nil {
+		t.disk.end(t.work)
+	}
+}
+
 // watch calls failed once a call that began then takes longer than the patience with it.
 func (d *disk) watch(w *work, began int64, failed func()) *time.Timer {
 	return time.AfterFunc(d.patience/watchPart, func() {
@@ -105,15 +126,21 @@ func (d *disk) stored(took time.Duration) {
 	}
 }
 
-// stalled returns the call under way that has taken longest.
+// stalled returns the longest of the calls that have exceeded their limit, or "" if none has.
 func (d *disk) stalled(shards []*Shard) (what string, took time.Duration) {
-	now := d.now()
+	now, ioLimit := d.now(), d.patience/stallPart
 	for _, s := range shards {
 		for _, w := range []struct {
 			*work
-			name string
-		}{{&s.works.log, "storing log entries"}, {&s.works.stable, "storing a term or vote"}, {&s.works.apply, "applying entries"}} {
-			if began := w.began.Load(); began > 0 && time.Duration(now-began) > took {
+			name  string
+			limit time.Duration
+		}{
+			{&s.works.log, "storing log entries", ioLimit},
+			{&s.works.stable, "storing a term or vote", ioLimit},
+			{&s.works.commit, "writing the state after applying entries", ioLimit},
+			{&s.works.apply, "applying an entry", applyTimes * d.patience},
+		} {
+			if began := w.began.Load(); began > 0 && time.Duration(now-began) >= max(took, w.limit) {
 				what, took = fmt.Sprintf("%s of shard %d", w.name, s.id), time.Duration(now-began)
 			}
 		}
@@ -124,7 +151,7 @@ func (d *disk) stalled(shards []*Shard) (what string, took time.Duration) {
 // look finds out whether the disk is sick, and how: stalled is true where a call hangs.
 func (d *disk) look(shards []*Shard) (why string, stalled bool) {
 	now := d.now()
-	if what, took := d.stalled(shards); took >= d.patience/stallPart {
+	if what, took := d.stalled(shards); what != "" {
 		return fmt.Sprintf("%s has not returned for %v", what, took.Round(time.Millisecond)), true
 	}
 	if now-d.lastSync.Load() > int64(forgetTimes*d.patience) {

@@ -1,0 +1,170 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// simulation is a server that executes admitted writes in order at a fixed rate, even if their
+// callers have given up, and closed-loop writers that retry at once.
+type simulation struct {
+	rate           int // items per second
+	writers, batch int
+	deadline       time.Duration
+}
+
+// run returns the goodput as a share of the server's rate, and the rejections per second.
+func (s simulation) run() (share, rejections float64) {
+	const duration = time.Minute
+	var (
+		limiter   = NewLimiter(16 << 10)
+		pacer     Pacer
+		mu        sync.Mutex
+		busyUntil time.Time
+		done      atomic.Int64
+		wg        sync.WaitGroup
+	)
+	end := time.Now().Add(duration)
+	write := func() {
+		ctx, cancel := context.WithTimeout(context.Background(), s.deadline)
+		defer cancel()
+		permit, err := limiter.Acquire(ctx, s.batch)
+		if err != nil {
+			pacer.Wait(ctx, 32*s.batch)
+			return
+		}
+		defer permit.Release()
+		mu.Lock()
+		wait := max(time.Until(busyUntil), 0) + time.Duration(s.batch)*time.Second/time.Duration(s.rate)
+		busyUntil = time.Now().Add(wait)
+		mu.Unlock()
+		select {
+		case now := <-time.After(wait):
+			if now.Before(end) {
+				done.Add(int64(s.batch))
+			}
+		case <-ctx.Done():
+		}
+	}
+	for range s.writers {
+		wg.Go(func() {
+			for time.Now().Before(end) {
+				write()
+			}
+		})
+	}
+	wg.Wait()
+	return float64(done.Load()) / duration.Seconds() / float64(s.rate), float64(limiter.Stats().Rejected) / duration.Seconds()
+}
+
+func TestGoodputUnderLoad(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		simulation
+		maxRejections float64 // per second
+	}{
+		{"400 writers", simulation{28_000, 400, 500, 5 * time.Second}, 300},
+		{"1500 writers", simulation{28_000, 1500, 500, 5 * time.Second}, 750},
+		{"1500 writers on a slow machine", simulation{1000, 1500, 500, 5 * time.Second}, 750},
+		{"short deadlines", simulation{28_000, 100, 500, 600 * time.Millisecond}, 400},
+		{"single writes on a slow machine", simulation{100, 64, 1, 5 * time.Second}, 0},
+		{"bulk load", simulation{28_000, 16, 1000, 5 * time.Second}, 0},
+		{"bulk load on a slow machine", simulation{1200, 16, 1000, 30 * time.Second}, 0},
+		{"largest batches", simulation{28_000, 8, 10_000, 30 * time.Second}, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if share, rejections := c.run(); share < 0.95 || rejections > c.maxRejections {
+					t.Errorf("goodput is %.2f of capacity with %.1f rejections per second, want 0.95 and at most %v", share, rejections, c.maxRejections)
+				}
+			})
+		})
+	}
+}
+
+func TestLimiterRejectsBeforeTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLimiter(100)
+		running, _ := l.Acquire(t.Context(), maxLimit)
+		wantRejection := func(after time.Duration) {
+			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+			defer cancel()
+			start := time.Now()
+			if _, err := l.Acquire(ctx, 100); !errors.Is(err, ErrOverloaded) || time.Since(start) != after {
+				t.Errorf("%v after %v, want ErrOverloaded after %v", err, time.Since(start), after)
+			}
+		}
+		var wg sync.WaitGroup
+		wg.Go(func() { wantRejection(3 * time.Second) })
+		time.Sleep(2500 * time.Millisecond)
+		wantRejection(0)
+		wg.Wait()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := l.Acquire(ctx, 1); !errors.Is(err, context.Canceled) {
+			t.Errorf("canceled request: %v", err)
+		}
+		running.Release()
+		running.Release()
+		if got, want := l.Stats(), (Stats{Limit: minLimit, Rejected: 2}); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+}
+
+func TestLimitGrowsWhileRequestsAreFast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLimiter(16 << 10)
+		var wg sync.WaitGroup
+		for range 16 {
+			wg.Go(func() {
+				for range 5 {
+					p, _ := l.Acquire(t.Context(), 1000)
+					time.Sleep(100 * time.Millisecond)
+					p.Release()
+				}
+			})
+		}
+		wg.Wait()
+		if s := l.Stats(); s.Limit < 13_000 || s.Rejected > 0 {
+			t.Errorf("%+v, want room for most of the callers", s)
+		}
+	})
+}
+
+func TestPacerDoesNotDelayOccasionalRejections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Pacer
+		start := time.Now()
+		for range 100 {
+			p.Wait(t.Context(), 16<<10)
+		}
+		if took := time.Since(start); took != 0 {
+			t.Errorf("delayed by %v", took)
+		}
+	})
+}
+
+func TestSlotOfAStalledHolderIsTakenBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := NewSlots(1), time.Now()
+		stalled, _ := s.Acquire(t.Context())
+		release, err := s.Acquire(t.Context())
+		if err != nil || time.Since(start) != slotLease {
+			t.Fatalf("%v after %v", err, time.Since(start))
+		}
+		defer release()
+		stalled()
+		ctx, cancel := context.WithTimeout(t.Context(), slotLease/2)
+		defer cancel()
+		if _, err := s.Acquire(ctx); err == nil {
+			t.Error("the late release freed the slot of the next holder")
+		}
+	})
+}

@@ -1,0 +1,193 @@
+// Package admission keeps an overloaded node productive. A Limiter bounds the writes in flight
+// and rejects those that would wait too long, a Pacer slows down clients that retry rejected
+// requests at once, and Slots bound the CPU that expensive queries use.
+package admission
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// ErrOverloaded is returned for a request that was rejected before any of it was executed.
+var ErrOverloaded = errors.New("the server is overloaded and nothing was changed; retry later with fewer concurrent writes")
+
+// Bounds of a Limiter's limit, in items.
+const (
+	// minLimit keeps Raft log entries large enough to be efficient, whatever the latency is.
+	minLimit = 1 << 10
+	// initialLimit is low because the speed of the machine is not known yet.
+	initialLimit = 2 << 10
+	// maxLimit bounds the backlog that forms if cheap writes are followed by expensive ones.
+	maxLimit = 64 << 10
+)
+
+const (
+	// The latency target of an admitted request is half of its remaining time, within these
+	// bounds. The lower bound keeps one client with short deadlines from throttling the others.
+	minTarget = 250 * time.Millisecond
+	maxTarget = time.Second
+	// maxQueueDelay is the longest expected wait at which a request joins a long queue.
+	maxQueueDelay = 5 * time.Second
+	// defaultTimeout is the remaining time that is assumed for a request without a deadline.
+	defaultTimeout = time.Minute
+)
+
+// Limiter bounds the work in flight, counted in items such as edge mutations. The limit adapts to
+// the latency of admitted requests. Requests over the limit wait in a FIFO queue. A Limiter is
+// safe for concurrent use.
+type Limiter struct {
+	burst int
+
+	mu       sync.Mutex
+	limit    float64
+	inFlight int
+	queue    list.List // of *Permit
+	queued   int       // items in queue
+	rejected uint64
+	latency  time.Duration // moving average, from admission to release
+	lastSlow time.Time     // when a request last finished later than its target
+}
+
+// NewLimiter returns a Limiter that does not reject arriving requests while fewer than burst
+// items are queued.
+func NewLimiter(burst int) *Limiter { return &Limiter{burst: burst, limit: initialLimit} }
+
+// Permit is the right to execute one request. It is used by one goroutine.
+type Permit struct {
+	limiter  *Limiter
+	items    int
+	arrived  time.Time
+	deadline time.Time
+	ready    chan struct{} // closed when a queued request is admitted
+	admitted time.Time     // zero while the request is queued
+	limit    float64       // the limit at admission
+	released bool
+}
+
+// Acquire waits until a request of the given number of items may run. The caller must release the
+// permit. Acquire returns ErrOverloaded at once if the queue is long and the request would spend
+// more than a third of its remaining time in it, and after a wait if half of that time has passed.
+// It returns the error of ctx if ctx ends first.
+func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
+	now := time.Now()
+	timeout := remaining(ctx, now)
+	p := &Permit{limiter: l, items: items, arrived: now, deadline: now.Add(timeout)}
+	l.mu.Lock()
+	if l.hasRoom() { // The queue is empty, because Release drains it while there is room.
+		l.admit(p, now)
+		l.mu.Unlock()
+		return p, nil
+	}
+	if l.queued >= l.burst && l.expectedDelay(now) > min(timeout/3, maxQueueDelay) {
+		l.rejected++
+		l.mu.Unlock()
+		return nil, ErrOverloaded
+	}
+	p.ready = make(chan struct{})
+	element := l.queue.PushBack(p)
+	l.queued += items
+	l.mu.Unlock()
+
+	timer := time.NewTimer(timeout / 2)
+	defer timer.Stop()
+	select {
+	case <-p.ready:
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !p.admitted.IsZero() {
+		return p, nil
+	}
+	l.queue.Remove(element)
+	l.queued -= items
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	l.rejected++
+	return nil, ErrOverloaded
+}
+
+// remaining returns the time from now until the deadline of ctx.
+func remaining(ctx context.Context, now time.Time) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline.Sub(now)
+	}
+	return defaultTimeout
+}
+
+// hasRoom ignores the size of the next request, so that one larger than the limit can run.
+func (l *Limiter) hasRoom() bool { return float64(l.inFlight) < l.limit }
+
+func (l *Limiter) admit(p *Permit, now time.Time) {
+	l.inFlight += p.items
+	p.admitted, p.limit = now, l.limit
+}
+
+// expectedDelay estimates the wait of a request that joins the queue now. By Little's law the
+// queue drains at inFlight/latency. The age of its head covers the case that nothing completes.
+func (l *Limiter) expectedDelay(now time.Time) time.Duration {
+	head := l.queue.Front()
+	if head == nil {
+		return 0
+	}
+	drain := time.Duration(float64(l.latency) * float64(l.queued) / float64(l.inFlight))
+	return max(drain, now.Sub(head.Value.(*Permit).arrived))
+}
+
+// Release ends the request and admits queued ones. It does nothing if p is nil or was released.
+func (p *Permit) Release() {
+	if p == nil || p.released {
+		return
+	}
+	p.released = true
+	l := p.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	l.inFlight -= p.items
+	l.adapt(p, now)
+	for l.queue.Len() > 0 && l.hasRoom() {
+		next := l.queue.Remove(l.queue.Front()).(*Permit)
+		l.queued -= next.items
+		l.admit(next, now)
+		close(next.ready)
+	}
+}
+
+// adapt adjusts the limit to the latency of a request that has just finished.
+func (l *Limiter) adapt(p *Permit, now time.Time) {
+	took := now.Sub(p.admitted)
+	l.latency += (took - l.latency) / 8
+	target := min(max(p.deadline.Sub(p.admitted)/2, minTarget), maxTarget)
+	switch load := float64(took) / float64(target); {
+	case load > 1:
+		// Scaling the limit at admission makes one stall count once, however many requests it hit.
+		l.limit = max(min(l.limit, p.limit/min(load, 4)), minLimit)
+		l.lastSlow = now
+	case l.queued > 0 && !p.admitted.Before(l.lastSlow) && now.Before(p.deadline):
+		// The limit at most doubles per round trip, and grows less as latency nears the target.
+		l.limit = min(l.limit+float64(p.items)*(1-load), maxLimit)
+	}
+}
+
+// Stats is a snapshot of a Limiter.
+type Stats struct {
+	Limit, InFlight, Queued int           // items
+	QueueDelay              time.Duration // expected wait of a request that arrives now
+	Rejected                uint64        // requests, since the start
+}
+
+// Stats returns the current state of l.
+func (l *Limiter) Stats() Stats {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return Stats{
+		Limit: int(l.limit), InFlight: l.inFlight, Queued: l.queued,
+		QueueDelay: l.expectedDelay(time.Now()), Rejected: l.rejected,
+	}
+}

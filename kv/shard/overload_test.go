@@ -1,0 +1,73 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pastDeadline is a context whose deadline has passed but whose timer has not fired yet, as
+// happens in a process that is short of CPU.
+type pastDeadline struct{ context.Context }
+
+func (pastDeadline) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
+
+func TestExpiredCommandIsNotProposed(t *testing.T) {
+	s := memRig(t, nil).start(1).shards[1]
+	_, err := s.Propose(pastDeadline{t.Context()}, []byte("a"))
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
+		t.Errorf("error %v, want only DeadlineExceeded", err)
+	}
+	if v, err := s.Propose(ctx(t), []byte("a")); err != nil || v.(int64) != 1 {
+		t.Errorf("got %v, %v: the expired command was applied", v, err)
+	}
+	eventually(t, "all slots are free", s.queue.empty)
+}
+
+func TestQueueRejectsClientsWhenLongAndSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newQueue(1, 100, 64<<20)
+		q.open()
+		push := func(when string, size int, class Class, want error) {
+			t.Helper()
+			if _, err := q.push(t.Context(), make([]byte, size), class); !errors.Is(err, want) {
+				t.Fatalf("%s: error %v, want %v", when, err, want)
+			}
+		}
+		push("empty queue", 1<<20, Client, nil)
+		push("long queue without delay", 1, Client, nil)
+		time.Sleep(3 * time.Second)
+		push("long queue with delay", 1, Client, ErrBusy)
+		push("system command", 1, System, nil)
+		q.take(nil, 1, 1)
+		push("short queue with delay", 1, Client, nil)
+	})
+}
+
+// advance moves the disk's clock forward in steps that it does not take for a pause.
+func (d *disk) advance(by time.Duration) {
+	for step := d.patience / watchPart; by > 0; by -= step {
+		d.mu.Lock()
+		d.base = d.base.Add(-step)
+		d.mu.Unlock()
+		d.now()
+	}
+}
+
+func TestSlowApplyIsNotASlowDisk(t *testing.T) {
+	const timeout = time.Hour
+	s, _ := blocked(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
+	eventually(t, "the apply to begin", func() bool { return s.works.apply.began.Load() != 0 })
+	d := s.node.disk
+	d.advance(2 * timeout)
+	if why, _ := d.look([]*Shard{s}); why != "" {
+		t.Errorf("a slow apply is reported as a disk fault: %s", why)
+	}
+	d.advance(2 * timeout)
+	if why, stalled := d.look([]*Shard{s}); !stalled || !strings.Contains(why, "applying") {
+		t.Errorf("an apply that hangs is reported as %q, stalled %v", why, stalled)
+	}
+}

@@ -1,0 +1,66 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/resp"
+)
+
+const (
+	// smallRequestBytes is the size up to which a request is exempt from Limits.MaxCallBytes, so
+	// that queued batches cannot lock out point reads. Limits.MaxCalls bounds such requests.
+	smallRequestBytes = 1 << 10
+	// respCommandBytes is the typical size of a Redis-protocol write command.
+	respCommandBytes = 32
+)
+
+// maxCalls returns the number of calls in flight beyond which a call of method is rejected.
+// Writes leave an eighth of the limit to reads and operators.
+func (c *calls) maxCalls(method string) int {
+	if c.need(method) == auth.Write {
+		return c.limits.MaxCalls - c.limits.MaxCalls/8
+	}
+	return c.limits.MaxCalls
+}
+
+// paceRejection delays the response to a write that err rejects because of load, if such
+// rejections are frequent. It clears req, which may be nil, to free its memory during the delay.
+func (c *calls) paceRejection(ctx context.Context, err error, req any, size int64) {
+	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, errTooManyCalls) {
+		return
+	}
+	if m, ok := req.(proto.Message); ok {
+		proto.Reset(m)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.stopping, cancel)()
+	c.rejections.Wait(ctx, int(size))
+}
+
+// pacedRESPBackend paces the rejected writes of the Redis-protocol port.
+type pacedRESPBackend struct {
+	resp.Backend
+	calls *calls
+}
+
+func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	results, err := b.Backend.EditCounters(ctx, es)
+	b.calls.paceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
+	return results, err
+}
+
+// admission sends the metrics of one class of writes.
+func (e emitter) admission(class string, s admission.Stats) {
+	e.gauge("liana_admission_limit_items", "Current limit on the items of writes in flight.", float64(s.Limit), "class", class)
+	e.gauge("liana_admission_in_flight_items", "Items of admitted writes that have not finished.", float64(s.InFlight), "class", class)
+	e.gauge("liana_admission_queued_items", "Items of writes that wait for admission.", float64(s.Queued), "class", class)
+	e.gauge("liana_admission_queue_delay_seconds", "Expected wait for admission.", s.QueueDelay.Seconds(), "class", class)
+	e.counter("liana_admission_rejected_total", "Writes rejected with OVERLOADED.", float64(s.Rejected), "class", class)
+}

@@ -1,0 +1,123 @@
+package server
+
+import (
+	"bufio"
+	"context"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
+	r, ctx := newRig(t, nil), testCtx(t)
+	r.fake.hook(func(f *fake) {
+		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
+			return nil, admission.ErrOverloaded
+		}
+		f.onEdit = func([]graph.CounterEdit) ([]graph.EditResult, error) { return nil, admission.ErrOverloaded }
+	})
+	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)})
+	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
+
+	stream, err := r.graph.StreamMutations(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := stream.Send(&pb.StreamMutationsRequest{Sequence: 7, Mutations: bigBatch(1)}); err != nil {
+		t.Fatal(err)
+	}
+	_, err = stream.Recv()
+	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["sequence"] != "7" {
+		t.Errorf("metadata %v", info.Metadata)
+	}
+
+	got := ask(t, r.Server, "POST", "/v1/edges", likeJSON)
+	wantRefusal(t, got, 429, "OVERLOADED", "")
+	if got.header.Get("Retry-After") != "1" || got.field("details", 1, "retry_delay") != "1s" {
+		t.Errorf("no RetryInfo: %v %s", got.header, got.text)
+	}
+
+	conn, err := net.Dial("tcp", r.RESPAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := conn.Write([]byte("INCR k\r\n")); err != nil {
+		t.Fatal(err)
+	}
+	if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, "-TRYAGAIN ") {
+		t.Errorf("Redis protocol: %q, %v", line, err)
+	}
+}
+
+func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
+	metrics := newCallMetrics(newRegistry())
+	synctest.Test(t, func(t *testing.T) {
+		c := newCalls(Defaults(), slog.New(slog.DiscardHandler), metrics)
+		c.attached.Store(&Attachment{})
+		ctx := context.WithValue(t.Context(), callerKey{}, (*auth.Caller)(nil))
+		info := &grpc.UnaryServerInfo{FullMethod: pb.Graph_MutateEdges_FullMethodName}
+		reject := func(context.Context, any) (any, error) { return nil, admission.ErrOverloaded }
+		const writers = 200
+		responses := make(chan error, writers)
+		for range writers {
+			go func() {
+				_, err := c.unary(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)}, info, reject)
+				responses <- err
+			}()
+		}
+		synctest.Wait()
+		if n := len(responses); n == 0 || n > writers/2 {
+			t.Errorf("%d of %d rejections were immediate, want only the first ones", n, writers)
+		}
+		if calls, bytes := c.inFlight.Load(), c.bytes.Load(); calls != 0 || bytes != 0 {
+			t.Errorf("delayed rejections hold %d calls and %d bytes", calls, bytes)
+		}
+		start := time.Now()
+		c.stop()
+		for range writers {
+			wantError(t, <-responses, codes.ResourceExhausted, "OVERLOADED", "")
+		}
+		if took := time.Since(start); took != 0 {
+			t.Errorf("delayed rejections held up the shutdown for %v", took)
+		}
+	})
+}
+
+func TestWritesLeaveRoomForPointReads(t *testing.T) {
+	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxCalls = 8 }), testCtx(t)
+	release, settled := make(chan struct{}), make(chan struct{}, 16)
+	r.fake.hook(func(f *fake) {
+		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
+			settled <- struct{}{}
+			<-release
+			return make([]graph.MutationResult, 1), nil
+		}
+	})
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer close(release)
+	for range 8 {
+		wg.Go(func() {
+			_, _ = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)})
+			settled <- struct{}{}
+		})
+		<-settled // The write is blocked or was rejected.
+	}
+	r.calls.bytes.Add(int64(r.cfg.Limits.MaxCallBytes))
+	if _, err := r.graph.HasEdge(ctx, hasRequest); err != nil {
+		t.Errorf("point read while writes exhaust the limits: %v", err)
+	}
+}
