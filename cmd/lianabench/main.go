@@ -42,6 +42,7 @@ directory, stopped and removed at the end, also after an error or Ctrl-C.`,
   lianabench celebrity --edges 2000000
   lianabench suite --quick --html suite.html
   lianabench cluster
+  lianabench overload
   lianabench cache
   lianabench vertex
   lianabench friends
@@ -50,6 +51,6 @@ directory, stopped and removed at the end, also after an error or Ctrl-C.`,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newCelebrityCommand(), newCurveCommand(), newSizeCommand(), newRawCommand(), newSuiteCommand(), newClusterCommand(),
-		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand())
+		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand(), newOverloadCommand())
 	return root
 }

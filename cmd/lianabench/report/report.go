@@ -19,14 +19,15 @@ type Report struct {
 	Seconds float64         `json:"seconds"`
 	Machine measure.Machine `json:"machine"`
 	// Scale tells how far a run is from the full one; empty for a full run.
-	Scale    string       `json:"scale,omitempty"`
-	Verdicts []Verdict    `json:"verdicts,omitempty"`
-	Loads    []Comparison `json:"loads,omitempty"`
-	Curves   []Curve      `json:"curves,omitempty"`
-	Sizes    []Size       `json:"sizes,omitempty"`
-	Restarts []Restart    `json:"restarts,omitempty"`
-	Systems  []System     `json:"systems,omitempty"`
-	Notes    []string     `json:"notes,omitempty"`
+	Scale    string          `json:"scale,omitempty"`
+	Verdicts []Verdict       `json:"verdicts,omitempty"`
+	Loads    []Comparison    `json:"loads,omitempty"`
+	Curves   []Curve         `json:"curves,omitempty"`
+	Sizes    []Size          `json:"sizes,omitempty"`
+	Restarts []Restart       `json:"restarts,omitempty"`
+	Overload []OverloadPhase `json:"overload,omitempty"`
+	Systems  []System        `json:"systems,omitempty"`
+	Notes    []string        `json:"notes,omitempty"`
 }
 
 // System is a system that was measured.

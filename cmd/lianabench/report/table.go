@@ -25,6 +25,7 @@ func (r *Report) WriteTable(w io.Writer) error {
 	}
 	t.sizes(r.Sizes)
 	t.restarts(r.Restarts)
+	t.overload(r)
 	t.systems(r.Systems)
 	t.verdicts(r.Verdicts)
 	for _, n := range r.Notes {

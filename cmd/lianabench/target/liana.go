@@ -48,6 +48,7 @@ type lianaServer struct {
 	join        string   // peer address of a node whose cluster it joins; empty: it founds its own
 	proc        *process // nil where the server is not ours
 	addr        string
+	http        string // address of the HTTP port
 	resp        string // address of the Redis-protocol port
 	peer        string // address for the other nodes
 	shards      string // how many it has, as it says
@@ -91,7 +92,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		args = append(args, "--join", s.join)
 	}
 	args = append(args, s.opts.Args...)
-	line := newLineWatch(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
+	line := newLineWatch(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("lianad is not there (make build, or --lianad PATH): %w", err)
@@ -102,7 +103,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	s.proc = proc
 	select {
 	case match := <-line.found:
-		s.addr, s.resp, s.peer, s.shards = match[1], match[2], match[3], match[4]
+		s.addr, s.http, s.resp, s.peer, s.shards = match[1], match[2], match[3], match[4], match[5]
 		return s.connect()
 	case <-proc.exited:
 		return fmt.Errorf("lianad ended: %s", proc.out)

@@ -1,0 +1,175 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/target"
+	"github.com/lianadb/liana/cmd/lianabench/workload"
+)
+
+// How writers react to a rejection.
+const (
+	retryBackoff   = "backoff"   // They wait as long as RetryInfo says, plus jitter.
+	retryImmediate = "immediate" // They ignore RetryInfo.
+)
+
+// Units of goodput.
+const (
+	unitLikes      = "likes"
+	unitTraversals = "traversals"
+)
+
+// overloadPlan holds the flags of the overload command.
+type overloadPlan struct {
+	writers                    []int
+	retries                    []string
+	batch, traversers          int
+	deadline, warmup, duration time.Duration
+}
+
+func newOverloadCommand() *cobra.Command {
+	var c config
+	var plan overloadPlan
+	cmd := &cobra.Command{
+		Use:   "overload",
+		Short: "Measure goodput, leader changes and point reads on three overloaded nodes",
+		Long: `Load three nodes with a growing number of batch writers, and then with expensive
+traversals. Each phase gets a new cluster. Goodput counts only calls that succeed
+completely within their deadline. Beside each load run 100 point reads per second
+with a deadline of one second. The default run takes about four minutes.`,
+		Example: `  lianabench overload
+  lianabench overload --writers 8,1500 --retry immediate --traversers 0
+  lianabench overload --duration 1m -o json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ids, err := c.validate()
+			if err := errors.Join(err, plan.validate(&c)); err != nil {
+				return err
+			}
+			failed := 0
+			err = inLab(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(l *lab) error {
+				failed = l.parts(cmd.Context(), plan.parts(l, ids))
+				setSharesOfPeak(l.report.Overload)
+				if failed == 0 {
+					l.report.Verdicts = overloadVerdicts(l.report.Overload)
+				}
+				return cmd.Context().Err()
+			})
+			if err == nil && failed > 0 {
+				return fmt.Errorf("%d phases could not be measured; the report names them", failed)
+			}
+			return err
+		},
+	}
+	c.addFlags(cmd, nil)
+	f := cmd.Flags()
+	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500}, "concurrent writers in each phase; the first number is the baseline")
+	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate}, "how writers retry: backoff (honor RetryInfo), immediate, or both in turn")
+	f.IntVar(&plan.batch, "batch", 500, "likes per call")
+	f.IntVar(&plan.traversers, "traversers", 192, "concurrent traversals in the last phase (0 skips it)")
+	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "deadline of a write")
+	f.DurationVar(&plan.warmup, "warmup", 6*time.Second, "unmeasured time at the start of each phase")
+	f.DurationVar(&plan.duration, "duration", 20*time.Second, "measured time of each phase")
+	return cmd
+}
+
+func (p *overloadPlan) validate(c *config) error {
+	const maxCallers, maxBatch = 100_000, 10_000
+	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
+	switch {
+	case c.liana.Addr != "":
+		return errors.New("--liana-addr: this command starts its own clusters; remove the flag")
+	case c.liana.API != target.APIMutate:
+		return errors.New("--api: this command needs a deadline per call (allowed: mutate)")
+	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
+		return fmt.Errorf("--writers: %v (allowed: 1 to %d each)", p.writers, maxCallers)
+	case len(p.retries) == 0 || slices.ContainsFunc(p.retries, unknownRetry):
+		return fmt.Errorf("--retry: %v (allowed: %s, %s)", p.retries, retryBackoff, retryImmediate)
+	case p.batch < 1 || p.batch > maxBatch:
+		return fmt.Errorf("--batch: %d (allowed: 1 to %d)", p.batch, maxBatch)
+	case p.traversers < 0 || p.traversers > maxCallers:
+		return fmt.Errorf("--traversers: %d (allowed: 0 to %d)", p.traversers, maxCallers)
+	case p.deadline <= 0 || p.duration <= 0 || p.warmup < 0:
+		return errors.New("--deadline and --duration must be positive, and --warmup must not be negative")
+	}
+	return nil
+}
+
+// parts returns the phases of the plan. Each adds its result to the report of l.
+func (p *overloadPlan) parts(l *lab, ids workload.IDs) []part {
+	var parts []part
+	add := func(name string, phase overloadPhase) {
+		phase.name, phase.plan, phase.lab, phase.ids = name, p, l, ids.Space(overloadVertices)
+		parts = append(parts, part{name, phase.run})
+	}
+	add(fmt.Sprintf("%d writers", p.writers[0]), overloadPhase{writers: p.writers[0], retry: p.retries[0]})
+	for _, n := range p.writers[1:] {
+		for _, retry := range p.retries {
+			add(fmt.Sprintf("%d writers, %s retry", n, retry), overloadPhase{writers: n, retry: retry})
+		}
+	}
+	if p.traversers > 0 {
+		add(fmt.Sprintf("%d traversers", p.traversers), overloadPhase{traversers: p.traversers, retry: retryBackoff})
+	}
+	return parts
+}
+
+func setSharesOfPeak(phases []report.OverloadPhase) {
+	peak := map[string]float64{}
+	for _, p := range phases {
+		peak[p.Unit] = max(peak[p.Unit], p.Goodput)
+	}
+	for i, p := range phases {
+		if p.Goodput > 0 {
+			phases[i].ShareOfPeak = p.Goodput / peak[p.Unit]
+		}
+	}
+}
+
+// overloadVerdicts grades the worst phase by each criterion. The first phase is the baseline.
+func overloadVerdicts(phases []report.OverloadPhase) []report.Verdict {
+	var shares, served []float64
+	changes, known := 0, true
+	for i, p := range phases {
+		if i > 0 && p.Unit == unitLikes {
+			shares = append(shares, p.ShareOfPeak)
+		}
+		served = append(served, p.Reads.SuccessRate())
+		if p.LeaderChanges == nil {
+			known = false
+		} else {
+			changes += *p.LeaderChanges
+		}
+	}
+	leaders := report.Verdict{What: "leader changes", Least: "0", Aim: "0", Measured: fmt.Sprint(changes), Grade: report.Aim}
+	if changes > 0 {
+		leaders.Grade = report.Below
+	} else if !known {
+		leaders.Measured, leaders.Grade = "unknown", report.Absent
+	}
+	return []report.Verdict{
+		lowestShareVerdict("goodput under overload, lowest share of peak", shares, 0.7, 0.9),
+		leaders,
+		lowestShareVerdict("point reads served, worst phase", served, 0.99, 1),
+	}
+}
+
+func lowestShareVerdict(what string, shares []float64, least, aim float64) report.Verdict {
+	percent := func(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
+	v := report.Verdict{What: what, Least: percent(least), Aim: percent(aim), Grade: report.Absent}
+	if len(shares) == 0 {
+		return v
+	}
+	lowest := slices.Min(shares)
+	v.Measured, v.Grade = percent(lowest), report.Below
+	if lowest > 0 { // A Judgement takes zero for a missing measurement.
+		v.Grade = report.Judgement{Value: lowest, Least: least, Aim: aim}.Grade()
+	}
+	return v
+}

@@ -1,0 +1,237 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/cmd/lianabench/measure"
+	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/target"
+	"github.com/lianadb/liana/cmd/lianabench/workload"
+)
+
+const (
+	// overloadVertices is the number of users, and of notes, from which writers draw uniformly.
+	overloadVertices = 1_000_000
+	// Before a phase, each of seedUsers users likes the note of the same rank, which point reads
+	// then look up. For traversals, each user has traversalDegree likes.
+	seedUsers       = 2000
+	traversalDegree = 40
+
+	pointReadInterval = 10 * time.Millisecond
+	pointReadDeadline = time.Second
+	traversalDeadline = 30 * time.Second
+)
+
+// overloadPhase is one load on a new cluster. It has either writers or traversers.
+type overloadPhase struct {
+	name                string
+	writers, traversers int
+	retry               string
+
+	plan    *overloadPlan
+	lab     *lab
+	ids     workload.Space
+	cluster *target.Cluster
+}
+
+func (p *overloadPhase) run(ctx context.Context) (err error) {
+	if _, p.cluster, err = p.lab.startCluster(ctx, "overload", 3, 3, p.lab.cfg.liana.Shards); err != nil {
+		return err
+	}
+	if err := p.cluster.WaitBalanced(ctx); err != nil {
+		return err
+	}
+	if err := p.seed(ctx); err != nil {
+		return fmt.Errorf("store the initial likes: %w", err)
+	}
+	before, beforeErr := p.cluster.Terms(ctx)
+	result, err := p.measure(ctx)
+	if err != nil {
+		return err
+	}
+	if after, err := p.cluster.Terms(ctx); err != nil || beforeErr != nil {
+		p.lab.note("%s: leader changes are unknown: %v", p.name, cmp.Or(beforeErr, err))
+	} else {
+		result.LeaderChanges = new(after - before)
+	}
+	if first := strings.TrimSpace(result.Calls.FirstError + " " + result.Reads.FirstError); first != "" {
+		p.lab.note("%s: first failure: %s", p.name, first)
+	}
+	p.lab.progress.say("%s: %s %s/s", p.name, report.Number(result.Goodput), result.Unit)
+	p.lab.report.Overload = append(p.lab.report.Overload, result)
+	return nil
+}
+
+func (p *overloadPhase) seed(ctx context.Context) error {
+	session, err := p.cluster.Session(ctx)
+	if err != nil {
+		return err
+	}
+	rng := rand.New(rand.NewPCG(p.lab.cfg.seed, 0))
+	var edges []workload.Edge
+	for user := range seedUsers {
+		edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(user)})
+		for i := 1; p.traversers > 0 && i < traversalDegree; i++ {
+			edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(rng.IntN(seedUsers))})
+		}
+	}
+	for batch := range slices.Chunk(edges, 5000) {
+		if _, err := session.AddEdges(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, error) {
+	begin := time.Now().Add(p.plan.warmup)
+	end := begin.Add(p.plan.duration)
+	calls, reads := newCallRecorder(begin, end), newCallRecorder(begin, end)
+	// A deadline on this context would shorten the deadlines of the last calls.
+	ctx, cancel := context.WithCancel(parent)
+	defer cancel()
+	defer time.AfterFunc(time.Until(end), cancel).Stop()
+	var group errgroup.Group
+	for i := range p.writers + p.traversers {
+		rng := rand.New(rand.NewPCG(p.lab.cfg.seed, uint64(i+1)))
+		if p.writers > 0 {
+			group.Go(func() error { return p.write(ctx, rng, calls) })
+		} else {
+			group.Go(func() error { p.traverse(ctx, rng, calls); return nil })
+		}
+	}
+	p.readPoints(ctx, reads)
+	err := errors.Join(group.Wait(), parent.Err())
+	result := report.OverloadPhase{Name: p.name, Unit: unitTraversals, Calls: calls.summary(), Reads: reads.summary()}
+	result.Goodput = float64(result.Calls.Succeeded) / p.plan.duration.Seconds()
+	if p.writers > 0 {
+		result.Unit, result.Goodput = unitLikes, result.Goodput*float64(p.plan.batch)
+	}
+	return result, err
+}
+
+// write sends batches until ctx ends. Only a rejected batch is sent again: one that timed out may
+// have been applied, and repeating it would count cheap duplicates as goodput.
+func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callRecorder) error {
+	session, err := p.cluster.Session(ctx)
+	if err != nil {
+		return err
+	}
+	batch := make([]workload.Edge, p.plan.batch)
+	for ctx.Err() == nil {
+		for i := range batch {
+			batch[i] = workload.Edge{Src: p.ids.ID(rng.IntN(overloadVertices)), Dst: p.ids.ID(rng.IntN(overloadVertices))}
+		}
+		p.callWithRetries(ctx, rec, p.plan.deadline, func(ctx context.Context) error {
+			_, err := session.AddEdges(ctx, batch)
+			return err
+		})
+	}
+	return session.Close()
+}
+
+func (p *overloadPhase) traverse(ctx context.Context, rng *rand.Rand, rec *callRecorder) {
+	for ctx.Err() == nil {
+		user := p.ids.ID(rng.IntN(seedUsers))
+		p.callWithRetries(ctx, rec, traversalDeadline, func(ctx context.Context) error { return p.cluster.Traverse(ctx, user) })
+	}
+}
+
+// callWithRetries repeats call for as long as it is rejected.
+func (p *overloadPhase) callWithRetries(ctx context.Context, rec *callRecorder, timeout time.Duration, call func(context.Context) error) {
+	for ctx.Err() == nil {
+		delay, rejected := rec.do(ctx, time.Now(), timeout, call)
+		if !rejected {
+			return
+		}
+		if p.retry == retryBackoff {
+			_ = sleep(ctx, delay+rand.N(delay+1)) // The loop checks ctx.
+		}
+	}
+}
+
+// readPoints looks up existing likes in an open loop until ctx ends.
+func (p *overloadPhase) readPoints(ctx context.Context, rec *callRecorder) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	start := time.Now()
+	for i := 0; ; i++ {
+		due := start.Add(time.Duration(i) * pointReadInterval)
+		if sleep(ctx, time.Until(due)) != nil {
+			return
+		}
+		wg.Go(func() {
+			rec.do(ctx, due, pointReadDeadline, func(ctx context.Context) error { return p.readPoint(ctx, i) })
+		})
+	}
+}
+
+func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
+	session, err := p.cluster.SessionAt(ctx, i%3)
+	if err != nil {
+		return err
+	}
+	id, exists := p.ids.ID(i%seedUsers), []bool{false}
+	if err := session.HasEdges(ctx, id, []uint64{id}, exists); err != nil {
+		return fmt.Errorf("point read: %w", err)
+	}
+	if !exists[0] {
+		return fmt.Errorf("point read: the like of user %d is missing", id)
+	}
+	return nil
+}
+
+// callRecorder counts the calls that finish between begin and end.
+type callRecorder struct {
+	begin, end time.Time
+
+	mu      sync.Mutex
+	calls   report.Calls
+	latency *hdrhistogram.Histogram
+}
+
+func newCallRecorder(begin, end time.Time) *callRecorder {
+	return &callRecorder{begin: begin, end: end, latency: measure.NewHistogram()}
+}
+
+// do makes a call whose timeout and latency count from due, and records its result.
+func (r *callRecorder) do(ctx context.Context, due time.Time, timeout time.Duration, call func(context.Context) error) (retryDelay time.Duration, rejected bool) {
+	ctx, cancel := context.WithDeadline(ctx, due.Add(timeout))
+	defer cancel()
+	err := call(ctx)
+	now := time.Now()
+	retryDelay, rejected = target.RetryDelay(err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case now.Before(r.begin) || !now.Before(r.end):
+	case err == nil:
+		r.calls.Succeeded++
+		measure.RecordLatency(r.latency, now.Sub(due))
+	case rejected:
+		r.calls.Rejected++
+	default:
+		r.calls.Failed++
+		r.calls.FirstError = cmp.Or(r.calls.FirstError, err.Error())
+	}
+	return retryDelay, rejected
+}
+
+func (r *callRecorder) summary() report.Calls {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	calls := r.calls
+	calls.P50, calls.P99 = measure.Micros(r.latency, 50), measure.Micros(r.latency, 99)
+	return calls
+}

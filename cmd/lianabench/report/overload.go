@@ -1,0 +1,62 @@
+package report
+
+import (
+	"fmt"
+	"strings"
+)
+
+// OverloadPhase is one load of the overload benchmark, and the point reads that ran beside it.
+type OverloadPhase struct {
+	Name string `json:"name"`
+	// Goodput is in Unit per second. It counts only calls that succeeded completely and in time.
+	Goodput float64 `json:"goodput"`
+	Unit    string  `json:"unit"`
+	// ShareOfPeak is Goodput divided by the highest goodput of the phases with the same unit.
+	ShareOfPeak float64 `json:"share_of_peak"`
+	Calls       Calls   `json:"calls"`
+	Reads       Calls   `json:"point_reads"`
+	// LeaderChanges is the number of Raft terms that began in data shards, or nil if unknown.
+	LeaderChanges *int `json:"leader_changes"`
+}
+
+// Calls counts calls by result. The latencies are those of successful calls.
+type Calls struct {
+	Succeeded int64 `json:"succeeded"`
+	// Rejected calls ended with RetryInfo. Failed calls timed out or ended with another error.
+	Rejected   int64   `json:"rejected"`
+	Failed     int64   `json:"failed"`
+	FirstError string  `json:"first_error,omitempty"`
+	P50        float64 `json:"p50_us"`
+	P99        float64 `json:"p99_us"`
+}
+
+// SuccessRate is the share of calls that succeeded, or 0 if there were none.
+func (c Calls) SuccessRate() float64 {
+	return float64(c.Succeeded) / float64(max(c.Succeeded+c.Rejected+c.Failed, 1))
+}
+
+// OverloadHeader returns the column names for OverloadPhase.Row.
+func (*Report) OverloadHeader() []string {
+	return []string{"load", "goodput", "of peak", "p99", "rejected", "failed", "leader changes", "reads served", "read p50", "read p99"}
+}
+
+// Row formats the phase as a table row.
+func (p OverloadPhase) Row() []string {
+	changes := "unknown"
+	if p.LeaderChanges != nil {
+		changes = fmt.Sprint(*p.LeaderChanges)
+	}
+	return []string{
+		p.Name, Number(p.Goodput) + " " + p.Unit + "/s", fmt.Sprintf("%.0f%%", 100*p.ShareOfPeak), Micros(p.Calls.P99),
+		fmt.Sprint(p.Calls.Rejected), fmt.Sprint(p.Calls.Failed), changes,
+		fmt.Sprintf("%.1f%%", 100*p.Reads.SuccessRate()), Micros(p.Reads.P50), Micros(p.Reads.P99),
+	}
+}
+
+func (t *tables) overload(r *Report) {
+	var rows []string
+	for _, p := range r.Overload {
+		rows = append(rows, strings.Join(p.Row(), "\t"))
+	}
+	t.table("Overload", strings.Join(r.OverloadHeader(), "\t"), rows)
+}

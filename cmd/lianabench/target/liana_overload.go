@@ -1,0 +1,122 @@
+package target
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/status"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// RetryDelay returns the delay in the RetryInfo of err, and whether err has one.
+func RetryDelay(err error) (time.Duration, bool) {
+	for _, d := range status.Convert(err).Details() {
+		if info, ok := d.(*errdetails.RetryInfo); ok {
+			return info.GetRetryDelay().AsDuration(), true
+		}
+	}
+	return 0, false
+}
+
+// Traverse walks four hops from a user through any node, alternating between liked notes and
+// their likers, with the largest result that the API allows.
+func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
+	node := c.nodes[c.nextOne.Add(1)%uint64(len(c.nodes))]
+	conn := node.conns[node.nextOne.Add(1)%uint64(len(node.conns))]
+	out, in := &lianav1.Step{Type: likeType}, &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
+	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
+		Start: userVertex(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
+	})
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// Terms returns the sum of the Raft terms of all data shards. Every leader change raises it, even
+// one that is reverted between two calls.
+func (c *Cluster) Terms(ctx context.Context) (int, error) {
+	terms := map[int]int{}
+	for _, n := range c.nodes {
+		text, err := n.metrics(ctx)
+		if err != nil {
+			return 0, fmt.Errorf("read the metrics of %s: %w", n.name, err)
+		}
+		for line := range strings.Lines(text) {
+			var shard, term int
+			if _, err := fmt.Sscanf(line, `liana_shard_term{shard="%d"} %d`, &shard, &term); err == nil {
+				terms[shard] = max(terms[shard], term)
+			}
+		}
+	}
+	if len(terms) == 0 {
+		return 0, errors.New("no node reports liana_shard_term")
+	}
+	sum := 0
+	for _, term := range terms { // any order: a sum
+		sum += term
+	}
+	return sum, nil
+}
+
+func (s *lianaServer) metrics(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.http+"/metrics", nil)
+	if err != nil {
+		return "", err
+	}
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		return "", errors.New(resp.Status)
+	}
+	body, err := io.ReadAll(resp.Body)
+	return string(body), err
+}
+
+// WaitBalanced waits until the leaders of the data shards are spread evenly over the nodes. Until
+// then, a new cluster transfers leaderships on its own.
+func (c *Cluster) WaitBalanced(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, formTime)
+	defer cancel()
+	for {
+		o, err := c.Overview(ctx, 0)
+		if err == nil && c.atRest(o) && balanced(o) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for balanced leaders: %w", errors.Join(ctx.Err(), err))
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+func balanced(o *lianav1.GetClusterResponse) bool {
+	leads := map[string]int{}
+	for _, s := range o.GetShards() {
+		if !s.GetCatalog() {
+			leads[s.GetLeader()]++
+		}
+	}
+	least, most := len(o.GetShards()), 0
+	for _, n := range o.GetNodes() {
+		least, most = min(least, leads[n.GetId()]), max(most, leads[n.GetId()])
+	}
+	return most-least <= 1
+}
