@@ -53,6 +53,12 @@ func TestRealStreamAgreesWithItsFile(t *testing.T) {
 // TestGeneratedStreamAgreesWithItsFile is the same with the demo's stream, which has the
 // shape of the real one.
 func TestGeneratedStreamAgreesWithItsFile(t *testing.T) {
+	agrees(t, generatedRatings(t))
+}
+
+// generatedRatings writes the demo's stream in the format of ratingsFile and returns the path.
+func generatedRatings(t *testing.T) string {
+	t.Helper()
 	var b strings.Builder
 	for _, l := range demoStream(11, demoLikes) {
 		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.user, l.note, l.time/1e6)
@@ -61,7 +67,7 @@ func TestGeneratedStreamAgreesWithItsFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte(b.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	agrees(t, file)
+	return file
 }
 
 // entry is one edge of a list as the file has it.
