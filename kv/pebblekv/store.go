@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -26,7 +25,7 @@ const closeTimeout = 10 * time.Second
 type Store struct {
 	dir      string
 	db       *pebble.DB
-	fs       vfs.FS
+	fs       *watchFS
 	fsCloser io.Closer
 	folder   *folder
 	log      *slog.Logger

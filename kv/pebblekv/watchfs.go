@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -22,11 +23,13 @@ type watchFS struct {
 	doomed func(error)
 	// fill keeps logs filled ahead of their end (see filledFile).
 	fill bool
+	// noReuse is positive while old logs are deleted instead of being reused.
+	noReuse atomic.Int32
 }
 
 // newFS puts the watch over base, or over the operating system's file system,
 // watched for slowness too, when base is nil.
-func newFS(base vfs.FS, fill bool, e *events) (vfs.FS, io.Closer) {
+func newFS(base vfs.FS, fill bool, e *events) (*watchFS, io.Closer) {
 	closer := io.Closer(io.NopCloser(nil))
 	if base == nil {
 		base, closer = vfs.WithDiskHealthChecks(vfs.Default, slowDisk, nil, e.diskSlow)
@@ -48,6 +51,12 @@ func (fs *watchFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 }
 
 func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if fs.noReuse.Load() > 0 {
+		if err := fs.Remove(old); err != nil {
+			return nil, fs.check(err)
+		}
+		return fs.Create(name, c)
+	}
 	f, err := fs.FS.ReuseForWrite(old, name, c)
 	f, err = fs.watch(isLog(name), f, err)
 	if err != nil || !isLog(name) || !fs.fill {
@@ -92,6 +101,10 @@ func (f *watchedFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
 	return n, f.fs.check(err)
 }
+
+// Preallocate does nothing. Pebble would allocate more than a memtable for each log, so a flush on
+// a nearly full disk would consume space. Logs that are synced often use filledFile instead.
+func (f *watchedFile) Preallocate(_, _ int64) error { return nil }
 
 func (f *watchedFile) Sync() error     { return f.fs.check(f.File.Sync()) }
 func (f *watchedFile) SyncData() error { return f.fs.check(f.File.SyncData()) }

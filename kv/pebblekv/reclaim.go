@@ -1,0 +1,150 @@
+package pebblekv
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// reclaimStepBytes limits the bottom-level tables that one step of Reclaim rewrites. Pebble's own
+// compactions and Close may have to wait for a step. Smaller steps would cost more flushes.
+const reclaimStepBytes = 128 << 20
+
+// errNoSpace reports that the output of a compaction might not fit on the disk.
+var errNoSpace = errors.New("not enough free disk space to compact some tables")
+
+// Reclaim rewrites the store's tables without the deleted and overwritten data that no open
+// snapshot needs. It works in steps, so it needs much less free space than the size of the store.
+// It skips a step whose output might take more than half of the free space, and returns an error
+// after the remaining steps.
+func (s *Store) Reclaim(ctx context.Context) error {
+	if err := s.gate.enter(); err != nil {
+		return err
+	}
+	defer s.gate.leave()
+	var skipped error
+	for lower := []byte(firstKey); bytes.Compare(lower, s.lastKey) < 0; {
+		upper, err := s.reclaimStep(ctx, lower)
+		if err != nil {
+			err = fmt.Errorf("pebblekv: reclaim space in %s: %w", s.dir, corrupt(err))
+			if !errors.Is(err, errNoSpace) {
+				return err
+			}
+			skipped = err
+		}
+		lower = successor(upper)
+	}
+	return skipped
+}
+
+// reclaimStep compacts a key range that starts at lower, and returns its inclusive upper bound.
+func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	levels, err := s.db.SSTables()
+	if err != nil {
+		return nil, err
+	}
+	budget := uint64(math.MaxUint64) // in-memory file systems do not report their free space
+	if usage, err := s.fs.GetDiskUsage(s.dir); err == nil {
+		budget = usage.AvailBytes / 2
+	}
+	tombstones := s.db.NewBatch()
+	defer tombstones.Close()
+	upper = s.lastKey
+	var size uint64
+	var end []byte
+	for _, t := range levels[len(levels)-1] {
+		if bytes.Compare(t.Largest.UserKey, lower) <= 0 {
+			continue
+		}
+		if size += t.Size; end != nil && size > min(reclaimStepBytes, budget/2) {
+			upper = end
+			break
+		}
+		end = t.Largest.UserKey
+		// Pebble rewrites a bottom-level table only if a higher level overlaps it, but a table that
+		// was written while a snapshot was open may contain garbage of its own. Deleting a key
+		// that is too long to exist creates the overlap. A table without sequence numbers has only
+		// one version of each key.
+		if t.LargestSeqNum != 0 {
+			key := make([]byte, kv.MaxKeySize+1)
+			copy(key, t.Smallest.UserKey)
+			if err := tombstones.Delete(key, nil); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err := s.checkCompactionSpace(ctx, levels, lower, upper, budget); err != nil {
+		return upper, err
+	}
+	if err := tombstones.Commit(pebble.NoSync); err != nil {
+		return nil, err
+	}
+	return upper, s.db.Compact(ctx, lower, upper, true)
+}
+
+// checkCompactionSpace returns errNoSpace if compacting [lower, upper] may write more than budget
+// bytes. A compaction frees its inputs only when it ends, and a full disk is fatal to the WAL.
+func (s *Store) checkCompactionSpace(ctx context.Context, levels [][]pebble.SSTableInfo, lower, upper []byte, budget uint64) error {
+	// Compactions take whole tables, so the range grows from level to level.
+	var input uint64
+	for _, level := range levels {
+		from, to := lower, upper
+		for _, t := range level {
+			first, last := t.Smallest.UserKey, t.Largest.UserKey
+			if bytes.Compare(last, from) < 0 || bytes.Compare(first, to) > 0 {
+				continue
+			}
+			input += t.Size
+			if bytes.Compare(first, lower) < 0 {
+				lower = first
+			}
+			if bytes.Compare(last, upper) > 0 {
+				upper = last
+			}
+		}
+	}
+	if input <= budget {
+		return nil
+	}
+	// The output still fits if most of the input is garbage.
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: successor(upper)})
+	if err != nil {
+		return err
+	}
+	var live uint64
+	for ok := it.First(); ok && live <= budget && ctx.Err() == nil; ok = it.Next() {
+		value := it.LazyValue()
+		live += uint64(len(it.Key()) + value.Len())
+	}
+	if err := errors.Join(it.Close(), ctx.Err()); err != nil || live <= budget {
+		return err
+	}
+	return errNoSpace
+}
+
+// successor returns the smallest key that is greater than key.
+func successor(key []byte) []byte { return append(bytes.Clone(key), 0) }
+
+// ShrinkWAL flushes the store and frees the space of the write-ahead log files that Pebble keeps
+// for reuse. Each of them can be as large as a memtable.
+func (s *Store) ShrinkWAL() error {
+	s.fs.noReuse.Add(1)
+	defer s.fs.noReuse.Add(-1)
+	// Each flush takes one file from Pebble's queue of at most maxMemTables+1, and adds the
+	// current file to it.
+	for range maxMemTables + 2 {
+		if err := s.Flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
