@@ -15,12 +15,13 @@ import (
 // does not depend on when the caller makes the flushed pages visible.
 type Writer struct {
 	List
-	base   Source
-	opt    Options
-	slots  map[uint64]*slot // touched pages but the head, by PageID.pack
-	top    slot             // the head
-	stored bool             // the head is in the store
-	err    error            // sticky
+	base    Source
+	opt     Options
+	slots   map[uint64]*slot // touched pages but the head, by PageID.pack
+	top     slot             // the head
+	stored  bool             // the head is in the store
+	err     error            // sticky
+	deleted uint64           // see DeletedBytes
 	*Scratch
 }
 
@@ -130,8 +131,16 @@ func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
+	w.deleted += edgeBytes + uint64(len(r.props))
 	return Edge{Peer: peer, Time: r.time, Props: r.props}, true, nil
 }
+
+// edgeBytes is the unpacked size of an edge's peer and time.
+const edgeBytes = 16
+
+// DeletedBytes returns the unpacked size of the edges that the writer has deleted and of the
+// properties that it has shortened.
+func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 
 // Update replaces time and properties of the edge to e.Peer and returns the edge
 // as it was; ok is false, and nothing changed, when there is none. The writer
@@ -157,6 +166,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
+	w.deleted += uint64(max(0, len(r.props)-len(e.Props)))
 	return Edge{Peer: e.Peer, Time: r.time, Props: r.props}, true, nil
 }
 

@@ -16,6 +16,7 @@ import (
 type Activity struct {
 	slots   [NumSlots]slotActivity
 	longest longest
+	deleted atomic.Uint64 // see Space.DeletedBytes
 }
 
 // lonelyCounter shares its cache line with nothing that others read.

@@ -260,3 +260,13 @@ func (a *Archive) Rows(first, last Slot, do func(key, value []byte) error) error
 	}
 	return errors.Join(err, it.Error(), it.Close())
 }
+
+// SlotBytes returns the total size of the keys and values that Rows yields, indexed by slot.
+func (a *Archive) SlotBytes(ctx context.Context) ([]uint64, error) {
+	sizes := make([]uint64, NumSlots)
+	err := a.Rows(0, NumSlots-1, func(key, value []byte) error {
+		sizes[binary.BigEndian.Uint16(key)] += uint64(len(key) + len(value))
+		return ctx.Err()
+	})
+	return sizes, err
+}

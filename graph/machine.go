@@ -443,6 +443,9 @@ func (m *Machine) flushList(b kv.Batch, o *openList) error {
 		return err
 	}
 	m.cfg.Activity.longest.note(o.key, o.w.Count())
+	if n := o.w.DeletedBytes(); n > 0 {
+		m.cfg.Activity.deleted.Add(n)
+	}
 	return m.noteForm(b, o)
 }
 

@@ -18,7 +18,7 @@ type Backup interface {
 	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error
 	BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error)
 	StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error
-	CommitRestore(ctx context.Context, restore uint64) error
+	CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error
 	GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error)
 	DropRestore(ctx context.Context, restore uint64) error
 }
@@ -81,7 +81,7 @@ func (s *backupService) CommitRestore(ctx context.Context, req *pb.CommitRestore
 	if err != nil {
 		return nil, err
 	}
-	return &pb.CommitRestoreResponse{}, b.CommitRestore(ctx, req.GetRestore())
+	return &pb.CommitRestoreResponse{}, b.CommitRestore(ctx, req)
 }
 
 func (s *backupService) GetRestore(ctx context.Context, req *pb.GetRestoreRequest) (*pb.GetRestoreResponse, error) {

@@ -31,6 +31,7 @@ type DiskGuard struct {
 
 	level atomic.Int32
 	last  atomic.Uint64
+	lowAt atomic.Pointer[time.Time] // when the level last left DiskOK
 
 	stop    chan struct{}
 	watcher sync.WaitGroup
@@ -40,10 +41,18 @@ type DiskGuard struct {
 // must fit into half the reserve.
 const diskInterval = time.Second
 
+// diskHysteresis divides the reserve to give the extra space needed to leave a level.
+const diskHysteresis = 16
+
 // NewDiskGuard watches the file system of path until Close. A reserve of 0 admits
 // everything.
 func NewDiskGuard(path string, reserve uint64, log *slog.Logger) *DiskGuard {
-	return newDiskGuard(func() (uint64, error) { return freeBytes(path) }, reserve, diskInterval, log)
+	return NewDiskGuardFunc(func() (uint64, error) { return freeBytes(path) }, reserve, log)
+}
+
+// NewDiskGuardFunc is NewDiskGuard with a function that returns the free bytes.
+func NewDiskGuardFunc(free func() (uint64, error), reserve uint64, log *slog.Logger) *DiskGuard {
+	return newDiskGuard(free, reserve, diskInterval, log)
 }
 
 func newDiskGuard(free func() (uint64, error), reserve uint64, interval time.Duration, log *slog.Logger) *DiskGuard {
@@ -86,6 +95,10 @@ func (g *DiskGuard) look() {
 	if after == before {
 		return
 	}
+	if before == DiskOK {
+		now := time.Now()
+		g.lowAt.Store(&now)
+	}
 	g.level.Store(int32(after))
 	if after > before {
 		g.log.Error("disk: space is below the reserve, writes are refused", "free_bytes", free, "reserve_bytes", g.reserve,
@@ -100,7 +113,7 @@ func (g *DiskGuard) look() {
 func diskLevel(free, reserve uint64, before DiskLevel) DiskLevel {
 	needs := func(level DiskLevel, bytes uint64) bool {
 		if before >= level {
-			bytes += reserve / 16
+			bytes += reserve / diskHysteresis
 		}
 		return free < bytes
 	}
@@ -123,6 +136,29 @@ func (g *DiskGuard) Admit(del bool) error {
 	}
 	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, g.last.Load(), g.reserve)
 }
+
+// BecameLowWithin reports whether the free space fell below the reserve less than d ago and is
+// still above half of it.
+func (g *DiskGuard) BecameLowWithin(d time.Duration) bool {
+	return DiskLevel(g.level.Load()) == DiskLow && time.Since(*g.lowAt.Load()) < d
+}
+
+// Shortfall returns how many more bytes must be free before writes are admitted again, or 0 if
+// they are admitted. It measures again, so it reflects space that was just freed.
+func (g *DiskGuard) Shortfall() uint64 {
+	free, level := g.State()
+	if level == DiskOK {
+		return 0
+	}
+	if now, err := g.free(); err == nil {
+		free = now
+	}
+	need := g.reserve + g.reserve/diskHysteresis
+	return need - min(free, need)
+}
+
+// Reserve returns the free space in bytes below which writes are rejected.
+func (g *DiskGuard) Reserve() uint64 { return g.reserve }
 
 // State is the free space as last seen, and what it permits.
 func (g *DiskGuard) State() (free uint64, level DiskLevel) {

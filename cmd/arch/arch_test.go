@@ -58,6 +58,7 @@ var layers = []layer{
 	{"server", []string{"edgelist", "kv", "kv/shard", "kv/counter", "graph", "graph/admission", "graph/trail", "cache", "proto/...", "server/tracing", "server/auth", "server/resp", "server/web", "server/activity", "server/console"}},
 	{"server/resp", []string{"graph", "kv/counter", "server/auth"}},
 	{"server/peer", []string{"edgelist", "kv", "kv/shard", "kv/counter", "kv/backup", "graph", "graph/trail", "proto/..."}},
+	{"server/reclaim", []string{"kv"}},
 	{"server/sink", []string{"graph"}},
 	{"server/tiers", []string{"edgelist", "graph", "graph/trail", "cache", "cache/rediscache", "proto/...", "server", "server/peer"}},
 	{"server/cluster", []string{"kv", "kv/shard", "kv/catalog", "kv/backup", "graph", "proto/...", "server", "server/auth", "server/peer"}},

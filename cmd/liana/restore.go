@@ -18,7 +18,7 @@ import (
 
 func (c *cli) restoreCommand() *cobra.Command {
 	var scratch string
-	var yes bool
+	var yes, skipSpaceCheck bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR [BACKUP]",
 		Short: "Put the state of a backup in the place of what a cluster has",
@@ -30,6 +30,9 @@ First the backup is proved, as by 'liana backup verify'. Then its rows are broug
 shards, which go on serving what they have. At last all shards change over together: while
 they do, calls wait or are answered with UNAVAILABLE. A restore that is broken off before
 that changes nothing; from there on the cluster ends it by itself.
+
+The restore is rejected if a node with a replica does not have enough free disk space, or does
+not respond. The error says how much space each node needs.
 
 What the cluster has is lost, unless it was backed up: --yes says that this is meant.`,
 		Example: `  liana restore /backup/liana --yes
@@ -48,7 +51,7 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
 			}
-			err = c.restore(cmd.Context(), a, m)
+			err = c.restore(cmd.Context(), a, m, skipSpaceCheck)
 			if err := errors.Join(err, a.close()); err != nil {
 				return err
 			}
@@ -61,6 +64,7 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 	}
 	scratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&yes, "yes", false, "replace what the cluster has")
+	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false, "do not check free disk space; a node that runs out cannot start until its disk is enlarged")
 	return cmd
 }
 
@@ -75,7 +79,7 @@ const (
 )
 
 // restore brings what is in the archive to the cluster, and has that change over.
-func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest) error {
+func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipSpaceCheck bool) error {
 	client, err := c.backups()
 	if err != nil {
 		return err
@@ -84,7 +88,13 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest) error
 	if err != nil {
 		return err
 	}
-	begun, err := call(ctx, c, client.BeginRestore, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.Level})
+	var sizes []uint64
+	if !skipSpaceCheck {
+		if sizes, err = a.SlotBytes(ctx); err != nil {
+			return err
+		}
+	}
+	begun, err := call(ctx, c, client.BeginRestore, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.Level, SlotBytes: sizes})
 	if err != nil {
 		return err
 	}
@@ -102,7 +112,7 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest) error
 		_, _ = call(context.WithoutCancel(ctx), c, client.DropRestore, &lianav1.DropRestoreRequest{Restore: id})
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if _, err := call(ctx, c, client.CommitRestore, &lianav1.CommitRestoreRequest{Restore: id}); status.Code(err) == codes.FailedPrecondition {
+	if _, err := call(ctx, c, client.CommitRestore, &lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
 		return err // it says that nothing was changed
 	} else if err != nil {
 		return fmt.Errorf("whether the cluster changes over is not known: look at it in a minute: %w", err)

@@ -302,7 +302,7 @@ func (m *membership) load(dir *datadir.Dir) error {
 func (n *node) openCluster(schema *graph.Schema) error {
 	m := n.cluster
 	m.member = cluster.New(cluster.Config{
-		Self: m.self(m.id.NodeID), Node: n.shards, State: n.state,
+		Self: m.self(m.id.NodeID), Node: n.shards, State: n.state, Disk: n.guard,
 		Board: m.board, File: m.file, Pool: m.pool, DeadAfter: m.cfg.Cluster.DeadAfter, MaxDead: m.cfg.Cluster.MaxDead, MovesAtOnce: m.cfg.Cluster.MovesAtOnce, ScrubEvery: m.cfg.Cluster.ScrubEvery,
 		Guard: m.ports.guard, Schema: schema, Expelled: n.expel, Log: m.log,
 	})

@@ -33,6 +33,9 @@ const atLevel = "LIANAD_TEST_AT_LEVEL"
 func TestMain(m *testing.M) {
 	if os.Getenv(asDaemon) != "" {
 		h := faultyHost()
+		if os.Getenv(simulateDisk) != "" {
+			h.diskFree = simulatedDiskFree
+		}
 		if level, err := strconv.ParseUint(os.Getenv(atLevel), 10, 32); err == nil {
 			h.level = uint32(level)
 		}

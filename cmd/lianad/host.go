@@ -17,6 +17,8 @@ type host struct {
 	fs    pebblekv.FS
 	wire  peer.Wire // to other nodes, and to Redis
 	level uint32    // of the program, where it is to be taken for an older or newer one
+	// diskFree, if non-nil, returns the free bytes of the disk that holds a data directory.
+	diskFree func(dir string) (uint64, error)
 }
 
 // featureLevel is what the program can read.

@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/reclaim"
 )
 
 // node is an open data directory with everything that stands on it.
@@ -32,6 +33,7 @@ type node struct {
 
 	dir        *datadir.Dir
 	guard      *server.DiskGuard
+	reclaimer  *reclaim.Reclaimer
 	state, wal *pebblekv.Store
 	shards     *shard.Node
 	graph      *graph.Graph
@@ -58,7 +60,7 @@ func openNode(h host, cfg config, schema *graph.Schema, ports *ports, log *slog.
 		func() error { return n.advise(n.openShards()) },
 		func() error { return n.advise(n.openCluster(schema)) },
 		func() error { return n.openGraph(schema) },
-		n.openRouter, n.openCaches, n.openSink, n.serveCluster,
+		n.openRouter, n.openCaches, n.openSink, n.serveCluster, n.startReclaimer,
 	} {
 		if err := open(); err != nil {
 			return nil, errors.Join(err, n.close())
@@ -99,7 +101,7 @@ func (n *node) openDir() (err error) {
 	if err := n.cluster.load(n.dir); err != nil {
 		return err
 	}
-	n.guard = server.NewDiskGuard(n.dir.Path(), n.cfg.Disk.ReserveBytes, n.log)
+	n.guard = n.newDiskGuard()
 	return nil
 }
 
@@ -189,7 +191,7 @@ func (n *node) openGraph(schema *graph.Schema) (err error) {
 		Replicas: n.cluster.replicas(n.here, id.Shards), Remote: n.cluster.member,
 		CacheBytes: s.PageCacheBytes, Lists: s.Lists.options(), Retain: s.retention(),
 		MaxBacklogBytes: s.MaxBacklogBytes, MaxBacklogAge: s.MaxBacklogAge, FreshWait: s.FreshWait, JobEdges: s.JobEdges,
-		Admit: n.guard.Admit, Edits: func() bool { return n.cluster.reached(catalog.EditLevel) }, Jobs: n.cluster.jobs,
+		Admit: n.admitToDisk, Edits: func() bool { return n.cluster.reached(catalog.EditLevel) }, Jobs: n.cluster.jobs,
 		Retains: func() bool { return n.cluster.reached(catalog.RetentionLevel) },
 		Logger:  n.log, Now: n.host.now(),
 	})
@@ -238,6 +240,9 @@ func (n *node) close() error {
 		n.graph.HandOver()
 	}
 	n.cluster.hangUp()
+	if n.reclaimer != nil {
+		n.reclaimer.Close()
+	}
 	if n.graph != nil {
 		n.graph.Close()
 	}

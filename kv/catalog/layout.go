@@ -17,6 +17,9 @@ type Situation struct {
 	// Dead are the nodes that have not answered for longer than the delay after which
 	// their copies are made elsewhere. They need not be in Away too.
 	Dead map[string]bool
+	// LowDisk are the nodes that are below their disk reserve. They reject writes to the shards
+	// that they lead.
+	LowDisk map[string]bool
 	// Leaders are the nodes that lead shards, as far as known.
 	Leaders map[uint32]string
 	// Held are the shards of which no copy can be begun for now, and why. Nothing is planned for

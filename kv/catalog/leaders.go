@@ -8,6 +8,10 @@ import "slices"
 // dead, does not answer or is being drained should lead nothing; a shard with copies
 // on such nodes only is left out.
 //
+// A node that is low on disk space leads a shard only if the shard has no quorum without such
+// nodes. One of them then must lead it and reject writes: under another leader they would keep
+// replicating until their disks are full, and the shard would lose its quorum.
+//
 // It depends on its arguments alone; who transfers leadership compares the result
 // with the present leaders.
 func PreferredLeaders(m *Map, sit Situation) map[uint32]string {
@@ -54,18 +58,40 @@ func newBallot(m *Map, sit Situation) *ballot {
 	for i := range m.Shards {
 		b.add(&m.Shards[i], index, sit)
 	}
-	if len(b.nodes) > 0 {
-		b.lo, b.hi = band(len(b.seats), len(b.nodes))
+	eligible := 0
+	for _, n := range b.nodes {
+		if len(n.seats) > 0 || !sit.LowDisk[n.id] {
+			eligible++
+		}
+	}
+	if eligible > 0 {
+		b.lo, b.hi = band(len(b.seats), eligible)
 	}
 	return b
 }
 
+// needsLowDisk reports whether the quorum of a shard depends on a node that is low on disk space.
+func needsLowDisk(s *Shard, sit Situation) bool {
+	low, others := 0, 0
+	for _, r := range s.Replicas {
+		switch {
+		case !sit.answers(r.Node):
+		case sit.LowDisk[r.Node]:
+			low++
+		default:
+			others++
+		}
+	}
+	return low > 0 && others <= len(s.Replicas)/2
+}
+
 func (b *ballot) add(s *Shard, index map[string]int, sit Situation) {
 	t := seat{shard: s.ID, led: -1}
+	low := needsLowDisk(s, sit)
 	for _, r := range s.Replicas {
 		// The copy that is about to go is the last choice, and no choice if there is another.
 		leaves := s.Moving != nil && s.Moving.From == r.Node && len(s.Replicas) > 1
-		if i, ok := index[r.Node]; ok && !leaves {
+		if i, ok := index[r.Node]; ok && !leaves && sit.LowDisk[r.Node] == low {
 			t.may = append(t.may, i)
 			if t.led < 0 || sit.Leaders[s.ID] == r.Node {
 				t.led = i

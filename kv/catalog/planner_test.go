@@ -251,3 +251,30 @@ func TestPlansAreDeterministic(t *testing.T) {
 		}
 	}
 }
+
+func TestLowDiskNodesLeadOnlyIfTheQuorumNeedsThem(t *testing.T) {
+	m := cluster(t, 3, 12, 3)
+	a, b, c := m.Nodes[0].ID, m.Nodes[1].ID, m.Nodes[2].ID
+	for name, test := range map[string]struct {
+		sit  Situation
+		want []string
+	}{
+		"one low":           {Situation{LowDisk: set(a)}, []string{b, c}},
+		"two low":           {Situation{LowDisk: set(a, b)}, []string{a, b}},
+		"all low":           {Situation{LowDisk: set(a, b, c)}, []string{a, b, c}},
+		"one low, one away": {Situation{LowDisk: set(a), Away: set(b)}, []string{a}},
+	} {
+		test.sit.Leaders = PreferredLeaders(m, Situation{})
+		load := map[string]int{}
+		for _, node := range PreferredLeaders(m, test.sit) {
+			load[node]++
+		}
+		total := 0
+		for _, node := range test.want {
+			total += load[node]
+		}
+		if total != len(m.Shards) || len(load) != len(test.want) {
+			t.Errorf("%s: leaders %v, want them spread over %v", name, load, test.want)
+		}
+	}
+}

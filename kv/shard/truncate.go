@@ -89,12 +89,25 @@ func (n *Node) Truncate(flush bool) error {
 		}
 		n.flushes.Add(1)
 	}
+	return n.truncateLogs(n.cfg.Limits.KeepBytes)
+}
+
+// lowDiskKeepBytes is what ShrinkLogs keeps of each log: about the entries that can be in flight.
+const lowDiskKeepBytes = 2 << 20
+
+// ShrinkLogs is Truncate for a node that is low on disk space. It keeps fewer entries for
+// followers that lag, which may then need a snapshot. It does not flush the state.
+func (n *Node) ShrinkLogs() error {
+	return n.truncateLogs(min(n.cfg.Limits.KeepBytes, lowDiskKeepBytes))
+}
+
+func (n *Node) truncateLogs(keepBytes int64) error {
 	n.mu.Lock()
 	shards := n.list()
 	n.mu.Unlock()
 	l := n.cfg.Limits
 	// What all shards keep for followers may fill half of the bound at most.
-	keep := min(l.KeepBytes, l.LogBytes/2/int64(max(1, len(shards))))
+	keep := min(keepBytes, l.LogBytes/2/int64(max(1, len(shards))))
 	var errs []error
 	for _, s := range shards {
 		errs = append(errs, s.truncate(l.KeepEntries, keep))

@@ -97,6 +97,7 @@ func (l *leader) round(ctx context.Context) {
 	alive := func(node string) bool { return now.Sub(l.heard[node]) < aliveWithin }
 	seen := observe(reports)
 	sit := l.situation(mp, seen, now)
+	sit.LowDisk = lowDiskNodes(reports)
 	due, stopped := l.mending.look(reports, seen, len(missed(mp, sit)), maxDead(mp, l.m.cfg.MaxDead), l.m.cfg.DeadAfter, now)
 	remarks := append(l.remarks(mp, sit, now), stopped...)
 	if r := l.m.scrub.remark(); r != "" {
@@ -300,7 +301,8 @@ func (l *leader) plan(ctx context.Context, mp *catalog.Map, seen map[uint32]seen
 
 // spread hands over the leadership of shards that are at rest, one a round, so that
 // the nodes lead about as many each. One that has failed, or whose disk is sick, has
-// just given way and is not asked to lead.
+// just given way and is not asked to lead. Transfers from a node that is low on disk space
+// are not limited to one per round, because that node rejects writes.
 func (l *leader) spread(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, seen map[uint32]seenShard, sit catalog.Situation) {
 	for id, node := range catalog.PreferredLeaders(mp, sit) {
 		s, view := mp.Shard(id), seen[id]
@@ -310,6 +312,8 @@ func (l *leader) spread(ctx context.Context, mp *catalog.Map, reports map[string
 			continue
 		}
 		l.step(ctx, mp, s, view, change{kind: handOver, shard: id, node: node, replica: m.replica})
-		return
+		if !sit.LowDisk[view.leader] {
+			return
+		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -26,6 +27,8 @@ type Config struct {
 	Self  catalog.RegisterNode
 	Node  *shard.Node
 	State kv.Store
+	// Disk, if non-nil, provides the free space that this node reports to others.
+	Disk *server.DiskGuard
 	// Board holds the newest map known, at first the one this node was stopped with.
 	Board *catalog.Board
 	// File keeps the newest map for the next start.

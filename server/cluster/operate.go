@@ -260,7 +260,12 @@ func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.GetReplicasResponse{
+	report := &peerv1.GetReplicasResponse{
 		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Remarks: append(m.own(), m.lead.remarked()...),
-	}, nil
+	}
+	if disk := m.cfg.Disk; disk != nil {
+		free, level := disk.State()
+		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != server.DiskOK
+	}
+	return report, nil
 }

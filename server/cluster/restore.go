@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,9 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 	}
 	of, err := graph.DecodeSchema(req.GetSchema())
 	if err != nil {
+		return nil, err
+	}
+	if err := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
 	if m.replicas.shards.Schema().Extends(of) != nil {
@@ -73,7 +77,17 @@ func (m *Member) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) 
 }
 
 // CommitRestore implements server.Backup. What is refused would be refused again: it goes.
-func (m *Member) CommitRestore(ctx context.Context, restore uint64) error {
+func (m *Member) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
+	restore := req.GetRestore()
+	if noSpace := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {
+		if !errors.Is(noSpace, graph.ErrRestore) {
+			return noSpace
+		}
+		// The drop is rejected if this request is a retry and the restore is already committed.
+		if err := m.replicas.shards.DropRestore(ctx, restore); !errors.Is(err, graph.ErrRestore) {
+			return cmp.Or(err, noSpace)
+		}
+	}
 	err := m.replicas.shards.CommitRestore(ctx, restore)
 	if errors.Is(err, graph.ErrRestore) {
 		_ = m.replicas.shards.DropRestore(ctx, restore) // else it is left, and ends by itself

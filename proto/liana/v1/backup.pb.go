@@ -28,7 +28,10 @@ type BeginRestoreRequest struct {
 	// No position in the rows is beyond it.
 	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	// Feature level that the rows need.
-	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
+	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
+	// every node with a replica has the disk space for its slots. If empty, space is not checked.
+	SlotBytes     []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,6 +85,13 @@ func (x *BeginRestoreRequest) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
+	if x != nil {
+		return x.SlotBytes
+	}
+	return nil
 }
 
 type BeginRestoreResponse struct {
@@ -331,8 +341,10 @@ func (*StageRestoreResponse) Descriptor() ([]byte, []int) {
 }
 
 type CommitRestoreRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Restore       uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Restore uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
+	// As in BeginRestoreRequest. The space is checked again, because a commit cannot be undone.
+	SlotBytes     []uint64 `protobuf:"varint,2,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -372,6 +384,13 @@ func (x *CommitRestoreRequest) GetRestore() uint64 {
 		return x.Restore
 	}
 	return 0
+}
+
+func (x *CommitRestoreRequest) GetSlotBytes() []uint64 {
+	if x != nil {
+		return x.SlotBytes
+	}
+	return nil
 }
 
 type CommitRestoreResponse struct {
@@ -1030,11 +1049,13 @@ var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/backup.proto\x12\bliana.v1\"_\n" +
+	"\x15liana/v1/backup.proto\x12\bliana.v1\"~\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"`\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
+	"\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"`\n" +
 	"\x14BeginRestoreResponse\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\x06R\arestore\x12.\n" +
 	"\x06shards\x18\x02 \x03(\v2\x16.liana.v1.RestoreShardR\x06shards\"\x86\x01\n" +
@@ -1051,9 +1072,11 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x04part\x18\x03 \x01(\x04R\x04part\x12\x12\n" +
 	"\x04rows\x18\x04 \x01(\fR\x04rows\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\"\x16\n" +
-	"\x14StageRestoreResponse\"0\n" +
+	"\x14StageRestoreResponse\"O\n" +
 	"\x14CommitRestoreRequest\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\"\x17\n" +
+	"\arestore\x18\x01 \x01(\x06R\arestore\x12\x1d\n" +
+	"\n" +
+	"slot_bytes\x18\x02 \x03(\x04R\tslotBytes\"\x17\n" +
 	"\x15CommitRestoreResponse\"-\n" +
 	"\x11GetRestoreRequest\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\x06R\arestore\"X\n" +

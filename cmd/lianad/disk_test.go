@@ -1,0 +1,165 @@
+package main
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// simulateDisk is the environment variable that makes a process under test use simulatedDiskFree.
+const simulateDisk = "LIANAD_TEST_SIMULATE_DISK"
+
+// simulatedDiskFree returns the free space of a disk that holds only dir, and whose size is set by
+// setDiskFree.
+func simulatedDiskFree(dir string) (uint64, error) {
+	text, err := os.ReadFile(dir + ".capacity")
+	if errors.Is(err, fs.ErrNotExist) {
+		return 1 << 40, nil
+	} else if err != nil {
+		return 0, err
+	}
+	capacity, err := strconv.ParseUint(string(text), 10, 64)
+	return capacity - min(capacity, fileBytes(dir, "")), err
+}
+
+func setDiskFree(t *testing.T, dir string, free uint64) {
+	t.Helper()
+	if err := os.WriteFile(dir+".capacity", fmt.Append(nil, fileBytes(dir, "")+free), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fileBytes returns the size of the files under dir that have the suffix. Files may vanish meanwhile.
+func fileBytes(dir, suffix string) (total uint64) {
+	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		if err == nil && strings.HasSuffix(path, suffix) {
+			total += uint64(info.Size())
+		}
+		return nil
+	})
+	return total
+}
+
+const (
+	bulkyBatchEdges = 200
+	bulkyPropBytes  = 800
+)
+
+// mutateBulky adds or deletes one batch of edges with large, incompressible properties. Each batch
+// has one edge in each of the same lists. It returns false if the disk is full.
+func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
+	d.t.Helper()
+	req := &pb.MutateEdgesRequest{}
+	for i := range uint64(bulkyBatchEdges) {
+		m := &pb.Mutation{Op: op, Type: "like", SrcId: i + 1, DstId: (i+batch)%1000 + 1}
+		if op == pb.MutationOp_ADD {
+			noise := make([]byte, bulkyPropBytes*3/4)
+			rand.Read(noise)
+			m.Properties = map[string]string{"p": base64.StdEncoding.EncodeToString(noise)}
+		}
+		req.Mutations = append(req.Mutations, m)
+	}
+	resp, err := d.graph.MutateEdges(testCtx(d.t), req)
+	failed := resp.GetErrors()
+	if err != nil && reason(err) == "DISK_FULL" || len(failed) > 0 && failed[0].GetReason() == "DISK_FULL" {
+		return false
+	}
+	if err != nil || len(failed) > 0 {
+		d.t.Fatalf("batch %d: %v %v", batch, err, failed[:min(1, len(failed))])
+	}
+	return true
+}
+
+func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for several rounds of background compaction")
+	}
+	t.Parallel()
+	const reserve, batches = 256 << 20, 75
+	dir := filepath.Join(t.TempDir(), "data")
+	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\n", reserve))
+	d := launchWith(t, []string{simulateDisk + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+	for batch := range uint64(batches) {
+		d.mutateBulky(pb.MutationOp_ADD, batch)
+	}
+	// The disk is too small for the Raft log, for the edges or for the change log alone.
+	capacity := reserve + reserve/16 + batches*bulkyBatchEdges*bulkyPropBytes
+	if err := os.WriteFile(dir+".capacity", fmt.Append(nil, capacity), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	waitFor(t, "DISK_FULL", func() bool {
+		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)})
+		return err != nil && reason(err) == "DISK_FULL"
+	})
+	for batch := range uint64(batches) {
+		waitFor(t, "deletes are accepted", func() bool { return d.mutateBulky(pb.MutationOp_DELETE, batch) })
+	}
+	waitFor(t, "writes resume", func() bool { return d.mutateBulky(pb.MutationOp_ADD, 0) })
+	if n := d.countIn(100); n != 1 {
+		t.Errorf("note 100 has %d likes, want 1", n)
+	}
+}
+
+func TestTablesShrinkAfterABulkDelete(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a background compaction")
+	}
+	t.Parallel()
+	const batches, changeLog = 75, 1 << 20
+	dir := filepath.Join(t.TempDir(), "data")
+	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("storage:\n  memtable_bytes: 8388608\n  change_log_bytes: %d\n", changeLog))
+	d := startDaemon(t, dir, "--shards", "2", "--config", cfg)
+	for batch := range uint64(batches) {
+		d.mutateBulky(pb.MutationOp_ADD, batch)
+	}
+	for batch := range uint64(batches) {
+		if batch%5 != 0 {
+			d.mutateBulky(pb.MutationOp_DELETE, batch)
+		}
+	}
+	const live = 2*batches/5*bulkyBatchEdges*bulkyPropBytes + 2*changeLog
+	tables := func() uint64 { return fileBytes(filepath.Join(dir, "state"), ".sst") }
+	t.Logf("after the deletes: %d bytes of tables, %d live", tables(), live)
+	waitFor(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
+	if n := d.countIn(100); n != batches/5 {
+		t.Errorf("note 100 has %d likes, want %d", n, batches/5)
+	}
+}
+
+func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	t.Setenv(simulateDisk, "1")
+	f := newTrio(t)
+	low := f.leaderOfMost()
+	id := f.id(low)
+	leads := func() bool {
+		return slices.ContainsFunc(f.overview().GetShards(), func(s *pb.ClusterShard) bool {
+			return s.GetId() < graph.MaxShards && (s.GetLeader() == id || s.GetLeader() == "")
+		})
+	}
+	setDiskFree(t, f.places[low].dir, 400<<20)
+	waitFor(t, "the node leads no shard", func() bool { return !leads() })
+	// The writes span several rounds of the balancer and go through every node.
+	for i, end := uint64(1), time.Now().Add(leaderTransferGrace); i < 50 || time.Now().Before(end); i++ {
+		_, err := f.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
+		if back := leads(); (err != nil || back) && !f.deposed() {
+			t.Fatalf("write %d: error %v, the node leads again: %t", i, err, back)
+		}
+	}
+	setDiskFree(t, f.places[low].dir, 1<<40)
+	waitFor(t, "the node leads again", leads)
+}

@@ -1,0 +1,61 @@
+package graph
+
+import "github.com/lianadb/liana/kv/shard"
+
+// Space has the operations that a node needs to reclaim the disk space of its replicas.
+type Space struct{ g *Graph }
+
+// Space returns the graph's disk space operations.
+func (g *Graph) Space() Space { return Space{g} }
+
+// DeletedBytes estimates the uncompressed size of the data that the node's replicas have deleted
+// since the process started. The storage engine cannot estimate this, because the deletion of an
+// edge is usually a merge operand and not a tombstone.
+func (s Space) DeletedBytes() uint64 { return s.g.activity.deleted.Load() }
+
+// RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
+// replicas share the store, so the snapshot of one idle replica would otherwise keep everything
+// that the others delete.
+func (s Space) RenewSnapshots() {
+	for _, mb := range s.g.replicas() {
+		if group := mb.group.Load(); group != nil {
+			// After an error the replica keeps its view, which is still correct.
+			_ = group.Settle(func() { _ = mb.machine.publishView() })
+		}
+	}
+}
+
+// ChangeLogBytes returns the uncompressed size of the change logs of the node's replicas.
+func (s Space) ChangeLogBytes() (bytes uint64) {
+	for _, mb := range s.g.replicas() {
+		if v := mb.machine.view.Load(); v != nil {
+			bytes += v.logReach().Bytes
+		}
+	}
+	return bytes
+}
+
+// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
+// do not miss changes.
+const minChangeLogBytes = 1 << 20
+
+// TrimChangeLogs proposes to drop the oldest fraction (0 to 1) of the change log of every shard
+// that this node leads. It returns the number of proposals and does not wait for them.
+func (s Space) TrimChangeLogs(fraction float64) (shards int) {
+	for _, mb := range s.g.replicas() {
+		group, v := mb.group.Load(), mb.machine.view.Load()
+		if group == nil || v == nil || !mb.machine.leads.Load() {
+			continue
+		}
+		// The lower limit applies once: putRetention restores the configured one.
+		bounds := v.retained.bounds
+		bounds.Bytes = max(uint64(float64(v.logReach().Bytes)*(1-fraction)), minChangeLogBytes)
+		if marks := v.retained.marks; len(marks) < 2 || v.retained.written-marks[1].written < bounds.Bytes {
+			continue // nothing would be trimmed
+		}
+		if _, err := group.ProposeAsync(encodeRetain(bounds), shard.System); err == nil {
+			shards++
+		}
+	}
+	return shards
+}

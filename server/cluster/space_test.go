@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
+	mp := &catalog.Map{
+		Replication: 2,
+		Nodes:       []catalog.Node{{ID: "both"}, {ID: "half"}, {ID: "leaving", State: catalog.Leaving}, {ID: "target"}, {ID: "gateway"}},
+		Shards: []catalog.Shard{
+			{ID: 0, First: 0, Last: 2047, Replicas: []catalog.Replica{{Node: "both"}, {Node: "half"}}},
+			{ID: 1, First: 2048, Last: 4095, Replicas: []catalog.Replica{{Node: "both"}, {Node: "leaving"}},
+				Moving: &catalog.Move{From: "leaving", To: "target"}},
+		},
+	}
+	sizes := slices.Repeat([]uint64{64 << 10}, graph.NumSlots) // 128 MiB per shard
+	for _, test := range []struct {
+		freeMiB map[string]uint64
+		copies  uint64
+		want    string
+	}{
+		{map[string]uint64{"both": 1444, "half": 868, "target": 868}, copiesAtBegin, ""},
+		{map[string]uint64{"both": 1443, "half": 868, "target": 868}, copiesAtBegin, "node both has 1443 MiB"},
+		{map[string]uint64{"both": 1444, "half": 868, "target": 867}, copiesAtBegin, "node target has 867 MiB"},
+		{map[string]uint64{"both": 1444, "target": 868}, copiesAtBegin, "node half does not respond"},
+		{map[string]uint64{"both": 548, "half": 355, "target": 356}, copiesAtCommit, "node half has 355 MiB"},
+	} {
+		reports := map[string]*peerv1.GetReplicasResponse{}
+		for node, free := range test.freeMiB {
+			reports[node] = &peerv1.GetReplicasResponse{DiskFreeBytes: free << 20, DiskReserveBytes: 100 << 20}
+		}
+		got := restoreSpaceProblems(mp, reports, sizes, test.copies)
+		if test.want == "" && len(got) > 0 || test.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], test.want)) {
+			t.Errorf("free %v: got %q, want %q", test.freeMiB, got, test.want)
+		}
+	}
+}

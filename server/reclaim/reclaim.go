@@ -1,0 +1,206 @@
+// Package reclaim decides when a node returns the space of deleted data to the file system.
+package reclaim
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// Store is a storage engine. pebblekv.Store implements it.
+type Store interface {
+	Stats() kv.Stats
+	EstimateDiskUsage(kv.Span) (uint64, error)
+	Reclaim(context.Context) error
+	ShrinkWAL() error
+}
+
+// Replicas are the state machines that share the state store. graph.Space implements it.
+type Replicas interface {
+	DeletedBytes() uint64
+	RenewSnapshots()
+	ChangeLogBytes() uint64
+	TrimChangeLogs(fraction float64) (shards int)
+}
+
+// Config connects a Reclaimer to its node. All fields are required.
+type Config struct {
+	State, RaftLog Store
+	Replicas       Replicas
+	// TruncateRaftLogs deletes the log entries that the flushed state does not need.
+	TruncateRaftLogs func() error
+	// Shortfall returns how many more bytes must be free before the node accepts writes again,
+	// or 0 if it accepts them.
+	Shortfall func() uint64
+	Logger    *slog.Logger
+}
+
+const (
+	interval = 3 * time.Second
+
+	// The state is compacted after 1/garbageDivisor of its size has been deleted, or
+	// 1/lowDiskDivisor if the disk is low. This limits the bytes rewritten per deleted byte.
+	garbageDivisor  = 16
+	lowDiskDivisor  = 128
+	minGarbageBytes = 256 << 10
+
+	// A bulk delete is considered finished once an interval adds less than 1/quietDivisor to it.
+	// Compacting earlier would rewrite data that is about to be deleted. With a steady rate of
+	// deletes, compactions are quietDivisor intervals apart or more.
+	quietDivisor = 100
+
+	// retryDelay is the pause after a failed compaction.
+	retryDelay = 15 * time.Second
+	// lowDiskPeriod is the minimum time between compactions that only a low disk justifies.
+	lowDiskPeriod = time.Hour
+	// trimWindow is how long after the compaction of a bulk delete the change logs may be trimmed.
+	trimWindow = 5 * time.Minute
+)
+
+// Reclaimer frees disk space in the background.
+type Reclaimer struct {
+	cfg  Config
+	stop context.CancelFunc
+	done sync.WaitGroup
+
+	deleted   uint64 // DeletedBytes in the previous round
+	changeLog uint64 // ChangeLogBytes in the previous round
+	shrinkAt  uint64 // BytesIn of both stores at which the logs are worth shrinking again
+
+	garbage uint64 // bytes deleted since the last compaction
+	trimmed uint64 // bytes that the change logs have lost on a low disk since then
+	pinned  bool   // an old snapshot was open during the last compaction
+
+	compacted   time.Time // start of the last successful compaction
+	retryAt     time.Time
+	lowDiskAt   time.Time // when a low disk justifies another compaction
+	trimAllowed time.Time // end of the trimWindow
+}
+
+// Start starts a Reclaimer. It must be closed before the stores and replicas.
+func Start(cfg Config) *Reclaimer {
+	ctx, stop := context.WithCancel(context.Background())
+	r := &Reclaimer{cfg: cfg, stop: stop}
+	r.done.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(interval):
+			}
+			if err := r.round(ctx); err != nil && ctx.Err() == nil {
+				cfg.Logger.Warn("disk: failed to reclaim space, will retry", "error", err)
+			}
+		}
+	})
+	return r
+}
+
+// Close stops the Reclaimer and waits for it.
+func (r *Reclaimer) Close() {
+	r.stop()
+	r.done.Wait()
+}
+
+func (r *Reclaimer) round(ctx context.Context) error {
+	start := time.Now()
+	r.cfg.Replicas.RenewSnapshots()
+	low := r.cfg.Shortfall() > 0
+	quiet := r.countGarbage(low)
+
+	divisor := uint64(garbageDivisor)
+	var logErr error
+	if low {
+		divisor = lowDiskDivisor
+		logErr = r.shrinkLogs(ctx)
+	}
+	size, err := r.cfg.State.EstimateDiskUsage(kv.Span{})
+	if err != nil {
+		return errors.Join(logErr, err)
+	}
+	threshold := max(size/divisor, minGarbageBytes)
+	due := r.garbage+r.trimmed >= threshold && (quiet || low) ||
+		low && !start.Before(r.lowDiskAt) ||
+		r.pinned && !r.hasSnapshotBefore(r.compacted)
+	switch {
+	case due && !start.Before(r.retryAt):
+		bulkDelete := r.garbage >= threshold
+		err = r.compact(ctx, start, size, low)
+		if bulkDelete {
+			r.trimAllowed = time.Now().Add(trimWindow)
+		}
+	case low && !r.pinned && start.Before(r.trimAllowed):
+		r.trimChangeLogs(r.cfg.Shortfall())
+	}
+	return errors.Join(logErr, err)
+}
+
+// countGarbage adds what was deleted since the previous round, and reports whether the deletes
+// have subsided.
+func (r *Reclaimer) countGarbage(low bool) (quiet bool) {
+	deleted, changeLog := r.cfg.Replicas.DeletedBytes(), r.cfg.Replicas.ChangeLogBytes()
+	added := deleted - r.deleted
+	r.garbage += added
+	if low && changeLog < r.changeLog {
+		r.trimmed += r.changeLog - changeLog
+	}
+	r.deleted, r.changeLog = deleted, changeLog
+	return added <= r.garbage/quietDivisor
+}
+
+// shrinkLogs frees the Raft logs and the write-ahead logs, unless little was written since the
+// last time.
+func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
+	written := r.cfg.State.Stats().BytesIn + r.cfg.RaftLog.Stats().BytesIn
+	if written < r.shrinkAt {
+		return nil
+	}
+	// The state is flushed first, because the Raft logs are needed for what is not flushed.
+	err := errors.Join(r.cfg.State.ShrinkWAL(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
+	if err == nil {
+		r.shrinkAt = written + minGarbageBytes
+	}
+	return err
+}
+
+// compact compacts the state store. The replicas' snapshots were renewed at start.
+func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, low bool) error {
+	pinned := r.hasSnapshotBefore(start)
+	if err := r.cfg.State.Reclaim(ctx); err != nil {
+		r.retryAt = time.Now().Add(max(retryDelay, time.Since(start)))
+		return err
+	}
+	r.garbage, r.trimmed, r.pinned, r.compacted = 0, 0, pinned, start
+	if low {
+		r.lowDiskAt = time.Now().Add(lowDiskPeriod)
+	}
+	after, err := r.cfg.State.EstimateDiskUsage(kv.Span{})
+	if err == nil {
+		r.cfg.Logger.Info("disk: compacted the state store", "bytes_before", size, "bytes_after", after,
+			"duration", time.Since(start).Round(time.Millisecond), "old_snapshot_open", pinned)
+	}
+	return err
+}
+
+// hasSnapshotBefore reports whether a snapshot from before t is open, such as that of a backup.
+func (r *Reclaimer) hasSnapshotBefore(t time.Time) bool {
+	return time.Duration(r.cfg.State.Stats().OldestSnapshotSecs)*time.Second > time.Since(t)
+}
+
+// trimChangeLogs is the last resort. The change logs record both the insert and the delete of an
+// edge, so a node can use more space after a bulk delete than before it.
+func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
+	if shortfall == 0 || shortfall > r.changeLog {
+		return // the history would be lost for nothing
+	}
+	// The factor allows for compression, and the minimum limits the number of attempts.
+	fraction := min(max(2*float64(shortfall)/float64(r.changeLog), 0.5), 1)
+	if shards := r.cfg.Replicas.TrimChangeLogs(fraction); shards > 0 {
+		r.cfg.Logger.Warn("disk: deletes did not free enough space, trimming the change logs; consumers that lag will see a gap",
+			"shards", shards, "fraction", fraction, "missing_bytes", shortfall)
+	}
+}
