@@ -13,18 +13,32 @@ import (
 // part of every start and failover, so it is information here; what it informs
 // of is for debugging; what it debugs is dropped. Once Raft is ended its connections
 // fail under it, which is no error.
-func raftLogger(l *slog.Logger, ended func() bool) hclog.Logger {
+func raftLogger(l *slog.Logger, closing <-chan struct{}, ended func() bool) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
-	logger.RegisterSink(&slogSink{l, ended})
+	logger.RegisterSink(&slogSink{l, closing, ended})
 	return logger
 }
 
 // laterTerm is how a leader hears of the next one, which Raft takes for an error.
 const laterTerm = "peer has newer term, stopping replication"
 
+// heartbeatFailed is expected while a stopping leader transfers its leadership, because the other
+// replicas cannot respond while they sync their votes.
+const heartbeatFailed = "failed to heartbeat to"
+
 type slogSink struct {
-	logger *slog.Logger
-	ended  func() bool
+	logger  *slog.Logger
+	closing <-chan struct{}
+	ended   func() bool
+}
+
+func (s *slogSink) isClosing() bool {
+	select {
+	case <-s.closing:
+		return true
+	default:
+		return false
+	}
 }
 
 func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
@@ -32,7 +46,7 @@ func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) 
 	switch {
 	case s.ended() && level >= hclog.Info:
 		to = slog.LevelDebug
-	case level == hclog.Error && msg == laterTerm:
+	case level == hclog.Error && (msg == laterTerm || msg == heartbeatFailed && s.isClosing()):
 		to = slog.LevelInfo
 	case level == hclog.Error:
 		to = slog.LevelError

@@ -25,7 +25,7 @@ func (e errorLog) Handle(_ context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelError {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		*e.seen = append(*e.seen, r.Message)
+		*e.seen = append(*e.seen, errorText(r))
 	}
 	return nil
 }
@@ -51,4 +51,12 @@ func TestAStopLogsNoErrors(t *testing.T) {
 	if got := stopped.texts()[before:]; len(got) > 0 {
 		t.Errorf("errors logged in a stop: %q", got)
 	}
+}
+
+func errorText(r slog.Record) string {
+	text := r.Message
+	for a := range r.Attrs {
+		text += " " + a.String()
+	}
+	return text
 }

@@ -129,10 +129,10 @@ func TestAReplicaThatLagsKnowsIt(t *testing.T) {
 	r.machines[1].block = block
 	s.fsm.mu.Unlock()
 	f.add("a")
-	time.Sleep(700 * time.Millisecond)
-	if heard := time.Since(s.raft().LastContact()); heard > 300*time.Millisecond {
-		t.Skipf("no heartbeat for %v: a busy machine", heard)
-	}
+	written := time.Now()
+	eventually(t, "a heartbeat 0.7 s after the write", func() bool {
+		return s.raft().LastContact().Sub(written) > 700*time.Millisecond
+	})
 	if got := age(); got < 500*time.Millisecond {
 		t.Errorf("it lacks an entry for 0.7 s and says its state is %v old", got)
 	}
