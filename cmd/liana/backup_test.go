@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // offline runs a command line of a build that can open stores.
@@ -28,6 +30,7 @@ func (s *realServer) dump() string {
 // (CASES 24, 25) Three nodes are backed up under load; another cluster, of one node and other
 // shards, gets the last state, and is what the first one was.
 func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
+	testenv.Integration(t)
 	first := startReal(t, "--replication", "3")
 	for range 2 {
 		startReal(t, "--join", first.peer)

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // ratingsFile is the real stream, where it can be found: MovieTweetings 100k (MIT), lines of
@@ -40,6 +41,7 @@ func ratingsFile() string {
 // TestRealStreamAgreesWithItsFile imports the real stream and compares every count, list
 // and order, of every vertex and in both directions, with what the file says.
 func TestRealStreamAgreesWithItsFile(t *testing.T) {
+	testenv.Integration(t)
 	file := ratingsFile()
 	if file == "" {
 		t.Skip("no ratings.dat: set LIANA_RATINGS to the file of MovieTweetings 100k. TestGeneratedStreamAgreesWithItsFile does the same with a stream of that shape.")

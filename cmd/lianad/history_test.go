@@ -7,6 +7,7 @@ import (
 	"math/rand"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -206,7 +207,7 @@ func (h *history) verify(t *testing.T, least int) {
 // acknowledged, increments under their request id.
 type ledger struct {
 	id   uint64
-	done uint64 // acknowledged of both
+	done atomic.Uint64 // acknowledged of both
 }
 
 const ledgerNotes = 5 // that edges of ledgers end at
@@ -225,7 +226,7 @@ func (l *ledger) run(t *testing.T, f *fleet, rng *rand.Rand, stop <-chan struct{
 			return
 		default:
 		}
-		n := l.done + 1
+		n := l.done.Load() + 1
 		until(t, f, rng, func(ctx context.Context, d *daemon) error {
 			r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
 				Increment: &pb.Increment{Counter: l.counter(), Delta: 1}, RequestId: fmt.Sprintf("ledger-%d-%d", l.id, n),
@@ -239,7 +240,7 @@ func (l *ledger) run(t *testing.T, f *fleet, rng *rand.Rand, stop <-chan struct{
 			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: l.edge(n)})
 			return err
 		})
-		l.done = n
+		l.done.Store(n)
 		time.Sleep(time.Duration(rng.Intn(20)) * time.Millisecond)
 	}
 }
@@ -272,11 +273,11 @@ func (l *ledger) verify(f *fleet) {
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		if got := r.GetCounters()[0].GetValue(); got != int64(l.done) {
-			f.t.Errorf("node %d: ledger %d has counted %d, acknowledged were %d", i, l.id, got, l.done)
+		if got := r.GetCounters()[0].GetValue(); got != int64(l.done.Load()) {
+			f.t.Errorf("node %d: ledger %d has counted %d, acknowledged were %d", i, l.id, got, l.done.Load())
 		}
 		var srcs, dsts []uint64
-		for n := range l.done {
+		for n := range l.done.Load() {
 			e := l.edge(n + 1)
 			srcs, dsts = append(srcs, e.Src.Id), append(dsts, e.Dst.Id)
 		}
@@ -301,10 +302,10 @@ func verifyLedgers(f *fleet, ledgers []*ledger) {
 	want, total := make([]uint64, ledgerNotes), uint64(0)
 	for _, l := range ledgers {
 		l.verify(f)
-		for n := range l.done {
+		for n := range l.done.Load() {
 			want[(n+1)%ledgerNotes]++
 		}
-		total += l.done
+		total += l.done.Load()
 	}
 	for i := range f.places {
 		for n := range uint64(ledgerNotes) {

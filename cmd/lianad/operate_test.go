@@ -287,7 +287,8 @@ func TestARollingUpgradeUnderLoad(t *testing.T) {
 		return err
 	}
 	for i := range f.places {
-		time.Sleep(time.Second)
+		before := l.done.Load()
+		waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
 		d := f.places[i].down()
 		d.signal(syscall.SIGTERM)
 		d.wantEnd(exitOK)

@@ -46,6 +46,7 @@ func tool(t *testing.T, addr, stdin string, name string, args ...string) string 
 
 // CASES 34: clients of Redis with their default options.
 func TestClientsOfRedis(t *testing.T) {
+	testenv.Program(t, "redis-cli")
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
 	addr := d.ready["resp"]
 	ctx := testCtx(t)

@@ -62,7 +62,13 @@ func TestShardsAreSplitUnderLoad(t *testing.T) {
 		r := rand.New(rand.NewSource(rng.Int63()))
 		wg.Go(func() { ledgers[i].run(t, f, r, stop) })
 	}
-	time.Sleep(time.Second)
+	awaitWrites := func() {
+		for _, l := range ledgers {
+			before := l.done.Load()
+			waitFor(t, "more acknowledged writes", func() bool { return l.done.Load() >= before+3 })
+		}
+	}
+	awaitWrites()
 	f.split(0, 0)
 	before := f.overview()
 	victim := f.leads(before, 1)
@@ -73,12 +79,12 @@ func TestShardsAreSplitUnderLoad(t *testing.T) {
 	}()
 	time.Sleep(time.Duration(rng.Intn(600)) * time.Millisecond)
 	f.places[victim].kill()
-	time.Sleep(2 * time.Second)
+	awaitWrites()
 	f.restart(victim)
 	<-done
 	f.split(1, 1500)                              // was done
 	f.split(uint32(len(before.GetShards())-1), 0) // a child
-	time.Sleep(time.Second)
+	awaitWrites()
 	close(stop)
 	wg.Wait()
 	f.settled()

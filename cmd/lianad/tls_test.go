@@ -19,6 +19,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // authority certifies nodes.
@@ -98,6 +99,7 @@ func (a *authority) file(name string) string { return filepath.Join(a.dir, name)
 // and its node comes back. One without a certificate, or of another authority, is not let
 // in, and its peer address says nothing to it.
 func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
+	testenv.Integration(t)
 	a := newAuthority(t)
 	board, err := newSwitchboard()
 	if err != nil {
