@@ -10,41 +10,83 @@ groups:
         annotations:
           summary: 'Node {{ $labels.instance }} does not answer.'
           description: 'Its replicas are made anew on other nodes after cluster.dead_after. operations.md: A node that fails.'
-      - alert: LianaNotReady
-        expr: 'liana_ready == 0'
+      - alert: LianaNoQuorum
+        expr: 'max by (job) (liana_health_problems{condition="no_quorum"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} Raft groups have no quorum and reject requests.'
+          description: 'Run liana status for details. operations.md: A node that fails.'
+      - alert: LianaBootstrapping
+        expr: 'max by (job) (liana_health_problems{condition="bootstrapping"}) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The new cluster rejects writes until its shards have their voters.'
+          description: 'Start the remaining nodes. operations.md: Start.'
+      - alert: LianaOutboxStuck
+        expr: 'liana_health_problems{condition="outbox_stuck"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'An outbox on {{ $labels.instance }} is stuck: inverse edges and derived counters are out of date.'
+          description: 'Run liana status for details. operations.md: Health.'
+      - alert: LianaReplicaFailed
+        expr: 'liana_health_problems{condition="replica_failed"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A replica on {{ $labels.instance }} has failed.'
+          description: 'Run liana status for details. operations.md: Data that is damaged.'
+      - alert: LianaDiskLow
+        expr: 'liana_health_problems{condition="disk_low"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Free disk space on {{ $labels.instance }} is below the reserve.'
+          description: 'Free some space, or add a node and rebalance.'
+      - alert: LianaSinkStopped
+        expr: 'liana_health_problems{condition="sink_stopped"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} does not write changes to its Redis streams.'
+          description: 'Run liana status for details. operations.md: Changes in Redis streams.'
+      - alert: LianaHealthUnknown
+        expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Node {{ $labels.instance }} has replicas that do not serve.'
-          description: '/readyz of the node says which, and why.'
-      - alert: LianaShardWithoutLeader
-        expr: 'max by (shard) (liana_shard_leader) == 0'
-        for: 1m
-        labels: {severity: critical}
+          summary: '{{ $labels.instance }} cannot confirm the health of the cluster.'
+          description: 'Read the log of the node. operations.md: Health.'
+      - alert: LianaNodeUnreachable
+        expr: 'max by (job) (liana_health_problems{condition="node_unreachable"}) > 0'
+        for: 2m
+        labels: {severity: warning}
         annotations:
-          summary: 'Shard {{ $labels.shard }} has no leader: it takes no writes.'
-          description: 'A majority of its replicas is away. operations.md: A node that fails.'
-      - alert: LianaShardFault
-        expr: 'liana_shard_fault == 1'
-        for: 1m
-        labels: {severity: critical}
+          summary: '{{ $value }} nodes do not respond on their peer port.'
+          description: 'Run liana status for details. operations.md: A node that fails.'
+      - alert: LianaUnderReplicated
+        expr: 'max by (job) (liana_health_problems{condition="under_replicated"}) > 0'
+        for: 10m
+        labels: {severity: warning}
         annotations:
-          summary: 'A replica of shard {{ $labels.shard }} on {{ $labels.instance }} has stopped.'
-          description: '/readyz of the node says why. operations.md: Data that is damaged.'
-      - alert: LianaDiskSick
-        expr: 'liana_shard_sick == 1'
+          summary: '{{ $value }} Raft groups have fewer voters than configured.'
+          description: 'Run liana status for details. operations.md: A node that fails.'
+      - alert: LianaDiskSlow
+        expr: 'liana_health_problems{condition="disk_slow"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} is slow or hangs.'
-          description: 'operations.md: A node whose disk is sick.'
-      - alert: LianaWritesRefused
-        expr: 'liana_disk_writes_refused > 0'
-        for: 1m
-        labels: {severity: critical}
+          summary: 'The disk of {{ $labels.instance }} is slow or stalled.'
+          description: 'Run liana status for details. operations.md: A node whose disk is sick.'
+      - alert: LianaNotServing
+        expr: 'liana_health_problems{condition="not_serving"} > 0'
+        for: 5m
+        labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refuses writes: its disk is full.'
-          description: 'Make room, or add a node and rebalance.'
+          summary: '{{ $labels.instance }} has replicas that do not serve.'
+          description: 'Run liana status for details. operations.md: Health.'
       - alert: LianaDiskSoonFull
         expr: 'predict_linear(liana_disk_free_bytes[6h], 86400) < 0'
         for: 30m

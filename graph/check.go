@@ -25,7 +25,7 @@ type CheckProgress struct {
 type CheckReport struct {
 	Lists, Edges, Counters uint64
 	// Skipped counts what kept changing while it was looked at, is still on its way
-	// in an outbox, or has its other end on another node; none of it is a fault.
+	// in an outbox, or has its other end on another node; it is not verified.
 	// Elsewhere are the last of these.
 	Skipped, Elsewhere uint64
 
@@ -45,7 +45,7 @@ const maxFindings = 1000
 // the same time and properties and the other way round, and that derived counters
 // are the sums they stand for. It runs beside reads and writes: what looks
 // wrong is looked at again until it stands still. What lies on other nodes is
-// not looked at.
+// not looked at. A stuck outbox is a fault.
 func (g *Graph) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
 	return newChecker(g, progress).run(ctx)
 }
@@ -135,6 +135,9 @@ type pendingKey struct {
 }
 
 func (c *checker) run(ctx context.Context) (CheckReport, error) {
+	if err := c.checkOutboxes(ctx); err != nil {
+		return c.report, err
+	}
 	if err := c.views.take(c.members); err != nil {
 		return c.report, err
 	}

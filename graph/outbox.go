@@ -91,6 +91,7 @@ func (o *outbox) start(ctx context.Context, to uint32, s *stream) *sender {
 		acked: s.trimmed, trimmed: s.trimmed, scanTo: s.last, given: s.last, reach: s.reach, pred: s.pred,
 		uncounted: s.last > s.trimmed, wake: make(chan struct{}, 1),
 	}
+	snd.progress.restart()
 	o.senders[to] = snd
 	o.done.Go(func() { snd.run(ctx) })
 	return snd
@@ -205,7 +206,7 @@ func (s *sender) push(last uint64, row []byte) {
 		s.mu.Unlock()
 		return
 	}
-	s.given = last
+	s.extend(last)
 	s.owe(last, len(row), time.Now())
 	if s.memory+len(row) > outboxMemory {
 		s.queue, s.memory, s.scanTo = nil, 0, last
@@ -240,7 +241,8 @@ func (s *sender) owe(last uint64, size int, now time.Time) {
 func (s *sender) renew(st *stream, routing uint64) {
 	s.mu.Lock()
 	s.queue, s.memory = nil, 0
-	s.scanTo, s.given, s.reach, s.renewed, s.routing = st.last, st.last, st.reach, st.last, routing
+	s.extend(st.last)
+	s.scanTo, s.reach, s.renewed, s.routing = st.last, st.reach, st.last, routing
 	s.uncounted = true
 	for _, w := range s.waiters {
 		w.moved, w.index = true, -1
@@ -461,6 +463,7 @@ func (s *sender) ack(cursor uint64) {
 		return
 	}
 	s.acked = cursor
+	s.progress.restart()
 	n := 0
 	for n < len(s.unacked) && s.unacked[n].last <= cursor {
 		s.bytes -= s.unacked[n].bytes

@@ -306,7 +306,7 @@ type ShardStatus struct {
 	Reads             uint64 // answered by this replica since it was opened
 	OutboxPending     uint64 // rows not acknowledged
 	Misfits           uint64 // records that did not fit the list they were for, which was made to
-	Fault             string // empty: well
+	Fault             string // empty unless the replica has failed
 	Backfills         []Backfill
 	Log               LogReach // of changes
 	Raft              shard.Status

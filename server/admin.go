@@ -44,15 +44,16 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	return &pb.PutSchemaResponse{Version: now.Version, Changed: changed}, nil
 }
 
-func (s *adminService) GetStatus(context.Context, *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
-	node := s.attached.Load().Node
-	resp := &pb.GetStatusResponse{Version: node.Version, ClusterId: node.ClusterID, NodeId: node.NodeID}
+func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
+	a := s.attached.Load()
+	node, report := a.Node, a.pollHealth(ctx)
+	resp := &pb.GetStatusResponse{Version: node.Version, ClusterId: node.ClusterID, NodeId: node.NodeID, Health: report.Proto()}
 	schema := s.domain().Schema()
 	for _, st := range s.domain().Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
 			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
 			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: firstLine(st.Fault),
-			Backfills: encodeBackfills(schema, st.Backfills),
+			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
 		})
 	}
 	return resp, nil

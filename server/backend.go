@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 )
 
 // Backend is the domain as the services use it; *graph.Graph is one.
@@ -84,6 +85,7 @@ type Operator interface {
 	Status() []graph.ShardStatus
 	// Ready is nil when every shard serves.
 	Ready() error
+	ReplicaHealth() []graph.ReplicaHealth
 	// Check proves the stored data; progress is called from one goroutine.
 	Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
 	Busy
@@ -114,6 +116,8 @@ type Attachment struct {
 	Cluster Cluster    // may be nil
 	Cache   Cache      // may be nil
 	Backup  Backup     // may be nil
+	// Sinks, if non-nil, returns the progress of the change streams that this node writes.
+	Sinks func() []health.Sink
 	// Others are the other nodes by id, to ask what they are busy with; nil: there are none.
 	Others func() map[string]pb.ActivityClient
 	// Admission, if non-nil, returns the state of admission control.

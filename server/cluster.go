@@ -11,11 +11,18 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/health"
 )
 
 // Cluster is what operators ask of the cluster that a node belongs to.
 type Cluster interface {
-	Overview(ctx context.Context) (*pb.GetClusterResponse, error)
+	// Overview polls all nodes. It returns the layout of the cluster and the input for the health
+	// model, which is nil while the cluster has no map.
+	Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster)
+	// LastPoll returns the result of the last background poll, or nil if there is no recent one.
+	LastPoll() *health.Cluster
+	// Bootstrapped returns an ErrBootstrapping until the shards of a new cluster have their voters.
+	Bootstrapped() error
 	Drain(ctx context.Context, node string) error
 	Activate(ctx context.Context, node string) error
 	Remove(ctx context.Context, node string) error
@@ -76,7 +83,9 @@ func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest
 	if err != nil {
 		return nil, err
 	}
-	return c.Overview(ctx)
+	overview, polled := c.Overview(ctx)
+	addHealth(overview, health.Evaluate(s.attached.Load().NodeHealth(), polled))
+	return overview, nil
 }
 
 // named makes a change that concerns one node.

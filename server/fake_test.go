@@ -32,6 +32,7 @@ type fake struct {
 	onRead   func(ctx context.Context) error // before every read
 	onCheck  func(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
 	onEdit   func([]graph.CounterEdit) ([]graph.EditResult, error)
+	replicas []graph.ReplicaHealth
 	notReady error
 }
 
@@ -280,6 +281,12 @@ func (f *fake) Schema() *graph.Schema { return f.schema }
 
 func (f *fake) Status() []graph.ShardStatus {
 	return []graph.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.LogReach{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
+}
+
+func (f *fake) ReplicaHealth() []graph.ReplicaHealth {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.replicas
 }
 
 func (f *fake) Ready() error {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/console"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/web"
 )
 
@@ -149,9 +151,12 @@ func (s *Server) newDoor() (*web.Door, error) {
 
 // readyBody is the answer of /readyz.
 type readyBody struct {
-	Ready  bool         `json:"ready"`
-	Reason string       `json:"reason,omitempty"`
-	Shards []readyShard `json:"shards"`
+	Ready  bool   `json:"ready"`
+	Reason string `json:"reason,omitempty"`
+	// Health and Conditions describe the whole cluster. The details require an API key.
+	Health     string             `json:"health"`
+	Conditions []health.Condition `json:"conditions,omitempty"`
+	Shards     []readyShard       `json:"shards"`
 }
 
 type readyShard struct {
@@ -166,8 +171,14 @@ type readyShard struct {
 }
 
 func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
-	body := readyBody{Ready: true, Shards: []readyShard{}}
-	if err := s.Readiness(); err != nil {
+	report := s.recentHealth()
+	body := readyBody{Ready: true, Health: report.State().String(), Shards: []readyShard{}}
+	for _, p := range report.Problems {
+		if !slices.Contains(body.Conditions, p.Condition) {
+			body.Conditions = append(body.Conditions, p.Condition)
+		}
+	}
+	if err := report.NotReady; err != nil {
 		body.Ready, body.Reason = false, firstLine(err.Error())
 	}
 	if a := s.calls.attached.Load(); a != nil {
@@ -202,7 +213,7 @@ const indexPage = `<!doctype html>
 <li><a href="/docs">/docs</a> the API as JSON, call by call
 <li><a href="/openapi.json">/openapi.json</a> the same for machines
 <li><a href="/healthz">/healthz</a> the process lives
-<li><a href="/readyz">/readyz</a> every shard serves
+<li><a href="/readyz">/readyz</a> readiness of this node and health of the cluster
 <li><a href="/metrics">/metrics</a> figures for Prometheus
 <li><a href="/debug/pprof/">/debug/pprof/</a> profiles of the running process
 </ul>

@@ -229,18 +229,6 @@ func (s *Server) Tracer() trail.Tracer { return s.calls.tracer }
 // Failed tells of a port that can no longer be served.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// Readiness is nil when every shard serves.
-func (s *Server) Readiness() error {
-	if s.calls.stopping.Err() != nil {
-		return errStopping
-	}
-	a := s.calls.attached.Load()
-	if a == nil {
-		return errNotReady
-	}
-	return a.Backend.Ready()
-}
-
 // maxIdle is how long a connection of the gRPC port may be open without a call. Clients that
 // are told to leave connect again by themselves.
 const maxIdle = 10 * time.Minute

@@ -67,33 +67,36 @@ func readText(stdin io.Reader, path string) ([]byte, error) {
 func (c *cli) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
-		Short:   "Show the node and its shards",
-		Example: `  liana status`,
+		Short:   "Show the health of the cluster and the shards of one node",
+		Long:    healthHelp,
+		Example: "  liana status\n  liana status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			answer, err := ask(cmd.Context(), c, c.admin, lianav1.AdminClient.GetStatus, new(lianav1.GetStatusRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { statusTable(w, answer) })
+			if err := c.out.message(answer, func(w io.Writer) { statusTable(w, answer) }); err != nil {
+				return err
+			}
+			return healthExit(answer.GetHealth())
 		},
 	}
 }
 
 func statusTable(w io.Writer, status *lianav1.GetStatusResponse) {
-	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n\n", status.GetVersion(), status.GetClusterId(), status.GetNodeId())
+	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n", status.GetVersion(), status.GetClusterId(), status.GetNodeId())
+	fmt.Fprintf(w, "health\t%s\n\n", healthState(status.GetHealth().GetState()))
 	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
 	for _, shard := range status.GetShards() {
-		state := "well"
-		if shard.GetFault() != "" {
-			state = "FAULT: " + shard.GetFault()
-		}
+		state := healthState(shard.GetHealth())
 		for _, b := range shard.GetBackfills() {
 			state += fmt.Sprintf(", counts %s %s (%.0f %%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 		}
 		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
 			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
 	}
+	problemTable(w, status.GetHealth())
 }
 
 // buildVersion is what `liana version` prints.

@@ -30,7 +30,7 @@ func TestSchemaAndStatus(t *testing.T) {
 		t.Errorf("got %v", s)
 	}
 	out := must(t, "status", "--addr", addr)
-	for _, text := range []string{"cluster  c1", "0-2047", "FAULT: corrupt page"} {
+	for _, text := range []string{"cluster  c1", "0-2047", "unhealthy", "unknown"} {
 		if !strings.Contains(out, text) {
 			t.Errorf("status lacks %q:\n%s", text, out)
 		}

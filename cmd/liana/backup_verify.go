@@ -200,6 +200,8 @@ func (c *cli) unpack(ctx context.Context, dir *backup.Dir, m *backup.Manifest, s
 	}
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {
 		err = fmt.Errorf("%d faults, the first: %s", a.report.Faults, a.report.Findings[0])
+	} else if err == nil && a.report.Skipped > 0 {
+		err = fmt.Errorf("%d items could not be verified", a.report.Skipped)
 	}
 	return a, err
 }

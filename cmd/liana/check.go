@@ -44,7 +44,10 @@ With --repair what is found on any node is put right while writes go on, and loo
 again: the fact of an edge wins over its other end, replicas that most agree on over
 others, and sums are corrected. The same runs by itself now and then (cluster.scrub_every).
 
-Exit codes: 0 clean, or all repaired, 1 faults left, 2 could not check.`,
+An outbox that delivers nothing for 10 seconds is a fault. If no fault is found but some
+items could not be verified, the result is "incomplete".
+
+Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not check.`,
 		Example: `  liana check
   liana check --repair
   liana check --addr 127.0.0.1:7400 -o json
@@ -139,12 +142,14 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 		verdict := "clean"
 		if last.GetFaults() > 0 {
 			verdict = fmt.Sprintf("%d faults", last.GetFaults())
+		} else if last.GetSkipped() > 0 {
+			verdict = "incomplete"
 		}
 		if n := last.GetRepairedFaults(); n > 0 {
 			verdict += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%d that are on their way to the other end, end on another node, or kept changing, were passed over\n", n)
+			fmt.Fprintf(w, "%d items were not verified: they are undelivered, end on another node, or kept changing\n", n)
 		}
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})
@@ -153,6 +158,9 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 	}
 	if last.GetFaults() > 0 {
 		return &exitError{code: exitFaults}
+	}
+	if last.GetSkipped() > 0 {
+		return &exitError{exitNotChecked, errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil
 }

@@ -41,7 +41,8 @@ func (c *cli) overview(ctx context.Context) (*lianav1.GetClusterResponse, error)
 func (c *cli) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
-		Short:   "Show the nodes, and where the shards and their leaders lie",
+		Short:   "Show the health of the cluster, its nodes and the placement of its shards",
+		Long:    healthHelp,
 		Example: `  liana cluster status`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -49,13 +50,17 @@ func (c *cli) clusterStatusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { clusterTable(w, answer) })
+			if err := c.out.message(answer, func(w io.Writer) { clusterTable(w, answer) }); err != nil {
+				return err
+			}
+			return healthExit(answer.GetHealth())
 		},
 	}
 }
 
 func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
-	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, level %d\n\n", a.GetClusterId(), a.GetReplication(), a.GetMapVersion(), a.GetLevel())
+	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, level %d\n", a.GetClusterId(), a.GetReplication(), a.GetMapVersion(), a.GetLevel())
+	fmt.Fprintf(w, "health\t%s\n\n", healthState(a.GetHealth().GetState()))
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS")
 	for _, n := range a.GetNodes() {
 		state := n.GetState()
@@ -73,6 +78,7 @@ func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, slots, shortNode(s.GetLeader(), "NONE"), strings.Join(replicaWords(s), ", "))
 	}
+	problemTable(w, a.GetHealth())
 	if len(a.GetRemarks()) > 0 {
 		fmt.Fprintln(w)
 	}

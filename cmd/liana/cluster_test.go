@@ -15,7 +15,7 @@ import (
 // GetCluster tells of two nodes, and of a shard that moves and is split.
 func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*lianav1.GetClusterResponse, error) {
 	return &lianav1.GetClusterResponse{
-		ClusterId: f.cluster, Replication: 1, MapVersion: 7, Level: 2,
+		ClusterId: f.cluster, Replication: 1, MapVersion: 7, Level: 2, Health: f.health(),
 		Nodes: []*lianav1.ClusterNode{
 			{Id: "aaaa-1", PeerAddr: "h:1", GrpcAddr: "h:2", Roles: []string{"gateway", "storage"}, State: "active", Reachable: true, Replicas: 1, Leaders: 1},
 			{Id: "bbbb-2", PeerAddr: "h:3", Roles: []string{"storage"}, State: "draining"},

@@ -114,9 +114,9 @@ func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lia
 }
 
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
-	return &lianav1.GetStatusResponse{Version: "test", ClusterId: f.cluster, NodeId: "n1", Shards: []*lianav1.ShardStatus{
+	return &lianav1.GetStatusResponse{Version: "test", ClusterId: f.cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
 		{Id: 1, LastSlot: 2047, Leader: true, Applied: 12, Position: 7},
-		{Id: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "corrupt page"},
+		{Id: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "corrupt page", Health: "unhealthy"},
 	}}, nil
 }
 

@@ -80,7 +80,11 @@ func TestVerifyRedis(t *testing.T) {
 	other := startReal(t, "--join", real.peer)
 	eventually(t, "no node has all shards", func() bool {
 		real.do("cluster rebalance")
-		return strings.Count(real.do("status"), "  well") <= 3 && strings.Count(other.do("status"), "  well") <= 3
+		partial := func(addr string) bool {
+			r := liana("status", "--addr", addr, "-o", "json")
+			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3
+		}
+		return partial(real.addr) && partial(other.addr)
 	})
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
 	must(t, redisArgs(t, "import", s, real.addr, keys...)...)

@@ -149,9 +149,9 @@ func (c *complaints) tell(err error) {
 // what operators ask.
 func (n *node) backend() backend {
 	if n.caches != nil && n.caches.reader != nil {
-		return backend{n.caches.reader, n.graph, n.cluster.member}
+		return backend{n.caches.reader, n.graph}
 	}
-	return backend{n.cluster.router, n.graph, n.cluster.member}
+	return backend{n.cluster.router, n.graph}
 }
 
 var (

@@ -77,15 +77,6 @@ type domain interface {
 type backend struct {
 	domain
 	server.Operator
-	member *cluster.Member
-}
-
-// Ready implements server.Operator.
-func (b backend) Ready() error {
-	if err := b.Operator.Ready(); err != nil {
-		return err
-	}
-	return b.member.Bootstrapped()
 }
 
 // reached reports whether every node of the cluster knows what a feature level brought.
@@ -433,7 +424,8 @@ func others[N any](m *membership, as func(*peer.Client) N) func() map[string]N {
 // serveCluster begins to answer other nodes.
 func (n *node) serveCluster() error {
 	m := n.cluster
-	m.member.Start(n.graph, n.caches.remarks)
+	served := n.attachment()
+	m.member.Start(n.graph, cluster.Local{Remarks: n.caches.remarks, Health: served.NodeHealth})
 	damaged := func(d *pebblekv.DamagedTable) {
 		n.graph.Damaged(d.Span, d)
 		m.member.Damaged(d.Span, d)

@@ -225,6 +225,7 @@ func (n *node) attachment() server.Attachment {
 	}
 	if n.sink != nil {
 		a.Metrics = append(a.Metrics, n.sink.sink)
+		a.Sinks = n.sink.sink.Health
 	}
 	return a
 }

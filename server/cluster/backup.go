@@ -30,6 +30,8 @@ const (
 	restShare = 10
 )
 
+var errNoLeader = errors.New("no leader")
+
 // BeginBackup implements server.Backup.
 func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
 	return m.fix(ctx, func(id uint32, f graph.Frozen) error {
@@ -43,11 +45,19 @@ func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, erro
 // fix keeps a view of each shard, taken while writes and deliveries rest on all nodes:
 // graph.CheckCut tells why, and whether they fit. fit may refuse one for good.
 func (m *Member) fix(ctx context.Context, fit func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
+	start := time.Now()
 	for try := 1; ; try++ {
 		name := rand.Uint64() // a view of the try before that comes late takes the place of none
 		began := time.Now()
 		res, err := m.freeze(ctx, name, fit)
 		took := time.Since(began)
+		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or frozen.
+			if time.Since(start)+took > graph.LeaderTimeout {
+				return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
+			}
+			sleep(ctx, freezePause)
+			continue
+		}
 		if took > restTime/4 {
 			try += slowTries - 1
 		}
@@ -63,6 +73,7 @@ func (m *Member) fix(ctx context.Context, fit func(id uint32, f graph.Frozen) er
 			return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
 		}
 		sleep(ctx, max(freezePause, restShare*took))
+		start = time.Now()
 	}
 }
 
@@ -74,7 +85,7 @@ func (m *Member) freeze(ctx context.Context, name uint64, fit func(id uint32, f 
 	for _, s := range mp.Shards {
 		node := seen[s.ID].leader
 		if node == "" {
-			return nil, fmt.Errorf("shard %d has no leader", s.ID)
+			return nil, fmt.Errorf("shard %d has %w", s.ID, errNoLeader)
 		}
 		leaders[node] = true
 		res.Shards = append(res.Shards, &pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})

@@ -18,6 +18,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -64,8 +65,9 @@ type Member struct {
 	scrub    *scrubber
 	// repairing is held by the check that repairs.
 	repairing sync.Mutex
-	own       func() []string // remarks; nil before Start
-	leaders   sync.Map        // by shard, the node that took the last delivery
+	local     Local // set by Start
+	lastPoll  atomic.Pointer[poll]
+	leaders   sync.Map // by shard, the node that took the last delivery
 
 	stop context.CancelFunc
 	done sync.WaitGroup
@@ -203,10 +205,15 @@ func (m *Member) StartCatalog(found *catalog.Map) error {
 // Damaged tells that what the state store holds of a span is damaged.
 func (m *Member) Damaged(span kv.Span, err error) { m.replicas.catalog.damaged(span, err) }
 
-// Start begins to follow the map and to do what it wants of this node. own is what the node
-// has to remark of itself.
-func (m *Member) Start(shards Shards, own func() []string) {
-	m.replicas.shards, m.own = shards, own
+// Local provides what this node reports about itself to other nodes.
+type Local struct {
+	Remarks func() []string
+	Health  func() health.Node
+}
+
+// Start begins to follow the map and to do what it wants of this node.
+func (m *Member) Start(shards Shards, local Local) {
+	m.replicas.shards, m.local = shards, local
 	ctx, cancel := context.WithCancel(context.Background())
 	m.stop = cancel
 	m.done.Go(func() { m.follow(ctx) })
@@ -222,6 +229,7 @@ func (m *Member) Start(shards Shards, own func() []string) {
 	}
 	m.done.Go(func() { m.lead.run(ctx) })
 	m.done.Go(func() { m.scrub.run(ctx) })
+	m.done.Go(func() { m.pollHealth(ctx) })
 }
 
 // Stop ends what Start began. From then on other nodes are not told of the replicas here, so

@@ -12,12 +12,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/health"
 )
 
 var _ server.Cluster = (*Member)(nil)
 
 // Overview implements server.Cluster: the map, and what the nodes tell of themselves.
-func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, error) {
+func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := m.Map()
 	reports := m.ask(ctx, mp)
 	seen := observe(reports)
@@ -32,7 +33,7 @@ func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, error) {
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		out.Shards = append(out.Shards, describeShard(s, seen[s.ID], reports))
 	}
-	return out, nil
+	return out, clusterHealth(m.cfg.Self.ID, mp, reports)
 }
 
 func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
@@ -261,7 +262,8 @@ func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
 		return nil, err
 	}
 	report := &peerv1.GetReplicasResponse{
-		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Remarks: append(m.own(), m.lead.remarked()...),
+		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Remarks: append(m.local.Remarks(), m.lead.remarked()...),
+		Problems: health.Encode(m.local.Health().Problems()),
 	}
 	if disk := m.cfg.Disk; disk != nil {
 		free, level := disk.State()

@@ -33,6 +33,9 @@ func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
 		defer cancel()
 		return true, c.awaitReplicas(ctx)
 	}
+	if outboxStuck(c.m.ask(ctx, c.mp)) {
+		return false, nil // Repairs travel through the outboxes, so they would not arrive.
+	}
 	// Where others have the list, they are what the replica is made of: its shard cannot do
 	// with less than a majority.
 	c.report.Mends.Lists = slices.DeleteFunc(c.report.Mends.Lists, func(l graph.ListKey) bool {

@@ -63,7 +63,7 @@ func (s *scrubber) scrub(ctx context.Context) time.Duration {
 	for _, f := range r.Findings {
 		log.Error("a check has found what it could not put right", "finding", f)
 	}
-	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "repaired", r.MendedFaults, "took", time.Since(begun).Round(time.Millisecond))
+	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(begun).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = server.Scrub{Ended: time.Now(), Took: time.Since(begun), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"slices"
 
@@ -70,7 +69,7 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	p := clusterPage{Cluster: cluster, Notes: cluster.GetRemarks(), Charts: charts(busy.GetNodes()), Methods: methodsOf(busy.GetNodes())}
+	p := clusterPage{Cluster: cluster, Notes: notes(cluster), Charts: charts(busy.GetNodes()), Methods: methodsOf(busy.GetNodes())}
 	for _, n := range cluster.GetNodes() {
 		if n.GetState() != "removed" {
 			p.addNode(n, busy.GetNodes())
@@ -82,13 +81,24 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	return p, nil
 }
 
+// notes lists the health problems, followed by the remarks.
+func notes(cluster *pb.GetClusterResponse) []string {
+	var out []string
+	for _, p := range cluster.GetHealth().GetProblems() {
+		text := p.GetCondition()
+		if p.GetNode() != "" {
+			text += " on node " + short(p.GetNode())
+		}
+		out = append(out, text+": "+p.GetMessage())
+	}
+	return append(out, cluster.GetRemarks()...)
+}
+
 func (p *clusterPage) addNode(n *pb.ClusterNode, busy []*pb.NodeActivity) {
 	row := nodeRow{ClusterNode: n, Color: len(p.Nodes)}
 	p.Total.Nodes++
 	if n.GetReachable() {
 		p.Total.Answering++
-	} else {
-		p.Notes = append(p.Notes, fmt.Sprintf("Node %s does not answer.", short(n.GetId())))
 	}
 	if i := slices.IndexFunc(busy, func(b *pb.NodeActivity) bool { return b.GetNode() == n.GetId() }); i >= 0 {
 		row.Own = busy[i]
@@ -96,9 +106,6 @@ func (p *clusterPage) addNode(n *pb.ClusterNode, busy []*pb.NodeActivity) {
 			row.Last = points[len(points)-1]
 		}
 		p.Total.add(row.Own, row.Last)
-		if !row.Own.GetReady() && n.GetReachable() {
-			p.Notes = append(p.Notes, fmt.Sprintf("Node %s has replicas that do not serve.", short(n.GetId())))
-		}
 	}
 	p.Nodes = append(p.Nodes, row)
 }
@@ -118,10 +125,7 @@ func (t *total) add(n *pb.NodeActivity, last *pb.ActivityPoint) {
 
 func (p *clusterPage) addShard(s *pb.ClusterShard) {
 	row := shardRow{ClusterShard: s, Cells: make([]*pb.ClusterReplica, len(p.Nodes)), Color: -1}
-	name := fmt.Sprintf("Shard %d", s.GetId())
-	if s.GetCatalog() {
-		name = "The catalog"
-	} else {
+	if !s.GetCatalog() {
 		p.Total.Shards++
 	}
 	for i, n := range p.Nodes {
@@ -133,15 +137,9 @@ func (p *clusterPage) addShard(s *pb.ClusterShard) {
 				continue
 			}
 			row.Cells[i] = r
-			if r.GetFault() != "" && n.GetReachable() {
-				p.Notes = append(p.Notes, fmt.Sprintf("%s on node %s: %s", name, short(n.GetId()), r.GetFault()))
-			}
 		}
 	}
-	switch {
-	case s.GetLeader() == "":
-		p.Notes = append(p.Notes, name+" has no leader.")
-	case !s.GetCatalog():
+	if s.GetLeader() != "" && !s.GetCatalog() {
 		p.Total.Led++
 	}
 	p.Shards = append(p.Shards, row)

@@ -24,7 +24,7 @@ func get(t *testing.T, f *fake, path string) (int, string, http.Header) {
 
 // shown are the pages with what must be on them.
 var shown = map[string][]string{
-	"/console/":                                   {"3f0c51d2", "leads", "1 behind", "splits at slot 3500", "Graph/HasEdges", "2,436", `"title":"Calls a second"`},
+	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "outbox_stuck on node", "leads", "1 behind", "splits at slot 3500", "Graph/HasEdges", "2,436", `"title":"Calls a second"`},
 	"/console/explore":                            {"user:42"},
 	"/console/explore?vertex=note:7":              {"note:7", "like in", "2,468", "30 days", "1,234,567"},
 	"/console/explore?vertex=note:7&list=like:in": {"trees", "height 1", "user:1007", "device", "page=second"},

@@ -96,6 +96,7 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 
 func fakeCluster() *pb.GetClusterResponse {
 	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Remarks: []string{"Shard 2 waits for a node with room: " + hostile}}
+	c.Health = &pb.Health{State: "unhealthy", Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: hostile}}}
 	for i, id := range nodeIDs {
 		c.Nodes = append(c.Nodes, &pb.ClusterNode{
 			Id: id, GrpcAddr: fmt.Sprintf("10.0.0.%d:7400", i+1), State: "active", Reachable: true, Zone: string(rune('a' + i)), Replicas: 4, Leaders: uint32(2 - i%2), Roles: []string{"gateway", "storage"},

@@ -99,11 +99,13 @@ func (s *Sink) look(ctx context.Context) {
 
 // worker writes the stream of one shard.
 type worker struct {
-	cfg    *Config
-	script *redis.Script
-	shard  uint32
-	key    string
-	cancel context.CancelFunc
+	cfg      *Config
+	script   *redis.Script
+	shard    uint32
+	key      string
+	cancel   context.CancelFunc
+	furthest uint64 // highest position processed, across retries
+	progress progress
 	figures
 }
 
@@ -111,6 +113,7 @@ func (s *Sink) newWorker(shard uint32) *worker {
 	n := strconv.FormatUint(uint64(shard), 10)
 	w := &worker{cfg: &s.cfg, script: s.script, shard: shard, key: s.cfg.Stream + ":" + n, figures: s.figuresOf(n)}
 	w.hasAll(time.Now()) // lag counts from here
+	w.progress.advanced()
 	return w
 }
 
@@ -125,6 +128,7 @@ func (w *worker) run(ctx context.Context) {
 			rest = retryMoved
 		} else {
 			w.failed.Inc()
+			w.progress.failed(err)
 			w.cfg.Tell(fmt.Errorf("stream %s: %w", w.key, err))
 		}
 		select {
@@ -190,6 +194,10 @@ func (w *worker) write(ctx context.Context) error {
 		}
 		if !rows.More() {
 			w.hasAll(asked)
+		}
+		if rows.Through > w.furthest { // Some changes, such as inverse edges, need no entries.
+			w.furthest = rows.Through
+			w.progress.advanced()
 		}
 		past = max(past, rows.Through)
 	}
@@ -322,6 +330,7 @@ func (w *worker) send(ctx context.Context, last id, entries []entry) error {
 	if done == 0 {
 		return errElsewhere
 	}
+	w.progress.advanced()
 	w.written.Add(float64(len(entries)))
 	return nil
 }

@@ -277,8 +277,8 @@ type CheckResponse struct {
 	Faults   uint64   `protobuf:"varint,5,opt,name=faults,proto3" json:"faults,omitempty"`
 	Done     bool     `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	Counters uint64   `protobuf:"varint,7,opt,name=counters,proto3" json:"counters,omitempty"`
-	// What kept changing while it was looked at, or (in a data directory) is still
-	// on its way to the other end. Not a fault.
+	// Items that could not be verified: they kept changing, are still being delivered, or end on a
+	// node that was not checked. The data is verified only if both faults and skipped are 0.
 	Skipped uint64 `protobuf:"varint,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// What was found and put right; faults and findings are what is left.
 	Repaired       []string `protobuf:"bytes,9,rep,name=repaired,proto3" json:"repaired,omitempty"`
@@ -704,6 +704,7 @@ type GetStatusResponse struct {
 	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	NodeId        string                 `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Shards        []*ShardStatus         `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
+	Health        *Health                `protobuf:"bytes,5,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +767,13 @@ func (x *GetStatusResponse) GetShards() []*ShardStatus {
 	return nil
 }
 
+func (x *GetStatusResponse) GetHealth() *Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
 type ShardStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -775,10 +783,12 @@ type ShardStatus struct {
 	Applied       uint64                 `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
 	Position      uint64                 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
 	OutboxPending uint64                 `protobuf:"varint,7,opt,name=outbox_pending,json=outboxPending,proto3" json:"outbox_pending,omitempty"`
-	// Empty where the shard is well.
+	// Why the replica has failed. Empty if it has not.
 	Fault string `protobuf:"bytes,8,opt,name=fault,proto3" json:"fault,omitempty"`
 	// Derived counters that the shard is still counting.
-	Backfills     []*Backfill `protobuf:"bytes,9,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	Backfills []*Backfill `protobuf:"bytes,9,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	// The state of the shard across all its replicas: healthy, degraded, unhealthy or unknown.
+	Health        string `protobuf:"bytes,10,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -876,6 +886,13 @@ func (x *ShardStatus) GetBackfills() []*Backfill {
 	return nil
 }
 
+func (x *ShardStatus) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
+}
+
 // A derived counter that was declared over edges which were there already, and how far a
 // shard has come with counting them. Until all are through, it reads low.
 type Backfill struct {
@@ -943,7 +960,7 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
+	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
 	"\x10GetSchemaRequest\"A\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
@@ -986,13 +1003,14 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"binary_key\x18\x04 \x01(\fR\tbinaryKey\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x1b\n" +
 	"\texpire_at\x18\x06 \x01(\x03R\bexpireAt\"\x12\n" +
-	"\x10GetStatusRequest\"\x94\x01\n" +
+	"\x10GetStatusRequest\"\xbe\x01\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12-\n" +
-	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.ShardStatusR\x06shards\"\x96\x02\n" +
+	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.ShardStatusR\x06shards\x12(\n" +
+	"\x06health\x18\x05 \x01(\v2\x10.liana.v1.HealthR\x06health\"\xae\x02\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -1003,7 +1021,9 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\bposition\x18\x06 \x01(\x04R\bposition\x12%\n" +
 	"\x0eoutbox_pending\x18\a \x01(\x04R\routboxPending\x12\x14\n" +
 	"\x05fault\x18\b \x01(\tR\x05fault\x120\n" +
-	"\tbackfills\x18\t \x03(\v2\x12.liana.v1.BackfillR\tbackfills\"W\n" +
+	"\tbackfills\x18\t \x03(\v2\x12.liana.v1.BackfillR\tbackfills\x12\x16\n" +
+	"\x06health\x18\n" +
+	" \x01(\tR\x06health\"W\n" +
 	"\bBackfill\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
@@ -1050,30 +1070,32 @@ var file_liana_v1_admin_proto_goTypes = []any{
 	(*Backfill)(nil),               // 14: liana.v1.Backfill
 	(*Edge)(nil),                   // 15: liana.v1.Edge
 	(*Vertex)(nil),                 // 16: liana.v1.Vertex
+	(*Health)(nil),                 // 17: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
 	15, // 0: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
 	10, // 1: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
 	16, // 2: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
 	13, // 3: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	14, // 4: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 5: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	2,  // 6: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 7: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	6,  // 8: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	8,  // 9: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	11, // 10: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 11: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	3,  // 12: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 13: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	7,  // 14: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	9,  // 15: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	12, // 16: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	11, // [11:17] is the sub-list for method output_type
-	5,  // [5:11] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	17, // 4: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	14, // 5: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 6: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	2,  // 7: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 8: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	6,  // 9: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	8,  // 10: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	11, // 11: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 12: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	3,  // 13: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 14: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	7,  // 15: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	9,  // 16: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	12, // 17: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1081,6 +1103,7 @@ func file_liana_v1_admin_proto_init() {
 	if File_liana_v1_admin_proto != nil {
 		return
 	}
+	file_liana_v1_health_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

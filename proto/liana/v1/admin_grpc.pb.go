@@ -48,7 +48,7 @@ type AdminClient interface {
 	// All counters of the cluster, as they were at one moment after the call began. What
 	// edges had not yet brought to a derived one by then is not in it.
 	ExportCounters(ctx context.Context, in *ExportCountersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportCountersResponse], error)
-	// The node that was asked, and its shards.
+	// The node that responds, its shards, and the health of the cluster.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
 
@@ -168,7 +168,7 @@ type AdminServer interface {
 	// All counters of the cluster, as they were at one moment after the call began. What
 	// edges had not yet brought to a derived one by then is not in it.
 	ExportCounters(*ExportCountersRequest, grpc.ServerStreamingServer[ExportCountersResponse]) error
-	// The node that was asked, and its shards.
+	// The node that responds, its shards, and the health of the cluster.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }

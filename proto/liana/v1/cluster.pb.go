@@ -70,7 +70,8 @@ type GetClusterResponse struct {
 	// be helped.
 	Remarks []string `protobuf:"bytes,6,rep,name=remarks,proto3" json:"remarks,omitempty"`
 	// Feature level: what all nodes can read.
-	Level         uint32 `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
+	Level         uint32  `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
+	Health        *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -154,6 +155,13 @@ func (x *GetClusterResponse) GetLevel() uint32 {
 	return 0
 }
 
+func (x *GetClusterResponse) GetHealth() *Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
 type ClusterNode struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -170,7 +178,9 @@ type ClusterNode struct {
 	Replicas uint32 `protobuf:"varint,8,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Leaders  uint32 `protobuf:"varint,9,opt,name=leaders,proto3" json:"leaders,omitempty"`
 	// Feature level of its program.
-	Level         uint32 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"`
+	// The state of the node and of the shards that it holds: healthy, degraded, unhealthy or unknown.
+	Health        string `protobuf:"bytes,11,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,6 +283,13 @@ func (x *ClusterNode) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *ClusterNode) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
 }
 
 type ClusterShard struct {
@@ -402,7 +419,7 @@ type ClusterReplica struct {
 	Voter bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	// Log entries behind its leader.
 	Lag uint64 `protobuf:"varint,4,opt,name=lag,proto3" json:"lag,omitempty"`
-	// Empty where it is well.
+	// Empty if the replica has no known fault.
 	Fault         string `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1035,8 +1052,8 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\"\x13\n" +
-	"\x11GetClusterRequest\"\x83\x02\n" +
+	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\"\x13\n" +
+	"\x11GetClusterRequest\"\xad\x02\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1046,7 +1063,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x04 \x03(\v2\x15.liana.v1.ClusterNodeR\x05nodes\x12.\n" +
 	"\x06shards\x18\x05 \x03(\v2\x16.liana.v1.ClusterShardR\x06shards\x12\x18\n" +
 	"\aremarks\x18\x06 \x03(\tR\aremarks\x12\x14\n" +
-	"\x05level\x18\a \x01(\rR\x05level\"\x81\x02\n" +
+	"\x05level\x18\a \x01(\rR\x05level\x12(\n" +
+	"\x06health\x18\b \x01(\v2\x10.liana.v1.HealthR\x06health\"\x99\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -1058,7 +1076,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\breplicas\x18\b \x01(\rR\breplicas\x12\x18\n" +
 	"\aleaders\x18\t \x01(\rR\aleaders\x12\x14\n" +
 	"\x05level\x18\n" +
-	" \x01(\rR\x05level\"\xca\x02\n" +
+	" \x01(\rR\x05level\x12\x16\n" +
+	"\x06health\x18\v \x01(\tR\x06health\"\xca\x02\n" +
 	"\fClusterShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -1151,30 +1170,32 @@ var file_liana_v1_cluster_proto_goTypes = []any{
 	(*SplitShardResponse)(nil),     // 14: liana.v1.SplitShardResponse
 	(*SetReplicationRequest)(nil),  // 15: liana.v1.SetReplicationRequest
 	(*SetReplicationResponse)(nil), // 16: liana.v1.SetReplicationResponse
+	(*Health)(nil),                 // 17: liana.v1.Health
 }
 var file_liana_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
 	3,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
-	4,  // 2: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
-	0,  // 3: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
-	5,  // 4: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
-	7,  // 5: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
-	9,  // 6: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
-	11, // 7: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
-	13, // 8: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
-	15, // 9: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	1,  // 10: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	6,  // 11: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	8,  // 12: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	10, // 13: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	12, // 14: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	14, // 15: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	16, // 16: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	10, // [10:17] is the sub-list for method output_type
-	3,  // [3:10] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	17, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
+	4,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
+	0,  // 4: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
+	5,  // 5: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
+	7,  // 6: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
+	9,  // 7: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
+	11, // 8: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
+	13, // 9: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
+	15, // 10: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
+	1,  // 11: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	6,  // 12: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	8,  // 13: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	10, // 14: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	12, // 15: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	14, // 16: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	16, // 17: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	11, // [11:18] is the sub-list for method output_type
+	4,  // [4:11] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_cluster_proto_init() }
@@ -1182,6 +1203,7 @@ func file_liana_v1_cluster_proto_init() {
 	if File_liana_v1_cluster_proto != nil {
 		return
 	}
+	file_liana_v1_health_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

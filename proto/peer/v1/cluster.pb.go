@@ -7,6 +7,7 @@
 package peerv1
 
 import (
+	v1 "github.com/lianadb/liana/proto/liana/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -860,7 +861,9 @@ type GetReplicasResponse struct {
 	// The node rejects writes because its free space is below the reserve.
 	DiskLow bool `protobuf:"varint,7,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
 	// What operators should know; told by the node that leads the catalog.
-	Remarks       []string `protobuf:"bytes,5,rep,name=remarks,proto3" json:"remarks,omitempty"`
+	Remarks []string `protobuf:"bytes,5,rep,name=remarks,proto3" json:"remarks,omitempty"`
+	// The health problems of this node.
+	Problems      []*v1.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +943,13 @@ func (x *GetReplicasResponse) GetDiskLow() bool {
 func (x *GetReplicasResponse) GetRemarks() []string {
 	if x != nil {
 		return x.Remarks
+	}
+	return nil
+}
+
+func (x *GetReplicasResponse) GetProblems() []*v1.HealthProblem {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -1135,7 +1145,7 @@ var File_peer_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x15peer/v1/cluster.proto\x12\apeer.v1\"\xf7\x01\n" +
+	"\x15peer/v1/cluster.proto\x12\apeer.v1\x1a\x15liana/v1/health.proto\"\xf7\x01\n" +
 	"\vJoinRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -1186,7 +1196,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\x88\x02\n" +
+	"\x12GetReplicasRequest\"\xbd\x02\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1195,7 +1205,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x0fdisk_free_bytes\x18\x04 \x01(\x04R\rdiskFreeBytes\x12,\n" +
 	"\x12disk_reserve_bytes\x18\x06 \x01(\x04R\x10diskReserveBytes\x12\x19\n" +
 	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x18\n" +
-	"\aremarks\x18\x05 \x03(\tR\aremarks\"\xd5\x02\n" +
+	"\aremarks\x18\x05 \x03(\tR\aremarks\x123\n" +
+	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\"\xd5\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1260,32 +1271,34 @@ var file_peer_v1_cluster_proto_goTypes = []any{
 	(*GetReplicasResponse)(nil),      // 16: peer.v1.GetReplicasResponse
 	(*Replica)(nil),                  // 17: peer.v1.Replica
 	(*Member)(nil),                   // 18: peer.v1.Member
+	(*v1.HealthProblem)(nil),         // 19: liana.v1.HealthProblem
 }
 var file_peer_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
 	17, // 1: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
-	18, // 2: peer.v1.Replica.members:type_name -> peer.v1.Member
-	1,  // 3: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
-	3,  // 4: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
-	5,  // 5: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
-	7,  // 6: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
-	9,  // 7: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
-	11, // 8: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
-	13, // 9: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
-	15, // 10: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
-	2,  // 11: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
-	4,  // 12: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
-	6,  // 13: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
-	8,  // 14: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
-	10, // 15: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
-	12, // 16: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
-	14, // 17: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
-	16, // 18: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
-	11, // [11:19] is the sub-list for method output_type
-	3,  // [3:11] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	19, // 2: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
+	18, // 3: peer.v1.Replica.members:type_name -> peer.v1.Member
+	1,  // 4: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
+	3,  // 5: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
+	5,  // 6: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
+	7,  // 7: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
+	9,  // 8: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
+	11, // 9: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
+	13, // 10: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
+	15, // 11: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
+	2,  // 12: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
+	4,  // 13: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
+	6,  // 14: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
+	8,  // 15: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
+	10, // 16: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
+	12, // 17: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
+	14, // 18: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
+	16, // 19: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
+	12, // [12:20] is the sub-list for method output_type
+	4,  // [4:12] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_cluster_proto_init() }

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// awaitHealth waits until every view of the health model reports a state and, if given, a condition.
+func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) {
+	t.Helper()
+	matches := func(h *pb.Health) bool {
+		return h.GetState() == state && (condition == "" || strings.Contains(h.String(), condition))
+	}
+	probe := &poller{t: t, http: d.ready["http"]}
+	waitFor(t, "all views report "+state+" "+condition, func() bool {
+		node, _ := d.admin.GetStatus(t.Context(), &pb.GetStatusRequest{})
+		cluster, _ := d.cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
+		code, readyz := probe.get(t.Context(), "/readyz")
+		return matches(node.GetHealth()) && matches(cluster.GetHealth()) &&
+			(code == 200) == ready && strings.Contains(string(readyz), `"health":"`+state+`"`) &&
+			strings.Contains(d.get("/metrics"), `liana_health_state{state="`+state+`"} 1`) &&
+			strings.Contains(d.get("/console/"), ">"+state+"</span></h1>")
+	})
+}
+
+func TestQuorumLossIsReported(t *testing.T) {
+	f := newTrio(t)
+	d := f.node(0)
+	d.awaitHealth(t, "healthy", "", true)
+	f.places[2].kill()
+	d.awaitHealth(t, "degraded", "under_replicated", true)
+	f.places[1].kill()
+	d.awaitHealth(t, "unhealthy", "no_quorum", false)
+	waitFor(t, "all leaders step down", func() bool {
+		return !slices.ContainsFunc(f.overview().GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
+	})
+
+	ctx, e := testCtx(t), like(1, 2)
+	unavailable := func(_ any, err error) {
+		if reason, _ := reasonOf(err); status.Code(err) != codes.Unavailable || reason == "" {
+			t.Errorf("got %v, want UNAVAILABLE with a reason", err)
+		}
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { unavailable(d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})) })
+	wg.Go(func() { unavailable(d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})) })
+	wg.Go(func() { unavailable(d.cluster.SetReplication(ctx, &pb.SetReplicationRequest{Replicas: 1})) })
+	wg.Wait()
+
+	f.restart(1)
+	f.restart(2)
+	d.awaitHealth(t, "healthy", "", true)
+}
+
+// Two nodes cannot reach each other, but both respond to the third, which runs the check.
+func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
+	f := newFleetOf(t, 3, 1)
+	d := f.node(0)
+	waitFor(t, "every node leads a shard", func() bool {
+		a := f.overview()
+		return atRest(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
+	})
+	f.cut(1, 2)
+	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
+	for i := range uint64(200) {
+		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: i + 1, DstId: i + 1000})
+	}
+	if _, err := d.graph.MutateEdges(testCtx(t), req); err != nil {
+		t.Fatal(err)
+	}
+	stream, err := d.admin.Check(t.Context(), &pb.CheckRequest{Repair: true})
+	var report *pb.CheckResponse
+	for err == nil && !report.GetDone() {
+		report, err = stream.Recv()
+	}
+	if report.GetFaults() == 0 || !strings.Contains(strings.Join(report.GetFindings(), "\n"), "has been stuck") {
+		t.Fatalf("check: %v, %v", report, err)
+	}
+	d.awaitHealth(t, "unhealthy", "outbox_stuck", true)
+	f.board.heal()
+	d.awaitHealth(t, "healthy", "", true)
+}

@@ -1,0 +1,113 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/kv/catalog"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/health"
+)
+
+const (
+	// firstPollInterval doubles after each poll. A starting node changes quickly.
+	firstPollInterval = 50 * time.Millisecond
+	minPollInterval   = time.Second
+	// pollIntervalPerNode limits a node to 10 requests per second in a cluster of any size.
+	pollIntervalPerNode = 100 * time.Millisecond
+	// pollGrace is how overdue a poll may be before the previous result is discarded.
+	pollGrace = 5 * time.Second
+)
+
+// poll is the result of a background poll of all nodes.
+type poll struct {
+	cluster *health.Cluster
+	expires time.Time
+}
+
+// pollHealth keeps LastPoll current until ctx ends.
+func (m *Member) pollHealth(ctx context.Context) {
+	_ = m.founded(ctx) // It fails only if ctx ends.
+	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
+		mp := m.Map()
+		cluster := clusterHealth(m.cfg.Self.ID, mp, m.ask(ctx, mp))
+		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
+		m.lastPoll.Store(&poll{cluster, time.Now().Add(interval + pollGrace)})
+		sleep(ctx, interval)
+	}
+}
+
+// LastPoll implements server.Cluster.
+func (m *Member) LastPoll() *health.Cluster {
+	if p := m.lastPoll.Load(); p != nil && time.Now().Before(p.expires) {
+		return p.cluster
+	}
+	return nil
+}
+
+// clusterHealth converts the responses of the nodes to the input of the health model. It returns nil
+// if the cluster has no map yet.
+func clusterHealth(self string, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse) *health.Cluster {
+	if mp.Version == 0 {
+		return nil
+	}
+	c := &health.Cluster{Replication: mp.Replication}
+	running := map[place]string{} // IDs of the replicas that have not failed
+	for _, n := range mp.Nodes {
+		report := reports[n.ID]
+		if report == nil && n.State != catalog.Removed {
+			c.Unreachable = append(c.Unreachable, n.ID)
+		}
+		if n.ID != self {
+			c.Reported = append(c.Reported, health.Decode(report.GetProblems())...)
+		}
+		for _, r := range report.GetReplicas() {
+			if !r.GetFailed() {
+				running[place{r.GetShard(), n.ID}] = r.GetReplica()
+			}
+		}
+	}
+	seen := observe(reports)
+	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
+		c.Groups = append(c.Groups, groupHealth(s, seen[s.ID], running))
+	}
+	return c
+}
+
+// groupHealth counts the voters that the leader lists, or those in the map if there is no leader.
+func groupHealth(s catalog.Shard, seen seenShard, running map[place]string) health.Group {
+	g := health.Group{HasLeader: seen.leader != ""}
+	if s.ID != catalogShard {
+		g.Shard = &s.ID
+	}
+	count := func(available bool) {
+		g.Voters++
+		if available {
+			g.Available++
+		}
+	}
+	for _, m := range seen.members {
+		if m.voter {
+			count(running[place{s.ID, m.node}] == m.replica)
+		}
+	}
+	if !g.HasLeader {
+		for _, r := range s.Replicas {
+			count(running[place{s.ID, r.Node}] != "")
+		}
+	}
+	return g
+}
+
+// outboxStuck reports whether any node has a stuck outbox.
+func outboxStuck(reports map[string]*peerv1.GetReplicasResponse) bool {
+	for _, report := range reports { // any order: one is enough
+		for _, p := range report.GetProblems() {
+			if health.Condition(p.GetCondition()) == health.OutboxStuck {
+				return true
+			}
+		}
+	}
+	return false
+}

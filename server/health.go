@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
+)
+
+// NodeHealth collects the facts that the health model needs about this node. It performs no I/O.
+func (a *Attachment) NodeHealth() health.Node {
+	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
+	if a.Cluster != nil {
+		n.Bootstrapping = a.Cluster.Bootstrapped()
+	}
+	if a.Disk != nil {
+		free, level := a.Disk.State()
+		n.DiskLow, n.DiskFree = level != DiskOK, free
+	}
+	if a.Sinks != nil {
+		n.Sinks = a.Sinks()
+	}
+	return n
+}
+
+// pollHealth polls all nodes and evaluates the result.
+func (a *Attachment) pollHealth(ctx context.Context) health.Report {
+	var cluster *health.Cluster
+	if a.Cluster != nil {
+		_, cluster = a.Cluster.Overview(ctx)
+	}
+	return health.Evaluate(a.NodeHealth(), cluster)
+}
+
+// recentHealth evaluates the present state of this node and the last poll of the others.
+func (s *Server) recentHealth() health.Report {
+	a := s.calls.attached.Load()
+	switch {
+	case s.calls.stopping.Err() != nil:
+		return health.Evaluate(health.Node{NotServing: errStopping}, nil)
+	case a == nil:
+		return health.Evaluate(health.Node{NotServing: errNotReady}, nil)
+	case a.Cluster == nil:
+		return health.Evaluate(a.NodeHealth(), nil)
+	}
+	return health.Evaluate(a.NodeHealth(), a.Cluster.LastPoll())
+}
+
+// Readiness returns nil if load balancers should send requests to this node.
+func (s *Server) Readiness() error { return s.recentHealth().NotReady }
+
+// addHealth adds a report to an overview of the cluster.
+func addHealth(overview *pb.GetClusterResponse, report health.Report) {
+	overview.Health = report.Proto()
+	shards := map[string]map[uint32]bool{} // by node
+	for _, s := range overview.GetShards() {
+		for _, r := range s.GetReplicas() {
+			if shards[r.GetNode()] == nil {
+				shards[r.GetNode()] = map[uint32]bool{}
+			}
+			shards[r.GetNode()][s.GetId()] = true
+		}
+	}
+	for _, n := range overview.GetNodes() {
+		n.Health = health.Unknown.String()
+		if n.GetReachable() {
+			n.Health = report.NodeState(n.GetId(), shards[n.GetId()]).String()
+		}
+	}
+}
+
+// health emits every series even if it is zero, so that alerts need not handle absent series.
+func (e emitter) health(r health.Report) {
+	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", flag(r.NotReady == nil))
+	for _, s := range health.States() {
+		e.gauge("liana_health_state", "1 for the state of the cluster as this node sees it.", flag(s == r.State()), "state", s.String())
+	}
+	for _, c := range health.Conditions() {
+		e.gauge("liana_health_problems", "Problems that this node observes.", float64(r.Count(c)), "condition", string(c))
+	}
+}

@@ -1,0 +1,63 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Cluster holds what a node learned by polling all nodes once.
+type Cluster struct {
+	// Replication is the configured number of voters per Raft group.
+	Replication int
+	Groups      []Group
+	// Unreachable lists the IDs of the nodes that did not respond.
+	Unreachable []string
+	// Reported holds the problems that the other nodes reported about themselves.
+	Reported []Problem
+}
+
+// Group describes the Raft group of a data shard or of the catalog.
+type Group struct {
+	Shard     *uint32 // nil for the catalog
+	HasLeader bool
+	Voters    int
+	// Available counts the voters that responded and have not failed.
+	Available int
+}
+
+// hasQuorum does not rely on HasLeader alone: a leader steps down only when its lease expires.
+func (g Group) hasQuorum() bool { return g.HasLeader && 2*g.Available > g.Voters }
+
+// Unavailable reports whether all data shards are known to lack a quorum. c may be nil.
+func (c *Cluster) Unavailable() bool {
+	return c != nil && !slices.ContainsFunc(c.Groups, func(g Group) bool { return g.Shard != nil && g.hasQuorum() })
+}
+
+func (c *Cluster) problems() []Problem {
+	if c == nil {
+		return []Problem{{Condition: Unconfirmed, Message: "this node has no recent view of the cluster"}}
+	}
+	out := slices.Clone(c.Reported)
+	for _, id := range c.Unreachable {
+		out = append(out, Problem{Condition: NodeUnreachable, Node: id, Message: "the node does not respond"})
+	}
+	for _, g := range c.Groups {
+		condition, leader, voters := NoQuorum, "", g.Voters
+		switch {
+		case !g.HasLeader:
+			leader = "no leader, "
+		case !g.hasQuorum():
+		case g.Available < c.Replication:
+			condition, voters = UnderReplicated, c.Replication
+		default:
+			continue
+		}
+		name := "catalog"
+		if g.Shard != nil {
+			name = fmt.Sprintf("shard %d", *g.Shard)
+		}
+		message := fmt.Sprintf("%s: %s%d of %d voters available", name, leader, g.Available, voters)
+		out = append(out, Problem{Condition: condition, Shard: g.Shard, Message: message})
+	}
+	return out
+}

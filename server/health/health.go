@@ -1,0 +1,148 @@
+// Package health decides whether a cluster is healthy and whether a node is ready. The CLI, the
+// readiness probes, the metrics and the console all present its Report. It performs no I/O.
+package health
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+)
+
+// State summarizes a set of problems. A larger value is worse.
+type State int
+
+// The states.
+const (
+	Healthy   State = iota // Every node responded, and there is no problem.
+	Degraded               // Requests succeed, but redundancy or capacity is reduced.
+	Unknown                // Health could not be confirmed.
+	Unhealthy              // Requests fail, or acknowledged changes are not delivered.
+)
+
+// States returns all states.
+func States() []State { return []State{Healthy, Degraded, Unknown, Unhealthy} }
+
+// String returns the name used in the API and in metrics.
+func (s State) String() string { return [...]string{"healthy", "degraded", "unknown", "unhealthy"}[s] }
+
+// Condition is a kind of problem. Its value appears in the API and in metrics.
+type Condition string
+
+// The conditions. docs/operations.md describes each one and its remedy.
+const (
+	NoQuorum        Condition = "no_quorum"
+	Bootstrapping   Condition = "bootstrapping"
+	OutboxStuck     Condition = "outbox_stuck"
+	ReplicaFailed   Condition = "replica_failed"
+	DiskLow         Condition = "disk_low"
+	SinkStopped     Condition = "sink_stopped"
+	Unconfirmed     Condition = "unconfirmed"
+	NodeUnreachable Condition = "node_unreachable"
+	UnderReplicated Condition = "under_replicated"
+	DiskSlow        Condition = "disk_slow"
+	NotServing      Condition = "not_serving"
+)
+
+// Conditions returns all conditions, the most severe first.
+func Conditions() []Condition {
+	return []Condition{
+		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkStopped, Unconfirmed,
+		NodeUnreachable, UnderReplicated, DiskSlow, NotServing,
+	}
+}
+
+// State returns the state that the condition causes. A condition that only a newer version defines
+// causes Unknown.
+func (c Condition) State() State {
+	switch c {
+	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkStopped:
+		return Unhealthy
+	case NodeUnreachable, UnderReplicated, DiskSlow, NotServing:
+		return Degraded
+	}
+	return Unknown
+}
+
+// Problem is one occurrence of a condition.
+type Problem struct {
+	Condition Condition
+	Node      string  // empty if the problem is not specific to a node
+	Shard     *uint32 // nil if the problem is not specific to a data shard
+	Message   string  // one line that names the shard but not the node
+
+	blocksReadiness bool
+}
+
+// Report is the health of a cluster as seen by one node.
+type Report struct {
+	// Problems are sorted by severity, the worst first.
+	Problems []Problem
+	// NotReady is nil if load balancers should send requests to the node.
+	NotReady error
+
+	self string
+}
+
+// Evaluate combines the facts about the local node with its view of the cluster. A nil cluster means
+// that there is no recent view, so the report is never Healthy.
+func Evaluate(self Node, cluster *Cluster) Report {
+	r := Report{Problems: self.Problems(), self: self.ID}
+	if i := slices.IndexFunc(r.Problems, func(p Problem) bool { return p.blocksReadiness }); i >= 0 {
+		r.NotReady = errors.New(r.Problems[i].Message)
+	} else if len(self.Replicas) == 0 && cluster.Unavailable() {
+		r.NotReady = errors.New("no shard has a quorum that this node can reach")
+	}
+	r.Problems = withoutSymptoms(append(r.Problems, cluster.problems()...))
+	order := Conditions()
+	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
+		return cmp.Or(slices.Index(order, a.Condition)-slices.Index(order, b.Condition), cmp.Compare(a.Node, b.Node))
+	})
+	return r
+}
+
+// withoutSymptoms removes the NotServing problems that a shard's lost quorum already explains.
+func withoutSymptoms(problems []Problem) []Problem {
+	lost := map[uint32]bool{}
+	for _, p := range problems {
+		if p.Condition == NoQuorum && p.Shard != nil {
+			lost[*p.Shard] = true
+		}
+	}
+	return slices.DeleteFunc(problems, func(p Problem) bool { return p.Condition == NotServing && p.Shard != nil && lost[*p.Shard] })
+}
+
+// State returns the state of the whole cluster.
+func (r Report) State() State { return r.worst(func(Problem) bool { return true }) }
+
+// NodeState returns the state of one node, including the data shards that it holds replicas of.
+func (r Report) NodeState(id string, shards map[uint32]bool) State {
+	return r.worst(func(p Problem) bool { return p.Node == id || p.Node == "" && p.Shard != nil && shards[*p.Shard] })
+}
+
+// ShardState returns the state of one data shard.
+func (r Report) ShardState(id uint32) State {
+	return r.worst(func(p Problem) bool { return p.Shard != nil && *p.Shard == id })
+}
+
+// worst returns the worst state among the matching problems and those that affect everything.
+func (r Report) worst(matches func(Problem) bool) State {
+	state := Healthy
+	for _, p := range r.Problems {
+		if p.Condition == Unconfirmed || p.Condition == Bootstrapping || matches(p) {
+			state = max(state, p.Condition.State())
+		}
+	}
+	return state
+}
+
+// Count returns how many problems of a condition the local node observed itself. It omits those that
+// other nodes reported, so that an alert on a full disk names only the node that has it.
+func (r Report) Count(c Condition) int {
+	n := 0
+	for _, p := range r.Problems {
+		if p.Condition == c && (p.Node == "" || p.Node == r.self || c == NodeUnreachable) {
+			n++
+		}
+	}
+	return n
+}

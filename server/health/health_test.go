@@ -1,0 +1,104 @@
+package health
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+func healthyFacts() (Node, *Cluster) {
+	n := Node{ID: "a", Replicas: []graph.ReplicaHealth{{Shard: 0}}, Sinks: []Sink{{Stalled: time.Second}}}
+	c := &Cluster{Replication: 3}
+	for _, shard := range []*uint32{new(uint32(0)), new(uint32(1)), nil} {
+		c.Groups = append(c.Groups, Group{Shard: shard, HasLeader: true, Voters: 3, Available: 3})
+	}
+	return n, c
+}
+
+func TestEvaluate(t *testing.T) {
+	cause := errors.New("cause\nstack trace")
+	for _, tc := range []struct {
+		name       string
+		change     func(*Node, *Cluster)
+		state      State
+		ready      bool
+		conditions string
+	}{
+		{"healthy", func(*Node, *Cluster) {}, Healthy, true, "[]"},
+		{"one node down", func(_ *Node, c *Cluster) {
+			c.Unreachable, c.Groups[0].Available = []string{"b"}, 2
+		}, Degraded, true, "[node_unreachable under_replicated]"},
+		{"too few voters", func(_ *Node, c *Cluster) { c.Groups[0].Voters, c.Groups[0].Available = 1, 1 }, Degraded, true, "[under_replicated]"},
+		{"no leader", func(n *Node, c *Cluster) {
+			n.NotServing, n.Replicas[0].NotServing, c.Groups[0].HasLeader = cause, cause, false
+		}, Unhealthy, false, "[no_quorum]"},
+		{"leader without majority", func(_ *Node, c *Cluster) { c.Groups[1].Available = 1 }, Unhealthy, true, "[no_quorum]"},
+		{"catalog without leader", func(_ *Node, c *Cluster) { c.Groups[2].HasLeader = false }, Unhealthy, true, "[no_quorum]"},
+		{"gateway in partial outage", func(n *Node, c *Cluster) { n.Replicas, c.Groups[0].HasLeader = nil, false }, Unhealthy, true, "[no_quorum]"},
+		{"gateway in total outage", func(n *Node, c *Cluster) {
+			n.Replicas, c.Groups[0].HasLeader, c.Groups[1].HasLeader = nil, false, false
+		}, Unhealthy, false, "[no_quorum no_quorum]"},
+		{"starting", func(n *Node, _ *Cluster) { n.NotServing = cause }, Degraded, false, "[not_serving]"},
+		{"bootstrapping", func(n *Node, _ *Cluster) { n.Bootstrapping = cause }, Unhealthy, false, "[bootstrapping]"},
+		{"failed replica", func(n *Node, _ *Cluster) { n.Replicas[0].Failed, n.Replicas[0].NotServing = true, cause }, Unhealthy, false, "[replica_failed]"},
+		{"rejected deliveries", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{} }, Unhealthy, false, "[outbox_stuck]"},
+		{"destination down", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true} }, Unhealthy, true, "[outbox_stuck]"},
+		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
+		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
+		{"stopped sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause} }, Unhealthy, true, "[sink_stopped]"},
+		{"newer condition", func(_ *Node, c *Cluster) { c.Reported = []Problem{{Condition: "new"}} }, Unknown, true, "[new]"},
+	} {
+		n, c := healthyFacts()
+		tc.change(&n, c)
+		r := Evaluate(n, c)
+		var conditions []Condition
+		for _, p := range r.Problems {
+			conditions = append(conditions, p.Condition)
+			if strings.Contains(p.Message, "stack") {
+				t.Errorf("%s: message %q includes the stack trace", tc.name, p.Message)
+			}
+		}
+		if r.State() != tc.state || (r.NotReady == nil) != tc.ready || fmt.Sprint(conditions) != tc.conditions {
+			t.Errorf("%s: got %v, not ready: %v, %v", tc.name, r.State(), r.NotReady, conditions)
+		}
+	}
+}
+
+func TestUnknownWithoutClusterView(t *testing.T) {
+	n, _ := healthyFacts()
+	if r := Evaluate(n, nil); r.State() != Unknown || r.ShardState(0) != Unknown || r.NodeState("a", nil) != Unknown {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestProblemOfAnotherNode(t *testing.T) {
+	n, c := healthyFacts()
+	other := Node{ID: "b", Replicas: []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{}}}}
+	c.Reported = Decode(Encode(other.Problems()))
+	r := Evaluate(n, c)
+	if r.State() != Unhealthy || r.ShardState(1) != Unhealthy || r.NodeState("b", nil) != Unhealthy {
+		t.Errorf("the problem is not reported: %+v", r)
+	}
+	if r.NotReady != nil || r.ShardState(0) != Healthy || r.NodeState("a", nil) != Healthy || r.Count(OutboxStuck) != 0 {
+		t.Errorf("the problem is attributed to the local node: %+v", r)
+	}
+}
+
+func TestEveryConditionHasAlertAndDocumentation(t *testing.T) {
+	for file, format := range map[string]string{"alerts.yml": `liana_health_problems{condition="%s"}`, "operations.md": "| `%s` | "} {
+		text, err := os.ReadFile("../../docs/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range Conditions() {
+			if want := fmt.Sprintf(format, c); !strings.Contains(string(text), want) {
+				t.Errorf("docs/%s lacks %s", file, want)
+			}
+		}
+	}
+}

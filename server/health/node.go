@@ -1,0 +1,94 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Node holds what a node knows about itself without contacting others.
+type Node struct {
+	ID string
+	// NotServing, if non-nil, says why the node does not serve, for example because it is starting.
+	NotServing error
+	// Bootstrapping is non-nil while a new cluster rejects writes because its shards lack voters.
+	Bootstrapping error
+	// DiskLow is true while the node rejects writes for lack of space.
+	DiskLow  bool
+	DiskFree uint64 // bytes
+	Replicas []graph.ReplicaHealth
+	Sinks    []Sink
+}
+
+// Sink describes the change stream of a shard that the node leads.
+type Sink struct {
+	Shard uint32
+	// Stalled is the time since the stream last advanced or was confirmed to be complete.
+	Stalled time.Duration
+	// Err is the last error in that time, if any.
+	Err error
+}
+
+const (
+	// sinkStoppedAfter is long enough for several retries. An idle sink confirms its stream every second.
+	sinkStoppedAfter = 10 * time.Second
+	// maxMessageBytes keeps a report on thousands of shards within the size of a gRPC message.
+	maxMessageBytes = 400
+)
+
+// Problems returns the problems of the node.
+func (n Node) Problems() []Problem {
+	var out []Problem
+	add := func(c Condition, shard *uint32, blocksReadiness bool, cause any) {
+		message, _, _ := strings.Cut(fmt.Sprint(cause), "\n") // A stack trace may follow.
+		message = strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], "")
+		if shard != nil {
+			prefix := fmt.Sprintf("shard %d: ", *shard)
+			message = prefix + strings.TrimPrefix(message, prefix)
+		}
+		out = append(out, Problem{Condition: c, Node: n.ID, Shard: shard, Message: message, blocksReadiness: blocksReadiness})
+	}
+	slowDisk, explained := "", false
+	for _, r := range n.Replicas {
+		switch {
+		case r.Failed:
+			add(ReplicaFailed, &r.Shard, true, r.NotServing)
+		case r.NotServing != nil:
+			add(NotServing, &r.Shard, true, r.NotServing)
+		}
+		explained = explained || r.NotServing != nil
+		if r.Stuck != nil {
+			// If the destination has no leader, the outboxes of all nodes are stuck. Removing all nodes
+			// from the load balancer would turn the outage of one shard into a total outage.
+			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
+		}
+		if r.SlowDisk != "" {
+			slowDisk = r.SlowDisk
+		}
+	}
+	if n.NotServing != nil && !explained {
+		add(NotServing, nil, true, n.NotServing)
+	}
+	if n.Bootstrapping != nil {
+		add(Bootstrapping, nil, true, n.Bootstrapping)
+	}
+	if slowDisk != "" {
+		add(DiskSlow, nil, false, slowDisk)
+	}
+	if n.DiskLow {
+		add(DiskLow, nil, false, fmt.Sprintf("%d bytes are free, which is too little for disk.reserve_bytes", n.DiskFree))
+	}
+	for _, s := range n.Sinks {
+		if s.Stalled < sinkStoppedAfter {
+			continue
+		}
+		message := fmt.Sprintf("the Redis stream has not advanced for %v", s.Stalled.Round(time.Second))
+		if s.Err != nil {
+			message += ": " + s.Err.Error()
+		}
+		add(SinkStopped, &s.Shard, false, message)
+	}
+	return out
+}

@@ -1,0 +1,29 @@
+package health
+
+import pb "github.com/lianadb/liana/proto/liana/v1"
+
+// maxProblems limits the size of a response to a client.
+const maxProblems = 1000
+
+// Proto returns the report as the API presents it.
+func (r Report) Proto() *pb.Health {
+	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), maxProblems)])}
+}
+
+// Encode converts problems to messages.
+func Encode(problems []Problem) []*pb.HealthProblem {
+	var out []*pb.HealthProblem
+	for _, p := range problems {
+		out = append(out, &pb.HealthProblem{Condition: string(p.Condition), Node: p.Node, Shard: p.Shard, Message: p.Message})
+	}
+	return out
+}
+
+// Decode converts the messages of another node to problems. They never affect local readiness.
+func Decode(problems []*pb.HealthProblem) []Problem {
+	var out []Problem
+	for _, p := range problems {
+		out = append(out, Problem{Condition: Condition(p.GetCondition()), Node: p.GetNode(), Shard: p.Shard, Message: p.GetMessage()})
+	}
+	return out
+}

@@ -1,0 +1,45 @@
+package sink
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/server/health"
+)
+
+// progress records when a stream last advanced. Lag cannot serve that purpose, because it also grows
+// while a working sink catches up.
+type progress struct {
+	mu  sync.Mutex
+	at  time.Time
+	err error
+}
+
+// advanced records that new changes were processed, or that Redis confirmed the end of the stream.
+func (p *progress) advanced() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.at, p.err = time.Now(), nil
+}
+
+func (p *progress) failed(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.err = err
+}
+
+// Health returns the progress of the streams that this node writes, ordered by shard.
+func (s *Sink) Health() []health.Sink {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var out []health.Sink
+	for _, id := range slices.Sorted(maps.Keys(s.workers)) {
+		p := &s.workers[id].progress
+		p.mu.Lock()
+		out = append(out, health.Sink{Shard: id, Stalled: time.Since(p.at), Err: p.err})
+		p.mu.Unlock()
+	}
+	return out
+}
