@@ -199,16 +199,20 @@ func refusalOf(out Outcome) error {
 func (w *write) awaitInverses(ctx context.Context) {
 	routing := map[uint32]uint64{} // by source shard
 	for waits := w.waits; len(waits) > 0; {
-		next := map[[2]uint32]uint64{}
+		// A newer routing counts only from the next round. The remaining streams of this round were
+		// chosen by the old one, so their records may have moved too.
+		next, nextRouting := map[[2]uint32]uint64{}, map[uint32]uint64{}
 		for k, pos := range waits {
 			err := w.g.awaitStream(ctx, k[0], k[1], pos, routing[k[0]])
 			if errors.Is(err, errRerouted) {
-				routing[k[0]] = w.reroute(k, pos, next)
+				if n := w.reroute(k, pos, next); nextRouting[k[0]] == 0 {
+					nextRouting[k[0]] = n // The first is the oldest.
+				}
 			} else if err != nil {
 				w.late(k, err)
 			}
 		}
-		waits = next
+		waits, routing = next, nextRouting
 	}
 }
 

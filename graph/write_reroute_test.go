@@ -1,0 +1,39 @@
+package graph
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Both destination shards of a batch split before they receive its inverse edges. Their streams are
+// acknowledged, but the edges have moved to the streams of the new shards.
+func TestWriteFollowsEveryReroutedStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Machine{}
+		m.outbox = newOutbox(m)
+		after := foundingOwners(5)
+		m.routes.Store(&routes{after, 2})
+		w := &write{g: follower(t, m), schema: DefaultSchema(), waits: map[[2]uint32]uint64{}, results: make([]MutationResult, 2)}
+		def, _ := w.schema.EdgeTypeByID(1)
+		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
+			m.outbox.senders[parent] = &sender{o: m.outbox, renewed: 9, routing: 2, acked: 9}
+			m.outbox.senders[child] = &sender{o: m.outbox, renewed: 9, routing: 2}
+			dst := uint64(1)
+			for after.of(SlotOf(def.inverse(dst).Vertex)).Shard != child {
+				dst++
+			}
+			w.ms, w.from, w.to = append(w.ms, Mutation{Type: 1, Dst: dst}), append(w.from, 0), append(w.to, parent)
+			w.waits[[2]uint32{0, parent}] = 9
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		w.awaitInverses(ctx)
+		for i, r := range w.results {
+			if r.Outcome != InversePending {
+				t.Errorf("mutation %d was acknowledged without its inverse edge", i)
+			}
+		}
+	})
+}
