@@ -74,6 +74,7 @@ var errorRows = map[string]struct {
 	"kv/shard.ErrFault":          {shard.ErrFault, codes.Unavailable, "SHARD_FAILED", true},
 	"kv/shard.ErrOutcomeUnknown": {shard.ErrOutcomeUnknown, codes.Unknown, "OUTCOME_UNKNOWN", false},
 	"kv/shard.ErrRuns":           {shard.ErrRuns, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrStableCorrupt":  {shard.ErrStableCorrupt, codes.Internal, "INTERNAL", false},
 	"kv/shard.ErrForeign":        {shard.ErrForeign, codes.Internal, "INTERNAL", false},
 	"kv/shard.ErrNoReplica":      {shard.ErrNoReplica, codes.Internal, "INTERNAL", false},
 	"kv/shard.ErrLagging":        {shard.ErrLagging, codes.Internal, "INTERNAL", false},

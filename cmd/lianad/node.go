@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -56,6 +55,7 @@ func openNode(h host, cfg config, schema *graph.Schema, ports *ports, log *slog.
 	n := &node{host: h, cfg: cfg, log: log, fatal: fatal, cluster: newMembership(h, cfg, ports, log), expelled: make(chan error, 1)}
 	for _, open := range []func() error{
 		n.limitMemory, n.openDir,
+		func() error { return n.advise(checkLogRecoveryFinished(n.dir)) },
 		func() error { return n.advise(n.openStores()) },
 		func() error { return n.advise(n.openShards()) },
 		func() error { return n.advise(n.openCluster(schema)) },
@@ -136,16 +136,6 @@ func (n *node) openStores() (err error) {
 		return fmt.Errorf("log store: %w", err)
 	}
 	return nil
-}
-
-// advise says what can be done where a store is damaged as a whole. What is damaged in
-// single shards does not come here.
-func (n *node) advise(err error) error {
-	if !errors.Is(err, kv.ErrCorruption) {
-		return err
-	}
-	return fmt.Errorf("%w; the data of this node cannot be used any more: where its shards have replicas on other nodes, start it with an "+
-		"empty data directory and --join, and run `liana cluster remove-node %s` (docs/operations.md, \"Data that is damaged\")", err, n.dir.Identity().NodeID)
 }
 
 // storeFault tells of an engine's faults. What it tries again by itself is only
@@ -280,3 +270,6 @@ func readSchema(path string) (*graph.Schema, error) {
 	}
 	return s, nil
 }
+
+// advise adds the recovery steps to an error that reports a corrupt store.
+func (n *node) advise(err error) error { return withRemedy(err, n.dir, n.cluster.board.Map()) }

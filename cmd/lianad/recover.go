@@ -36,11 +36,12 @@ Of each shard without a majority the newest copy that is left becomes the only o
 What only lost nodes had acknowledged is lost, and lost nodes must never come back.
 
 Another loss is that of lists of edges which cannot be read, and of which there is no other
-copy: see ` + "`lianad recover lists --help`" + `.`,
+copy: see ` + "`lianad recover lists --help`" + `. For a corrupt write-ahead log or raft.db, see
+` + "`lianad recover log --help`" + `.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newRecoverReport(h), newRecoverApply(h), newRecoverLists(h))
+	cmd.AddCommand(newRecoverReport(h), newRecoverApply(h), newRecoverLists(h), newRecoverLog(h))
 	return cmd
 }
 
@@ -120,7 +121,22 @@ type stopped struct {
 // openStopped opens what a recovery needs. The lock of the directory keeps out a node
 // that runs.
 func openStopped(h host, cfg config, stderr io.Writer) (*stopped, error) {
-	log := slog.New(slog.DiscardHandler)
+	s, err := lockStopped(h, cfg, stderr)
+	if err != nil {
+		return nil, err
+	}
+	finished := func() error { return checkLogRecoveryFinished(s.dir) }
+	for _, open := range []func() error{finished, s.openStores, s.openReplicas} {
+		if err := open(); err != nil {
+			return nil, errors.Join(withRemedy(err, s.dir, s.last), s.close())
+		}
+	}
+	return s, nil
+}
+
+// lockStopped opens the data directory of a stopped node, but none of its stores.
+func lockStopped(h host, cfg config, stderr io.Writer) (*stopped, error) {
+	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if _, known, err := datadir.Peek(cfg.DataDir); err != nil || !known {
 		return nil, errors.Join(err, fmt.Errorf("%s: there is no data directory", cfg.DataDir))
 	}
@@ -137,10 +153,8 @@ func openStopped(h host, cfg config, stderr io.Writer) (*stopped, error) {
 		},
 	}
 	s := &stopped{node: n}
-	for _, open := range []func() error{s.openDir, n.openStores, s.openReplicas} {
-		if err := open(); err != nil {
-			return nil, errors.Join(err, n.close())
-		}
+	if err := s.openDir(); err != nil {
+		return nil, errors.Join(err, n.close())
 	}
 	return s, nil
 }

@@ -56,6 +56,7 @@ const (
 	kindRaiseLevel
 	kindBeginSplit
 	kindSetKeys
+	kindFastForward
 )
 
 // Found founds the cluster: it is the first edit of a catalog, and the only one that
@@ -65,6 +66,10 @@ type Found struct {
 	// Map is the whole of the first map, of version 1.
 	Map *Map
 }
+
+// FastForward replaces the map with a newer version of it. It is for a catalog that lost the end
+// of its log after nodes had seen those versions. A map that is not newer changes nothing.
+type FastForward struct{ Map *Map }
 
 // RegisterNode makes a node known, or its new addresses, roles, zone and level. A node
 // proposes it for itself at each start. The node's state stays as it is. A node whose
@@ -157,9 +162,12 @@ func (SetReplication) kind() editKind { return kindSetReplication }
 func (SplitShard) kind() editKind     { return kindSplitShard }
 func (RaiseLevel) kind() editKind     { return kindRaiseLevel }
 func (BeginSplit) kind() editKind     { return kindBeginSplit }
+func (FastForward) kind() editKind    { return kindFastForward }
 func (SetKeys) kind() editKind        { return kindSetKeys }
 
 func (c Found) encode(e *encoder) { e.bytes(c.Map.Encode()) }
+
+func (c FastForward) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
 func (c RegisterNode) encode(e *encoder) {
 	e.id(c.ID)
@@ -255,6 +263,9 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 			return nil, err
 		}
 		return Found{Map: m}, nil
+	case kindFastForward:
+		m, err := DecodeMap(d.bytes(math.MaxInt32))
+		return FastForward{Map: m}, err
 	case kindRegisterNode:
 		c := RegisterNode{ID: d.id(), Incarnation: d.uint64()}
 		c.Gateway, c.Storage = d.roles()

@@ -231,3 +231,17 @@ func TestEditsOfWhatWasChangedMeanwhileAreStale(t *testing.T) {
 		}
 	}
 }
+
+func TestFastForwardTakesOnlyANewerMapOfTheSameCluster(t *testing.T) {
+	w := newWorking(Map{})
+	for _, m := range []*Map{firstOf(sample()), sample(), firstOf(sample())} {
+		applyEncoded(t, w, FastForward{Map: m})
+	}
+	mustEqual(t, w.published(), sample())
+	other := sample()
+	other.Version, other.ClusterID = other.Version+1, "other"
+	if _, err := w.apply(AnyVersion, FastForward{Map: other}); !errors.Is(err, ErrRefused) {
+		t.Errorf("map of another cluster: %v", err)
+	}
+	mustBeGolden(t, "fastforward.v2", mustCommand(t, 5, FastForward{Map: sample()}))
+}

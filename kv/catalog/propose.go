@@ -24,6 +24,18 @@ func (c Found) propose(w *working) (change, error) {
 	return change{}, nil
 }
 
+func (c FastForward) seen(*working) uint64 { return 0 }
+
+func (c FastForward) propose(w *working) (change, error) {
+	switch {
+	case c.Map.Version <= w.m.Version:
+		return change{}, nil
+	case w.m.Version > 0 && c.Map.ClusterID != w.m.ClusterID:
+		return change{}, fmt.Errorf("%w: the map belongs to cluster %s, not %s", ErrRefused, c.Map.ClusterID, w.m.ClusterID)
+	}
+	return change{founding: c.Map}, nil
+}
+
 func (c RegisterNode) seen(w *working) uint64 { return nodeChanged(w, c.ID) }
 func (c SetNodeState) seen(w *working) uint64 { return nodeChanged(w, c.ID) }
 

@@ -60,7 +60,7 @@ func (w *working) shard(id uint32) *Shard {
 
 // apply makes one edit. An error is a refusal, and w is as it was.
 func (w *working) apply(expected uint64, edit Edit) (changed bool, err error) {
-	if _, founding := edit.(Found); w.m.Version == 0 && !founding {
+	if k := edit.kind(); w.m.Version == 0 && k != kindFound && k != kindFastForward {
 		return false, ErrUnfounded
 	}
 	c, err := edit.propose(w)

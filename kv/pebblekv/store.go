@@ -27,6 +27,7 @@ type Store struct {
 	db       *pebble.DB
 	fs       *watchFS
 	fsCloser io.Closer
+	marks    *markingFS
 	folder   *folder
 	log      *slog.Logger
 	gate     *gate
@@ -48,7 +49,8 @@ type Store struct {
 var _ kv.Store = (*Store)(nil)
 
 // Open opens the store in dir, which is created when it does not exist (unless
-// ReadOnly). kv.ErrLocked: another process, or this one, has it open.
+// ReadOnly). kv.ErrLocked: another process, or this one, has it open. If synced data in the
+// write-ahead log or the MANIFEST is corrupt, Open fails as Verify does and changes nothing.
 func Open(dir string, opts Options) (*Store, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -68,12 +70,17 @@ func Open(dir string, opts Options) (*Store, error) {
 	s.events = newEvents(s.log, s.gate, opts)
 	s.fs, s.fsCloser = newFS(opts.FS.fs, opts.Profile == Log && opts.FS.fs == nil, s.events)
 	p := opts.pebble()
-	p.FS = s.fs
+	marks, err := verify(s.fs, dir, opts.ReadOnly, s.log)
+	s.marks = newMarkingFS(s.fs, dir, marks, s.log)
+	p.FS = s.marks
 	p.Merger = s.folder.pebble()
 	p.Logger = s.events
 	p.EventListener = s.events.listener()
 	s.options = p
-	if s.db, err = openDB(dir, p); err == nil && !opts.ReadOnly {
+	if err == nil {
+		s.db, err = openDB(dir, p)
+	}
+	if err == nil && !opts.ReadOnly {
 		// What a crash left behind was not committed. Before the directory was locked
 		// it could have been what another process is writing.
 		if err = s.fs.RemoveAll(s.replacementDir()); err != nil {
@@ -81,6 +88,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		}
 	}
 	if err != nil {
+		s.marks.close()
 		s.fsCloser.Close()
 		s.events.close()
 		return nil, fmt.Errorf("pebblekv: open %s: %w", dir, openError(err))
@@ -288,6 +296,7 @@ func (s *Store) Close() error {
 	if fault := s.gate.err(); errors.Is(fault, ErrFatal) {
 		// The engine's locks and pipeline are in no known state. The process ends.
 		s.closed = true
+		close(s.marks.stop)
 		s.events.close()
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, fault)
 	}
@@ -303,7 +312,9 @@ func (s *Store) Close() error {
 		n.end()
 	}
 	s.events.running.Store(false)
-	err := errors.Join(s.db.Close(), s.fsCloser.Close())
+	err := s.db.Close()
+	s.marks.close()
+	err = errors.Join(err, s.fsCloser.Close())
 	s.events.close()
 	if err != nil {
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, corrupt(err))

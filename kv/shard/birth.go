@@ -187,7 +187,7 @@ func numberOf(replica string) (uint64, error) {
 // raiseTerm makes sure that a replica knows the term its state was made in before Raft
 // reads it. A child's first replica has it from its parent.
 func raiseTerm(stable raft.StableStore, term uint64) error {
-	key := []byte("CurrentTerm") // as Raft calls it
+	key := []byte(currentTermKey)
 	now, err := stable.GetUint64(key)
 	if err != nil && err.Error() != "not found" {
 		return err

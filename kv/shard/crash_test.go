@@ -13,10 +13,10 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// crashDisk is the disk of a node: two crashable file systems and a bolt file.
+// crashDisk is the disk of a node: two crashable file systems and a stable store.
 type crashDisk struct {
 	state, log *pebblekv.CrashFS
-	bolt       string
+	stable     string
 }
 
 // image takes the disk as loss of power (or, with keep 100, the end of the
@@ -29,12 +29,12 @@ func (d crashDisk) image(t *testing.T, c *crashNode, seed uint64, keep int) cras
 	var next crashDisk
 	next.log = d.log.PowerLoss(seed, keep)
 	next.state = d.state.PowerLoss(seed+1, keep)
-	b, err := os.ReadFile(d.bolt)
+	b, err := os.ReadFile(d.stable)
 	if err != nil {
 		t.Fatal(err)
 	}
-	next.bolt = filepath.Join(t.TempDir(), "raft.db")
-	if err := os.WriteFile(next.bolt, b, 0o600); err != nil {
+	next.stable = filepath.Join(t.TempDir(), "raft.db")
+	if err := os.WriteFile(next.stable, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return next
@@ -65,7 +65,7 @@ func (d crashDisk) open(t *testing.T) *crashNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.node, err = OpenNode(NodeConfig{State: c.state, Log: c.log, StablePath: d.bolt, Heartbeat: 10 * time.Millisecond,
+	c.node, err = OpenNode(NodeConfig{State: c.state, Log: c.log, StablePath: d.stable, Heartbeat: 10 * time.Millisecond,
 		Limits: Limits{KeepEntries: 4, LogBytes: 128 << 10}})
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,5 @@
 // Package shard replicates one state machine: a shard is one Raft group whose
-// state lies in a kv.Store. It is the only importer of hashicorp/raft and
-// raft-boltdb.
+// state lies in a kv.Store. It is the only importer of hashicorp/raft.
 //
 // # The way of a command
 //
@@ -46,7 +45,11 @@
 //	01 | shard [4] | replica number [8] | index [8]   [1] version 1 | [1] type | uvarint term
 //	                                              | uvarint n | [n] extensions | data
 //
-// # Keys in the bolt file
+// # The stable store
+//
+//	"LIANARFT" | [1] version 1 | sorted (uvarint n | [n] key | uvarint n | [n] value) | [4] CRC-32C
+//
+// Its keys:
 //
 //	stamp; then, for each replica, "replica id/key of Raft": the term and the vote
 //

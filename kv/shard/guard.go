@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 // fault holds the first error that stopped a shard on this node.
@@ -101,7 +100,7 @@ func (g *guard) pass(err error) error {
 		return err
 	}
 	if !g.retired.Load() {
-		if errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		if errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, errStableKeyNotFound) {
 			return err
 		}
 		if err != nil {
@@ -174,10 +173,10 @@ func (l guardedLog) DeleteRange(min, max uint64) error {
 }
 
 // guardedStable is the raft.StableStore that Raft sees: the replica's keys in
-// the node's bolt file. A key not there is an error with the text "not found",
+// the node's stable store. A key not there is an error with the text "not found",
 // which Raft compares.
 type guardedStable struct {
-	bolt   *raftboltdb.BoltStore
+	stable *stableStore
 	prefix string
 	*guard
 }
@@ -187,26 +186,26 @@ var _ raft.StableStore = guardedStable{}
 func (s guardedStable) key(k []byte) []byte { return append([]byte(s.prefix), k...) }
 
 func (s guardedStable) wrap(k []byte, err error) error {
-	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+	if err != nil && !errors.Is(err, errStableKeyNotFound) {
 		err = fmt.Errorf("shard %d: stable store: %s: %w", s.shard, k, err)
 	}
 	return s.pass(err)
 }
 
 func (s guardedStable) Set(k, v []byte) error {
-	return s.wrap(k, s.call(&s.works.stable, "storing a vote", func() error { return s.bolt.Set(s.key(k), v) }))
+	return s.wrap(k, s.call(&s.works.stable, "storing a vote", func() error { return s.stable.Set(s.key(k), v) }))
 }
 
 func (s guardedStable) Get(k []byte) ([]byte, error) {
-	v, err := s.bolt.Get(s.key(k))
+	v, err := s.stable.Get(s.key(k))
 	return v, s.wrap(k, err)
 }
 
 func (s guardedStable) SetUint64(k []byte, v uint64) error {
-	return s.wrap(k, s.call(&s.works.stable, "storing a term", func() error { return s.bolt.SetUint64(s.key(k), v) }))
+	return s.wrap(k, s.call(&s.works.stable, "storing a term", func() error { return s.stable.SetUint64(s.key(k), v) }))
 }
 
 func (s guardedStable) GetUint64(k []byte) (uint64, error) {
-	v, err := s.bolt.GetUint64(s.key(k))
+	v, err := s.stable.GetUint64(s.key(k))
 	return v, s.wrap(k, err)
 }

@@ -240,7 +240,7 @@ func (r *rig) close() {
 	}
 }
 
-// crash takes the stores as after gives them and a copy of the bolt file, all
+// crash takes the stores as after gives them and a copy of the stable store, all
 // at this moment, and leaves the running node to its fate.
 func (r *rig) crash(after func(kv.Store) kv.Store) {
 	r.t.Helper()

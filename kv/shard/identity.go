@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-
 	"github.com/lianadb/liana/kv"
 )
 
@@ -18,15 +16,15 @@ const maxNodeID = 64
 // maxClusterID is the size of the longest cluster id, in bytes.
 const maxClusterID = 64
 
-const boltStampKey = "stamp"
+const stableStampKey = "stamp"
 
 // identify returns the stamp of a node's three stores and founds the node
-// where all three are new. The bolt file is stamped last: with its stamp the
+// where all three are new. The stable store is stamped last: with its stamp the
 // founding is complete, without it nothing but stamps can be there.
-func identify(state, log kv.Store, bolt *raftboltdb.BoltStore, wanted string) (stamp, error) {
-	b, err := bolt.Get([]byte(boltStampKey))
-	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		return found(state, log, bolt, wanted)
+func identify(state, log kv.Store, stable *stableStore, wanted string) (stamp, error) {
+	b, err := stable.Get([]byte(stableStampKey))
+	if errors.Is(err, errStableKeyNotFound) {
+		return found(state, log, stable, wanted)
 	}
 	if err != nil {
 		return stamp{}, fmt.Errorf("stable store: stamp: %w", err)
@@ -67,7 +65,7 @@ func checkStamp(name string, store kv.Store, key []byte, own stamp) error {
 	return nil
 }
 
-func found(state, log kv.Store, bolt *raftboltdb.BoltStore, nodeID string) (stamp, error) {
+func found(state, log kv.Store, stable *stableStore, nodeID string) (stamp, error) {
 	for _, s := range []struct {
 		name  string
 		store kv.Store
@@ -92,7 +90,7 @@ func found(state, log kv.Store, bolt *raftboltdb.BoltStore, nodeID string) (stam
 	if err := setSync(log, logStampKey(), own.encode()); err != nil {
 		return stamp{}, fmt.Errorf("log store: stamp: %w", err)
 	}
-	if err := bolt.Set([]byte(boltStampKey), own.encode()); err != nil {
+	if err := stable.Set([]byte(stableStampKey), own.encode()); err != nil {
 		return stamp{}, fmt.Errorf("stable store: stamp: %w", err)
 	}
 	return own, nil

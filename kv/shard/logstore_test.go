@@ -140,7 +140,7 @@ func TestAnEntryDeletedUnderAReaderIsNotFound(t *testing.T) {
 func TestRule14_AStableMissHasTheTextNotFound(t *testing.T) {
 	r := memRig(t, nil)
 	r.open()
-	s := guardedStable{bolt: r.node.bolt, prefix: "x/", guard: newGuard(&Shard{fault: newFault(), node: &Node{disk: newDisk(time.Minute)}})}
+	s := guardedStable{stable: r.node.stable, prefix: "x/", guard: newGuard(&Shard{fault: newFault(), node: &Node{disk: newDisk(time.Minute)}})}
 	s.started.Store(true)
 	if _, err := s.Get([]byte("absent")); err == nil || err.Error() != "not found" {
 		t.Errorf("Get: %v", err)

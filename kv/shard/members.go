@@ -300,6 +300,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.Parts, damaged bool) error 
 	if err := n.free(shard); err != nil {
 		return fmt.Errorf("shard %d: destroy: %w", shard, err)
 	}
+	replica, _ := n.ReplicaOf(shard) // if its row is corrupt, its term and vote stay behind
 	// State first: without the replica row nothing of it is ever used again.
 	parts.Local = slices.Clone(parts.Local)
 	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
@@ -313,6 +314,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.Parts, damaged bool) error 
 	if err := remove(n.cfg.State, parts); err != nil {
 		return fmt.Errorf("shard %d: destroy: %w", shard, err)
 	}
+	n.stable.dropReplica(replica)
 	return clearLogs(n.cfg.Log, shard)
 }
 

@@ -11,10 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-	bbolterrors "go.etcd.io/bbolt/errors"
-
 	"github.com/lianadb/liana/kv"
 )
 
@@ -25,7 +21,7 @@ type NodeConfig struct {
 	// calls Node.StateFlushed whenever State has flushed, and closes them after
 	// Node.Close.
 	State, Log kv.Store
-	// StablePath is the bolt file for terms and votes; it is made if absent.
+	// StablePath is the stable store for terms and votes; it is made if absent.
 	StablePath string
 	// NodeID names the node, at most 64 letters, digits, '.', '_' and '-'.
 	// Empty means the id the data carries, or a random one for new data.
@@ -137,12 +133,12 @@ func (c *NodeConfig) validate() error {
 	return nil
 }
 
-// Node owns the shards of one process, the bolt file they share and the
+// Node owns the shards of one process, the stable store they share and the
 // truncation of their logs.
 type Node struct {
 	cfg       NodeConfig
 	stamp     stamp
-	bolt      *raftboltdb.BoltStore
+	stable    *stableStore
 	greetings greetings
 	throttle  throttle // of transfers
 	disk      *disk
@@ -169,28 +165,22 @@ type Node struct {
 
 // OpenNode opens the node whose rows the three stores hold, or founds one
 // where all are new. A store that belongs to another node, or lost its rows,
-// is ErrForeign. A bolt file in use by another process is kv.ErrLocked.
+// is ErrForeign. A stable store in use by another process is kv.ErrLocked.
 func OpenNode(cfg NodeConfig) (*Node, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	bolt, err := raftboltdb.New(raftboltdb.Options{
-		Path:        cfg.StablePath,
-		BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType},
-	})
-	if errors.Is(err, bbolterrors.ErrTimeout) {
-		err = kv.ErrLocked
-	}
+	stable, err := openStable(cfg.StablePath)
 	if err != nil {
-		return nil, fmt.Errorf("stable store %s: %w", cfg.StablePath, err)
+		return nil, fmt.Errorf("stable store: %w", err)
 	}
-	own, err := identify(cfg.State, cfg.Log, bolt, cfg.NodeID)
+	own, err := identify(cfg.State, cfg.Log, stable, cfg.NodeID)
 	if err != nil {
-		return nil, errors.Join(err, bolt.Close())
+		return nil, errors.Join(err, stable.Close())
 	}
 	n := &Node{
-		cfg: cfg, stamp: own, bolt: bolt, disk: newDisk(cfg.Limits.StoreTimeout), journal: &journal{store: cfg.Log}, throttle: throttle{rate: cfg.Limits.TransferBytes},
+		cfg: cfg, stamp: own, stable: stable, disk: newDisk(cfg.Limits.StoreTimeout), journal: &journal{store: cfg.Log}, throttle: throttle{rate: cfg.Limits.TransferBytes},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), shards: make(map[uint32]*Shard),
 	}
 	n.beats = newBeats(n)
@@ -228,7 +218,7 @@ func (n *Node) Close() error {
 	n.beats.close()
 	close(n.stop)
 	n.wg.Wait()
-	return errors.Join(append(errs, n.bolt.Close())...)
+	return errors.Join(append(errs, n.stable.Close())...)
 }
 
 // free returns nil where no replica of a shard runs, and one may be started.

@@ -188,6 +188,54 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	return true, r.log.StoreLogs(logs)
 }
 
+// RecoverLog makes a stopped sole voter usable after the end of its log or its term was lost,
+// and has it apply commands before any new ones. It fails if the shard has other voters.
+func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
+	r, err := n.openRemains(id)
+	if errors.Is(err, ErrLogLost) {
+		if err = n.adoptStateAsSnapshot(id); err == nil {
+			r, err = n.openRemains(id)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if !MajorityOf(r.Members, []string{n.ID()}) {
+		return fmt.Errorf("shard %d has other voters: this replica must be rebuilt from them", id)
+	}
+	key := []byte(r.Replica + "/" + currentTermKey)
+	term, _ := n.stable.GetUint64(key) // 0 if it was lost
+	if err := n.stable.SetUint64(key, max(term, r.Term)); err != nil {
+		return err
+	}
+	e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
+	return r.log.StoreLog(&raft.Log{Index: r.Last + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
+}
+
+// adoptStateAsSnapshot treats a state that is ahead of its log like an installed snapshot, so
+// that the log is discarded and starts again after it. It leaves any other log alone.
+func (n *Node) adoptStateAsSnapshot(id uint32) error {
+	at, err := readPosition(n.cfg.State.Get, id)
+	if err != nil {
+		return err
+	}
+	row, err := n.replica(id, true)
+	if err != nil {
+		return err
+	}
+	log, err := openLogStore(n.journal, id, row.number, new(atomic.Int64), func() {})
+	if err != nil {
+		return err
+	}
+	if _, last := log.bounds(); last >= at.index {
+		return nil
+	}
+	if err := setSync(n.cfg.State, stateRowKey(stateInstalled, id), installedRow{at.index, at.term}.encode()); err != nil {
+		return err
+	}
+	return n.cfg.State.Flush()
+}
+
 func membersOf(c raft.Configuration) []Member {
 	var out []Member
 	for _, srv := range c.Servers {

@@ -333,10 +333,10 @@ func TestRuleA8_StoresOfDifferentNodesAreRefused(t *testing.T) {
 	}{
 		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store is of node"},
 		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store is of node"},
-		"foreign bolt":   {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store is of node"},
+		"foreign stable": {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store is of node"},
 		"lost state":     {func(c *NodeConfig) { c.State = kv.NewMem(nil) }, "the state store carries no stamp"},
 		"lost log":       {func(c *NodeConfig) { c.Log = kv.NewMem(nil) }, "the log store carries no stamp"},
-		"lost bolt":      {func(c *NodeConfig) { c.StablePath += ".new" }, "the state store holds data"},
+		"lost stable":    {func(c *NodeConfig) { c.StablePath += ".new" }, "the state store holds data"},
 		"other identity": {func(c *NodeConfig) { c.NodeID = "n2" }, "configured as"},
 	} {
 		cfg := a.config()
@@ -414,7 +414,7 @@ func TestRuleA4_ALogThatLostEntriesIsRefused(t *testing.T) {
 	}
 }
 
-func TestTheBoltFileIsLocked(t *testing.T) {
+func TestTheStableStoreIsLocked(t *testing.T) {
 	r := memRig(t, nil)
 	r.open()
 	if _, err := OpenNode(r.config()); !errors.Is(err, kv.ErrLocked) {

@@ -62,7 +62,7 @@ func (s *Shard) run(row replicaRow) (err error) {
 			i.transport.pacer.ring()
 		}
 	}}
-	stable := guardedStable{bolt: s.node.bolt, prefix: s.replica + "/", guard: i.guard}
+	stable := guardedStable{stable: s.node.stable, prefix: s.replica + "/", guard: i.guard}
 	snaps := &snapshots{fsm: s.fsm, pins: &s.pins, behind: s.behindItsTerm}
 	alone := s.alone(row)
 	conf := raftConfig(s.replica, s.heartbeat(), s.proposer.notify)

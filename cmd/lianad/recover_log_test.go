@@ -1,0 +1,142 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// corruptNewest flips a byte near the end of the data in the newest file that matches pattern.
+func corruptNewest(t *testing.T, dir, pattern string, beforeEnd int) {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(dir, pattern))
+	if err != nil || len(names) == 0 {
+		t.Fatalf("%s: %q, %v", pattern, names, err)
+	}
+	name := names[len(names)-1]
+	b, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b[len(bytes.TrimRight(b, "\x00"))-beforeEnd] ^= 0xff
+	if err := os.WriteFile(name, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantRefusal verifies that a node exits instead of starting, and what it prints.
+func wantRefusal(p *process, says ...string) {
+	p.t.Helper()
+	select {
+	case line := <-p.lines:
+		p.t.Fatalf("the node started: %s", line)
+	case <-p.exited:
+	case <-testCtx(p.t).Done():
+		p.t.Fatal("the node neither started nor exited")
+	}
+	p.wantEnd(exitFailed, says...)
+}
+
+func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
+	const likes = 60
+	for _, c := range []struct {
+		name, pattern string
+		beforeEnd     int
+		stop          syscall.Signal
+		atLeast       uint64
+	}{
+		{"Raft log", "log/*.log", 1500, syscall.SIGKILL, likes - 20},
+		{"Raft log behind the state", "log/*.log", 1500, syscall.SIGTERM, likes},
+		{"state WAL", "state/*.log", 1500, syscall.SIGTERM, likes},
+		{"raft.db", "raft.db", 10, syscall.SIGKILL, likes},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if testing.Short() && c.name != "Raft log" {
+				t.Skip("restarts a process several times")
+			}
+			dir := filepath.Join(t.TempDir(), "data")
+			d := startDaemon(t, dir)
+			for i := range uint64(likes) {
+				d.add(i+1, 1)
+			}
+			d.signal(c.stop)
+			d.wait()
+			corruptNewest(t, dir, c.pattern, c.beforeEnd)
+
+			for _, yes := range []string{"--yes=false", "--yes"} {
+				wantRefusal(launch(t, startArgs(dir)...), "is corrupt", "lianad recover log --data-dir "+dir)
+				if code, out, errs := silent("recover", "log", "--data-dir", dir, yes); code != exitOK {
+					t.Fatalf("recover log %s: %d\n%s%s", yes, code, out, errs)
+				}
+			}
+			d = startDaemon(t, dir)
+			waitFor(t, "the surviving likes", func() bool { return d.countIn(1) >= c.atLeast })
+			for i := range uint64(likes + 10) {
+				d.add(i+1, 1)
+			}
+			d.signal(syscall.SIGKILL)
+			d.wait()
+			if got := startDaemon(t, dir).countIn(1); got != likes+10 {
+				t.Errorf("got %d likes, want %d", got, likes+10)
+			}
+		})
+	}
+}
+
+func TestInterruptedLogRecoveryMustBeFinished(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	d := startDaemon(t, dir)
+	d.signal(syscall.SIGTERM)
+	d.wait()
+	if err := os.WriteFile(filepath.Join(dir, "RECOVERING"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal(launch(t, startArgs(dir)...), "did not finish")
+	if code, out, errs := silent("recover", "log", "--data-dir", dir, "--yes"); code != exitOK {
+		t.Fatalf("recover log: %d\n%s%s", code, out, errs)
+	}
+	startDaemon(t, dir).add(1, 1)
+}
+
+// The corrupt node and a node that missed the writes are a majority. They must not elect a leader.
+func TestClusterNodeWithCorruptLogDoesNotVoteAndIsRebuilt(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	const likes = 40
+	f := newTrio(t)
+	corrupt, intact, behind, id := f.places[0], f.places[1], f.places[2], f.id(0)
+	behind.stop()
+	for i := range uint64(likes) {
+		f.node(0).add(i+1, 1)
+	}
+	corrupt.kill()
+	intact.kill()
+	corruptNewest(t, corrupt.dir, "log/*.log", 1500)
+
+	starting := behind.launch("--peer-addr", behind.peer)
+	wantRefusal(corrupt.launch("--peer-addr", corrupt.peer), "is corrupt", "--join", intact.peer, "remove-node "+id)
+	if code, _, errs := silent("recover", "log", "--data-dir", corrupt.dir, "--yes"); code != exitFailed || !strings.Contains(errs, "remove-node "+id) {
+		t.Fatalf("recover log on a replicated node: %d, %s", code, errs)
+	}
+	intact.restart()
+	behind.ready(starting)
+
+	if err := os.Rename(corrupt.dir, corrupt.dir+".corrupt"); err != nil {
+		t.Fatal(err)
+	}
+	corrupt.start("--peer-addr", corrupt.peer, "--join", intact.peer)
+	f.accepted("the corrupt node is removed", func() error {
+		_, err := f.node(1).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id})
+		return err
+	})
+	f.await("the node is rebuilt", func(a *pb.GetClusterResponse) bool { return without(a, id) && atRest(a) })
+	if got := f.node(0).countIn(1); got != likes {
+		t.Errorf("got %d likes, want %d", got, likes)
+	}
+}

@@ -1,0 +1,221 @@
+package pebblekv
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const (
+	// syncMarksFile is the file in a store's directory that holds its syncMarks.
+	syncMarksFile    = "SYNCED"
+	syncMarksVersion = 1
+	// syncMarksInterval bounds how far the marks lag behind after a power loss.
+	syncMarksInterval = time.Second
+)
+
+// recordFileKind identifies one of the two kinds of append-only files that Pebble writes.
+type recordFileKind int
+
+const (
+	walFile recordFileKind = iota
+	manifestFile
+)
+
+// parseRecordFile parses the base name of a WAL or MANIFEST.
+func parseRecordFile(name string) (kind recordFileKind, number uint64, ok bool) {
+	digits, ok := strings.CutSuffix(name, ".log")
+	if !ok {
+		kind = manifestFile
+		digits, ok = strings.CutPrefix(name, "MANIFEST-")
+	}
+	number, err := strconv.ParseUint(digits, 10, 64)
+	return kind, number, ok && err == nil
+}
+
+// syncMark states that the first Length bytes of a file were synced and have the given
+// CRC-32C. The zero value states nothing.
+type syncMark struct {
+	FileNumber uint64
+	Length     int64
+	CRC        uint32
+}
+
+// syncMarks holds the latest mark of each recordFileKind. The encoding is big-endian and fits
+// in one sector: version [1] | 2 × (file number [8] | length [8] | CRC [4]) | CRC-32C [4].
+type syncMarks [2]syncMark
+
+func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
+
+func (m syncMarks) appendTo(b []byte) []byte {
+	start := len(b)
+	b = append(b, syncMarksVersion)
+	for _, mark := range m {
+		b = binary.BigEndian.AppendUint64(b, mark.FileNumber)
+		b = binary.BigEndian.AppendUint64(b, uint64(mark.Length))
+		b = binary.BigEndian.AppendUint32(b, mark.CRC)
+	}
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[start:], castagnoli()))
+}
+
+var errInvalidSyncMarks = errors.New("invalid " + syncMarksFile + " file")
+
+func readSyncMarks(fs vfs.FS, dir string) (m syncMarks, err error) {
+	f, err := fs.Open(fs.PathJoin(dir, syncMarksFile))
+	if err != nil {
+		return m, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, int64(len(m.appendTo(nil)))))
+	if err != nil {
+		return m, err
+	}
+	if _, err := binary.Decode(b[min(1, len(b)):], binary.BigEndian, &m); err != nil || string(m.appendTo(nil)) != string(b) {
+		return syncMarks{}, errInvalidSyncMarks
+	}
+	return m, nil
+}
+
+func writeSyncMarks(fs vfs.FS, dir string, m syncMarks) error {
+	f, err := fs.OpenReadWrite(fs.PathJoin(dir, syncMarksFile), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(m.appendTo(nil), 0)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// markingFS is a file system that records a syncMark after every sync of a WAL or MANIFEST.
+// A mark is written only after the sync it describes, so an outdated mark is still true.
+// Commits therefore need not wait for the mark to be synced, nor fail if it cannot be written.
+type markingFS struct {
+	vfs.FS
+	dir  string
+	log  *slog.Logger
+	stop chan struct{}
+	done sync.WaitGroup
+
+	mu    sync.Mutex
+	marks syncMarks
+	file  vfs.File // opened on first use, when Pebble has created and locked dir
+	buf   []byte
+	dirty bool
+	err   error // of the latest write
+}
+
+func newMarkingFS(base vfs.FS, dir string, marks syncMarks, log *slog.Logger) *markingFS {
+	fs := &markingFS{FS: base, dir: dir, marks: marks, log: log, stop: make(chan struct{})}
+	fs.done.Go(func() {
+		tick := time.NewTicker(syncMarksInterval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				fs.sync()
+			case <-fs.stop:
+				return
+			}
+		}
+	})
+	return fs
+}
+
+func (fs *markingFS) Unwrap() vfs.FS { return fs.FS }
+
+func (fs *markingFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, c)
+	return fs.track(name, f, err)
+}
+
+func (fs *markingFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.ReuseForWrite(old, name, c)
+	return fs.track(name, f, err)
+}
+
+func (fs *markingFS) track(name string, f vfs.File, err error) (vfs.File, error) {
+	kind, number, ok := parseRecordFile(fs.PathBase(name))
+	if err != nil || !ok {
+		return f, err
+	}
+	return &markedFile{File: f, fs: fs, kind: kind, written: syncMark{FileNumber: number}}, nil
+}
+
+func (fs *markingFS) record(kind recordFileKind, mark syncMark) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.marks[kind], fs.dirty = mark, true
+	if fs.file == nil {
+		f, err := fs.OpenReadWrite(fs.PathJoin(fs.dir, syncMarksFile), vfs.WriteCategoryUnspecified)
+		if err != nil {
+			fs.err = err
+			return
+		}
+		fs.file = f
+	}
+	fs.buf = fs.marks.appendTo(fs.buf[:0])
+	_, fs.err = fs.file.WriteAt(fs.buf, 0)
+}
+
+func (fs *markingFS) sync() {
+	fs.mu.Lock()
+	file, dirty, err := fs.file, fs.dirty, fs.err
+	fs.dirty = false
+	fs.mu.Unlock()
+	if !dirty {
+		return
+	}
+	if err == nil {
+		err = file.SyncData()
+	}
+	if err != nil {
+		fs.log.Warn("cannot save sync marks; corruption of the latest writes may go undetected", "err", err)
+	}
+}
+
+// close syncs the marks. Pebble must not write any more.
+func (fs *markingFS) close() {
+	close(fs.stop)
+	fs.done.Wait()
+	fs.sync()
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.file != nil {
+		_ = fs.file.Close() // it was just synced
+		fs.file = nil
+	}
+}
+
+// markedFile is a WAL or MANIFEST. Pebble writes and syncs it from one goroutine at a time.
+type markedFile struct {
+	vfs.File
+	fs      *markingFS
+	kind    recordFileKind
+	written syncMark
+	failed  bool // a write or sync failed, so the content on disk is unknown
+}
+
+func (f *markedFile) Write(p []byte) (int, error) {
+	f.written.CRC = crc32.Update(f.written.CRC, castagnoli(), p) // first: Write may modify p
+	n, err := f.File.Write(p)
+	f.written.Length += int64(n)
+	f.failed = f.failed || err != nil
+	return n, err
+}
+
+func (f *markedFile) Sync() error     { return f.synced(f.File.Sync()) }
+func (f *markedFile) SyncData() error { return f.synced(f.File.SyncData()) }
+
+func (f *markedFile) synced(err error) error {
+	if f.failed = f.failed || err != nil; !f.failed {
+		f.fs.record(f.kind, f.written)
+	}
+	return err
+}

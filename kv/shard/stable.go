@@ -1,0 +1,219 @@
+package shard
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// errStableKeyNotFound has the exact text that Raft expects for a missing key.
+var errStableKeyNotFound = errors.New("not found")
+
+const (
+	stableHeader   = "LIANARFT\x01" // magic and format version
+	currentTermKey = "CurrentTerm"  // as Raft calls it
+	// boltMagic is found at boltMagicOffset in the file of an earlier version.
+	boltMagic, boltMagicOffset = "\xed\xda\x0c\xed", 16
+)
+
+// stableStore is the raft.StableStore of a node. It keeps the terms and votes of all replicas
+// in one small checksummed file, which every write replaces atomically.
+type stableStore struct {
+	path string
+	dir  *os.File // locked while the store is open
+
+	saveMu sync.Mutex // acquired before mu
+	saved  uint64     // version that is on disk
+	closed bool
+
+	mu      sync.Mutex
+	values  map[string]string
+	version uint64
+}
+
+// openStable opens the store at path. A missing file is an empty store.
+func openStable(path string) (*stableStore, error) {
+	s, err := newStable(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := readStable(path, s.values); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// newStable returns an empty store whose first write replaces the file at path.
+func newStable(path string) (*stableStore, error) {
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, errors.Join(fmt.Errorf("%s: %w", path, kv.ErrLocked), dir.Close())
+	} // Other errors are from file systems that cannot lock a directory.
+	return &stableStore{path: path, dir: dir, values: map[string]string{}}, nil
+}
+
+func readStable(path string, into map[string]string) error {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := decodeStable(b, into); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+func stableChecksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+func encodeStable(values map[string]string) []byte {
+	b := []byte(stableHeader)
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		for _, field := range []string{key, values[key]} {
+			b = append(binary.AppendUvarint(b, uint64(len(field))), field...)
+		}
+	}
+	return binary.BigEndian.AppendUint32(b, stableChecksum(b))
+}
+
+func decodeStable(b []byte, into map[string]string) error {
+	end := len(b) - crc32.Size
+	if end < len(stableHeader) || stableChecksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
+		if bytes.HasPrefix(b[min(len(b), boltMagicOffset):], []byte(boltMagic)) {
+			return errors.New("an earlier version wrote this data directory; back it up with that version and restore it with this one")
+		}
+		return kv.Corruptionf("%w: checksum mismatch", ErrStableCorrupt)
+	}
+	rest, ok := bytes.CutPrefix(b[:end], []byte(stableHeader))
+	if !ok {
+		return errors.New("unknown format; start the version that wrote this data directory")
+	}
+	for len(rest) > 0 {
+		var pair [2]string
+		for i := range pair {
+			size, n := binary.Uvarint(rest)
+			if n <= 0 || size > uint64(len(rest)-n) {
+				return kv.Corruptionf("%w: invalid length", ErrStableCorrupt)
+			}
+			pair[i], rest = string(rest[n:][:size]), rest[n:][size:]
+		}
+		into[pair[0]] = pair[1]
+	}
+	return nil
+}
+
+// Get returns the value of key, or errStableKeyNotFound.
+func (s *stableStore) Get(key []byte) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	value, ok := s.values[string(key)]
+	if !ok {
+		return nil, errStableKeyNotFound
+	}
+	return []byte(value), nil
+}
+
+// Set returns once the value is durable. Concurrent calls share a write.
+func (s *stableStore) Set(key, value []byte) error {
+	s.mu.Lock()
+	s.values[string(key)] = string(value)
+	s.version++
+	version := s.version
+	s.mu.Unlock()
+
+	s.saveMu.Lock()
+	defer s.saveMu.Unlock()
+	switch {
+	case s.closed:
+		return kv.ErrClosed
+	case s.saved >= version:
+		return nil
+	}
+	s.mu.Lock()
+	content, version := encodeStable(s.values), s.version
+	s.mu.Unlock()
+	if err := s.replaceFile(content); err != nil {
+		return err
+	}
+	s.saved = version
+	return nil
+}
+
+func (s *stableStore) replaceFile(content []byte) error {
+	f, err := os.OpenFile(s.path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), s.path); err != nil {
+		return err
+	}
+	return s.dir.Sync()
+}
+
+// GetUint64 returns a value stored with SetUint64.
+func (s *stableStore) GetUint64(key []byte) (uint64, error) {
+	b, err := s.Get(key)
+	if err != nil {
+		return 0, err
+	}
+	if len(b) != 8 {
+		return 0, kv.Corruptionf("%w: number of %d bytes", ErrStableCorrupt, len(b))
+	}
+	return binary.BigEndian.Uint64(b), nil
+}
+
+// SetUint64 is Set for a number.
+func (s *stableStore) SetUint64(key []byte, value uint64) error {
+	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
+}
+
+// dropReplica deletes the keys of a destroyed replica. The next write saves the deletion.
+func (s *stableStore) dropReplica(replica string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.values, func(key, _ string) bool { return strings.HasPrefix(key, replica+"/") })
+}
+
+// Close releases the store.
+func (s *stableStore) Close() error {
+	s.saveMu.Lock()
+	defer s.saveMu.Unlock()
+	s.closed = true
+	// A child process that is being started shares the lock until it calls exec.
+	_ = syscall.Flock(int(s.dir.Fd()), syscall.LOCK_UN)
+	return s.dir.Close()
+}
+
+// VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
+func VerifyStable(path string) error { return readStable(path, map[string]string{}) }
+
+// ResetStable replaces the stable store at path with one that belongs to state and has no terms
+// or votes. That is safe only for sole voters, and Node.RecoverLog must follow for each.
+func ResetStable(path string, state kv.Reader) error {
+	stamp, err := state.Get(nil, stateStampKey())
+	if err != nil {
+		return fmt.Errorf("state store: stamp: %w", err)
+	}
+	s, err := newStable(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.Set([]byte(stableStampKey), stamp), s.Close())
+}
