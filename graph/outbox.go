@@ -182,6 +182,7 @@ type sender struct {
 	// Of run.
 	trimmed  uint64
 	trimTime time.Time
+	probed   uint64 // see shouldProbe
 }
 
 type outRow struct {
@@ -296,7 +297,7 @@ func (s *sender) run(ctx context.Context) {
 		}
 		s.note(err)
 		// Answers to what flies behind the failed one say nothing new.
-		out = nil
+		out, s.probed = nil, 0
 		select {
 		case <-ctx.Done():
 			return
@@ -332,10 +333,10 @@ func (s *sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint6
 		}
 		d := delivery{from: s.o.m.cfg.ID, epoch: s.epoch, after: sent, version: version, rows: rows}
 		if len(rows) == 0 {
-			if sent >= reach {
+			if sent >= reach && !s.shouldProbe(sent) {
 				break
 			}
-			d.upTo, last = reach, reach // no rows lead there, and the receiver does not know
+			d.upTo, last = max(sent, reach), max(sent, reach) // no rows lead there, and the receiver does not know
 		}
 		if d.pred = s.pred; s.ackedNow() >= s.pred.base {
 			d.pred = predecessor{}

@@ -117,6 +117,19 @@ func (m *Machine) loadRecoveries() error {
 	return nil
 }
 
+// shouldProbe reports whether an idle sender should send an empty delivery, which it does once
+// after each recovery of its receiver. The response reveals whether the receiver lost records.
+// A recovery shows as a jump by recoveryGap in the stream that comes from the receiver.
+func (s *sender) shouldProbe(sent uint64) bool {
+	in := (*s.o.m.streams.Load())[s.to]
+	if in == nil || sent == 0 {
+		return false
+	}
+	before := s.probed
+	s.probed = in.delivered.Load() / recoveryGap
+	return s.probed > before
+}
+
 // broken takes note that the receiver has lost what it had acknowledged, up to where
 // its cursor is now. What the sender has still is sent again; what it has not is skipped.
 func (s *sender) broken(ctx context.Context, cursor uint64) error {

@@ -240,3 +240,23 @@ func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
 		t.Error("it has no slots")
 	}
 }
+
+// Repairs wait until every stream has arrived, so an idle stream must catch up as well.
+func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
+	var want uint64
+	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
+		want = cursor
+		epoch, _ := w.streamRow(1, localStreamIn, 0)
+		return streamKey(nil, 1, localStreamIn, 0), encodeStream(epoch, cursor-5)
+	})
+	w.recover(1)
+	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		_, got := w.streamRow(1, localStreamIn, 0)
+		if got == want {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("the receiver's cursor is %d, want %d", got, want)
+		}
+	}
+}
