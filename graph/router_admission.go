@@ -46,10 +46,20 @@ func (r *Router) admit(ctx context.Context, p purpose, items int) (*admission.Pe
 			return nil, err
 		}
 	}
+	return r.admission.limiter(items).Acquire(ctx, items)
+}
+
+func (a *routerAdmission) limiter(items int) *admission.Limiter {
 	if items <= maxSmallWrite {
-		return r.admission.small.Acquire(ctx, items)
+		return a.small
 	}
-	return r.admission.batch.Acquire(ctx, items)
+	return a.batch
+}
+
+// Shed returns admission.ErrOverloaded if a write with the given number of items is rejected on
+// arrival. It does not block. A write that passes still has to be admitted.
+func (r *Router) Shed(ctx context.Context, items int) error {
+	return r.admission.limiter(items).Shed(ctx)
 }
 
 // AdmissionStats returns the state of admission control for small writes and for batches.

@@ -15,6 +15,10 @@ func (r *Router) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]Mutati
 	if err := g.normalizeAll(s, ms); err != nil {
 		return nil, "", err
 	}
+	// The check for hidden vertices may call other nodes, which is too costly for a rejected write.
+	if err := r.Shed(ctx, len(ms)); err != nil {
+		return nil, "", err
+	}
 	refused, err := r.refusals(ctx, s, ms)
 	if err != nil {
 		return nil, "", err

@@ -7,7 +7,6 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -120,8 +119,8 @@ type Attachment struct {
 	Sinks func() []health.Sink
 	// Others are the other nodes by id, to ask what they are busy with; nil: there are none.
 	Others func() map[string]pb.ActivityClient
-	// Admission, if non-nil, returns the state of admission control.
-	Admission func() (small, batch admission.Stats)
+	// Admission is the admission control of Backend. It may be nil.
+	Admission Admission
 	// Metrics are shown beside the server's own.
 	Metrics []prometheus.Collector
 }

@@ -150,7 +150,7 @@ func (n nodeMetrics) Collect(ch chan<- prometheus.Metric) {
 		one.scrub(a.Cluster.Scrubbed())
 	}
 	if a.Admission != nil {
-		small, batch := a.Admission()
+		small, batch := a.Admission.AdmissionStats()
 		one.admission("small", small)
 		one.admission("batch", batch)
 	}

@@ -121,3 +121,35 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 		t.Errorf("point read while writes exhaust the limits: %v", err)
 	}
 }
+
+// shedAbove is admission control with a queue that rejects writes of more items than its value.
+type shedAbove int
+
+func (shedAbove) AdmissionStats() (small, batch admission.Stats) {
+	return small, admission.Stats{Queued: 1}
+}
+
+func (limit shedAbove) Shed(_ context.Context, items int) error {
+	if items > int(limit) {
+		return admission.ErrOverloaded
+	}
+	return nil
+}
+
+func TestBatchesAreShedBeforeTheyAreDecoded(t *testing.T) {
+	r, ctx := newRig(t, nil), testCtx(t)
+	a := *r.calls.attached.Load()
+	a.Admission = shedAbove(2)
+	r.calls.attached.Store(&a)
+
+	// The handlers would reject these empty items as invalid.
+	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{}, {}, {}}})
+	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
+	_, err = r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{}, {}, {}}})
+	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
+
+	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)[:2], Wait: pb.Wait_BOTH})
+	if err != nil || len(resp.GetOutcomes()) != 2 || resp.GetOutcomes()[1] != pb.Outcome_CHANGED {
+		t.Errorf("a batch that is not shed: %v, %v", resp, err)
+	}
+}

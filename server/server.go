@@ -152,7 +152,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		options = append(options, s.tracer.ServerOption())
 	}
 	g := grpc.NewServer(options...)
-	s.register(registrars{g, s.local})
+	s.register(registrars{sheddingRegistrar{g, s.calls}, s.local})
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
 	for name, info := range g.GetServiceInfo() {

@@ -209,7 +209,7 @@ func (n *node) attachment() server.Attachment {
 		Others:  others(n.cluster, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		Backup:  n.cluster.member,
 	}
-	a.Admission = n.cluster.router.AdmissionStats
+	a.Admission = n.cluster.router
 	if n.caches != nil {
 		a.Cache = &n.caches.panel
 	}

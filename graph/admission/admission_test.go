@@ -142,7 +142,7 @@ func TestPacerDoesNotDelayOccasionalRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p Pacer
 		start := time.Now()
-		for range 100 {
+		for range 50 {
 			p.Wait(t.Context(), 16<<10)
 		}
 		if took := time.Since(start); took != 0 {

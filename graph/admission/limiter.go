@@ -81,10 +81,9 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 		l.mu.Unlock()
 		return p, nil
 	}
-	if l.queued >= l.burst && l.expectedDelay(now) > min(timeout/3, maxQueueDelay) {
-		l.rejected++
+	if err := l.shed(now, timeout); err != nil {
 		l.mu.Unlock()
-		return nil, ErrOverloaded
+		return nil, err
 	}
 	p.ready = make(chan struct{})
 	element := l.queue.PushBack(p)
@@ -110,6 +109,23 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	}
 	l.rejected++
 	return nil, ErrOverloaded
+}
+
+// Shed returns ErrOverloaded, and counts a rejection, if Acquire would reject the request at once.
+// It lets callers skip the work that precedes Acquire.
+func (l *Limiter) Shed(ctx context.Context) error {
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.shed(now, remaining(ctx, now))
+}
+
+func (l *Limiter) shed(now time.Time, timeout time.Duration) error {
+	if l.queued < l.burst || l.expectedDelay(now) <= min(timeout/3, maxQueueDelay) {
+		return nil
+	}
+	l.rejected++
+	return ErrOverloaded
 }
 
 // remaining returns the time from now until the deadline of ctx.

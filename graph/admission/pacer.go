@@ -9,12 +9,12 @@ import (
 
 const (
 	// rejectedBytesPerSecond is the volume of requests that a node rejects without delay.
-	// Receiving and decoding it takes a few percent of one core.
-	rejectedBytesPerSecond = 2 << 20
+	// Receiving and decoding it takes about one percent of one core.
+	rejectedBytesPerSecond = 512 << 10
 	// requestOverhead is the fixed cost of a request, expressed in bytes.
-	requestOverhead = 1 << 10
+	requestOverhead = 512
 	// rejectionBurst is for how long unused budget accumulates.
-	rejectionBurst    = time.Second
+	rejectionBurst    = 2 * time.Second
 	maxRejectionDelay = 4 * time.Second
 	// maxDelayed bounds the goroutines that wait in a Pacer.
 	maxDelayed = 16 << 10

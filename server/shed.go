@@ -1,0 +1,95 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/lianadb/liana/graph/admission"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Admission is the admission control of the backend. graph.Router implements it.
+type Admission interface {
+	// AdmissionStats returns its state for small writes and for batches.
+	AdmissionStats() (small, batch admission.Stats)
+	// Shed returns admission.ErrOverloaded if a write of that many items is rejected on arrival.
+	Shed(ctx context.Context, items int) error
+}
+
+// batchItemsField is the number of the repeated field in the requests of batch writes.
+const batchItemsField = 1
+
+// sheddingRegistrar makes an overloaded server reject batch writes before it decodes them, because
+// decoding is most of the cost of a rejection. An interceptor would run too late for that.
+type sheddingRegistrar struct {
+	grpc.ServiceRegistrar
+	calls *calls
+}
+
+func (r sheddingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	wrapped := *desc
+	wrapped.Methods = slices.Clone(desc.Methods)
+	for i, m := range desc.Methods {
+		switch name := "/" + desc.ServiceName + "/" + m.MethodName; name {
+		case pb.Graph_MutateEdges_FullMethodName, pb.Counters_IncrByBatch_FullMethodName:
+			wrapped.Methods[i].Handler = r.wrap(name, m.Handler)
+		}
+	}
+	r.ServiceRegistrar.RegisterService(&wrapped, impl)
+}
+
+func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.MethodHandler {
+	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		control := r.queueing()
+		if control == nil {
+			return next(srv, ctx, decode, interceptor)
+		}
+		start := time.Now()
+		var raw emptypb.Empty // It keeps all fields as unknown bytes.
+		if err := decode(&raw); err != nil {
+			return nil, err
+		}
+		encoded := raw.ProtoReflect().GetUnknown()
+		if err := control.Shed(ctx, countBatchItems(encoded)); err != nil {
+			r.calls.paceRejection(ctx, err, &raw, int64(len(encoded)))
+			return nil, r.calls.leave(ctx, method, start, err)
+		}
+		return next(srv, ctx, func(req any) error {
+			if err := proto.Unmarshal(encoded, req.(proto.Message)); err != nil {
+				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // gRPC uses this code.
+			}
+			return nil
+		}, interceptor)
+	}
+}
+
+// queueing returns the admission control if batches are waiting for it, and nil otherwise.
+func (r sheddingRegistrar) queueing() Admission {
+	if a := r.calls.attached.Load(); a != nil && a.Admission != nil {
+		if _, batch := a.Admission.AdmissionStats(); batch.Queued > 0 {
+			return a.Admission
+		}
+	}
+	return nil
+}
+
+func countBatchItems(encoded []byte) (items int) {
+	for {
+		field, _, n := protowire.ConsumeField(encoded)
+		if n < 0 {
+			return items
+		}
+		if field == batchItemsField {
+			items++
+		}
+		encoded = encoded[n:]
+	}
+}
