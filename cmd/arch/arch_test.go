@@ -97,7 +97,7 @@ var owners = []owner{
 	{"google.golang.org/grpc", []string{"proto/...", "server/...", "cmd/...", "docs/..."}, nil},
 	{"google.golang.org/protobuf", []string{"proto/...", "server/...", "cmd/..."}, nil},
 	{"google.golang.org/genproto", []string{"server/...", "cmd/...", "docs/..."}, nil},
-	{"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/web/..."}, nil},
+	{"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/web/..."}, []string{"cmd/lianad"}},
 	{"github.com/grpc-ecosystem/grpc-gateway/v2", []string{"server/web/..."}, nil},
 	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},
 	{"github.com/spf13/pflag", []string{"cmd/..."}, nil},

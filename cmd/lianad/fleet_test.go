@@ -20,10 +20,11 @@ import (
 // fleet is a cluster of processes whose connections to each other go through a
 // switchboard.
 type fleet struct {
-	t      *testing.T
-	board  *switchboard
-	places []*place
-	more   []string // arguments of every node
+	t         *testing.T
+	board     *switchboard
+	places    []*place
+	more      []string // arguments of every node
+	forgotten int      // nodes that were removed from places
 
 	mu       sync.Mutex
 	launched []*process // all that ever ran
@@ -34,7 +35,8 @@ type place struct {
 	f    *fleet
 	name string // on the switchboard
 	dir  string
-	peer string // peer address
+	peer string   // peer address
+	args []string // additional arguments of this node
 	mu   sync.Mutex
 	d    *daemon
 	up   bool
@@ -73,7 +75,7 @@ func newTrio(t *testing.T, more ...string) *fleet {
 // add starts one more node.
 func (f *fleet) add(more ...string) *place {
 	f.t.Helper()
-	p := &place{f: f, name: fmt.Sprint(len(f.places)), dir: filepath.Join(f.t.TempDir(), "data")}
+	p := &place{f: f, name: fmt.Sprint(len(f.places) + f.forgotten), dir: filepath.Join(f.t.TempDir(), "data")}
 	f.places = append(f.places, p)
 	p.start(append(more, "--peer-addr", freeport.Addr())...)
 	return p
@@ -89,6 +91,12 @@ func (f *fleet) join() *place {
 	}
 	f.t.Fatal("no node to join")
 	return nil
+}
+
+// forget drops a node that has left the cluster, so that faults no longer choose it.
+func (f *fleet) forget(p *place) {
+	f.places = slices.DeleteFunc(f.places, func(other *place) bool { return other == p })
+	f.forgotten++
 }
 
 // destroy kills a node and its data.
@@ -109,7 +117,7 @@ func (p *place) start(more ...string) {
 
 func (p *place) launch(more ...string) *process {
 	p.f.t.Helper()
-	launched := launchWith(p.f.t, p.f.board.env(p.name), startArgs(p.dir, slices.Concat(p.f.more, more)...)...)
+	launched := launchWith(p.f.t, p.f.board.env(p.name), startArgs(p.dir, slices.Concat(p.f.more, p.args, more)...)...)
 	p.f.mu.Lock()
 	defer p.f.mu.Unlock()
 	p.f.launched = append(p.f.launched, launched)

@@ -127,6 +127,7 @@ func startArgs(dir string, more ...string) []string {
 type daemon struct {
 	*process
 	ready    map[string]string // the words of its line
+	conn     *grpc.ClientConn
 	graph    pb.GraphClient
 	counters pb.CountersClient
 	admin    pb.AdminClient
@@ -179,6 +180,7 @@ func (p *process) daemon() *daemon {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+	d.conn = conn
 	d.graph, d.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
 	d.admin, d.cluster = pb.NewAdminClient(conn), pb.NewClusterClient(conn)
 	d.cache, d.changes = pb.NewCacheClient(conn), pb.NewChangesClient(conn)

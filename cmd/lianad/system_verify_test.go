@@ -1,0 +1,303 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// systemCheck compares the cluster with the model after each round, when no client or fault runs.
+type systemCheck struct {
+	name string // as in clientOp
+	run  func(*systemRun, *rand.Rand) error
+}
+
+func systemChecks() []systemCheck {
+	return []systemCheck{
+		{"Cluster.GetCluster", (*systemRun).awaitRecovery},
+		{"Admin.GetSchema Admin.GetStatus Graph.ListJobs", (*systemRun).awaitBackgroundWork},
+		{"counters", (*systemRun).resolveCounters},
+		{"replicas", (*systemRun).checkReplicas},
+		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
+		{"Changes.Watch", (*systemRun).checkWatcher},
+		{"self-repair", (*systemRun).checkNoSelfRepair},
+	}
+}
+
+func (s *systemRun) awaitRecovery(rng *rand.Rand) error {
+	return s.awaitCluster(rng, "healthy", atRest)
+}
+
+func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClusterResponse) bool) error {
+	return s.eventually(rng, func(ctx context.Context, d *daemon) error {
+		resp, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+		if err == nil && !ok(resp) {
+			err = fmt.Errorf("the cluster is not %s: %v", what, resp)
+		}
+		return err
+	})
+}
+
+// onEveryNode waits until a check passes on each node.
+func (s *systemRun) onEveryNode(rng *rand.Rand, check nodeCall) error {
+	for _, p := range s.f.places {
+		if err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, p.daemon()) }); err != nil {
+			return fmt.Errorf("node %s: %w", p.peer, err)
+		}
+	}
+	return nil
+}
+
+// awaitBackgroundWork waits for schema changes, jobs and outboxes. Clients then use the new schema.
+func (s *systemRun) awaitBackgroundWork(rng *rand.Rand) error {
+	for _, c := range s.clients {
+		c.model.schema = s.schema
+	}
+	return s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
+		schema, schemaErr := d.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+		jobs, jobsErr := d.graph.ListJobs(ctx, &pb.ListJobsRequest{})
+		node, err := d.admin.GetStatus(ctx, &pb.GetStatusRequest{})
+		for _, shard := range node.GetShards() {
+			if shard.GetLeader() && shard.GetOutboxPending() > 0 {
+				err = fmt.Errorf("the outbox is not empty: %v", shard)
+			}
+		}
+		return errors.Join(schemaErr, jobsErr, err,
+			checkOneOf("schema version", schema.GetVersion(), uint64(s.schema)+1),
+			checkOneOf("running jobs", len(jobs.GetVertices())+len(jobs.GetBackfills()), 0))
+	})
+}
+
+// resolveCounters checks all counters and learns the outcomes of failed RESP writes.
+func (s *systemRun) resolveCounters(rng *rand.Rand) (err error) {
+	for _, c := range s.clients {
+		names := c.model.writableCounters()
+		err = errors.Join(err, s.retry(rng, func(ctx context.Context, d *daemon) error {
+			got, err := c.view(pb.ReadLevel_LINEARIZABLE).checkCounters(ctx, d, names)
+			for i, n := range names {
+				if err == nil && c.model.counters[n].uncertain() {
+					c.model.setCounter(n, counterValueOf(got[i]))
+				}
+			}
+			return err
+		}))
+	}
+	return err
+}
+
+// checkReplicas reads everything through every node at MINIMIZE_LATENCY, which a healthy node
+// serves from its cache or its own replica. Listings by ID always bypass the cache.
+func (s *systemRun) checkReplicas(rng *rand.Rand) error {
+	for _, c := range s.clients {
+		v := c.model.converged()
+		checks := []nodeCall{v.checkAllCounters}
+		for _, t := range s.schema.edgeTypes() {
+			for _, in := range slices.Compact([]bool{false, !t.symmetric}) {
+				lists := v.listsLike(modelList{kind: t, in: in})
+				checks = append(checks, func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
+				for _, l := range lists {
+					if len(v.peers(l, nil).must) == 0 && (len(s.cache.servers) == 0 || rng.Intn(4) > 0) {
+						continue // The count covers an empty list. Sample them if counts may be cached.
+					}
+					checks = append(checks, func(ctx context.Context, d *daemon) error {
+						return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: pb.Order_ID_ASCENDING})
+					})
+				}
+			}
+		}
+		var group errgroup.Group
+		group.SetLimit(16)
+		for _, check := range checks {
+			rng := forkRand(rng)
+			group.Go(func() error { return s.abortOn(s.onEveryNode(rng, check)) })
+		}
+		if err := group.Wait(); err != nil {
+			return err
+		}
+		c.model.inversesDelivered()
+	}
+	return nil
+}
+
+func (v modelView) checkAllCounters(ctx context.Context, d *daemon) error {
+	if _, err := v.checkCounters(ctx, d, v.writableCounters()); err != nil {
+		return err
+	}
+	want := v.derivedCounters()
+	names := slices.Collect(maps.Keys(want))
+	got, err := v.readCounters(ctx, d, names)
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = checkOneOf(names[i], got[i].GetValue(), want[names[i]])
+	}
+	return err
+}
+
+// dataCopy maps the names of visible edges to an edgeValue, and those of counters to an int64.
+type dataCopy map[string]any
+
+func copiedEdgeName(e *pb.Edge) string {
+	return modelEdge{modelEdgeType{name: e.GetType()}, e.GetSrc().GetId(), e.GetDst().GetId()}.String()
+}
+
+func copiedCounterName(key string, v *pb.Vertex, metric string) string {
+	return counterName{key, vertexName{v.GetType(), v.GetId()}, metric}.String()
+}
+
+// expectedData returns the data of all clients, without derived counters.
+func (s *systemRun) expectedData() dataCopy {
+	data := dataCopy{}
+	for _, c := range s.clients {
+		for e, h := range c.model.visible {
+			if h.latest().exists() {
+				data[e.String()] = h.latest()
+			}
+		}
+		for n, h := range c.model.counters {
+			if h.latest().exists {
+				data[n.String()] = h.latest().value
+			}
+		}
+	}
+	return data
+}
+
+func (s *systemRun) checkCopy(got dataCopy) (err error) {
+	want, names := s.expectedData(), maps.Clone(got)
+	maps.Copy(names, want)
+	for _, c := range s.clients {
+		for n := range c.model.derivedCounters() {
+			delete(names, n.String())
+		}
+	}
+	for n := range names {
+		err = errors.Join(err, checkOneOf(n, got[n], want[n]))
+	}
+	return err
+}
+
+func (s *systemRun) checkExport(rng *rand.Rand) error {
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		got, rows := dataCopy{}, 0
+		edges, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}))
+		if err != nil {
+			return err
+		}
+		for _, m := range edges {
+			for _, e := range m.GetEdges() {
+				got[copiedEdgeName(e)] = edgeValueOf(e)
+				rows++
+			}
+		}
+		counters, err := receiveAll(d.admin.ExportCounters(ctx, &pb.ExportCountersRequest{}))
+		if err != nil {
+			return err
+		}
+		for _, m := range counters {
+			for _, c := range m.GetCounters() {
+				got[copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric())] = c.GetValue()
+				rows++
+			}
+		}
+		return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
+	})
+}
+
+// systemWatcher maintains a copy of the data from the change stream, through all faults.
+type systemWatcher struct {
+	stop func()
+	mu   sync.Mutex
+	data dataCopy
+}
+
+// startWatcher starts from the model's state. No client may be writing.
+func (s *systemRun) startWatcher(rng *rand.Rand) error {
+	req := &pb.WatchRequest{}
+	err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+		stream, err := d.changes.Watch(ctx, req)
+		if err != nil {
+			return err
+		}
+		first, err := stream.Recv()
+		req.ResumeToken = first.GetResumeToken()
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("starting to watch: %w", err)
+	}
+	ctx, cancel := context.WithCancel(s.ctx)
+	var done sync.WaitGroup
+	w := &systemWatcher{data: s.expectedData(), stop: func() { cancel(); done.Wait() }}
+	s.watcher, rng = w, forkRand(rng)
+	done.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(retryInterval) {
+			if d := s.drawNode(rng); d != nil {
+				if err := w.follow(ctx, d, req); ctx.Err() == nil && !isTransient(err) {
+					s.abort(fmt.Errorf("watching %s: %w", d.ready["peer"], err))
+				}
+			}
+		}
+	})
+	return nil
+}
+
+// follow applies changes until the stream fails, and advances the resume token of req.
+func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequest) error {
+	stream, err := d.changes.Watch(ctx, req)
+	for err == nil {
+		var m *pb.WatchResponse
+		m, err = stream.Recv()
+		w.mu.Lock()
+		for _, change := range m.GetChanges() {
+			key, value := copiedEdgeName(change.GetEdge()), any(edgeValueOf(change.GetEdge()))
+			if c := change.GetCounter(); c != nil {
+				key, value = copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric()), change.GetValue()
+			}
+			w.data[key] = value
+			if change.GetGone() || change.GetKind() == pb.ChangeKind_EDGE_DELETED {
+				delete(w.data, key)
+			}
+		}
+		w.mu.Unlock()
+		req.ResumeToken = cmp.Or(m.GetResumeToken(), req.ResumeToken)
+	}
+	return err
+}
+
+func (s *systemRun) checkWatcher(rng *rand.Rand) error {
+	return s.eventually(rng, func(context.Context, *daemon) error {
+		s.watcher.mu.Lock()
+		defer s.watcher.mu.Unlock()
+		return s.checkCopy(s.watcher.data)
+	})
+}
+
+// checkNoSelfRepair fails if a node noticed wrong data. Nodes repair such data, which would hide
+// the bug from the other checks.
+func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
+	nonzero := regexp.MustCompile(`(?m)^liana_(shard_misfits|cache_wrong|scrub_repaired)_total\S* [1-9].*`)
+	for _, p := range s.f.places {
+		if line := nonzero.FindString(p.daemon().get("/metrics")); line != "" {
+			return fmt.Errorf("node %s reports %s", p.peer, line)
+		}
+	}
+	for _, p := range s.f.launched {
+		for _, text := range []string{"kv: corruption", "DATA RACE", "panic: "} {
+			if strings.Contains(p.stderr.String(), text) {
+				return fmt.Errorf("a node logged %q", text)
+			}
+		}
+	}
+	return nil
+}
