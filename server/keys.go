@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
@@ -29,7 +30,19 @@ func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*
 	key, secret := auth.New(auth.Key{
 		Name: req.GetName(), Role: role, Types: req.GetEdgeTypes(), Rate: req.GetRate(), Created: time.Now().Unix(),
 	})
+	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
+		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
+		if !auth.ValidID(key.ID) {
+			return nil, invalid("id", "8 lowercase letters or digits", "%.64q", auth.Veil(key.ID))
+		}
+		if len(key.Hash) != sha256.Size {
+			return nil, invalid("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
+		}
+	}
 	err = s.edit(ctx, func(keys []auth.Key) ([]auth.Key, error) {
+		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
+			return nil, invalid("id", "an unused id", "key %s already exists", key.ID)
+		}
 		if len(keys) == 0 && role != auth.Admin {
 			return nil, invalid("role", "admin for the first key", "%v: from the first key on every call needs one, and only an admin can make others", role)
 		}

@@ -2,12 +2,16 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
@@ -58,29 +62,59 @@ func (c *cli) createKeyCommand() *cobra.Command {
 will use it.
 
 The key alone goes to standard output, so that it can be kept in a file. From the
-first key on every call needs one; the first must have the role admin.`,
+first key on every call needs one; the first must have the role admin.
+
+The key is printed before the cluster activates it, so a lost response cannot lock you
+out. If the command fails after printing, keep the output and follow its instructions.`,
 		Example: `  liana auth create-key ops --role admin > admin.key
   liana auth create-key feed --role read
   liana auth create-key importer --role write --edge-type like --rate 500`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.CreateKey, req)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(c.stderr, "key %s of %s, role %s; it is not shown again\n", answer.GetKey().GetId(), answer.GetKey().GetName(), answer.GetKey().GetRole())
-			err = c.out.message(answer, func(w io.Writer) { fmt.Fprintln(w, answer.GetSecret()) })
-			if err != nil { // without the first key nobody gets in any more
-				fmt.Fprintf(c.stderr, "standard output does not take the key, and it is in force: %s\n", answer.GetSecret())
-			}
-			return err
+			return createKey(cmd.Context(), c, req)
 		},
 	}
 	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write or admin; each may do what the ones before it may")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "limit the key to calls about these edge types")
 	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "calls a second that each node takes with the key (0: any number)")
 	return cmd
+}
+
+// keyOutcomeUnknown takes the id of the key.
+const keyOutcomeUnknown = `key %s may be active. Keep the printed key; do not overwrite its file. To check, run:
+  liana auth list --key-file FILE
+with an admin key in FILE (the printed key, if it is the first). If the id is listed, the key
+works. Otherwise create another key, in a different file.
+`
+
+// createKey generates a secret, prints it, and only then registers its hash with the cluster.
+func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error {
+	if _, err := auth.ParseRole(req.Role); err != nil {
+		return usagef("--role: want read, write or admin, got %q", req.Role)
+	}
+	// Print nothing if the server is unreachable or the caller is not an admin.
+	if _, err := ask(ctx, c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest)); err != nil {
+		return err
+	}
+	key, secret := auth.New(auth.Key{})
+	req.Id, req.SecretSha256 = key.ID, key.Hash
+	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
+		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate, Created: time.Now().UnixMicro(),
+	}}
+	if err := c.out.message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
+		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
+	}
+	_, err := ask(ctx, c, c.auth, lianav1.AuthClient.CreateKey, req)
+	switch status.Code(err) {
+	case codes.OK:
+		fmt.Fprintf(c.stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)
+	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
+		fmt.Fprintf(c.stderr, "key %s was not created; discard the printed key\n", key.ID)
+	default:
+		fmt.Fprintf(c.stderr, keyOutcomeUnknown, key.ID)
+	}
+	return err
 }
 
 func keysTable(w io.Writer, keys []*lianav1.ApiKey) {

@@ -110,7 +110,8 @@ func (c *cli) hint(code codes.Code, message string, info *errdetails.ErrorInfo) 
 	case code == codes.DeadlineExceeded:
 		return fmt.Sprintf("no answer within %s; a write may have taken effect or not (--timeout waits longer)", c.timeout)
 	case info != nil && (info.Reason == "NO_KEY" || info.Reason == "WRONG_KEY"):
-		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read"
+		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read\n" +
+			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case info != nil && info.Reason == "DISK_FULL":
 		return "make room on the disk of the server's data directory; disk.reserve_bytes in its configuration says how much stays free"
 	case info != nil && (info.Reason == "NOT_LEADER" || info.Reason == "UNREACHABLE"):

@@ -22,6 +22,8 @@ import (
 // fakeServer is a small honest model of the API over maps, with switches for faults.
 // Only user -like-> note and user -follow-> user exist.
 type fakeServer struct {
+	keys keyFake
+
 	lianav1.UnimplementedGraphServer
 	lianav1.UnimplementedCountersServer
 	lianav1.UnimplementedAdminServer
@@ -87,7 +89,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 	}
 	lianav1.RegisterClusterServer(server, f)
 	lianav1.RegisterCacheServer(server, f)
-	lianav1.RegisterAuthServer(server, keyFake{})
+	lianav1.RegisterAuthServer(server, &f.keys)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(listener) }()
 	t.Cleanup(func() { server.Stop(); <-done })

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 )
 
 func withKey(ctx context.Context, secret string) context.Context {
@@ -96,5 +97,29 @@ func TestKeysHoldOnEveryNode(t *testing.T) {
 	f.comesTo(admin.GetSecret(), codes.OK)
 	if list, err := keys.ListKeys(ops, &pb.ListKeysRequest{}); err != nil || len(list.GetKeys()) != 1 || list.GetKeys()[0].GetName() != "ops" {
 		t.Errorf("%v, %v", list, err)
+	}
+}
+
+func TestKeyWithAClientGeneratedSecret(t *testing.T) {
+	d := startDaemon(t, t.TempDir())
+	key, secret := auth.New(auth.Key{})
+	for _, step := range []struct {
+		id   string
+		hash []byte
+		want codes.Code
+	}{
+		{"", key.Hash, codes.InvalidArgument},
+		{"abcd_efg", key.Hash, codes.InvalidArgument},
+		{key.ID, nil, codes.InvalidArgument},
+		{key.ID, key.Hash, codes.OK},
+		{key.ID, make([]byte, len(key.Hash)), codes.InvalidArgument},
+	} {
+		made, err := d.auth().CreateKey(withKey(testCtx(t), secret), &pb.CreateKeyRequest{Name: "ops", Role: "admin", Id: step.id, SecretSha256: step.hash})
+		if status.Code(err) != step.want || made.GetSecret() != "" {
+			t.Fatalf("%+v: %v, %v", step, made, err)
+		}
+	}
+	if with, without := d.asked(secret), d.asked(""); with != codes.OK || without != codes.Unauthenticated {
+		t.Errorf("with the key: %v, without: %v", with, without)
 	}
 }

@@ -43,9 +43,16 @@ type Key struct {
 // them by their beginning, and the id between says which key to revoke.
 const prefix = "liana_"
 
+const idLength = 8
+
+// ValidID reports whether id consists of 8 lowercase letters or digits.
+func ValidID(id string) bool {
+	return len(id) == idLength && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
+}
+
 // New returns k with a new id and secret.
 func New(k Key) (made Key, secret string) {
-	k.ID = strings.ToLower(rand.Text()[:8])
+	k.ID = strings.ToLower(rand.Text()[:idLength])
 	secret = prefix + k.ID + "_" + rand.Text()
 	k.Hash = hash(secret)
 	return k, secret

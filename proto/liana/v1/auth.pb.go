@@ -117,8 +117,14 @@ type CreateKeyRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	// At most 16. The key is good for calls that name these types and no others.
-	EdgeTypes     []string `protobuf:"bytes,3,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
-	Rate          uint32   `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	EdgeTypes []string `protobuf:"bytes,3,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
+	Rate      uint32   `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	// Set id and secret_sha256 to register a secret that the client has generated and stored, so
+	// that a lost response cannot lose the key. The id is 8 lowercase letters or digits. The secret
+	// is "liana_", the id, "_", and letters or digits that hold at least 128 random bits.
+	Id string `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
+	// The SHA-256 hash of the whole secret, 32 bytes.
+	SecretSha256  []byte `protobuf:"bytes,6,opt,name=secret_sha256,json=secretSha256,proto3" json:"secret_sha256,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,10 +187,25 @@ func (x *CreateKeyRequest) GetRate() uint32 {
 	return 0
 }
 
+func (x *CreateKeyRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CreateKeyRequest) GetSecretSha256() []byte {
+	if x != nil {
+		return x.SecretSha256
+	}
+	return nil
+}
+
 type CreateKeyResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           *ApiKey                `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   *ApiKey                `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Empty if the client generated the secret.
+	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -405,13 +426,15 @@ const file_liana_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"edge_types\x18\x04 \x03(\tR\tedgeTypes\x12\x12\n" +
 	"\x04rate\x18\x05 \x01(\rR\x04rate\x12\x18\n" +
-	"\acreated\x18\x06 \x01(\x03R\acreated\"m\n" +
+	"\acreated\x18\x06 \x01(\x03R\acreated\"\xa2\x01\n" +
 	"\x10CreateKeyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1d\n" +
 	"\n" +
 	"edge_types\x18\x03 \x03(\tR\tedgeTypes\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\rR\x04rate\"O\n" +
+	"\x04rate\x18\x04 \x01(\rR\x04rate\x12\x0e\n" +
+	"\x02id\x18\x05 \x01(\tR\x02id\x12#\n" +
+	"\rsecret_sha256\x18\x06 \x01(\fR\fsecretSha256\"O\n" +
 	"\x11CreateKeyResponse\x12\"\n" +
 	"\x03key\x18\x01 \x01(\v2\x10.liana.v1.ApiKeyR\x03key\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x11\n" +
