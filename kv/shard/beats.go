@@ -257,13 +257,17 @@ func (b *beats) serve(conn net.Conn) error {
 func (b *beats) answerAll(conn net.Conn) (from string) {
 	defer b.ended(conn)
 	defer context.AfterFunc(b.ctx, func() { _ = conn.Close() })()
+	var silence *time.Timer // It outlives the connection, which a partition may break.
 	for {
 		got, err := b.answerOnce(conn)
 		if err != nil {
 			return from
 		}
-		if len(got) > 0 {
-			from = NodeOf(got[0].leader)
+		if silence != nil {
+			silence.Reset(b.node.cfg.PeerHeartbeat)
+		} else if len(got) > 0 {
+			node := NodeOf(got[0].leader)
+			from, silence = node, time.AfterFunc(b.node.cfg.PeerHeartbeat, func() { b.onSilence(node) })
 		}
 	}
 }

@@ -35,7 +35,27 @@ func (b *beats) missed(node string) {
 	shards := n.list()
 	n.mu.Unlock()
 	for _, s := range shards {
-		b.wg.Go(func() { s.succeed(b, node) }) // within a goroutine of wg
+		b.wg.Go(func() { s.succeed(b, node, 0) }) // within a goroutine of wg
+	}
+}
+
+// onSilence replaces the leaders on a node that has stopped sending heartbeats, because it is
+// paused or partitioned. Raft alone can take several heartbeat timeouts: each follower notices
+// after one to three, and rejects pre-votes until then.
+func (b *beats) onSilence(node string) {
+	n, timeout := b.node, b.node.cfg.PeerHeartbeat
+	n.mu.Lock()
+	shards := n.list()
+	n.mu.Unlock()
+	for _, s := range shards {
+		b.beside(func() {
+			// Wait longer than the lease, after which a running leader steps down anyway.
+			contact := s.raft().LastContact()
+			if rest(b.ctx, time.Until(contact.Add(timeout*3/2))) && s.raft().LastContact().Equal(contact) {
+				// The delay avoids a split vote with a voter that noticed the silence earlier.
+				s.succeed(b, node, timeout/turnPart/2)
+			}
+		})
 	}
 }
 
@@ -60,24 +80,27 @@ func (b *beats) refuses(node string) bool {
 
 // succeed lets this replica stand for election if it follows one on a node that is gone.
 // The voters take turns, so that their votes are not split; who comes first differs
-// by shard.
-func (s *Shard) succeed(b *beats, node string) {
+// by shard. The first turn begins after delay.
+func (s *Shard) succeed(b *beats, node string, delay time.Duration) {
 	i := s.instance.Load()
 	_, leader := i.raft.LeaderWithID()
-	if i.transport == nil || leader == "" || string(leader) == s.replica || NodeOf(string(leader)) != node {
+	term, timeout := i.raft.CurrentTerm(), s.heartbeat()
+	follows := leader != "" && string(leader) != s.replica && NodeOf(string(leader)) == node
+	// A replica whose pre-vote came too early would wait an election timeout to try again.
+	preVoting := i.raft.State() == raft.Candidate && s.lastPosition().Term == term
+	if i.transport == nil || !follows && !preVoting {
 		return
 	}
-	term := i.raft.CurrentTerm()
 	others, need := s.voters()
-	others = slices.DeleteFunc(others, func(r string) bool { return r == string(leader) })
+	others = slices.DeleteFunc(others, func(r string) bool { return NodeOf(r) == node })
 	turn, ok := s.turn(others)
 	if !ok {
 		return
 	}
 	i.transport.forget(term)
-	ctx, cancel := context.WithTimeout(b.ctx, 2*s.heartbeat()) // Raft has elected by itself then
+	ctx, cancel := context.WithTimeout(b.ctx, 2*timeout) // Raft has elected by itself then
 	defer cancel()
-	if s.standWhenWanted(ctx, others, need, time.Duration(turn)*s.heartbeat()/turnPart) {
+	if s.standWhenWanted(ctx, others, need, delay+time.Duration(turn)*timeout/turnPart) {
 		s.logger.Info("the leader's node is gone; stood for election", "node", node, "term", term+1)
 	}
 }

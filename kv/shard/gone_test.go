@@ -115,3 +115,29 @@ func TestALeaderThatOthersHearIsNotDeposed(t *testing.T) {
 		t.Error("the leader was deposed")
 	}
 }
+
+// A paused leader does not refuse connections. Its followers must not depend on the randomized
+// timers of Raft, which this test disables.
+func TestASilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
+	f := newFleet(t, 3, calm).form()
+	f.add("a")
+	f.agree()
+	old := f.leader()
+	silent := slices.IndexFunc(f.rigs, func(r *rig) bool { return r.shards[1] == old })
+	followers := slices.Delete(slices.Clone(f.rigs), silent, silent+1)
+	for _, r := range followers {
+		conf := r.shards[1].raft().ReloadableConfig()
+		conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour
+		f.must(r.shards[1].raft().ReloadConfig(conf))
+	}
+	term := old.raft().CurrentTerm()
+	f.beaten(old)
+	f.isolate(true, silent+1)
+	eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
+	for _, r := range followers { // A split vote and the shutdown need the timers.
+		f.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
+	}
+	f.isolate(false, silent+1)
+	f.add("a")
+	f.disband()
+}
