@@ -71,29 +71,32 @@ func (c *calls) need(method string) auth.Role {
 // callerKey is where the context of a call has its caller, once that is known.
 type callerKey struct{}
 
-// heardKey is where the context of a call that needs no key has what to call when its request
-// is whole.
-type heardKey struct{}
-
 // knock looks at a call of the gRPC port when its headers have come, and nothing else yet:
 // what nobody may ask is not read.
 func (c *calls) knock(ctx context.Context, info *tap.Info) (context.Context, error) {
-	start := time.Now()
-	if !ours(info.FullMethodName) {
-		heard, err := visitorOf(ctx).guest(ctx)
-		if err != nil {
-			return nil, c.leave(ctx, info.FullMethodName, start, err)
+	start, v, method := time.Now(), visitorOf(ctx), info.FullMethodName
+	caller, err := c.identify(ctx, method, info.Header)
+	if caller != nil {
+		v.limited.MarkAuthenticated()
+	}
+	if !ours(method) {
+		err = v.guest(method)
+	}
+	if err == nil {
+		return context.WithValue(ctx, callerKey{}, caller), nil
+	}
+	if !c.early.allow(ctx) {
+		// The interceptor rejects the call instead, or it ends with its connection.
+		if v.guest(method) != nil {
+			_ = v.limited.Close()
 		}
-		return context.WithValue(ctx, heardKey{}, heard), nil
+		return ctx, nil
 	}
-	caller, err := c.identify(ctx, info.FullMethodName, info.Header)
-	if err != nil {
-		err = c.leave(ctx, info.FullMethodName, start, err)
-		c.witness(ctx, info.FullMethodName, caller, nil, start, err)
-		return nil, err
+	err = c.leave(ctx, method, start, err)
+	if ours(method) {
+		c.witness(ctx, method, caller, nil, start, err)
 	}
-	visitorOf(ctx).known.Store(true)
-	return context.WithValue(ctx, callerKey{}, caller), nil
+	return nil, err
 }
 
 // admit says who makes a call, and why it may not be made. The caller is nil for calls that
@@ -198,8 +201,6 @@ type admitted struct {
 	// audited: the request is written down at the end, and so kept until then.
 	audited bool
 	first   any // request
-	// heard is called with the one request of a call that needs no key; else nil.
-	heard func()
 }
 
 func (s *admitted) RecvMsg(m any) error {
@@ -208,9 +209,6 @@ func (s *admitted) RecvMsg(m any) error {
 	}
 	if s.audited && s.first == nil {
 		s.first = m
-	}
-	if s.heard != nil {
-		s.heard()
 	}
 	return permit(s.caller, m)
 }

@@ -54,6 +54,7 @@ type calls struct {
 	slowLog, faultLog throttle
 
 	rejections admission.Pacer
+	early      earlyRejections
 }
 
 func newCalls(cfg Config, log *slog.Logger, m *callMetrics) *calls {
@@ -164,9 +165,6 @@ func (c *calls) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInf
 	ctx, cancel := context.WithCancelCause(followed)
 	// A stream of the client's is read by goroutines that may outlive its handler.
 	in := &admitted{ServerStream: ss, audited: !info.IsClientStream && c.need(info.FullMethod) == auth.Admin}
-	if !info.IsClientStream {
-		in.heard, _ = ctx.Value(heardKey{}).(func())
-	}
 	open, limit := c.streamsOf(info.FullMethod)
 	open.Add(1)
 	defer func() {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -42,7 +43,9 @@ func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Door) *http.Server 
 	mux.HandleFunc("GET /{$}", front)
 	root.Handle("/", door.Guard(mux))
 	return &http.Server{
-		Handler:           prompt(min(bodyTime, s.cfg.Limits.MaxCallTime/2), door.Handler(root)),
+		Handler:           prompt(min(bodyTime, s.cfg.Limits.MaxCallTime/2), s.limitUnauthenticated(door.Handler(root))),
+		ConnContext:       withConn,
+		HTTP2:             &http.HTTP2Config{MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer},
 		ReadHeaderTimeout: 5 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
@@ -64,17 +67,22 @@ func prompt(d time.Duration, next http.Handler) http.Handler {
 	})
 }
 
-// callerOf says who sent a request.
-func (s *Server) callerOf(r *http.Request) (*auth.Caller, error) {
+// identify returns the sender of a request.
+func (s *Server) identify(r *http.Request) (*auth.Caller, error) {
 	if s.calls.attached.Load() == nil {
 		return nil, errNotReady // nor are the keys known
 	}
-	caller, err := s.calls.guard.Identify(auth.Secret(r.Header.Get("Authorization")), func() bool {
+	return s.calls.guard.Identify(auth.Secret(r.Header.Get("Authorization")), func() bool {
 		near, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		far, err := netip.ParseAddrPort(r.RemoteAddr)
 		return err == nil && auth.Local(net.TCPAddrFromAddrPort(far), near) && !forwarded(r.Header)
 	})
-	if err != nil {
+}
+
+// callerOf is like identify, but logs a failed authentication.
+func (s *Server) callerOf(r *http.Request) (*auth.Caller, error) {
+	caller, err := s.identify(r)
+	if err != nil && !errors.Is(err, errNotReady) {
 		s.calls.stranger(pathOf(r), r.RemoteAddr, err.Error())
 	}
 	return caller, err

@@ -23,6 +23,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/activity"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/connlimit"
 	"github.com/lianadb/liana/server/resp"
 	"github.com/lianadb/liana/server/tracing"
 )
@@ -41,7 +42,7 @@ type Server struct {
 	http   *http.Server
 	bodies atomic.Int64 // bytes of bodies that the HTTP door has in hand
 
-	grpcListener, httpListener *bounded
+	grpcListener, httpListener *connlimit.Listener
 	resp                       *resp.Server
 	activity                   *ownActivity
 	tracer                     *tracing.Tracer // nil: nobody traces
@@ -115,12 +116,12 @@ func bind(cfg Config, certs *auth.Certificates, guard *auth.Guard, witness *audi
 	return s, nil
 }
 
-func listen(field, addr string, most int) (*bounded, error) {
+func listen(field, addr string, most int) (*connlimit.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, bindError(field, err)
 	}
-	return &bounded{Listener: l, most: int64(most)}, nil
+	return connlimit.NewListener(l, connlimit.ForClients(most)), nil
 }
 
 func bindError(field string, err error) error {
@@ -303,12 +304,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	graceful := make(chan struct{})
 	go func() {
 		var doors sync.WaitGroup
-		served := make(chan struct{})
-		doors.Go(func() {
-			defer close(served)
-			s.grpc.GracefulStop()
-		})
-		doors.Go(func() { s.grpcListener.sendOff(served) })
+		doors.Go(s.stopGRPC)
 		doors.Go(s.local.close)
 		doors.Wait()
 		close(graceful)
@@ -333,6 +329,15 @@ func (s *Server) Stop(ctx context.Context) error {
 	s.owned.Wait()
 	s.calls.audit.close()
 	return err
+}
+
+// unauthenticatedGrace is how long a stop waits for unauthenticated gRPC connections. It lets
+// health watchers receive their last update.
+const unauthenticatedGrace = time.Second
+
+func (s *Server) stopGRPC() {
+	defer time.AfterFunc(unauthenticatedGrace, s.grpcListener.CloseUnauthenticated).Stop()
+	s.grpc.GracefulStop()
 }
 
 // httpGrace is what a scrape under way gets; a profile of half a minute is cut.

@@ -50,15 +50,16 @@ var layers = []layer{
 	{"server/web/gateway", []string{"proto/liana/v1"}},
 	{"server/web", []string{"proto/liana/v1", "server/web/gateway"}},
 	{"server/auth", nil},
+	{"server/connlimit", nil},
 	{"server/freeport", nil},
 	{"server/testenv", nil},
 	{"server/tracing", []string{"graph/trail"}},
 	{"server/activity", []string{"proto/liana/v1"}},
 	{"server/health", []string{"graph", "proto/liana/v1"}},
 	{"server/console", []string{"graph", "proto/liana/v1"}},
-	{"server", []string{"edgelist", "kv", "kv/shard", "kv/counter", "graph", "graph/admission", "graph/trail", "cache", "proto/...", "server/tracing", "server/auth", "server/resp", "server/web", "server/activity", "server/health", "server/console"}},
-	{"server/resp", []string{"graph", "kv/counter", "server/auth"}},
-	{"server/peer", []string{"edgelist", "kv", "kv/shard", "kv/counter", "kv/backup", "graph", "graph/trail", "proto/..."}},
+	{"server", []string{"edgelist", "kv", "kv/shard", "kv/counter", "graph", "graph/admission", "graph/trail", "cache", "proto/...", "server/tracing", "server/auth", "server/resp", "server/web", "server/activity", "server/health", "server/console", "server/connlimit"}},
+	{"server/resp", []string{"graph", "kv/counter", "server/auth", "server/connlimit"}},
+	{"server/peer", []string{"edgelist", "kv", "kv/shard", "kv/counter", "kv/backup", "graph", "graph/trail", "proto/...", "server/connlimit"}},
 	{"server/reclaim", []string{"kv"}},
 	{"server/sink", []string{"graph", "server/health"}},
 	{"server/tiers", []string{"edgelist", "graph", "graph/trail", "cache", "cache/rediscache", "proto/...", "server", "server/peer"}},
@@ -121,7 +122,7 @@ var unreachable = []struct {
 }{
 	{"edgelist", []string{"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/raft", "google.golang.org/grpc", "google.golang.org/protobuf"}},
 	{"graph", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc", "google.golang.org/protobuf"}},
-	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9"}},
+	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/connlimit"}},
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
 }
 

@@ -121,8 +121,8 @@ func wanted(s *catalog.Shard) []string {
 	return out
 }
 
-// deliverTime is how long a node is waited for before others are asked who leads: a process that
-// stands still keeps its connections and answers nobody, while its shards have other leaders.
+// deliverTime is how long a node is waited for before others are asked who leads: a node may respond to
+// liveness probes and yet be stuck on its disk, while its shards have other leaders.
 // Where none of them knows better it is slow and no more, and gets slowTime: what is given up loses
 // its place in the queue. To be asked again does a delivery no harm.
 const (

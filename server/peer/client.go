@@ -25,16 +25,19 @@ type Client struct {
 	// Activity is what the node tells of itself. Its errors are statuses.
 	Activity pb.ActivityClient
 	backup   peerv1.BackupClient
+	liveness *liveness
 }
 
 var _ graph.Service = (*Client)(nil)
 
-func newClient(node string, conn *grpc.ClientConn) *Client {
-	l := newLane(conn)
+func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
+	l, direct := newLane(conn), failFastConn{conn, live}
 	return &Client{
-		node: node, conn: l,
-		calls: peerv1.NewCallsClient(l), cluster: peerv1.NewClusterClient(conn), audit: peerv1.NewAuditClient(conn),
-		cache: peerv1.NewCacheClient(conn), Activity: pb.NewActivityClient(conn), backup: peerv1.NewBackupClient(conn),
+		node: node, conn: l, liveness: live,
+		calls: peerv1.NewCallsClient(failFastConn{l, live}), cluster: peerv1.NewClusterClient(direct),
+		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct),
+		// Checks and backups are expensive to repeat, so they wait out a short pause.
+		audit: peerv1.NewAuditClient(conn), backup: peerv1.NewBackupClient(conn),
 	}
 }
 
@@ -202,6 +205,7 @@ func (c *Client) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Joi
 func (c *Client) WatchMap(ctx context.Context, have uint64, got func(delta []byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer context.AfterFunc(c.liveness.responsive.Load().ctx, cancel)()
 	stream, err := c.cluster.WatchMap(ctx, &peerv1.WatchMapRequest{HaveVersion: have})
 	for err == nil {
 		var res *peerv1.WatchMapResponse

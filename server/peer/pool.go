@@ -38,7 +38,7 @@ func NewPool(address func(node string) string, wire Wire, secure Secure) *Pool {
 	return &Pool{dialer: dialer{wire, secure}, address: address, clients: map[string]pooled{}}
 }
 
-// Client returns the client of a node. It connects when it is used.
+// Client returns the client of a node. It connects in the background.
 func (p *Pool) Client(node string) (*Client, error) {
 	addr := p.address(node)
 	if addr == "" {
@@ -58,7 +58,7 @@ func (p *Pool) Client(node string) (*Client, error) {
 		return nil, err
 	}
 	if ok {
-		_ = old.client.conn.close()
+		_ = old.client.Close()
 	}
 	p.clients[node] = pooled{addr, c}
 	return c, nil
@@ -89,7 +89,7 @@ func (p *Pool) Close() error {
 	p.closed = true
 	var errs []error
 	for _, c := range p.clients { // any order: each is closed for itself
-		errs = append(errs, c.client.conn.close())
+		errs = append(errs, c.client.Close())
 	}
 	clear(p.clients)
 	return errors.Join(errs...)
@@ -101,10 +101,22 @@ func DialClient(addr string, wire Wire, secure Secure) (*Client, error) {
 	return dialer{wire, secure}.client(addr, addr)
 }
 
-// Close closes the client's connection.
-func (c *Client) Close() error { return c.conn.close() }
+// Close closes the client's connections.
+func (c *Client) Close() error { return errors.Join(c.conn.close(), c.liveness.close()) }
 
 func (d dialer) client(node, addr string, more ...grpc.DialOption) (*Client, error) {
+	conn, err := d.clientConn(node, addr, more...)
+	if err != nil {
+		return nil, err
+	}
+	probes, err := d.clientConn(node, addr)
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return newClient(node, conn, newLiveness(probes)), nil
+}
+
+func (d dialer) clientConn(node, addr string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+addr, append(more,
 		// TLS, where there is any, lies below: see dialer.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -121,5 +133,5 @@ func (d dialer) client(node, addr string, more ...grpc.DialOption) (*Client, err
 	if err != nil {
 		return nil, fmt.Errorf("node %s at %s: %w", node, addr, err)
 	}
-	return newClient(node, conn), nil
+	return conn, nil
 }

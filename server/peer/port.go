@@ -7,17 +7,21 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/lianadb/liana/graph/trail"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/connlimit"
 )
 
 // NodeName is the DNS name that the certificate of every node must hold. A certificate
@@ -49,7 +53,6 @@ type Port struct {
 	streams  func(net.Conn)
 	grpc     *grpc.Server
 	calls    chan net.Conn // connections for grpc
-	unknown  chan struct{} // a slot for each connection that is being looked at
 
 	patience time.Duration // of a stop
 	stop     chan struct{}
@@ -79,12 +82,13 @@ func Listen(addr string, config *tls.Config, log *slog.Logger) (*Port, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer port: %w", err)
 	}
+	l = connlimit.NewListener(l, connlimit.Config{MaxConns: math.MaxInt, MaxUnauthenticated: maxUnknown})
 	if config != nil {
 		l = tls.NewListener(l, config)
 	}
 	return &Port{
 		listener: l, log: log, patience: stopWait,
-		calls: make(chan net.Conn), unknown: make(chan struct{}, maxUnknown), stop: make(chan struct{}),
+		calls: make(chan net.Conn), stop: make(chan struct{}),
 	}, nil
 }
 
@@ -102,6 +106,7 @@ func (p *Port) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	local := &calls{local: s.Local}
+	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
 	peerv1.RegisterCallsServer(p.grpc, local)
 	peerv1.RegisterLaneServer(p.grpc, &carrier{calls: local, reads: reads, stop: p.stop, trace: s.Tracer})
 	peerv1.RegisterAuditServer(p.grpc, &audit{local: s.Local})
@@ -133,12 +138,7 @@ func (p *Port) accept() {
 				return
 			}
 		}
-		select {
-		case p.unknown <- struct{}{}:
-			p.done.Go(func() { p.sort(conn) })
-		default:
-			_ = conn.Close()
-		}
+		p.done.Go(func() { p.sort(conn) })
 	}
 }
 
@@ -147,14 +147,14 @@ func (p *Port) sort(conn net.Conn) {
 	first := make([]byte, 1)
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteWait))
 	_, err := io.ReadFull(conn, first)
-	<-p.unknown
 	if err != nil || conn.SetReadDeadline(time.Time{}) != nil {
-		if !errors.Is(err, io.EOF) { // not somebody who looks whether the port is open
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) { // neither a port check nor an eviction
 			p.log.Warn("peer port: a connection was refused", "from", conn.RemoteAddr().String(), "error", err)
 		}
 		_ = conn.Close()
 		return
 	}
+	connlimit.From(conn).MarkAuthenticated() // With TLS, the read has verified the certificate.
 	whole := &begunConn{Conn: conn, begun: first}
 	if first[0] == shard.HelloMagic[0] {
 		p.streams(whole)

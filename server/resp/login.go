@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/connlimit"
 )
 
 // What a connection gets before anybody knows who it is: the arguments of AUTH and HELLO,
@@ -30,6 +31,9 @@ func (c *conn) forget() {
 // welcome makes it a caller's.
 func (c *conn) welcome(caller *auth.Caller) {
 	if c.caller == nil {
+		if limited := connlimit.From(c.net); limited != nil {
+			limited.MarkAuthenticated()
+		}
 		c.in.maxArgs, c.in.maxBytes = c.server.cfg.MaxArgs, c.server.cfg.MaxCommandBytes
 		c.out.max = c.server.cfg.MaxOutputBytes
 		_ = c.net.SetReadDeadline(time.Time{}) // the next read sets its own

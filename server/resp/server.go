@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/connlimit"
 )
 
 // UnknownOutcome is how the error of a write begins of which nobody knows whether it took
@@ -73,12 +74,15 @@ func Listen(addr string, cfg Config, host Host) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if host.TLS != nil {
-		l = tls.NewListener(l, host.TLS)
-	}
 	s := &Server{
-		cfg: cfg, host: host, listener: l, since: time.Now(), catalog: newCatalog(),
+		cfg: cfg, host: host, since: time.Now(), catalog: newCatalog(),
 		buffers: budget{limit: int64(cfg.MaxBufferBytes)}, conns: map[*conn]struct{}{},
+	}
+	limits := connlimit.ForClients(cfg.MaxConnections)
+	limits.OnReject = s.reject
+	s.listener = connlimit.NewListener(l, limits)
+	if host.TLS != nil {
+		s.listener = tls.NewListener(s.listener, host.TLS)
 	}
 	s.figures.ends = map[string]uint64{}
 	s.batches.New = func() any { return new(batch) }
@@ -119,31 +123,28 @@ func (s *Server) Serve() error {
 	}
 }
 
-func (s *Server) accept(n net.Conn) {
-	if s.admit(n) {
-		return
-	}
+// reject notifies a client that the port is full.
+func (s *Server) reject(n net.Conn) {
 	s.figures.refused.Add(1)
 	// A first write of TLS waits for the client's part of the handshake.
 	if s.host.TLS == nil {
 		_ = n.SetWriteDeadline(time.Now().Add(promptly))
 		_, _ = n.Write([]byte("-ERR max number of clients reached\r\n"))
 	}
-	_ = n.Close()
 }
 
-// admit begins to serve a connection, unless there are too many.
-func (s *Server) admit(n net.Conn) bool {
+// accept begins to serve a connection.
+func (s *Server) accept(n net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopping.Load() || len(s.conns) >= s.cfg.MaxConnections {
-		return false
+	if s.stopping.Load() {
+		_ = n.Close()
+		return
 	}
 	c := s.newConn(n)
 	s.conns[c] = struct{}{}
 	s.figures.accepted.Add(1)
 	s.owned.Go(c.serve)
-	return true
 }
 
 // ended takes a connection off the list.

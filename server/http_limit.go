@@ -1,0 +1,53 @@
+package server
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/lianadb/liana/server/connlimit"
+)
+
+const (
+	// httpRequestCost is reserved for the headers, buffers and goroutine of a request.
+	httpRequestCost = 128 << 10
+	// http2BodyBuffer is how much of a body net/http buffers before the handler reads it.
+	http2BodyBuffer = 1 << 20
+	// http2FrameSize limits frames, for which net/http allocates the announced length.
+	http2FrameSize = 16 << 10
+)
+
+// connKey is the context key of the *connlimit.Conn of an HTTP request.
+type connKey struct{}
+
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, connlimit.From(conn))
+}
+
+// limitUnauthenticated marks a connection as authenticated at its first request with a valid
+// key. Until then it reserves memory for each request.
+func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, ok := r.Context().Value(connKey{}).(*connlimit.Conn)
+		if !ok || conn.Authenticated() {
+			next.ServeHTTP(w, r)
+			return
+		}
+		if _, err := s.identify(r); err == nil {
+			conn.MarkAuthenticated()
+			next.ServeHTTP(w, r)
+			return
+		}
+		cost := httpRequestCost
+		if r.ProtoMajor == 2 && r.ContentLength != 0 {
+			cost += http2BodyBuffer
+		}
+		conn.Reserve(cost)
+		defer conn.Release(cost)
+		next.ServeHTTP(w, r)
+		if r.ProtoMajor == 2 {
+			// Wait for flow control here, while the memory is still reserved.
+			_ = http.NewResponseController(w).Flush()
+		}
+	})
+}

@@ -1,0 +1,117 @@
+package peer
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+)
+
+// A node is unresponsive if a probe gets no response for probeIntervals intervals. That is 1.5 to
+// 2 seconds after it stops, about when its shards have elected other leaders.
+const (
+	probeInterval  = 500 * time.Millisecond
+	probeIntervals = 3
+	// recoveryInterval is the time between probes of an unresponsive node.
+	recoveryInterval = 50 * time.Millisecond
+)
+
+// liveness detects a node that keeps its connections open but does not respond, because it is
+// paused or partitioned. The keepalive of gRPC cannot: its minimum interval is 10 seconds.
+type liveness struct {
+	conn *grpc.ClientConn // only for probes, so that they never queue behind calls
+	// responsive is canceled when the node stops responding, and replaced when it responds again.
+	responsive atomic.Pointer[responsivePeriod]
+	stop       context.CancelFunc
+	done       sync.WaitGroup
+}
+
+type responsivePeriod struct {
+	ctx context.Context
+	end context.CancelFunc
+}
+
+// newLiveness takes ownership of conn and probes it until close is called.
+func newLiveness(conn *grpc.ClientConn) *liveness {
+	ctx, stop := context.WithCancel(context.Background())
+	l := &liveness{conn: conn, stop: stop}
+	l.markResponsive()
+	l.done.Go(func() { l.run(ctx) })
+	return l
+}
+
+func (l *liveness) close() error {
+	l.stop()
+	l.done.Wait()
+	return l.conn.Close()
+}
+
+func (l *liveness) markResponsive() {
+	ctx, end := context.WithCancel(context.Background())
+	l.responsive.Store(&responsivePeriod{ctx, end})
+}
+
+func (l *liveness) unresponsive() bool { return l.responsive.Load().ctx.Err() != nil }
+
+func (l *liveness) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		// A failed connection changes nothing. Calls notice that themselves, and a node that is
+		// shutting down still responds to those in flight.
+		if err := l.probe(ctx); status.Code(err) != codes.Unavailable && l.unresponsive() {
+			l.markResponsive()
+		}
+		pause := probeInterval
+		if l.unresponsive() {
+			pause = recoveryInterval
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// probe waits for one response, and marks the node as unresponsive if it is late. It counts
+// intervals instead of setting a deadline, so a pause of this process counts only once.
+func (l *liveness) probe(ctx context.Context) error {
+	result := make(chan error, 1)
+	go func() {
+		_, err := healthpb.NewHealthClient(l.conn).Check(ctx, &healthpb.HealthCheckRequest{})
+		result <- err
+	}()
+	for range probeIntervals {
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(probeInterval):
+		}
+	}
+	l.responsive.Load().end()
+	return <-result
+}
+
+// failFastConn is a connection whose unary calls do not wait for an unresponsive node.
+type failFastConn struct {
+	grpc.ClientConnInterface
+	liveness *liveness
+}
+
+// Invoke cancels the call if the node stops responding, and does not send it if the node is
+// already unresponsive. In both cases it returns the status UNAVAILABLE.
+func (c failFastConn) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
+	if period := c.liveness.responsive.Load().ctx; period.Err() == nil {
+		inner, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(period, cancel)()
+		err := c.ClientConnInterface.Invoke(inner, method, in, out, opts...)
+		if status.Code(err) != codes.Canceled || ctx.Err() != nil || period.Err() == nil {
+			return err
+		}
+	}
+	return status.Error(codes.Unavailable, "no response to liveness probes")
+}

@@ -1,0 +1,95 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// pausableConn delivers no data while paused is locked.
+type pausableConn struct {
+	net.Conn
+	paused *sync.RWMutex
+}
+
+func (c pausableConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.paused.RLock()
+	defer c.paused.RUnlock()
+	return n, err
+}
+
+func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
+	port, _ := serve(t, &echo{arrived: make(chan struct{}, 100)}, nil)
+	var paused sync.RWMutex
+	pool := NewPool(func(string) string { return port.Addr() }, func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return pausableConn{conn, &paused}, err
+	}, nil)
+	defer pool.Close()
+	c, err := pool.Client("b")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := testCtx(t)
+	write := func() error { _, _, err := c.Mutate(ctx, make([]graph.Mutation, 1), 0); return err }
+	calls := map[string]func() error{
+		"write":          write,
+		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
+		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*laneErrand)); return err },
+		"read":           func() error { _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); return err },
+		"cache poll":     func() error { _, err := c.LastChanges(ctx, 1, make([]graph.Slot, 2), make([]uint64, 2)); return err },
+		"vertex states": func() error {
+			_, err := c.VertexStates(ctx, make([]graph.Vertex, 2), make([]graph.VertexState, 2))
+			return err
+		},
+	}
+	awaitWrite := func() {
+		for err := write(); err != nil; err = write() {
+			if ctx.Err() != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	awaitWrite()
+
+	paused.Lock()
+	resume := sync.OnceFunc(paused.Unlock)
+	context.AfterFunc(ctx, resume)
+	var wg sync.WaitGroup
+	for name, call := range calls {
+		wg.Go(func() {
+			if err := call(); !errors.Is(err, graph.ErrCut) || name == "write" && !errors.Is(err, shard.ErrOutcomeUnknown) {
+				t.Errorf("%s in flight: %v", name, err)
+			}
+			if err := call(); !errors.Is(err, graph.ErrUnreachable) || !strings.Contains(err.Error(), "liveness") {
+				t.Errorf("%s after the pause was detected: %v", name, err)
+			}
+		})
+	}
+	wg.Wait()
+	resume()
+	awaitWrite()
+}
+
+func TestIdleConnectionsDoNotLockOutNodes(t *testing.T) {
+	port, _ := serve(t, &echo{}, nil)
+	for range maxUnknown + 10 {
+		conn, err := net.Dial("tcp", port.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+	}
+	if _, _, err := clientOf(t, port, "b").GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err != nil {
+		t.Fatal(err)
+	}
+}
