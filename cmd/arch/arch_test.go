@@ -43,6 +43,7 @@ var layers = []layer{
 	{"graph/admission", nil},
 	{"graph", []string{"graph/admission", "graph/trail", "edgelist", "kv", "kv/shard", "kv/counter", "kv/backup"}},
 	{"cache", nil},
+	{"cache/redislimit", nil},
 	{"cache/cachetest", []string{"cache"}},
 	{"cache/rediscache", []string{"cache"}},
 	{"proto/liana/v1", nil},

@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/redislimit"
 )
 
 // redisConfig says where the Redis is that reads are cached in. Passwords are in files or
@@ -148,15 +149,15 @@ func (c cacheConfig) validate() error {
 	return errors.Join(errs...)
 }
 
+// maxRedisReplyBytes limits the replies of one round trip. It holds 1,000 of the largest cached lists.
+const maxRedisReplyBytes = 64 << 20
+
 // options are how the servers are reached from a host.
 func (c redisConfig) options(h host) (redis.UniversalOptions, error) {
 	o := redis.UniversalOptions{
 		Addrs: c.addrs(), MasterName: c.SentinelMaster, IsClusterMode: c.Cluster, DB: c.Database,
 		Username: c.Username, SentinelUsername: c.SentinelUsername, ClientName: "liana",
 		DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
-	}
-	if h.wire != nil {
-		o.Dialer = func(ctx context.Context, _, addr string) (net.Conn, error) { return h.wire(ctx, addr) }
 	}
 	var err error
 	if o.Password, err = secret("redis.password_file", c.PasswordFile, redisPasswordEnv); err != nil {
@@ -166,6 +167,11 @@ func (c redisConfig) options(h host) (redis.UniversalOptions, error) {
 		return o, err
 	}
 	o.TLSConfig, err = c.TLS.read()
+	dial := redis.NewDialer(&redis.Options{DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig})
+	if h.wire != nil {
+		dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return h.wire(ctx, addr) }
+	}
+	o.Dialer = redislimit.Dialer(dial, maxRedisReplyBytes)
 	return o, err
 }
 

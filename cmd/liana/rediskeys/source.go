@@ -3,6 +3,7 @@
 package rediskeys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,10 +14,19 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cache/redislimit"
 )
 
 // patience is how long a Redis may be away before reading is given up.
 const patience = 2 * time.Minute
+
+// maxReplyBytes limits the replies of one round trip. It allows about 2 KiB for each member when
+// membersStep members of keysStep keys are read together.
+const maxReplyBytes = 256 << 20
+
+// dialTimeout applies if the URL has no dial_timeout.
+const dialTimeout = 5 * time.Second
 
 // Source is a Redis.
 type Source struct {
@@ -37,6 +47,8 @@ func Open(ctx context.Context, address *url.URL, password string, say func(strin
 	if password != "" {
 		options.Password = password
 	}
+	options.DialTimeout = cmp.Or(options.DialTimeout, dialTimeout)
+	options.Dialer = redislimit.Dialer(redis.NewDialer(options), maxReplyBytes)
 	single := redis.NewClient(options)
 	info, err := single.Info(ctx, "cluster").Result()
 	if err != nil {
@@ -46,7 +58,7 @@ func Open(ctx context.Context, address *url.URL, password string, say func(strin
 		return &Source{client: single, say: say}, nil
 	}
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{options.Addr}, Username: options.Username,
-		Password: options.Password, TLSConfig: options.TLSConfig})
+		Password: options.Password, TLSConfig: options.TLSConfig, Dialer: options.Dialer})
 	return &Source{client: cluster, cluster: cluster, say: say}, single.Close()
 }
 
