@@ -376,7 +376,6 @@ func (m *Machine) switchOn() error {
 	if err := it.Error(); err != nil {
 		return err
 	}
-	m.cfg.Activity.deleted.Add(uint64(size)) // the staged copy
 	r.dirty = true
 	if !ok {
 		m.enterNew()

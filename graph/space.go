@@ -48,14 +48,25 @@ func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 			continue
 		}
 		// The lower limit applies once: putRetention restores the configured one.
-		bounds := v.retained.bounds
-		bounds.Bytes = max(uint64(float64(v.logReach().Bytes)*(1-fraction)), minChangeLogBytes)
-		if marks := v.retained.marks; len(marks) < 2 || v.retained.written-marks[1].written < bounds.Bytes {
-			continue // nothing would be trimmed
+		bounds, ok := v.retained.reduced(fraction)
+		if !ok {
+			continue
 		}
 		if _, err := group.ProposeAsync(encodeRetain(bounds), shard.System); err == nil {
 			shards++
 		}
 	}
 	return shards
+}
+
+// reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
+// trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
+func (r *retained) reduced(fraction float64) (Retention, bool) {
+	if len(r.marks) < 2 {
+		return Retention{}, false
+	}
+	size, afterNextMark := r.written-r.marks[0].written, r.written-r.marks[1].written
+	bounds := r.bounds
+	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
+	return bounds, bounds.Bytes >= minChangeLogBytes
 }

@@ -57,13 +57,28 @@ const (
 	bulkyPropBytes  = 800
 )
 
+// idsInShard returns the first n IDs of a vertex type that belong to one of two shards.
+func idsInShard(typeName string, shard graph.Slot, n int) (ids []uint64) {
+	typ, _ := graph.DefaultSchema().VertexType(typeName)
+	for id := uint64(1); len(ids) < n; id++ {
+		if graph.SlotOf(graph.Vertex{Type: typ, ID: id})/(graph.NumSlots/2) == shard {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// bulkyNote returns a note that has one like in each batch.
+func bulkyNote() uint64 { return idsInShard("note", 0, 1)[0] }
+
 // mutateBulky adds or deletes one batch of edges with large, incompressible properties. Each batch
-// has one edge in each of the same lists. It returns false if the disk is full.
+// has one edge in each of the same lists, all in shard 0. It returns false if the disk is full.
 func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 	d.t.Helper()
 	req := &pb.MutateEdgesRequest{}
+	users, notes := idsInShard("user", 0, bulkyBatchEdges), idsInShard("note", 0, bulkyBatchEdges)
 	for i := range uint64(bulkyBatchEdges) {
-		m := &pb.Mutation{Op: op, Type: "like", SrcId: i + 1, DstId: (i+batch)%1000 + 1}
+		m := &pb.Mutation{Op: op, Type: "like", SrcId: users[i], DstId: notes[(i+batch)%bulkyBatchEdges]}
 		if op == pb.MutationOp_ADD {
 			noise := make([]byte, bulkyPropBytes*3/4)
 			rand.Read(noise)
@@ -89,26 +104,27 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	t.Parallel()
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\n", reserve))
+	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
 	d := launchWith(t, []string{simulateDisk + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
 	}
-	// The disk is too small for the Raft log, for the edges or for the change log alone.
-	capacity := reserve + reserve/16 + batches*bulkyBatchEdges*bulkyPropBytes
+	// The Raft log, the edges and the change log take at least 12 MB each, and the other files
+	// take several more. Writes resume only if all three shrink.
+	capacity := reserve + reserve/16 + 14<<20
 	if err := os.WriteFile(dir+".capacity", fmt.Append(nil, capacity), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, "DISK_FULL", func() bool {
-		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)})
+		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1<<40, 1<<40)})
 		return err != nil && reason(err) == "DISK_FULL"
 	})
 	for batch := range uint64(batches) {
 		waitFor(t, "deletes are accepted", func() bool { return d.mutateBulky(pb.MutationOp_DELETE, batch) })
 	}
 	waitFor(t, "writes resume", func() bool { return d.mutateBulky(pb.MutationOp_ADD, 0) })
-	if n := d.countIn(100); n != 1 {
-		t.Errorf("note 100 has %d likes, want 1", n)
+	if n := d.countIn(bulkyNote()); n != 1 {
+		t.Errorf("the note has %d likes, want 1", n)
 	}
 }
 
@@ -124,17 +140,19 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
 	}
+	// Shard 1 takes a snapshot that contains all edges, and then stays idle.
+	d.add(idsInShard("user", 1, 1)[0], idsInShard("note", 1, 1)[0])
 	for batch := range uint64(batches) {
 		if batch%5 != 0 {
 			d.mutateBulky(pb.MutationOp_DELETE, batch)
 		}
 	}
-	const live = 2*batches/5*bulkyBatchEdges*bulkyPropBytes + 2*changeLog
+	const live = 2*batches/5*bulkyBatchEdges*bulkyPropBytes + changeLog
 	tables := func() uint64 { return fileBytes(filepath.Join(dir, "state"), ".sst") }
 	t.Logf("after the deletes: %d bytes of tables, %d live", tables(), live)
 	waitFor(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
-	if n := d.countIn(100); n != batches/5 {
-		t.Errorf("note 100 has %d likes, want %d", n, batches/5)
+	if n := d.countIn(bulkyNote()); n != batches/5 {
+		t.Errorf("the note has %d likes, want %d", n, batches/5)
 	}
 }
 
