@@ -32,7 +32,9 @@ type EditResult struct {
 	// Pos is a position of the counter's slot that shows the edit; 0 of one that changed the
 	// counter: it is not known.
 	Pos uint64
-	Err error
+	// Timeline is the timeline of Pos, or 0 if it is unknown.
+	Timeline uint64
+	Err      error
 }
 
 // Commands that edit counters.
@@ -147,7 +149,7 @@ func (g *Graph) editResult(id uint32, slot Slot, out counter.Edited) EditResult 
 	case counter.Overflow:
 		return EditResult{Edited: out, Err: ErrOverflow}
 	}
-	return EditResult{Edited: out, Pos: g.lastChange(id, slot)}
+	return EditResult{Edited: out, Pos: g.lastChange(id, slot), Timeline: g.Timeline()}
 }
 
 func (g *Graph) splitEdits(es []CounterEdit) []part {
@@ -287,7 +289,7 @@ func (r *Router) editByIncrements(ctx context.Context, es []CounterEdit) ([]Edit
 			out[i].Outcome = counter.Capped
 		}
 		if t != nil {
-			out[i].Pos = t.position(ins[i].Counter.Slot())
+			out[i].Pos, out[i].Timeline = t.position(ins[i].Counter.Slot()), t.Timeline
 		}
 	}
 	return out, nil

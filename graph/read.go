@@ -33,7 +33,7 @@ func (g *Graph) newReading(ro ReadOptions, page string) (*reading, error) {
 		if err != nil {
 			return nil, err
 		}
-		if t == nil {
+		if t == nil || t.empty() && t.Timeline != r.out.Timeline && newTimeline(r.out.Timeline, t.Timeline) {
 			continue
 		}
 		if err := g.onTimeline(t.Timeline); err != nil {

@@ -362,6 +362,14 @@ func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int
 		slices.Sort(left) // mutations of one source keep their order
 	}
 	token, bad := mergeTokens(r.cfg.Local.Timeline(), tokens)
+	if errors.Is(bad, ErrOldTimeline) {
+		// The caller's token is not at fault, and a part of a write may have been applied.
+		bad = ErrTooFresh
+		if p == toWrite {
+			bad = shard.ErrOutcomeUnknown
+		}
+		return "", nil, fmt.Errorf("a restore took effect during the request: %w", bad)
+	}
 	if bad != nil {
 		return "", nil, bad
 	}

@@ -17,14 +17,26 @@ func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, seen: map[Slot]uint64{}}
 }
 
-// Of reports whether the session has seen a state of a timeline.
-func (s *Session) Of(timeline uint64) bool { return s.timeline == timeline }
+// Of reports whether the session belongs to the given timeline or to a later one.
+func (s *Session) Of(timeline uint64) bool {
+	return s.timeline == timeline || newTimeline(s.timeline, timeline)
+}
+
+// advance resets the session if timeline is later than its own, and reports whether the two are
+// then equal. A session on a gateway can learn of a restore before the gateway does.
+func (s *Session) advance(timeline uint64) bool {
+	if timeline != 0 && timeline != s.timeline && newTimeline(timeline, s.timeline) {
+		*s = *NewSession(timeline)
+	}
+	return timeline == s.timeline
+}
 
 // Edited takes the answer to an edit.
 func (s *Session) Edited(c *CounterRef, r *EditResult) {
 	if r.Err != nil {
 		return
 	}
+	s.advance(r.Timeline)
 	if r.Pos == 0 {
 		s.others = s.others || r.Changed
 		return
@@ -62,7 +74,7 @@ func (s *Session) position(slot Slot) uint64 {
 // not remember: it is there for the client's own writes.
 func (s *Session) Read(text string) {
 	t, err := ParseToken(text)
-	if err != nil || t == nil || t.Timeline != s.timeline {
+	if err != nil || t == nil || !s.advance(t.Timeline) {
 		return
 	}
 	for _, p := range t.Seen {
@@ -73,10 +85,10 @@ func (s *Session) Read(text string) {
 // Join adds what the holder of a token has seen.
 func (s *Session) Join(text string) error {
 	t, err := ParseToken(text)
-	if err != nil || t == nil {
+	if err != nil || t == nil || t.empty() && s.Of(t.Timeline) {
 		return err
 	}
-	if t.Timeline != s.timeline {
+	if !s.advance(t.Timeline) {
 		return ErrOldTimeline
 	}
 	s.Read(text)

@@ -88,6 +88,12 @@ func (t *Token) position(slot Slot) uint64 {
 	return 0
 }
 
+// empty reports whether t is nil or has seen nothing. An empty token remains valid after a restore,
+// because a node without replicas issues such tokens and may not know of the latest restore.
+func (t *Token) empty() bool {
+	return t == nil || !t.Others && len(t.Seen)+len(t.Pending) == 0
+}
+
 // mergeTokens returns the token of all that the holders of tokens have seen; none have seen
 // nothing of timeline. Those of two timelines do not go together: a restore came between.
 func mergeTokens(timeline uint64, texts []string) (string, error) {
@@ -100,7 +106,7 @@ func mergeTokens(timeline uint64, texts []string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("answer of a node: %w", err)
 		}
-		if t == nil {
+		if t.empty() {
 			continue
 		}
 		if first {

@@ -185,7 +185,7 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 				Before: counterValue(r.GetBefore()), Value: r.GetValue(),
 				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
 			},
-			Pos: r.GetPosition(), Err: decodeError(c.node, r.GetError()),
+			Pos: r.GetPosition(), Timeline: r.GetTimeline(), Err: decodeError(c.node, r.GetError()),
 		}
 	}), nil
 }

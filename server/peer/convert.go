@@ -136,6 +136,6 @@ func wireCounterEdit(e graph.CounterEdit) *peerv1.CounterEdit {
 func wireEditResult(r graph.EditResult) *peerv1.EditResult {
 	return &peerv1.EditResult{
 		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
-		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Pos, Error: encodeError(r.Err),
+		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Pos, Timeline: r.Timeline, Error: encodeError(r.Err),
 	}
 }

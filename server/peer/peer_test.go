@@ -111,7 +111,7 @@ func (e *echo) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]grap
 		res[i].Edited = counter.Edited{
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i), Outcome: counter.Held, Changed: i == 0,
 		}
-		res[i].Pos = 77
+		res[i].Pos, res[i].Timeline = 77, 78
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
 	return res, e.answer(ctx, []any{es})
@@ -364,7 +364,7 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 				t.Errorf("EditCounters: %v", res[0].Err)
 			}
 			return []any{res[1]}, err
-		}, []any{edits}, []any{graph.EditResult{Pos: 77, Edited: counter.Edited{
+		}, []any{edits}, []any{graph.EditResult{Pos: 77, Timeline: 78, Edited: counter.Edited{
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.Held,
 		}}}},
 		{"LastChanges", func() ([]any, error) {

@@ -2702,13 +2702,15 @@ func (x *EditCountersResponse) GetResults() []*EditResult {
 }
 
 type EditResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Before        *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
-	Value         int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	Outcome       uint32                 `protobuf:"varint,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	Changed       bool                   `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"`
-	Position      uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
-	Error         *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Before   *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
+	Value    int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
+	Outcome  uint32                 `protobuf:"varint,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Changed  bool                   `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"`
+	Position uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
+	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// The timeline of position.
+	Timeline      uint64 `protobuf:"fixed64,7,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2783,6 +2785,13 @@ func (x *EditResult) GetError() *Error {
 		return x.Error
 	}
 	return nil
+}
+
+func (x *EditResult) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
 }
 
 type DeliverRequest struct {
@@ -3486,7 +3495,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\bR\x04keep\"E\n" +
 	"\x14EditCountersResponse\x12-\n" +
-	"\aresults\x18\x01 \x03(\v2\x13.peer.v1.EditResultR\aresults\"\xc7\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x13.peer.v1.EditResultR\aresults\"\xe3\x01\n" +
 	"\n" +
 	"EditResult\x12-\n" +
 	"\x06before\x18\x01 \x01(\v2\x15.peer.v1.CounterValueR\x06before\x12\x14\n" +
@@ -3494,7 +3503,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x04 \x01(\bR\achanged\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\x04R\bposition\x12$\n" +
-	"\x05error\x18\x06 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"<\n" +
+	"\x05error\x18\x06 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x1a\n" +
+	"\btimeline\x18\a \x01(\x06R\btimeline\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
 	"\bdelivery\x18\x02 \x01(\fR\bdelivery\")\n" +

@@ -1,0 +1,78 @@
+package graph
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
+// state of a gateway, and of a node that has just joined.
+func newTownAfterRestore(t *testing.T) *town {
+	return newTown(t, func(node int, c *Config) {
+		if node == 1 {
+			c.Timeline = nextTimeline(c.Timeline)
+		}
+	})
+}
+
+// keyLedBy returns a counter in a shard that the node leads.
+func keyLedBy(tn *town, node int) CounterRef {
+	for i := 0; ; i++ {
+		if c := (CounterRef{Key: fmt.Sprint(i)}); int(tn.nodes[0].g.shardOf(c.Slot()))%2 == node {
+			return c
+		}
+	}
+}
+
+func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, key := tn.routers[0], keyLedBy(tn, 1)
+	r.leaders[r.cfg.Local.shardOf(key.Slot())].Store(&r.cfg.Self)
+	results, token, err := r.IncrBy(t.Context(), []Increment{{Counter: key, Delta: 1}}, "")
+	if err != nil || results[0].Value != 1 {
+		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
+	}
+	empty := Token{Timeline: tn.nodes[0].cfg.Timeline} // as returned if all mutations are rejected
+	for _, token := range []string{token, empty.Encode()} {
+		if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: AtLeastAsFresh, Token: token}, []CounterRef{key}); err != nil {
+			t.Errorf("read with token %s: %v", token, err)
+		}
+	}
+}
+
+func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, keys := tn.routers[0], []CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
+	_, _, err := r.IncrBy(t.Context(), []Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
+	if !errors.Is(err, shard.ErrOutcomeUnknown) {
+		t.Errorf("write: got %v, want an unknown outcome", err)
+	}
+	if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: Linearizable}, keys); !errors.Is(err, ErrTooFresh) {
+		t.Errorf("read without a token: got %v, want %v", err, ErrTooFresh)
+	}
+}
+
+func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, keys, old := tn.routers[0], []CounterRef{keyLedBy(tn, 1)}, tn.nodes[0].g.Timeline()
+	results, err := r.EditCounters(t.Context(), []CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := NewSession(old)
+	s.Edited(&keys[0], &results[0])
+	if !s.Of(old) || !s.Of(nextTimeline(old)) {
+		t.Error("the session would be discarded, and with it the position of its write")
+	}
+	if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {
+		t.Errorf("reading the session's own write: %v", err)
+	}
+	current := Token{Timeline: nextTimeline(old), Seen: []SlotPosition{{1, 1}}}
+	if err := NewSession(old).Join(current.Encode()); err != nil {
+		t.Errorf("joining a token from after the restore: %v", err)
+	}
+}
