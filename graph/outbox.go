@@ -176,7 +176,7 @@ type sender struct {
 	uncounted        bool // unacked may differ from the rows that the store has up to given
 	waiters          waiters
 	ended            bool // run has returned
-	failed           bool // the receiver has failed or has no leader: waiting is in vain
+	failed           bool // the receiver has failed or has no leader, so writes do not wait for it
 	progress         deliveryProgress
 
 	// Of run.
@@ -336,7 +336,7 @@ func (s *sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint6
 			if sent >= reach && !s.shouldProbe(sent) {
 				break
 			}
-			d.upTo, last = max(sent, reach), max(sent, reach) // no rows lead there, and the receiver does not know
+			d.upTo, last = max(sent, reach), max(sent, reach) // An empty delivery advances or probes the cursor.
 		}
 		if d.pred = s.pred; s.ackedNow() >= s.pred.base {
 			d.pred = predecessor{}

@@ -215,7 +215,7 @@ type freshness struct {
 	incoming []streamPosition
 }
 
-// needs gathers what the tokens say about slot.
+// needs returns the freshness that the tokens require for slot.
 func (r *reading) needs(mb *member, slot Slot) (f freshness) {
 	f.pos = r.least
 	for _, t := range r.tokens {

@@ -280,7 +280,7 @@ func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(contex
 			err = attemptOf(inner, p, func(ctx context.Context) error { return call(ctx, s) })
 			step.End()
 		}
-		permit.Release() // See batch.
+		permit.Release() // Retries wait for a leader and must not hold capacity.
 		if !again(err, p) {
 			if p != toReadHere {
 				r.learn(id, node, err)

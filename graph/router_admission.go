@@ -10,8 +10,8 @@ import (
 const (
 	// maxSmallWrite is the number of items up to which a write does not queue behind batches.
 	maxSmallWrite = 16
-	// The number of items that may queue however slow the node is. A bulk load with 16 callers
-	// and 1,000 edges per call fits.
+	// A write is not rejected on arrival while fewer than this many items are queued. A bulk load
+	// with 16 callers and 1,000 edges per call stays below batchWriteBurst.
 	smallWriteBurst = 1 << 10
 	batchWriteBurst = 16 << 10
 
@@ -67,7 +67,7 @@ func (r *Router) AdmissionStats() (small, batch admission.Stats) {
 	return r.admission.small.Stats(), r.admission.batch.Stats()
 }
 
-// throttledLister is the lister of one traversal or set query. Once the query has proved to be
+// throttledLister is the lister of one traversal or set query. Once the query turns out to be
 // expensive, each round of reads waits for a slot. The slot is kept until the next round, so that
 // it also covers the processing of the results. The query must call yield when it ends.
 type throttledLister struct {

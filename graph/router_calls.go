@@ -8,7 +8,7 @@ import (
 )
 
 // Mutate is Graph.Mutate over the cluster. A mutation whose shard finds no leader
-// in time is Failed, one on a connection that is cut Unknown.
+// in time has the outcome Failed. If its connection breaks, the outcome is Unknown.
 func (r *Router) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
 	g := r.cfg.Local
 	s := g.Schema()

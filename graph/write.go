@@ -206,7 +206,7 @@ func (w *write) awaitInverses(ctx context.Context) {
 			err := w.g.awaitStream(ctx, k[0], k[1], pos, routing[k[0]])
 			if errors.Is(err, errRerouted) {
 				if n := w.reroute(k, pos, next); nextRouting[k[0]] == 0 {
-					nextRouting[k[0]] = n // The first is the oldest.
+					nextRouting[k[0]] = n // Keep the oldest routing seen in this round.
 				}
 			} else if err != nil {
 				w.late(k, err)

@@ -41,7 +41,7 @@ type DiskGuard struct {
 // must fit into half the reserve.
 const diskInterval = time.Second
 
-// diskHysteresis divides the reserve to give the extra space needed to leave a level.
+// A disk returns to a better level only with reserve/diskHysteresis bytes to spare.
 const diskHysteresis = 16
 
 // NewDiskGuard watches the file system of path until Close. A reserve of 0 admits

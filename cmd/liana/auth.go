@@ -81,7 +81,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 	return cmd
 }
 
-// keyOutcomeUnknown takes the id of the key.
+// keyOutcomeUnknown is printed if CreateKey may have succeeded. Its argument is the key id.
 const keyOutcomeUnknown = `key %s may be active. Keep the printed key; do not overwrite its file. To check, run:
   liana auth list --key-file FILE
 with an admin key in FILE (the printed key, if it is the first). If the id is listed, the key

@@ -48,7 +48,7 @@ const (
 	lookPause = 500 * time.Millisecond
 )
 
-// comparedType is an edge type that is compared.
+// comparedType is an edge type to verify, with its mapping from the source.
 type comparedType struct {
 	*mapping
 	symmetric bool

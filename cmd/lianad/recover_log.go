@@ -54,7 +54,7 @@ interrupted, run it again.`,
 const restoreRemedy = "start a new cluster with empty data directories and run `liana restore` with the latest backup"
 
 // withRemedy adds the recovery steps to an error that reports a corrupt store. Corruption within
-// a single shard does not come here. last is the last known map.
+// a single shard is handled elsewhere. last is the last known cluster map.
 func withRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err

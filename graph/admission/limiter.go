@@ -182,7 +182,8 @@ func (l *Limiter) adapt(p *Permit, now time.Time) {
 	target := min(max(p.deadline.Sub(p.admitted)/2, minTarget), maxTarget)
 	switch load := float64(took) / float64(target); {
 	case load > 1:
-		// Scaling the limit at admission makes one stall count once, however many requests it hit.
+		// The new limit derives from the one in effect when p was admitted, so a stall lowers it
+		// only once, however many requests it delayed.
 		l.limit = max(min(l.limit, p.limit/min(load, 4)), minLimit)
 		l.lastSlow = now
 	case l.queued > 0 && !p.admitted.Before(l.lastSlow) && now.Before(p.deadline):

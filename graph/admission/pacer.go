@@ -13,7 +13,7 @@ const (
 	rejectedBytesPerSecond = 512 << 10
 	// requestOverhead is the fixed cost of a request, expressed in bytes.
 	requestOverhead = 512
-	// rejectionBurst is for how long unused budget accumulates.
+	// rejectionBurst is how long unused budget accumulates.
 	rejectionBurst    = 2 * time.Second
 	maxRejectionDelay = 4 * time.Second
 	// maxDelayed bounds the goroutines that wait in a Pacer.

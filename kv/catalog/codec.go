@@ -129,7 +129,7 @@ func (e *encoder) shard(s *Shard) {
 	}
 }
 
-// What a shard has beside its copies. Only nodes of SplitLevel read splits and generations.
+// These flags mark the optional parts of an encoded shard. Splits and generations need SplitLevel.
 const (
 	shardMoves    = 1
 	shardSplits   = 2

@@ -29,7 +29,7 @@
 //	         | bytes peer address | bytes gRPC address | bytes zone
 //	shard    uvarint shard | uvarint changed | uvarint first slot | uvarint last slot
 //	         | uvarint n | n × replica | [1] sum of: 1 a move, 2 a split, 4 a generation,
-//	         8 a move with a next node; these
+//	         8 a move with a next node | the flagged parts
 //	replica  id | number
 //	move     optional from | optional to | number | id of the next node, if flagged
 //	replication uvarint, plus 8 while the cluster is bootstrapping

@@ -58,7 +58,7 @@ func TruncateWAL(e *CorruptWALError) error {
 	return writeSyncMarks(vfs.Default, dir, marks)
 }
 
-// verify checks the two files in which Pebble takes an unreadable record for a torn write: the
+// verify checks the two files in which Pebble treats an unreadable record as a torn write: the
 // MANIFEST and the newest WAL. It returns the marks that remain valid once Pebble opens dir.
 func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, error) {
 	if _, err := fs.Stat(dir); errors.Is(err, os.ErrNotExist) {
@@ -140,7 +140,7 @@ func verifyRecords(fs vfs.FS, path string, mark syncMark, log *slog.Logger) (val
 	valid, err = scanRecords(record.NewReader, f, mark.FileNumber)
 	switch {
 	case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
-		return valid, false, nil // Pebble's own sync offsets prove corruption
+		return valid, false, nil // Pebble's own sync offsets show corruption
 	case errors.Is(err, io.EOF):
 		return valid, intact, nil
 	case !errors.Is(err, record.ErrUnexpectedEOF):

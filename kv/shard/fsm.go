@@ -124,7 +124,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 			continue
 		}
 		members = members || log.Type == raft.LogConfiguration
-		s.applying.begin() // A long batch that makes progress does not hang.
+		s.applying.begin() // A long batch that makes progress must not count as stalled.
 		responses[i], err = s.applyLog(log)
 		if err != nil {
 			return fmt.Errorf("shard %d: entry %d: %w", s.shard, log.Index, err)

@@ -136,7 +136,7 @@ func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, e
 	return p, nil
 }
 
-// congested requires q.mu.
+// congested reports whether the queue is both long and slow. The caller must hold q.mu.
 func (q *queue) congested(now time.Time) bool {
 	return q.waitingBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }

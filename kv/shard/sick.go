@@ -19,7 +19,7 @@ const (
 	// makes the disk sick. It is less than the time after which its own shard fails: the
 	// others have given way by then.
 	stallPart = 2
-	// applyTimes is how many times StoreTimeout applying one entry may take. Applying is mostly CPU
+	// applyTimes * StoreTimeout is the time limit for applying one entry. Applying is mostly CPU
 	// work, so its duration says little about the disk. The bound only catches a read that hangs.
 	applyTimes = 3
 	// slowPart is the part of it that storing entries takes on a slow disk, if it does so
@@ -82,7 +82,7 @@ func (d *disk) begin(w *work) (began int64) {
 
 func (d *disk) end(w *work) { w.began.Store(0) }
 
-// callTimer tells a disk when calls of one kind begin and end. The zero value does nothing.
+// callTimer times one kind of call for disk stall detection. The zero value does nothing.
 type callTimer struct {
 	disk *disk
 	work *work

@@ -121,10 +121,10 @@ func wanted(s *catalog.Shard) []string {
 	return out
 }
 
-// deliverTime is how long a node is waited for before others are asked who leads: a node may respond to
-// liveness probes and yet be stuck on its disk, while its shards have other leaders.
-// Where none of them knows better it is slow and no more, and gets slowTime: what is given up loses
-// its place in the queue. To be asked again does a delivery no harm.
+// deliverTime is how long a delivery waits for a node before it queries other nodes for the leader.
+// A node can respond to liveness probes while its disk is stalled and its shards have new leaders.
+// If no other leader is known, the delivery waits for slowTime, because a retry would lose its
+// place in the queue. Deliveries are idempotent.
 const (
 	deliverTime = 3 * time.Second
 	slowTime    = time.Minute
@@ -211,7 +211,7 @@ type Local struct {
 	Health  func() health.Node
 }
 
-// Start begins to follow the map and to do what it wants of this node.
+// Start begins to watch the cluster map and to reconcile this node with it.
 func (m *Member) Start(shards Shards, local Local) {
 	m.replicas.shards, m.local = shards, local
 	ctx, cancel := context.WithCancel(context.Background())

@@ -32,7 +32,7 @@ const (
 	minRestoreReserve = 16 << 20
 	// maxSlotBytes keeps the sums from overflowing.
 	maxSlotBytes = 1 << 48
-	// spaceAttempts is how often a node is polled before it counts as unreachable.
+	// spaceAttempts is how many times a node is polled before it counts as unreachable.
 	spaceAttempts = 3
 )
 

@@ -108,7 +108,7 @@ func (p *planner) oneSlot(from int) bool {
 	return true
 }
 
-// oneVertexKey reports whether the edits from there on all belong to one key that names a vertex,
+// oneVertexKey reports whether p.b.edits[from:] all belong to one key that names a vertex,
 // and store values in either its number or its hash. The two are in different slots, but
 // commands such as DEL and TTL address both and must remain usable in a transaction.
 func (p *planner) oneVertexKey(from int) bool {
