@@ -85,8 +85,10 @@ type owner struct {
 var owners = []owner{
 	{"github.com/cockroachdb/pebble/v2", []string{"kv/pebblekv"}, nil},
 	{"github.com/hashicorp/raft", []string{"kv/shard"}, nil},
+	{"github.com/hashicorp/raft-boltdb/v2", []string{"kv/shard"}, nil},
 	{"github.com/hashicorp/go-hclog", []string{"kv/shard"}, nil},
 	{"github.com/hashicorp/go-metrics", []string{"kv/shard"}, nil},
+	{"go.etcd.io/bbolt", []string{"kv/shard"}, nil},
 	{"github.com/klauspost/compress", []string{"kv/backup"}, nil},
 	{"github.com/redis/go-redis/v9", []string{"cache/rediscache", "server/sink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, nil},
 	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/sqltable"}, []string{"cmd/liana"}},

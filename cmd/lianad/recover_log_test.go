@@ -23,7 +23,11 @@ func corruptNewest(t *testing.T, dir, pattern string, beforeEnd int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b[len(bytes.TrimRight(b, "\x00"))-beforeEnd] ^= 0xff
+	end := len(bytes.TrimRight(b, "\x00"))
+	if pattern == "raft.db" {
+		end = 80 // of the first meta page; the last page of a bolt file may be unused
+	}
+	b[end-beforeEnd] ^= 0xff
 	if err := os.WriteFile(name, b, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,6 @@
 // Package shard replicates one state machine: a shard is one Raft group whose
-// state lies in a kv.Store. It is the only importer of hashicorp/raft.
+// state lies in a kv.Store. It is the only importer of hashicorp/raft and
+// raft-boltdb.
 //
 // # The way of a command
 //
@@ -46,6 +47,8 @@
 //	                                              | uvarint n | [n] extensions | data
 //
 // # The stable store
+//
+// The bolt file holds one record:
 //
 //	"LIANARFT" | [1] version 1 | sorted (uvarint n | [n] key | uvarint n | [n] value) | [4] CRC-32C
 //

@@ -8,11 +8,11 @@ import (
 	"hash/crc32"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -23,55 +23,41 @@ var errStableKeyNotFound = errors.New("not found")
 const (
 	stableHeader   = "LIANARFT\x01" // magic and format version
 	currentTermKey = "CurrentTerm"  // as Raft calls it
-	// boltMagic is found at boltMagicOffset in the file of an earlier version.
-	boltMagic, boltMagicOffset = "\xed\xda\x0c\xed", 16
 )
 
 // stableStore is the raft.StableStore of a node. It keeps the terms and votes of all replicas
-// in one small checksummed file, which every write replaces atomically.
+// in one checksummed record of a bolt file, because bbolt does not checksum its data pages.
 type stableStore struct {
-	path string
-	dir  *os.File // locked while the store is open
+	bolt *raftboltdb.BoltStore
 
 	saveMu sync.Mutex // acquired before mu
 	saved  uint64     // version that is on disk
-	closed bool
 
 	mu      sync.Mutex
 	values  map[string]string
 	version uint64
 }
 
-// openStable opens the store at path. A missing file is an empty store.
+// openStable opens the store at path. A missing file is an empty store. It copies the verified
+// record to a new file, so that corruption elsewhere in the old one cannot break a later write.
 func openStable(path string) (*stableStore, error) {
-	s, err := newStable(path)
+	values := map[string]string{}
+	if err := readStable(path, values); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	bolt, err := createBolt(path, encodeStable(values))
 	if err != nil {
 		return nil, err
 	}
-	if err := readStable(path, s.values); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
-}
-
-// newStable returns an empty store whose first write replaces the file at path.
-func newStable(path string) (*stableStore, error) {
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return nil, err
-	}
-	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, errors.Join(fmt.Errorf("%s: %w", path, kv.ErrLocked), dir.Close())
-	} // Other errors are from file systems that cannot lock a directory.
-	return &stableStore{path: path, dir: dir, values: map[string]string{}}, nil
+	return &stableStore{bolt: bolt, values: values}, nil
 }
 
 func readStable(path string, into map[string]string) error {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return err
+	b, err := readBolt(path)
+	if err == nil {
+		err = decodeStable(b, into)
 	}
-	if err := decodeStable(b, into); err != nil {
+	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
@@ -92,9 +78,6 @@ func encodeStable(values map[string]string) []byte {
 func decodeStable(b []byte, into map[string]string) error {
 	end := len(b) - crc32.Size
 	if end < len(stableHeader) || stableChecksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
-		if bytes.HasPrefix(b[min(len(b), boltMagicOffset):], []byte(boltMagic)) {
-			return errors.New("an earlier version wrote this data directory; back it up with that version and restore it with this one")
-		}
 		return kv.Corruptionf("%w: checksum mismatch", ErrStableCorrupt)
 	}
 	rest, ok := bytes.CutPrefix(b[:end], []byte(stableHeader))
@@ -136,35 +119,17 @@ func (s *stableStore) Set(key, value []byte) error {
 
 	s.saveMu.Lock()
 	defer s.saveMu.Unlock()
-	switch {
-	case s.closed:
-		return kv.ErrClosed
-	case s.saved >= version:
+	if s.saved >= version {
 		return nil
 	}
 	s.mu.Lock()
 	content, version := encodeStable(s.values), s.version
 	s.mu.Unlock()
-	if err := s.replaceFile(content); err != nil {
+	if err := s.bolt.Set([]byte(stableRecordKey), content); err != nil {
 		return err
 	}
 	s.saved = version
 	return nil
-}
-
-func (s *stableStore) replaceFile(content []byte) error {
-	f, err := os.OpenFile(s.path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), s.path); err != nil {
-		return err
-	}
-	return s.dir.Sync()
 }
 
 // GetUint64 returns a value stored with SetUint64.
@@ -192,14 +157,7 @@ func (s *stableStore) dropReplica(replica string) {
 }
 
 // Close releases the store.
-func (s *stableStore) Close() error {
-	s.saveMu.Lock()
-	defer s.saveMu.Unlock()
-	s.closed = true
-	// A child process that is being started shares the lock until it calls exec.
-	_ = syscall.Flock(int(s.dir.Fd()), syscall.LOCK_UN)
-	return s.dir.Close()
-}
+func (s *stableStore) Close() error { return s.bolt.Close() }
 
 // VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
 func VerifyStable(path string) error { return readStable(path, map[string]string{}) }
@@ -211,9 +169,9 @@ func ResetStable(path string, state kv.Reader) error {
 	if err != nil {
 		return fmt.Errorf("state store: stamp: %w", err)
 	}
-	s, err := newStable(path)
+	bolt, err := createBolt(path, encodeStable(map[string]string{stableStampKey: string(stamp)}))
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.Set([]byte(stableStampKey), stamp), s.Close())
+	return bolt.Close()
 }

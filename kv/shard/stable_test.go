@@ -4,34 +4,35 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
 	"testing"
-
-	"github.com/lianadb/liana/kv"
 )
 
-func TestEveryCorruptByteOfTheStableStoreIsDetected(t *testing.T) {
+// A corrupt or truncated file must either be rejected or still yield the latest terms and votes.
+func TestCorruptStableStoreIsNeverMisread(t *testing.T) {
 	r := memRig(t, nil).start(1)
 	r.close()
+	want := map[string]string{}
 	good, err := os.ReadFile(r.stable)
-	if err != nil {
+	if err := errors.Join(err, readStable(r.stable, want)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range good {
+		if len(bytes.Trim(good[max(0, i-8):i+1], "\x00")) == 0 {
+			continue // unused space
+		}
 		flipped := bytes.Clone(good)
 		flipped[i] ^= 1
 		for _, content := range [][]byte{flipped, good[:i]} {
-			if err := os.WriteFile(r.stable, content, 0o600); err != nil {
+			if err := errors.Join(os.Remove(r.stable), os.WriteFile(r.stable, content, 0o600)); err != nil {
 				t.Fatal(err)
 			}
-			n, err := OpenNode(r.config())
-			if err == nil {
-				n.Close()
-			}
-			if !errors.Is(err, kv.ErrCorruption) {
-				t.Fatalf("offset %d, %d of %d bytes: got %v, want corruption", i, len(content), len(good), err)
+			got := map[string]string{}
+			if err := readStable(r.stable, got); !errors.Is(err, ErrStableCorrupt) && (err != nil || !maps.Equal(got, want)) {
+				t.Fatalf("offset %d, %d of %d bytes: got %q, %v, want corruption or %q", i, len(content), len(good), got, err, want)
 			}
 		}
 	}
@@ -47,7 +48,9 @@ func TestStableStoreSavesEachConcurrentWriteBeforeItReturns(t *testing.T) {
 	for i := range 32 {
 		wg.Go(func() {
 			key, saved := fmt.Sprint(i), map[string]string{}
-			if err := errors.Join(s.Set([]byte(key), []byte("v")), readStable(s.path, saved)); err != nil || saved[key] != "v" {
+			setErr := s.Set([]byte(key), []byte("v"))
+			record, err := s.bolt.Get([]byte(stableRecordKey))
+			if err := errors.Join(setErr, err, decodeStable(record, saved)); err != nil || saved[key] != "v" {
 				t.Errorf("key %s: got %q, %v", key, saved[key], err)
 			}
 		})
