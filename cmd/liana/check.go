@@ -149,7 +149,7 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 			verdict += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%d items were not verified: they are undelivered, end on another node, or kept changing\n", n)
+			fmt.Fprintf(w, "%d items were not verified: they are still queued, kept changing, or have their inverse on another node\n", n)
 		}
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})

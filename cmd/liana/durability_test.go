@@ -18,15 +18,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // TestRatingsSurviveRestoreAndCrashes takes MovieTweetings, or generated data of the same shape,
 // through import, backup, restore, further writes and kill -9 on three nodes. It then compares every
 // count and every list, in both directions and on every node, with a model.
 func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a cluster and imports 100,000 edges")
-	}
+	testenv.Integration(t)
 	file := ratingsFile()
 	if file == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")

@@ -5,12 +5,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a cluster")
-	}
+	testenv.Integration(t)
 	nodes := startThreeNodes(t)
 	first, small := nodes[0], nodes[2]
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // allOptionsSchema uses every option that a schema has.
@@ -28,9 +30,7 @@ edges:
 
 func startWithAllOptions(t *testing.T) *realServer {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts a server process")
-	}
+	testenv.Integration(t)
 	return startReal(t, "--schema", write(t, allOptionsSchema))
 }
 

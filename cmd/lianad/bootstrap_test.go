@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // wantBootstrapping verifies that a node is not ready and rejects data writes.
@@ -32,9 +33,7 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 }
 
 func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a cluster")
-	}
+	testenv.Integration(t)
 	board, err := newSwitchboard()
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // simulateDisk is the environment variable that makes a process under test use simulatedDiskFree.
@@ -98,9 +99,7 @@ func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 }
 
 func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for several rounds of background compaction")
-	}
+	testenv.Integration(t)
 	t.Parallel()
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
@@ -129,9 +128,7 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 }
 
 func TestTablesShrinkAfterABulkDelete(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a background compaction")
-	}
+	testenv.Integration(t)
 	t.Parallel()
 	const batches, changeLog = 75, 1 << 20
 	dir := filepath.Join(t.TempDir(), "data")
@@ -157,9 +154,7 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 }
 
 func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a cluster")
-	}
+	testenv.Integration(t)
 	t.Setenv(simulateDisk, "1")
 	f := newTrio(t)
 	low := f.leaderOfMost()

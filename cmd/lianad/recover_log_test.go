@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // corruptNewest flips a byte near the end of the data in the newest file that matches pattern.
@@ -109,9 +110,7 @@ func TestInterruptedLogRecoveryMustBeFinished(t *testing.T) {
 
 // The corrupt node and a node that missed the writes are a majority. They must not elect a leader.
 func TestClusterNodeWithCorruptLogDoesNotVoteAndIsRebuilt(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a cluster")
-	}
+	testenv.Integration(t)
 	const likes = 40
 	f := newTrio(t)
 	corrupt, intact, behind, id := f.places[0], f.places[1], f.places[2], f.id(0)

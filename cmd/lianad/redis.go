@@ -102,7 +102,7 @@ func (c redisConfig) validate() error {
 	}
 	// The list is checked before it is split, because a password can contain commas and spaces.
 	if strings.ContainsAny(c.Addrs, "@=") {
-		return errors.New("redis.addrs: want host:port; a user is named by redis.username, a password is in the file of redis.password_file or in " + redisPasswordEnv)
+		return errors.New("redis.addrs: want host:port; set the user with redis.username and the password with redis.password_file or " + redisPasswordEnv)
 	}
 	var errs []error
 	for _, addr := range c.addrs() {

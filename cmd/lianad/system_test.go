@@ -17,15 +17,15 @@ import (
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // TestWholeSystem runs random combinations of client operations, admin operations and faults
 // against real processes, and compares every response and every replica with a model.
 // docs/development.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts clusters of processes and Redis")
-	}
+	testenv.Integration(t)
 	cli := filepath.Join(t.TempDir(), "liana")
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", cli, "../liana")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -75,7 +75,7 @@ func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplica
 			need := copies*(rows+min(rows, copyOverhead)) + max(report.GetDiskReserveBytes(), minRestoreReserve)
 			if free := report.GetDiskFreeBytes(); free < need {
 				problems = append(problems, fmt.Sprintf("node %s has %d MiB of free disk space and needs %d MiB including "+
-					"disk.reserve_bytes: free space or enlarge its disk", node.ID, free>>20, need>>20+1))
+					"disk.reserve_bytes: free up space or enlarge its disk", node.ID, free>>20, need>>20+1))
 			}
 		}
 	}
@@ -89,7 +89,7 @@ func restoredBytes(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (byt
 		s := &mp.Shards[i]
 		// A shard that lacks replicas may get one on any storage node.
 		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active
-		if candidate || s.On(node.ID) >= 0 || s.Moving != nil && s.Moving.To == node.ID {
+		if candidate || s.On(node.ID) >= 0 || s.Moving.Adds(node.ID) {
 			affected = true
 			for _, n := range slotBytes[s.First : s.Last+1] {
 				bytes += n
