@@ -20,7 +20,7 @@ import (
 // that splits (RULES D2, F2).
 type Splitter interface {
 	Machine
-	// AfterEntry is called after each entry: what it asks of the shard.
+	// AfterEntry is called once after each Apply. It returns what that entry requires of the shard.
 	AfterEntry() Due
 	// Splits reports whether a command may split the shard where it is applied.
 	Splits(command []byte) bool

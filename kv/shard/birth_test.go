@@ -573,3 +573,30 @@ func TestABirthLeavesAReplicaThatWasMadeMeanwhile(t *testing.T) {
 		}
 	}
 }
+
+// A membership change that directly follows a split must not create the child a second time. That
+// would overwrite the child's applied index and members with those of its parent.
+func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
+	n := newNursery(t, 1, 1)
+	n.ask(1, "split")
+	n.ask(theChild, "a")
+	n.joinParent(n.rigs[1])
+	at, err := readPosition(n.rigs[0].state.Get, theChild)
+	n.must(err)
+	if c, err := decodeConfiguration(at.configuration); err != nil || len(c.Servers) != 1 {
+		t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)
+	}
+}
+
+// Offline recovery does not replay the parent's log, so it must find a running child on disk.
+func TestStartedChildIsDurable(t *testing.T) {
+	n := newNursery(t, 1, 1)
+	n.ask(1, "split")
+	n.ask(theChild, "a")
+	state, err := pebblekv.Open("state", pebblekv.Options{FS: n.disks[0].state.PowerLoss(1, 0).FS()})
+	n.must(err)
+	defer state.Close()
+	if _, err := state.Get(nil, stateRowKey(stateReplica, theChild)); err != nil {
+		t.Errorf("the child's replica row after a power loss: %v", err)
+	}
+}

@@ -131,6 +131,9 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		}
 		s.pending++
 		s.entries.Add(1)
+		if log.Type != raft.LogCommand {
+			continue // The machine did not see this entry and would repeat its last request.
+		}
 		if err := s.due(); err != nil {
 			return err
 		}

@@ -113,6 +113,13 @@ func (s *Shard) open(cfg ShardConfig) error {
 	if err := checkLog(s.id, s.log, row.form, s.fsm.applied, s.fsm.installedAt); err != nil {
 		return err
 	}
+	if s.fsm.installedAt != (installedRow{}) {
+		// A split creates a replica in an unsynced batch. Offline recovery does not replay the
+		// parent's log, so that batch must be durable before the replica acknowledges anything.
+		if err := setSync(s.node.cfg.State, stateRowKey(stateReplica, s.id), row.encode()); err != nil {
+			return fmt.Errorf("shard %d: replica row: %w", s.id, err)
+		}
+	}
 	return s.start(row)
 }
 
