@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -117,7 +118,11 @@ func (o *cacheOracle) torment(rng *rand.Rand, length time.Duration, groups [][]r
 		}
 	}
 	struck := map[string]int{}
-	for n, end := 0, time.Now().Add(length); time.Now().Before(end) && o.running(); n++ {
+	// On a slow machine the time can run out before any fault has made a Redis request fail.
+	sawFailure := func() bool {
+		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.figure("redis", "misses_total", "failed") > 0 })
+	}
+	for n, end := 0, time.Now().Add(length); (time.Now().Before(end) || n < len(all) && !sawFailure()) && o.running(); n++ {
 		one := all[n%len(all)]
 		if n >= len(all) {
 			one = all[rng.Intn(len(all))]
