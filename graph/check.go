@@ -47,7 +47,13 @@ const maxFindings = 1000
 // wrong is looked at again until it stands still. What lies on other nodes is
 // not looked at. A stuck outbox is a fault.
 func (g *Graph) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
-	return newChecker(g, progress).run(ctx)
+	c := newChecker(g, progress)
+	report, err := c.run(ctx)
+	if len(c.members) == 0 {
+		// A node without replicas verifies nothing, so every shard counts as skipped.
+		report.Skipped += uint64(max(1, g.cfg.Shards))
+	}
+	return report, err
 }
 
 // CheckStore checks the shards in a store that no server has open. What is

@@ -45,7 +45,11 @@ again: the fact of an edge wins over its other end, replicas that most agree on 
 others, and sums are corrected. The same runs by itself now and then (cluster.scrub_every).
 
 An outbox that delivers nothing for 10 seconds is a fault. If no fault is found but some
-items could not be verified, the result is "incomplete".
+items could not be verified, the result is "incomplete". So is a check without --cluster of
+a node that has no replicas.
+
+With --data-dir, the exit code is 2 if the Raft log or raft.db is corrupt, or if writes are
+only in the Raft log, as after a crash. Start the node to apply those writes.
 
 Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not check.`,
 		Example: `  liana check
@@ -149,7 +153,7 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 			verdict += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%d items were not verified: they are still queued, kept changing, or have their inverse on another node\n", n)
+			fmt.Fprintf(w, "%d items were not verified: they are still queued, kept changing, or are stored in whole or in part on another node\n", n)
 		}
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})

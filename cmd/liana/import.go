@@ -144,6 +144,7 @@ func (c *cli) runImport(cmd *cobra.Command, flags *importFlags, job *importJob, 
 	l := &loader{client: client, wait: wait, inFlight: flags.inFlight, timeout: c.timeout,
 		stall: c.stallLimit(cmd, loadStall), retryFor: defaultRetryFor, renew: flags.duplicates == "last", counters: job.counters,
 		source: throttle(source, flags.rate), settled: run.settled}
+	l.onRetry = retryNotice(cmd.ErrOrStderr(), l.retryFor)
 	err = l.run(ctx)
 	if err == nil {
 		err = run.stillThere(ctx, l)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -88,6 +89,8 @@ type loader struct {
 	stall    time.Duration // of the stream
 	// How long the server may fail without a batch getting through.
 	retryFor time.Duration
+	// onRetry, if non-nil, is called with the cause before each retry.
+	onRetry func(error)
 	// Edges that are there already get the time and the properties of the row.
 	renew bool
 	// Where the source has counters.
@@ -144,7 +147,18 @@ func (l *loader) sleep(ctx context.Context, pause time.Duration, cause error) er
 	if time.Since(l.progressed) > l.retryFor {
 		return annotate(cause, fmt.Sprintf("given up after %s of attempts", l.retryFor))
 	}
+	if l.onRetry != nil {
+		l.onRetry(cause)
+	}
 	return wait(ctx, pause)
+}
+
+// retryNotice returns a function that prints the cause of the first retry to w.
+func retryNotice(w io.Writer, limit time.Duration) func(error) {
+	var once sync.Once
+	return func(cause error) {
+		once.Do(func() { fmt.Fprintf(w, "retrying for up to %s: %s\n", limit, status.Convert(cause).Message()) })
+	}
 }
 
 // wait lets some time pass.

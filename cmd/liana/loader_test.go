@@ -73,6 +73,21 @@ func TestLoadGoesOnAfterTheServerWasAway(t *testing.T) {
 	}
 }
 
+func TestImportReportsRetryReasonOnce(t *testing.T) {
+	f, addr := startFake(t)
+	var failures atomic.Int32
+	f.fault(func(int) error {
+		if failures.Add(1) <= 2 {
+			return status.Error(codes.Unavailable, "bootstrapping")
+		}
+		return nil
+	})
+	r := liana(importArgs(addr, write(t, bigFile(10)))...)
+	if r.code != 0 || strings.Count(r.stderr, "bootstrapping") != 1 {
+		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	}
+}
+
 func TestLoadNoticesASilentServer(t *testing.T) {
 	f, addr := startFake(t)
 	var stalled atomic.Bool

@@ -232,8 +232,9 @@ func TestCheckOfADataDirectory(t *testing.T) {
 	}
 	offline(s.dir).expect(t, exitNotChecked, "another process")
 	s.kill()
-	if r := offline(s.dir); r.code != 0 || !strings.Contains(r.stdout, "clean") {
-		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
+	if r := offline(s.dir); !strings.Contains(r.stdout, " 2 edges: clean") {
+		// Whether the state store has the writes at the time of the kill depends on timing.
+		r.expect(t, exitNotChecked, "only in the Raft log")
 	}
 	offline(filepath.Join(s.dir, "nothing")).expect(t, exitNotChecked)
 	s.start()

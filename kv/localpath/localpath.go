@@ -10,9 +10,16 @@ import (
 // cleaning in scripts turns "s3://" into "s3:/". A single letter is a Windows drive.
 var urlPrefix = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):/`)
 
-// Check returns an error if path looks like a URL. The error begins with name, the argument or
-// setting that holds the path. It shows only the scheme, because a URL can contain credentials.
+// scpPrefix matches the user@host: prefix that scp and rsync accept.
+var scpPrefix = regexp.MustCompile(`^[^/@]+@[^/:]+:`)
+
+// Check returns an error if path looks like a URL or like user@host:path. The error begins with
+// name, the argument or setting that holds the path. It shows at most the scheme, because a URL
+// can contain credentials.
 func Check(name, path string) error {
+	if scpPrefix.MatchString(path) {
+		return fmt.Errorf("%s: user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)
+	}
 	match := urlPrefix.FindStringSubmatch(path)
 	if match == nil {
 		return nil
