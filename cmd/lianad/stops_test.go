@@ -16,9 +16,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/graph"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/peer"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
 // swinger adds and deletes edges of its own, whose ends lie in different shards. After
@@ -202,18 +204,19 @@ func TestANodeThatStopsHandsOverBeforeItHangsUp(t *testing.T) {
 	for try := 1; ; try++ {
 		at := f.leaderOfMost()
 		id, p := f.id(at), f.places[at]
-		c, err := peer.DialClient(p.peer, nil, nil)
+		c, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A call that lasts longer than the port waits for it.
-		wait := func(d time.Duration) error {
-			_, err := c.ChangeRows(testCtx(t), graph.ChangesWant{Past: graph.ChangesNow - 1, Wait: d})
-			return err
+		// A call whose request is never sent lasts until the port closes its connections.
+		stream, err := c.NewStream(testCtx(t), &grpc.StreamDesc{ClientStreams: true}, peerv1.Cluster_GetReplicas_FullMethodName)
+		if err != nil {
+			t.Fatal(err)
 		}
-		_ = wait(0) // connects
+		// Any response to a later call shows that the node has received the first one.
+		_, _ = peerv1.NewClusterClient(c).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
 		ended := make(chan error, 1)
-		go func() { ended <- wait(10 * time.Second) }()
+		go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
 		d := p.down()
 		d.signal(syscall.SIGTERM)
 		f.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
@@ -221,7 +224,7 @@ func TestANodeThatStopsHandsOverBeforeItHangsUp(t *testing.T) {
 		})
 		late := len(ended) > 0
 		d.wantEnd(exitOK)
-		<-ended
+		t.Logf("the long call ended with: %v", <-ended)
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
