@@ -15,7 +15,8 @@ LDFLAGS := -X main.version=$(VERSION)
 # Everything but the race detector compiles in one way, so that the binaries, the
 # linters and the tests that build a server share what the build cache holds.
 PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
-RACE  := CGO_ENABLED=1
+# By default, the race detector delays the exit of every process by one second.
+RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 
 # Folders with Go code, in the order of the layers: what the rest stands on is
 # tested first, but for cmd/lianad: its tests wait on real processes and take about
@@ -90,12 +91,21 @@ clean: ## Remove what was built and measured (never a data directory)
 
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(PLAIN) go test -short -vet=off $(TEST_FLAGS) ./...
+	$(PLAIN) go test -short -vet=off -p 3 $(TEST_FLAGS) ./...
 
 .PHONY: test-integration
-test-integration: ## Run all tests with the race detector, real servers and a browser (TEST_FLAGS)
+test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
 	@.ci/deps
-	$(RACE) go test -race -vet=off -p 2 -timeout 25m $(TEST_FLAGS) $(TEST_PKGS)
+	@$(MAKE) --no-print-directory -k -j 2 test-race test-system
+
+.PHONY: test-race
+test-race:
+	$(RACE) go test -race -vet=off -p 2 -timeout 30m -skip '^TestWholeSystem$$' $(TEST_FLAGS) $(TEST_PKGS)
+
+# This test mostly waits for faults to end, so it runs concurrently with the others.
+.PHONY: test-system
+test-system: ## Run the whole-system test (LIANA_SEED, LIANA_SOAK)
+	$(PLAIN) go test -vet=off -count 1 -timeout 3h -run '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad
 
 .PHONY: test-long
 test-long: build ## Run the long tests, then each fuzz target for FUZZTIME
