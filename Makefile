@@ -25,6 +25,9 @@ LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs -name node_modules -prune -o -name '*.go' -print)
 TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 
+# These black-box tests take minutes with the race detector, so only test-long enables it for them.
+SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete)$$
+
 # What `make dist` builds for, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 
@@ -100,12 +103,11 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race
 test-race:
-	$(RACE) go test -race -vet=off -p 2 -timeout 30m -skip '^TestWholeSystem$$' $(TEST_FLAGS) $(TEST_PKGS)
+	$(RACE) go test -race -vet=off -p 2 -timeout 30m -skip '$(SYSTEM_TESTS)' $(TEST_FLAGS) $(TEST_PKGS)
 
-# This test mostly waits for faults to end, so it runs concurrently with the others.
 .PHONY: test-system
-test-system: ## Run the whole-system test (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) go test -vet=off -count 1 -timeout 3h -run '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad
+test-system: ## Run the whole-system test and the other long black-box tests (LIANA_SEED, LIANA_SOAK)
+	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad ./cmd/liana
 
 .PHONY: test-long
 test-long: build ## Run the long tests, then each fuzz target for FUZZTIME
