@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // sweepLimit bounds what one expire command removes.
@@ -106,9 +107,9 @@ func (m *Machine) applyIncrement(body []byte) (*incrementResult, error) {
 type setResult struct{ outcome counter.Outcome }
 
 func (m *Machine) applySetCounter(body []byte) (setResult, error) {
-	d := decoder{b: body}
-	c, value, expireAt := d.counter(), d.varint(), d.varint()
-	if err := d.done(); err != nil {
+	d := wire.Decoder{Rest: body}
+	c, value, expireAt := decodeCounterRef(&d), d.Varint(), d.Varint()
+	if err := d.Finish(); err != nil {
 		return setResult{}, err
 	}
 	bounds, known := m.metricBounds(&c)
@@ -128,9 +129,9 @@ func (m *Machine) applySetCounter(body []byte) (setResult, error) {
 type removeResult struct{ existed, refused bool }
 
 func (m *Machine) applyRemoveCounter(body []byte) (removeResult, error) {
-	d := decoder{b: body}
-	c := d.counter()
-	if err := d.done(); err != nil {
+	d := wire.Decoder{Rest: body}
+	c := decodeCounterRef(&d)
+	if err := d.Finish(); err != nil {
 		return removeResult{}, err
 	}
 	if _, known := m.metricBounds(&c); !known || !m.owns(c.Slot()) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // mutateResult answers a mutate command. waits holds, for each shard that keeps an
@@ -50,12 +51,12 @@ func (d *EdgeTypeDef) inverse(dst uint64) ListKey {
 }
 
 func (m *Machine) applyMutate(body []byte) (*mutateResult, error) {
-	d := decoder{b: body}
-	n := d.count()
+	d := wire.Decoder{Rest: body}
+	n := d.Count()
 	res := &mutateResult{outcomes: make([]Outcome, 0, n), to: make([]uint32, n)}
-	for i := 0; i < n && d.err == nil; i++ {
-		mu := d.mutation()
-		if d.err != nil {
+	for i := 0; i < n && d.Err == nil; i++ {
+		mu := decodeMutation(&d)
+		if d.Err != nil {
 			break
 		}
 		out, err := m.mutate(&mu, res)
@@ -64,7 +65,7 @@ func (m *Machine) applyMutate(body []byte) (*mutateResult, error) {
 		}
 		res.outcomes = append(res.outcomes, out)
 	}
-	return res, d.done()
+	return res, d.Finish()
 }
 
 // mutate changes the fact and sends its inverse on its way.

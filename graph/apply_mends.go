@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Mending. What a check finds wrong is put right by commands of the logs, while writes go
@@ -47,16 +48,16 @@ func encodeTell(edges []EdgeName) []byte {
 }
 
 func decodeTell(b []byte) ([]EdgeName, error) {
-	d := decoder{b: b}
-	n := d.count()
+	d := wire.Decoder{Rest: b}
+	n := d.Count()
 	out := make([]EdgeName, 0, min(n, MaxBatch))
 	for range n {
-		out = append(out, EdgeName{Type: EdgeType(d.uint16()), Src: d.uvarint(), Dst: d.uvarint()})
-		if d.err != nil {
+		out = append(out, EdgeName{Type: EdgeType(d.Uint16()), Src: d.Uvarint(), Dst: d.Uvarint()})
+		if d.Err != nil {
 			break
 		}
 	}
-	return out, d.done()
+	return out, d.Finish()
 }
 
 func (m *Machine) applyTell(body []byte) (deliverResult, error) {
@@ -244,7 +245,7 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 // mirrors. Where other replicas have the list, this one stops, and is made anew of them. Where
 // none has, the next repair fills it from the facts, which know what is left out now.
 func (m *Machine) unlessSpared(l ListKey, err error) error {
-	if err == nil || !l.mirrors() || m.cfg.Damaged == nil || !shard.Damaged(markDamage(err)) {
+	if err == nil || !l.mirrors() || m.cfg.Damaged == nil || !shard.IsCorrupt(markDamage(err)) {
 		return err
 	}
 	if m.cfg.Damaged(markDamage(err)) {
@@ -288,7 +289,7 @@ type amendment struct {
 }
 
 func (a *amendment) encode() []byte {
-	b := appendBytes([]byte{cmdAmend}, a.name)
+	b := wire.AppendBytes([]byte{cmdAmend}, a.name)
 	b = binary.AppendVarint(appendCounter(b, &a.counter), a.delta)
 	b = binary.AppendUvarint(b, uint64(a.of))
 	for _, n := range a.lacks {
@@ -298,15 +299,15 @@ func (a *amendment) encode() []byte {
 }
 
 func decodeAmendment(b []byte) (*amendment, error) {
-	d := decoder{b: b}
-	a := &amendment{name: string(d.bytes()), counter: d.counter(), delta: d.varint(), of: EdgeType(d.uint16())}
+	d := wire.Decoder{Rest: b}
+	a := &amendment{name: string(d.Bytes()), counter: decodeCounterRef(&d), delta: d.Varint(), of: EdgeType(d.Uint16())}
 	for i := range a.lacks {
-		a.lacks[i] = d.varint()
+		a.lacks[i] = d.Varint()
 	}
-	if d.err == nil && (a.counter.Key != "" || len(a.name) > counter.MaxRequestID) {
-		d.fail("amend: a free-form counter, or a name of %d bytes", len(a.name))
+	if d.Err == nil && (a.counter.Key != "" || len(a.name) > counter.MaxRequestID) {
+		d.Failf("amend: a free-form counter, or a name of %d bytes", len(a.name))
 	}
-	return a, d.done()
+	return a, d.Finish()
 }
 
 func (m *Machine) applyAmendment(body []byte) (deliverResult, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Archive is the state that a backup holds, in a store of its own: no replicas, no log, but
@@ -147,7 +148,7 @@ func (s *settling) lead(leading bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.m != nil {
-		s.m.Lead(leading)
+		s.m.SetLeader(leading)
 	}
 }
 
@@ -163,13 +164,13 @@ func (s *settling) close() {
 func (s *settling) apply(cmd []byte) (any, error) {
 	n := s.of.begun.Add(1)
 	defer s.of.ended.Add(1)
-	res, err := s.m.Apply(shard.Entry{Index: n, Term: 1, Now: s.now, Commands: [][]byte{cmd}})
+	res, err := s.m.Apply(statemachine.Entry{Index: n, Term: 1, Now: s.now, Commands: [][]byte{cmd}})
 	if err != nil {
 		return nil, err
 	}
 	b := s.of.store.NewBatch()
 	defer b.Close()
-	if err := errors.Join(s.m.Cut(b), b.Commit(kv.NoSync)); err != nil {
+	if err := errors.Join(s.m.WriteBatch(b), b.Commit(kv.NoSync)); err != nil {
 		return nil, s.m.failed(err)
 	}
 	s.m.Publish(n)

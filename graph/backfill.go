@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A derived counter may be declared over edges that are stored already. Each shard then
@@ -94,23 +95,23 @@ func (b backfills) encode() []byte {
 }
 
 func decodeBackfills(row []byte) (backfills, error) {
-	d := decoder{b: row}
-	if v := d.byte(); v != backfillVersion && d.err == nil {
-		d.fail("backfills: version %d", v)
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != backfillVersion && d.Err == nil {
+		d.Failf("backfills: version %d", v)
 	}
 	var b backfills
-	for len(d.b) > 0 {
-		b = append(b, backfill{derivedName{VertexType(d.uint16()), Metric(d.uint16())}, d.place()})
+	for len(d.Rest) > 0 {
+		b = append(b, backfill{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodePlace(&d)})
 	}
-	return b, d.err
+	return b, d.Err
 }
 
-func (d *decoder) place() (p place) {
-	if len(d.b) < len(p) {
-		d.fail("message: cut short")
+func decodePlace(d *wire.Decoder) (p place) {
+	if len(d.Rest) < len(p) {
+		d.Failf("message: cut short")
 		return p
 	}
-	d.b = d.b[copy(p[:], d.b):]
+	d.Rest = d.Rest[copy(p[:], d.Rest):]
 	return p
 }
 
@@ -178,9 +179,9 @@ func (s backfillStep) encode() []byte {
 }
 
 func decodeBackfillStep(b []byte) (backfillStep, error) {
-	d := decoder{b: b}
-	s := backfillStep{derivedName{VertexType(d.uint16()), Metric(d.uint16())}, d.place(), d.place()}
-	return s, d.done()
+	d := wire.Decoder{Rest: b}
+	s := backfillStep{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodePlace(&d), decodePlace(&d)}
+	return s, d.Finish()
 }
 
 // applyBackfill makes a step. It does nothing where the shard is at another place: the

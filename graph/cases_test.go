@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // long makes a test as large as the case was in the field.
@@ -434,7 +434,7 @@ func TestCase7CancelledWritesLeaveBothSidesAlike(t *testing.T) {
 				case res[0].Err == nil || errors.Is(res[0].Err, ErrInverseLate):
 					acked.Store(m.Src, m.Dst)
 				case res[0].Outcome == Failed && !errors.Is(res[0].Err, context.DeadlineExceeded),
-					res[0].Outcome == Unknown && !errors.Is(res[0].Err, shard.ErrOutcomeUnknown):
+					res[0].Outcome == Unknown && !errors.Is(res[0].Err, kv.ErrOutcomeUnknown):
 					t.Error(res[0])
 				}
 			}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // ChangesWant asks for changes of a shard.
@@ -85,7 +84,7 @@ func (g *Graph) viewPast(ctx context.Context, mb *member, want ChangesWant) (*vi
 	for {
 		moved := mb.machine.moved.wait()
 		if !g.leads(want.Shard) && !g.follows(want.Shard) {
-			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.StaleReads, shard.ErrNotLeader))
+			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.StaleReads, kv.ErrNotLeader))
 		}
 		v, err := mb.settled()
 		if err != nil {

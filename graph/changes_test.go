@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // logReader is what somebody who reads the change log alone makes of it.
@@ -247,7 +247,7 @@ func TestAShardOfAnyNumberIsRefused(t *testing.T) {
 		_, ends := w.g.LookAtEnds(ctx, id, 1, nil)
 		_, point := w.g.SplitPoint(id)
 		for call, err := range map[string]error{"changes": changes, "bounds": bounds, "digest": digest, "sums": sums, "ends": ends, "split point": point} {
-			if !errors.Is(err, shard.ErrNotLeader) {
+			if !errors.Is(err, kv.ErrNotLeader) {
 				t.Errorf("%s of shard %d: %v", call, id, err)
 			}
 		}

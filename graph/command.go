@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Commands of a shard, as they lie in the log. Each begins with its kind; the
@@ -77,7 +78,7 @@ const (
 
 func encodeInit(timeline uint64, s *Schema, shards int) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{cmdInit}, timeline)
-	return binary.AppendUvarint(appendBytes(b, s.encode()), uint64(shards))
+	return binary.AppendUvarint(wire.AppendBytes(b, s.encode()), uint64(shards))
 }
 
 // decodeInit returns 0 shards where the command is of a version that did not tell them.
@@ -85,14 +86,14 @@ func decodeInit(b []byte) (timeline uint64, s *Schema, shards int, err error) {
 	if len(b) < 8 {
 		return 0, nil, 0, kv.Corruptionf("init: cut short")
 	}
-	d := decoder{b: b[8:]}
-	text := d.bytes()
-	if len(d.b) > 0 {
-		if shards = int(d.uint32()); shards < 1 || shards > MaxShards {
-			d.fail("init: %d shards", shards)
+	d := wire.Decoder{Rest: b[8:]}
+	text := d.Bytes()
+	if len(d.Rest) > 0 {
+		if shards = int(d.Uint32()); shards < 1 || shards > MaxShards {
+			d.Failf("init: %d shards", shards)
 		}
 	}
-	if err := d.done(); err != nil {
+	if err := d.Finish(); err != nil {
 		return 0, nil, 0, err
 	}
 	s, err = DecodeSchema(text)
@@ -108,7 +109,7 @@ func appendMutation(b []byte, m *Mutation) []byte {
 	b = binary.AppendUvarint(b, m.Src)
 	b = binary.AppendUvarint(b, m.Dst)
 	b = binary.AppendVarint(b, m.Time)
-	return appendBytes(b, m.Props)
+	return wire.AppendBytes(b, m.Props)
 }
 
 // encodeMutate encodes the mutations that pick names, in its order.
@@ -121,16 +122,16 @@ func encodeMutate(ms []Mutation, pick []int) []byte {
 	return b
 }
 
-func (d *decoder) mutation() Mutation {
-	m := Mutation{Op: Op(d.byte())}
-	if (m.Op < OpAdd || m.Op > OpUpdate) && d.err == nil {
-		d.fail("mutate: unknown operation %d", m.Op)
+func decodeMutation(d *wire.Decoder) Mutation {
+	m := Mutation{Op: Op(d.Byte())}
+	if (m.Op < OpAdd || m.Op > OpUpdate) && d.Err == nil {
+		d.Failf("mutate: unknown operation %d", m.Op)
 	}
-	m.Type = EdgeType(d.uint16())
-	m.Src = d.uvarint()
-	m.Dst = d.uvarint()
-	m.Time = d.varint()
-	m.Props = d.bytes()
+	m.Type = EdgeType(d.Uint16())
+	m.Src = d.Uvarint()
+	m.Dst = d.Uvarint()
+	m.Time = d.Varint()
+	m.Props = d.Bytes()
 	return m
 }
 
@@ -168,24 +169,24 @@ func (v *delivery) encode() []byte {
 	b = binary.AppendUvarint(b, v.version)
 	b = binary.AppendUvarint(b, uint64(len(v.rows)))
 	for _, r := range v.rows {
-		b = appendBytes(b, r)
+		b = wire.AppendBytes(b, r)
 	}
 	return b
 }
 
 func decodeDelivery(kind byte, b []byte) (*delivery, error) {
-	d := decoder{b: b}
-	v := &delivery{from: d.uint32(), epoch: d.uvarint(), after: d.uvarint()}
+	d := wire.Decoder{Rest: b}
+	v := &delivery{from: d.Uint32(), epoch: d.Uvarint(), after: d.Uvarint()}
 	if kind == cmdConvey {
-		v.upTo = d.uvarint()
-		v.pred = predecessor{d.uint32(), d.uvarint()}
+		v.upTo = d.Uvarint()
+		v.pred = predecessor{d.Uint32(), d.Uvarint()}
 	}
-	v.version = d.uvarint()
-	v.rows = make([][]byte, 0, min(d.count(), 1024))
-	for len(d.b) > 0 {
-		v.rows = append(v.rows, d.bytes())
+	v.version = d.Uvarint()
+	v.rows = make([][]byte, 0, min(d.Count(), 1024))
+	for len(d.Rest) > 0 {
+		v.rows = append(v.rows, d.Bytes())
 	}
-	return v, d.done()
+	return v, d.Finish()
 }
 
 func encodeClaims(o owners) []byte { return append([]byte{cmdClaims}, o.encode()...) }
@@ -201,20 +202,20 @@ func (s split) encode() []byte {
 }
 
 func decodeSplit(b []byte) (split, error) {
-	d := decoder{b: b}
-	s := split{child: d.uint32(), at: d.slot()}
-	return s, d.done()
+	d := wire.Decoder{Rest: b}
+	s := split{child: d.Uint32(), at: decodeSlot(&d)}
+	return s, d.Finish()
 }
 
 // deliveryVersion reads the schema version of a delivery alone.
 func deliveryVersion(kind byte, b []byte) (uint64, error) {
-	d := decoder{b: b}
-	_, _, _ = d.uint32(), d.uvarint(), d.uvarint()
+	d := wire.Decoder{Rest: b}
+	_, _, _ = d.Uint32(), d.Uvarint(), d.Uvarint()
 	if kind == cmdConvey {
-		_, _, _ = d.uvarint(), d.uint32(), d.uvarint()
+		_, _, _ = d.Uvarint(), d.Uint32(), d.Uvarint()
 	}
-	version := d.uvarint()
-	return version, d.err
+	version := d.Uvarint()
+	return version, d.Err
 }
 
 type trim struct {
@@ -230,9 +231,9 @@ func (t trim) encode() []byte {
 }
 
 func decodeTrim(b []byte) (trim, error) {
-	d := decoder{b: b}
-	t := trim{to: d.uint32(), epoch: d.uvarint(), pos: d.uvarint()}
-	return t, d.done()
+	d := wire.Decoder{Rest: b}
+	t := trim{to: d.Uint32(), epoch: d.Uvarint(), pos: d.Uvarint()}
+	return t, d.Finish()
 }
 
 const (
@@ -244,24 +245,24 @@ const (
 
 func appendCounter(b []byte, c *CounterRef) []byte {
 	if c.Key != "" {
-		return appendBytes(append(b, counterIsKey), c.Key)
+		return wire.AppendBytes(append(b, counterIsKey), c.Key)
 	}
 	b = binary.AppendUvarint(append(b, 0), uint64(c.Vertex.Type))
 	b = binary.AppendUvarint(b, c.Vertex.ID)
 	return binary.AppendUvarint(b, uint64(c.Metric))
 }
 
-func (d *decoder) counter() CounterRef {
-	switch f := d.byte(); f {
+func decodeCounterRef(d *wire.Decoder) CounterRef {
+	switch f := d.Byte(); f {
 	case 0:
 		return CounterRef{
-			Vertex: Vertex{Type: VertexType(d.uint16()), ID: d.uvarint()},
-			Metric: Metric(d.uint16()),
+			Vertex: Vertex{Type: VertexType(d.Uint16()), ID: d.Uvarint()},
+			Metric: Metric(d.Uint16()),
 		}
 	case counterIsKey:
-		return CounterRef{Key: string(d.bytes())}
+		return CounterRef{Key: string(d.Bytes())}
 	default:
-		d.fail("counter: unknown flags %#x", f)
+		d.Failf("counter: unknown flags %#x", f)
 		return CounterRef{}
 	}
 }
@@ -275,7 +276,7 @@ type increments struct {
 }
 
 func (v *increments) encode() []byte {
-	b := appendBytes([]byte{cmdIncrement}, v.requestID)
+	b := wire.AppendBytes([]byte{cmdIncrement}, v.requestID)
 	b = binary.AppendUvarint(b, uint64(len(v.items)))
 	for i := range v.items {
 		in := &v.items[i]
@@ -306,27 +307,27 @@ func (v *increments) encode() []byte {
 }
 
 func decodeIncrements(b []byte) (*increments, error) {
-	d := decoder{b: b}
-	v := &increments{requestID: string(d.bytes())}
-	n := d.count()
-	for i := 0; i < n && d.err == nil; i++ {
-		in := Increment{Counter: d.counter()}
-		flags := d.byte()
+	d := wire.Decoder{Rest: b}
+	v := &increments{requestID: string(d.Bytes())}
+	n := d.Count()
+	for i := 0; i < n && d.Err == nil; i++ {
+		in := Increment{Counter: decodeCounterRef(&d)}
+		flags := d.Byte()
 		in.HasMin, in.HasMax = flags&incrHasMin != 0, flags&incrHasMax != 0
-		in.Delta = d.varint()
-		v.ordinals = append(v.ordinals, d.uint32())
+		in.Delta = d.Varint()
+		v.ordinals = append(v.ordinals, d.Uint32())
 		if in.HasMin {
-			in.Min = d.varint()
+			in.Min = d.Varint()
 		}
 		if in.HasMax {
-			in.Max = d.varint()
+			in.Max = d.Varint()
 		}
 		if flags&incrHasExpire != 0 {
-			in.ExpireAt = d.varint()
+			in.ExpireAt = d.Varint()
 		}
 		v.items = append(v.items, in)
 	}
-	return v, d.done()
+	return v, d.Finish()
 }
 
 func encodeSetCounter(c *CounterRef, value, expireAt int64) []byte {

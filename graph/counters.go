@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
@@ -44,7 +44,7 @@ func (g *Graph) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32
 		p := &parts[i]
 		p.propose(ctx, g, p.cmd.encode)
 	}
-	ctx, step := trail.Begin(ctx, "log")
+	ctx, step := calltrace.Begin(ctx, "log")
 	defer step.End()
 	for i := range parts {
 		p := &parts[i]

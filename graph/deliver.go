@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // propose implements peers.
@@ -43,10 +45,10 @@ func (g *Graph) deliver(ctx context.Context, to uint32, cmd []byte) (onTheWay, b
 // elsewhere reports whether an error of the replica here says that nothing was
 // proposed and another node may lead the shard.
 func elsewhere(err error) bool {
-	if errors.Is(err, shard.ErrOutcomeUnknown) {
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		return false
 	}
-	return errors.Is(err, shard.ErrNotLeader) || errors.Is(err, shard.ErrStopped) || errors.Is(err, shard.ErrFault)
+	return errors.Is(err, kv.ErrNotLeader) || errors.Is(err, kv.ErrStopped) || errors.Is(err, kv.ErrReplicaFailed)
 }
 
 // farDelivery is a delivery on its way to another node. It ends with its context.
@@ -166,7 +168,7 @@ func checkDelivery(cmd []byte) error {
 
 // encode is: cursor (uvarint) | length, why it was refused | owners, if any.
 func (r deliverResult) encode() []byte {
-	b := appendBytes(binary.AppendUvarint(nil, r.cursor), r.refused)
+	b := wire.AppendBytes(binary.AppendUvarint(nil, r.cursor), r.refused)
 	if r.owners != nil {
 		b = append(b, r.owners.encode()...)
 	}
@@ -174,11 +176,11 @@ func (r deliverResult) encode() []byte {
 }
 
 func decodeDeliverResult(b []byte) (deliverResult, error) {
-	d := decoder{b: b}
-	r := deliverResult{cursor: d.uvarint(), refused: string(d.bytes())}
-	err := d.err
-	if err == nil && len(d.b) > 0 {
-		r.owners, err = decodeOwners(d.b)
+	d := wire.Decoder{Rest: b}
+	r := deliverResult{cursor: d.Uvarint(), refused: string(d.Bytes())}
+	err := d.Err
+	if err == nil && len(d.Rest) > 0 {
+		r.owners, err = decodeOwners(d.Rest)
 	}
 	if err != nil {
 		return r, fmt.Errorf("answer to a delivery: %w", err)

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Replicas apply the entries of a log at times of their own, and under load no two are ever
@@ -84,12 +85,12 @@ func (s *sealed) expire() {
 func encodeSeal(name uint64) []byte { return binary.AppendUvarint([]byte{cmdSeal}, name) }
 
 func decodeSeal(b []byte) (uint64, error) {
-	d := decoder{b: b}
-	name := d.uvarint()
+	d := wire.Decoder{Rest: b}
+	name := d.Uvarint()
 	if name == 0 {
-		d.fail("seal: no name")
+		d.Failf("seal: no name")
 	}
-	return name, d.done()
+	return name, d.Finish()
 }
 
 func (m *Machine) applySeal(body []byte) (deliverResult, error) {

@@ -7,8 +7,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // ErrOldProgram: a node of the cluster runs a program that could not read the log entry
@@ -59,13 +60,13 @@ func encodeEdits(es []CounterEdit, pick []int) []byte {
 	return b
 }
 
-func (d *decoder) edit() CounterEdit {
-	e := CounterEdit{Counter: d.counter(), Kind: counter.EditKind(d.byte()), If: counter.Condition(d.byte())}
-	flags := d.byte()
+func decodeEdit(d *wire.Decoder) CounterEdit {
+	e := CounterEdit{Counter: decodeCounterRef(d), Kind: counter.EditKind(d.Byte()), If: counter.Condition(d.Byte())}
+	flags := d.Byte()
 	e.Keep = flags&editKeeps != 0
-	e.Value, e.ExpireAt = d.varint(), d.varint()
-	if d.err == nil && (e.Kind < counter.Look || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeeps) {
-		d.fail("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
+	e.Value, e.ExpireAt = d.Varint(), d.Varint()
+	if d.Err == nil && (e.Kind < counter.Look || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeeps) {
+		d.Failf("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e
 }
@@ -75,12 +76,12 @@ func (d *decoder) edit() CounterEdit {
 type editsResult struct{ items []counter.Edited }
 
 func (m *Machine) applyEdits(body []byte) (*editsResult, error) {
-	d := decoder{b: body}
-	n := d.count()
+	d := wire.Decoder{Rest: body}
+	n := d.Count()
 	res := &editsResult{items: make([]counter.Edited, 0, min(n, MaxBatch))}
-	for i := 0; i < n && d.err == nil; i++ {
-		e := d.edit()
-		if d.err != nil {
+	for i := 0; i < n && d.Err == nil; i++ {
+		e := decodeEdit(&d)
+		if d.Err != nil {
 			break
 		}
 		out, err := m.applyEdit(&e)
@@ -89,7 +90,7 @@ func (m *Machine) applyEdits(body []byte) (*editsResult, error) {
 		}
 		res.items = append(res.items, out)
 	}
-	return res, d.done()
+	return res, d.Finish()
 }
 
 func (m *Machine) applyEdit(e *CounterEdit) (counter.Edited, error) {
@@ -126,7 +127,7 @@ func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResul
 		p := &parts[i]
 		p.propose(ctx, g, func() []byte { return encodeEdits(es, p.pick) })
 	}
-	ctx, step := trail.Begin(ctx, "log")
+	ctx, step := calltrace.Begin(ctx, "log")
 	defer step.End()
 	for i := range parts {
 		p := &parts[i]

@@ -9,21 +9,22 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 func TestEditsComeBackAsTheyWereEncoded(t *testing.T) {
 	want := sampleEdits()
 	cmd := encodeEdits(want, []int{2, 0, 1})
-	d := decoder{b: cmd[1:]}
-	if n := d.count(); n != 3 {
+	d := wire.Decoder{Rest: cmd[1:]}
+	if n := d.Count(); n != 3 {
 		t.Fatalf("%d edits", n)
 	}
 	for _, i := range []int{2, 0, 1} {
-		if got := d.edit(); got != want[i] {
+		if got := decodeEdit(&d); got != want[i] {
 			t.Errorf("edit %+v, want %+v", got, want[i])
 		}
 	}
-	must(t, d.done())
+	must(t, d.Finish())
 }
 
 // An edit that this program does not know must stop the shard: another replica would apply it.
@@ -45,19 +46,19 @@ func TestUnknownEditsAreCorruption(t *testing.T) {
 func FuzzEdits(f *testing.F) {
 	f.Add(encodeEdits(sampleEdits(), []int{0, 1, 2})[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		d := decoder{b: b}
+		d := wire.Decoder{Rest: b}
 		var es []CounterEdit
 		var pick []int
-		for n := d.count(); n > 0 && d.err == nil; n-- {
-			pick, es = append(pick, len(es)), append(es, d.edit())
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			pick, es = append(pick, len(es)), append(es, decodeEdit(&d))
 		}
-		if d.done() != nil {
+		if d.Finish() != nil {
 			return
 		}
-		back := decoder{b: encodeEdits(es, pick)[1:]}
-		back.count()
+		back := wire.Decoder{Rest: encodeEdits(es, pick)[1:]}
+		back.Count()
 		for i := range es {
-			if got := back.edit(); got != es[i] {
+			if got := decodeEdit(&back); got != es[i] {
 				t.Fatalf("edit %+v, want %+v", got, es[i])
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // failed remembers the first fault, for health and readers.
@@ -44,7 +43,7 @@ func (m *Machine) faultOf(err error, l ListKey) error {
 		return err
 	}
 	if err = m.failed(err); m.stopped.Load() {
-		return fmt.Errorf("%w: %w", shard.ErrFault, err) // another replica answers
+		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // another replica answers
 	}
 	return err
 }

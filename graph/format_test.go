@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
@@ -302,9 +303,9 @@ func FuzzDecoders(f *testing.F) {
 				t.Fatal("more records than bytes")
 			}
 		}
-		mu := decoder{b: b}
-		for n := mu.count(); n > 0 && mu.err == nil; n-- {
-			mu.mutation()
+		mu := wire.Decoder{Rest: b}
+		for n := mu.Count(); n > 0 && mu.Err == nil; n-- {
+			decodeMutation(&mu)
 		}
 		if v, err := decodeIncrements(b); err == nil {
 			if again, err := decodeIncrements(v.encode()[1:]); err != nil || len(again.items) != len(v.items) {
@@ -374,7 +375,7 @@ func FuzzApply(f *testing.F) {
 		if _, err := applyCommands(m, 1, cmd); err == nil {
 			b := m.cfg.Store.NewBatch()
 			defer b.Close()
-			if err := m.Cut(b); err != nil {
+			if err := m.WriteBatch(b); err != nil {
 				t.Fatal(err)
 			}
 			must(t, b.Commit(kv.NoSync))

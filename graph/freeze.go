@@ -14,7 +14,6 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // A backup stands at one view of each shard. For these to fit together, whoever restores
@@ -181,7 +180,7 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 	defer v.release()
 	switch {
 	case v.schema == nil || v.own == nil || v.shut:
-		return Frozen{}, fmt.Errorf("shard %d is starting, or being restored: %w", name.Shard, shard.ErrNotLeader)
+		return Frozen{}, fmt.Errorf("shard %d is starting, or being restored: %w", name.Shard, kv.ErrNotLeader)
 	case !g.rest.holds(name.Backup):
 		return Frozen{}, fmt.Errorf("shard %d: %w", name.Shard, errNotResting)
 	}

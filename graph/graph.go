@@ -380,9 +380,9 @@ func (g *Graph) member(id uint32) (*member, error) {
 		return mb, nil
 	}
 	if why := g.broken[id].Load(); why != nil {
-		return nil, fmt.Errorf("shard %d: %w: %w", id, shard.ErrFault, *why)
+		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, *why)
 	}
-	return nil, fmt.Errorf("shard %d has no replica on this node: %w", id, shard.ErrNotLeader)
+	return nil, fmt.Errorf("shard %d has no replica on this node: %w", id, kv.ErrNotLeader)
 }
 
 // follows reports whether this node has a replica of a shard that serves and is no
@@ -414,7 +414,7 @@ func (g *Graph) leaderOf(id uint32) string {
 
 // moved adds to an error that this node does not lead a shard who does.
 func (g *Graph) moved(id uint32, err error) error {
-	if err == nil || !errors.Is(err, shard.ErrNotLeader) {
+	if err == nil || !errors.Is(err, kv.ErrNotLeader) {
 		return err
 	}
 	if told := (*MovedError)(nil); errors.As(err, &told) {
@@ -440,7 +440,7 @@ func (g *Graph) running(id uint32) (*shard.Shard, error) {
 // members.
 func (g *Graph) Group(id uint32) (*shard.Shard, error) {
 	if id >= MaxShards {
-		return nil, fmt.Errorf("shard %d: %w", id, shard.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d: %w", id, kv.ErrNotLeader)
 	}
 	s, err := g.running(id)
 	return s, g.moved(id, err)
@@ -449,7 +449,7 @@ func (g *Graph) Group(id uint32) (*shard.Shard, error) {
 func (mb *member) running() (*shard.Shard, error) {
 	s := mb.group.Load()
 	if s == nil {
-		return nil, fmt.Errorf("shard %d is starting: %w", mb.machine.cfg.ID, shard.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d is starting: %w", mb.machine.cfg.ID, kv.ErrNotLeader)
 	}
 	return s, nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Jobs on a vertex. A command marks the vertex; from then on all that comes to it shares
@@ -30,19 +31,19 @@ func appendVertexArg(b []byte, v Vertex) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(v.Type)), v.ID)
 }
 
-func (d *decoder) vertex() Vertex { return Vertex{VertexType(d.uint16()), d.uvarint()} }
+func decodeVertex(d *wire.Decoder) Vertex { return Vertex{VertexType(d.Uint16()), d.Uvarint()} }
 
 func (c markCommand) encode() []byte {
 	return appendVertexArg([]byte{cmdMark, byte(c.op)}, c.vertex)
 }
 
 func decodeMarkCommand(b []byte) (markCommand, error) {
-	d := decoder{b: b}
-	c := markCommand{VertexOp(d.byte()), d.vertex()}
-	if (c.op == VertexLook || c.op > VertexRestore) && d.err == nil {
-		d.fail("mark: unknown operation %d", c.op)
+	d := wire.Decoder{Rest: b}
+	c := markCommand{VertexOp(d.Byte()), decodeVertex(&d)}
+	if (c.op == VertexLook || c.op > VertexRestore) && d.Err == nil {
+		d.Failf("mark: unknown operation %d", c.op)
 	}
-	return c, d.done()
+	return c, d.Finish()
 }
 
 // markResult answers a mark command. Refused is why nothing was changed, nil where
@@ -183,11 +184,11 @@ func (c stepCommand) encode() []byte {
 }
 
 func decodeStep(b []byte) (stepCommand, error) {
-	d := decoder{b: b}
-	c := stepCommand{vertex: d.vertex(), job: d.uvarint()}
-	c.from = jobPlace{EdgeType(d.uint16()), Direction(d.uint16()), d.uvarint()}
-	c.edges = d.uvarint()
-	return c, d.done()
+	d := wire.Decoder{Rest: b}
+	c := stepCommand{vertex: decodeVertex(&d), job: d.Uvarint()}
+	c.from = jobPlace{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
+	c.edges = d.Uvarint()
+	return c, d.Finish()
 }
 
 // applyStep passes the next edges of a job.
@@ -285,9 +286,9 @@ func (c endCommand) encode() []byte {
 }
 
 func decodeEnd(b []byte) (endCommand, error) {
-	d := decoder{b: b}
-	c := endCommand{d.vertex(), d.uvarint()}
-	return c, d.done()
+	d := wire.Decoder{Rest: b}
+	c := endCommand{decodeVertex(&d), d.Uvarint()}
+	return c, d.Finish()
 }
 
 // applyEnd ends a job whose lists are passed and whose asks have been applied. Until a
@@ -367,9 +368,9 @@ func encodeGiven(slot Slot) []byte {
 }
 
 func decodeGiven(b []byte) (Slot, error) {
-	d := decoder{b: b}
-	slot := d.slot()
-	return slot, d.done()
+	d := wire.Decoder{Rest: b}
+	slot := decodeSlot(&d)
+	return slot, d.Finish()
 }
 
 func (m *Machine) applyGiven(body []byte) (deliverResult, error) {

@@ -168,8 +168,8 @@ func streamKey(b []byte, shard uint32, family byte, peer uint32) []byte {
 	return binary.BigEndian.AppendUint32(appendLocal(b, shard, family), peer)
 }
 
-// Reads implements shard.RowReader by the drawing at the top of this file.
-func (m *Machine) Reads(key []byte) error {
+// ValidateKey implements shard.RowReader by the drawing at the top of this file.
+func (m *Machine) ValidateKey(key []byte) error {
 	if !knownKey(key) {
 		return kv.Corruptionf("row of an unknown kind: key %x", key)
 	}

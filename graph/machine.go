@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Machine is the state machine of one shard: its edge lists, counters, change
@@ -63,11 +63,11 @@ type Machine struct {
 	shown        shown
 
 	// Of the entry being applied.
-	entry    shard.Entry
+	entry    statemachine.Entry
 	changes  rowWriter
 	derived  derivedSums
 	ends     pendingSplits
-	due      shard.Due
+	due      statemachine.Effects
 	changed  changedCounters
 	tellings uint64 // of changed, since the start
 	sealing  uint64 // the view of the next cut is kept under this name
@@ -205,7 +205,7 @@ func (m *Machine) dropView() {
 }
 
 // Apply implements shard.Machine.
-func (m *Machine) Apply(e shard.Entry) ([]any, error) {
+func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	m.entry = e
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
@@ -387,8 +387,8 @@ func (m *Machine) openWriter(l ListKey) (*edgelist.Writer, error) {
 	return w, nil
 }
 
-// Cut implements shard.Machine.
-func (m *Machine) Cut(b kv.Batch) error {
+// WriteBatch implements shard.Machine.
+func (m *Machine) WriteBatch(b kv.Batch) error {
 	// From here on, what a reader fetched under the last cut may be out of date.
 	m.cutBegun.Add(1)
 	if err := m.cutAll(b); err != nil {
@@ -412,7 +412,7 @@ func (m *Machine) cutAll(b kv.Batch) error {
 		}
 	}
 	if m.counters != nil {
-		if err := m.counters.Cut(b); err != nil {
+		if err := m.counters.WriteBatch(b); err != nil {
 			return err
 		}
 	}
@@ -513,8 +513,8 @@ func (m *Machine) Parts() kv.Parts {
 // before, or still fetch, may be of another state.
 func (m *Machine) forgetPages() { m.cutBegun.Store(m.cache.epoch()) }
 
-// Replacing implements shard.Viewer: no view of before is to be trusted from now on (view.still).
-func (m *Machine) Replacing() { m.forgetPages() }
+// BeforeReplace implements shard.Viewer: no view of before is to be trusted from now on (view.still).
+func (m *Machine) BeforeReplace() { m.forgetPages() }
 
 // Restore implements shard.Machine.
 func (m *Machine) Restore() error {
@@ -535,8 +535,8 @@ func (m *Machine) Restore() error {
 	return nil
 }
 
-// Lead implements shard.Machine.
-func (m *Machine) Lead(leading bool) {
+// SetLeader implements shard.Machine.
+func (m *Machine) SetLeader(leading bool) {
 	m.leads.Store(leading)
 	m.outbox.lead(leading)
 }

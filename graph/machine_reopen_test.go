@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Two sets of state machines apply the same random log. One set keeps running, and the other is
@@ -69,7 +69,7 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 			s.shrink(m)
 		}
 	}
-	r.running.applied = func(id uint32, e shard.Entry, want []any) {
+	r.running.applied = func(id uint32, e statemachine.Entry, want []any) {
 		for _, cmd := range e.Commands {
 			applied[cmd[0]] = true
 		}
@@ -79,7 +79,7 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 }
 
 // replay applies an entry to the second set of machines, reopens the machine and compares it.
-func (r *reopenTest) replay(id uint32, e shard.Entry, want []any) {
+func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
 	running, s := r.running.machines[id], r.reopened
 	s.ahead = r.running.ahead
 	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {
@@ -89,7 +89,7 @@ func (r *reopenTest) replay(id uint32, e shard.Entry, want []any) {
 	s.open(id)
 	// Repair commands at random make inverse records that do not match their lists.
 	running.cfg.Misfit, s.machines[id].cfg.Misfit = nil, nil
-	if running.AfterEntry().Cut || running.restore.shut() {
+	if running.AfterEntry().Write || running.restore.shut() {
 		return // The running machine completes a split or a restore when it writes its batch.
 	}
 	r.compare(fmt.Sprintf("shard %d after entry %d (%.40x)", id, e.Index, e.Commands), replicatedState(s.machines[id]), replicatedState(running))

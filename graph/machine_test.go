@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // newTestMachine opens the machine of shard id of n on an in-memory store, and
@@ -35,14 +36,14 @@ func openTestMachine(t testing.TB, store kv.Store, id, n uint32) *Machine {
 }
 
 func applyCommands(m *Machine, at int64, cmds ...[]byte) ([]any, error) {
-	return m.Apply(shard.Entry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
+	return m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
 }
 
 func cutNow(t testing.TB, m *Machine, index uint64) {
 	t.Helper()
 	b := m.cfg.Store.NewBatch()
 	defer b.Close()
-	must(t, m.Cut(b))
+	must(t, m.WriteBatch(b))
 	must(t, b.Commit(kv.NoSync))
 	m.Publish(index)
 }
@@ -106,7 +107,7 @@ func TestShardCutBeforeInitComesUp(t *testing.T) {
 	cfg := MachineConfig{Store: store, Lists: edgelist.DefaultOptions()}
 	m, err := openMachine(cfg, newPageCache(1<<20))
 	must(t, err)
-	_, err = m.Apply(shard.Entry{Index: 1, Term: 1, Now: 5})
+	_, err = m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: 5})
 	must(t, err)
 	cutNow(t, m, 1)
 	m.Close()
@@ -184,7 +185,7 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 		}
 		sent, size = last, size+len(cmd)
 	}
-	if size < shard.MaxCommand || sent != st.last {
+	if size < shard.MaxCommandBytes || sent != st.last {
 		t.Errorf("%d bytes in %d parts, up to %d of %d", size, parts, sent, st.last)
 	}
 	v, err := b.acquire()

@@ -37,8 +37,8 @@ func countsOnly(kind byte) bool {
 	return false
 }
 
-// Show implements shard.Shower.
-func (m *Machine) Show(uint64) bool {
+// PublishUnwritten implements shard.Shower.
+func (m *Machine) PublishUnwritten(uint64) bool {
 	s := &m.shown
 	if !s.able || m.counters == nil || m.counters.Full() || max(m.pos-s.pos, uint64(m.counters.Pending())) >= shownChanges || m.entry.Now-s.at >= shownTime.Microseconds() {
 		return false

@@ -40,7 +40,7 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 		values[e.Counter] = res[0].(*editsResult).items[0].Value
 		if rng.Intn(20) == 0 {
 			cutNow(t, m, uint64(step))
-		} else if !m.Show(uint64(step)) {
+		} else if !m.PublishUnwritten(uint64(step)) {
 			t.Fatalf("step %d: a change of a counter alone is not shown", step)
 		} else {
 			shown++
@@ -70,7 +70,7 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 	}
 	_, err := applyCommands(m, 3000, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	must(t, err)
-	if m.Show(3000) {
+	if m.PublishUnwritten(3000) {
 		t.Error("an edge is shown without a cut")
 	}
 }
@@ -162,7 +162,7 @@ func TestOneHotCounterIsCutBeforeMuchIsLeft(t *testing.T) {
 	m := newTestMachine(t, 0, 1)
 	defer m.Close()
 	left := 0
-	for entry := uint64(1); entry == 1 || m.Show(entry); entry++ {
+	for entry := uint64(1); entry == 1 || m.PublishUnwritten(entry); entry++ {
 		var cmds [][]byte
 		for range 1000 {
 			left++

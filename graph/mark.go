@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // VertexState says what is being done to a vertex, or was.
@@ -104,17 +105,17 @@ func flagOf(is bool) byte {
 }
 
 func decodeMark(row []byte) (mark, error) {
-	d := decoder{b: row}
-	if v := d.byte(); v != markVersion && d.err == nil {
-		d.fail("mark: version %d", v)
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != markVersion && d.Err == nil {
+		d.Failf("mark: version %d", v)
 	}
-	m := mark{state: VertexState(d.byte()), through: d.byte() != 0}
-	m.job, m.began, m.total, m.done, m.asked = d.uvarint(), int64(d.uvarint()), d.uvarint(), d.uvarint(), d.uvarint()
-	m.at = jobPlace{EdgeType(d.uint16()), Direction(d.uint16()), d.uvarint()}
-	if (m.state == VertexPlain || m.state > VertexRestoring || m.at.dir > hiddenIn) && d.err == nil {
-		d.fail("mark: state %d, direction %d", m.state, m.at.dir)
+	m := mark{state: VertexState(d.Byte()), through: d.Byte() != 0}
+	m.job, m.began, m.total, m.done, m.asked = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
+	m.at = jobPlace{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
+	if (m.state == VertexPlain || m.state > VertexRestoring || m.at.dir > hiddenIn) && d.Err == nil {
+		d.Failf("mark: state %d, direction %d", m.state, m.at.dir)
 	}
-	return m, d.done()
+	return m, d.Finish()
 }
 
 func (m *mark) describe(v Vertex) VertexJob {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // outbox sends what the shard's outbox rows hold to their shards, while this
@@ -556,7 +555,7 @@ func (s *sender) note(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.progress.failed(err)
-	if s.failed = errors.Is(err, shard.ErrFault) || s.progress.leaderless() >= LeaderTimeout; s.failed {
+	if s.failed = errors.Is(err, kv.ErrReplicaFailed) || s.progress.leaderless() >= LeaderTimeout; s.failed {
 		s.releaseAll()
 	}
 }

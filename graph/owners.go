@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Claim says that a shard owns a range of slots. Gen counts the splits that led to
@@ -116,25 +117,25 @@ func (o owners) encode() []byte {
 
 // decodeOwners reads what encode wrote.
 func decodeOwners(b []byte) (owners, error) {
-	d := decoder{b: b}
-	if v := d.byte(); v != ownersVersion && d.err == nil {
-		d.fail("owners: version %d", v)
+	d := wire.Decoder{Rest: b}
+	if v := d.Byte(); v != ownersVersion && d.Err == nil {
+		d.Failf("owners: version %d", v)
 	}
 	var o owners
-	for len(d.b) > 0 {
-		c := Claim{First: d.slot(), Last: NumSlots - 1, Shard: d.uint32(), Gen: d.uint32()}
-		if n := len(o); d.err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= MaxShards {
-			d.fail("owners: out of order, or of shard %d", c.Shard)
+	for len(d.Rest) > 0 {
+		c := Claim{First: decodeSlot(&d), Last: NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
+		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= MaxShards {
+			d.Failf("owners: out of order, or of shard %d", c.Shard)
 		} else if n > 0 {
 			o[n-1].Last = c.First - 1
 		}
 		o = append(o, c)
 	}
-	if d.err == nil && (len(o) == 0 || o[0].First != 0) {
-		d.fail("owners: not of all slots")
+	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
+		d.Failf("owners: not of all slots")
 	}
-	if d.err != nil {
-		return nil, d.err
+	if d.Err != nil {
+		return nil, d.Err
 	}
 	return o, nil
 }

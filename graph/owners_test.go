@@ -75,7 +75,7 @@ func TestANewReplicaHasRoomForTheState(t *testing.T) {
 	fresh, err := openMachine(MachineConfig{ID: 1, Founding: 2, Store: kv.NewMem(Merger())}, newPageCache(1<<20))
 	must(t, err)
 	defer fresh.Close()
-	if got, err := fresh.Replaces(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {
+	if got, err := fresh.PartsToReplace(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {
 		t.Errorf("a new replica has room for %x, %v, its shard is %x", got, err, full.Parts())
 	}
 }

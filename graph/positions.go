@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // LastChanges tells how far slots of a shard that this node leads have come: in at, one for
@@ -36,7 +36,7 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 	defer v.release()
 	for i, s := range slots {
 		if !v.serves(s) {
-			return 0, v.disowned(s, g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, s, shard.ErrNotLeader)))
+			return 0, v.disowned(s, g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, s, kv.ErrNotLeader)))
 		}
 		at[i] = mb.machine.last[s].Load()
 	}

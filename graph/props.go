@@ -1,12 +1,12 @@
 package graph
 
 import (
-	"encoding/binary"
 	"fmt"
 	"sort"
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // EncodeProps makes the stored form of properties: pairs of length-prefixed
@@ -32,8 +32,8 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	sort.Strings(names)
 	b := make([]byte, 0, size)
 	for _, k := range names {
-		b = appendBytes(b, k)
-		b = appendBytes(b, m[k])
+		b = wire.AppendBytes(b, k)
+		b = wire.AppendBytes(b, m[k])
 	}
 	if len(b) > MaxProps {
 		return nil, invalid("properties", limit, "%d bytes", len(b))
@@ -50,11 +50,11 @@ func DecodeProps(b []byte) (map[string]string, error) {
 	m := map[string]string{}
 	last := ""
 	for len(b) > 0 {
-		k, rest, ok := cutBytes(b)
+		k, rest, ok := wire.CutBytes(b)
 		if !ok {
 			return nil, kv.Corruptionf("properties: cut short")
 		}
-		v, rest, ok := cutBytes(rest)
+		v, rest, ok := wire.CutBytes(rest)
 		if !ok || string(k) <= last {
 			return nil, kv.Corruptionf("properties: cut short or out of order")
 		}
@@ -63,16 +63,4 @@ func DecodeProps(b []byte) (map[string]string, error) {
 		b = rest
 	}
 	return m, nil
-}
-
-func appendBytes[T ~string | ~[]byte](b []byte, s T) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
-}
-
-func cutBytes(b []byte) (s, rest []byte, ok bool) {
-	n, w := binary.Uvarint(b)
-	if w <= 0 || n > uint64(len(b)-w) {
-		return nil, nil, false
-	}
-	return b[w : w+int(n) : w+int(n)], b[w+int(n):], true
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // reading holds the views that one read needs: one a shard, each at least as
@@ -87,7 +87,7 @@ func (r *reading) at(ctx context.Context, slot Slot) (*view, error) {
 		// The shard has learnt that it is another's (RULES F1).
 		r.g.learn(v.owners)
 		if r.g.shardOf(slot) == id {
-			return nil, v.disowned(slot, r.g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, slot, shard.ErrNotLeader)))
+			return nil, v.disowned(slot, r.g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, slot, kv.ErrNotLeader)))
 		}
 	}
 }
@@ -99,7 +99,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 		return nil, err
 	}
 	if s := mb.group.Load(); s != nil && s.Fault() != nil {
-		return nil, fmt.Errorf("shard %d: %w: %w", id, shard.ErrFault, s.Fault())
+		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, s.Fault())
 	}
 	if err := mb.machine.atHand(ctx, slot); err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (r *reading) admit(ctx context.Context, mb *member) error {
 	case r.g.follows(id):
 		return nil
 	}
-	return fmt.Errorf("shard %d: the replica is older than %v: %w", id, r.g.cfg.StaleReads, shard.ErrNotLeader)
+	return fmt.Errorf("shard %d: the replica is older than %v: %w", id, r.g.cfg.StaleReads, kv.ErrNotLeader)
 }
 
 // view returns the view of a shard that was taken, or nil.
@@ -205,7 +205,7 @@ func (mb *member) confirm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.Confirm(ctx)
+	return s.ReadIndex(ctx)
 }
 
 // freshness is what a read needs of a shard: its own position, and how far

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A row of the change log or of an outbox holds the records of one log entry:
@@ -144,7 +145,7 @@ func (w *rowWriter) add(r *record) {
 	}
 	b = binary.AppendUvarint(b, uint64(r.metric))
 	if head&flagKey != 0 {
-		b = appendBytes(b, r.key)
+		b = wire.AppendBytes(b, r.key)
 	}
 	w.buf = binary.AppendVarint(b, r.value)
 }
@@ -164,7 +165,7 @@ func (w *rowWriter) appendEdge(b []byte, r *record, head byte) []byte {
 		b = binary.AppendUvarint(b, r.pos-r.prev)
 	}
 	if head&flagProps != 0 {
-		b = appendBytes(b, r.props)
+		b = wire.AppendBytes(b, r.props)
 	}
 	return b
 }
@@ -172,150 +173,62 @@ func (w *rowWriter) appendEdge(b []byte, r *record, head byte) []byte {
 // rowReader walks the records of a row. Bytes that no rowWriter made end it with
 // an error marked kv.ErrCorruption.
 type rowReader struct {
-	in   decoder
+	in   wire.Decoder
 	rec  record
 	time int64
 }
 
 func readRow(row []byte) rowReader {
-	r := rowReader{in: decoder{b: row}}
-	if v := r.in.byte(); v != rowVersion && r.in.err == nil {
-		r.in.err = kv.Corruptionf("row: version %d", v)
+	r := rowReader{in: wire.Decoder{Rest: row}}
+	if v := r.in.Byte(); v != rowVersion && r.in.Err == nil {
+		r.in.Err = kv.Corruptionf("row: version %d", v)
 	}
-	r.rec.pos = r.in.uvarint()
+	r.rec.pos = r.in.Uvarint()
 	return r
 }
 
 // next moves to the next record. The record's slices alias the row.
 func (r *rowReader) next() bool {
-	if r.in.err != nil || len(r.in.b) == 0 {
+	if r.in.Err != nil || len(r.in.Rest) == 0 {
 		return false
 	}
 	in := &r.in
-	head := in.byte()
-	rec := record{kind: recordKind(head & recKindMask), pos: r.rec.pos + in.uvarint()}
-	rec.list.Vertex = Vertex{Type: VertexType(in.uint16()), ID: in.uvarint()}
+	head := in.Byte()
+	rec := record{kind: recordKind(head & recKindMask), pos: r.rec.pos + in.Uvarint()}
+	rec.list.Vertex = Vertex{Type: VertexType(in.Uint16()), ID: in.Uvarint()}
 	if head&flagIn != 0 {
 		rec.list.Dir = In
 	}
 	switch rec.kind {
 	case recAdd, recDelete, recUpdate, recAskDelete, recAskHide, recAskShow, recHide, recShow, recDrop, recTold, recMended:
-		rec.list.Type = EdgeType(in.uint16())
-		rec.peer = in.uvarint()
-		rec.time = r.time + in.varint()
+		rec.list.Type = EdgeType(in.Uint16())
+		rec.peer = in.Uvarint()
+		rec.time = r.time + in.Varint()
 		r.time = rec.time
 		if rec.kind == recUpdate {
-			rec.oldTime = rec.time + in.varint()
+			rec.oldTime = rec.time + in.Varint()
 		}
 		if rec.kind.hasBits() {
-			rec.bits = byte(in.uint16())
+			rec.bits = byte(in.Uint16())
 		}
 		if head&flagPrev != 0 {
-			rec.prev = rec.pos - in.uvarint()
+			rec.prev = rec.pos - in.Uvarint()
 		}
 		if head&flagProps != 0 {
-			rec.props = in.bytes()
+			rec.props = in.Bytes()
 		}
 	case recCounter, recDerived, recSplit:
 		rec.expires, rec.gone = head&flagExpires != 0, head&flagGone != 0
-		rec.metric = Metric(in.uint16())
+		rec.metric = Metric(in.Uint16())
 		if head&flagKey != 0 {
-			rec.key = string(in.bytes())
+			rec.key = string(in.Bytes())
 		}
-		rec.value = in.varint()
+		rec.value = in.Varint()
 	default:
-		in.fail("row: unknown record kind %d", rec.kind)
+		in.Failf("row: unknown record kind %d", rec.kind)
 	}
 	r.rec = rec
-	return in.err == nil
+	return in.Err == nil
 }
 
-func (r *rowReader) err() error { return r.in.err }
-
-// decoder reads the parts of a stored or proposed message. After the first
-// fault it returns zeros, and err says what it was.
-type decoder struct {
-	b   []byte
-	err error
-}
-
-func (d *decoder) fail(format string, args ...any) {
-	if d.err == nil {
-		d.err = kv.Corruptionf(format, args...)
-	}
-	d.b = nil
-}
-
-func (d *decoder) byte() byte {
-	if len(d.b) == 0 {
-		d.fail("message: cut short")
-		return 0
-	}
-	c := d.b[0]
-	d.b = d.b[1:]
-	return c
-}
-
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.fail("message: cut short or number too long")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-func (d *decoder) varint() int64 {
-	v, n := binary.Varint(d.b)
-	if n <= 0 {
-		d.fail("message: cut short or number too long")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-func (d *decoder) uint16() uint16 {
-	v := d.uvarint()
-	if v > 0xffff {
-		d.fail("message: %d does not fit 16 bits", v)
-	}
-	return uint16(v)
-}
-
-func (d *decoder) uint32() uint32 {
-	v := d.uvarint()
-	if v > 0xffffffff {
-		d.fail("message: %d does not fit 32 bits", v)
-	}
-	return uint32(v)
-}
-
-func (d *decoder) bytes() []byte {
-	s, rest, ok := cutBytes(d.b)
-	if !ok {
-		d.fail("message: cut short")
-		return nil
-	}
-	d.b = rest
-	return s
-}
-
-// count reads the number of items to come, each of at least one byte.
-func (d *decoder) count() int {
-	n := d.uvarint()
-	if n > uint64(len(d.b)) {
-		d.fail("message: %d items announced, %d bytes left", n, len(d.b))
-		return 0
-	}
-	return int(n)
-}
-
-// done reports the first fault, or bytes left over.
-func (d *decoder) done() error {
-	if d.err == nil && len(d.b) > 0 {
-		d.fail("message: %d bytes left over", len(d.b))
-	}
-	return d.err
-}
+func (r *rowReader) err() error { return r.in.Err }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A shard whose majority was lost goes on from what one replica had, so two things that
@@ -71,9 +72,9 @@ func (s skip) encode() []byte {
 }
 
 func decodeSkip(b []byte) (skip, error) {
-	d := decoder{b: b}
-	s := skip{from: d.uint32(), epoch: d.uvarint(), cursor: d.uvarint(), to: d.uvarint()}
-	return s, d.done()
+	d := wire.Decoder{Rest: b}
+	s := skip{from: d.Uint32(), epoch: d.Uvarint(), cursor: d.Uvarint(), to: d.Uvarint()}
+	return s, d.Finish()
 }
 
 // applySkip takes no notice of a skip that was overtaken, nor of any in a shard that was

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Lists of facts that cannot be read. Where no other replica has such a list, the next write to
@@ -328,7 +329,7 @@ func (m *Machine) recoverLists(b kv.Batch, lists []LostList) error {
 	if err != nil {
 		return err
 	}
-	if _, err := m.Apply(shard.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{RecoverCommand()}}); err != nil {
+	if _, err := m.Apply(statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{RecoverCommand()}}); err != nil {
 		return err
 	}
 	for i := range lists {
@@ -344,5 +345,5 @@ func (m *Machine) recoverLists(b kv.Batch, lists []LostList) error {
 		o.w.SetVersion(m.pos)
 		m.lists[o.key] = o
 	}
-	return m.Cut(b)
+	return m.WriteBatch(b)
 }

@@ -15,13 +15,14 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // laggard is a shard whose state has lost its last entries, which its log has.
 type laggard struct {
 	id   uint32
 	then *kv.Mem
-	tail []shard.Entry
+	tail []statemachine.Entry
 }
 
 // Unapplied implements StoppedLogs.
@@ -44,7 +45,7 @@ func (s *shards) lag(m *Machine) *laggard {
 	s.t.Helper()
 	cutNow(s.t, m, s.index)
 	l := &laggard{id: m.cfg.ID, then: s.store.(*kv.Mem).AfterKill()}
-	s.applied = func(id uint32, e shard.Entry, _ []any) {
+	s.applied = func(id uint32, e statemachine.Entry, _ []any) {
 		if id == l.id {
 			l.tail = append(l.tail, e)
 		}

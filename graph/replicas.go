@@ -92,7 +92,7 @@ func (g *Graph) setAside(id uint32, err error) error {
 	if mb := g.members[id].Swap(nil); mb != nil {
 		mb.machine.Close()
 	}
-	if !shard.Damaged(err) {
+	if !shard.IsCorrupt(err) {
 		return err
 	}
 	g.broken[id].Store(&err)
@@ -105,7 +105,7 @@ func (g *Graph) setAside(id uint32, err error) error {
 // damaged is served still.
 func (g *Graph) damaged(mb *member, err error) (stopped bool) {
 	s := mb.group.Load()
-	if s == nil || !shard.Damaged(err) {
+	if s == nil || !shard.IsCorrupt(err) {
 		return false
 	}
 	voters, others, own := 0, 0, s.Status().Replica
@@ -197,7 +197,7 @@ func (g *Graph) DestroyReplica(id uint32, replica string) error {
 	if err != nil || have != replica {
 		return err
 	}
-	damaged := shard.Damaged(g.Fault(id))
+	damaged := shard.IsCorrupt(g.Fault(id))
 	if err := g.stopReplica(id); err != nil {
 		return fmt.Errorf("shard %d: stop the replica %s: %w", id, replica, err)
 	}

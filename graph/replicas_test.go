@@ -10,14 +10,14 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // applied is an entry of the log of a shard, what it answered, and the counters behind it; nil:
 // nobody looked.
 type applied struct {
 	shard    uint32
-	entry    shard.Entry
+	entry    statemachine.Entry
 	answers  []any
 	counters []CounterValue
 }
@@ -43,7 +43,7 @@ func replicasAgree(t *testing.T, seed int64) {
 	founding := 1 + rng.Intn(3)
 	s := newLots(t, founding)
 	var log []applied
-	s.applied = func(id uint32, e shard.Entry, res []any) {
+	s.applied = func(id uint32, e statemachine.Entry, res []any) {
 		log = append(log, applied{shard: id, entry: e, answers: res})
 	}
 	for range 400 {
@@ -132,11 +132,11 @@ func (r *replica) apply(a *applied) {
 	}
 	r.since[a.shard] = append(r.since[a.shard], a)
 	due, seen := m.AfterEntry(), false
-	if due.Cut || r.rng.Intn(6) == 0 {
+	if due.Write || r.rng.Intn(6) == 0 {
 		cutNow(r.t, m, a.entry.Index)
 		r.since[a.shard], seen = nil, true
 	} else if r.rng.Intn(2) == 0 {
-		seen = m.Show(a.entry.Index)
+		seen = m.PublishUnwritten(a.entry.Index)
 	}
 	if due.Split {
 		r.restart(due.Child)

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A restore puts another state in the place of what the shards of a cluster have: all of them
@@ -116,7 +117,7 @@ func (r *restore) encode() []byte {
 	for _, n := range []uint64{r.epoch, r.parts, r.position} {
 		b = binary.AppendUvarint(b, n)
 	}
-	b = appendBytes(appendBytes(b, r.schema), r.place)
+	b = wire.AppendBytes(wire.AppendBytes(b, r.schema), r.place)
 	if r.touched > 0 {
 		b[0] = restoreTouched
 		b = binary.AppendUvarint(b, uint64(r.touched))
@@ -129,13 +130,13 @@ func decodeRestore(b []byte) (r restore, err error) {
 		return r, kv.Corruptionf("row of a restore: %d bytes of an unknown version or phase", len(b))
 	}
 	r.phase, r.id, r.ended = RestorePhase(b[1]), binary.BigEndian.Uint64(b[2:]), binary.BigEndian.Uint64(b[10:])
-	d := decoder{b: b[18:]}
-	r.epoch, r.parts, r.position = d.uvarint(), d.uvarint(), d.uvarint()
-	r.schema, r.place = bytes.Clone(d.bytes()), bytes.Clone(d.bytes())
+	d := wire.Decoder{Rest: b[18:]}
+	r.epoch, r.parts, r.position = d.Uvarint(), d.Uvarint(), d.Uvarint()
+	r.schema, r.place = bytes.Clone(d.Bytes()), bytes.Clone(d.Bytes())
 	if b[0] == restoreTouched {
-		r.touched = int64(d.uvarint())
+		r.touched = int64(d.Uvarint())
 	}
-	return r, d.done()
+	return r, d.Finish()
 }
 
 func (m *Machine) loadRestore() error {
@@ -194,7 +195,7 @@ func (c *restoreCommand) encode() []byte {
 	b = binary.BigEndian.AppendUint64(b, c.id)
 	switch c.op {
 	case restoreBegin:
-		b = appendBytes(binary.AppendUvarint(b, c.position), c.schema)
+		b = wire.AppendBytes(binary.AppendUvarint(b, c.position), c.schema)
 	case restoreStage:
 		b = append(append(binary.AppendUvarint(b, c.part), flagOf(c.last)), c.rows...)
 	}
@@ -206,15 +207,15 @@ func decodeRestoreCommand(b []byte) (c restoreCommand, err error) {
 		return c, kv.Corruptionf("restore: %d bytes, or an unknown operation", len(b))
 	}
 	c.op, c.id = restoreOp(b[0]), binary.BigEndian.Uint64(b[1:])
-	d := decoder{b: b[9:]}
+	d := wire.Decoder{Rest: b[9:]}
 	switch c.op {
 	case restoreBegin:
-		c.position, c.schema = d.uvarint(), d.bytes()
+		c.position, c.schema = d.Uvarint(), d.Bytes()
 	case restoreStage:
-		c.part, c.last = d.uvarint(), d.byte() != 0
-		c.rows, d.b = d.b, nil
+		c.part, c.last = d.Uvarint(), d.Byte() != 0
+		c.rows, d.Rest = d.Rest, nil
 	}
-	return c, d.done()
+	return c, d.Finish()
 }
 
 // applyRestore answers with the phase and the parts taken (restoreState).

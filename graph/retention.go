@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Retention is how much of its change log a shard keeps: what lies beyond one of the bounds
@@ -118,27 +119,27 @@ func (r *retained) encode() []byte {
 const retainedVersion = 1
 
 func decodeRetained(row []byte) (r retained, err error) {
-	d := decoder{b: row}
-	if v := d.byte(); v != retainedVersion && d.err == nil {
-		d.fail("retained changes: version %d", v)
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != retainedVersion && d.Err == nil {
+		d.Failf("retained changes: version %d", v)
 	}
-	r.bounds = d.retention()
+	r.bounds = decodeRetention(&d)
 	var last logMark
-	for len(d.b) > 0 {
-		last = logMark{last.pos + d.uvarint(), last.at + int64(d.uvarint()), last.written + d.uvarint()}
+	for len(d.Rest) > 0 {
+		last = logMark{last.pos + d.Uvarint(), last.at + int64(d.Uvarint()), last.written + d.Uvarint()}
 		r.marks = append(r.marks, last)
 	}
 	if len(r.marks) == 0 {
-		d.fail("retained changes: no marks")
+		d.Failf("retained changes: no marks")
 	}
-	return r, d.err
+	return r, d.Err
 }
 
-func (d *decoder) retention() Retention {
-	r := Retention{Entries: d.uvarint(), Bytes: d.uvarint()}
-	age := d.uvarint()
+func decodeRetention(d *wire.Decoder) Retention {
+	r := Retention{Entries: d.Uvarint(), Bytes: d.Uvarint()}
+	age := d.Uvarint()
 	if age > uint64(math.MaxInt64/time.Microsecond) {
-		d.fail("retention: %d µs", age)
+		d.Failf("retention: %d µs", age)
 	}
 	r.Age = time.Duration(age) * time.Microsecond
 	return r
@@ -156,9 +157,9 @@ func encodeRetain(r Retention) []byte {
 // applyRetain puts bounds into force. What the log has of before there were any counts as
 // if it had been made now, without bytes.
 func (m *Machine) applyRetain(body []byte) error {
-	d := decoder{b: body}
-	r := d.retention()
-	if err := d.done(); err != nil {
+	d := wire.Decoder{Rest: body}
+	r := decodeRetention(&d)
+	if err := d.Finish(); err != nil {
 		return err
 	}
 	if m.retained.marks == nil {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/graph/trail"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/kv"
 )
 
 // Errors of another node, beside those that it passes on.
@@ -73,7 +73,7 @@ func (e *MovedError) Error() string {
 }
 
 // Unwrap makes it a shard.ErrNotLeader.
-func (e *MovedError) Unwrap() error { return shard.ErrNotLeader }
+func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 
 // RouterConfig configures a Router.
 type RouterConfig struct {
@@ -231,7 +231,7 @@ func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 
 // unknown reports whether nobody knows what became of a write.
 func unknown(err error) bool {
-	return errors.Is(err, shard.ErrOutcomeUnknown) || errors.Is(err, ErrCut)
+	return errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, ErrCut)
 }
 
 // readAttempt is how long one node may take over a read before another is asked: it
@@ -256,11 +256,11 @@ func attemptOf(ctx context.Context, p purpose, call func(context.Context) error)
 }
 
 // enter notes that a call goes to a node.
-func (r *Router) enter(ctx context.Context, node string) (context.Context, trail.Step) {
+func (r *Router) enter(ctx context.Context, node string) (context.Context, calltrace.Step) {
 	if node == r.cfg.Self {
-		return trail.Begin(ctx, "storage")
+		return calltrace.Begin(ctx, "storage")
 	}
-	return trail.Begin(ctx, node)
+	return calltrace.Begin(ctx, node)
 }
 
 // one makes a call that concerns one shard.
@@ -366,7 +366,7 @@ func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int
 		// The caller's token is not at fault, and a part of a write may have been applied.
 		bad = ErrTooFresh
 		if p == toWrite {
-			bad = shard.ErrOutcomeUnknown
+			bad = kv.ErrOutcomeUnknown
 		}
 		return "", nil, fmt.Errorf("a restore took effect during the request: %w", bad)
 	}

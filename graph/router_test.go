@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -283,7 +284,7 @@ func TestACallWithoutALeaderEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = g.member(0)
-	if !errors.Is(err, shard.ErrNotLeader) {
+	if !errors.Is(err, kv.ErrNotLeader) {
 		t.Fatalf("%v", err)
 	}
 }
@@ -310,7 +311,7 @@ func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
 	g.cfg.Node = &shard.Node{}
 	g.timeline.Store(m.timeline)
 	var exists [1]bool
-	if _, err := g.HasEdges(t.Context(), ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, shard.ErrNotLeader) {
+	if _, err := g.HasEdges(t.Context(), ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("answered %v, %v", exists, err)
 	}
 	if _, err := g.HasEdges(t.Context(), ReadOptions{Level: AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); err != nil || !exists[0] {
@@ -346,7 +347,7 @@ func TestRule8_AReadDuringAnInstallIsMadeElsewhere(t *testing.T) {
 	defer r.close()
 	_, err = r.at(t.Context(), SlotOf(Vertex{1, 1}))
 	must(t, err)
-	m.Replacing()
+	m.BeforeReplace()
 	next, err := w.state.Replace(m.Parts())
 	must(t, err)
 	must(t, next.Commit(nil))
@@ -374,7 +375,7 @@ func TestRule8_ChangesDuringAnInstallAreReadAnew(t *testing.T) {
 	told := 0
 	through, err := w.g.ReadChanges(t.Context(), 0, b.Floor, 100, func(*Change) {
 		told++
-		w.g.members[0].Load().machine.Replacing()
+		w.g.members[0].Load().machine.BeforeReplace()
 	})
 	if told == 0 || through != b.Floor || !again(err, toReadHere) {
 		t.Errorf("%d changes, told up to %d: %v", told, through, err)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
@@ -48,7 +48,7 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	tn := newTownAfterRestore(t)
 	r, keys := tn.routers[0], []CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
 	_, _, err := r.IncrBy(t.Context(), []Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
-	if !errors.Is(err, shard.ErrOutcomeUnknown) {
+	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
 	}
 	if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: Linearizable}, keys); !errors.Is(err, ErrTooFresh) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // VertexJob is Graph.VertexJob over the cluster.
@@ -194,7 +194,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []Vertex, into map[Vertex]
 		return "", retry, nil
 	})
 	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("states of %d vertices: %w", len(left), shard.ErrNotLeader)
+		err = fmt.Errorf("states of %d vertices: %w", len(left), kv.ErrNotLeader)
 	}
 	for i, v := range vs {
 		if states[i] != VertexPlain {

@@ -20,7 +20,7 @@ func (s Space) RenewSnapshots() {
 	for _, mb := range s.g.replicas() {
 		if group := mb.group.Load(); group != nil {
 			// After an error the replica keeps its view, which is still correct.
-			_ = group.Settle(func() { _ = mb.machine.publishView() })
+			_ = group.Flush(func() { _ = mb.machine.publishView() })
 		}
 	}
 }

@@ -10,7 +10,8 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A split and newer claims act at the end of their entry, and a cut follows at once:
@@ -75,7 +76,7 @@ func (m *Machine) applyClaims(body []byte) error {
 func (m *Machine) endSplits() error {
 	ends := m.ends
 	m.ends = pendingSplits{}
-	m.due = shard.Due{Cut: m.sealing != 0 || m.restore.dirty} // what follows a restore reads the store
+	m.due = statemachine.Effects{Write: m.sealing != 0 || m.restore.dirty} // what follows a restore reads the store
 	if ends.claims != nil {
 		if err := m.takeClaims(ends.claims, ends.recovered); err != nil {
 			return err
@@ -87,14 +88,16 @@ func (m *Machine) endSplits() error {
 	return nil
 }
 
-// Splits implements shard.Splitter.
-func (m *Machine) Splits(command []byte) bool { return len(command) > 0 && command[0] == cmdSplit }
+// IsSplitCommand implements shard.Splitter.
+func (m *Machine) IsSplitCommand(command []byte) bool {
+	return len(command) > 0 && command[0] == cmdSplit
+}
 
 // WasSplit implements shard.Splitter.
 func (m *Machine) WasSplit() bool { return m.own != nil && m.own.Gen > 0 }
 
 // AfterEntry implements shard.Splitter.
-func (m *Machine) AfterEntry() shard.Due { return m.due }
+func (m *Machine) AfterEntry() statemachine.Effects { return m.due }
 
 // takeClaims puts newer claims to slots of other shards into force, and moves what is
 // owed to their former owners.
@@ -130,7 +133,7 @@ func (m *Machine) takeClaims(claims owners, recovered bool) error {
 	if recovered {
 		m.leap()
 	}
-	m.due.Cut = true
+	m.due.Write = true
 	return nil
 }
 
@@ -246,7 +249,7 @@ func (m *Machine) splitOff(s split) error {
 	m.child = &child{split: s, rows: m.childRows(s.child, next)}
 	m.owners, m.own = next, next.own(m.cfg.ID)
 	m.ownersNew, m.ownersTold = true, false
-	m.due = shard.Due{Cut: true, Split: true, Child: s.child}
+	m.due = statemachine.Effects{Write: true, Split: true, Child: s.child}
 	return nil
 }
 
@@ -407,16 +410,16 @@ func (f *family) encode() []byte {
 }
 
 func decodeFamily(b []byte) (*family, error) {
-	d := decoder{b: b}
-	if v := d.byte(); v != familyVersion && d.err == nil {
-		d.fail("family: version %d", v)
+	d := wire.Decoder{Rest: b}
+	if v := d.Byte(); v != familyVersion && d.Err == nil {
+		d.Failf("family: version %d", v)
 	}
-	f := &family{founder: d.uint32(), first: d.slot(), last: d.slot()}
-	if d.err != nil {
-		return nil, d.err
+	f := &family{founder: d.Uint32(), first: decodeSlot(&d), last: decodeSlot(&d)}
+	if d.Err != nil {
+		return nil, d.Err
 	}
 	var err error
-	f.base, err = decodeTotals(d.b)
+	f.base, err = decodeTotals(d.Rest)
 	return f, err
 }
 
@@ -437,19 +440,19 @@ func (b Birth) encode() []byte {
 }
 
 func decodeBirth(row []byte) (*Birth, error) {
-	d := decoder{b: row}
-	if v := d.byte(); v != birthVersion && d.err == nil {
-		d.fail("birth: version %d", v)
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != birthVersion && d.Err == nil {
+		d.Failf("birth: version %d", v)
 	}
-	b := &Birth{Parent: d.uint32(), Base: d.uvarint()}
-	return b, d.done()
+	b := &Birth{Parent: d.Uint32(), Base: d.Uvarint()}
+	return b, d.Finish()
 }
 
-// Replaces implements shard.Splitter: the slots that the state here owns and those of
+// PartsToReplace implements shard.Splitter: the slots that the state here owns and those of
 // the one that comes, without those of other replicas on this node. Where another one
 // has slots that come, the state is of before a split that this node has seen the child
 // of: it is refused, and a newer one comes (RULES F2).
-func (m *Machine) Replaces(in kv.Parts) (kv.Parts, error) {
+func (m *Machine) PartsToReplace(in kv.Parts) (kv.Parts, error) {
 	first, end, ok := slotsOf(in.Data)
 	if !ok {
 		return in, nil // it owns nothing

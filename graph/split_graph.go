@@ -119,7 +119,7 @@ func (m *Machine) atHand(ctx context.Context, slot Slot) error {
 // memberAt is member for any number.
 func (g *Graph) memberAt(id uint32) (*member, error) {
 	if id >= MaxShards {
-		return nil, fmt.Errorf("shard %d: numbers are below %d: %w", id, MaxShards, shard.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d: numbers are below %d: %w", id, MaxShards, kv.ErrNotLeader)
 	}
 	mb, err := g.member(id)
 	return mb, g.moved(id, err)
@@ -197,7 +197,7 @@ func (g *Graph) hasten(ctx context.Context, child uint32) {
 	g.done.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, hastenTime)
 		defer cancel()
-		s.Stand(ctx)
+		s.Campaign(ctx)
 	})
 }
 

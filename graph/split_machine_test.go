@@ -11,7 +11,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // shards are machines of one store with the deliveries between them in the hands of
@@ -26,7 +26,7 @@ type shards struct {
 	small    bool  // lists are trees from a few edges on
 	ahead    int64 // of log time
 	// applied, where set, hears of each entry.
-	applied func(id uint32, e shard.Entry, res []any)
+	applied func(id uint32, e statemachine.Entry, res []any)
 }
 
 func newShards(t *testing.T, founding int) *shards {
@@ -48,14 +48,14 @@ func (s *shards) apply(m *Machine, cut bool, cmds ...[]byte) []any {
 	s.t.Helper()
 	s.index++
 	now := int64(s.index) + s.ahead
-	e := shard.Entry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
+	e := statemachine.Entry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
 	res, err := m.Apply(e)
 	must(s.t, err)
 	if s.applied != nil {
 		s.applied(m.cfg.ID, e, res)
 	}
 	due := m.AfterEntry()
-	if cut || due.Cut {
+	if cut || due.Write {
 		cutNow(s.t, m, s.index)
 	}
 	if due.Split {

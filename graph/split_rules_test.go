@@ -144,7 +144,7 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 	must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
-		if err := m.Reads(it.Key()); err != nil {
+		if err := m.ValidateKey(it.Key()); err != nil {
 			t.Fatal(err)
 		}
 		if k := it.Key(); k[0] == 0xff {
@@ -162,7 +162,7 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 		append(appendVertex(nil, Vertex{2, 7}), 0x30), appendVertex(nil, Vertex{2, 7}), append(appendVertex(nil, Vertex{2, 7}), familyList),
 		{0x10, 0, 0, 1, 9}, {0, 1, 0xff, 0xfc, 9}, {0, 1, 0xff, 0xfd, 9}, {0xff, 0xf1, 0, 0, 0, 0, 'm'},
 	} {
-		if err := m.Reads(key); !errors.Is(err, kv.ErrCorruption) {
+		if err := m.ValidateKey(key); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("key %x: %v", key, err)
 		}
 	}
@@ -323,13 +323,13 @@ func TestRule40_AStateThatAnotherReplicaHereWouldLoseIsRefused(t *testing.T) {
 		m.cfg.Others = func(uint32) []Claim { return others }
 		return m
 	}
-	if got, err := of(child, whole).Replaces(child.Parts()); err == nil {
+	if got, err := of(child, whole).PartsToReplace(child.Parts()); err == nil {
 		t.Errorf("the child's state replaces %v, which the parent has not given away", got)
 	}
-	if got, err := of(parent, *child.own).Replaces(old); err == nil {
+	if got, err := of(parent, *child.own).PartsToReplace(old); err == nil {
 		t.Errorf("the parent's state of before the split replaces %v, which are the child's", got)
 	}
-	got, err := of(parent, *child.own).Replaces(parent.Parts())
+	got, err := of(parent, *child.own).PartsToReplace(parent.Parts())
 	must(t, err)
 	if first, end, _ := slotsOf(got.Data); first != 0 || end != int(half) {
 		t.Errorf("the parent's state replaces slots %d to %d", first, end)
@@ -341,7 +341,7 @@ func TestRule40_AStateThatAnotherReplicaHereWouldLoseIsRefused(t *testing.T) {
 		others []Claim
 		end    int
 	}{{nil, NumSlots}, {[]Claim{*child.own}, int(half)}} {
-		got, err = of(behind, with.others...).Replaces(parent.Parts())
+		got, err = of(behind, with.others...).PartsToReplace(parent.Parts())
 		must(t, err)
 		if first, end, _ := slotsOf(got.Data); first != 0 || end != with.end {
 			t.Errorf("beside %v a replica that is behind gives way in slots %d to %d, want %d", with.others, first, end-1, with.end-1)

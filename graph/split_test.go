@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 // routerOf is the router of a world alone.
@@ -46,7 +46,7 @@ func (w *world) halve(rng *rand.Rand, child uint32) {
 		}
 		at := c.First + 1 + Slot(rng.Intn(int(c.Last-c.First)))
 		err := w.g.Split(ctx, c.Shard, child, at)
-		if errors.Is(err, shard.ErrNotLeader) { // a child that has no leader yet
+		if errors.Is(err, kv.ErrNotLeader) { // a child that has no leader yet
 			time.Sleep(2 * time.Millisecond)
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Token is what a token says: what its holder has seen: for some slots, the position up to
@@ -175,23 +177,23 @@ func ParseToken(text string) (*Token, error) {
 	}
 	t := &Token{Others: body[1]&tokenOthers != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
 	t.Undelivered = body[1]&tokenUndelivered != 0
-	d := decoder{b: body[10:]}
-	for n := d.count(); n > 0 && d.err == nil; n-- {
-		t.Seen = append(t.Seen, SlotPosition{d.slot(), d.uvarint()})
+	d := wire.Decoder{Rest: body[10:]}
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		t.Seen = append(t.Seen, SlotPosition{decodeSlot(&d), d.Uvarint()})
 	}
-	for n := d.count(); n > 0 && d.err == nil; n-- {
-		t.Pending = append(t.Pending, PendingInverse{d.uint32(), d.uvarint(), d.slot()})
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), decodeSlot(&d)})
 	}
-	if d.done() != nil || len(t.Seen) > maxTokenSlots || len(t.Pending) > maxTokenSlots {
+	if d.Finish() != nil || len(t.Seen) > maxTokenSlots || len(t.Pending) > maxTokenSlots {
 		return nil, bad("malformed")
 	}
 	return t, nil
 }
 
-func (d *decoder) slot() Slot {
-	v := d.uvarint()
+func decodeSlot(d *wire.Decoder) Slot {
+	v := d.Uvarint()
 	if v >= NumSlots {
-		d.fail("message: slot %d", v)
+		d.Failf("message: slot %d", v)
 	}
 	return Slot(v)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // totals are the numbers of edges in the lists of a shard, by edge type and
@@ -58,24 +59,24 @@ func (ts totals) encode() []byte {
 }
 
 func decodeTotals(b []byte) (totals, error) {
-	d := decoder{b: b}
+	d := wire.Decoder{Rest: b}
 	n := int(hidden)
-	switch v := d.byte(); {
+	switch v := d.Byte(); {
 	case v == hiddenTotalsVersion:
 		n = len(total{}.n)
-	case v != totalsVersion && d.err == nil:
+	case v != totalsVersion && d.Err == nil:
 		return nil, kv.Corruptionf("totals: version %d", v)
 	}
 	var ts totals
-	for len(d.b) > 0 {
-		x := total{t: EdgeType(d.uint16())}
+	for len(d.Rest) > 0 {
+		x := total{t: EdgeType(d.Uint16())}
 		for i := range x.n[:n] {
-			x.n[i] = d.uvarint()
+			x.n[i] = d.Uvarint()
 		}
 		if len(ts) > 0 && ts[len(ts)-1].t >= x.t {
-			d.fail("totals: out of order")
+			d.Failf("totals: out of order")
 		}
 		ts = append(ts, x)
 	}
-	return ts, d.err
+	return ts, d.Err
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 )
 
 func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
@@ -54,7 +54,7 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 		go func() { done <- s.await(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {
 			for start := time.Now(); time.Since(start) < d; time.Sleep(resendLast) {
-				s.note(fmt.Errorf("shard 1: %w", shard.ErrNotLeader))
+				s.note(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
 			}
 		}
 		failFor(2 * time.Second)

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // VertexJob asks for an operation on a vertex, and tells its state then. The operation
@@ -167,7 +166,7 @@ func (g *Graph) ShardJobs(_ context.Context, id uint32) (ShardJobs, error) {
 	}
 	defer v.release()
 	if !g.leads(id) {
-		return out, g.moved(id, fmt.Errorf("shard %d: its jobs: %w", id, shard.ErrNotLeader))
+		return out, g.moved(id, fmt.Errorf("shard %d: its jobs: %w", id, kv.ErrNotLeader))
 	}
 	for _, j := range v.jobs {
 		out.Vertices = append(out.Vertices, j.describe(j.vertex))

@@ -8,10 +8,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // view is the state of a shard after one cut: what a read sees from beginning to
@@ -93,7 +92,7 @@ func (m *Machine) acquire() (*view, error) {
 	for {
 		v := m.view.Load()
 		if v == nil {
-			return nil, shard.ErrStopped
+			return nil, kv.ErrStopped
 		}
 		if acquired(&v.refs) {
 			return v, nil
@@ -107,7 +106,7 @@ func (m *Machine) acquireAt(ctx context.Context, patience time.Duration, f fresh
 	if v != nil || err != nil {
 		return v, err
 	}
-	ctx, step := trail.Begin(ctx, "newer state")
+	ctx, step := calltrace.Begin(ctx, "newer state")
 	defer step.End()
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
@@ -165,7 +164,7 @@ func (mb *member) settled() (v *view, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if failed := s.Settle(func() { v, err = mb.machine.acquire() }); failed != nil {
+	if failed := s.Flush(func() { v, err = mb.machine.acquire() }); failed != nil {
 		return nil, failed
 	}
 	return v, err
@@ -177,7 +176,7 @@ func (mb *member) serving() (*view, error) {
 	v, err := mb.settled()
 	if err == nil && v.shut {
 		v.release()
-		return nil, fmt.Errorf("shard %d is being restored: %w", mb.machine.cfg.ID, shard.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d is being restored: %w", mb.machine.cfg.ID, kv.ErrNotLeader)
 	}
 	return v, err
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"hash/crc32"
+
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // watchPlace is how far a watch is with a range of slots: both ends included, all told up
@@ -59,17 +61,17 @@ func parseWatchToken(text string) (*watchToken, error) {
 		return nil, bad("of another version")
 	}
 	t := &watchToken{Timeline: binary.BigEndian.Uint64(body[1:])}
-	d := decoder{b: body[9:]}
+	d := wire.Decoder{Rest: body[9:]}
 	next := uint64(0)
-	for len(d.b) > 0 && d.err == nil {
-		n, pos := d.uvarint(), d.uvarint()
+	for len(d.Rest) > 0 && d.Err == nil {
+		n, pos := d.Uvarint(), d.Uvarint()
 		if n == 0 || n > NumSlots-next || pos >= 1<<63 {
 			return nil, bad("malformed")
 		}
 		t.Places = append(t.Places, watchPlace{First: Slot(next), Last: Slot(next + n - 1), Pos: pos})
 		next += n
 	}
-	if d.err != nil || next != NumSlots {
+	if d.Err != nil || next != NumSlots {
 		return nil, bad("malformed")
 	}
 	return t, nil

@@ -8,7 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -33,11 +34,11 @@ func (g *Graph) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]Mutatio
 		return nil, "", err
 	}
 	w.propose(ctx)
-	inner, step := trail.Begin(ctx, "log")
+	inner, step := calltrace.Begin(ctx, "log")
 	w.collect(inner)
 	step.End()
 	if wait == WaitBoth {
-		inner, step = trail.Begin(ctx, "inverses")
+		inner, step = calltrace.Begin(ctx, "inverses")
 		w.awaitInverses(inner)
 		step.End()
 	}
@@ -145,7 +146,7 @@ func (w *write) collect(ctx context.Context) {
 		res := p.wait(ctx, w.g)
 		if p.err != nil {
 			out := Failed
-			if errors.Is(p.err, shard.ErrOutcomeUnknown) {
+			if errors.Is(p.err, kv.ErrOutcomeUnknown) {
 				out = Unknown
 			}
 			for _, m := range p.pick {
@@ -313,7 +314,7 @@ func (g *Graph) leads(id uint32) bool {
 // disowned says why a shard refused what concerns a slot: it does not own the slot (any
 // more), or its schema is behind.
 func (g *Graph) disowned(id uint32, s Slot) error {
-	err := fmt.Errorf("shard %d refused a command for slot %d: %w", id, s, shard.ErrNotLeader)
+	err := fmt.Errorf("shard %d refused a command for slot %d: %w", id, s, kv.ErrNotLeader)
 	mb := g.members[id].Load()
 	if mb == nil {
 		return err

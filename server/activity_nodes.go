@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/activity"
 )
@@ -101,7 +101,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 // GetListShape is answered by any node with a replica of the list.
 func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
 	out, err := s.own.GetListShape(ctx, req)
-	if !errors.Is(err, shard.ErrNotLeader) {
+	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}
 	AskNodes(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph/admission"
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -28,7 +28,7 @@ import (
 type calls struct {
 	limits  Limits
 	slow    time.Duration
-	tracer  trail.Tracer // nil: nobody traces
+	tracer  calltrace.Tracer // nil: nobody traces
 	log     *slog.Logger
 	metrics *callMetrics
 	table   table
@@ -266,15 +266,15 @@ func (c *calls) leave(ctx context.Context, method string, start time.Time, err e
 }
 
 // follow notes the steps of a call, for the log of slow ones or for traces; nil: nobody wants them.
-func (c *calls) follow(ctx context.Context, start time.Time) (context.Context, *trail.Trail) {
+func (c *calls) follow(ctx context.Context, start time.Time) (context.Context, *calltrace.Trail) {
 	if c.slow == 0 && c.tracer == nil {
 		return ctx, nil
 	}
-	return trail.New(ctx, start, c.tracer)
+	return calltrace.New(ctx, start, c.tracer)
 }
 
 // logSlow tells of a call that took long, at which steps, and what more there is.
-func (c *calls) logSlow(method string, from func() string, took time.Duration, way *trail.Trail, more ...any) {
+func (c *calls) logSlow(method string, from func() string, took time.Duration, way *calltrace.Trail, more ...any) {
 	if c.slow == 0 || took < c.slow {
 		return
 	}

@@ -66,7 +66,7 @@ func rules() []rule {
 	const soon, later = 50 * time.Millisecond, time.Second
 	return []rule{
 		{is: graph.ErrInverseLate, code: codes.Aborted, reason: "INVERSE_PENDING", detail: true},
-		{is: shard.ErrOutcomeUnknown, code: codes.Unknown, reason: "OUTCOME_UNKNOWN", resp: resp.UnknownOutcome},
+		{is: kv.ErrOutcomeUnknown, code: codes.Unknown, reason: "OUTCOME_UNKNOWN", resp: resp.UnknownOutcome},
 
 		{is: graph.ErrNoEdge, code: codes.NotFound, reason: "NO_EDGE", detail: true},
 		{is: graph.ErrOverflow, code: codes.OutOfRange, reason: "OVERFLOW", detail: true},
@@ -94,12 +94,12 @@ func rules() []rule {
 		{is: edgelist.ErrPropsTooLarge, code: codes.InvalidArgument, reason: reasonInvalid},
 		{is: edgelist.ErrFull, code: codes.ResourceExhausted, reason: "LIST_FULL"},
 
-		{is: shard.ErrNotLeader, code: codes.Unavailable, reason: "NOT_LEADER", retry: soon},
+		{is: kv.ErrNotLeader, code: codes.Unavailable, reason: "NOT_LEADER", retry: soon},
 		{is: shard.ErrBusy, code: codes.ResourceExhausted, reason: "BUSY", retry: later},
 		{is: admission.ErrOverloaded, code: codes.ResourceExhausted, reason: "OVERLOADED", retry: later},
 		{is: shard.ErrTooLarge, code: codes.InvalidArgument, reason: "COMMAND_TOO_LARGE"},
-		{is: shard.ErrStopped, code: codes.Unavailable, reason: "STOPPING", retry: later},
-		{is: shard.ErrFault, code: codes.Unavailable, reason: "SHARD_FAILED", retry: later},
+		{is: kv.ErrStopped, code: codes.Unavailable, reason: "STOPPING", retry: later},
+		{is: kv.ErrReplicaFailed, code: codes.Unavailable, reason: "SHARD_FAILED", retry: later},
 		{is: shard.ErrLogLost, code: codes.DataLoss, reason: "LOG_LOST"},
 
 		{is: ErrClusterRefused, code: codes.FailedPrecondition, reason: "CLUSTER_REFUSED", detail: true, long: true},

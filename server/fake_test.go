@@ -14,8 +14,8 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
 )
 
 // fake is a Backend in a map: enough of the domain to see what a request became.
@@ -342,7 +342,7 @@ func (f *fake) longest() graph.ListKey {
 
 func (f *fake) ListShape(_ context.Context, l graph.ListKey) (edgelist.Shape, error) {
 	if l != f.longest() {
-		return edgelist.Shape{}, fmt.Errorf("planted: %w", shard.ErrNotLeader)
+		return edgelist.Shape{}, fmt.Errorf("planted: %w", kv.ErrNotLeader)
 	}
 	s := edgelist.Shape{Count: 1234, Tree: true}
 	s.Trees[0], s.Trees[1] = edgelist.TreeStats{Height: 1, Leaves: 5, Branches: 1}, edgelist.TreeStats{Height: 1, Leaves: 4, Branches: 1}

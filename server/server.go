@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/activity"
 	"github.com/lianadb/liana/server/auth"
@@ -225,7 +225,7 @@ func (s *Server) RESPAddr() string { return s.resp.Addr() }
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
 // Tracer makes spans of the steps of calls; nil: nobody traces.
-func (s *Server) Tracer() trail.Tracer { return s.calls.tracer }
+func (s *Server) Tracer() calltrace.Tracer { return s.calls.tracer }
 
 // Failed tells of a port that can no longer be served.
 func (s *Server) Failed() <-chan error { return s.failed }

@@ -11,12 +11,11 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
-	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server"
@@ -34,7 +33,7 @@ type ports struct {
 	guard *auth.Guard
 	// activity is what this node tells others of itself.
 	activity pb.ActivityServer
-	tracer   trail.Tracer // nil: nobody traces
+	tracer   calltrace.Tracer // nil: nobody traces
 }
 
 // listenPeers opens the peer port. A node alone goes on without it where another
@@ -225,8 +224,8 @@ func (m *membership) ask(ctx context.Context, seeds []string, self catalog.Regis
 		if err == nil {
 			return mp, nil
 		}
-		doubt = doubt || errors.Is(err, shard.ErrOutcomeUnknown) || errors.Is(err, graph.ErrCut) || errors.Is(err, context.DeadlineExceeded)
-		if !errors.Is(err, graph.ErrUnreachable) && !errors.Is(err, shard.ErrOutcomeUnknown) && !errors.Is(err, shard.ErrNotLeader) {
+		doubt = doubt || errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, graph.ErrCut) || errors.Is(err, context.DeadlineExceeded)
+		if !errors.Is(err, graph.ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, kv.ErrNotLeader) {
 			if doubt {
 				return nil, err
 			}

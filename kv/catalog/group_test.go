@@ -39,7 +39,7 @@ func (g group) propose(t *testing.T, expected uint64, e Edit) Result {
 		if err == nil {
 			return r.(Result)
 		}
-		if !errors.Is(err, shard.ErrNotLeader) {
+		if !errors.Is(err, kv.ErrNotLeader) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond)

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // First bytes of the rows; doc.go draws them.
@@ -59,11 +59,11 @@ func (m *Machine) Board() *Board { return m.board }
 // Leading reports whether this replica leads the catalog, with its term open.
 func (m *Machine) Leading() bool { return m.leading.Load() }
 
-// Lead implements shard.Machine.
-func (m *Machine) Lead(leading bool) { m.leading.Store(leading) }
+// SetLeader implements shard.Machine.
+func (m *Machine) SetLeader(leading bool) { m.leading.Store(leading) }
 
 // Apply implements shard.Machine. Each result is a Result.
-func (m *Machine) Apply(e shard.Entry) ([]any, error) {
+func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	if m.stopped != nil {
 		return nil, m.stopped
 	}
@@ -81,8 +81,8 @@ func (m *Machine) Apply(e shard.Entry) ([]any, error) {
 	return results, nil
 }
 
-// Cut implements shard.Machine.
-func (m *Machine) Cut(b kv.Batch) error {
+// WriteBatch implements shard.Machine.
+func (m *Machine) WriteBatch(b kv.Batch) error {
 	err := m.w.cut(b)
 	if err != nil {
 		m.stopped = fmt.Errorf("catalog: cut: %w", err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // history applies random edits through a machine.
@@ -18,8 +18,8 @@ type history struct {
 	rng     *rand.Rand
 	store   *kv.Mem
 	machine *Machine
-	entry   shard.Entry // the last one applied
-	maps    []*Map      // every one published
+	entry   statemachine.Entry // the last one applied
+	maps    []*Map             // every one published
 	taken   int
 	refused map[string]int
 }
@@ -53,7 +53,7 @@ func (h *history) apply(cmds ...[]byte) []Result {
 	return results
 }
 
-func applyTo(t *testing.T, m *Machine, store kv.Store, e shard.Entry) []Result {
+func applyTo(t *testing.T, m *Machine, store kv.Store, e statemachine.Entry) []Result {
 	t.Helper()
 	answers, err := m.Apply(e)
 	if err != nil {
@@ -61,7 +61,7 @@ func applyTo(t *testing.T, m *Machine, store kv.Store, e shard.Entry) []Result {
 	}
 	b := store.NewBatch()
 	defer b.Close()
-	if err := errors.Join(m.Cut(b), b.Commit(kv.NoSync)); err != nil {
+	if err := errors.Join(m.WriteBatch(b), b.Commit(kv.NoSync)); err != nil {
 		t.Fatal(err)
 	}
 	m.Publish(e.Index)
@@ -213,11 +213,11 @@ func TestACutHasTheChangedRowsOnly(t *testing.T) {
 		SplitShard{Shard: 9, At: 1500, New: 100}: 3,
 		SetReplication{Copies: 0}:                0, // refused
 	} {
-		if _, err := h.machine.Apply(shard.Entry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
+		if _, err := h.machine.Apply(statemachine.Entry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
 			t.Fatal(err)
 		}
 		b := h.store.NewBatch()
-		if err := h.machine.Cut(b); err != nil || b.Count() != want {
+		if err := h.machine.WriteBatch(b); err != nil || b.Count() != want {
 			t.Errorf("%T: %d rows, want %d; %v", e, b.Count(), want, err)
 		}
 		if err := errors.Join(b.Commit(kv.NoSync), b.Close()); err != nil {
@@ -231,14 +231,14 @@ func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	good := mustCommand(t, AnyVersion, SetReplication{Copies: 1})
 	for _, bad := range [][]byte{{}, {2}, {1, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
 		m := mustMachine(t, h.store)
-		if _, err := m.Apply(shard.Entry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
+		if _, err := m.Apply(statemachine.Entry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%x: %v", bad, err)
 		}
-		if _, err := m.Apply(shard.Entry{Index: 6, Commands: [][]byte{good}}); err == nil {
+		if _, err := m.Apply(statemachine.Entry{Index: 6, Commands: [][]byte{good}}); err == nil {
 			t.Errorf("%x: the machine went on", bad)
 		}
 		b := h.store.NewBatch()
-		if m.Cut(b) == nil {
+		if m.WriteBatch(b) == nil {
 			t.Errorf("%x: half an entry was cut", bad)
 		}
 		b.Close()
@@ -264,7 +264,7 @@ func TestAMachineRestoresFromItsStore(t *testing.T) {
 	behind.Publish(1)
 	<-newer
 	mustEqual(t, behind.Board().Map().Encode(), h.machine.Board().Map().Encode())
-	behind.Lead(true)
+	behind.SetLeader(true)
 	if !behind.Leading() {
 		t.Error("Leading")
 	}

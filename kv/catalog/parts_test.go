@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
-var _ shard.Machine = (*Machine)(nil)
+var _ statemachine.Machine = (*Machine)(nil)
 
 // A replica that is sent a snapshot of another has that one's map, and none of its own rows.
 func TestASnapshotReplacesTheMap(t *testing.T) {

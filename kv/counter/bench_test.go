@@ -51,7 +51,7 @@ func BenchmarkIncr(b *testing.B) {
 					b.Fatal(err)
 				}
 				if i%1000 == 999 {
-					if err := r.Cut(discard{}); err != nil {
+					if err := r.WriteBatch(discard{}); err != nil {
 						b.Fatal(err)
 					}
 					r.Published(r.store)

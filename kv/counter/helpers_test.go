@@ -57,7 +57,7 @@ func (r *rig) cut() {
 	r.t.Helper()
 	b := r.store.NewBatch()
 	defer b.Close()
-	if err := r.Cut(b); err != nil {
+	if err := r.WriteBatch(b); err != nil {
 		r.t.Fatal(err)
 	}
 	if err := b.Commit(kv.NoSync); err != nil {

@@ -300,9 +300,9 @@ func (s *State) NextForget() int64 {
 	return Never
 }
 
-// Cut writes all changes since the last cut into b, in an order that depends on
+// WriteBatch writes all changes since the last cut into b, in an order that depends on
 // them alone. Nothing is applied between Cut and Published.
-func (s *State) Cut(b kv.Batch) error {
+func (s *State) WriteBatch(b kv.Batch) error {
 	if err := s.rows.cut(b); err != nil {
 		return fmt.Errorf("counter rows: %w", err)
 	}

@@ -22,7 +22,7 @@ func TestIncrementsOfOneCutAddUpInOneRow(t *testing.T) {
 	}
 	b := r.store.NewBatch()
 	defer b.Close()
-	if err := r.Cut(b); err != nil {
+	if err := r.WriteBatch(b); err != nil {
 		t.Fatal(err)
 	}
 	if b.Count() != 1 {
@@ -111,7 +111,7 @@ func TestCutDependsOnTheChangesAlone(t *testing.T) {
 			r.incr(Increment{Ref: ref(i, 0), Delta: 1, ExpireAt: 9, RequestID: fmt.Sprint(i)}, at(1))
 		}
 		var b recording
-		if err := r.Cut(&b); err != nil {
+		if err := r.WriteBatch(&b); err != nil {
 			t.Fatal(err)
 		}
 		if run == 0 {
@@ -129,7 +129,7 @@ func TestCutWritesEachChangeOnce(t *testing.T) {
 	r.cut()
 	r.wantValue(ref(1, 0), 1, Counter{Value: 1, Exists: true, ExpireAt: 9})
 	var b recording
-	if err := r.Cut(&b); err != nil || len(b.keys) != 0 {
+	if err := r.WriteBatch(&b); err != nil || len(b.keys) != 0 {
 		t.Fatalf("a cut of nothing writes %x (%v)", b.keys, err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // aheadBlocks is how many blocks of a transfer are read ahead of the tables.
@@ -116,8 +117,8 @@ func (s *fsm) receiving(conn net.Conn, term func() uint64) error {
 		return awaitEnd(conn, transferHeld)
 	}
 	a := &arrival{transferHead: h, conn: conn}
-	if m, ok := s.machine.(RowReader); ok {
-		a.reads = m.Reads
+	if m, ok := s.machine.(statemachine.KeyValidator); ok {
+		a.reads = m.ValidateKey
 	}
 	if a.parts, err = s.givesWay(h.data); err != nil {
 		return err

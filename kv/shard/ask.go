@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Replicas ask each other where they stand, on streams of their own: Raft's carry
@@ -66,7 +68,7 @@ func (l *lines) ask(replicas []string) <-chan answer {
 	defer l.mu.Unlock()
 	for _, r := range replicas {
 		if l.ctx.Err() != nil {
-			answers <- answer{replica: r, err: ErrStopped}
+			answers <- answer{replica: r, err: kv.ErrStopped}
 			continue
 		}
 		n := l.to[r]
@@ -146,7 +148,7 @@ func (n *line) run() {
 		case <-n.ctx.Done():
 		}
 	}
-	n.tell(n.take(), func() answer { return answer{err: ErrStopped} })
+	n.tell(n.take(), func() answer { return answer{err: kv.ErrStopped} })
 }
 
 func (n *line) tell(asked []chan<- answer, question func() answer) {

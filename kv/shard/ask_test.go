@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // answering is the other end of a line, answered by hand.
@@ -110,7 +112,7 @@ func TestALineGivesUp(t *testing.T) {
 			t.Errorf("called %d times", calls)
 		}
 		l.close()
-		if a := <-l.ask([]string{"a"}); !errors.Is(a.err, ErrStopped) {
+		if a := <-l.ask([]string{"a"}); !errors.Is(a.err, kv.ErrStopped) {
 			t.Errorf("after close: %v", a.err)
 		}
 	})

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Heartbeats of all groups between two nodes share one connection and few messages: a
@@ -78,7 +80,7 @@ func (b *beats) send(one *beat) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ctx.Err() != nil {
-		one.answered <- beatAnswer{err: ErrStopped}
+		one.answered <- beatAnswer{err: kv.ErrStopped}
 		return
 	}
 	to := NodeOf(one.replica)
@@ -169,7 +171,7 @@ func (l *beatLine) run() {
 	}
 	l.drop()
 	for _, one := range l.waiting { // nobody adds any more
-		one.answered <- beatAnswer{err: ErrStopped}
+		one.answered <- beatAnswer{err: kv.ErrStopped}
 	}
 }
 
@@ -240,7 +242,7 @@ func (b *beats) serve(conn net.Conn) error {
 	defer b.mu.Unlock()
 	switch {
 	case b.ctx.Err() != nil:
-		return ErrStopped
+		return kv.ErrStopped
 	case b.served >= maxAccepted:
 		return fmt.Errorf("%w: too many connections for heartbeats", errForeignHello)
 	}
@@ -337,7 +339,7 @@ func (p *peerTransport) beat(to raft.ServerAddress, args *raft.AppendEntriesRequ
 		answered: make(chan beatAnswer, 1),
 	}
 	if p.streams.ctx.Err() != nil { // a replica that failed is not kept leader (RULES A9)
-		return ErrStopped
+		return kv.ErrStopped
 	}
 	p.streams.node.beats.send(one)
 	select {
@@ -353,7 +355,7 @@ func (p *peerTransport) beat(to raft.ServerAddress, args *raft.AppendEntriesRequ
 		*resp = raft.AppendEntriesResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: args.ProtocolVersion}, Term: a.term, LastLog: a.last, Success: a.success}
 		return a.err
 	case <-p.stop:
-		return ErrStopped
+		return kv.ErrStopped
 	}
 }
 
@@ -394,6 +396,6 @@ func (p *peerTransport) takeBeat(marked time.Time, one *beat, handle func(raft.R
 		}
 		one.answered <- a
 	case <-p.stop: // it is shut down, and does not answer
-		one.answered <- beatAnswer{err: ErrStopped}
+		one.answered <- beatAnswer{err: kv.ErrStopped}
 	}
 }

@@ -13,34 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
-
-// Splitter is what a Machine is beside whose shard can be split in two. The child
-// begins on every node that has a replica of the parent, as that one applies the entry
-// that splits (RULES D2, F2).
-type Splitter interface {
-	Machine
-	// AfterEntry is called once after each Apply. It returns what that entry requires of the shard.
-	AfterEntry() Due
-	// Splits reports whether a command may split the shard where it is applied.
-	Splits(command []byte) bool
-	// WasSplit reports whether the state is of after a split. It is called between
-	// entries.
-	WasSplit() bool
-	// Replaces returns what gives way to a state with these parts that is to be
-	// installed, or why it may not be installed now.
-	Replaces(in kv.Parts) (kv.Parts, error)
-}
-
-// Due is what an entry asks of its shard.
-type Due struct {
-	// Cut: what was applied is cut before the next entry.
-	Cut bool
-	// Split: Child was split off. The batch of the cut has its state, and the shard
-	// adds what the replica of Child on this node needs to begin. It implies Cut.
-	Split bool
-	Child uint32
-}
 
 // birth is a replica of a child to be written with the next cut.
 type birth struct {
@@ -50,7 +24,7 @@ type birth struct {
 
 // due does what the entry just applied asks for.
 func (s *fsm) due() error {
-	sp, ok := s.machine.(Splitter)
+	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
 		return nil
 	}
@@ -58,7 +32,7 @@ func (s *fsm) due() error {
 	if d.Split {
 		s.births = append(s.births, birth{d.Child, s.applied})
 	}
-	if !d.Cut && !d.Split {
+	if !d.Write && !d.Split {
 		return nil
 	}
 	return s.cutNow()
@@ -85,7 +59,7 @@ const maxUnread = 4096
 // mayYetSplit reports whether an entry of the log may split the shard that is not applied, or
 // not cut: only then is it known whether the shard was split.
 func (s *Shard) mayYetSplit() bool {
-	sp, ok := s.fsm.machine.(Splitter)
+	sp, ok := s.fsm.machine.(statemachine.Splitter)
 	if !ok {
 		return false
 	}
@@ -102,7 +76,7 @@ func (s *Shard) mayYetSplit() bool {
 			continue
 		}
 		e, err := decodeEntry(l.Data)
-		if err != nil || slices.ContainsFunc(e.commands, sp.Splits) {
+		if err != nil || slices.ContainsFunc(e.commands, sp.IsSplitCommand) {
 			return true
 		}
 	}
@@ -111,7 +85,7 @@ func (s *Shard) mayYetSplit() bool {
 
 // noteSplit looks whether the shard was split.
 func (s *fsm) noteSplit() {
-	if sp, ok := s.machine.(Splitter); ok {
+	if sp, ok := s.machine.(statemachine.Splitter); ok {
 		s.split.Store(sp.WasSplit())
 	}
 }
@@ -202,9 +176,9 @@ func raiseTerm(stable raft.StableStore, term uint64) error {
 // held.
 func (s *fsm) replaces(data kv.Span) (kv.Parts, error) {
 	own := s.machine.Parts()
-	sp, ok := s.machine.(Splitter)
+	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
 		return own, nil
 	}
-	return sp.Replaces(kv.Parts{Data: data, Local: own.Local})
+	return sp.PartsToReplace(kv.Parts{Data: data, Local: own.Local})
 }

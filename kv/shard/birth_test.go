@@ -18,32 +18,33 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // halves is a sums whose shard can be split: the first command "split" gives birth to
 // shard theChild, which begins with all values of its parent.
 type halves struct {
 	*sums
-	due   Due
+	due   statemachine.Effects
 	child bool // is to be cut
 }
 
 const theChild = 2
 
-func (m *halves) Apply(e Entry) ([]any, error) {
+func (m *halves) Apply(e statemachine.Entry) ([]any, error) {
 	before := m.values["split"]
 	results, err := m.sums.Apply(e)
-	m.due = Due{}
+	m.due = statemachine.Effects{}
 	if err == nil && before == 0 && m.values["split"] > 0 {
-		m.due, m.child = Due{Split: true, Child: theChild}, true
+		m.due, m.child = statemachine.Effects{Split: true, Child: theChild}, true
 	}
 	return results, err
 }
 
-func (m *halves) AfterEntry() Due { return m.due }
+func (m *halves) AfterEntry() statemachine.Effects { return m.due }
 
-func (m *halves) Cut(b kv.Batch) error {
-	if err := m.sums.Cut(b); err != nil || !m.child {
+func (m *halves) WriteBatch(b kv.Batch) error {
+	if err := m.sums.WriteBatch(b); err != nil || !m.child {
 		return err
 	}
 	m.child = false
@@ -56,11 +57,11 @@ func (m *halves) Cut(b kv.Batch) error {
 	return nil
 }
 
-func (m *halves) Splits(command []byte) bool { return string(command) == "split" }
+func (m *halves) IsSplitCommand(command []byte) bool { return string(command) == "split" }
 
 func (m *halves) WasSplit() bool { return m.values["split"] > 0 }
 
-func (m *halves) Replaces(in kv.Parts) (kv.Parts, error) { return in, nil }
+func (m *halves) PartsToReplace(in kv.Parts) (kv.Parts, error) { return in, nil }
 
 // nursery is a fleet on disks that lose power, whose shard 1 is split.
 type nursery struct {
@@ -226,7 +227,7 @@ func (n *nursery) ask(shard uint32, name string) (unknown int64) {
 			switch {
 			case err == nil:
 				return true
-			case errors.Is(err, ErrOutcomeUnknown):
+			case errors.Is(err, kv.ErrOutcomeUnknown):
 				unknown++
 			}
 		}
@@ -494,12 +495,12 @@ func TestAChildIsLedSoonWhereItsParentIs(t *testing.T) {
 		eventually(t, "the child is born", func() bool { return n.born() == 3 })
 		at := slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().Leading })
 		child := n.rigs[at].shards[theChild]
-		child.Stand(ctx(t))
+		child.Campaign(ctx(t))
 		n.must(child.Ready(ctx(t)))
 		_, err := child.Propose(ctx(t), []byte("b"))
 		n.must(err)
 		took := time.Since(begun)
-		child.Stand(ctx(t)) // of no use, and no harm
+		child.Campaign(ctx(t)) // of no use, and no harm
 		if !child.Status().Leading {
 			t.Error("it does not lead any more")
 		}
@@ -519,7 +520,7 @@ func TestAChildDoesNotStandWithoutTheOthers(t *testing.T) {
 	before := s.Status().Term
 	c, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
-	s.Stand(c)
+	s.Campaign(c)
 	if after := s.Status().Term; after != before {
 		t.Errorf("it stood in term %d, alone", after)
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // confirmer runs the rounds in which a leader asks its voters whether it still
@@ -24,11 +26,11 @@ type round struct {
 	err  error // set before done is closed
 }
 
-// Confirm returns nil when this replica led, with its own term open, at some
+// ReadIndex returns nil when this replica led, with its own term open, at some
 // moment after the call: every write acknowledged before the call is then
 // applied and visible here. It costs a round trip to a majority, shared by
-// concurrent calls. Errors: ErrNotLeader, ErrStopped, ErrFault, or ctx's.
-func (s *Shard) Confirm(ctx context.Context) error {
+// concurrent calls. Errors: ErrNotLeader, ErrStopped, ErrReplicaFailed, or ctx's.
+func (s *Shard) ReadIndex(ctx context.Context) error {
 	called := s.node.pulse.now()
 	r, err := s.confirm.join(s.verify)
 	if err == nil {
@@ -102,18 +104,18 @@ func (c *confirmer) running() bool {
 // answered, before it began, and those of replicas that do not vote.
 func (s *Shard) verify() error {
 	if err := s.fault.get(); err != nil {
-		return fmt.Errorf("%w: %w", ErrFault, err)
+		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)
 	}
 	term := s.proposer.openTerm.Load()
 	if term == 0 {
-		return ErrNotLeader
+		return kv.ErrNotLeader
 	}
 	if err := s.majority(term); err != nil {
 		return err
 	}
 	// This replica is of the majority too.
 	if s.raft().CurrentTerm() != term {
-		return ErrNotLeader
+		return kv.ErrNotLeader
 	}
 	return nil
 }
@@ -125,13 +127,13 @@ func (s *Shard) majority(term uint64) error {
 	failed := errors.New("too few voters")
 	for left := len(others); need > 0; left-- {
 		if left < need {
-			return fmt.Errorf("%w: no majority answers: %w", ErrNotLeader, failed)
+			return fmt.Errorf("%w: no majority answers: %w", kv.ErrNotLeader, failed)
 		}
 		switch a := <-answers; { // each line answers within its patience
 		case a.err != nil:
 			failed = a.err
 		case a.term > term:
-			return ErrNotLeader
+			return kv.ErrNotLeader
 		default:
 			need--
 		}

@@ -8,9 +8,9 @@ import (
 
 // Bounds of a log entry. They are part of the format: a decoder refuses more.
 const (
-	// MaxCommand is the size of the largest command, in bytes. It leaves room
+	// MaxCommandBytes is the size of the largest command, in bytes. It leaves room
 	// for a full gRPC message of the default limit (4 MiB).
-	MaxCommand = 8 << 20
+	MaxCommandBytes = 8 << 20
 	// MaxEntryCommands is the largest number of commands in one entry.
 	MaxEntryCommands = 4096
 )
@@ -82,7 +82,7 @@ func decodeEntry(b []byte) (logEntry, error) {
 		e.commands = make([][]byte, 0, count)
 	}
 	for range count {
-		e.commands = append(e.commands, d.bytes(MaxCommand))
+		e.commands = append(e.commands, d.bytes(MaxCommandBytes))
 	}
 	if d.bad || len(d.rest) != 0 {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes: commands do not fill it", len(b))

@@ -59,7 +59,7 @@ func TestEntryDecodesToWhatWasEncoded(t *testing.T) {
 		{kind: kindOpenTerm, wall: 5},
 		{kind: kindTick, term: 1 << 40, wall: maxMicroseconds, inTerm: maxMicroseconds},
 		{kind: kindCommands, term: 1, commands: [][]byte{{}, []byte("a"), make([]byte, 3000)}},
-		{kind: kindCommands, commands: [][]byte{make([]byte, MaxCommand)}},
+		{kind: kindCommands, commands: [][]byte{make([]byte, MaxCommandBytes)}},
 	} {
 		got, err := decodeEntry(e.encode())
 		if err != nil || !reflect.DeepEqual(got, e) {
@@ -80,7 +80,7 @@ func TestEntryRefusesForeignBytes(t *testing.T) {
 		"no command":       logEntry{kind: kindCommands}.encode(),
 		"time too large":   logEntry{kind: kindTick, wall: maxMicroseconds + 1}.encode(),
 		"count over bound": logEntry{kind: kindCommands, commands: make([][]byte, MaxEntryCommands+1)}.encode(),
-		"command too long": logEntry{kind: kindCommands, commands: [][]byte{make([]byte, MaxCommand+1)}}.encode(),
+		"command too long": logEntry{kind: kindCommands, commands: [][]byte{make([]byte, MaxCommandBytes+1)}}.encode(),
 	}
 	for i := range good {
 		bad["cut at "+string(rune('0'+i))] = good[:i]

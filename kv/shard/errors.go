@@ -13,24 +13,11 @@ import (
 // Errors of Propose, Tick and Confirm. They are wrapped with the shard's
 // number; test them with errors.Is.
 var (
-	// ErrNotLeader: this replica does not lead, or its term is not open yet.
-	// Nothing was proposed; retry at the leader.
-	ErrNotLeader = errors.New("not the leader")
 	// ErrBusy: the queue is full or congested. Nothing was proposed; retry later.
 	ErrBusy = errors.New("too many proposals waiting")
-	// ErrTooLarge: the command is over MaxCommand bytes, or empty. Nothing was
+	// ErrTooLarge: the command is over MaxCommandBytes bytes, or empty. Nothing was
 	// proposed; a retry fails in the same way.
 	ErrTooLarge = errors.New("command size out of bounds")
-	// ErrStopped: the shard is closed. Nothing was proposed; retry elsewhere.
-	ErrStopped = errors.New("stopped")
-	// ErrFault: the shard has failed on this node (its own error is wrapped
-	// too). Nothing was proposed; retry elsewhere.
-	ErrFault = errors.New("failed on this node")
-	// ErrOutcomeUnknown: the command went into a log entry and then its fate
-	// was lost: leadership lost, a failing log, a closing shard, or the
-	// context's end (wrapped). It may take effect later. Retry only what is
-	// idempotent or carries a request id.
-	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
 // Errors of changes of a shard's members. Nothing was changed.
@@ -59,10 +46,10 @@ var (
 	ErrNoReplica = errors.New("no replica of the shard was made on this node")
 )
 
-// Damaged reports whether an error says that what a replica has stored is wrong or lost:
+// IsCorrupt reports whether an error says that what a replica has stored is wrong or lost:
 // it is no use any more, and another is made from the leader's state. Rows that only a
 // newer program can read are not damaged: they would come again.
-func Damaged(err error) bool {
+func IsCorrupt(err error) bool {
 	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, errUnknownRow) || errors.Is(err, ErrLogLost)
 }
 
@@ -72,16 +59,16 @@ func proposalError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrFault), errors.Is(err, ErrOutcomeUnknown), errors.Is(err, ErrNotLeader):
+	case errors.Is(err, kv.ErrReplicaFailed), errors.Is(err, kv.ErrOutcomeUnknown), errors.Is(err, kv.ErrNotLeader):
 		return err
 	case errors.Is(err, raft.ErrNotLeader),
 		errors.Is(err, raft.ErrEnqueueTimeout),
 		errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+		return fmt.Errorf("%w: %w", kv.ErrNotLeader, err)
 	default:
 		// ErrLeadershipLost, ErrRaftShutdown, ErrAbortedByRestore and errors
 		// of StoreLogs: the entry may be in the log of a later leader.
-		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+		return fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, err)
 	}
 }
 
@@ -91,8 +78,8 @@ func confirmError(err error) error {
 	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, raft.ErrRaftShutdown):
-		return ErrStopped
+		return kv.ErrStopped
 	default:
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+		return fmt.Errorf("%w: %w", kv.ErrNotLeader, err)
 	}
 }

@@ -14,19 +14,19 @@ import (
 // RULES B5: only what Raft certainly did not append may be sent again.
 func TestRuleB5_WhatRaftSaysIsMappedToWhatARetryMayDo(t *testing.T) {
 	for _, c := range []struct{ in, want error }{
-		{raft.ErrNotLeader, ErrNotLeader},
-		{raft.ErrEnqueueTimeout, ErrNotLeader},
-		{raft.ErrLeadershipTransferInProgress, ErrNotLeader},
-		{raft.ErrLeadershipLost, ErrOutcomeUnknown},
-		{raft.ErrRaftShutdown, ErrOutcomeUnknown},
-		{raft.ErrAbortedByRestore, ErrOutcomeUnknown},
-		{errors.New("StoreLogs failed"), ErrOutcomeUnknown},
+		{raft.ErrNotLeader, kv.ErrNotLeader},
+		{raft.ErrEnqueueTimeout, kv.ErrNotLeader},
+		{raft.ErrLeadershipTransferInProgress, kv.ErrNotLeader},
+		{raft.ErrLeadershipLost, kv.ErrOutcomeUnknown},
+		{raft.ErrRaftShutdown, kv.ErrOutcomeUnknown},
+		{raft.ErrAbortedByRestore, kv.ErrOutcomeUnknown},
+		{errors.New("StoreLogs failed"), kv.ErrOutcomeUnknown},
 	} {
 		got := proposalError(c.in)
 		if !errors.Is(got, c.want) || !errors.Is(got, c.in) {
 			t.Errorf("%v became %v, want %v", c.in, got, c.want)
 		}
-		if c.want == ErrOutcomeUnknown && errors.Is(got, ErrNotLeader) || c.want == ErrNotLeader && errors.Is(got, ErrOutcomeUnknown) {
+		if c.want == kv.ErrOutcomeUnknown && errors.Is(got, kv.ErrNotLeader) || c.want == kv.ErrNotLeader && errors.Is(got, kv.ErrOutcomeUnknown) {
 			t.Errorf("%v became both: %v", c.in, got)
 		}
 	}
@@ -34,7 +34,7 @@ func TestRuleB5_WhatRaftSaysIsMappedToWhatARetryMayDo(t *testing.T) {
 		t.Error("success became an error")
 	}
 	for in, want := range map[error]error{
-		raft.ErrLeadershipLost: ErrNotLeader, raft.ErrRaftShutdown: ErrStopped, context.Canceled: context.Canceled,
+		raft.ErrLeadershipLost: kv.ErrNotLeader, raft.ErrRaftShutdown: kv.ErrStopped, context.Canceled: context.Canceled,
 	} {
 		if got := confirmError(in); !errors.Is(got, want) {
 			t.Errorf("confirm: %v became %v", in, got)
@@ -51,11 +51,11 @@ func TestDamageIsWhatAnotherReplicaMends(t *testing.T) {
 		{fmt.Errorf("entry 7: %w", kv.ErrCorruption), true},
 		{fmt.Errorf("shard 1: %w", ErrLogLost), true},
 		{errUnknownRow, false},
-		{fmt.Errorf("%w: %w", ErrFault, kv.Corruptionf("row")), true},
+		{fmt.Errorf("%w: %w", kv.ErrReplicaFailed, kv.Corruptionf("row")), true},
 		{fmt.Errorf("storing log entries takes longer than 10s"), false},
 		{ErrForeign, false},
 	} {
-		if got := Damaged(c.err); got != c.want {
+		if got := IsCorrupt(c.err); got != c.want {
 			t.Errorf("%v: %v", c.err, got)
 		}
 	}

@@ -184,7 +184,7 @@ func (f *fleet) lead(what string, do func(l *Shard) error) {
 	f.t.Helper()
 	eventually(f.t, what, func() bool {
 		err := do(f.leader())
-		if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
+		if err != nil && !errors.Is(err, kv.ErrNotLeader) && !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
 			f.t.Fatal(err)
 		}
 		return err == nil
@@ -216,7 +216,7 @@ func (f *fleet) leader() *Shard {
 				continue
 			}
 			c, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
-			err := r.shards[1].Confirm(c)
+			err := r.shards[1].ReadIndex(c)
 			cancel()
 			if err == nil {
 				found = r.shards[1]
@@ -248,9 +248,9 @@ func (f *fleet) add(name string) int64 {
 		switch {
 		case err == nil:
 			v = answer.(int64)
-		case errors.Is(err, ErrOutcomeUnknown) && counts:
+		case errors.Is(err, kv.ErrOutcomeUnknown) && counts:
 			unknown = true
-		case !errors.Is(err, ErrNotLeader):
+		case !errors.Is(err, kv.ErrNotLeader):
 			f.t.Fatal(err)
 		}
 		return err == nil
@@ -294,7 +294,7 @@ func TestThreeReplicasFollowAndFailOver(t *testing.T) {
 	if node, _ := f.rigs[2].shards[1].Leader(); node != "n1" {
 		t.Errorf("n3 is led by %q", node)
 	}
-	if _, err := f.rigs[1].shards[1].Propose(ctx(t), []byte("a")); !errors.Is(err, ErrNotLeader) {
+	if _, err := f.rigs[1].shards[1].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("a follower takes proposals: %v", err)
 	}
 	f.isolate(true, 1)
@@ -331,7 +331,7 @@ func TestRuleA9_ALeaderWithAHangingLogGivesWay(t *testing.T) {
 	begun := time.Now()
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, ErrOutcomeUnknown) {
+	if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("the hanging leader answers %v", err)
 	}
 	f.write("b")
@@ -550,7 +550,7 @@ func TestNothingAcknowledgedIsLostUnderPartitions(t *testing.T) {
 					switch {
 					case err == nil:
 						sure[w].Add(1)
-					case errors.Is(err, ErrOutcomeUnknown):
+					case errors.Is(err, kv.ErrOutcomeUnknown):
 						unknown[w].Add(1)
 					}
 				}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // cutPolicy says when what was applied is written to the state store. It is
@@ -33,7 +34,7 @@ var cutEveryBatch = cutPolicy{entries: 1, shown: 1024}
 type fsm struct {
 	shard   uint32
 	store   kv.Store
-	machine Machine
+	machine statemachine.Machine
 	policy  cutPolicy
 	fault   *fault
 	replica string // id, of this node's
@@ -73,7 +74,7 @@ type response struct {
 	err     error
 }
 
-func newFSM(shard uint32, store kv.Store, m Machine, f *fault) (*fsm, error) {
+func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault) (*fsm, error) {
 	p, err := readPosition(store.Get, shard)
 	if err != nil {
 		return nil, err
@@ -107,7 +108,7 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 		s.applied, s.pending = *s.cut.Load(), 0
 		s.reached.Store(s.applied.index)
 		for i := range responses {
-			responses[i] = response{err: fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)}
+			responses[i] = response{err: fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, err)}
 		}
 	}
 	return responses
@@ -146,8 +147,8 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 
 // show has readers see what was applied without a cut, where that is possible.
 func (s *fsm) show() bool {
-	m, ok := s.machine.(Shower)
-	if !ok || s.pending > s.policy.shown || s.installedAt != (installedRow{}) || !m.Show(s.applied.index) {
+	m, ok := s.machine.(statemachine.DeferredWriter)
+	if !ok || s.pending > s.policy.shown || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.index) {
 		return false
 	}
 	s.fresh.reached(s.applied.index)
@@ -159,7 +160,7 @@ func (s *fsm) settle(do func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.fault.get(); err != nil {
-		return fmt.Errorf("%w: %w", ErrFault, err)
+		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)
 	}
 	if err := s.cutRest(); err != nil {
 		return err
@@ -207,7 +208,7 @@ func (s *fsm) applyLog(log *raft.Log) (response, error) {
 			return response{}, err
 		}
 		next.moveClocks(log.Term, e)
-		results, err = s.machine.Apply(Entry{
+		results, err = s.machine.Apply(statemachine.Entry{
 			Index: log.Index, Term: log.Term, Now: next.now, Elapsed: next.elapsed, Commands: e.commands,
 		})
 		if err != nil {
@@ -242,7 +243,7 @@ func (p *position) moveClocks(term uint64, e logEntry) {
 func (s *fsm) cutNow() error {
 	b := s.store.NewBatch()
 	defer b.Close()
-	if err := s.machine.Cut(b); err != nil {
+	if err := s.machine.WriteBatch(b); err != nil {
 		return fmt.Errorf("shard %d: cut at entry %d: %w", s.shard, s.applied.index, err)
 	}
 	if err := b.Set(stateRowKey(stateApplied, s.shard), s.applied.encode()); err != nil {
@@ -289,7 +290,7 @@ func (s *fsm) lead(leading bool) {
 	var err error
 	func() {
 		defer s.recoverBug(&err)
-		s.machine.Lead(leading)
+		s.machine.SetLeader(leading)
 	}()
 	if err != nil {
 		s.fault.set(err)

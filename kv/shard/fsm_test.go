@@ -113,7 +113,7 @@ func TestRuleA2_AFaultAnswersEverythingAfterItAndDoesNotAdvance(t *testing.T) {
 			got := s.ApplyBatch([]*raft.Log{commandLog(2, 1, "a"), bad, commandLog(4, 1, "a")})
 			got = append(got, s.ApplyBatch([]*raft.Log{commandLog(5, 1, "a")})...)
 			for i, r := range got {
-				if err := r.(response).err; !errors.Is(err, ErrOutcomeUnknown) || !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
+				if err := r.(response).err; !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}
@@ -136,7 +136,7 @@ func TestAFailedCommitIsAFaultAndPublishesNothing(t *testing.T) {
 	s, m := testFSM(t, store)
 	store.set(func(f *faulty) { f.setErr = errors.New("disk") })
 	r := s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})[0].(response)
-	if !errors.Is(r.err, ErrOutcomeUnknown) || m.get("a") != 0 {
+	if !errors.Is(r.err, kv.ErrOutcomeUnknown) || m.get("a") != 0 {
 		t.Errorf("%v, a = %d", r.err, m.get("a"))
 	}
 }

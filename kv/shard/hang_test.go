@@ -51,7 +51,7 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 			if err := s.Close(); err == nil {
 				t.Fatal("a stop that hangs is no error")
 			}
-			if _, err := p.Wait(ctx(t)); !errors.Is(err, ErrOutcomeUnknown) {
+			if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Errorf("the write under way: %v", err)
 			}
 			parts := r.machines[1].Parts()

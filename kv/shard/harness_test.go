@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 func TestMain(m *testing.M) {
@@ -37,7 +38,7 @@ type sums struct {
 	shows func() bool   // when not nil, says whether Show shows
 
 	values, dirty map[string]int64
-	trail         []Entry // what Apply saw, without the commands
+	trail         []statemachine.Entry // what Apply saw, without the commands
 
 	mu        sync.Mutex
 	published map[string]int64
@@ -73,7 +74,7 @@ func (m *sums) load(state kv.Store) error {
 	return errors.Join(it.Error(), it.Close())
 }
 
-func (m *sums) Apply(e Entry) ([]any, error) {
+func (m *sums) Apply(e statemachine.Entry) ([]any, error) {
 	if m.block != nil {
 		<-m.block
 	}
@@ -101,7 +102,7 @@ func (m *sums) Apply(e Entry) ([]any, error) {
 	return results, nil
 }
 
-func (m *sums) Cut(b kv.Batch) error {
+func (m *sums) WriteBatch(b kv.Batch) error {
 	for name, v := range m.dirty {
 		if err := b.Set(append(m.prefix(), name...), binary.BigEndian.AppendUint64(nil, uint64(v))); err != nil {
 			return err
@@ -118,8 +119,8 @@ func (m *sums) Publish(applied uint64) {
 	m.at = applied
 }
 
-// Show implements Shower.
-func (m *sums) Show(applied uint64) bool {
+// PublishUnwritten implements Shower.
+func (m *sums) PublishUnwritten(applied uint64) bool {
 	if m.shows == nil || !m.shows() {
 		return false
 	}
@@ -143,7 +144,7 @@ func (m *sums) Restore() error {
 	return nil
 }
 
-func (m *sums) Lead(leading bool) {
+func (m *sums) SetLeader(leading bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.leads = append(m.leads, leading)

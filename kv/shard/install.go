@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Restore takes over a state that has arrived (RULES A4 to A6). Raft brings only the
@@ -57,8 +58,8 @@ func (s *fsm) install(t ticket) error {
 		return errNotArrived // the state's bounds are others than when it began to arrive
 	}
 	s.replacing.Add(1)
-	if v, ok := s.machine.(Viewer); ok {
-		v.Replacing()
+	if v, ok := s.machine.(statemachine.ReplaceObserver); ok {
+		v.BeforeReplace()
 	}
 	return a.rows.Commit([]kv.Row{
 		{Key: stateRowKey(stateApplied, s.shard), Value: t.position.encode()},

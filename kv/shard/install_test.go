@@ -158,7 +158,7 @@ type viewed struct {
 	look func()
 }
 
-func (v viewed) Replacing() { v.look() }
+func (v viewed) BeforeReplace() { v.look() }
 
 // RULES 8: who reads an old view hears that its rows vanish before they do.
 func TestRule8_AMachineHearsOfAnInstallBefore(t *testing.T) {
@@ -220,7 +220,7 @@ func TestDamagedSnapshotsChangeNothing(t *testing.T) {
 // picky is a sums that does not know the counters c5.
 type picky struct{ *sums }
 
-func (picky) Reads(key []byte) error {
+func (picky) ValidateKey(key []byte) error {
 	if bytes.HasSuffix(key, []byte("c5")) {
 		return kv.Corruptionf("counter %q", key)
 	}

@@ -198,7 +198,7 @@ func (s *Shard) keepsUp(ctx context.Context, replica string) error {
 
 func (s *Shard) reconfigure(ctx context.Context, what, replica string, change func(time.Duration) raft.Future) error {
 	if s.proposer.openTerm.Load() == 0 {
-		return fmt.Errorf("shard %d: %s %s: %w", s.id, what, replica, ErrNotLeader)
+		return fmt.Errorf("shard %d: %s %s: %w", s.id, what, replica, kv.ErrNotLeader)
 	}
 	patience := membersTime
 	if end, ok := ctx.Deadline(); ok {
@@ -224,7 +224,7 @@ func await(ctx context.Context, future raft.Future) error {
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
+		return fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, ctx.Err())
 	}
 }
 

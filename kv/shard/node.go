@@ -227,7 +227,7 @@ func (n *Node) free(shard uint32) error {
 	defer n.mu.Unlock()
 	switch {
 	case n.closed:
-		return ErrStopped
+		return kv.ErrStopped
 	case n.shards[shard] != nil:
 		return ErrRuns
 	}

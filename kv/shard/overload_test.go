@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // pastDeadline is a context whose deadline has passed but whose timer has not fired yet, as
@@ -18,7 +20,7 @@ func (pastDeadline) Deadline() (time.Time, bool) { return time.Unix(1, 0), true 
 func TestExpiredCommandIsNotProposed(t *testing.T) {
 	s := memRig(t, nil).start(1).shards[1]
 	_, err := s.Propose(pastDeadline{t.Context()}, []byte("a"))
-	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("error %v, want only DeadlineExceeded", err)
 	}
 	if v, err := s.Propose(ctx(t), []byte("a")); err != nil || v.(int64) != 1 {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // reopenAfter is how long a leader waits before it tries again to open its
@@ -221,7 +223,7 @@ func (p *proposer) lose() {
 	p.attempt++
 	p.leading, p.term, p.open = false, nil, false
 	p.openTerm.Store(0)
-	p.queue.close(ErrNotLeader)
+	p.queue.close(kv.ErrNotLeader)
 	p.fsm.lead(false)
 }
 
@@ -322,11 +324,11 @@ func (p *proposer) answer(f *flight, results []any, err error) {
 // abandon answers everything on its way with an unknown outcome.
 func (p *proposer) abandon(reason error) {
 	for _, f := range p.inflight.removeAll() {
-		p.answer(f, nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, reason))
+		p.answer(f, nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, reason))
 	}
 }
 
-// Propose replicates cmd (1 to MaxCommand bytes) and returns the machine's
+// Propose replicates cmd (1 to MaxCommandBytes bytes) and returns the machine's
 // answer once it is applied here and visible to readers. Concurrent commands
 // share log entries. The caller must not change cmd before Propose returns;
 // where it returns before the answer (ErrOutcomeUnknown), never.
@@ -350,8 +352,8 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 // Submit is ProposeAsync on behalf of a request. If ctx ends before the command is put into a log
 // entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
-	if len(cmd) == 0 || len(cmd) > MaxCommand {
-		return nil, fmt.Errorf("shard %d: %w: %d bytes, may be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommand)
+	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
+		return nil, fmt.Errorf("shard %d: %w: %d bytes, may be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
 }

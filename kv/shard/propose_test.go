@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // blocked starts a shard whose machine holds at the next entry, and fills its
@@ -42,7 +44,7 @@ func TestAContextThatEndsInTheQueueWithdrawsTheCommand(t *testing.T) {
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
 	_, err := s.Propose(c, []byte("second"))
-	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Fatalf("error %v, want the context's alone", err)
 	}
 	open()
@@ -60,7 +62,7 @@ func TestAContextThatEndsOnTheWayLeavesTheOutcomeUnknown(t *testing.T) {
 	}
 	eventually(t, "the second command is on its way", func() bool { return s.Status().Waiting == 0 })
 	cancel()
-	if _, err := p.Wait(c); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
+	if _, err := p.Wait(c); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("error %v, want ErrOutcomeUnknown and the context's", err)
 	}
 	open()
@@ -102,7 +104,7 @@ func TestTheQueueIsBoundedInBytesButTakesOneCommandOfAnySize(t *testing.T) {
 	if _, err := q.push(t.Context(), []byte("a"), Client); !errors.Is(err, ErrBusy) {
 		t.Fatalf("over the bound: %v", err)
 	}
-	q.close(ErrNotLeader)
+	q.close(kv.ErrNotLeader)
 	q.open()
 	for range 2 {
 		if _, err := q.push(t.Context(), make([]byte, 5), Client); err != nil {
@@ -145,7 +147,7 @@ func TestGatheringKeepsTheOrderAndTheBounds(t *testing.T) {
 func TestCommandsOutOfBoundsAreRefused(t *testing.T) {
 	s, open := blocked(t, nil)
 	defer open()
-	for _, size := range []int{0, MaxCommand + 1} {
+	for _, size := range []int{0, MaxCommandBytes + 1} {
 		if _, err := s.ProposeAsync(make([]byte, size), Client); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
@@ -188,10 +190,10 @@ func TestLossOfLeadershipRefusesWhatWaitsAndLeadsAlternate(t *testing.T) {
 	}
 	s.proposer.notify <- false
 	eventually(t, "leading ends", func() bool { return len(leads()) == 2 })
-	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, ErrNotLeader) {
+	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Propose: %v", err)
 	}
-	if err := s.Confirm(ctx(t)); !errors.Is(err, ErrNotLeader) {
+	if err := s.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Confirm: %v", err)
 	}
 	s.proposer.notify <- true

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // A queue is congested, and rejects Client proposals, if more than congestedBytes are waiting and
@@ -64,7 +66,7 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	case <-p.done: // answered meanwhile
 		return p.result, p.err
 	default:
-		return nil, fmt.Errorf("shard %d: %w: %w", p.queue.shard, ErrOutcomeUnknown, ctx.Err())
+		return nil, fmt.Errorf("shard %d: %w: %w", p.queue.shard, kv.ErrOutcomeUnknown, ctx.Err())
 	}
 }
 
@@ -105,7 +107,7 @@ type queue struct {
 func newQueue(shard uint32, commands, bytes int) *queue {
 	return &queue{
 		shard: shard, commands: commands, bytes: bytes,
-		wake: make(chan struct{}, 1), closed: ErrNotLeader,
+		wake: make(chan struct{}, 1), closed: kv.ErrNotLeader,
 	}
 }
 
@@ -223,7 +225,7 @@ func (q *queue) release(ps []*Proposal) {
 // open lets proposals in, unless the queue was closed for good.
 func (q *queue) open() {
 	q.mu.Lock()
-	if q.closed == ErrNotLeader {
+	if q.closed == kv.ErrNotLeader {
 		q.closed = nil
 	}
 	q.mu.Unlock()
@@ -234,7 +236,7 @@ func (q *queue) open() {
 func (q *queue) close(reason error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed == nil || q.closed == ErrNotLeader {
+	if q.closed == nil || q.closed == kv.ErrNotLeader {
 		q.closed = reason
 	}
 	for _, p := range q.items {

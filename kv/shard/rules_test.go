@@ -118,7 +118,7 @@ func TestRuleA7_9_AnIdleLeaderConfirmsAtOnce(t *testing.T) {
 	if before.Commit <= before.Applied {
 		t.Fatalf("commit %d, applied %d: the schedule is not met", before.Commit, before.Applied)
 	}
-	if err := s.Confirm(ctx(t)); err != nil {
+	if err := s.ReadIndex(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -224,16 +224,16 @@ func TestRuleA9_AFailingAppendStopsItsShardWithTheOutcomeUnknown(t *testing.T) {
 	r.add(2, "a")
 	disk := errors.New("disk on fire")
 	log.set(func(f *faulty) { f.setErr = disk })
-	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, disk) {
+	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, disk) {
 		t.Errorf("the command on its way: %v", err)
 	}
 	if err := <-faults; !errors.Is(err, disk) {
 		t.Errorf("OnFault: %v", err)
 	}
-	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, ErrFault) || !errors.Is(err, disk) {
+	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrReplicaFailed) || !errors.Is(err, disk) {
 		t.Errorf("the next command: %v", err)
 	}
-	if err := r.shards[2].Confirm(ctx(t)); !errors.Is(err, ErrFault) {
+	if err := r.shards[2].ReadIndex(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
 		t.Errorf("Confirm: %v", err)
 	}
 	if got := r.add(1, "a"); got != 1 {
@@ -262,7 +262,7 @@ func TestRuleA9_AnAppendThatHangsStopsItsShard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Wait(ctx(t)); !errors.Is(err, ErrOutcomeUnknown) || !strings.Contains(err.Error(), "takes longer") {
+	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "takes longer") {
 		t.Errorf("the command on its way: %v", err)
 	}
 	<-faults
@@ -300,7 +300,7 @@ func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
 	for _, cmd := range []string{"corrupt", "panic"} {
 		r, _, faults := faultRig(t, nil)
 		r.add(2, "a")
-		if _, err := r.shards[2].Propose(ctx(t), []byte(cmd)); !errors.Is(err, ErrOutcomeUnknown) {
+		if _, err := r.shards[2].Propose(ctx(t), []byte(cmd)); !errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Errorf("%s: %v", cmd, err)
 		}
 		<-faults
@@ -315,7 +315,7 @@ func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Ready(ctx(t)); !errors.Is(err, ErrFault) {
+		if err := s.Ready(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
 			t.Errorf("%s: after restart: %v", cmd, err)
 		}
 		r.close()

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
 )
 
 const (
@@ -251,9 +253,9 @@ func (s *Shard) serve() error {
 	for {
 		select {
 		case <-s.closing:
-			return ErrStopped
+			return kv.ErrStopped
 		case <-s.fault.ch:
-			return fmt.Errorf("%w: %w", ErrFault, s.fault.err)
+			return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, s.fault.err)
 		case index := <-s.stale:
 			if err := s.restart(index); err != nil {
 				s.fault.set(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // ShardConfig is what one shard needs.
@@ -19,7 +20,7 @@ type ShardConfig struct {
 	ID uint32
 	// Machine has loaded its state from the node's state store as it stands;
 	// the entries behind the applied row follow by Apply.
-	Machine Machine
+	Machine statemachine.Machine
 	// Join: this replica founds no group. Node.NewReplica has made its rows; it waits
 	// empty for a leader to add it.
 	Join bool
@@ -222,10 +223,10 @@ func (s *Shard) leave() {
 // Fail stops the replica for damage to its state that its owner has found.
 func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %d: %w", s.id, err)) }
 
-// Settle has all that was applied here written to the state store, and calls do before
+// Flush has all that was applied here written to the state store, and calls do before
 // anything else is applied. do must not wait. Where a store call hangs it gives up, with
 // ErrStopped: who reads all the time would hold up the end of the process.
-func (s *Shard) Settle(do func()) error {
+func (s *Shard) Flush(do func()) error {
 	var decided atomic.Bool // do was begun, or is not to be any more
 	ended := make(chan error, 1)
 	go func() {
@@ -245,7 +246,7 @@ func (s *Shard) Settle(do func()) error {
 	if decided.Swap(true) {
 		return <-ended
 	}
-	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, ErrStopped, s.patience())
+	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, kv.ErrStopped, s.patience())
 }
 
 // Ready returns nil once this replica leads with its term open.
@@ -256,9 +257,9 @@ func (s *Shard) Ready(ctx context.Context) error {
 		select {
 		case <-t.C:
 		case <-s.fault.ch:
-			return fmt.Errorf("shard %d: %w: %w", s.id, ErrFault, s.fault.err)
+			return fmt.Errorf("shard %d: %w: %w", s.id, kv.ErrReplicaFailed, s.fault.err)
 		case <-s.done:
-			return fmt.Errorf("shard %d: %w", s.id, ErrStopped)
+			return fmt.Errorf("shard %d: %w", s.id, kv.ErrStopped)
 		case <-ctx.Done():
 			return fmt.Errorf("shard %d: not leading: %w", s.id, ctx.Err())
 		}

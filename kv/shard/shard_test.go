@@ -4,6 +4,8 @@ import (
 	"errors"
 	"sync"
 	"testing"
+
+	"github.com/lianadb/liana/kv"
 )
 
 func TestProposeAnswersAppliesAndSurvivesRestart(t *testing.T) {
@@ -58,7 +60,7 @@ func TestConcurrentCommandsShareEntriesAndEachHasItsAnswer(t *testing.T) {
 	if st.Entries >= st.Commands {
 		t.Errorf("%d commands took %d entries: nothing was gathered", st.Commands, st.Entries)
 	}
-	if err := r.shards[1].Confirm(ctx(t)); err != nil {
+	if err := r.shards[1].ReadIndex(ctx(t)); err != nil {
 		t.Error(err)
 	}
 }
@@ -67,10 +69,10 @@ func TestCloseRefusesWithItsOwnError(t *testing.T) {
 	r := memRig(t, nil).start(1)
 	s := r.shards[1]
 	r.close()
-	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, ErrStopped) {
+	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrStopped) {
 		t.Errorf("Propose after Close: %v", err)
 	}
-	if err := s.Confirm(ctx(t)); !errors.Is(err, ErrStopped) {
+	if err := s.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrStopped) {
 		t.Errorf("Confirm after Close: %v", err)
 	}
 	if got := r.machines[1].leads; len(got) != 2 || !got[0] || got[1] {

@@ -110,7 +110,7 @@ func TestSettlingEndsWhereTheStoreHangs(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	f.set(func(f *faulty) { f.setWait = release })
-	if err := r.shards[1].Settle(func() { t.Error("it was settled") }); !errors.Is(err, ErrStopped) {
-		t.Errorf("%v, want %v", err, ErrStopped)
+	if err := r.shards[1].Flush(func() { t.Error("it was settled") }); !errors.Is(err, kv.ErrStopped) {
+		t.Errorf("%v, want %v", err, kv.ErrStopped)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
@@ -74,7 +75,7 @@ func (f *fleet) hand(to *Shard) {
 		if err := l.TransferLeadership(ctx(f.t), to.replica); err != nil {
 			return err
 		}
-		return ErrNotLeader // yet
+		return kv.ErrNotLeader // yet
 	})
 }
 
@@ -164,7 +165,7 @@ func TestIdleLeadersGiveWayWhenTheDiskHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.another()
-	if _, err := p.Wait(ctx(t)); !errors.Is(err, ErrOutcomeUnknown) {
+	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("what hangs is answered with %v", err)
 	}
 	if st := f.rigs[0].shards[1].Status(); st.Fault != nil {
@@ -191,7 +192,7 @@ func TestRuleA9_ALeaderWhoseDiskFailsGivesWay(t *testing.T) {
 			fail(log, state, eio)
 			c, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
-			if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, ErrOutcomeUnknown) {
+			if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Errorf("%v", err)
 			}
 			f.another()

@@ -16,9 +16,9 @@ import (
 // born later.
 const canvassAgain = 20 * time.Millisecond
 
-// Stand has the replica of a shard without a leader stand for election as soon as it can
+// Campaign has the replica of a shard without a leader stand for election as soon as it can
 // win. It returns when the replica stands, a leader is known, or ctx ends.
-func (s *Shard) Stand(ctx context.Context) {
+func (s *Shard) Campaign(ctx context.Context) {
 	if _, leader := s.raft().LeaderWithID(); leader != "" || s.node.cfg.Dial == nil {
 		return
 	}

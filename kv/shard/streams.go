@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // HelloMagic are the first bytes of a connection between replicas, by which a port
@@ -273,7 +275,7 @@ func (g *greetings) begin(conn net.Conn) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
-		return ErrStopped
+		return kv.ErrStopped
 	}
 	if len(g.open) >= maxGreetings {
 		return fmt.Errorf("%w: too many connections", errForeignHello)
@@ -350,7 +352,7 @@ func (n *Node) welcome(conn net.Conn) error {
 	case i.streams.incoming <- c:
 		return nil
 	case <-i.streams.ctx.Done():
-		return errors.Join(ErrStopped, c.Close())
+		return errors.Join(kv.ErrStopped, c.Close())
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // still is a Machine whose state lies in the store and never changes.
@@ -24,12 +25,12 @@ type still struct{ shard uint32 }
 func (m still) span() kv.Span {
 	return kv.PrefixSpan(binary.BigEndian.AppendUint32([]byte{2}, m.shard))
 }
-func (m still) Apply(e Entry) ([]any, error) { return make([]any, len(e.Commands)), nil }
-func (m still) Cut(kv.Batch) error           { return nil }
-func (m still) Publish(uint64)               {}
-func (m still) Parts() kv.Parts              { return kv.Parts{Data: m.span()} }
-func (m still) Restore() error               { return nil }
-func (m still) Lead(bool)                    {}
+func (m still) Apply(e statemachine.Entry) ([]any, error) { return make([]any, len(e.Commands)), nil }
+func (m still) WriteBatch(kv.Batch) error                 { return nil }
+func (m still) Publish(uint64)                            {}
+func (m still) Parts() kv.Parts                           { return kv.Parts{Data: m.span()} }
+func (m still) Restore() error                            { return nil }
+func (m still) SetLeader(bool)                            {}
 
 // fillLikes writes rows as a shard of likes holds them, until they have the given size:
 // nine small lists in ten, of 2 to 20 edges, and pages of 100 to 512 edges; an edge is

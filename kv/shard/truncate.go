@@ -163,7 +163,7 @@ func (s *Shard) shorten(ctx context.Context, joining string) error {
 	}
 	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)
 	if err == nil && durable.index+keep < last { // shards that move together share a flush
-		if err = s.Settle(func() {}); err == nil {
+		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()
 		}
 	}

@@ -53,10 +53,10 @@ func TestRuleA7_ADeposedLeaderIsNotConfirmedByALearner(t *testing.T) {
 	if old.raft().State() != raft.Leader {
 		t.Fatal("the old leader has noticed: the schedule is not met")
 	}
-	if err := old.Confirm(ctx(t)); !errors.Is(err, ErrNotLeader) {
+	if err := old.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("the old leader is confirmed: %v; it shows a = %d", err, f.rigs[0].machines[1].get("a"))
 	}
-	if err := next.Confirm(ctx(t)); err != nil {
+	if err := next.ReadIndex(ctx(t)); err != nil {
 		t.Errorf("the new leader is not: %v", err)
 	}
 }
@@ -71,7 +71,7 @@ func TestRuleA7_9_AnIdleLeaderOfSeveralConfirms(t *testing.T) {
 	if st.Commit <= st.Applied {
 		t.Fatalf("commit %d, applied %d: the schedule is not met", st.Commit, st.Applied)
 	}
-	f.must(l.Confirm(ctx(t)))
+	f.must(l.ReadIndex(ctx(t)))
 }
 
 // RULES 36: the clock of one voter is wrong, and it leads. Log time is that of the
@@ -258,10 +258,10 @@ func TestCase22_ARemovedReplicaThatComesBackUpsetsNothing(t *testing.T) {
 			t.Fatalf("again and again another term: %d became %d", term, now.Status().Term)
 		}
 	}
-	if _, err := gone.Propose(ctx(t), []byte("a")); !errors.Is(err, ErrNotLeader) {
+	if _, err := gone.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("the removed replica answers %v", err)
 	}
-	if err := gone.Confirm(ctx(t)); !errors.Is(err, ErrNotLeader) {
+	if err := gone.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("the removed replica confirms: %v", err)
 	}
 	if _, age := gone.Leader(); age < 500*time.Millisecond {
@@ -680,7 +680,7 @@ func TestAVoterThatMissedAPromotionVotesForTheNewOne(t *testing.T) {
 	eventually(t, "the fourth leads", func() bool {
 		c, cancel := context.WithTimeout(ctx(t), time.Second)
 		defer cancel()
-		return f.rigs[3].shards[1].Confirm(c) == nil
+		return f.rigs[3].shards[1].ReadIndex(c) == nil
 	})
 	if got := f.rigs[3].machines[1].get("a"); got != want {
 		t.Errorf("a = %d, want %d", got, want)

@@ -42,7 +42,7 @@ func (c *catalogReplica) start(join bool) error {
 	switch {
 	case err == nil:
 		c.machine, c.raft, c.broken = m, s, nil
-	case shard.Damaged(err):
+	case shard.IsCorrupt(err):
 		c.broken = err
 		if !join {
 			return nil
@@ -83,7 +83,7 @@ func (c *catalogReplica) destroy(replica string) error {
 		c.broken = errors.Join(err, fault)
 		return fmt.Errorf("catalog: stop the replica %s: %w", replica, err)
 	}
-	if err := c.node.DestroyReplica(catalogShard, catalog.Parts(), shard.Damaged(fault)); err != nil {
+	if err := c.node.DestroyReplica(catalogShard, catalog.Parts(), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}
 	c.broken = nil
@@ -106,7 +106,7 @@ func (c *catalogReplica) group() (*shard.Shard, error) {
 	case c.raft != nil:
 		return c.raft, nil
 	case c.broken != nil:
-		return nil, fmt.Errorf("catalog: %w: %w", shard.ErrFault, c.broken)
+		return nil, fmt.Errorf("catalog: %w: %w", kv.ErrReplicaFailed, c.broken)
 	}
 	return nil, &graph.MovedError{Shard: catalogShard}
 }
@@ -148,7 +148,7 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 		return catalog.Result{}, err
 	}
 	res, err := s.Propose(ctx, cmd)
-	if errors.Is(err, shard.ErrNotLeader) {
+	if errors.Is(err, kv.ErrNotLeader) {
 		leader, _ := s.Leader()
 		return catalog.Result{}, fmt.Errorf("%w: %w", &graph.MovedError{Shard: catalogShard, Leader: leader}, err)
 	}

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -101,7 +101,7 @@ func (c *clusterCheck) run(ctx context.Context, progress func(graph.CheckProgres
 	for _, s := range c.mp.Shards {
 		view, ok := seen[s.ID]
 		if !ok {
-			return fmt.Errorf("shard %d has no leader: %w", s.ID, shard.ErrNotLeader)
+			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
 		}
 		c.leads[s.ID] = view.leader
 		for _, m := range view.members {

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -29,7 +29,7 @@ func (s *script) next(n int) int {
 func (s *script) Digest(context.Context, uint32, uint64) (graph.Digest, error) {
 	d := s.digests[s.next(len(s.digests))]
 	if d.Hash == 0 {
-		return d, shard.ErrStopped
+		return d, kv.ErrStopped
 	}
 	return d, nil
 }

@@ -454,7 +454,7 @@ func (m *Member) propose(ctx context.Context, cmd []byte) (catalog.Result, error
 // again reports whether a command was certainly not proposed, so that another node
 // may be asked.
 func again(err error) bool {
-	return !errors.Is(err, shard.ErrOutcomeUnknown) && (errors.Is(err, shard.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
+	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
 }
 
 func (m *Member) proposeAt(ctx context.Context, node string, cmd []byte) (catalog.Result, error) {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -115,7 +115,7 @@ func (b busy) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
 	case <-time.After(b.took):
 		return []byte("taken"), nil
 	case <-time.After(time.Until(end) - 20*time.Millisecond): // heard before the asking node's own clock says so
-		return nil, fmt.Errorf("%w: %w", shard.ErrOutcomeUnknown, context.DeadlineExceeded)
+		return nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, context.DeadlineExceeded)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // wreck tells what some nodes of a cluster have; ends gives the last entry of each copy.
@@ -216,7 +217,7 @@ func machineOf(t *testing.T, m *catalog.Map) machine {
 
 func (m machine) apply(cmds [][]byte) (out []catalog.Result) {
 	m.t.Helper()
-	results, err := m.Apply(shard.Entry{Index: 1, Commands: cmds})
+	results, err := m.Apply(statemachine.Entry{Index: 1, Commands: cmds})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
@@ -134,7 +135,7 @@ func (r *replicas) report() ([]*peerv1.Replica, error) {
 		if err != nil {
 			rep.Replica, _ = r.node.ReplicaOf(id) // "" is told where it cannot be read
 			noteFault(rep, err)
-			rep.Failed = errors.Is(err, shard.ErrFault)
+			rep.Failed = errors.Is(err, kv.ErrReplicaFailed)
 		} else {
 			describe(rep, g)
 		}
@@ -146,7 +147,7 @@ func (r *replicas) report() ([]*peerv1.Replica, error) {
 
 func noteFault(rep *peerv1.Replica, err error) {
 	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // a bug has its stack behind it
-	rep.Failed, rep.Damaged = true, shard.Damaged(err)
+	rep.Failed, rep.Damaged = true, shard.IsCorrupt(err)
 }
 
 func describe(rep *peerv1.Replica, g *shard.Shard) {

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -23,8 +23,8 @@ type carrier struct {
 	peerv1.UnimplementedLaneServer
 	calls peerv1.CallsServer
 	reads *turnstile
-	stop  <-chan struct{} // the port is about to stop
-	trace trail.Tracer    // nil: nobody traces
+	stop  <-chan struct{}  // the port is about to stop
+	trace calltrace.Tracer // nil: nobody traces
 }
 
 // method is one of Calls, as generated code calls it.
@@ -98,7 +98,7 @@ func (t *tour) begin(e *peerv1.Errand) context.Context {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.under[e.GetNumber()] = cancel
-	return trail.Resume(ctx, t.trace, e.GetSpan())
+	return calltrace.Resume(ctx, t.trace, e.GetSpan())
 }
 
 func (t *tour) cancel(numbers []uint64) {

@@ -33,8 +33,8 @@ type kind struct {
 func kinds() []kind {
 	return []kind{
 		{10, graph.ErrInverseLate},
-		{11, shard.ErrOutcomeUnknown},
-		{kindMoved, shard.ErrNotLeader},
+		{11, kv.ErrOutcomeUnknown},
+		{kindMoved, kv.ErrNotLeader},
 		{12, graph.ErrNoEdge},
 		{13, graph.ErrOverflow},
 		{14, graph.ErrDerived},
@@ -60,8 +60,8 @@ func kinds() []kind {
 		{23, edgelist.ErrFull},
 		{24, shard.ErrBusy},
 		{25, shard.ErrTooLarge},
-		{26, shard.ErrStopped},
-		{27, shard.ErrFault},
+		{26, kv.ErrStopped},
+		{27, kv.ErrReplicaFailed},
 		{28, kv.ErrCorruption},
 		{29, kv.ErrClosed},
 		{30, context.DeadlineExceeded},
@@ -167,7 +167,7 @@ func errorOf(node string, err error, write, sent bool) error {
 	}
 	if write {
 		// Without the status: whoever answers a client would take it for its own.
-		return &farError{node, st.Message(), errors.Join(shard.ErrOutcomeUnknown, is)}
+		return &farError{node, st.Message(), errors.Join(kv.ErrOutcomeUnknown, is)}
 	}
 	return &farError{node, st.Message(), is}
 }

@@ -16,7 +16,7 @@ import (
 
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -94,7 +94,7 @@ func (l *lane) Invoke(ctx context.Context, method string, in, out any, opts ...g
 	if len(request) > laneErrand {
 		return l.ClientConn.Invoke(ctx, method, in, out, opts...)
 	}
-	e := &errand{wire: &peerv1.Errand{Method: path.Base(method), Request: request, Span: trail.Inject(ctx)}, done: make(chan struct{})}
+	e := &errand{wire: &peerv1.Errand{Method: path.Base(method), Request: request, Span: calltrace.Inject(ctx)}, done: make(chan struct{})}
 	if end, ok := ctx.Deadline(); ok {
 		left := time.Until(end)
 		if left <= 0 {

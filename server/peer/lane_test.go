@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -219,7 +219,7 @@ func TestAPortThatStopsLeavesNoWriteUnknown(t *testing.T) {
 	}()
 	<-p.stop
 	for range 20 {
-		if err := set(); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, shard.ErrOutcomeUnknown) {
+		if err := set(); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Fatalf("a write to a port that stops: %v", err)
 		}
 	}

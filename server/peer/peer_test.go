@@ -203,7 +203,7 @@ func TestCallsAreAnsweredByTheNodeThatIsMeant(t *testing.T) {
 	gone := clientOf(t, p, "a")
 	ctx := testCtx(t)
 	_, err := gone.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
-	if !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, shard.ErrOutcomeUnknown) || e.got != nil {
+	if !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) || e.got != nil {
 		t.Errorf("a write: %v, arrived: %v", err, e.got)
 	}
 	err = gone.WatchMap(ctx, 0, func([]byte) error { return nil })
@@ -426,7 +426,7 @@ func TestErrorsKeepTheirMeaning(t *testing.T) {
 	if !errors.As(got, &bad) || *bad != *e.err.(*graph.InvalidError) {
 		t.Errorf("%v came back as %v", e.err, got)
 	}
-	e.err = fmt.Errorf("%w: %w", &graph.MovedError{Shard: 9, Leader: "c"}, shard.ErrNotLeader)
+	e.err = fmt.Errorf("%w: %w", &graph.MovedError{Shard: 9, Leader: "c"}, kv.ErrNotLeader)
 	_, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
 	var moved *graph.MovedError
 	if !errors.As(got, &moved) || moved.Shard != 9 || moved.Leader != "c" {
@@ -490,11 +490,11 @@ func TestRuleB5_UnsentIsToldFromUnknown(t *testing.T) {
 	}()
 	<-e.arrived
 	p.grpc.Stop() // cuts the connection while the call is at work
-	if err := <-done; !errors.Is(err, shard.ErrOutcomeUnknown) || errors.Is(err, graph.ErrUnreachable) {
+	if err := <-done; !errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, graph.ErrUnreachable) {
 		t.Errorf("a write that was cut: %v", err)
 	}
 	p.Stop()
-	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, shard.ErrOutcomeUnknown) {
+	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("a write that was not sent: %v", err)
 	}
 	if _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); !errors.Is(err, graph.ErrUnreachable) {
@@ -512,7 +512,7 @@ func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
 		if errors.Is(err, graph.ErrUnreachable) && patience < time.Minute {
 			continue // a busy machine had not sent it yet
 		}
-		if !errors.Is(err, shard.ErrOutcomeUnknown) && !errors.Is(err, context.DeadlineExceeded) {
+		if !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v", err)
 		}
 		return

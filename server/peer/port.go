@@ -17,7 +17,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -72,7 +72,7 @@ type Services struct {
 	// Activity tells what this node is busy with.
 	Activity pb.ActivityServer
 	// Tracer makes spans of what other nodes ask; nil: nobody traces.
-	Tracer  trail.Tracer
+	Tracer  calltrace.Tracer
 	Streams func(net.Conn)
 }
 

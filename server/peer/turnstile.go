@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -47,7 +47,7 @@ func (t *turnstile) caught(method string, panicked any) error {
 	if isRead(method) {
 		return fmt.Errorf("panic in %s", method)
 	}
-	return fmt.Errorf("%w: panic in %s", shard.ErrOutcomeUnknown, method)
+	return fmt.Errorf("%w: panic in %s", kv.ErrOutcomeUnknown, method)
 }
 
 // isRead reports whether a method reads the state for somebody who may as well ask later.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/cache"
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 )
 
 // Noted is a tier whose work is a step of the calls that it is done for.
@@ -17,7 +17,7 @@ type noted struct {
 
 // Load implements cache.Source.
 func (n noted) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
-	ctx, step := trail.Begin(ctx, n.name)
+	ctx, step := calltrace.Begin(ctx, n.name)
 	defer step.End()
 	return n.tier.Load(ctx, wants, got)
 }

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/stats"
 
-	"github.com/lianadb/liana/graph/trail"
+	"github.com/lianadb/liana/graph/calltrace"
 )
 
 // Config says where traces go. Without an endpoint there are none.
@@ -48,7 +48,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Tracer makes spans. It implements trail.Tracer.
+// Tracer makes spans. It implements calltrace.Tracer.
 type Tracer struct {
 	log      *slog.Logger
 	provider *sdktrace.TracerProvider
@@ -56,7 +56,7 @@ type Tracer struct {
 	carrier  propagation.TraceContext
 }
 
-var _ trail.Tracer = (*Tracer)(nil)
+var _ calltrace.Tracer = (*Tracer)(nil)
 
 // sendTime bounds the wait for the collector. What it does not take is dropped.
 const sendTime = 5 * time.Second
@@ -96,7 +96,7 @@ func (t *Tracer) ServerOption() grpc.ServerOption {
 	))
 }
 
-// Start implements trail.Tracer.
+// Start implements calltrace.Tracer.
 func (t *Tracer) Start(ctx context.Context, name string) (context.Context, func()) {
 	ctx, span := t.tracer.Start(ctx, name)
 	return ctx, func() { span.End() }
@@ -105,14 +105,14 @@ func (t *Tracer) Start(ctx context.Context, name string) (context.Context, func(
 // header is where the W3C's form has the span.
 const header = "traceparent"
 
-// Inject implements trail.Tracer.
+// Inject implements calltrace.Tracer.
 func (t *Tracer) Inject(ctx context.Context) string {
 	m := propagation.MapCarrier{}
 	t.carrier.Inject(ctx, m)
 	return m[header]
 }
 
-// Extract implements trail.Tracer.
+// Extract implements calltrace.Tracer.
 func (t *Tracer) Extract(ctx context.Context, span string) context.Context {
 	return t.carrier.Extract(ctx, propagation.MapCarrier{header: span})
 }

@@ -1,6 +1,6 @@
-// Package trail notes where a call spends its time: for the log of slow calls, and as spans
+// Package calltrace notes where a call spends its time: for the log of slow calls, and as spans
 // where somebody traces. Where nobody does either, a step costs a look into its context.
-package trail
+package calltrace
 
 import (
 	"context"

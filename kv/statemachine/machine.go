@@ -1,4 +1,4 @@
-package shard
+package statemachine
 
 import "github.com/lianadb/liana/kv"
 
@@ -12,9 +12,9 @@ type Machine interface {
 	// command: the shard stops on this node, and nothing of the batch being
 	// applied is cut. The commands may not be kept or changed.
 	Apply(e Entry) (results []any, err error)
-	// Cut writes everything applied since the last Cut into b. The shard adds
+	// WriteBatch writes everything applied since the last Cut into b. The shard adds
 	// its applied row to the same batch and commits it.
-	Cut(b kv.Batch) error
+	WriteBatch(b kv.Batch) error
 	// Publish makes what was cut visible to readers. It is called after the
 	// batch was committed; applied is the index of the last entry in it.
 	Publish(applied uint64)
@@ -24,37 +24,37 @@ type Machine interface {
 	// Restore takes over a state that was installed in the store: it drops what it has
 	// in memory and loads. Publish follows. It is called between entries.
 	Restore() error
-	// Lead is called with true when this replica leads and has applied an
+	// SetLeader is called with true when this replica leads and has applied an
 	// entry of its own term, so its state holds every acknowledged write, and
 	// with false when it stops leading. Calls alternate. The first may come
 	// before StartShard has returned.
-	Lead(leading bool)
+	SetLeader(leading bool)
 }
 
-// Shower is what a Machine is beside that can show readers what it has applied without
+// DeferredWriter is what a Machine is beside that can show readers what it has applied without
 // a cut. What is not cut is in the log, and applied again after a restart: so a cut less
 // costs nothing but that. Shard.Settle has all of it cut, for who reads it in the store.
-type Shower interface {
+type DeferredWriter interface {
 	Machine
-	// Show is called in place of Cut and Publish. It makes everything applied visible to
+	// PublishUnwritten is called in place of Cut and Publish. It makes everything applied visible to
 	// readers, or returns false and changes nothing: then a cut follows.
-	Show(applied uint64) bool
+	PublishUnwritten(applied uint64) bool
 }
 
-// Viewer is what a Machine is beside whose readers keep views of the store: where another state
+// ReplaceObserver is what a Machine is beside whose readers keep views of the store: where another state
 // takes the place of its rows, they vanish from these (RULES 8).
-type Viewer interface {
-	// Replacing is called between entries, before the rows vanish. Restore follows, unless the
+type ReplaceObserver interface {
+	// BeforeReplace is called between entries, before the rows vanish. Restore follows, unless the
 	// state could not be put in their place.
-	Replacing()
+	BeforeReplace()
 }
 
-// RowReader is what a Machine is beside that can tell its rows from those of a newer
+// KeyValidator is what a Machine is beside that can tell its rows from those of a newer
 // program. A state with a row that it does not know is not taken: the shard stops on this
 // node, and says why (CASES 46).
-type RowReader interface {
-	// Reads returns an error for a row of an unknown kind. It is called at any time.
-	Reads(key []byte) error
+type KeyValidator interface {
+	// ValidateKey returns an error for a row of an unknown kind. It is called at any time.
+	ValidateKey(key []byte) error
 }
 
 // Entry is one entry of a shard's log as its machine sees it.
@@ -68,4 +68,31 @@ type Entry struct {
 	Elapsed int64
 	// Commands are in the order they were proposed.
 	Commands [][]byte
+}
+
+// Splitter is what a Machine is beside whose shard can be split in two. The child
+// begins on every node that has a replica of the parent, as that one applies the entry
+// that splits (RULES D2, F2).
+type Splitter interface {
+	Machine
+	// AfterEntry is called once after each Apply. It returns what that entry requires of the shard.
+	AfterEntry() Effects
+	// IsSplitCommand reports whether a command may split the shard where it is applied.
+	IsSplitCommand(command []byte) bool
+	// WasSplit reports whether the state is of after a split. It is called between
+	// entries.
+	WasSplit() bool
+	// PartsToReplace returns what gives way to a state with these parts that is to be
+	// installed, or why it may not be installed now.
+	PartsToReplace(in kv.Parts) (kv.Parts, error)
+}
+
+// Effects is what an entry asks of its shard.
+type Effects struct {
+	// Write: what was applied is cut before the next entry.
+	Write bool
+	// Split: Child was split off. The batch of the cut has its state, and the shard
+	// adds what the replica of Child on this node needs to begin. It implies Cut.
+	Split bool
+	Child uint32
 }
