@@ -18,7 +18,7 @@ type ReplicaHealth struct {
 // not read the store.
 func (g *Graph) ReplicaHealth() []ReplicaHealth {
 	var out []ReplicaHealth
-	slowDisk := g.cfg.Node.Sick()
+	slowDisk := g.cfg.Node.DiskProblem()
 	for id := range g.members {
 		if mb := g.members[id].Load(); mb != nil {
 			state, err := mb.state()

@@ -147,7 +147,7 @@ func (r *reading) admit(ctx context.Context, mb *member) error {
 	case r.level != MinimizeLatency:
 		return nil
 	case r.g.leads(id):
-		if s, err := mb.running(); err != nil || !s.StoodStill() {
+		if s, err := mb.running(); err != nil || !s.WasPaused() {
 			return err
 		}
 		return mb.confirm(ctx)
@@ -194,7 +194,7 @@ func (r *reading) end() (string, error) {
 // freshWait returns how long a read may wait for the replica to catch up. A replica without a leader
 // receives nothing, so the read returns to the router at once.
 func (mb *member) freshWait(limit time.Duration) time.Duration {
-	if s := mb.group.Load(); s != nil && !s.Served() {
+	if s := mb.group.Load(); s != nil && !s.HasLeader() {
 		return 0
 	}
 	return limit

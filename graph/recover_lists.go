@@ -30,10 +30,10 @@ import (
 
 // StoppedLogs are the logs of a node's shards, none of which runs. *shard.Node implements it.
 type StoppedLogs interface {
-	// Unapplied calls do with the commands that the state of a shard does not have yet.
-	Unapplied(shard uint32, do func(command []byte) error) error
-	// Detach makes the state of a shard one that its log does not lead to.
-	Detach(shard uint32) error
+	// ForEachUnapplied calls do with the commands that the state of a shard does not have yet.
+	ForEachUnapplied(shard uint32, do func(command []byte) error) error
+	// TruncateApplied makes the state of a shard one that its log does not lead to.
+	TruncateApplied(shard uint32) error
 }
 
 // LostList is a list of facts that cannot be read.
@@ -142,7 +142,7 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 	}
 	err := w.c.undelivered(keep)
 	for _, mb := range w.c.members {
-		err = errors.Join(err, logs.Unapplied(mb.machine.cfg.ID, func(cmd []byte) error {
+		err = errors.Join(err, logs.ForEachUnapplied(mb.machine.cfg.ID, func(cmd []byte) error {
 			if len(cmd) == 0 || cmd[0] != cmdDeliver && cmd[0] != cmdConvey {
 				return nil
 			}
@@ -308,7 +308,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 	b := store.NewBatch()
 	defer func() { err = errors.Join(err, b.Close()) }()
 	for id, lists := range byShard { // any order: each for itself
-		if err := logs.Detach(id); err != nil {
+		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
 		m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store, Lists: edgelist.DefaultOptions()}, newPageCache(1<<20))

@@ -25,8 +25,8 @@ type laggard struct {
 	tail []statemachine.Entry
 }
 
-// Unapplied implements StoppedLogs.
-func (l *laggard) Unapplied(id uint32, do func([]byte) error) (err error) {
+// ForEachUnapplied implements StoppedLogs.
+func (l *laggard) ForEachUnapplied(id uint32, do func([]byte) error) (err error) {
 	for _, e := range l.tail {
 		for _, cmd := range e.Commands {
 			if id == l.id {
@@ -37,8 +37,8 @@ func (l *laggard) Unapplied(id uint32, do func([]byte) error) (err error) {
 	return err
 }
 
-// Detach implements StoppedLogs.
-func (*laggard) Detach(uint32) error { return nil }
+// TruncateApplied implements StoppedLogs.
+func (*laggard) TruncateApplied(uint32) error { return nil }
 
 // lag has a shard lose what it is given from now on.
 func (s *shards) lag(m *Machine) *laggard {

@@ -52,7 +52,7 @@ func (g *Graph) openMember(id uint32, joins bool) error {
 }
 
 func (g *Graph) startGroup(mb *member, join bool) error {
-	s, err := g.cfg.Node.StartShard(shard.ShardConfig{ID: mb.machine.cfg.ID, Machine: mb.machine, Join: join})
+	s, err := g.cfg.Node.StartShard(shard.Config{ID: mb.machine.cfg.ID, Machine: mb.machine, Join: join})
 	if err != nil {
 		return fmt.Errorf("graph: %w", err)
 	}
@@ -267,7 +267,7 @@ func (mb *member) state() (string, error) {
 		// It does not count: where replicas come to all nodes, as when one is drained, none
 		// would be ready. Calls go to those that have the data.
 		return stateJoining, nil
-	case !s.Served():
+	case !s.HasLeader():
 		return stateNoLeader, errors.New(stateNoLeader)
 	case !known:
 		return stateCatchingUp, errors.New(stateCatchingUp)
@@ -333,7 +333,7 @@ func (mb *member) status() ShardStatus {
 	}
 	if s := mb.group.Load(); s != nil {
 		st.Raft = s.Status()
-		st.Leader, st.Applied = st.Raft.Leading, st.Raft.Applied
+		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
 	}
 	if v, err := mb.machine.acquire(); err == nil {
 		st.Position, st.Log = v.position, v.logReach()

@@ -64,12 +64,12 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 		for id := range n {
 			lists = append(lists, likesOfNote(id+1))
 		}
-		before := w.g.Status()[0].Raft.Rounds
+		before := w.g.Status()[0].Raft.ReadIndexRounds
 		ro := ReadOptions{Level: AtLeastAsFresh, Token: token.Encode()}
 		_, err := w.g.CountEdges(context.Background(), ro, lists, AllTime(), make([]uint64, n))
 		must(t, err)
 		// A round is repeated if the process was paused during it.
-		if rounds := w.g.Status()[0].Raft.Rounds - before; rounds == 0 || rounds > 10 {
+		if rounds := w.g.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
 			t.Errorf("reading %d lists took %d confirmation rounds, want 1", n, rounds)
 		}
 	}

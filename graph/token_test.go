@@ -154,7 +154,7 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 	}
 	rounds := uint64(0)
 	for i, st := range w.g.Status() {
-		rounds += st.Raft.Rounds - before[i].Raft.Rounds
+		rounds += st.Raft.ReadIndexRounds - before[i].Raft.ReadIndexRounds
 	}
 	if rounds == 0 {
 		t.Error("no read confirmed leadership")

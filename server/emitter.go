@@ -37,9 +37,9 @@ func (e emitter) shard(st graph.ShardStatus) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
 	e.gauge("liana_shard_leader", "1 where this node leads the shard.", flag(st.Leader), "shard", id)
 	e.gauge("liana_shard_fault", "1 where the shard has failed on this node.", flag(st.Fault != ""), "shard", id)
-	e.gauge("liana_shard_sick", "1 where the disk under the shard is sick: slow, or a call to it hangs.", flag(st.Raft.Sick != ""), "shard", id)
-	e.counter("liana_shard_gave_way_total", "Leaderships handed over because the disk is sick.", float64(st.Raft.GaveWay), "shard", id)
-	e.counter("liana_shard_installs_total", "States taken over from other replicas since the start.", float64(st.Raft.Installs), "shard", id)
+	e.gauge("liana_shard_sick", "1 where the disk under the shard is sick: slow, or a call to it hangs.", flag(st.Raft.DiskProblem != ""), "shard", id)
+	e.counter("liana_shard_gave_way_total", "Leaderships handed over because the disk is sick.", float64(st.Raft.SlowDiskTransfers), "shard", id)
+	e.counter("liana_shard_installs_total", "States taken over from other replicas since the start.", float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It rises with every election.", float64(st.Raft.Term), "shard", id)
 	e.gauge("liana_shard_applied", "Index of the last applied log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Number of the last change.", float64(st.Position), "shard", id)
@@ -47,8 +47,8 @@ func (e emitter) shard(st graph.ShardStatus) {
 	e.gauge("liana_shard_age_seconds", "How old the state of the replica can be; 0 where it leads.", st.Raft.Age.Seconds(), "shard", id)
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
 	e.counter("liana_shard_commands_total", "Writes that the replica brought into the log as leader.", float64(st.Raft.Commands), "shard", id)
-	e.counter("liana_shard_refused_total", "Writes refused because too many waited.", float64(st.Raft.Refused), "shard", id)
-	e.commits(id, st.Raft.Took)
+	e.counter("liana_shard_refused_total", "Writes refused because too many waited.", float64(st.Raft.Rejected), "shard", id)
+	e.commits(id, st.Raft.Latency)
 	e.gauge("liana_change_log_entries", "Changes that the shard's log has.", float64(st.Log.Entries), "shard", id)
 	e.gauge("liana_change_log_bytes", "What they take, uncompressed.", float64(st.Log.Bytes), "shard", id)
 	if !st.Log.Since.IsZero() {
@@ -59,10 +59,10 @@ func (e emitter) shard(st graph.ShardStatus) {
 }
 
 // commits sends the times of a shard's log entries.
-func (e emitter) commits(shardID string, t shard.Times) {
+func (e emitter) commits(shardID string, t shard.LatencyHistogram) {
 	upto := map[float64]uint64{}
-	for i, bound := range shard.TimeBounds() {
-		upto[bound.Seconds()] = t.Upto[i]
+	for i, bound := range shard.LatencyBounds() {
+		upto[bound.Seconds()] = t.Cumulative[i]
 	}
 	desc := prometheus.NewDesc("liana_shard_commit_seconds", "Time of the leader's log entries, from their proposal until they are applied.", []string{"shard"}, nil)
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), upto, shardID)

@@ -193,7 +193,7 @@ func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 		for _, st := range a.Backend.Status() {
 			body.Shards = append(body.Shards, readyShard{
 				ID: st.ID, State: st.State, Leader: st.Leader, Applied: st.Applied, Position: st.Position,
-				OutboxPending: st.OutboxPending, Fault: firstLine(st.Fault), Sick: st.Raft.Sick,
+				OutboxPending: st.OutboxPending, Fault: firstLine(st.Fault), Sick: st.Raft.DiskProblem,
 			})
 		}
 	}

@@ -194,7 +194,7 @@ func (f *fortress) strangers(t *testing.T) {
 
 // forgers know how nodes talk to each other. A client's certificate is of the same authority.
 func (f *fortress) forgers(t *testing.T) {
-	hello := append([]byte(shard.HelloMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
+	hello := append([]byte(shard.HandshakeMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	for _, sent := range [][]byte{hello, preface} {
 		for who, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": f.secure(""), "a client": f.secure("client")} {

@@ -178,7 +178,7 @@ func (s *stopped) openReplicas() (err error) {
 // survivor is what this node tells.
 func (s *stopped) survivor() (cluster.Survivor, error) {
 	id := s.dir.Identity()
-	remains, err := s.shards.Remains()
+	remains, err := s.shards.StoredReplicas()
 	return cluster.Survivor{ClusterID: id.ClusterID, Node: id.NodeID, Map: s.last.Encode(), Shards: remains}, err
 }
 
@@ -216,7 +216,7 @@ func (s *stopped) survivors(paths []string) ([]cluster.Survivor, error) {
 
 // recovered reports whether this node's part was begun already: its reports differ then.
 func (s *stopped) recovered(own cluster.Survivor) bool {
-	return slices.ContainsFunc(own.Shards, func(r shard.Remain) bool {
+	return slices.ContainsFunc(own.Shards, func(r shard.StoredReplica) bool {
 		return len(r.Members) == 1 && r.Members[0].Replica == r.Replica
 	})
 }
@@ -233,9 +233,9 @@ func tell(w io.Writer, plan *cluster.Recovery) {
 			at = "the last change applied is of " + time.UnixMicro(s.Newest.Applied.Now).UTC().Format(time.RFC3339)
 		}
 		fmt.Fprintf(w, "%s: %d voters are lost. Its copy on node %s becomes the only one: it ends at entry %d of term %d; %s\n",
-			name, s.Lost, s.Node, s.Newest.Last, s.Newest.Term, at)
+			name, s.Lost, s.Node, s.Newest.LastIndex, s.Newest.Term, at)
 		for _, o := range s.Others {
-			fmt.Fprintf(w, "  the older copy on node %s (entry %d of term %d) is destroyed\n", shard.NodeOf(o.Replica), o.Last, o.Term)
+			fmt.Fprintf(w, "  the older copy on node %s (entry %d of term %d) is destroyed\n", shard.NodeOf(o.Replica), o.LastIndex, o.Term)
 		}
 	}
 	fmt.Fprintln(w, "What lost nodes alone had acknowledged is lost. Lost nodes must never be started again.")

@@ -49,7 +49,7 @@ it was cut off is safe.`,
 
 // hasOnlyReplicas is an error where a shard of this node has another replica.
 func (s *stopped) hasOnlyReplicas() error {
-	remains, err := s.shards.Remains()
+	remains, err := s.shards.StoredReplicas()
 	for _, r := range remains {
 		alone := len(r.Members) == 1 && r.Members[0].Replica == r.Replica
 		if r.Shard != catalog.CatalogShard && !alone {

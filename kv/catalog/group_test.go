@@ -25,7 +25,7 @@ func startGroup(t *testing.T, state, log kv.Store, stable string) group {
 		t.Fatal(err)
 	}
 	g := group{node: node, machine: mustMachine(t, state)}
-	if g.shard, err = node.StartShard(shard.ShardConfig{ID: CatalogShard, Machine: g.machine}); err != nil {
+	if g.shard, err = node.StartShard(shard.Config{ID: CatalogShard, Machine: g.machine}); err != nil {
 		t.Fatal(errors.Join(err, node.Close()))
 	}
 	return g

@@ -40,10 +40,10 @@ func TestRuleA3_15_AFollowerAwayForLongCatchesUpUnderLoad(t *testing.T) {
 	begun, before := time.Now(), w.done.Load()
 	f.isolate(false, 3)
 	eventuallyIn(t, 2*time.Minute, "the follower to catch up under load", func() bool {
-		return back.Status().Installs > 0 && back.Status().Applied+promoteLag/4 > f.leader().Status().Applied
+		return back.Status().SnapshotsInstalled > 0 && back.Status().Applied+promoteLag/4 > f.leader().Status().Applied
 	})
-	t.Logf("caught up in %v under %d writes, with %d transfers", time.Since(begun), w.done.Load()-before, back.Status().Installs)
-	if got := back.Status().Installs; got > 2 {
+	t.Logf("caught up in %v under %d writes, with %d transfers", time.Since(begun), w.done.Load()-before, back.Status().SnapshotsInstalled)
+	if got := back.Status().SnapshotsInstalled; got > 2 {
 		t.Errorf("%d transfers", got)
 	}
 	w.end()
@@ -124,7 +124,7 @@ func TestAJoiningReplicaIsSentTheStateOfALongLog(t *testing.T) {
 	f.add("a")
 	f.agree()
 	for i, want := range []uint64{0, 0, 1} {
-		if got := f.rigs[i].shards[1].Status().Installs; got != want {
+		if got := f.rigs[i].shards[1].Status().SnapshotsInstalled; got != want {
 			t.Errorf("replica %d was sent the state %d times, want %d", i+1, got, want)
 		}
 	}
@@ -135,7 +135,7 @@ func TestAJoiningReplicaIsSentAShortLog(t *testing.T) {
 	f := newFleet(t, 2, nil).form()
 	f.add("a")
 	f.agree()
-	if got := f.rigs[1].shards[1].Status().Installs; got != 0 {
+	if got := f.rigs[1].shards[1].Status().SnapshotsInstalled; got != 0 {
 		t.Errorf("the replica was sent the state %d times", got)
 	}
 }
@@ -189,7 +189,7 @@ func TestTheLeadershipIsNotHandedToAReplicaFarBehind(t *testing.T) {
 	back := f.rigs[2].shards[1]
 	for range 3 {
 		err := f.leader().TransferLeadership(ctx(t), back.replica)
-		if !errors.Is(err, ErrLagging) && back.Status().Installs == 0 {
+		if !errors.Is(err, ErrLagging) && back.Status().SnapshotsInstalled == 0 {
 			t.Errorf("handed over: %v", err)
 		}
 		f.write("b")

@@ -101,7 +101,7 @@ func BenchmarkGather(b *testing.B) {
 		for _, groups := range []int{1, 4} {
 			for _, flying := range []int{1, 2, 3} {
 				b.Run(fmt.Sprintf("callers=%d/groups=%d/flying=%d", callers, groups, flying), func(b *testing.B) {
-					r := newRig(b, kv.NewMem(nil), slowSync{kv.NewMem(nil)}, func(c *NodeConfig) { c.Limits.Flying = flying })
+					r := newRig(b, kv.NewMem(nil), slowSync{kv.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = flying })
 					benchPropose(b, r.start(1), groups, callers)
 				})
 			}
@@ -127,7 +127,7 @@ func (b slowBatch) Commit(d kv.Durability) error {
 func benchPropose(b *testing.B, r *rig, groups, callers int) {
 	for id := uint32(2); id <= uint32(groups); id++ {
 		r.startShard(id)
-		if err := r.shards[id].Ready(ctx(b)); err != nil {
+		if err := r.shards[id].WaitForLeadership(ctx(b)); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -153,7 +153,7 @@ func (n *nursery) start(r *rig, join bool) {
 	n.t.Helper()
 	n.disks[slices.Index(n.rigs, r)].node.Store(r.node)
 	m := &halves{sums: newSums(n.t, r.state, 1)}
-	s, err := r.node.StartShard(ShardConfig{ID: 1, Machine: m, Join: join})
+	s, err := r.node.StartShard(Config{ID: 1, Machine: m, Join: join})
 	n.must(err)
 	r.shards[1], r.machines[1] = s, m.sums
 }
@@ -199,7 +199,7 @@ func (n *nursery) born() (running int) {
 		}
 		if r.shards[theChild] == nil && slices.Contains(r.replicas(), theChild) {
 			m := newSums(n.t, r.state, theChild)
-			s, err := r.node.StartShard(ShardConfig{ID: theChild, Machine: m, Join: true})
+			s, err := r.node.StartShard(Config{ID: theChild, Machine: m, Join: true})
 			n.must(err)
 			r.shards[theChild], r.machines[theChild] = s, m
 		}
@@ -361,7 +361,7 @@ func TestAReplicaThatJoinsAfterASplitIsSentTheState(t *testing.T) {
 		if got := n.values(1)["a"]; got < 7 {
 			t.Errorf("a = %d, want 7 or more", got)
 		}
-		if got := r.shards[1].Status().Installs; got != 1 {
+		if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
 			t.Errorf("the replica that joins has installed %d states", got)
 		}
 		if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
@@ -415,8 +415,8 @@ func TestALeaderThatHasNotAppliedASplitSendsNothingOfBefore(t *testing.T) {
 	})
 	n.isolate(false, 3)
 	for range 40 { // as long as nothing comes, though it is asked
-		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().Installs > 0 {
-			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().Installs)
+		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -425,7 +425,7 @@ func TestALeaderThatHasNotAppliedASplitSendsNothingOfBefore(t *testing.T) {
 	}
 	end()
 	n.ask(1, "a")
-	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().Installs == 1 })
+	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	n.must(n.leader().Promote(ctx(t), id))
 	n.ask(1, "a")
 	n.values(1)
@@ -468,8 +468,8 @@ func TestAFounderThatLostItsStateSendsNothingOfBeforeASplit(t *testing.T) {
 	eventually(t, "the founder is elected", func() bool { return founder.raft().State() == raft.Leader })
 	n.isolate(false, 3)
 	for range 40 { // as long as nothing comes, though it is asked
-		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().Installs > 0 {
-			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().Installs)
+		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -478,7 +478,7 @@ func TestAFounderThatLostItsStateSendsNothingOfBeforeASplit(t *testing.T) {
 	}
 	end()
 	n.ask(1, "a")
-	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().Installs == 1 })
+	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
 		t.Errorf("its node has replicas of %v", got)
 	}
@@ -493,15 +493,15 @@ func TestAChildIsLedSoonWhereItsParentIs(t *testing.T) {
 		n.ask(1, "split")
 		begun := time.Now()
 		eventually(t, "the child is born", func() bool { return n.born() == 3 })
-		at := slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().Leading })
+		at := slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().IsLeader })
 		child := n.rigs[at].shards[theChild]
 		child.Campaign(ctx(t))
-		n.must(child.Ready(ctx(t)))
+		n.must(child.WaitForLeadership(ctx(t)))
 		_, err := child.Propose(ctx(t), []byte("b"))
 		n.must(err)
 		took := time.Since(begun)
 		child.Campaign(ctx(t)) // of no use, and no harm
-		if !child.Status().Leading {
+		if !child.Status().IsLeader {
 			t.Error("it does not lead any more")
 		}
 		return took
@@ -512,9 +512,9 @@ func TestAChildIsLedSoonWhereItsParentIs(t *testing.T) {
 func TestAChildDoesNotStandWithoutTheOthers(t *testing.T) {
 	n := newNursery(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
 	n.ask(1, "split")
-	r := n.rigs[slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().Leading })]
+	r := n.rigs[slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().IsLeader })]
 	m := newSums(t, r.state, theChild)
-	s, err := r.node.StartShard(ShardConfig{ID: theChild, Machine: m, Join: true})
+	s, err := r.node.StartShard(Config{ID: theChild, Machine: m, Join: true})
 	n.must(err)
 	r.shards[theChild], r.machines[theChild] = s, m
 	before := s.Status().Term

@@ -72,11 +72,11 @@ func (d crashDisk) open(t *testing.T) *crashNode {
 	}
 	node.Store(c.node)
 	c.machine = newSums(t, c.state, 1)
-	c.shard, err = c.node.StartShard(ShardConfig{ID: 1, Machine: c.machine})
+	c.shard, err = c.node.StartShard(Config{ID: 1, Machine: c.machine})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.shard.Ready(ctx(t)); err != nil {
+	if err := c.shard.WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	return &c

@@ -30,12 +30,12 @@ var (
 
 // Errors of OpenNode, StartShard and DestroyReplica.
 var (
-	// ErrRuns: the replica runs, or did and a store call of it has not returned. Nothing
+	// ErrRunning: the replica runs, or did and a store call of it has not returned. Nothing
 	// was changed.
-	ErrRuns = errors.New("the replica has not ended")
-	// ErrForeign: a store carries no stamp or that of another node, so it does
+	ErrRunning = errors.New("the replica has not ended")
+	// ErrForeignStore: a store carries no stamp or that of another node, so it does
 	// not belong with the other two.
-	ErrForeign = errors.New("store does not belong to this node")
+	ErrForeignStore = errors.New("store does not belong to this node")
 	// ErrLogLost: the log lacks entries that the state or the group's founding
 	// prove were there. The replica must not vote again.
 	ErrLogLost = errors.New("the log has lost entries")

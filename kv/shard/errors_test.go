@@ -53,7 +53,7 @@ func TestDamageIsWhatAnotherReplicaMends(t *testing.T) {
 		{errUnknownRow, false},
 		{fmt.Errorf("%w: %w", kv.ErrReplicaFailed, kv.Corruptionf("row")), true},
 		{fmt.Errorf("storing log entries takes longer than 10s"), false},
-		{ErrForeign, false},
+		{ErrForeignStore, false},
 	} {
 		if got := IsCorrupt(c.err); got != c.want {
 			t.Errorf("%v: %v", c.err, got)

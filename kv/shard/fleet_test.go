@@ -194,7 +194,7 @@ func (f *fleet) lead(what string, do func(l *Shard) error) {
 func (f *fleet) startJoined(r *rig) {
 	f.t.Helper()
 	m := newSums(f.t, r.state, 1)
-	s, err := r.node.StartShard(ShardConfig{ID: 1, Machine: m, Join: true})
+	s, err := r.node.StartShard(Config{ID: 1, Machine: m, Join: true})
 	f.must(err)
 	r.shards[1], r.machines[1] = s, m
 }
@@ -426,7 +426,7 @@ func TestReplicasFarBehindAreSentTheState(t *testing.T) {
 	f.add("a")
 	f.agree()
 	r := f.rigs[2]
-	if got := r.shards[1].Status().Installs; got != 1 {
+	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
 		t.Errorf("n3 has installed %d snapshots", got)
 	}
 	f.add("a")
@@ -454,7 +454,7 @@ func TestReplicasFarBehindAreSentTheState(t *testing.T) {
 func TestRuleA8_AReplicaWithoutRowsDoesNotFoundAGroup(t *testing.T) {
 	r := memRig(t, nil)
 	r.open()
-	_, err := r.node.StartShard(ShardConfig{ID: 1, Machine: newSums(t, r.state, 1), Join: true})
+	_, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1), Join: true})
 	if !errors.Is(err, ErrNoReplica) || len(r.replicas()) != 0 {
 		t.Errorf("%v, replicas %v", err, r.replicas())
 	}

@@ -55,10 +55,10 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 				t.Errorf("the write under way: %v", err)
 			}
 			parts := r.machines[1].Parts()
-			if err := r.node.DestroyReplica(1, parts, true); !errors.Is(err, ErrRuns) {
+			if err := r.node.DestroyReplica(1, parts, true); !errors.Is(err, ErrRunning) {
 				t.Errorf("destroyed under a store call: %v", err)
 			}
-			if _, err := r.node.StartShard(ShardConfig{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrRuns) {
+			if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrRunning) {
 				t.Errorf("started beside a store call: %v", err)
 			}
 			if got := r.replicas(); len(got) != 1 {
@@ -67,7 +67,7 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 			end()
 			eventually(t, "the replica is destroyed", func() bool {
 				err := r.node.DestroyReplica(1, parts, true)
-				if err != nil && !errors.Is(err, ErrRuns) {
+				if err != nil && !errors.Is(err, ErrRunning) {
 					t.Fatal(err)
 				}
 				return err == nil
@@ -81,7 +81,7 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 				t.Errorf("left over: %x, replicas %v", it.Key(), r.replicas())
 			}
 			r.startShard(1) // and another one in its place
-			if err := r.shards[1].Ready(ctx(t)); err != nil {
+			if err := r.shards[1].WaitForLeadership(ctx(t)); err != nil {
 				t.Fatal(err)
 			}
 			r.add(1, "a")

@@ -206,7 +206,7 @@ func (r *rig) start(n uint32) *rig {
 		r.startShard(id)
 	}
 	for _, s := range r.shards {
-		if err := s.Ready(ctx(r.t)); err != nil {
+		if err := s.WaitForLeadership(ctx(r.t)); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -216,7 +216,7 @@ func (r *rig) start(n uint32) *rig {
 func (r *rig) startShard(id uint32) {
 	r.t.Helper()
 	m := newSums(r.t, r.state, id)
-	s, err := r.node.StartShard(ShardConfig{ID: id, Machine: m})
+	s, err := r.node.StartShard(Config{ID: id, Machine: m})
 	if err != nil {
 		r.t.Fatal(err)
 	}

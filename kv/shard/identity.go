@@ -35,7 +35,7 @@ func identify(state, log kv.Store, stable *stableStore, wanted string) (stamp, e
 	}
 	if wanted != "" && wanted != own.nodeID {
 		return stamp{}, fmt.Errorf("%w: the data belongs to node %q, this node is configured as %q: "+
-			"start with the right node id or another data directory", ErrForeign, own.nodeID, wanted)
+			"start with the right node id or another data directory", ErrForeignStore, own.nodeID, wanted)
 	}
 	if err := checkStamp("state", state, stateStampKey(), own); err != nil {
 		return stamp{}, err
@@ -49,7 +49,7 @@ func checkStamp(name string, store kv.Store, key []byte, own stamp) error {
 	case errors.Is(err, kv.ErrNotFound):
 		return fmt.Errorf("%w: the %s store carries no stamp, the stable store that of node %q (%x): "+
 			"bring the %s store back, or remove all three and let the node join anew",
-			ErrForeign, name, own.nodeID, own.incarnation, name)
+			ErrForeignStore, name, own.nodeID, own.incarnation, name)
 	case err != nil:
 		return fmt.Errorf("%s store: stamp: %w", name, err)
 	}
@@ -60,7 +60,7 @@ func checkStamp(name string, store kv.Store, key []byte, own stamp) error {
 	if got != own {
 		return fmt.Errorf("%w: the %s store is of node %q (%x), the stable store of node %q (%x): "+
 			"bring the stores of one node together, or remove all three and let the node join anew",
-			ErrForeign, name, got.nodeID, got.incarnation, own.nodeID, own.incarnation)
+			ErrForeignStore, name, got.nodeID, got.incarnation, own.nodeID, own.incarnation)
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func found(state, log kv.Store, stable *stableStore, nodeID string) (stamp, erro
 		}
 		if !fresh {
 			return stamp{}, fmt.Errorf("%w: the %s store holds data, but the stable store carries no stamp: "+
-				"bring the stable store back, or remove all three and let the node join anew", ErrForeign, s.name)
+				"bring the stable store back, or remove all three and let the node join anew", ErrForeignStore, s.name)
 		}
 	}
 	own := stamp{nodeID: nodeID, incarnation: [8]byte(randomBytes())}

@@ -67,12 +67,12 @@ func serveUntilKilled(dir string) {
 		m := &sums{shard: id, values: map[string]int64{}, dirty: map[string]int64{}, published: map[string]int64{}}
 		fail(m.load(state))
 		maps.Copy(m.published, m.values)
-		s, err := n.StartShard(ShardConfig{ID: id, Machine: m})
+		s, err := n.StartShard(Config{ID: id, Machine: m})
 		fail(err)
 		go func() {
 			c, stop := testContext()
 			defer stop()
-			fail(s.Ready(c))
+			fail(s.WaitForLeadership(c))
 			out <- fmt.Sprintf("ready %d", time.Since(began).Milliseconds())
 			next := m.get("seq")
 			for {
@@ -166,11 +166,11 @@ func checkDisk(t *testing.T, dir string, acked map[string]int64) {
 	}()
 	for id := uint32(1); id <= 2; id++ {
 		m := newSums(t, state, id)
-		s, err := n.StartShard(ShardConfig{ID: id, Machine: m})
+		s, err := n.StartShard(Config{ID: id, Machine: m})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Ready(ctx(t)); err != nil {
+		if err := s.WaitForLeadership(ctx(t)); err != nil {
 			t.Fatal(err)
 		}
 		got, want := m.get("seq"), acked[fmt.Sprint(id)]

@@ -17,7 +17,7 @@ import (
 type Member struct {
 	Replica, Node string
 	Voter         bool
-	Last          uint64 // the last entry that it has, where it was asked (Progress) and answered
+	LastIndex     uint64 // the last entry that it has, where it was asked (Progress) and answered
 }
 
 const (
@@ -49,7 +49,7 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 	for i := range members {
 		m := &members[i]
 		if m.Replica == s.replica {
-			m.Last = s.lastEntry()
+			m.LastIndex = s.lastEntry()
 			continue
 		}
 		others, at[m.Replica] = append(others, m.Replica), m
@@ -58,7 +58,7 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 	for range others {
 		select {
 		case a := <-answers:
-			at[a.replica].Last = a.last
+			at[a.replica].LastIndex = a.last
 		case <-ctx.Done():
 			return members
 		}
@@ -103,10 +103,10 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	switch {
 	case m == nil:
 		return fmt.Errorf("shard %d: promote %s: it is no member", s.id, replica)
-	case m.Last == 0:
+	case m.LastIndex == 0:
 		return fmt.Errorf("shard %d: promote %s: %w: it does not answer", s.id, replica, ErrLagging)
-	case m.Last+promoteLag < last:
-		return fmt.Errorf("shard %d: promote %s: %w: it has entries up to %d of %d", s.id, replica, ErrLagging, m.Last, last)
+	case m.LastIndex+promoteLag < last:
+		return fmt.Errorf("shard %d: promote %s: %w: it has entries up to %d of %d", s.id, replica, ErrLagging, m.LastIndex, last)
 	}
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		promoted := s.raft().AddVoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
@@ -127,7 +127,7 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 			continue
 		}
 		voters++
-		if m.Last > 0 {
+		if m.LastIndex > 0 {
 			answer++
 		}
 	}
@@ -291,7 +291,7 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 
 // DestroyReplica removes this node's replica of a shard for good: its state, its rows
 // and its log. parts are the spans of its state. One that runs, or has a store call under
-// way that was left behind, is ErrRuns. Data that is damaged is replaced by nothing: nobody
+// way that was left behind, is ErrRunning. Data that is damaged is replaced by nothing: nobody
 // meets the damage any more, and compactions do not either. That flushes the store, which
 // costs those who read, so data that is well is deleted.
 func (n *Node) DestroyReplica(shard uint32, parts kv.Parts, damaged bool) error {

@@ -30,7 +30,7 @@ type NodeConfig struct {
 	// bytes; streams of another are refused. It may be empty: a node alone.
 	ClusterID string
 	// Dial connects to the peer port of a node, whose owner hands connections that
-	// begin with HelloMagic to Node.Accept. nil: groups of one voter only. An error that is
+	// begin with HandshakeMagic to Node.Accept. nil: groups of one voter only. An error that is
 	// syscall.ECONNREFUSED says that no process listens there.
 	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
 	// Logger receives the events of the shards and of Raft. Default: none.
@@ -57,9 +57,9 @@ type Limits struct {
 	// (4,096, which is also the most, and 1 MiB). One larger command makes an
 	// entry of its own.
 	EntryCommands, EntryBytes int
-	// Flying is how many entries of a shard may be on their way (2): while one
+	// MaxInflight is how many entries of a shard may be on their way (2): while one
 	// is applied the next is synced.
-	Flying int
+	MaxInflight int
 	// QueueCommands and QueueBytes bound a shard's unanswered proposals
 	// (32,768 and 64 MiB).
 	QueueCommands, QueueBytes int
@@ -103,7 +103,7 @@ func (c *NodeConfig) setDefaults() {
 	l := &c.Limits
 	setDefault(&l.EntryCommands, MaxEntryCommands)
 	setDefault(&l.EntryBytes, 1<<20)
-	setDefault(&l.Flying, 2)
+	setDefault(&l.MaxInflight, 2)
 	setDefault(&l.QueueCommands, 32<<10)
 	setDefault(&l.QueueBytes, 64<<20)
 	setDefault(&l.LogBytes, 256<<20)
@@ -126,7 +126,7 @@ func (c *NodeConfig) validate() error {
 		return fmt.Errorf("shard: heartbeat %v, with peers %v: at least 10ms, and no less with peers", c.Heartbeat, c.PeerHeartbeat)
 	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
 		return fmt.Errorf("shard: %d commands an entry: 1 to %d", l.EntryCommands, MaxEntryCommands)
-	case min(l.EntryBytes, l.Flying, l.QueueCommands, l.QueueBytes) < 1,
+	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes) < 1,
 		l.LogBytes < 1, l.KeepBytes < 0, l.PinBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
 		return errors.New("shard: a limit is out of range")
 	}
@@ -165,7 +165,7 @@ type Node struct {
 
 // OpenNode opens the node whose rows the three stores hold, or founds one
 // where all are new. A store that belongs to another node, or lost its rows,
-// is ErrForeign. A stable store in use by another process is kv.ErrLocked.
+// is ErrForeignStore. A stable store in use by another process is kv.ErrLocked.
 func OpenNode(cfg NodeConfig) (*Node, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
@@ -229,7 +229,7 @@ func (n *Node) free(shard uint32) error {
 	case n.closed:
 		return kv.ErrStopped
 	case n.shards[shard] != nil:
-		return ErrRuns
+		return ErrRunning
 	}
 	return nil
 }

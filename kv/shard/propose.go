@@ -234,7 +234,7 @@ func (p *proposer) lose() {
 func (p *proposer) dispatch() {
 	p.queue.listen(true)
 	for p.open {
-		if len(p.storing) > 0 || p.flying >= p.limits.Flying {
+		if len(p.storing) > 0 || p.flying >= p.limits.MaxInflight {
 			p.queue.listen(false) // these wake this goroutine
 			return
 		}

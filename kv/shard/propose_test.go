@@ -14,7 +14,7 @@ import (
 func blocked(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
 	t.Helper()
 	r := memRig(t, func(c *NodeConfig) {
-		c.Limits.Flying = 1
+		c.Limits.MaxInflight = 1
 		if cfg != nil {
 			cfg(c)
 		}
@@ -27,7 +27,7 @@ func blocked(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
 	if _, err := s.ProposeAsync([]byte("first"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first command is on its way", func() bool { return s.Status().Waiting == 0 })
+	eventually(t, "the first command is on its way", func() bool { return s.Status().Queued == 0 })
 	open := func() {
 		select {
 		case <-gate:
@@ -54,13 +54,13 @@ func TestAContextThatEndsInTheQueueWithdrawsTheCommand(t *testing.T) {
 }
 
 func TestAContextThatEndsOnTheWayLeavesTheOutcomeUnknown(t *testing.T) {
-	s, open := blocked(t, func(c *NodeConfig) { c.Limits.Flying = 2 })
+	s, open := blocked(t, func(c *NodeConfig) { c.Limits.MaxInflight = 2 })
 	c, cancel := context.WithCancel(context.Background())
 	p, err := s.ProposeAsync([]byte("second"), Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the second command is on its way", func() bool { return s.Status().Waiting == 0 })
+	eventually(t, "the second command is on its way", func() bool { return s.Status().Queued == 0 })
 	cancel()
 	if _, err := p.Wait(c); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("error %v, want ErrOutcomeUnknown and the context's", err)
@@ -90,8 +90,8 @@ func TestAFullQueueRefusesClientsAndTakesTheSystem(t *testing.T) {
 		t.Fatalf("%v, %v", v, err)
 	}
 	eventually(t, "all slots are free", s.queue.empty)
-	if st := s.Status(); st.Refused != 1 {
-		t.Errorf("%d refused, want 1", st.Refused)
+	if st := s.Status(); st.Rejected != 1 {
+		t.Errorf("%d refused, want 1", st.Rejected)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestLossOfLeadershipRefusesWhatWaitsAndLeadsAlternate(t *testing.T) {
 		t.Errorf("Confirm: %v", err)
 	}
 	s.proposer.notify <- true
-	if err := s.Ready(ctx(t)); err != nil {
+	if err := s.WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Propose(ctx(t), []byte("a")); err != nil {

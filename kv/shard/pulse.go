@@ -51,7 +51,7 @@ func (p *pulse) look() int64 {
 	return p.woke.Load()
 }
 
-// StoodStill reports whether the process stood still since this replica last confirmed
+// WasPaused reports whether the process stood still since this replica last confirmed
 // that it leads. What it has may then be older than it knows. It is cheap enough for
 // every read.
-func (s *Shard) StoodStill() bool { return s.confirmed.Load() < s.node.pulse.look() }
+func (s *Shard) WasPaused() bool { return s.confirmed.Load() < s.node.pulse.look() }

@@ -14,15 +14,15 @@ func TestAPauseIsNoticed(t *testing.T) {
 	}
 	p.begun = p.begun.Add(-time.Hour) // as if an hour had passed since the beat
 	s := &Shard{node: &Node{pulse: p}}
-	if !s.StoodStill() {
+	if !s.WasPaused() {
 		t.Error("the pause was not noticed")
 	}
 	p.beat.Store(p.now())
-	if !s.StoodStill() {
+	if !s.WasPaused() {
 		t.Error("the pause was forgotten with the next beat")
 	}
 	s.confirmed.Store(p.now())
-	if s.StoodStill() {
+	if s.WasPaused() {
 		t.Error("what was confirmed after the pause is doubted")
 	}
 }

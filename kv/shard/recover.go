@@ -15,26 +15,26 @@ import (
 // destroyed. Entries that only the lost replicas had are lost, and entries at the end
 // of the log that no majority ever had are applied: their callers never knew.
 
-// Remain is what a stopped node has of a shard.
-type Remain struct {
+// StoredReplica is what a stopped node has of a shard.
+type StoredReplica struct {
 	Shard   uint32
 	Replica string
 	// Term and Last are of the last entry in its log, or where that is empty of the
 	// last one applied. The replica for which they are greatest has the newest log.
-	Term, Last uint64
-	Applied    Applied
+	Term, LastIndex uint64
+	Applied         Applied
 	// Members are those of the newest configuration in the log.
 	Members []Member
 }
 
-// Remains tells what the node has of its shards, none of which may run. A replica whose
+// StoredReplicas tells what the node has of its shards, none of which may run. A replica whose
 // log lost entries is ErrLogLost.
-func (n *Node) Remains() ([]Remain, error) {
+func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	ids, err := n.Replicas()
 	if err != nil {
 		return nil, err
 	}
-	var out []Remain
+	var out []StoredReplica
 	for _, id := range ids {
 		r, err := n.openRemains(id)
 		if errors.Is(err, ErrNoReplica) {
@@ -43,14 +43,14 @@ func (n *Node) Remains() ([]Remain, error) {
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, r.Remain)
+		out = append(out, r.StoredReplica)
 	}
 	return out, nil
 }
 
 // remains is a Remain with what it was read from.
 type remains struct {
-	Remain
+	StoredReplica
 	log *logStore
 }
 
@@ -83,8 +83,8 @@ func (n *Node) openRemains(id uint32) (*remains, error) {
 	if err := checkLog(id, r.log, row.form, at, installed); err != nil {
 		return nil, err
 	}
-	r.Remain = Remain{
-		Shard: id, Replica: replicaID(n.stamp.nodeID, row.number), Term: at.term, Last: at.index,
+	r.StoredReplica = StoredReplica{
+		Shard: id, Replica: replicaID(n.stamp.nodeID, row.number), Term: at.term, LastIndex: at.index,
 		Applied: Applied{Index: at.index, Term: at.term, Now: at.now, Elapsed: at.elapsed},
 	}
 	return r, r.readLog(at)
@@ -94,7 +94,7 @@ func (n *Node) openRemains(id uint32) (*remains, error) {
 func (r *remains) readLog(at position) error {
 	newest := at.configuration
 	err := r.unapplied(func(entry *raft.Log) error {
-		r.Term, r.Last = entry.Term, entry.Index
+		r.Term, r.LastIndex = entry.Term, entry.Index
 		if entry.Type == raft.LogConfiguration {
 			newest = entry.Data
 		}
@@ -123,9 +123,9 @@ func (r *remains) unapplied(do func(entry *raft.Log) error) error {
 	return nil
 }
 
-// Unapplied calls do with the commands in the log of a shard that its state does not have
+// ForEachUnapplied calls do with the commands in the log of a shard that its state does not have
 // yet. The shard must not run.
-func (n *Node) Unapplied(id uint32, do func(command []byte) error) error {
+func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error {
 	r, err := n.openRemains(id)
 	if err != nil {
 		return err
@@ -142,10 +142,10 @@ func (n *Node) Unapplied(id uint32, do func(command []byte) error) error {
 	})
 }
 
-// Detach deletes from the log of a shard, which must not run, what its state has already. It
+// TruncateApplied deletes from the log of a shard, which must not run, what its state has already. It
 // is for a state that is then changed beside the log: who joins the shard is sent that, and
 // never the entries that led to another one.
-func (n *Node) Detach(id uint32) error {
+func (n *Node) TruncateApplied(id uint32) error {
 	r, err := n.openRemains(id)
 	if err != nil {
 		return err
@@ -170,18 +170,18 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	if len(r.Members) == 1 && r.Members[0].Replica == r.Replica {
 		return false, nil
 	}
-	if r.Last == 0 {
+	if r.LastIndex == 0 {
 		return false, fmt.Errorf("shard %d: replica %s has nothing to go on from", id, r.Replica)
 	}
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
-		Index: r.Last + 1, Term: r.Term, Type: raft.LogConfiguration,
+		Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogConfiguration,
 		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
 		// Of no term: the clocks stand still.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
-		logs = append(logs, &raft.Log{Index: r.Last + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
+		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
 	// The row `installed` may stay: what follows the snapshot is no stale log, and where there is
 	// no log yet, the row alone says so.
@@ -200,7 +200,7 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	if err != nil {
 		return err
 	}
-	if !MajorityOf(r.Members, []string{n.ID()}) {
+	if !HasQuorum(r.Members, []string{n.ID()}) {
 		return fmt.Errorf("shard %d has other voters: this replica must be rebuilt from them", id)
 	}
 	key := []byte(r.Replica + "/" + currentTermKey)
@@ -209,7 +209,7 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return err
 	}
 	e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
-	return r.log.StoreLog(&raft.Log{Index: r.Last + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
+	return r.log.StoreLog(&raft.Log{Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 }
 
 // adoptStateAsSnapshot treats a state that is ahead of its log like an installed snapshot, so
@@ -246,8 +246,8 @@ func membersOf(c raft.Configuration) []Member {
 	return out
 }
 
-// MajorityOf reports whether some nodes are a majority of the voters among members.
-func MajorityOf(members []Member, nodes []string) bool {
+// HasQuorum reports whether some nodes are a majority of the voters among members.
+func HasQuorum(members []Member, nodes []string) bool {
 	voters, there := 0, 0
 	for _, m := range members {
 		if !m.Voter {

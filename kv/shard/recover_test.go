@@ -23,12 +23,12 @@ func TestAReplicaGoesOnAloneFromALostMajority(t *testing.T) {
 			}
 			left := f.rigs[1]
 			f.open(left)
-			remains, err := left.node.Remains()
+			remains, err := left.node.StoredReplicas()
 			f.must(err)
-			if len(remains) != 1 || len(remains[0].Members) != 3 || remains[0].Last == 0 || NodeOf(remains[0].Replica) != "n2" {
+			if len(remains) != 1 || len(remains[0].Members) != 3 || remains[0].LastIndex == 0 || NodeOf(remains[0].Replica) != "n2" {
 				t.Fatalf("%+v", remains)
 			}
-			if MajorityOf(remains[0].Members, []string{"n2"}) || !MajorityOf(remains[0].Members, []string{"n2", "n3"}) {
+			if HasQuorum(remains[0].Members, []string{"n2"}) || !HasQuorum(remains[0].Members, []string{"n2", "n3"}) {
 				t.Errorf("majorities of %+v", remains[0].Members)
 			}
 			done, err := left.node.Recover(1, [][]byte{[]byte("first")})
@@ -93,9 +93,9 @@ func TestRemainsTellOfTheEndOfTheLog(t *testing.T) {
 	})
 	f.close(leader)
 	f.open(leader)
-	remains, err := leader.node.Remains()
+	remains, err := leader.node.StoredReplicas()
 	f.must(err)
-	if remains[0].Last <= remains[0].Applied.Index {
+	if remains[0].LastIndex <= remains[0].Applied.Index {
 		t.Errorf("%+v", remains[0])
 	}
 	_, err = leader.node.Recover(1, nil)
@@ -139,7 +139,7 @@ func TestARecoveryThatWasCutOffIsDoneAgain(t *testing.T) {
 		t.Fatalf("again: %v, %v", done, err)
 	}
 	left.startShard(1)
-	f.must(left.shards[1].Ready(ctx(t)))
+	f.must(left.shards[1].WaitForLeadership(ctx(t)))
 	if got := left.add(1, "a"); got != 21 {
 		t.Errorf("a is %d, want 21", got)
 	}
@@ -150,7 +150,7 @@ func TestARunningReplicaIsNotRecovered(t *testing.T) {
 	if _, err := r.node.Recover(1, nil); err == nil || !strings.Contains(err.Error(), "runs") {
 		t.Errorf("%v", err)
 	}
-	if _, err := r.node.Remains(); err == nil {
+	if _, err := r.node.StoredReplicas(); err == nil {
 		t.Error("remains of a shard that runs")
 	}
 }
@@ -168,7 +168,7 @@ func TestWhoJoinsADetachedShardIsSentItsState(t *testing.T) {
 	f.close(left)
 	f.open(left)
 	for range 2 { // cut off and repeated
-		f.must(left.node.Detach(1))
+		f.must(left.node.TruncateApplied(1))
 	}
 	r, err := left.node.openRemains(1)
 	f.must(err)

@@ -82,8 +82,8 @@ func TestRuleA3_6_TruncationStopsAtWhatIsDurable(t *testing.T) {
 	if err := r.node.Truncate(false); err != nil {
 		t.Fatal(err)
 	}
-	if st := r.shards[1].Status(); st.FirstLog != durable || st.Durable != durable || st.Cut <= durable {
-		t.Fatalf("log begins at %d, durable %d (was %d), cut %d", st.FirstLog, st.Durable, durable, st.Cut)
+	if st := r.shards[1].Status(); st.FirstLog != durable || st.Durable != durable || st.Written <= durable {
+		t.Fatalf("log begins at %d, durable %d (was %d), cut %d", st.FirstLog, st.Durable, durable, st.Written)
 	}
 	r.crash(powerLoss)
 	r.start(1)
@@ -167,12 +167,12 @@ func TestRuleA9_13_ABadLogStopsItsOwnShardOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.open()
-	_, err := r.node.StartShard(ShardConfig{ID: 2, Machine: newSums(t, r.state, 2)})
+	_, err := r.node.StartShard(Config{ID: 2, Machine: newSums(t, r.state, 2)})
 	if !errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "shard 2") {
 		t.Fatalf("start of shard 2: %v", err)
 	}
 	r.startShard(1)
-	if err := r.shards[1].Ready(ctx(t)); err != nil {
+	if err := r.shards[1].WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	if got := r.add(1, "a"); got != 6 {
@@ -196,7 +196,7 @@ func TestRuleA9_13_ABadEntryBehindTheStateIsAnErrorOfTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.open()
-	if _, err := r.node.StartShard(ShardConfig{ID: 1, Machine: newSums(t, r.state, 1)}); err == nil || !strings.Contains(err.Error(), "unknown version") {
+	if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); err == nil || !strings.Contains(err.Error(), "unknown version") {
 		t.Fatalf("start: %v", err)
 	}
 }
@@ -247,7 +247,7 @@ func TestRuleA9_AFailingAppendStopsItsShardWithTheOutcomeUnknown(t *testing.T) {
 	}
 	log.set(func(f *faulty) { f.setErr = nil })
 	r.startShard(2) // a restart of the shard heals it
-	if err := r.shards[2].Ready(ctx(t)); err != nil {
+	if err := r.shards[2].WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	r.add(2, "a")
@@ -311,11 +311,11 @@ func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
 		r.close()
 		r.start(1)
 		// The entry is in the log: shard 2 fails again, and says so.
-		s, err := r.node.StartShard(ShardConfig{ID: 2, Machine: newSums(t, r.state, 2)})
+		s, err := r.node.StartShard(Config{ID: 2, Machine: newSums(t, r.state, 2)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Ready(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
+		if err := s.WaitForLeadership(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
 			t.Errorf("%s: after restart: %v", cmd, err)
 		}
 		r.close()
@@ -342,7 +342,7 @@ func TestRuleA8_StoresOfDifferentNodesAreRefused(t *testing.T) {
 		cfg := a.config()
 		c.change(&cfg)
 		n, err := OpenNode(cfg)
-		if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), c.says) {
+		if !errors.Is(err, ErrForeignStore) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if n != nil {
@@ -408,7 +408,7 @@ func TestRuleA4_ALogThatLostEntriesIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.open()
-		if _, err := r.node.StartShard(ShardConfig{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrLogLost) {
+		if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrLogLost) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

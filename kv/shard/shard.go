@@ -15,8 +15,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// ShardConfig is what one shard needs.
-type ShardConfig struct {
+// Config is what one shard needs.
+type Config struct {
 	ID uint32
 	// Machine has loaded its state from the node's state store as it stands;
 	// the entries behind the applied row follow by Apply.
@@ -66,8 +66,8 @@ type Shard struct {
 // leads (see Ready). The first start founds a group with this replica as its
 // one voter. A log that lacks entries is ErrLogLost; stored bytes that cannot
 // be right are kv.ErrCorruption. Neither touches the node's other shards. Where a replica
-// runs, or has not ended, it is ErrRuns.
-func (n *Node) StartShard(cfg ShardConfig) (*Shard, error) {
+// runs, or has not ended, it is ErrRunning.
+func (n *Node) StartShard(cfg Config) (*Shard, error) {
 	n.making.Lock()
 	defer n.making.Unlock()
 	if err := n.free(cfg.ID); err != nil {
@@ -91,7 +91,7 @@ func (n *Node) StartShard(cfg ShardConfig) (*Shard, error) {
 	return s, nil
 }
 
-func (s *Shard) open(cfg ShardConfig) error {
+func (s *Shard) open(cfg Config) error {
 	row, err := s.node.replica(s.id, cfg.Join)
 	if err != nil {
 		return err
@@ -249,8 +249,8 @@ func (s *Shard) Flush(do func()) error {
 	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, kv.ErrStopped, s.patience())
 }
 
-// Ready returns nil once this replica leads with its term open.
-func (s *Shard) Ready(ctx context.Context) error {
+// WaitForLeadership returns nil once this replica leads with its term open.
+func (s *Shard) WaitForLeadership(ctx context.Context) error {
 	t := time.NewTicker(time.Millisecond)
 	defer t.Stop()
 	for s.proposer.openTerm.Load() == 0 {

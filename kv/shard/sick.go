@@ -201,8 +201,8 @@ func (n *Node) tell(why string) {
 	}
 }
 
-// Sick returns what is wrong with the disk, "" where nothing is known to be.
-func (n *Node) Sick() string {
+// DiskProblem returns what is wrong with the disk, "" where nothing is known to be.
+func (n *Node) DiskProblem() string {
 	if why := n.disk.sick.Load(); why != nil {
 		return *why
 	}
@@ -248,8 +248,8 @@ func (s *Shard) nextLeader(ctx context.Context) (replica string) {
 	defer cancel()
 	last := uint64(0)
 	for _, m := range s.Progress(ctx) {
-		if m.Voter && m.Replica != s.replica && m.Last > last {
-			replica, last = m.Replica, m.Last
+		if m.Voter && m.Replica != s.replica && m.LastIndex > last {
+			replica, last = m.Replica, m.LastIndex
 		}
 	}
 	return replica

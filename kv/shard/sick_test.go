@@ -31,7 +31,7 @@ func sickFleet(t *testing.T) (f *fleet, log, state *faulty) {
 		}
 	}).form()
 	f.rigs[0].startShard(2)
-	if err := f.rigs[0].shards[2].Ready(ctx(t)); err != nil {
+	if err := f.rigs[0].shards[2].WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	f.first()
@@ -104,12 +104,12 @@ func TestALeaderOnASlowDiskGivesWay(t *testing.T) {
 	log.set(func(l *faulty) { l.setTime = sickTime / 5 }) // 2 s of 10 s
 	f.another()
 	st := f.rigs[0].shards[1].Status()
-	if st.Fault != nil || st.GaveWay > 1 {
-		t.Errorf("fault %v, gave way %d times, sick: %q", st.Fault, st.GaveWay, st.Sick)
+	if st.Fault != nil || st.SlowDiskTransfers > 1 {
+		t.Errorf("fault %v, gave way %d times, sick: %q", st.Fault, st.SlowDiskTransfers, st.DiskProblem)
 	}
-	eventually(t, "the node to say so", func() bool { f.write("c"); return strings.Contains(f.rigs[0].node.Sick(), "slow") })
+	eventually(t, "the node to say so", func() bool { f.write("c"); return strings.Contains(f.rigs[0].node.DiskProblem(), "slow") })
 	log.set(func(l *faulty) { l.setTime = 0 })
-	eventually(t, "the disk to be well", func() bool { f.write("c"); return f.rigs[0].node.Sick() == "" })
+	eventually(t, "the disk to be well", func() bool { f.write("c"); return f.rigs[0].node.DiskProblem() == "" })
 	end()
 	f.agree()
 }
@@ -127,7 +127,7 @@ func TestSlowDisksEverywhereDoNotTossTheLeadership(t *testing.T) {
 	end()
 	handovers := uint64(0)
 	for _, r := range f.rigs {
-		handovers += r.shards[1].Status().GaveWay
+		handovers += r.shards[1].Status().SlowDiskTransfers
 	}
 	if handovers == 0 || handovers > 3 {
 		t.Errorf("handed over %d times", handovers)
@@ -144,14 +144,14 @@ func TestALeaderWhoseStateHangsGivesWay(t *testing.T) {
 	state.set(func(s *faulty) { s.setWait = release })
 	f.another()
 	st := f.rigs[0].shards[1].Status()
-	if st.Fault != nil || !strings.Contains(st.Sick, "applying") {
-		t.Errorf("fault %v, sick: %q", st.Fault, st.Sick)
+	if st.Fault != nil || !strings.Contains(st.DiskProblem, "applying") {
+		t.Errorf("fault %v, sick: %q", st.Fault, st.DiskProblem)
 	}
 	state.set(func(s *faulty) { s.setWait = nil })
 	close(release)
 	end()
 	f.agree()
-	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.Sick() == "" })
+	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.DiskProblem() == "" })
 }
 
 // A shard that stores nothing does not notice that the disk hangs, and its first write
@@ -169,7 +169,7 @@ func TestIdleLeadersGiveWayWhenTheDiskHangs(t *testing.T) {
 		t.Errorf("what hangs is answered with %v", err)
 	}
 	if st := f.rigs[0].shards[1].Status(); st.Fault != nil {
-		t.Errorf("fault %v, gave way %d times", st.Fault, st.GaveWay)
+		t.Errorf("fault %v, gave way %d times", st.Fault, st.SlowDiskTransfers)
 	}
 	if fault := f.rigs[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "takes longer") {
 		t.Errorf("the shard that hangs: %v", fault)
@@ -271,14 +271,14 @@ func TestALeaderWhoseStateHasNoRoomGivesWay(t *testing.T) {
 	w := startWriters(f, 20_000)
 	defer w.end()
 	first := f.rigs[0].shards[1]
-	eventuallyIn(t, time.Minute, "the disk to be sick", func() bool { return strings.Contains(first.Status().Sick, "applying") })
+	eventuallyIn(t, time.Minute, "the disk to be sick", func() bool { return strings.Contains(first.Status().DiskProblem, "applying") })
 	f.another()
 	if fault, failed := first.Fault(), store.Stats().BackgroundErrors; fault != nil || failed == 0 {
 		t.Errorf("fault %v, %d failed flushes", fault, failed)
 	}
 	w.await(w.done.Load() + 1000)
 	full.Store(false)
-	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.Sick() == "" })
+	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.DiskProblem() == "" })
 	w.end()
 	f.agree()
 }

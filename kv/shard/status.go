@@ -15,30 +15,30 @@ type Status struct {
 	// Age is how old the state here can be, 0 where this replica leads.
 	Age time.Duration
 
-	Leading bool // this replica leads and its term is open
+	IsLeader bool // this replica leads and its term is open
 	// CaughtUp: it has had all that was acknowledged at some moment since its start.
 	CaughtUp bool
 	Term     uint64
 
-	Durable, Cut, Applied, Commit uint64
-	FirstLog, LastLog             uint64
-	LogBytes                      int64 // estimate
-	Now                           int64 // log time at Cut, µs since 1970
+	Durable, Written, Applied, Commit uint64
+	FirstLog, LastLog                 uint64
+	LogBytes                          int64 // estimate
+	Now                               int64 // log time at Cut, µs since 1970
 
-	Waiting  int    // proposals not in an entry yet
-	Slots    int    // proposals not answered yet
-	Refused  uint64 // proposals refused with ErrBusy
-	Entries  uint64 // entries proposed by this replica
-	Commands uint64 // commands in them
-	Took     Times  // of these entries
-	Replayed uint64 // entries applied since the start, of any leader
-	Rounds   uint64 // rounds of Confirm
-	Installs uint64 // snapshots of other replicas installed since the start
+	Queued             int              // proposals not in an entry yet
+	Pending            int              // proposals not answered yet
+	Rejected           uint64           // proposals refused with ErrBusy
+	Entries            uint64           // entries proposed by this replica
+	Commands           uint64           // commands in them
+	Latency            LatencyHistogram // of these entries
+	EntriesApplied     uint64           // entries applied since the start, of any leader
+	ReadIndexRounds    uint64           // rounds of Confirm
+	SnapshotsInstalled uint64           // snapshots of other replicas installed since the start
 
-	// Sick says what is wrong with the disk under this replica, "" where nothing is known
-	// to be; GaveWay counts the leaderships handed over because of it.
-	Sick    string
-	GaveWay uint64
+	// DiskProblem says what is wrong with the disk under this replica, "" where nothing is known
+	// to be; SlowDiskTransfers counts the leaderships handed over because of it.
+	DiskProblem       string
+	SlowDiskTransfers uint64
 
 	Fault error // why the shard stopped on this node, nil while it runs
 }
@@ -49,9 +49,9 @@ func (s *Shard) ID() uint32 { return s.id }
 // Fault returns why the shard stopped on this node, nil while it runs.
 func (s *Shard) Fault() error { return s.fault.get() }
 
-// Served reports whether this replica leads and its term is open, or knows of another
+// HasLeader reports whether this replica leads and its term is open, or knows of another
 // that leads.
-func (s *Shard) Served() bool {
+func (s *Shard) HasLeader() bool {
 	_, leader := s.raft().LeaderWithID()
 	return leader != "" && (string(leader) != s.replica || s.proposer.openTerm.Load() != 0)
 }
@@ -69,31 +69,31 @@ func (s *Shard) CaughtUp() bool {
 func (s *Shard) Status() Status {
 	st := Status{
 		Shard: s.id, Replica: s.replica,
-		Leading:  s.proposer.openTerm.Load() != 0,
-		CaughtUp: s.CaughtUp(),
-		Term:     s.raft().CurrentTerm(),
-		Commit:   s.raft().CommitIndex(),
-		LogBytes: s.log.bytes(),
-		Entries:  s.proposer.sent.Load(),
-		Commands: s.proposer.gathered.Load(),
-		Took:     s.proposer.took.all(),
-		Replayed: s.fsm.entries.Load(),
-		Rounds:   s.confirm.rounds.Load(),
-		Installs: s.fsm.installs.Load(),
-		Sick:     s.node.Sick(),
-		GaveWay:  s.handovers.Load(),
-		Fault:    s.fault.get(),
+		IsLeader:           s.proposer.openTerm.Load() != 0,
+		CaughtUp:           s.CaughtUp(),
+		Term:               s.raft().CurrentTerm(),
+		Commit:             s.raft().CommitIndex(),
+		LogBytes:           s.log.bytes(),
+		Entries:            s.proposer.sent.Load(),
+		Commands:           s.proposer.gathered.Load(),
+		Latency:            s.proposer.took.all(),
+		EntriesApplied:     s.fsm.entries.Load(),
+		ReadIndexRounds:    s.confirm.rounds.Load(),
+		SnapshotsInstalled: s.fsm.installs.Load(),
+		DiskProblem:        s.node.DiskProblem(),
+		SlowDiskTransfers:  s.handovers.Load(),
+		Fault:              s.fault.get(),
 	}
 	var leader raft.ServerID
 	_, leader = s.raft().LeaderWithID()
 	st.Leader = string(leader)
 	_, st.Age = s.Leader()
 	cut := s.fsm.cut.Load()
-	st.Durable, st.Cut, st.Now = s.durableIndex(), cut.index, cut.now
+	st.Durable, st.Written, st.Now = s.durableIndex(), cut.index, cut.now
 	st.Applied = s.fsm.reached.Load()
 	st.FirstLog, st.LastLog = s.log.bounds()
 	s.queue.mu.Lock()
-	st.Waiting, st.Slots, st.Refused = s.queue.waiting, s.queue.slots, s.queue.refused
+	st.Queued, st.Pending, st.Rejected = s.queue.waiting, s.queue.slots, s.queue.refused
 	s.queue.mu.Unlock()
 	return st
 }

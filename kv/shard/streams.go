@@ -16,14 +16,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// HelloMagic are the first bytes of a connection between replicas, by which a port
+// HandshakeMagic are the first bytes of a connection between replicas, by which a port
 // tells it from others. The rest of the hello is
 //
 //	version [1] | purpose [1] | cluster id | shard [4] | replica that is meant
 //	(texts with their length before them, as one byte)
 //
 // and the answer a text in the same form: empty for yes, or why not (RULES A8).
-const HelloMagic = "\xf3LianaRaft"
+const HandshakeMagic = "\xf3LianaRaft"
 
 const (
 	helloVersion = 1
@@ -207,22 +207,22 @@ type hello struct {
 }
 
 func (h hello) encode() []byte {
-	b := append([]byte(HelloMagic), helloVersion, byte(h.purpose), byte(len(h.cluster)))
+	b := append([]byte(HandshakeMagic), helloVersion, byte(h.purpose), byte(len(h.cluster)))
 	b = binary.BigEndian.AppendUint32(append(b, h.cluster...), h.shard)
 	return append(append(b, byte(len(h.replica))), h.replica...)
 }
 
 // readHello reads what encode wrote.
 func readHello(r io.Reader) (h hello, err error) {
-	head := make([]byte, len(HelloMagic)+2)
+	head := make([]byte, len(HandshakeMagic)+2)
 	if _, err := io.ReadFull(r, head); err != nil {
 		return h, err
 	}
-	version := head[len(HelloMagic)]
-	if !bytes.HasPrefix(head, []byte(HelloMagic)) || version != helloVersion {
+	version := head[len(HandshakeMagic)]
+	if !bytes.HasPrefix(head, []byte(HandshakeMagic)) || version != helloVersion {
 		return h, fmt.Errorf("%w: not a hello of version %d", errForeignHello, helloVersion)
 	}
-	h.purpose = purpose(head[len(HelloMagic)+1])
+	h.purpose = purpose(head[len(HandshakeMagic)+1])
 	if h.cluster, err = readText(r); err != nil {
 		return h, err
 	}
@@ -303,7 +303,7 @@ func (g *greetings) close() {
 }
 
 // Accept takes over a connection that another node has made: it begins with
-// HelloMagic. It returns when the replica it is for has it, or it is closed.
+// HandshakeMagic. It returns when the replica it is for has it, or it is closed.
 func (n *Node) Accept(conn net.Conn) {
 	if err := n.welcome(conn); err != nil {
 		n.cfg.Logger.Debug("stream refused", "from", conn.RemoteAddr(), "err", err)

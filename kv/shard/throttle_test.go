@@ -54,7 +54,7 @@ func TestTransfersKeepTheThrottleOfTheNode(t *testing.T) {
 	begun := time.Now()
 	f.add("a")
 	f.agree()
-	if f.rigs[2].shards[1].Status().Installs == 0 {
+	if f.rigs[2].shards[1].Status().SnapshotsInstalled == 0 {
 		t.Fatal("the state was not sent")
 	}
 	// 190 kB: the end comes when they are accounted for.

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TimeBounds are the upper bounds of the times that Times tells apart.
-func TimeBounds() []time.Duration {
+// LatencyBounds are the upper bounds of the times that Times tells apart.
+func LatencyBounds() []time.Duration {
 	out := make([]time.Duration, timeBounds)
 	for i := range out {
 		out[i] = leastBound << i
@@ -19,12 +19,12 @@ const (
 	leastBound = 250 * time.Microsecond // the last is 8 s
 )
 
-// Times are how long entries took from their way into the log to their answer, failed ones
+// LatencyHistogram are how long entries took from their way into the log to their answer, failed ones
 // too.
-type Times struct {
-	Count uint64
-	Sum   time.Duration
-	Upto  [timeBounds]uint64 // those that took no longer than each bound
+type LatencyHistogram struct {
+	Count      uint64
+	Sum        time.Duration
+	Cumulative [timeBounds]uint64 // those that took no longer than each bound
 }
 
 // times gathers them.
@@ -42,11 +42,11 @@ func (t *times) add(d time.Duration) {
 	t.sum.Add(int64(d))
 }
 
-func (t *times) all() (out Times) {
+func (t *times) all() (out LatencyHistogram) {
 	for i := range t.buckets {
 		out.Count += t.buckets[i].Load()
 		if i < timeBounds {
-			out.Upto[i] = out.Count
+			out.Cumulative[i] = out.Count
 		}
 	}
 	out.Sum = time.Duration(t.sum.Load())

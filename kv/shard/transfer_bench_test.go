@@ -150,10 +150,10 @@ func newPair(b testing.TB, size int) *pair {
 	var state kv.Store
 	p.leader, state = p.node("n1")
 	fillLikes(b, state, still{1}.span(), size)
-	s, err := p.leader.StartShard(ShardConfig{ID: 1, Machine: still{1}})
+	s, err := p.leader.StartShard(Config{ID: 1, Machine: still{1}})
 	p.must(err)
 	p.shard = s
-	p.must(s.Ready(ctx(b)))
+	p.must(s.WaitForLeadership(ctx(b)))
 	for range 10 {
 		_, err := s.Propose(ctx(b), []byte("x"))
 		p.must(err)
@@ -219,11 +219,11 @@ func (p *pair) transfer() time.Duration {
 	n, state := p.node(id)
 	replica, err := n.NewReplica(1)
 	p.must(err)
-	s, err := n.StartShard(ShardConfig{ID: 1, Machine: still{1}, Join: true})
+	s, err := n.StartShard(Config{ID: 1, Machine: still{1}, Join: true})
 	p.must(err)
 	begun := time.Now()
 	p.must(p.shard.AddLearner(ctx(p.b), replica))
-	for s.Status().Installs == 0 {
+	for s.Status().SnapshotsInstalled == 0 {
 		if time.Since(begun) > 5*time.Minute {
 			p.b.Fatal("no snapshot after 5 minutes")
 		}

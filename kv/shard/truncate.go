@@ -157,8 +157,8 @@ func (s *Shard) shorten(ctx context.Context, joining string) error {
 		if m.Replica == joining {
 			return nil
 		}
-		if m.Last > 0 && m.Last < last { // it answers
-			keep = max(keep, last-m.Last+joinEntries)
+		if m.LastIndex > 0 && m.LastIndex < last { // it answers
+			keep = max(keep, last-m.LastIndex+joinEntries)
 		}
 	}
 	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)

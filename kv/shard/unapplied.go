@@ -29,7 +29,7 @@ func CountUnapplied(state, log kv.Store) (count int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		r := remains{Remain: Remain{Applied: Applied{Index: at.index}}}
+		r := remains{StoredReplica: StoredReplica{Applied: Applied{Index: at.index}}}
 		if r.log, err = openLogStore(&journal{store: log}, id, row.number, new(atomic.Int64), func() {}); err != nil {
 			return 0, err
 		}

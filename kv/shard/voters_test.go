@@ -26,7 +26,7 @@ func TestRuleA7_ADeposedLeaderIsNotConfirmedByALearner(t *testing.T) {
 		f.open(r)
 	}
 	f.rigs[0].startShard(1)
-	f.must(f.rigs[0].shards[1].Ready(ctx(t)))
+	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
 	for _, r := range f.rigs[1:3] {
 		f.join(r)
 	}
@@ -46,7 +46,7 @@ func TestRuleA7_ADeposedLeaderIsNotConfirmedByALearner(t *testing.T) {
 	}
 	next := f.rigs[1].shards[1]
 	next.instance.Load().transport.standNow()
-	f.must(next.Ready(ctx(t)))
+	f.must(next.WaitForLeadership(ctx(t)))
 	if v, err := next.Propose(ctx(t), []byte("a")); err != nil || v != int64(2) {
 		t.Fatal(v, err)
 	}
@@ -165,7 +165,7 @@ func TestRuleA4_2_3_ADivergentTailPastTheSnapshotIsDiscarded(t *testing.T) {
 		f.open(r)
 	}
 	f.rigs[0].startShard(1)
-	f.must(f.rigs[0].shards[1].Ready(ctx(t)))
+	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
 	f.join(f.rigs[1])
 	f.join(f.rigs[2])
 	learner, err := f.rigs[3].node.NewReplica(1)
@@ -213,7 +213,7 @@ func TestRuleA4_2_3_ADivergentTailPastTheSnapshotIsDiscarded(t *testing.T) {
 	for i, r := range []*rig{f.rigs[0], f.rigs[3]} {
 		s := r.shards[1]
 		eventually(t, r.node.ID()+": Raft begins anew", func() bool { return s.instance.Load() != first[i] })
-		if got := s.Status().Installs; got < 1 || got > 2 {
+		if got := s.Status().SnapshotsInstalled; got < 1 || got > 2 {
 			t.Errorf("%s: %d installs", r.node.ID(), got)
 		}
 		f.must(s.Fault())
@@ -275,7 +275,7 @@ func TestMembershipChangesThatWouldCostTheMajorityAreRefused(t *testing.T) {
 	f.rigs[0].startShard(1)
 	f.open(f.rigs[1])
 	f.open(f.rigs[2])
-	f.must(f.rigs[0].shards[1].Ready(ctx(t)))
+	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
 	l := f.leader()
 	away, err := f.rigs[2].node.NewReplica(1)
 	f.must(err)
@@ -318,7 +318,7 @@ func TestAStoppingLeaderHandsOver(t *testing.T) {
 		f := newFleet(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 5 * time.Second })
 		f.open(f.rigs[0])
 		f.rigs[0].startShard(1)
-		f.must(f.rigs[0].shards[1].Ready(ctx(t)))
+		f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
 		for _, r := range f.rigs[1:] {
 			f.open(r)
 			f.join(r)
@@ -461,7 +461,7 @@ func (f *fleet) learnerOfState(r *rig) *Shard {
 	eventually(f.t, "all is applied", func() bool { _, last := l.log.bounds(); return l.fsm.reached.Load() == last })
 	f.must(f.rigs[0].node.Truncate(true)) // but for the last entry
 	f.isolate(false, 2)
-	eventually(f.t, "the learner has the state", func() bool { return r.shards[1].Status().Installs == 1 })
+	eventually(f.t, "the learner has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	if first, _ := r.shards[1].log.bounds(); first != 0 {
 		f.t.Fatalf("its log begins at %d: the test is wrong", first)
 	}
@@ -479,8 +479,8 @@ func TestALearnerWithAnEmptyLogIsPromoted(t *testing.T) {
 	id := f.learnerOfState(r).replica
 	l := f.leader()
 	for _, m := range l.Progress(ctx(t)) {
-		if m.Last != l.fsm.reached.Load() {
-			t.Errorf("%s has entries up to %d of %d", m.Replica, m.Last, l.fsm.reached.Load())
+		if m.LastIndex != l.fsm.reached.Load() {
+			t.Errorf("%s has entries up to %d of %d", m.Replica, m.LastIndex, l.fsm.reached.Load())
 		}
 	}
 	f.lead("promote it", func(l *Shard) error { return l.Promote(ctx(t), id) })
@@ -537,7 +537,7 @@ func TestALearnerOfOneVoterIsSentLargeKeys(t *testing.T) {
 	begun := time.Now()
 	f.join(r)
 	f.agree()
-	if got := r.shards[1].Status().Installs; got != 1 {
+	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
 		t.Errorf("%d states installed", got)
 	}
 	t.Logf("promoted and equal after %v", time.Since(begun))

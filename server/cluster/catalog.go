@@ -26,7 +26,7 @@ type catalogReplica struct {
 	broken  error // why the replica that is here cannot run
 }
 
-// start starts the replica; see shard.ShardConfig.Join. One whose stored data is damaged
+// start starts the replica; see shard.Config.Join. One whose stored data is damaged
 // is set aside.
 func (c *catalogReplica) start(join bool) error {
 	c.mu.Lock()
@@ -37,7 +37,7 @@ func (c *catalogReplica) start(join bool) error {
 	m, err := catalog.NewMachine(c.store)
 	var s *shard.Shard
 	if err == nil {
-		s, err = c.node.StartShard(shard.ShardConfig{ID: catalogShard, Machine: m, Join: join})
+		s, err = c.node.StartShard(shard.Config{ID: catalogShard, Machine: m, Join: join})
 	}
 	switch {
 	case err == nil:

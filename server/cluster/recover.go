@@ -13,10 +13,10 @@ import (
 
 // Survivor is what a stopped node has, as it tells for a recovery.
 type Survivor struct {
-	ClusterID string         `json:"cluster_id"`
-	Node      string         `json:"node"`
-	Map       []byte         `json:"map"` // the last map it knew
-	Shards    []shard.Remain `json:"shards"`
+	ClusterID string                `json:"cluster_id"`
+	Node      string                `json:"node"`
+	Map       []byte                `json:"map"` // the last map it knew
+	Shards    []shard.StoredReplica `json:"shards"`
 }
 
 // Recovery is what to do about a cluster of which only some nodes are left. It follows
@@ -34,9 +34,9 @@ type Recovery struct {
 type RecoveredShard struct {
 	ID uint32
 	// Newest is the replica that becomes the only one; Others are to be destroyed.
-	Newest shard.Remain
+	Newest shard.StoredReplica
 	Node   string
-	Others []shard.Remain
+	Others []shard.StoredReplica
 	Lost   int // voters that are lost
 }
 
@@ -122,10 +122,10 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 }
 
 // copiesOf returns what the survivors have of a shard, the newest first.
-func copiesOf(id uint32, survivors []Survivor) (have []shard.Remain) {
+func copiesOf(id uint32, survivors []Survivor) (have []shard.StoredReplica) {
 	for _, s := range survivors {
 		for _, rem := range s.Shards {
-			if rem.Shard == id && rem.Last > 0 {
+			if rem.Shard == id && rem.LastIndex > 0 {
 				have = append(have, rem)
 			}
 		}
@@ -143,9 +143,9 @@ func noCopy(id uint32) error {
 }
 
 // addShard adds what to do about a shard, if it has lost its majority. have are its copies.
-func (r *Recovery) addShard(have []shard.Remain, left []string) {
+func (r *Recovery) addShard(have []shard.StoredReplica, left []string) {
 	newest := have[0]
-	if shard.MajorityOf(newest.Members, left) {
+	if shard.HasQuorum(newest.Members, left) {
 		return
 	}
 	lost := 0
@@ -161,8 +161,8 @@ func (r *Recovery) addShard(have []shard.Remain, left []string) {
 
 // newerFirst orders replicas by their logs, as an election would. One without a vote yet counts as
 // much: what was acknowledged is in the newer log in any case.
-func newerFirst(a, b shard.Remain) int {
-	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.Last, b.Last), cmp.Compare(a.Replica, b.Replica))
+func newerFirst(a, b shard.StoredReplica) int {
+	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Replica, b.Replica))
 }
 
 // CatalogCommands are what the catalog's group applies first.

@@ -22,8 +22,8 @@ func wreck(m *catalog.Map, left []string, ends func(shard uint32, node string) (
 			if sh.On(node) < 0 {
 				continue
 			}
-			r := shard.Remain{Shard: sh.ID, Replica: catalog.ReplicaID(node, uint64(sh.ID))}
-			r.Term, r.Last = ends(sh.ID, node)
+			r := shard.StoredReplica{Shard: sh.ID, Replica: catalog.ReplicaID(node, uint64(sh.ID))}
+			r.Term, r.LastIndex = ends(sh.ID, node)
 			for _, c := range sh.Replicas {
 				r.Members = append(r.Members, shard.Member{Replica: catalog.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
 			}
@@ -84,7 +84,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	learner := shard.Member{Replica: catalog.ReplicaID("n04", catalogShard), Node: "n04"}
 	all := append(slices.Clone(voters), learner)
 	survivors[0].Shards[0].Members = all
-	survivors[1].Shards = append(survivors[1].Shards, shard.Remain{Shard: catalogShard, Replica: learner.Replica, Term: 8, Last: 70, Members: all})
+	survivors[1].Shards = append(survivors[1].Shards, shard.StoredReplica{Shard: catalogShard, Replica: learner.Replica, Term: 8, LastIndex: 70, Members: all})
 	r, err := PlanRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)

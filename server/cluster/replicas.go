@@ -152,15 +152,15 @@ func noteFault(rep *peerv1.Replica, err error) {
 
 func describe(rep *peerv1.Replica, g *shard.Shard) {
 	st := g.Status()
-	rep.Replica, rep.Leader, rep.Applied, rep.Term = st.Replica, st.Leading, st.Applied, st.Term
+	rep.Replica, rep.Leader, rep.Applied, rep.Term = st.Replica, st.IsLeader, st.Applied, st.Term
 	rep.LeaderNode, _ = g.Leader()
 	switch {
 	case st.Fault != nil:
 		noteFault(rep, st.Fault)
-	case st.Sick != "":
-		rep.Fault = "the disk is sick: " + st.Sick
+	case st.DiskProblem != "":
+		rep.Fault = "the disk is sick: " + st.DiskProblem
 	}
-	if !st.Leading {
+	if !st.IsLeader {
 		return
 	}
 	for _, m := range g.Members() {

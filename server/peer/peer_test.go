@@ -528,13 +528,13 @@ func TestStreamsAndCallsShareThePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if _, err := conn.Write([]byte(shard.HelloMagic + "rest")); err != nil {
+	if _, err := conn.Write([]byte(shard.HandshakeMagic + "rest")); err != nil {
 		t.Fatal(err)
 	}
 	got := <-streams
 	defer got.Close()
-	b := make([]byte, len(shard.HelloMagic)+4)
-	if _, err := io.ReadFull(got, b); err != nil || string(b) != shard.HelloMagic+"rest" {
+	b := make([]byte, len(shard.HandshakeMagic)+4)
+	if _, err := io.ReadFull(got, b); err != nil || string(b) != shard.HandshakeMagic+"rest" {
 		t.Errorf("the stream begins with %q, %v", b, err)
 	}
 	if _, _, err := c.DeleteCounter(testCtx(t), graph.CounterRef{Key: "k"}); err != nil {

@@ -156,7 +156,7 @@ func (p *Port) sort(conn net.Conn) {
 	}
 	connlimit.From(conn).MarkAuthenticated() // With TLS, the read has verified the certificate.
 	whole := &begunConn{Conn: conn, begun: first}
-	if first[0] == shard.HelloMagic[0] {
+	if first[0] == shard.HandshakeMagic[0] {
 		p.streams(whole)
 		return
 	}

@@ -144,7 +144,7 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 			}
 			conn, err := pool.Dial(testCtx(t), "b")
 			if err == nil {
-				_, _ = conn.Write(append([]byte(shard.HelloMagic), "secret"...))
+				_, _ = conn.Write(append([]byte(shard.HandshakeMagic), "secret"...))
 				if cw, ok := conn.(interface{ CloseWrite() error }); ok {
 					_ = cw.CloseWrite()
 				}
