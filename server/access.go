@@ -119,16 +119,16 @@ func (c *calls) identify(ctx context.Context, method string, header metadata.MD)
 	}
 	secret := ""
 	if v := header["authorization"]; len(v) > 0 {
-		secret = auth.Secret(v[0])
+		secret = auth.SecretFromHeader(v[0])
 	}
-	caller, err := c.guard.Identify(secret, func() bool {
+	caller, err := c.guard.Authenticate(secret, func() bool {
 		p, ok := peer.FromContext(ctx)
-		return ok && auth.Local(p.Addr, p.LocalAddr) && !forwarded(header)
+		return ok && auth.IsLocal(p.Addr, p.LocalAddr) && !forwarded(header)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return caller, caller.Needs(c.need(method))
+	return caller, caller.CheckRole(c.need(method))
 }
 
 // forwarded reports whether headers say that a proxy asks for somebody else: who that is need
@@ -149,14 +149,14 @@ func permit(caller *auth.Caller, req any) error {
 	if caller == nil {
 		return nil
 	}
-	if err := caller.Request(); err != nil || !caller.Limited() {
+	if err := caller.AdmitRequest(); err != nil || !caller.HasTypeRestriction() {
 		return err
 	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
 		types = edgeTypes(m.ProtoReflect(), nil)
 	}
-	return caller.Uses(types)
+	return caller.CheckEdgeTypes(types)
 }
 
 // edgeTypes adds the names of edge types that a request holds.
@@ -215,7 +215,7 @@ func (s *admitted) RecvMsg(m any) error {
 
 func (s *admitted) SendMsg(m any) error {
 	if s.caller != nil {
-		if err := s.caller.Present(); err != nil {
+		if err := s.caller.CheckActive(); err != nil {
 			return err
 		}
 	}

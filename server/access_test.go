@@ -29,7 +29,7 @@ func newKeyring(t *testing.T, s *Server) *keyring {
 	t.Helper()
 	k := &keyring{}
 	add := func(key auth.Key) string {
-		made, secret := auth.New(key)
+		made, secret := auth.GenerateKey(key)
 		k.keys = append(k.keys, made)
 		return secret
 	}
@@ -46,7 +46,7 @@ func (k *keyring) tell(t *testing.T, s *Server) {
 		t.Fatal(err)
 	}
 	k.version++
-	if err := s.Guard().Adopt(k.version, text); err != nil {
+	if err := s.Guard().UpdateKeys(k.version, text); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -46,7 +46,7 @@ func (o *ownActivity) record() {
 		select {
 		case <-o.s.calls.stopping.Done():
 			return
-		case <-time.After(now.Truncate(activity.Every).Add(activity.Every).Sub(now)):
+		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
 		}
 		now = time.Now()
 		o.rec.Record(o.s.calls.metrics.moment(now))
@@ -80,7 +80,7 @@ func (o *ownActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest)
 	}
 	node := &pb.NodeActivity{
 		Node: a.Node.NodeID, Version: a.Node.Version, Started: o.started.Unix(), Ready: o.s.Readiness() == nil, MemoryBytes: memoryBytes(),
-		Points: o.rec.Points(n * int(time.Minute/activity.Every)), Methods: o.rec.Methods(),
+		Points: o.rec.Points(n * int(time.Minute/activity.SampleInterval)), Methods: o.rec.Methods(),
 	}
 	if a.Disk != nil {
 		node.DiskFreeBytes, _ = a.Disk.State()
@@ -96,7 +96,7 @@ func (o *ownActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return o.rec.Heat(time.Now(), n), nil
+	return o.rec.HeatMap(time.Now(), n), nil
 }
 
 func (o *ownActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {

@@ -56,9 +56,9 @@ func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequ
 	var out *pb.GetHeatMapResponse
 	unanswered, err := gather(ctx, s, req, (*ownActivity).GetHeatMap, pb.ActivityClient.GetHeatMap, func(r *pb.GetHeatMapResponse) {
 		if out == nil {
-			out = activity.NewHeat(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
+			out = activity.NewHeatMap(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
 		}
-		activity.Merge(out, r)
+		activity.MergeHeatMap(out, r)
 	})
 	if err != nil {
 		return nil, err

@@ -57,7 +57,7 @@ func TestActivityIsThatOfAllNodes(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	r.activity.rec.Record(r.calls.metrics.moment(now.Add(activity.Every)))
+	r.activity.rec.Record(r.calls.metrics.moment(now.Add(activity.SampleInterval)))
 	r.activity.rec.RecordSlots(now, func(tell func(int, uint64, uint64)) { tell(100, 7, 3) })
 	c := pb.NewActivityClient(r.conn)
 

@@ -78,7 +78,7 @@ func (a *audit) write(method string, caller *auth.Caller, from string, request f
 		}
 	}
 	a.log.Info("admin call", append([]any{"method", method, "caller", caller.String(), "peer", from,
-		"request", auth.Veil(request()), "code", code.String(), "took", time.Since(start).Round(time.Millisecond).String()}, more...)...)
+		"request", auth.Redact(request()), "code", code.String(), "took", time.Since(start).Round(time.Millisecond).String()}, more...)...)
 }
 
 // maxGist bounds what is told of a text in a request.

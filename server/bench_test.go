@@ -79,7 +79,7 @@ func BenchmarkAddEdge(b *testing.B) {
 // What API keys cost a call: compare the two.
 func BenchmarkHasEdges100(b *testing.B) {
 	b.Run("open", func(b *testing.B) { hasEdges100(b, "") })
-	key, secret := auth.New(auth.Key{Name: "feed", Role: auth.Read})
+	key, secret := auth.GenerateKey(auth.Key{Name: "feed", Role: auth.Read})
 	b.Run("key", func(b *testing.B) { hasEdges100(b, secret, key) })
 }
 
@@ -89,7 +89,7 @@ func hasEdges100(b *testing.B, secret string, keys ...auth.Key) {
 	if len(keys) > 0 {
 		text, err := auth.Encode(keys)
 		if err == nil {
-			err = s.Guard().Adopt(1, text)
+			err = s.Guard().UpdateKeys(1, text)
 		}
 		if err != nil {
 			b.Fatal(err)

@@ -32,7 +32,7 @@ type calls struct {
 	log     *slog.Logger
 	metrics *callMetrics
 	table   table
-	guard   *auth.Guard
+	guard   *auth.Authenticator
 	access  map[string]auth.Role // by method
 	audit   *audit
 	// attached is what the calls are about; nil while the server starts.
@@ -61,7 +61,7 @@ func newCalls(cfg Config, log *slog.Logger, m *callMetrics) *calls {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &calls{
 		limits: cfg.Limits, slow: cfg.SlowCall, log: log, metrics: m, table: rules(), stopping: ctx, stop: cancel,
-		guard: auth.NewGuard(cfg.Insecure), access: access(), audit: &audit{log: log},
+		guard: auth.NewAuthenticator(cfg.Insecure), access: access(), audit: &audit{log: log},
 	}
 }
 

@@ -50,20 +50,20 @@ type AuthConfig struct {
 }
 
 // guard returns who decides about callers.
-func (c Config) guard() (*auth.Guard, error) {
-	g := auth.NewGuard(c.Insecure)
+func (c Config) guard() (*auth.Authenticator, error) {
+	g := auth.NewAuthenticator(c.Insecure)
 	if c.Auth.AdminKeyFile == "" {
 		return g, nil
 	}
 	text, err := os.ReadFile(c.Auth.AdminKeyFile)
 	secret := strings.TrimSpace(string(text))
-	if err == nil && (len(secret) < auth.MinSecret || strings.ContainsAny(secret, " \t\r\n")) {
-		err = fmt.Errorf("%s does not hold one secret of %d characters or more", c.Auth.AdminKeyFile, auth.MinSecret)
+	if err == nil && (len(secret) < auth.MinAdminSecretLen || strings.ContainsAny(secret, " \t\r\n")) {
+		err = fmt.Errorf("%s does not hold one secret of %d characters or more", c.Auth.AdminKeyFile, auth.MinAdminSecretLen)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("auth.admin_key_file: %w", err)
 	}
-	g.Trust(secret)
+	g.SetAdminSecret(secret)
 	return g, nil
 }
 
@@ -89,7 +89,7 @@ func (t TLSConfig) load(log *slog.Logger) (*auth.Certificates, error) {
 	if t.Cert == "" {
 		return nil, nil
 	}
-	certs, err := auth.LoadCertificates(auth.Files{Cert: t.Cert, Key: t.Key, CA: t.ClientCA}, "", log)
+	certs, err := auth.LoadCertificates(auth.TLSFiles{Cert: t.Cert, Key: t.Key, CA: t.ClientCA}, "", log)
 	if err != nil {
 		return nil, fmt.Errorf("tls: %w", err)
 	}
@@ -200,7 +200,7 @@ func (c Config) validateAddrs() error {
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %q is not host:port, such as 127.0.0.1:7400: %w", a.field, a.addr, err))
-		case a.field != "peer_addr" && !c.Insecure && c.TLS.Cert == "" && !auth.Loopback(host):
+		case a.field != "peer_addr" && !c.Insecure && c.TLS.Cert == "" && !auth.IsLoopback(host):
 			errs = append(errs, fmt.Errorf("%s: %s can be reached from other machines; name a certificate in tls (docs/security.md),"+
 				" use a 127.0.0.1 address, or start with --insecure where the network is trusted", a.field, a.addr))
 		case port != 0 && taken[a.addr] != "":
@@ -230,7 +230,7 @@ func splitAddr(addr string) (host string, port int, err error) {
 // IsLoopback reports whether only this machine reaches an address.
 func IsLoopback(addr string) bool {
 	host, _, err := splitAddr(addr)
-	return err != nil || auth.Loopback(host) // what is no address is told of elsewhere
+	return err != nil || auth.IsLoopback(host) // what is no address is told of elsewhere
 }
 
 // The bounds of the configuration itself. The least message holds an edge with

@@ -25,7 +25,7 @@ import (
 
 // newHTTP serves the API as JSON, and what machines and people look at: health,
 // metrics, profiles.
-func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Door) *http.Server {
+func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Gateway) *http.Server {
 	// What probes and scrapers ask for is there under any name of the server.
 	root := http.NewServeMux()
 	root.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
@@ -38,10 +38,10 @@ func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Door) *http.Server 
 	for path, page := range map[string]http.HandlerFunc{ // any order
 		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
-		mux.Handle("/debug/pprof/"+path, door.Screen(s.needs(auth.Admin, page)))
+		mux.Handle("/debug/pprof/"+path, door.CheckOrigin(s.needs(auth.Admin, page)))
 	}
 	mux.HandleFunc("GET /{$}", front)
-	root.Handle("/", door.Guard(mux))
+	root.Handle("/", door.CheckHost(mux))
 	return &http.Server{
 		Handler:           prompt(min(bodyTime, s.cfg.Limits.MaxCallTime/2), s.limitUnauthenticated(door.Handler(root))),
 		ConnContext:       withConn,
@@ -72,10 +72,10 @@ func (s *Server) identify(r *http.Request) (*auth.Caller, error) {
 	if s.calls.attached.Load() == nil {
 		return nil, errNotReady // nor are the keys known
 	}
-	return s.calls.guard.Identify(auth.Secret(r.Header.Get("Authorization")), func() bool {
+	return s.calls.guard.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
 		near, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		far, err := netip.ParseAddrPort(r.RemoteAddr)
-		return err == nil && auth.Local(net.TCPAddrFromAddrPort(far), near) && !forwarded(r.Header)
+		return err == nil && auth.IsLocal(net.TCPAddrFromAddrPort(far), near) && !forwarded(r.Header)
 	})
 }
 
@@ -119,7 +119,7 @@ func (s *Server) needs(role auth.Role, next http.Handler) http.Handler {
 			}()
 		}
 		if err == nil {
-			err = caller.Needs(role)
+			err = caller.CheckRole(role)
 		}
 		if err == nil {
 			err = permit(caller, nil)
@@ -144,15 +144,15 @@ func (s *Server) needs(role auth.Role, next http.Handler) http.Handler {
 	})
 }
 
-func (s *Server) newDoor() (*web.Door, error) {
+func (s *Server) newDoor() (*web.Gateway, error) {
 	host, _, err := splitAddr(s.cfg.HTTPAddr)
 	if err != nil {
 		return nil, err
 	}
 	pages := console.New(s.local, func(err error) { s.log.Error("console", "error", err) })
 	return web.New(web.Config{
-		Pages: s.needs(auth.Read, pages.Handler()), // a browser asks its user for the key
-		Conn:  s.local, Known: s.known, Hold: s.holdBody, MaxBody: s.cfg.Limits.MaxMessageBytes, MaxTime: s.cfg.Limits.MaxCallTime,
+		Console: s.needs(auth.Read, pages.Handler()), // a browser asks its user for the key
+		Conn:    s.local, Authenticate: s.known, ReserveBytes: s.holdBody, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.MaxCallTime,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})
 }

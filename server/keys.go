@@ -27,13 +27,13 @@ func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*
 			return nil, err
 		}
 	}
-	key, secret := auth.New(auth.Key{
+	key, secret := auth.GenerateKey(auth.Key{
 		Name: req.GetName(), Role: role, Types: req.GetEdgeTypes(), Rate: req.GetRate(), Created: time.Now().Unix(),
 	})
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
-			return nil, invalid("id", "8 lowercase letters or digits", "%.64q", auth.Veil(key.ID))
+			return nil, invalid("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
 			return nil, invalid("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
@@ -84,7 +84,7 @@ func (s *keyService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*
 	return &pb.RevokeKeyResponse{}, s.edit(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
 		if len(rest) == len(keys) {
-			return nil, invalid("id", "the id of a key, as ListKeys tells it", "%.64q is none", auth.Veil(req.GetId()))
+			return nil, invalid("id", "the id of a key, as ListKeys tells it", "%.64q is none", auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
 			return nil, invalid("id", "not the last key with the role admin", "%s: nobody could make or revoke keys any more; make another first", req.GetId())

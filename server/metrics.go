@@ -45,18 +45,18 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "liana_grpc_call_seconds", Help: "Time from a request's arrival to its answer.",
-			Buckets: activity.Bounds(), // 50 µs to 6.6 s
+			Buckets: activity.LatencyBounds(), // 50 µs to 6.6 s
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "liana_grpc_panics_total", Help: "Calls that ended in a panic.",
 		}),
 		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "liana_resp_batch_seconds", Help: "Time from the arrival of commands on a connection to their replies.",
-			Buckets: activity.Bounds(),
+			Buckets: activity.LatencyBounds(),
 		}),
 		batchSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "liana_grpc_stream_batch_seconds", Help: "Time from the arrival of a batch on a stream of mutations to its answer.",
-			Buckets: activity.Bounds(),
+			Buckets: activity.LatencyBounds(),
 		}),
 		methods: map[string]*methodMetrics{},
 	}
@@ -132,7 +132,7 @@ func (n nodeMetrics) Collect(ch chan<- prometheus.Metric) {
 	one.gauge("liana_grpc_calls_in_flight", "Calls being handled.", float64(s.calls.inFlight.Load()))
 	one.gauge("liana_grpc_request_bytes_in_flight", "Bytes of the requests being handled.", float64(s.calls.bytes.Load()))
 	one.gauge("liana_grpc_streams_open", "Open streams.", float64(s.calls.streams.Load()))
-	one.resp(s.resp.Figures())
+	one.resp(s.resp.Stats())
 	a := s.calls.attached.Load()
 	if a == nil {
 		return

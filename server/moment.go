@@ -47,8 +47,8 @@ var failures = []codes.Code{
 }
 
 // moment reads the metrics of calls.
-func (m *callMetrics) moment(now time.Time) activity.Moment {
-	out := activity.Moment{At: now, CPU: processorTime()}
+func (m *callMetrics) moment(now time.Time) activity.Sample {
+	out := activity.Sample{At: now, CPU: processorTime()}
 	for _, name := range m.names {
 		mm := m.methods[name]
 		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Kind: kindOf(name), Calls: timed(mm.seconds)}
@@ -65,15 +65,15 @@ func (m *callMetrics) moment(now time.Time) activity.Moment {
 }
 
 // timed are the calls of a histogram, whose buckets are those of activity.
-func timed(h prometheus.Observer) (c activity.Calls) {
+func timed(h prometheus.Observer) (c activity.CallStats) {
 	d := read(h.(prometheus.Metric)).GetHistogram()
 	c.Count = d.GetSampleCount()
 	below := uint64(0)
 	for i, b := range d.GetBucket() {
-		c.Times[i] = b.GetCumulativeCount() - below
+		c.Latencies[i] = b.GetCumulativeCount() - below
 		below = b.GetCumulativeCount()
 	}
-	c.Times[len(d.GetBucket())] = c.Count - below
+	c.Latencies[len(d.GetBucket())] = c.Count - below
 	return c
 }
 

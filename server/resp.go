@@ -16,9 +16,9 @@ import (
 // the one table.
 func (s *Server) listenRESP() (*resp.Server, error) {
 	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
-		Backend: s.respBackend, Explain: s.calls.respError, Guard: s.calls.guard, TLS: s.certs.Server(),
-		Stranger: func(from net.Addr) { s.calls.stranger("AUTH", from.String(), auth.ErrWrongKey.Error()) },
-		Follow:   s.calls.followRESP, Witness: s.calls.witnessRESP,
+		Backend: s.respBackend, FormatError: s.calls.respError, Authenticator: s.calls.guard, TLS: s.certs.ServerConfig(),
+		OnAuthFailure: func(from net.Addr) { s.calls.stranger("AUTH", from.String(), auth.ErrInvalidKey.Error()) },
+		TraceBatch:    s.calls.followRESP, Audit: s.calls.witnessRESP,
 		Version: s.release, Log: s.log,
 	})
 	if err != nil {
@@ -89,17 +89,17 @@ func (c *calls) respError(err error) string {
 }
 
 // resp sends the figures of the Redis-protocol port.
-func (e emitter) resp(f resp.Figures) {
+func (e emitter) resp(f resp.Stats) {
 	e.gauge("liana_resp_connections", "Open connections of the Redis-protocol port.", float64(f.Connections))
 	e.gauge("liana_resp_buffer_bytes", "Buffers of its connections, beyond the few KiB that each has.", float64(f.BufferBytes))
 	e.counter("liana_resp_connections_total", "Connections accepted.", float64(f.Accepted))
-	e.counter("liana_resp_connections_refused_total", "Connections refused: there were too many.", float64(f.Refused))
+	e.counter("liana_resp_connections_refused_total", "Connections refused: there were too many.", float64(f.Rejected))
 	e.counter("liana_resp_panics_total", "Commands that ended in a panic.", float64(f.Panics))
 	e.counter("liana_resp_bytes_read_total", "Bytes of commands.", float64(f.BytesIn))
 	e.counter("liana_resp_bytes_written_total", "Bytes of replies.", float64(f.BytesOut))
 	e.counter("liana_resp_batches_total", "Batches in which commands were executed.", float64(f.Batches))
-	for _, end := range f.Ends {
-		e.counter("liana_resp_connections_cut_total", "Connections that the server ended, by reason.", float64(end.N), "reason", end.Name)
+	for _, end := range f.Disconnects {
+		e.counter("liana_resp_connections_cut_total", "Connections that the server ended, by reason.", float64(end.N), "reason", end.Reason)
 	}
 	for _, c := range f.Commands {
 		e.counter("liana_resp_commands_total", "Commands answered.", float64(c.Calls), "command", c.Name)

@@ -77,7 +77,7 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	return s, err
 }
 
-func bind(cfg Config, certs *auth.Certificates, guard *auth.Guard, witness *audit, log *slog.Logger) (*Server, error) {
+func bind(cfg Config, certs *auth.Certificates, guard *auth.Authenticator, witness *audit, log *slog.Logger) (*Server, error) {
 	grpcListener, err := listen("grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	l := s.cfg.Limits
 	creds := insecure.NewCredentials()
 	if s.certs != nil {
-		creds = credentials.NewTLS(s.certs.Server("h2"))
+		creds = credentials.NewTLS(s.certs.ServerConfig("h2"))
 	}
 	options := []grpc.ServerOption{
 		grpc.Creds(reception{creds}),
@@ -202,7 +202,7 @@ func (s *Server) serveHTTP() error {
 	if s.certs == nil {
 		return s.http.Serve(s.httpListener)
 	}
-	s.http.TLSConfig = s.certs.Server("h2", "http/1.1")
+	s.http.TLSConfig = s.certs.ServerConfig("h2", "http/1.1")
 	return s.http.ServeTLS(s.httpListener, "", "")
 }
 
@@ -210,7 +210,7 @@ func (s *Server) serveHTTP() error {
 func (s *Server) Attach(a Attachment) { s.calls.attached.Store(&a) }
 
 // Guard knows the API keys, once somebody tells it of them.
-func (s *Server) Guard() *auth.Guard { return s.calls.guard }
+func (s *Server) Guard() *auth.Authenticator { return s.calls.guard }
 
 // GRPCAddr and HTTPAddr are the addresses that were bound.
 func (s *Server) GRPCAddr() string { return s.grpcListener.Addr().String() }

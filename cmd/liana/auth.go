@@ -34,7 +34,7 @@ func (c *cli) authCommand() *cobra.Command {
 		Long:    "Refuse an API key from now on, on every node and on connections that are open. The id is\nin \"liana auth list\", and the part of the key between its underscores; the whole key does as well.",
 		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			id := cmp.Or(auth.IDOf(args[0]), args[0])
+			id := cmp.Or(auth.KeyID(args[0]), args[0])
 			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.RevokeKey, &lianav1.RevokeKeyRequest{Id: id})
 			if err != nil {
 				return err
@@ -97,7 +97,7 @@ func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error
 	if _, err := ask(ctx, c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest)); err != nil {
 		return err
 	}
-	key, secret := auth.New(auth.Key{})
+	key, secret := auth.GenerateKey(auth.Key{})
 	req.Id, req.SecretSha256 = key.ID, key.Hash
 	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
 		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate, Created: time.Now().UnixMicro(),

@@ -65,7 +65,7 @@ func annotate(err error, text string) error {
 
 // complain writes a line to the standard error, which others may read in a log.
 func (c *cli) complain(format string, args ...any) {
-	fmt.Fprintln(c.stderr, auth.Veil(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(c.stderr, auth.Redact(fmt.Sprintf(format, args...)))
 }
 
 // statusPrefix is how a status begins within the text of another error.

@@ -10,7 +10,7 @@ import (
 // Whoever puts a secret where something else belongs does not find it in the logs of a script.
 func TestMisplacedSecretsAreNotTold(t *testing.T) {
 	const password = "hunter2x"
-	_, key := auth.New(auth.Key{})
+	_, key := auth.GenerateKey(auth.Key{})
 	keyed := strings.ToLower(key[strings.LastIndex(key, "_")+1:])
 	table := "--table likes --columns src=a,dst=b --type like --from user --to note"
 	for _, line := range []string{

@@ -34,14 +34,14 @@ func (f *secureFlags) credentials(addr string, key apiKey) (credentials.Transpor
 		return nil, usagef("--cert-key requires --cert")
 	}
 	if !f.tls && ca == "" && cert == "" {
-		if host, _, err := net.SplitHostPort(addr); key != "" && !f.insecure && (err != nil || !auth.Loopback(host)) {
+		if host, _, err := net.SplitHostPort(addr); key != "" && !f.insecure && (err != nil || !auth.IsLoopback(host)) {
 			return nil, usagef("--addr: %s is another machine, and everybody on the way could read the API key: add --ca FILE or --tls, or --insecure", addr)
 		}
 		return insecure.NewCredentials(), nil
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
-		roots, err := auth.ReadAuthority(ca)
+		roots, err := auth.LoadCertPool(ca)
 		if err != nil {
 			return nil, usagef("--ca: %v", err)
 		}

@@ -22,7 +22,7 @@ func main() {
 	err := newRoot().ExecuteContext(ctx)
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "lianabench:", auth.Veil(err.Error()))
+		fmt.Fprintln(os.Stderr, "lianabench:", auth.Redact(err.Error()))
 		os.Exit(1)
 	}
 }

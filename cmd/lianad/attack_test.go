@@ -68,7 +68,7 @@ func newFortress(t *testing.T) *fortress {
 // secure is the configuration of a client that shows a certificate, "" for none.
 func (f *fortress) secure(certificate string) *tls.Config {
 	f.t.Helper()
-	roots, err := auth.ReadAuthority(f.a.file("ca.pem"))
+	roots, err := auth.LoadCertPool(f.a.file("ca.pem"))
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ type ports struct {
 	tls  *auth.Certificates // nil: no TLS
 	grpc string
 	// guard decides who may call; it follows the cluster's API keys.
-	guard *auth.Guard
+	guard *auth.Authenticator
 	// activity is what this node tells others of itself.
 	activity pb.ActivityServer
 	tracer   calltrace.Tracer // nil: nobody traces
@@ -43,7 +43,7 @@ func listenPeers(cfg config, srv *server.Server, log *slog.Logger) (*ports, erro
 	if err != nil {
 		return nil, err
 	}
-	p, err := peer.Listen(cfg.PeerAddr, secure.Server(), log)
+	p, err := peer.Listen(cfg.PeerAddr, secure.ServerConfig(), log)
 	alone := cfg.Cluster.Join == "" && cfg.Cluster.Replication <= 1 && cfg.PeerAddr == server.Defaults().PeerAddr
 	if err != nil && !alone {
 		return nil, fmt.Errorf("peer_addr: %w; stop what listens there, or choose another address", err)
@@ -109,7 +109,7 @@ type membership struct {
 
 func newMembership(h host, cfg config, p *ports, log *slog.Logger) *membership {
 	m := &membership{host: h, cfg: cfg, ports: p, log: log, board: catalog.NewBoard(nil), hints: map[string]hint{}}
-	m.pool = peer.NewPool(m.address, h.wire, p.tls.Client)
+	m.pool = peer.NewPool(m.address, h.wire, p.tls.ClientConfig)
 	return m
 }
 
@@ -161,7 +161,7 @@ func (m *membership) seek(ctx context.Context) {
 func (m *membership) lookAt(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	c, err := peer.DialClient(addr, m.host.wire, m.ports.tls.Client)
+	c, err := peer.DialClient(addr, m.host.wire, m.ports.tls.ClientConfig)
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ const askTime = 5 * time.Second
 func (m *membership) askOne(ctx context.Context, seed string, self catalog.RegisterNode) (*catalog.Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	c, err := peer.DialClient(seed, m.host.wire, m.ports.tls.Client)
+	c, err := peer.DialClient(seed, m.host.wire, m.ports.tls.ClientConfig)
 	if err != nil {
 		return nil, err
 	}

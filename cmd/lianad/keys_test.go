@@ -102,7 +102,7 @@ func TestKeysHoldOnEveryNode(t *testing.T) {
 
 func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
-	key, secret := auth.New(auth.Key{})
+	key, secret := auth.GenerateKey(auth.Key{})
 	for _, step := range []struct {
 		id   string
 		hash []byte

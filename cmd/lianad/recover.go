@@ -251,7 +251,7 @@ func (s *stopped) seeThatLostAreDown(plan *cluster.Recovery) error {
 		if n == nil || n.PeerAddr == "" {
 			continue
 		}
-		c, err := peer.DialClient(n.PeerAddr, s.host.wire, s.cluster.ports.tls.Client)
+		c, err := peer.DialClient(n.PeerAddr, s.host.wire, s.cluster.ports.tls.ClientConfig)
 		if err != nil {
 			return err
 		}

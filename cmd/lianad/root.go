@@ -32,7 +32,7 @@ func run(h host, args []string, stdout, stderr io.Writer) int {
 	case errors.As(err, &forced):
 		return exitForced
 	}
-	fmt.Fprintf(stderr, "lianad: %s\n", auth.Veil(err.Error()))
+	fmt.Fprintf(stderr, "lianad: %s\n", auth.Redact(err.Error()))
 	if errors.As(err, &usage) {
 		return exitUsage
 	}

@@ -11,11 +11,11 @@ import (
 func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 	r := rand.New(rand.NewSource(3))
 	for range 200 {
-		var c Calls
+		var c CallStats
 		times := make([]float64, 1+r.Intn(500))
 		for i := range times {
 			times[i] = math.Exp(r.Float64()*9 - 10) // 45 µs to 0.4 s
-			c.Times[slices.IndexFunc(append(Bounds(), math.Inf(1)), func(b float64) bool { return times[i] <= b })]++
+			c.Latencies[slices.IndexFunc(append(LatencyBounds(), math.Inf(1)), func(b float64) bool { return times[i] <= b })]++
 		}
 		slices.Sort(times)
 		for _, q := range []float64{0.5, 0.99} {
@@ -25,16 +25,16 @@ func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 			}
 		}
 	}
-	if got := new(Calls).quantile(0.5); got != 0 {
+	if got := new(CallStats).quantile(0.5); got != 0 {
 		t.Errorf("no calls take %g s", got)
 	}
 }
 
 // at is a moment some tens of seconds after the beginning, with totals.
-func at(tens int, reads, writes, failed uint64) Moment {
-	m := Moment{At: time.Unix(1_700_000_000, 0).Add(time.Duration(tens) * Every), CPU: time.Duration(tens) * Every / 2}
+func at(tens int, reads, writes, failed uint64) Sample {
+	m := Sample{At: time.Unix(1_700_000_000, 0).Add(time.Duration(tens) * SampleInterval), CPU: time.Duration(tens) * SampleInterval / 2}
 	m.Methods = []Method{{Name: "Read", Kind: Read}, {Name: "Write", Kind: Write}, {Name: "Look", Kind: Other}}
-	m.Methods[0].Calls.Count, m.Methods[0].Calls.Times[3] = reads, reads
+	m.Methods[0].Calls.Count, m.Methods[0].Calls.Latencies[3] = reads, reads
 	m.Methods[1].Calls.Count, m.Methods[1].Calls.Failed = writes, failed
 	m.Methods[2].Calls.Count = uint64(tens)
 	return m
@@ -82,7 +82,7 @@ func TestHeatOfNodesIsMerged(t *testing.T) {
 	wantReads, wantWrites := map[cell]uint32{}, map[cell]uint32{}
 	now := start
 	for range 3000 {
-		now = now.Add(Every)
+		now = now.Add(SampleInterval)
 		slot, n := r.Intn(Slots), uint64(r.Intn(9))
 		c := cell{now.Unix() / 60, slot / SlotsPerRange}
 		writes[slot] += n
@@ -97,9 +97,9 @@ func TestHeatOfNodesIsMerged(t *testing.T) {
 			})
 		}
 	}
-	got := NewHeat(now, MaxMinutes)
-	Merge(got, nodes[0].Heat(now, MaxMinutes))
-	Merge(got, nodes[1].Heat(now.Add(time.Minute), MaxMinutes)) // its clock is ahead
+	got := NewHeatMap(now, MaxMinutes)
+	MergeHeatMap(got, nodes[0].HeatMap(now, MaxMinutes))
+	MergeHeatMap(got, nodes[1].HeatMap(now.Add(time.Minute), MaxMinutes)) // its clock is ahead
 	for m := range MaxMinutes {
 		for i := range Ranges {
 			c, at := cell{got.GetFirst() + int64(m), i}, m*Ranges+i

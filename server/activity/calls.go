@@ -9,8 +9,8 @@ const (
 	firstBound = 50e-6 // s
 )
 
-// Bounds are the upper bounds of the buckets that have one, in seconds.
-func Bounds() []float64 {
+// LatencyBounds are the upper bounds of the buckets that have one, in seconds.
+func LatencyBounds() []float64 {
 	out := make([]float64, buckets)
 	for i := range out {
 		out[i] = firstBound * float64(uint64(1)<<i)
@@ -18,44 +18,44 @@ func Bounds() []float64 {
 	return out
 }
 
-// Calls are calls of one kind, counted since the process began.
-type Calls struct {
+// CallStats are calls of one kind, counted since the process began.
+type CallStats struct {
 	Count  uint64
 	Failed uint64 // by the server's fault
-	// Times counts the calls of each bucket.
-	Times [buckets + 1]uint64
+	// Latencies counts the calls of each bucket.
+	Latencies [buckets + 1]uint64
 }
 
 // Add adds the calls of another kind.
-func (c *Calls) Add(o *Calls) {
+func (c *CallStats) Add(o *CallStats) {
 	c.Count += o.Count
 	c.Failed += o.Failed
-	for i := range c.Times {
-		c.Times[i] += o.Times[i]
+	for i := range c.Latencies {
+		c.Latencies[i] += o.Latencies[i]
 	}
 }
 
 // since are the calls that were not counted in old yet.
-func (c *Calls) since(old *Calls) Calls {
-	d := Calls{Count: c.Count - old.Count, Failed: c.Failed - old.Failed}
-	for i := range c.Times {
-		d.Times[i] = c.Times[i] - old.Times[i]
+func (c *CallStats) since(old *CallStats) CallStats {
+	d := CallStats{Count: c.Count - old.Count, Failed: c.Failed - old.Failed}
+	for i := range c.Latencies {
+		d.Latencies[i] = c.Latencies[i] - old.Latencies[i]
 	}
 	return d
 }
 
 // quantile is the time within which the share q of the calls was answered, in seconds. Within
 // a bucket it takes them for evenly spread; what took longer than all bounds counts as the last.
-func (c *Calls) quantile(q float64) float64 {
+func (c *CallStats) quantile(q float64) float64 {
 	var total uint64
-	for _, n := range c.Times {
+	for _, n := range c.Latencies {
 		total += n
 	}
 	if total == 0 {
 		return 0
 	}
 	rank, seen, lower := q*float64(total), 0.0, 0.0
-	for i, n := range c.Times[:buckets] {
+	for i, n := range c.Latencies[:buckets] {
 		upper := firstBound * float64(uint64(1)<<i)
 		if n > 0 && seen+float64(n) >= rank {
 			return lower + (upper-lower)*(rank-seen)/float64(n)

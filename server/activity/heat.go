@@ -51,9 +51,9 @@ func (r *Recorder) RecordSlots(now time.Time, each func(tell func(slot int, read
 // sum stays at the largest number.
 func sum(a uint32, b uint64) uint32 { return uint32(min(uint64(a)+b, math.MaxUint32)) }
 
-// Heat is the map of the last minutes, the present one included.
-func (r *Recorder) Heat(now time.Time, minutes int) *pb.GetHeatMapResponse {
-	out := NewHeat(now, minutes)
+// HeatMap is the map of the last minutes, the present one included.
+func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
+	out := NewHeatMap(now, minutes)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for m := range minutes {
@@ -68,17 +68,17 @@ func (r *Recorder) Heat(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	return out
 }
 
-// NewHeat is a map in which nothing was done.
-func NewHeat(now time.Time, minutes int) *pb.GetHeatMapResponse {
+// NewHeatMap is a map in which nothing was done.
+func NewHeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	return &pb.GetHeatMapResponse{
 		First: now.Unix()/60 - int64(minutes) + 1, Minutes: uint32(minutes), SlotsPerRange: SlotsPerRange,
 		Reads: make([]uint32, minutes*Ranges), Writes: make([]uint32, minutes*Ranges),
 	}
 }
 
-// Merge adds the map of another node. Each node answers its own reads; all replicas apply each
+// MergeHeatMap adds the map of another node. Each node answers its own reads; all replicas apply each
 // write, so that the one which applied most has them all.
-func Merge(into, from *pb.GetHeatMapResponse) {
+func MergeHeatMap(into, from *pb.GetHeatMapResponse) {
 	shift := int(from.GetFirst()-into.GetFirst()) * Ranges // clocks may differ, and a minute may have begun
 	for i, n := range from.GetReads() {
 		if at := i + shift; at >= 0 && at < len(into.Reads) {

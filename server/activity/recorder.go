@@ -8,13 +8,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Every is the time between two moments.
-const Every = 10 * time.Second
+// SampleInterval is the time between two moments.
+const SampleInterval = 10 * time.Second
 
 const (
-	maxPoints = int(time.Hour / Every)
+	maxPoints = int(time.Hour / SampleInterval)
 	// recent is how many moments the figures of methods reach back: a minute.
-	recent = int(time.Minute / Every)
+	recent = int(time.Minute / SampleInterval)
 )
 
 // Kind says in which line of a chart the calls of a method count.
@@ -31,31 +31,31 @@ const (
 type Method struct {
 	Name  string
 	Kind  Kind
-	Calls Calls
+	Calls CallStats
 }
 
-// Moment is what a node had done up to a time. Methods are always the same ones in the
+// Sample is what a node had done up to a time. Methods are always the same ones in the
 // same order.
-type Moment struct {
+type Sample struct {
 	At      time.Time
 	Methods []Method
-	RESP    Calls
+	RESP    CallStats
 	CPU     time.Duration
 }
 
 // Recorder keeps the last hour. Its methods may be called concurrently.
 type Recorder struct {
 	mu      sync.Mutex
-	moments []Moment // the last ones, at most recent + 1
+	moments []Sample // the last ones, at most recent + 1
 	points  []*pb.ActivityPoint
 	heat    heat
 }
 
 // New returns a recorder for a process that has just begun.
-func New(at Moment) *Recorder { return &Recorder{moments: []Moment{at}} }
+func New(at Sample) *Recorder { return &Recorder{moments: []Sample{at}} }
 
 // Record adds a moment.
-func (r *Recorder) Record(m Moment) {
+func (r *Recorder) Record(m Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := &r.moments[len(r.moments)-1]
@@ -63,7 +63,7 @@ func (r *Recorder) Record(m Moment) {
 	if over <= 0 {
 		return // the clock was set back
 	}
-	var reads, writes Calls
+	var reads, writes CallStats
 	for i := range m.Methods {
 		done := m.Methods[i].Calls.since(&last.Methods[i].Calls)
 		switch m.Methods[i].Kind {
@@ -83,7 +83,7 @@ func (r *Recorder) Record(m Moment) {
 	r.moments = slices.Delete(r.moments, 0, max(0, len(r.moments)-recent-1))
 }
 
-func describe(c *Calls, over time.Duration) *pb.CallActivity {
+func describe(c *CallStats, over time.Duration) *pb.CallActivity {
 	return &pb.CallActivity{Rate: rate(c.Count, over), Failures: rate(c.Failed, over), P50: c.quantile(0.5), P99: c.quantile(0.99)}
 }
 

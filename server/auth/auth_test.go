@@ -17,20 +17,20 @@ func local() bool  { return true }
 func remote() bool { return false }
 
 // mustAdopt gives g keys as the next version.
-func mustAdopt(t testing.TB, g *Guard, keys ...Key) {
+func mustAdopt(t testing.TB, g *Authenticator, keys ...Key) {
 	t.Helper()
 	text, err := Encode(keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := g.Adopt(g.ring.Load().version+1, text); err != nil {
+	if err := g.UpdateKeys(g.ring.Load().version+1, text); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
-	admin, secret := New(Key{Name: "ops", Role: Admin})
-	reader, other := New(Key{Name: "feed", Role: Read})
+	admin, secret := GenerateKey(Key{Name: "ops", Role: Admin})
+	reader, other := GenerateKey(Key{Name: "feed", Role: Read})
 	text, err := Encode([]Key{admin, reader})
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
 	if bytes.Contains(text, []byte(secret)) || bytes.Contains(text, []byte(secret[strings.LastIndex(secret, "_")+1:])) {
 		t.Errorf("the catalog's text holds a secret: %s", text)
 	}
-	g := NewGuard(false)
+	g := NewAuthenticator(false)
 	mustAdopt(t, g, admin, reader)
 	for _, c := range []struct {
 		secret string
@@ -46,11 +46,11 @@ func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
 		err    error
 	}{
 		{secret, Admin, nil}, {other, Read, nil},
-		{"", None, ErrNoKey}, {"x", None, ErrWrongKey}, {"liana_", None, ErrWrongKey}, {"liana_" + admin.ID, None, ErrWrongKey},
-		{"liana_" + admin.ID + "_", None, ErrWrongKey}, {secret[:len(secret)-1], None, ErrWrongKey}, {secret + "A", None, ErrWrongKey},
-		{"liana_" + admin.ID + other[len("liana_")+len(admin.ID):], None, ErrWrongKey},
+		{"", None, ErrMissingKey}, {"x", None, ErrInvalidKey}, {"liana_", None, ErrInvalidKey}, {"liana_" + admin.ID, None, ErrInvalidKey},
+		{"liana_" + admin.ID + "_", None, ErrInvalidKey}, {secret[:len(secret)-1], None, ErrInvalidKey}, {secret + "A", None, ErrInvalidKey},
+		{"liana_" + admin.ID + other[len("liana_")+len(admin.ID):], None, ErrInvalidKey},
 	} {
-		got, err := g.Identify(c.secret, local)
+		got, err := g.Authenticate(c.secret, local)
 		if !errors.Is(err, c.err) || err == nil && got.Role() != c.role {
 			t.Errorf("%q: %v, %v", c.secret, got, err)
 		}
@@ -58,7 +58,7 @@ func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
 }
 
 func TestSecretsAreTakenOutOfTexts(t *testing.T) {
-	key, secret := New(Key{Name: "ops", Role: Admin})
+	key, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	for text, want := range map[string]string{
 		"id=" + strconv.Quote(secret) + " role=1":         `id="liana_` + key.ID + `_…" role=1`,
 		secret + "," + secret:                             "liana_" + key.ID + "_…,liana_" + key.ID + "_…",
@@ -66,59 +66,59 @@ func TestSecretsAreTakenOutOfTexts(t *testing.T) {
 		"open https://127.0.0.1:7401/a for user:1, a@b.c": "open https://127.0.0.1:7401/a for user:1, a@b.c",
 		"liana_up is no metric":                           "liana_up is no metric",
 	} {
-		if got := Veil(text); got != want {
+		if got := Redact(text); got != want {
 			t.Errorf("%s: %s", text, got)
 		}
 	}
 }
 
 func TestWithoutKeysTheOwnMachineIsLetIn(t *testing.T) {
-	g := NewGuard(false)
-	if c, err := g.Identify("", local); err != nil || c.Role() != Admin {
+	g := NewAuthenticator(false)
+	if c, err := g.Authenticate("", local); err != nil || c.Role() != Admin {
 		t.Errorf("%v, %v", c, err)
 	}
-	if _, err := g.Identify("", remote); !errors.Is(err, ErrNotLocal) {
+	if _, err := g.Authenticate("", remote); !errors.Is(err, ErrNotLocal) {
 		t.Errorf("from elsewhere: %v", err)
 	}
-	if _, err := NewGuard(true).Identify("", remote); err != nil {
+	if _, err := NewAuthenticator(true).Authenticate("", remote); err != nil {
 		t.Errorf("from elsewhere, insecure: %v", err)
 	}
-	insecure := NewGuard(true)
-	key, _ := New(Key{Name: "ops", Role: Admin})
+	insecure := NewAuthenticator(true)
+	key, _ := GenerateKey(Key{Name: "ops", Role: Admin})
 	mustAdopt(t, insecure, key)
-	if _, err := insecure.Identify("", local); !errors.Is(err, ErrNoKey) {
+	if _, err := insecure.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
 		t.Errorf("insecure, and with keys: %v", err)
 	}
 }
 
 func TestASecretOfTheNodeIsAnAdmins(t *testing.T) {
 	const own = "0123456789abcdef0123456789abcdef"
-	g := NewGuard(true)
-	g.Trust(own)
-	key, secret := New(Key{Name: "feed", Role: Read})
+	g := NewAuthenticator(true)
+	g.SetAdminSecret(own)
+	key, secret := GenerateKey(Key{Name: "feed", Role: Read})
 	for range 2 {
-		if c, err := g.Identify(own, remote); err != nil || c.Role() != Admin || c.Present() != nil {
+		if c, err := g.Authenticate(own, remote); err != nil || c.Role() != Admin || c.CheckActive() != nil {
 			t.Errorf("%v, %v", c, err)
 		}
-		if _, err := g.Identify("", local); !errors.Is(err, ErrNoKey) {
+		if _, err := g.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
 			t.Errorf("without a key: %v", err)
 		}
-		if _, err := g.Identify(own+"0", local); !errors.Is(err, ErrWrongKey) {
+		if _, err := g.Authenticate(own+"0", local); !errors.Is(err, ErrInvalidKey) {
 			t.Errorf("with another secret: %v", err)
 		}
 		mustAdopt(t, g, key)
 	}
-	if c, err := g.Identify(secret, remote); err != nil || c.Role() != Read {
+	if c, err := g.Authenticate(secret, remote); err != nil || c.Role() != Read {
 		t.Errorf("%v, %v", c, err)
 	}
 	mustAdopt(t, g)
-	if _, err := g.Identify("", local); !errors.Is(err, ErrNoKey) {
+	if _, err := g.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
 		t.Errorf("without a key, and none in the cluster: %v", err)
 	}
 }
 
 func TestTextsThatCannotBeReadLetNobodyIn(t *testing.T) {
-	key, secret := New(Key{Name: "ops", Role: Admin})
+	key, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	good, err := Encode([]Key{key})
 	if err != nil {
 		t.Fatal(err)
@@ -127,19 +127,19 @@ func TestTextsThatCannotBeReadLetNobodyIn(t *testing.T) {
 		"{", string(good) + "{}", strings.Replace(string(good), `"role"`, `"newer":1,"role"`, 1), strings.Replace(string(good), "admin", "root", 1),
 		strings.Replace(string(good), key.ID, "", 1), `{"keys":[` + strings.Repeat(string(mustJSON(key))+",", 1) + string(mustJSON(key)) + `]}`,
 	} {
-		g := NewGuard(false)
+		g := NewAuthenticator(false)
 		mustAdopt(t, g, key)
-		caller, err := g.Identify(secret, local)
+		caller, err := g.Authenticate(secret, local)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.Adopt(9, []byte(text)); err == nil {
+		if err := g.UpdateKeys(9, []byte(text)); err == nil {
 			t.Errorf("%s is taken", text)
 		}
-		if _, err := g.Identify(secret, local); err == nil || caller.Present() == nil {
+		if _, err := g.Authenticate(secret, local); err == nil || caller.CheckActive() == nil {
 			t.Errorf("%s: somebody is let in", text)
 		}
-		if _, err := g.Identify("", local); err == nil {
+		if _, err := g.Authenticate("", local); err == nil {
 			t.Errorf("%s: anybody is let in", text)
 		}
 	}
@@ -181,16 +181,16 @@ func TestTheTextOfKeysIsFrozen(t *testing.T) {
 // which its key is gone, and the others are not disturbed.
 func TestCallersFollowTheirKeys(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
-	g := NewGuard(false)
+	g := NewAuthenticator(false)
 	secrets, callers := map[string]string{}, map[string]*Caller{}
-	anyone, err := g.Identify("", local)
+	anyone, err := g.Authenticate("", local)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var keys []Key
 	for range 300 {
 		if len(keys) == 0 || rng.Intn(2) == 0 {
-			k, secret := New(Key{Name: "k", Role: Role(1 + rng.Intn(3))})
+			k, secret := GenerateKey(Key{Name: "k", Role: Role(1 + rng.Intn(3))})
 			keys, secrets[k.ID] = append(keys, k), secret
 		} else {
 			i := rng.Intn(len(keys))
@@ -202,46 +202,46 @@ func TestCallersFollowTheirKeys(t *testing.T) {
 			there[k.ID] = true
 		}
 		for id, secret := range secrets {
-			c, err := g.Identify(secret, local)
+			c, err := g.Authenticate(secret, local)
 			if len(keys) == 0 {
 				continue // anyone again
 			}
 			if (err == nil) != there[id] {
 				t.Fatalf("key %s is there: %v; %v", id, there[id], err)
 			}
-			if old := callers[id]; old != nil && (old.Present() == nil) != there[id] || there[id] && old != nil && old != c {
-				t.Fatalf("a caller with key %s: %v; it is there: %v", id, old.Present(), there[id])
+			if old := callers[id]; old != nil && (old.CheckActive() == nil) != there[id] || there[id] && old != nil && old != c {
+				t.Fatalf("a caller with key %s: %v; it is there: %v", id, old.CheckActive(), there[id])
 			}
 			if callers[id] == nil {
 				callers[id] = c
 			}
 		}
-		if anyone.Present() == nil {
-			t.Fatalf("%d keys, and who came without one: %v", len(keys), anyone.Present())
+		if anyone.CheckActive() == nil {
+			t.Fatalf("%d keys, and who came without one: %v", len(keys), anyone.CheckActive())
 		}
 	}
-	if err := g.Adopt(1, nil); err != nil || len(g.Keys()) != len(keys) {
+	if err := g.UpdateKeys(1, nil); err != nil || len(g.Keys()) != len(keys) {
 		t.Error("an older text was adopted")
 	}
 }
 
 func TestLimitsOfAKey(t *testing.T) {
-	k, secret := New(Key{Name: "importer", Role: Write, Types: []string{"like"}, Rate: 5})
-	g := NewGuard(false)
+	k, secret := GenerateKey(Key{Name: "importer", Role: Write, Types: []string{"like"}, Rate: 5})
+	g := NewAuthenticator(false)
 	mustAdopt(t, g, k)
-	c, err := g.Identify(secret, remote)
+	c, err := g.Authenticate(secret, remote)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Needs(Read) != nil || c.Needs(Write) != nil || !errors.Is(c.Needs(Admin), ErrForbidden) {
+	if c.CheckRole(Read) != nil || c.CheckRole(Write) != nil || !errors.Is(c.CheckRole(Admin), ErrForbidden) {
 		t.Error("the role is not kept")
 	}
-	if c.Uses([]string{"like", "like"}) != nil || !errors.Is(c.Uses([]string{"like", "follow"}), ErrForbidden) || !errors.Is(c.Uses(nil), ErrForbidden) {
+	if c.CheckEdgeTypes([]string{"like", "like"}) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil), ErrForbidden) {
 		t.Error("the edge types are not kept")
 	}
 	refused := 0
 	for range 20 {
-		if errors.Is(c.Request(), ErrRate) {
+		if errors.Is(c.AdmitRequest(), ErrRateLimited) {
 			refused++
 		}
 	}
@@ -259,11 +259,11 @@ func TestWhoIsLocal(t *testing.T) {
 		{"127.0.0.1", "127.0.0.1", true}, {"::1", "::1", true}, {"127.0.0.1", "", true},
 		{"10.0.0.1", "10.0.0.1", true}, {"10.0.0.2", "10.0.0.1", false}, {"10.0.0.2", "", false}, {"::ffff:10.0.0.1", "10.0.0.1", true},
 	} {
-		if got := Local(addr(c.far), addr(c.near)); got != c.want {
+		if got := IsLocal(addr(c.far), addr(c.near)); got != c.want {
 			t.Errorf("%s to %s: %v", c.far, c.near, got)
 		}
 	}
-	if Local(nil, nil) || Local(addr("10.0.0.1"), nil) {
+	if IsLocal(nil, nil) || IsLocal(addr("10.0.0.1"), nil) {
 		t.Error("nobody is local")
 	}
 }
@@ -272,7 +272,7 @@ func TestTheSecretOfAHeader(t *testing.T) {
 	for header, want := range map[string]string{
 		"": "", "Bearer x": "x", "bearer  x ": "x", "Basic dXNlcjp4OnkK": "x:y\n", "Basic ?": "Basic ?", "x": "x", "Digest x": "Digest x",
 	} {
-		if got := Secret(header); got != want {
+		if got := SecretFromHeader(header); got != want {
 			t.Errorf("%q: %q, want %q", header, got, want)
 		}
 	}
@@ -280,7 +280,7 @@ func TestTheSecretOfAHeader(t *testing.T) {
 
 // What is taken is taken again as it was written.
 func FuzzParse(f *testing.F) {
-	k, _ := New(Key{Name: "ops", Role: Admin})
+	k, _ := GenerateKey(Key{Name: "ops", Role: Admin})
 	text, _ := Encode([]Key{k})
 	f.Add(text)
 	f.Add([]byte(`{"keys":[]}`))
@@ -300,13 +300,13 @@ func FuzzParse(f *testing.F) {
 }
 
 func BenchmarkIdentify(b *testing.B) {
-	g := NewGuard(false)
-	k, secret := New(Key{Name: "ops", Role: Admin})
+	g := NewAuthenticator(false)
+	k, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	mustAdopt(b, g, k)
 	b.ReportAllocs()
 	for b.Loop() {
-		c, err := g.Identify(secret, local)
-		if err != nil || c.Request() != nil {
+		c, err := g.Authenticate(secret, local)
+		if err != nil || c.AdmitRequest() != nil {
 			b.Fatal(err)
 		}
 	}

@@ -17,22 +17,22 @@ import (
 
 // Why somebody is refused. They are wrapped; test with errors.Is.
 var (
-	// ErrNoKey: the cluster has API keys, and the call none.
-	ErrNoKey = errors.New("the call has no API key")
+	// ErrMissingKey: the cluster has API keys, and the call none.
+	ErrMissingKey = errors.New("the call has no API key")
 	// ErrNotLocal: without keys a node answers its own machine only.
 	ErrNotLocal = errors.New("this cluster has no API keys yet and answers only programs on its nodes' own machines; " +
 		"make the first key there: liana auth create-key NAME --role admin")
-	// ErrWrongKey: nobody has this key, or not any more.
-	ErrWrongKey = errors.New("the API key is not known here, or was revoked")
+	// ErrInvalidKey: nobody has this key, or not any more.
+	ErrInvalidKey = errors.New("the API key is not known here, or was revoked")
 	// ErrForbidden: the key does not allow it.
 	ErrForbidden = errors.New("the API key does not allow this")
-	// ErrRate: the key has a limit of calls a second.
-	ErrRate = errors.New("too many calls with this API key")
+	// ErrRateLimited: the key has a limit of calls a second.
+	ErrRateLimited = errors.New("too many calls with this API key")
 )
 
-// Guard says who calls. It follows the keys of the cluster; who came with a key that was
+// Authenticator says who calls. It follows the keys of the cluster; who came with a key that was
 // revoked since is refused at the next request, also on a connection that is open.
-type Guard struct {
+type Authenticator struct {
 	insecure bool
 	own      *Caller // see Trust; nil: none
 	ring     atomic.Pointer[ring]
@@ -48,27 +48,27 @@ type ring struct {
 	anyone *Caller
 }
 
-// NewGuard returns a guard that knows no keys. Until there are any, whoever is on the same
+// NewAuthenticator returns a guard that knows no keys. Until there are any, whoever is on the same
 // machine may do everything, and with insecure all others as well.
-func NewGuard(insecure bool) *Guard {
-	g := &Guard{insecure: insecure}
+func NewAuthenticator(insecure bool) *Authenticator {
+	g := &Authenticator{insecure: insecure}
 	g.ring.Store(&ring{anyone: newCaller(Key{Role: Admin})})
 	return g
 }
 
-// MinSecret is the least length of a secret for Trust.
-const MinSecret = 32
+// MinAdminSecretLen is the least length of a secret for Trust.
+const MinAdminSecretLen = 32
 
-// Trust lets in, as an admin, who has a secret that is no key of the cluster: it is this
+// SetAdminSecret lets in, as an admin, who has a secret that is no key of the cluster: it is this
 // node's alone, for the day on which the keys are lost. It is called before anybody comes.
-func (g *Guard) Trust(secret string) {
+func (g *Authenticator) SetAdminSecret(secret string) {
 	g.own = newCaller(Key{ID: "own", Name: "admin_key_file", Role: Admin, Hash: hash(secret)})
 	g.ring.Store(&ring{})
 }
 
-// Adopt puts the keys of a text in the place of those before, unless it has had a text of this
+// UpdateKeys puts the keys of a text in the place of those before, unless it has had a text of this
 // version, or a newer one. A text that cannot be read leaves nobody in: it may take a key away.
-func (g *Guard) Adopt(version uint64, text []byte) error {
+func (g *Authenticator) UpdateKeys(version uint64, text []byte) error {
 	g.adopting.Lock()
 	defer g.adopting.Unlock()
 	old := g.ring.Load()
@@ -104,14 +104,14 @@ func (g *Guard) Adopt(version uint64, text []byte) error {
 }
 
 // Keys are those of the cluster, not to be changed.
-func (g *Guard) Keys() []Key { return g.ring.Load().keys }
+func (g *Authenticator) Keys() []Key { return g.ring.Load().keys }
 
-// Open reports whether there are no keys yet.
-func (g *Guard) Open() bool { return g.ring.Load().anyone != nil }
+// AllowsAnonymous reports whether there are no keys yet.
+func (g *Authenticator) AllowsAnonymous() bool { return g.ring.Load().anyone != nil }
 
-// Identify says who comes with a secret, "" where there is none. local reports whether it is
+// Authenticate says who comes with a secret, "" where there is none. local reports whether it is
 // somebody on this machine; it is asked only where that matters.
-func (g *Guard) Identify(secret string, local func() bool) (*Caller, error) {
+func (g *Authenticator) Authenticate(secret string, local func() bool) (*Caller, error) {
 	r := g.ring.Load()
 	switch {
 	case r.anyone != nil && (g.insecure || local()):
@@ -119,15 +119,15 @@ func (g *Guard) Identify(secret string, local func() bool) (*Caller, error) {
 	case r.anyone != nil:
 		return nil, ErrNotLocal
 	case secret == "":
-		return nil, ErrNoKey
+		return nil, ErrMissingKey
 	}
-	if c := r.callers[IDOf(secret)]; c != nil && c.has(secret) {
+	if c := r.callers[KeyID(secret)]; c != nil && c.has(secret) {
 		return c, nil
 	}
 	if g.own != nil && g.own.has(secret) {
 		return g.own, nil
 	}
-	return nil, ErrWrongKey
+	return nil, ErrInvalidKey
 }
 
 // Caller is who makes calls with a key, or without one where there are none.
@@ -162,42 +162,42 @@ func (c *Caller) String() string {
 // Role is what the caller may do.
 func (c *Caller) Role() Role { return c.key.Role }
 
-// Needs returns why the caller may not do what takes a role, nil where it may.
-func (c *Caller) Needs(r Role) error {
+// CheckRole returns why the caller may not do what takes a role, nil where it may.
+func (c *Caller) CheckRole(r Role) error {
 	if c.key.Role < r {
 		return fmt.Errorf("%w: key %s has the role %v, and this needs %v", ErrForbidden, c, c.key.Role, r)
 	}
 	return nil
 }
 
-// Present fails where the key was revoked since the caller came.
-func (c *Caller) Present() error {
+// CheckActive fails where the key was revoked since the caller came.
+func (c *Caller) CheckActive() error {
 	switch {
 	case !c.revoked.Load():
 		return nil
 	case c.key.ID == "":
-		return ErrNoKey
+		return ErrMissingKey
 	}
-	return ErrWrongKey
+	return ErrInvalidKey
 }
 
-// Request is Present for one more request, which counts against the caller's rate.
-func (c *Caller) Request() error {
-	if err := c.Present(); err != nil {
+// AdmitRequest is Present for one more request, which counts against the caller's rate.
+func (c *Caller) AdmitRequest() error {
+	if err := c.CheckActive(); err != nil {
 		return err
 	}
 	if c.limit != nil && !c.limit.Allow() {
-		return fmt.Errorf("%w (allowed: %d a second on each node)", ErrRate, c.key.Rate)
+		return fmt.Errorf("%w (allowed: %d a second on each node)", ErrRateLimited, c.key.Rate)
 	}
 	return nil
 }
 
-// Limited reports whether the caller may use some edge types only.
-func (c *Caller) Limited() bool { return len(c.key.Types) > 0 }
+// HasTypeRestriction reports whether the caller may use some edge types only.
+func (c *Caller) HasTypeRestriction() bool { return len(c.key.Types) > 0 }
 
-// Uses returns why a caller that is Limited may not use edge types, nil where it may. What
+// CheckEdgeTypes returns why a caller that is Limited may not use edge types, nil where it may. What
 // concerns none concerns all.
-func (c *Caller) Uses(types []string) error {
+func (c *Caller) CheckEdgeTypes(types []string) error {
 	if len(types) == 0 {
 		return fmt.Errorf("%w: key %s is limited to edges of the type %s, and this concerns more", ErrForbidden, c, strings.Join(c.key.Types, ", "))
 	}
@@ -209,16 +209,16 @@ func (c *Caller) Uses(types []string) error {
 	return nil
 }
 
-// Loopback reports whether a host is this machine for all that ask it, and reached by nobody
+// IsLoopback reports whether a host is this machine for all that ask it, and reached by nobody
 // else.
-func Loopback(host string) bool {
+func IsLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// Local reports whether the far end of a connection is on this machine: its address is a
+// IsLocal reports whether the far end of a connection is on this machine: its address is a
 // loopback one, or that of the near end, which no other machine can send from.
-func Local(far, near net.Addr) bool {
+func IsLocal(far, near net.Addr) bool {
 	f, ok := far.(*net.TCPAddr)
 	if !ok {
 		return false

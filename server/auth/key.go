@@ -19,8 +19,8 @@ const (
 	// MaxKeys bounds the keys of a cluster: one for each program that uses it, not for each
 	// of its users.
 	MaxKeys = 1000
-	// MaxName is that of a key's name, in bytes.
-	MaxName = 64
+	// MaxNameLen is that of a key's name, in bytes.
+	MaxNameLen = 64
 	// MaxTypes bounds the edge types that a key may be limited to.
 	MaxTypes = 16
 	maxType  = 64
@@ -50,8 +50,8 @@ func ValidID(id string) bool {
 	return len(id) == idLength && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
-// New returns k with a new id and secret.
-func New(k Key) (made Key, secret string) {
+// GenerateKey returns k with a new id and secret.
+func GenerateKey(k Key) (made Key, secret string) {
 	k.ID = strings.ToLower(rand.Text()[:idLength])
 	secret = prefix + k.ID + "_" + rand.Text()
 	k.Hash = hash(secret)
@@ -63,8 +63,8 @@ func hash(secret string) []byte {
 	return sum[:]
 }
 
-// IDOf is the id within a secret; "" where it is none.
-func IDOf(secret string) string {
+// KeyID is the id within a secret; "" where it is none.
+func KeyID(secret string) string {
 	rest, ours := strings.CutPrefix(secret, prefix)
 	id, _, whole := strings.Cut(rest, "_")
 	if !ours || !whole {
@@ -85,9 +85,9 @@ var (
 	parameterPassword = regexp.MustCompile(`(?i)((?:password|passwd|pwd)=)(?:[^"\\\n]|\\.)+`)
 )
 
-// Veil takes API keys and the passwords of URLs out of a text. People put them where something
+// Redact takes API keys and the passwords of URLs out of a text. People put them where something
 // else belongs, and what is refused is then told in errors and logs.
-func Veil(text string) string {
+func Redact(text string) string {
 	text = strayKey.ReplaceAllString(text, prefix+"${1}_…")
 	text = parameterPassword.ReplaceAllString(text, "${1}…")
 	text = quotedPassword.ReplaceAllString(text, "${1}:…@")
@@ -95,10 +95,10 @@ func Veil(text string) string {
 	return strayPassword.ReplaceAllString(text, "${1}:…@")
 }
 
-// Secret is the secret in an Authorization header: of the scheme Bearer, or the password of
+// SecretFromHeader is the secret in an Authorization header: of the scheme Bearer, or the password of
 // Basic, which is what browsers and profilers can send. Of another scheme it is the header,
 // which is no key.
-func Secret(header string) string {
+func SecretFromHeader(header string) string {
 	scheme, rest, found := strings.Cut(header, " ")
 	switch {
 	case found && strings.EqualFold(scheme, "Bearer"):
@@ -114,10 +114,10 @@ func Secret(header string) string {
 
 func (k *Key) validate() error {
 	switch {
-	case k.ID == "" || len(k.ID) > MaxName:
-		return fmt.Errorf("id of %d bytes (allowed: 1 to %d)", len(k.ID), MaxName)
-	case k.Name == "" || len(k.Name) > MaxName || !utf8.ValidString(k.Name) || strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
-		return fmt.Errorf("name %.80q (allowed: 1 to %d bytes of text in one line)", k.Name, MaxName)
+	case k.ID == "" || len(k.ID) > MaxNameLen:
+		return fmt.Errorf("id of %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
+	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) || strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
+		return fmt.Errorf("name %.80q (allowed: 1 to %d bytes of text in one line)", k.Name, MaxNameLen)
 	case k.Role < Read || k.Role > Admin:
 		return fmt.Errorf("%v (allowed: read, write, admin)", k.Role)
 	case len(k.Types) > MaxTypes:

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// Files are PEM files: a certificate with its key, and the authority that certifies the
+// TLSFiles are PEM files: a certificate with its key, and the authority that certifies the
 // other ends.
-type Files struct{ Cert, Key, CA string }
+type TLSFiles struct{ Cert, Key, CA string }
 
 // Certificates are what the files hold, read anew when they change: a certificate is
 // renewed without a restart.
 type Certificates struct {
-	files Files
+	files TLSFiles
 	name  string
 	log   *slog.Logger
 
@@ -41,7 +41,7 @@ const lookEvery = time.Second
 // LoadCertificates reads the files. Where name is not empty, both ends of every connection
 // have to be certified under it as a DNS name: what a certificate says then is what its
 // owner is, not where it is reached.
-func LoadCertificates(files Files, name string, log *slog.Logger) (*Certificates, error) {
+func LoadCertificates(files TLSFiles, name string, log *slog.Logger) (*Certificates, error) {
 	c := &Certificates{files: files, name: name, log: log, looked: time.Now()}
 	var err error
 	if c.stamps, err = c.stamp(); err != nil {
@@ -64,12 +64,12 @@ func (c *Certificates) read() (held, error) {
 	if c.files.CA == "" {
 		return held{own: own}, nil
 	}
-	ca, err := ReadAuthority(c.files.CA)
+	ca, err := LoadCertPool(c.files.CA)
 	return held{own, ca}, err
 }
 
-// ReadAuthority reads the certificates of an authority.
-func ReadAuthority(path string) (*x509.CertPool, error) {
+// LoadCertPool reads the certificates of an authority.
+func LoadCertPool(path string) (*x509.CertPool, error) {
 	pem, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -124,9 +124,9 @@ func (c *Certificates) now() held {
 	return c.held
 }
 
-// Server is the configuration of a port that speaks protocols. Who connects has to show a
+// ServerConfig is the configuration of a port that speaks protocols. Who connects has to show a
 // certificate where there is an authority. It is nil where there are no certificates.
-func (c *Certificates) Server(protocols ...string) *tls.Config {
+func (c *Certificates) ServerConfig(protocols ...string) *tls.Config {
 	if c == nil {
 		return nil
 	}
@@ -135,9 +135,9 @@ func (c *Certificates) Server(protocols ...string) *tls.Config {
 	return conf
 }
 
-// Client is the configuration of one connection to another owner of a certificate; nil where
+// ClientConfig is the configuration of one connection to another owner of a certificate; nil where
 // there are no certificates.
-func (c *Certificates) Client() *tls.Config {
+func (c *Certificates) ClientConfig() *tls.Config {
 	if c == nil {
 		return nil
 	}

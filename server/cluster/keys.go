@@ -69,7 +69,7 @@ func (m *Member) followKeys(ctx context.Context) {
 }
 
 func (m *Member) adoptKeys(mp *catalog.Map) {
-	if err := m.cfg.Guard.Adopt(mp.KeysVersion, mp.Keys); err != nil {
+	if err := m.cfg.Guard.UpdateKeys(mp.KeysVersion, mp.Keys); err != nil {
 		m.cfg.Log.Error("API keys: they cannot be read, so nobody is let in", "error", err)
 	}
 }

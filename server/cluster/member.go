@@ -44,7 +44,7 @@ type Config struct {
 	// that what the cluster copies beside its work.
 	MovesAtOnce int
 	// Guard is told of the API keys.
-	Guard *auth.Guard
+	Guard *auth.Authenticator
 	// ScrubEvery is the time between two checks of the whole cluster in the background; 0:
 	// there are none.
 	ScrubEvery time.Duration

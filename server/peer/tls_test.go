@@ -42,7 +42,7 @@ func newAuthority(t *testing.T) *authority {
 
 // certify makes a key and a certificate for it, signed by key (nil: by itself), and
 // writes both.
-func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey) (*ecdsa.PrivateKey, auth.Files) {
+func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey) (*ecdsa.PrivateKey, auth.TLSFiles) {
 	a.t.Helper()
 	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -59,7 +59,7 @@ func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	f := auth.Files{
+	f := auth.TLSFiles{
 		Cert: filepath.Join(a.dir, name+".pem"), Key: filepath.Join(a.dir, name+".key"), CA: filepath.Join(a.dir, "ca.pem"),
 	}
 	for path, block := range map[string]*pem.Block{
@@ -73,20 +73,20 @@ func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.
 }
 
 // files are those of one who is certified under a DNS name.
-func (a *authority) files(file, dns string, expires time.Time) auth.Files {
+func (a *authority) files(file, dns string, expires time.Time) auth.TLSFiles {
 	_, f := a.certify(file, &x509.Certificate{
 		SerialNumber: big.NewInt(2), DNSNames: []string{dns}, NotBefore: time.Now().Add(-time.Hour), NotAfter: expires,
 	}, a.cert, a.key)
 	return f
 }
 
-func mustConfig(t *testing.T, f auth.Files) *tls.Config {
+func mustConfig(t *testing.T, f auth.TLSFiles) *tls.Config {
 	t.Helper()
 	c, err := auth.LoadCertificates(f, NodeName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.Server()
+	return c.ServerConfig()
 }
 
 // always is a configuration that does not change.
@@ -194,7 +194,7 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 	good := a.files("good", NodeName, time.Now().Add(time.Hour))
 	mustConfig(t, good)
 	client := a.files("client", "some-client", time.Now().Add(time.Hour))
-	for want, f := range map[string]auth.Files{
+	for want, f := range map[string]auth.TLSFiles{
 		"absent.pem":              {Cert: filepath.Join(a.dir, "absent.pem"), Key: good.Key, CA: good.CA},
 		"private key does not":    {Cert: good.Cert, Key: client.Key, CA: good.CA},
 		"other ends would refuse": client,
@@ -216,7 +216,7 @@ func TestNodesTakeRenewedCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, _ := serveWith(t, certs.Server())
+	p, _ := serveWith(t, certs.ServerConfig())
 	call := func(secure Secure) error {
 		c, err := DialClient(p.Addr(), nil, secure)
 		if err != nil {
@@ -226,10 +226,10 @@ func TestNodesTakeRenewedCertificates(t *testing.T) {
 		_, err = c.Deliver(testCtx(t), 3, []byte("x"))
 		return err
 	}
-	if err := call(certs.Client); err != nil {
+	if err := call(certs.ClientConfig); err != nil {
 		t.Fatal(err)
 	}
-	was := always(certs.Client())
+	was := always(certs.ClientConfig())
 	renewed := next.files("node", NodeName, soon)
 	for from, to := range map[string]string{renewed.Cert: files.Cert, renewed.Key: files.Key, renewed.CA: files.CA} {
 		if err := os.Rename(from, to); err != nil {
@@ -241,7 +241,7 @@ func TestNodesTakeRenewedCertificates(t *testing.T) {
 			t.Fatal("the old authority still opens the port")
 		}
 	}
-	if err := call(certs.Client); err != nil {
+	if err := call(certs.ClientConfig); err != nil {
 		t.Errorf("with the new certificate: %v", err)
 	}
 }

@@ -47,7 +47,7 @@ func (s *Server) info(wanted []string) string {
 }
 
 func (s *Server) sections() []infoSection {
-	f := s.Figures()
+	f := s.Stats()
 	var calls uint64
 	var stats []string
 	for _, c := range f.Commands {
@@ -70,7 +70,7 @@ func (s *Server) sections() []infoSection {
 		{"Persistence", []string{"loading:0", "aof_enabled:1", "aof_last_write_status:ok"}},
 		{"Stats", []string{
 			fmt.Sprintf("total_connections_received:%d", f.Accepted), fmt.Sprintf("total_commands_processed:%d", calls),
-			fmt.Sprintf("rejected_connections:%d", f.Refused),
+			fmt.Sprintf("rejected_connections:%d", f.Rejected),
 		}},
 		{"Replication", []string{"role:master", "connected_slaves:0"}},
 		{"Commandstats", stats},

@@ -35,8 +35,8 @@ func waitFor(t *testing.T, what string, so func() bool) {
 }
 
 func (r *rig) ends(why string) uint64 {
-	for _, e := range r.Figures().Ends {
-		if e.Name == why {
+	for _, e := range r.Stats().Disconnects {
+		if e.Reason == why {
 			return e.N
 		}
 	}
@@ -114,8 +114,8 @@ func TestAnnouncedBytesTakeNoMemory(t *testing.T) {
 	for range 200 {
 		r.dial().send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$%d\r\nx", r.cfg.MaxCommandBytes-100))
 	}
-	waitFor(t, "all are read", func() bool { return r.Figures().BytesIn >= 200*20 })
-	if n := r.Figures().BufferBytes; n != 0 {
+	waitFor(t, "all are read", func() bool { return r.Stats().BytesIn >= 200*20 })
+	if n := r.Stats().BufferBytes; n != 0 {
 		t.Errorf("%d bytes are kept", n)
 	}
 }
@@ -134,7 +134,7 @@ func TestBuffersOfAllConnectionsAreBounded(t *testing.T) {
 			told++
 		}
 	}
-	if n := r.Figures().BufferBytes; n > int64(r.cfg.MaxBufferBytes) {
+	if n := r.Stats().BufferBytes; n > int64(r.cfg.MaxBufferBytes) {
 		t.Errorf("%d bytes are kept (allowed: %d)", n, r.cfg.MaxBufferBytes)
 	}
 	if told != 1 {
@@ -182,7 +182,7 @@ func TestOpenTransactionsAreBounded(t *testing.T) {
 	for _, c := range open {
 		c.do("DISCARD")
 	}
-	waitFor(t, "the others give back what they held", func() bool { return r.Figures().BufferBytes < int64(r.cfg.MaxCommandBytes)/4 })
+	waitFor(t, "the others give back what they held", func() bool { return r.Stats().BufferBytes < int64(r.cfg.MaxCommandBytes)/4 })
 }
 
 // near is a connection from this computer.
@@ -270,7 +270,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		t.Fatal(got)
 	}
 	c.ended()
-	if f := r.Figures(); f.Connections != 3 || f.Refused != 1 {
+	if f := r.Stats(); f.Connections != 3 || f.Rejected != 1 {
 		t.Errorf("figures %+v", f)
 	}
 }
@@ -301,7 +301,7 @@ func TestThousandIdleConnectionsCostLittle(t *testing.T) {
 		c := r.dial()
 		c.send("*1\r\n")
 	}
-	waitFor(t, "all are open", func() bool { return r.Figures().BytesIn == n*4 })
+	waitFor(t, "all are open", func() bool { return r.Stats().BytesIn == n*4 })
 	// The clients of this test are in it as well, 4 KiB each.
 	if each := (int64(heap()) - int64(before)) / n; each > 40<<10 {
 		t.Errorf("%d bytes a connection", each)
@@ -349,7 +349,7 @@ func TestSlowReader(t *testing.T) {
 			}
 			break
 		}
-		if n := r.Figures().BufferBytes; n > 2<<20 {
+		if n := r.Stats().BufferBytes; n > 2<<20 {
 			t.Fatalf("%d bytes are kept", n)
 		}
 	}
@@ -483,7 +483,7 @@ func TestStrangersTakeLittle(t *testing.T) {
 		if _, err := io.WriteString(c.net, strings.Repeat("X\r\n", 1<<16)); err != nil {
 			break
 		}
-		if held := r.Figures().BufferBytes; held > 256<<10 {
+		if held := r.Stats().BufferBytes; held > 256<<10 {
 			t.Fatalf("%d bytes are held for a stranger", held)
 		}
 	}

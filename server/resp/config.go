@@ -23,9 +23,9 @@ type Config struct {
 	WriteTimeout   time.Duration `yaml:"write_timeout"`
 	// MaxBufferBytes bounds the buffers of all connections, beyond the few KiB that each has.
 	MaxBufferBytes int `yaml:"max_buffer_bytes"`
-	// CallTime is how long a batch of commands may take. Clients that give up earlier, and
+	// RequestTimeout is how long a batch of commands may take. Clients that give up earlier, and
 	// repeat what they sent, count twice.
-	CallTime time.Duration `yaml:"call_time"`
+	RequestTimeout time.Duration `yaml:"call_time"`
 }
 
 // Defaults are bounds for one machine.
@@ -35,7 +35,7 @@ func Defaults() Config {
 		MaxArgs: 1 << 16, MaxCommandBytes: 1 << 20,
 		MaxOutputBytes: 16 << 20, WriteTimeout: 10 * time.Second,
 		MaxBufferBytes: 128 << 20,
-		CallTime:       2500 * time.Millisecond, // go-redis gives up after 3 s, and sends again
+		RequestTimeout: 2500 * time.Millisecond, // go-redis gives up after 3 s, and sends again
 	}
 }
 
@@ -65,7 +65,7 @@ func (c Config) Validate() error {
 	}{
 		{"idle_timeout", c.IdleTimeout, 0},
 		{"write_timeout", c.WriteTimeout, 10 * time.Millisecond},
-		{"call_time", c.CallTime, 10 * time.Millisecond},
+		{"call_time", c.RequestTimeout, 10 * time.Millisecond},
 	} {
 		if d.got < d.least {
 			errs = append(errs, fmt.Errorf("resp.%s: %v (allowed: %v or more)", d.field, d.got, d.least))

@@ -57,7 +57,7 @@ type conn struct {
 func (s *Server) newConn(n net.Conn) *conn {
 	c := &conn{
 		server: s, net: n, id: s.ids.Add(1), since: time.Now(), keep: calmBuffer,
-		calls: callTime{limit: s.cfg.CallTime},
+		calls: callTime{limit: s.cfg.RequestTimeout},
 		in:    newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
 		out:   newOutlet(n, &s.cfg, &s.buffers, &s.figures.bytesOut, s.host.TLS != nil),
 	}
@@ -235,7 +235,7 @@ func (c *conn) turn(args [][]byte) error {
 		c.session = graph.NewSession(d.Timeline())
 	}
 	wrong := c.gather(args)
-	ctx, end := c.server.host.Follow(c.calls.at(c.server.ctx, began), began, c.b.steps[0].cmd.name, c.net.RemoteAddr())
+	ctx, end := c.server.host.TraceBatch(c.calls.at(c.server.ctx, began), began, c.b.steps[0].cmd.name, c.net.RemoteAddr())
 	commands := len(c.b.steps)
 	err := c.answer(ctx, d)
 	end(commands)

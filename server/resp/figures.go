@@ -13,46 +13,46 @@ type figures struct {
 	ends                      map[string]uint64 // guarded by Server.mu
 }
 
-// Figures are the figures of a port since its start.
-type Figures struct {
-	Connections       int    // open now
-	BufferBytes       int64  // of all connections, beyond the few KiB that each has
-	Accepted, Refused uint64 // connections
-	Panics            uint64
-	BytesIn, BytesOut uint64
-	Batches           uint64
-	// Ends counts the connections that the server ended, by reason.
-	Ends     []Count
-	Commands []CommandFigure // of all commands, in the order of the table
+// Stats are the figures of a port since its start.
+type Stats struct {
+	Connections        int    // open now
+	BufferBytes        int64  // of all connections, beyond the few KiB that each has
+	Accepted, Rejected uint64 // connections
+	Panics             uint64
+	BytesIn, BytesOut  uint64
+	Batches            uint64
+	// Disconnects counts the connections that the server ended, by reason.
+	Disconnects []DisconnectCount
+	Commands    []CommandStats // of all commands, in the order of the table
 }
 
-// Count is a figure with a name.
-type Count struct {
-	Name string
-	N    uint64
+// DisconnectCount is a figure with a name.
+type DisconnectCount struct {
+	Reason string
+	N      uint64
 }
 
-// CommandFigure are the figures of a command.
-type CommandFigure struct {
+// CommandStats are the figures of a command.
+type CommandStats struct {
 	Name          string
 	Calls, Errors uint64
 }
 
-// Figures returns the figures.
-func (s *Server) Figures() Figures {
-	f := Figures{
-		BufferBytes: s.buffers.used.Load(), Accepted: s.figures.accepted.Load(), Refused: s.figures.refused.Load(),
+// Stats returns the figures.
+func (s *Server) Stats() Stats {
+	f := Stats{
+		BufferBytes: s.buffers.used.Load(), Accepted: s.figures.accepted.Load(), Rejected: s.figures.refused.Load(),
 		Panics: s.figures.panics.Load(), BytesIn: s.figures.bytesIn.Load(), BytesOut: s.figures.bytesOut.Load(),
 		Batches: s.figures.batches.Load(),
 	}
 	s.mu.Lock()
 	f.Connections = len(s.conns)
 	for _, why := range reasons() {
-		f.Ends = append(f.Ends, Count{why, s.figures.ends[why]})
+		f.Disconnects = append(f.Disconnects, DisconnectCount{why, s.figures.ends[why]})
 	}
 	s.mu.Unlock()
 	for _, c := range append(slices.Clone(s.catalog.all), s.catalog.unknown) {
-		f.Commands = append(f.Commands, CommandFigure{c.name, c.calls.Load(), c.errors.Load()})
+		f.Commands = append(f.Commands, CommandStats{c.name, c.calls.Load(), c.errors.Load()})
 	}
 	return f
 }

@@ -54,36 +54,36 @@ const (
 // login takes the secret of AUTH and HELLO; text is the error where it fits nobody. Now:
 // commands that follow in the same batch are the new caller's.
 func (c *conn) login(user, secret []byte) (text string) {
-	caller, err := c.server.host.Guard.Identify(string(secret), c.isLocal)
+	caller, err := c.server.host.Authenticator.Authenticate(string(secret), c.isLocal)
 	switch {
-	case string(user) != "default", errors.Is(err, auth.ErrWrongKey), errors.Is(err, auth.ErrNoKey):
-		c.server.host.Stranger(c.net.RemoteAddr())
+	case string(user) != "default", errors.Is(err, auth.ErrInvalidKey), errors.Is(err, auth.ErrMissingKey):
+		c.server.host.OnAuthFailure(c.net.RemoteAddr())
 		return errWrongPass
 	case err != nil:
-		return c.server.host.Explain(err)
+		return c.server.host.FormatError(err)
 	}
 	c.welcome(caller)
 	return ""
 }
 
-func (c *conn) isLocal() bool { return auth.Local(c.net.RemoteAddr(), c.net.LocalAddr()) }
+func (c *conn) isLocal() bool { return auth.IsLocal(c.net.RemoteAddr(), c.net.LocalAddr()) }
 
 // known returns why nobody knows who the connection is, "" where somebody does.
 func (c *conn) known() (text string) {
-	if c.caller != nil && c.caller.Present() == nil {
+	if c.caller != nil && c.caller.CheckActive() == nil {
 		return ""
 	}
 	if c.caller != nil {
 		c.forget()
 	}
-	caller, err := c.server.host.Guard.Identify("", c.isLocal)
+	caller, err := c.server.host.Authenticator.Authenticate("", c.isLocal)
 	switch {
 	case err == nil:
 		c.welcome(caller)
-	case errors.Is(err, auth.ErrNoKey):
+	case errors.Is(err, auth.ErrMissingKey):
 		return errNoAuth
 	case err != nil:
-		return c.server.host.Explain(err)
+		return c.server.host.FormatError(err)
 	}
 	return ""
 }
@@ -97,11 +97,11 @@ func (c *conn) refuses(cmd *command) (text string) {
 		return text
 	}
 	// A key that is limited to edge types is good for none of these: they are about counters.
-	if c.caller.Needs(cmd.role) != nil || c.caller.Limited() {
+	if c.caller.CheckRole(cmd.role) != nil || c.caller.HasTypeRestriction() {
 		return "NOPERM this user has no permissions to run the '" + cmd.name + "' command"
 	}
-	if err := c.caller.Request(); err != nil {
-		return c.server.host.Explain(err)
+	if err := c.caller.AdmitRequest(); err != nil {
+		return c.server.host.FormatError(err)
 	}
 	return ""
 }
@@ -112,7 +112,7 @@ func planAuth(p *planner, args [][]byte) {
 	case len(args) > 3:
 		p.fail(errSyntax)
 		return
-	case len(args) == 2 && p.c.server.host.Guard.Open():
+	case len(args) == 2 && p.c.server.host.Authenticator.AllowsAnonymous():
 		p.fail(errNoPassword)
 		return
 	case len(args) == 3:

@@ -14,13 +14,13 @@ func (r *rig) adopt(version uint64, keys ...auth.Key) []string {
 	r.t.Helper()
 	secrets := make([]string, len(keys))
 	for i := range keys {
-		keys[i], secrets[i] = auth.New(keys[i])
+		keys[i], secrets[i] = auth.GenerateKey(keys[i])
 	}
 	text, err := auth.Encode(keys)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if err := r.guard.Adopt(version, text); err != nil {
+	if err := r.guard.UpdateKeys(version, text); err != nil {
 		r.t.Fatal(err)
 	}
 	return secrets

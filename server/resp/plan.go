@@ -83,7 +83,7 @@ func (p *planner) witness(args [][]byte) {
 		return
 	}
 	request := string(echo(bytes.Join(args[1:min(3, len(args))], []byte(" ")), maxEcho))
-	p.c.server.host.Witness(p.c.caller, p.c.net.RemoteAddr(), p.cmd.name, request, p.b.steps[len(p.b.steps)-1].text)
+	p.c.server.host.Audit(p.c.caller, p.c.net.RemoteAddr(), p.cmd.name, request, p.b.steps[len(p.b.steps)-1].text)
 }
 
 // again plans a command that was queued, and looked at then.
@@ -138,7 +138,7 @@ func (c *conn) wrong(s *step, res []graph.EditResult) string {
 		case errors.Is(err, graph.ErrOverflow):
 			text = errOverflow
 		case err != nil:
-			if text = c.server.host.Explain(err); strings.HasPrefix(text, UnknownOutcome) {
+			if text = c.server.host.FormatError(err); strings.HasPrefix(text, UnknownOutcome) {
 				return text
 			}
 		case res[i].Outcome == counter.Capped:

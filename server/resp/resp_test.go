@@ -337,7 +337,7 @@ func TestPanicEndsTheConnectionOnly(t *testing.T) {
 	if got := other.do("INCR", "k"); got != ":1" {
 		t.Fatal(got)
 	}
-	if f := r.Figures(); f.Panics != 1 {
+	if f := r.Stats(); f.Panics != 1 {
 		t.Errorf("figures %+v", f)
 	}
 }
@@ -383,7 +383,7 @@ func TestConfigNamesTheField(t *testing.T) {
 		"resp.max_connections": func(c *Config) { c.MaxConnections = 0 }, "resp.max_args": func(c *Config) { c.MaxArgs = 1 },
 		"resp.max_command_bytes": func(c *Config) { c.MaxCommandBytes = 1 }, "resp.max_output_bytes": func(c *Config) { c.MaxOutputBytes = 1 },
 		"resp.max_buffer_bytes": func(c *Config) { c.MaxBufferBytes = 1 }, "resp.idle_timeout": func(c *Config) { c.IdleTimeout = -1 },
-		"resp.write_timeout": func(c *Config) { c.WriteTimeout = 0 }, "resp.call_time": func(c *Config) { c.CallTime = 0 },
+		"resp.write_timeout": func(c *Config) { c.WriteTimeout = 0 }, "resp.call_time": func(c *Config) { c.RequestTimeout = 0 },
 	} {
 		cfg := Defaults()
 		change(&cfg)

@@ -121,7 +121,7 @@ type rig struct {
 	*Server
 	t     testing.TB
 	store *store
-	guard *auth.Guard
+	guard *auth.Authenticator
 	// starting: there is no backend yet.
 	starting bool
 	// strangers is how many wrong passwords were told of.
@@ -141,7 +141,7 @@ var errPlanted = errors.New("planted")
 
 func newRig(t testing.TB, change func(*Config)) *rig {
 	t.Helper()
-	r := &rig{t: t, store: newStore(t), guard: auth.NewGuard(false)}
+	r := &rig{t: t, store: newStore(t), guard: auth.NewAuthenticator(false)}
 	cfg := Defaults()
 	if change != nil {
 		change(&cfg)
@@ -156,7 +156,7 @@ func newRig(t testing.TB, change func(*Config)) *rig {
 			}
 			return r.store
 		},
-		Explain: func(err error) string {
+		FormatError: func(err error) string {
 			switch {
 			case errors.Is(err, errPlanted):
 				return UnknownOutcome + " " + err.Error()
@@ -165,8 +165,8 @@ func newRig(t testing.TB, change func(*Config)) *rig {
 			}
 			return "ERR " + err.Error()
 		},
-		Guard: r.guard, Stranger: func(net.Addr) { r.strangers.Add(1) }, Witness: r.witness,
-		Follow: func(ctx context.Context, _ time.Time, _ string, _ net.Addr) (context.Context, func(int)) {
+		Authenticator: r.guard, OnAuthFailure: func(net.Addr) { r.strangers.Add(1) }, Audit: r.witness,
+		TraceBatch: func(ctx context.Context, _ time.Time, _ string, _ net.Addr) (context.Context, func(int)) {
 			return ctx, func(int) {}
 		},
 		Version: func() string { return "test" }, Log: slog.New(slog.DiscardHandler),

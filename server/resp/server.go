@@ -25,21 +25,21 @@ const UnknownOutcome = "UNKNOWNOUTCOME"
 type Host struct {
 	// Backend returns what is served; nil while the node starts.
 	Backend func() Backend
-	// Explain returns an error as the client sees it: a prefix in capitals, and a text. One
+	// FormatError returns an error as the client sees it: a prefix in capitals, and a text. One
 	// of a write with an unknown outcome begins with UnknownOutcome.
-	Explain func(error) string
+	FormatError func(error) string
 	// TLS, where it is not nil, is what the port speaks.
 	TLS *tls.Config
-	// Guard says who may do what.
-	Guard *auth.Guard
-	// Stranger is told of each wrong password, and from where it came.
-	Stranger func(from net.Addr)
-	// Follow is told of each batch of commands before it is executed with the context returned,
+	// Authenticator says who may do what.
+	Authenticator *auth.Authenticator
+	// OnAuthFailure is told of each wrong password, and from where it came.
+	OnAuthFailure func(from net.Addr)
+	// TraceBatch is told of each batch of commands before it is executed with the context returned,
 	// and by its first command; end, once the replies are made, and with how many commands.
-	Follow func(ctx context.Context, began time.Time, first string, from net.Addr) (inner context.Context, end func(commands int))
-	// Witness is told of each command that takes the role admin: who gave it, with what, and the
+	TraceBatch func(ctx context.Context, began time.Time, first string, from net.Addr) (inner context.Context, end func(commands int))
+	// Audit is told of each command that takes the role admin: who gave it, with what, and the
 	// error that answered it, or "".
-	Witness func(caller *auth.Caller, from net.Addr, command, request, text string)
+	Audit func(caller *auth.Caller, from net.Addr, command, request, text string)
 	// Version is that of the program.
 	Version func() string
 	Log     *slog.Logger

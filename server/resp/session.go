@@ -101,7 +101,7 @@ func planToken(p *planner, args [][]byte) {
 	case 2:
 		// Now: reads that follow in the same batch have to respect it.
 		if err := p.c.session.Join(string(args[1])); err != nil {
-			p.fail(p.c.server.host.Explain(err))
+			p.fail(p.c.server.host.FormatError(err))
 			return
 		}
 		p.add(replyOK)

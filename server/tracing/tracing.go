@@ -28,9 +28,9 @@ type Config struct {
 	Endpoint string `yaml:"endpoint"`
 	// TLS is used on the way there, with the system's authorities.
 	TLS bool `yaml:"tls"`
-	// Share of the calls that are traced whose clients do not trace: 0 to 1. A client that
+	// SampleRatio of the calls that are traced whose clients do not trace: 0 to 1. A client that
 	// traces decides for its calls.
-	Share float64 `yaml:"share"`
+	SampleRatio float64 `yaml:"share"`
 }
 
 // Validate names what is wrong.
@@ -42,8 +42,8 @@ func (c Config) Validate() error {
 	if _, _, err := net.SplitHostPort(c.Endpoint); err != nil {
 		errs = append(errs, fmt.Errorf("tracing.endpoint: %q is not host:port, such as 127.0.0.1:4317", c.Endpoint))
 	}
-	if c.Share < 0 || c.Share > 1 {
-		errs = append(errs, fmt.Errorf("tracing.share: %g (allowed: 0 to 1)", c.Share))
+	if c.SampleRatio < 0 || c.SampleRatio > 1 {
+		errs = append(errs, fmt.Errorf("tracing.share: %g (allowed: 0 to 1)", c.SampleRatio))
 	}
 	return errors.Join(errs...)
 }
@@ -81,7 +81,7 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	}
 	t := &Tracer{log: log, provider: sdktrace.NewTracerProvider(
 		sdktrace.WithBatcher(exporter),
-		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Share))),
+		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.SampleRatio))),
 		sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "lianad"))),
 	)}
 	t.tracer = t.provider.Tracer("github.com/lianadb/liana")

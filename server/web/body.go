@@ -16,7 +16,7 @@ import (
 
 // readBody replaces the body of r by what was read of it. It is read whole before
 // anything else: a slow client holds a connection meanwhile, and nothing more.
-func (d *Door) readBody(w http.ResponseWriter, r *http.Request) error {
+func (d *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	takes := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
 	switch {
 	case takes:
@@ -28,7 +28,7 @@ func (d *Door) readBody(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	rc := http.NewResponseController(w)
-	_ = rc.SetReadDeadline(time.Now().Add(d.cfg.MaxTime)) // a connection without has none
+	_ = rc.SetReadDeadline(time.Now().Add(d.cfg.IOTimeout)) // a connection without has none
 	b, err := io.ReadAll(r.Body)
 	var large *http.MaxBytesError
 	_, judged := status.FromError(err)
@@ -37,10 +37,10 @@ func (d *Door) readBody(w http.ResponseWriter, r *http.Request) error {
 		return err
 	case errors.As(err, &large):
 		return &refusal{http: http.StatusRequestEntityTooLarge, code: codes.ResourceExhausted, reason: reasonTooLarge,
-			message: "the body is larger than " + strconv.Itoa(d.cfg.MaxBody) + " bytes"}
+			message: "the body is larger than " + strconv.Itoa(d.cfg.MaxBodyBytes) + " bytes"}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return &refusal{http: http.StatusRequestTimeout, code: codes.DeadlineExceeded, reason: reasonSlowBody,
-			message: "the body did not arrive within " + d.cfg.MaxTime.String()}
+			message: "the body did not arrive within " + d.cfg.IOTimeout.String()}
 	case err != nil:
 		return &refusal{http: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "the body cannot be read"}
 	}

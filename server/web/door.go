@@ -22,36 +22,36 @@ import (
 type Config struct {
 	// Conn is where the calls go. Its errors are statuses.
 	Conn grpc.ClientConnInterface
-	// Known returns the status of a request from somebody who may not call at all, nil for
+	// Authenticate returns the status of a request from somebody who may not call at all, nil for
 	// others. It is asked before a body is read.
-	Known func(*http.Request) error
-	// MaxBody is the largest body that is read, in bytes.
-	MaxBody int
-	// Hold counts the bytes of bodies, negative ones when a request is answered. Its error, a
+	Authenticate func(*http.Request) error
+	// MaxBodyBytes is the largest body that is read, in bytes.
+	MaxBodyBytes int
+	// ReserveBytes counts the bytes of bodies, negative ones when a request is answered. Its error, a
 	// status, refuses the request; they count all the same.
-	Hold func(n int) error
-	// MaxTime bounds the reading of a body, and each write to a client that does not
+	ReserveBytes func(n int) error
+	// IOTimeout bounds the reading of a body, and each write to a client that does not
 	// take what it asked for.
-	MaxTime time.Duration
+	IOTimeout time.Duration
 	// Hosts are the names, beside localhost and all IP addresses, under which browsers
 	// may know this server.
 	Hosts []string
 	// Origins are those of the web pages, such as https://app.example.com, that may use
 	// the door beside its own; "*" is all.
 	Origins []string
-	// Pages answers for what lies below /console/.
-	Pages http.Handler
+	// Console answers for what lies below /console/.
+	Console http.Handler
 }
 
-// Door answers HTTP requests.
-type Door struct {
+// Gateway answers HTTP requests.
+type Gateway struct {
 	cfg Config
 	mux *runtime.ServeMux
 }
 
 // New returns a door. It holds nothing that must be closed.
-func New(cfg Config) (*Door, error) {
-	d := &Door{cfg: cfg}
+func New(cfg Config) (*Gateway, error) {
+	d := &Gateway{cfg: cfg}
 	d.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
 		runtime.WithErrorHandler(fail),
@@ -82,10 +82,10 @@ func noHeader(string) (string, bool) { return "", false }
 
 // Handler answers for the API, and leaves the rest of the paths to next. It is no mux
 // below another one: those answer a//b with a redirect to a/b, which is another key.
-func (d *Door) Handler(next http.Handler) http.Handler {
-	api := d.Guard(d.Screen(http.HandlerFunc(d.call)))
+func (d *Gateway) Handler(next http.Handler) http.Handler {
+	api := d.CheckHost(d.CheckOrigin(http.HandlerFunc(d.call)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		patient := &patientWriter{ResponseWriter: w, patience: d.cfg.MaxTime}
+		patient := &patientWriter{ResponseWriter: w, patience: d.cfg.IOTimeout}
 		defer patient.wait() // for the end, which net/http writes
 		if strings.HasPrefix(r.URL.Path, "/v1/") {
 			api.ServeHTTP(patient, r)
@@ -96,24 +96,24 @@ func (d *Door) Handler(next http.Handler) http.Handler {
 }
 
 // Mount adds the document, its page and the console to mux.
-func (d *Door) Mount(mux *http.ServeMux) {
-	mux.Handle("/console/", d.Screen(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		d.cfg.Pages.ServeHTTP(w, r.WithContext(withPeer(r)))
+func (d *Gateway) Mount(mux *http.ServeMux) {
+	mux.Handle("/console/", d.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		d.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
 	})))
-	mux.Handle("/openapi.json", d.Screen(http.HandlerFunc(document)))
+	mux.Handle("/openapi.json", d.CheckOrigin(http.HandlerFunc(document)))
 	mux.HandleFunc("GET /docs", page)
 	mux.Handle("GET /docs/", pageFiles())
 }
 
 // call is a request of the API whose origin may make it.
-func (d *Door) call(w http.ResponseWriter, r *http.Request) {
+func (d *Gateway) call(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if err := d.cfg.Known(r); err != nil {
+	if err := d.cfg.Authenticate(r); err != nil {
 		fail(r.Context(), nil, nil, w, r, err)
 		return
 	}
-	body := &heldBody{ReadCloser: http.MaxBytesReader(w, r.Body, int64(d.cfg.MaxBody)), hold: d.cfg.Hold}
+	body := &heldBody{ReadCloser: http.MaxBytesReader(w, r.Body, int64(d.cfg.MaxBodyBytes)), hold: d.cfg.ReserveBytes}
 	defer body.release()
 	r.Body = body
 	if err := d.readBody(w, r); err != nil {

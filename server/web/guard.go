@@ -15,10 +15,10 @@ import (
 // a browser. What keeps them out is said here: the name of the server, the origin of
 // the page, and (in body.go) a content type that no page can post unasked.
 
-// Guard refuses requests that know the server under a name that is not its own: a
+// CheckHost refuses requests that know the server under a name that is not its own: a
 // page whose name's address was changed to ours, after the browser had loaded it
 // (DNS rebinding), is of the same origin for the browser.
-func (d *Door) Guard(next http.Handler) http.Handler {
+func (d *Gateway) CheckHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !d.knows(hostname(r.Host)) {
 			refuse(w, &refusal{http: http.StatusMisdirectedRequest, code: codes.PermissionDenied, reason: reasonHost,
@@ -31,7 +31,7 @@ func (d *Door) Guard(next http.Handler) http.Handler {
 
 // knows reports whether a host is this server: an address cannot be rebound, a name
 // must be its own.
-func (d *Door) knows(host string) bool {
+func (d *Gateway) knows(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" {
 		return true
 	}
@@ -46,10 +46,10 @@ func hostname(host string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
 }
 
-// Screen lets requests through that no browser sends, those of the door's own pages, and
+// CheckOrigin lets requests through that no browser sends, those of the door's own pages, and
 // those of the origins of the configuration, which are told that they may read the
 // answer.
-func (d *Door) Screen(next http.Handler) http.Handler {
+func (d *Gateway) CheckOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Origin")
 		origin := r.Header.Get("Origin")
@@ -70,7 +70,7 @@ func (d *Door) Screen(next http.Handler) http.Handler {
 	})
 }
 
-func (d *Door) admits(origin string) bool {
+func (d *Gateway) admits(origin string) bool {
 	return slices.Contains(d.cfg.Origins, "*") || slices.Contains(d.cfg.Origins, origin)
 }
 

@@ -82,7 +82,7 @@ func (c *recorder) NewStream(_ context.Context, _ *grpc.StreamDesc, method strin
 // that fits two leads to the wrong one without a word.
 func TestEveryPathLeadsToItsCall(t *testing.T) {
 	conn := &recorder{}
-	d, err := New(Config{Conn: conn, Known: func(*http.Request) error { return nil }, Hold: func(int) error { return nil }, MaxBody: 1000, MaxTime: time.Second})
+	d, err := New(Config{Conn: conn, Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func (d *deadlines) SetWriteDeadline(at time.Time) error {
 // At a deadline HTTP/2 ends a stream, also one whose client has taken all.
 func TestStreamsMayBeSilent(t *testing.T) {
 	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
-	d := &Door{cfg: Config{MaxTime: time.Minute}}
+	d := &Gateway{cfg: Config{IOTimeout: time.Minute}}
 	d.Handler(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
 		if _, err := out.Write([]byte("{}\n")); err != nil || w.until.IsZero() {
 			t.Errorf("written with the deadline %v: %v", w.until, err)
