@@ -8,7 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
+	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // The times that can be asked for, in minutes.

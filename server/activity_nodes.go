@@ -11,7 +11,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
+	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // activityService is liana.v1.Activity of all nodes: what each tells of itself, put together.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
+	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // other is a node that answers as this one does.

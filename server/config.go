@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/resp"
-	"github.com/lianadb/liana/server/tracing"
+	"github.com/lianadb/liana/server/internal/resp"
+	"github.com/lianadb/liana/server/internal/tracing"
 )
 
 // Config says where the server listens and how much it takes on. Each field is

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/web"
+	"github.com/lianadb/liana/server/internal/web"
 )
 
 func TestEveryCallAndReasonIsDocumented(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/resp"
+	"github.com/lianadb/liana/server/internal/resp"
 )
 
 // errorDomain marks the reasons as ours.

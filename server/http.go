@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/console"
 	"github.com/lianadb/liana/server/health"
-	"github.com/lianadb/liana/server/web"
+	"github.com/lianadb/liana/server/internal/console"
+	"github.com/lianadb/liana/server/internal/web"
 )
 
 // newHTTP serves the API as JSON, and what machines and people look at: health,

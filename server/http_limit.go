@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 const (

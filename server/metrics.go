@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
+	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // callMetrics count calls. The series of a method are made once, so that a call

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
+	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // writes are the methods whose calls change edges or counters.

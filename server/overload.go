@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/resp"
+	"github.com/lianadb/liana/server/internal/resp"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/resp"
+	"github.com/lianadb/liana/server/internal/resp"
 )
 
 // listenRESP binds the Redis-protocol port. It serves what is attached, with the errors of

@@ -21,11 +21,11 @@ import (
 
 	"github.com/lianadb/liana/graph/calltrace"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/activity"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/connlimit"
-	"github.com/lianadb/liana/server/resp"
-	"github.com/lianadb/liana/server/tracing"
+	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/connlimit"
+	"github.com/lianadb/liana/server/internal/resp"
+	"github.com/lianadb/liana/server/internal/tracing"
 )
 
 // Server listens and answers. It starts without a domain: health says

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 func dialTCP(t *testing.T, addr string) net.Conn {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 // Limits of an unauthenticated gRPC connection, which may use health and reflection.

@@ -25,8 +25,8 @@ func TestNothingIsLeftForLater(t *testing.T) {
 func TestEveryPackageExplainsItself(t *testing.T) {
 	for _, l := range layers {
 		name := strings.TrimSuffix(l.pkg, "/...")
-		if within(name, "proto") || within(name, "docs") || name == "kv/kvtest" || name == "cache/cachetest" || name == "server/web/gateway" {
-			continue // explained in the .proto files, in docs/clients.md, in kv, in cache and in server/web
+		if within(name, "proto") || within(name, "docs") || name == "kv/kvtest" || name == "cache/cachetest" || name == "server/internal/web/gateway" {
+			continue // explained in the .proto files, in docs/clients.md, in kv, in cache and in server/internal/web
 		}
 		if _, err := os.Stat(filepath.Join(root, name, "DESIGN.md")); err != nil {
 			t.Errorf("%s has no DESIGN.md", name)

@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 // NodeName is the DNS name that the certificate of every node must hold. A certificate

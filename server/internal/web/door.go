@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	gateway "github.com/lianadb/liana/server/web/gateway"
+	gateway "github.com/lianadb/liana/server/internal/web/gateway"
 )
 
 // Config says what a door leads to and whom it lets in.

@@ -395,7 +395,7 @@ func TestConfigNamesTheField(t *testing.T) {
 
 // Every command is in the documentation's table.
 func TestCommandsAreDocumented(t *testing.T) {
-	b, err := os.ReadFile("../../docs/resp.md")
+	b, err := os.ReadFile("../../../docs/resp.md")
 	if err != nil {
 		t.Fatal(err)
 	}

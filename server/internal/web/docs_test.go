@@ -20,7 +20,7 @@ var (
 
 // Every call has a line of curl in docs/api.md, which `make tour` executes.
 func TestEveryCallHasAnExample(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/api.md")
+	doc, err := os.ReadFile("../../../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}

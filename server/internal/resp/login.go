@@ -6,7 +6,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 // What a connection gets before anybody knows who it is: the arguments of AUTH and HELLO,

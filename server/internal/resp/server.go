@@ -14,7 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/connlimit"
+	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
 // UnknownOutcome is how the error of a write begins of which nobody knows whether it took
