@@ -30,5 +30,5 @@ func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &puts, &drops), nil
 }
 
-// Tree reports whether the list is in tree form.
-func (l *List) Tree() bool { return l.head.tree != nil }
+// IsTree reports whether the list is in tree form.
+func (l *List) IsTree() bool { return l.head.tree != nil }

@@ -29,8 +29,8 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.Count() != uint64(len(want)) || l.Version() != 40 || l.Tree() {
-		t.Fatalf("count %d, version %d, tree %v", l.Count(), l.Version(), l.Tree())
+	if l.Count() != uint64(len(want)) || l.Version() != 40 || l.IsTree() {
+		t.Fatalf("count %d, version %d, tree %v", l.Count(), l.Version(), l.IsTree())
 	}
 	for _, e := range want {
 		got, ok, err := l.Get(e.Peer)
@@ -48,8 +48,8 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	if err := w.Flush(kv); err != nil {
 		t.Fatal(err)
 	}
-	if !w.Tree() || w.Count() != uint64(len(want))+1 {
-		t.Fatalf("after a change: tree %v, count %d", w.Tree(), w.Count())
+	if !w.IsTree() || w.Count() != uint64(len(want))+1 {
+		t.Fatalf("after a change: tree %v, count %d", w.IsTree(), w.Count())
 	}
 	if _, err := Check(kv, nil); err != nil {
 		t.Fatal(err)

@@ -127,7 +127,7 @@ func (c *checker) subtree(o Order, no uint32, level uint8, lower Key, upper *Key
 	if err != nil {
 		return 0, err
 	}
-	id := PageID{Order: o, No: no}
+	id := PageID{Order: o, Num: no}
 	if uint64(no) >= c.list.head.tree.next {
 		return 0, corruptf("page %s: the head gives out %d next", id, c.list.head.tree.next)
 	}

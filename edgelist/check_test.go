@@ -12,7 +12,7 @@ import (
 // TestCheckFindsWhatIsWrong damages a sound list in every way that Check is there
 // to find, one at a time.
 func TestCheckFindsWhatIsWrong(t *testing.T) {
-	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, Branch: 4}
+	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	build := func() (*pageMap, *Page) {
 		m := newPageMap()
 		w, err := OpenWriter(m, &opt)
@@ -95,7 +95,7 @@ func TestCheckOfAnAbsentList(t *testing.T) {
 // TestMissingAndForeignPagesAreErrors asks every question of a list whose tree
 // pages are gone, or are of another kind.
 func TestMissingAndForeignPagesAreErrors(t *testing.T) {
-	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, Branch: 4}
+	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	m := benchList(t, 100, 10, &opt)
 	head := m.pages[PageID{}]
 	for _, src := range []Source{mapSource{PageID{}: head}, foreignSource{head}} {

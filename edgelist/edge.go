@@ -87,7 +87,7 @@ func (o Order) compare(a, b Key) int {
 // have numbers from 1, no two pages of a list the same.
 type PageID struct {
 	Order Order
-	No    uint32
+	Num   uint32
 }
 
 // String writes the page as "head", "by-id/7" or "by-time/8".
@@ -95,14 +95,14 @@ func (id PageID) String() string {
 	if id == (PageID{}) {
 		return "head"
 	}
-	return fmt.Sprintf("%s/%d", id.Order, id.No)
+	return fmt.Sprintf("%s/%d", id.Order, id.Num)
 }
 
 // pack is the page as one number. Its order is that in which a Writer hands out
 // pages: the head, then the by-id pages, then the by-time pages, each by number.
-func (id PageID) pack() uint64 { return uint64(id.Order)<<32 | uint64(id.No) }
+func (id PageID) pack() uint64 { return uint64(id.Order)<<32 | uint64(id.Num) }
 
-func unpack(v uint64) PageID { return PageID{Order: Order(v >> 32), No: uint32(v)} }
+func unpack(v uint64) PageID { return PageID{Order: Order(v >> 32), Num: uint32(v)} }
 
 // Source gives a list's pages. Page returns nil, nil for an absent page; the
 // pages it returns are never changed. Its errors pass through.

@@ -10,7 +10,7 @@ import (
 // seedPages are pages and operands of every kind, from a random list.
 func seedPages(tb testing.TB) (pages, operands [][]byte) {
 	store := newStore(3, 0)
-	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 20, Branch: 8}
+	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 20, MaxChildren: 8}
 	rng := rand.New(rand.NewPCG(5, 6))
 	for i := range 60 {
 		w, err := OpenWriter(store, &opt)

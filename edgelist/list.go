@@ -142,7 +142,7 @@ func (l *List) leaf(o Order, k Key) (*Page, error) {
 
 // node loads a tree page and proves that it is of the kind its place asks for.
 func (l *List) node(o Order, no uint32, level uint8) (*Page, error) {
-	id := PageID{Order: o, No: no}
+	id := PageID{Order: o, Num: no}
 	p, err := l.src.Page(id)
 	if err != nil {
 		return nil, fmt.Errorf("edgelist: page %s: %w", id, err)

@@ -127,7 +127,7 @@ func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
 		q := Query{Order: Order(seed % 2), Descending: seed/2%2 == 0}
 		times := []int64{1, 3, 1 << 40}[rng.IntN(3)]
 		store := newStore(seed, 50)
-		opt := Options{SplitEntries: 16, MaxPageBytes: 5 << 10, MaxDeltas: 8, Branch: 4}
+		opt := Options{SplitEntries: 16, MaxPageBytes: 5 << 10, MaxDeltas: 8, MaxChildren: 4}
 		stays := map[uint64]int{}
 		change := func(n int, stay bool) {
 			w, err := OpenWriter(store, &opt)
@@ -272,7 +272,7 @@ func (c *countingSource) Page(id PageID) (*Page, error) {
 func TestCostIsLogarithmic(t *testing.T) {
 	const n = 20_000
 	opt := DefaultOptions()
-	opt.SplitEntries, opt.Branch = 32, 8
+	opt.SplitEntries, opt.MaxChildren = 32, 8
 	m := benchList(t, n, 1000, &opt)
 	stats, err := Check(m, nil)
 	if err != nil {
@@ -324,7 +324,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 // TestReadersBesideAWriter reads published pages while the writer goes on; the
 // race detector and the counts say whether pages are shared rightly.
 func TestReadersBesideAWriter(t *testing.T) {
-	opt := Options{SplitEntries: 32, MaxPageBytes: 16 << 10, MaxDeltas: 16, Branch: 8}
+	opt := Options{SplitEntries: 32, MaxPageBytes: 16 << 10, MaxDeltas: 16, MaxChildren: 8}
 	store := newPageMap()
 	var mu sync.Mutex // guards the map, not the pages
 	snapshot := func() *List {
@@ -453,7 +453,7 @@ func (f *failing) Put(id PageID, p *Page, value []byte) error {
 
 // TestErrorsPassThroughAndStick fails each call in turn.
 func TestErrorsPassThroughAndStick(t *testing.T) {
-	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 2, Branch: 4}
+	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 2, MaxChildren: 4}
 	work := func(src *failing) (*Writer, error) {
 		w, err := OpenWriter(src, &opt)
 		if err != nil {
@@ -525,8 +525,8 @@ func TestOptionsValidate(t *testing.T) {
 		func(o *Options) { o.SplitEntries = 3 },
 		func(o *Options) { o.SplitEntries = maxSplitEntries + 1 },
 		func(o *Options) { o.SplitEntries = 2000 },
-		func(o *Options) { o.Branch = 3 },
-		func(o *Options) { o.Branch = 1000 },
+		func(o *Options) { o.MaxChildren = 3 },
+		func(o *Options) { o.MaxChildren = 1000 },
 		func(o *Options) { o.MaxDeltas = 0 },
 		func(o *Options) { o.MaxPageBytes = 1000 },
 		func(o *Options) { o.MaxPageBytes = maxPageBytes + 1 },

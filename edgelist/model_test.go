@@ -133,7 +133,7 @@ func randomOptions(rng *rand.Rand) Options {
 		SplitEntries: []int{4, 5, 8, 16, 50, 128}[rng.IntN(6)],
 		MaxPageBytes: []int{5 << 10, 16 << 10}[rng.IntN(2)],
 		MaxDeltas:    []int{1, 2, 8, 128}[rng.IntN(4)],
-		Branch:       []int{4, 5, 8, 64}[rng.IntN(4)],
+		MaxChildren:  []int{4, 5, 8, 64}[rng.IntN(4)],
 	}
 	if err := opt.Validate(); err != nil {
 		panic(err)
@@ -311,7 +311,7 @@ func (r *run) finish() {
 	if s.Count != uint64(len(r.model)) {
 		r.t.Fatalf("check counts %d, want %d", s.Count, len(r.model))
 	}
-	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes || s.MaxBranchEntries > r.opt.Branch {
+	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes || s.MaxBranchEntries > r.opt.MaxChildren {
 		r.t.Fatalf("pages over the limits %+v: %+v", r.opt, s)
 	}
 }

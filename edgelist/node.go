@@ -75,7 +75,7 @@ func (w *Writer) change(o Order, at place, d int, do func(p *Page)) error {
 // owned makes the page at a depth of w.path changeable.
 func (w *Writer) owned(o Order, depth int) *Page {
 	s := &w.path[depth]
-	s.page = w.own(PageID{Order: o, No: s.no}, s.page)
+	s.page = w.own(PageID{Order: o, Num: s.no}, s.page)
 	return s.page
 }
 
@@ -121,7 +121,7 @@ func (w *Writer) settleRoot(o Order, cut bias) error {
 		var child row
 		c := p.first()
 		c.next(&child)
-		w.remove(PageID{Order: o, No: r.no})
+		w.remove(PageID{Order: o, Num: r.no})
 		r.no, r.height = child.child, r.height-1
 		var err error
 		if p, err = w.node(o, r.no, r.height); err != nil {
@@ -135,7 +135,7 @@ func (w *Writer) settleRoot(o Order, cut bias) error {
 // with a neighbour.
 func (w *Writer) under(p *Page) bool {
 	if p.kind.branch() {
-		return p.live < max(2, w.opt.Branch/4)
+		return p.live < max(2, w.opt.MaxChildren/4)
 	}
 	return p.live < max(1, w.opt.SplitEntries/4) && p.sizeBound() < w.opt.MaxPageBytes/4
 }
@@ -203,13 +203,13 @@ func (w *Writer) store(o Order, level uint8, sep Key, nos []uint32, parts []tabl
 		if i > 0 {
 			sep = part.keyAt(o, 0)
 		}
-		if _, err := w.rewrite(PageID{Order: o, No: no}, part); err != nil {
+		if _, err := w.rewrite(PageID{Order: o, Num: no}, part); err != nil {
 			return nil, err
 		}
 		children = append(children, row{id: sep.ID, time: sep.Time, child: no, count: part.edges()})
 	}
 	for _, no := range nos[min(len(parts), len(nos)):] {
-		w.remove(PageID{Order: o, No: no})
+		w.remove(PageID{Order: o, Num: no})
 	}
 	return children, nil
 }
@@ -225,7 +225,7 @@ func (w *Writer) number(o Order, nos []uint32, i int) (uint32, error) {
 	}
 	no := uint32(t.next)
 	t.next++
-	if id := (PageID{Order: o, No: no}); w.slots[id.pack()] == nil {
+	if id := (PageID{Order: o, Num: no}); w.slots[id.pack()] == nil {
 		w.keep(id, &slot{born: true})
 	}
 	return no, nil
@@ -234,7 +234,7 @@ func (w *Writer) number(o Order, nos []uint32, i int) (uint32, error) {
 // fits says whether rows keep to num/den of a page's bounds.
 func (w *Writer) fits(rows *table, num, den int) bool {
 	if rows.kind.branch() {
-		return rows.n*den <= w.opt.Branch*num
+		return rows.n*den <= w.opt.MaxChildren*num
 	}
 	size := sizeBound(rows.kind, rows.n, rows.propsLen())
 	return rows.n*den <= w.opt.SplitEntries*num && size*den <= w.opt.MaxPageBytes*num
@@ -255,7 +255,7 @@ func (w *Writer) partition(rows *table, cut bias) []table {
 	from, blob := 0, 0
 	if rows.kind.branch() {
 		// Evenly, as no branch may be left with one child.
-		for n := (rows.n + w.opt.Branch - 1) / w.opt.Branch; n > 1; n-- {
+		for n := (rows.n + w.opt.MaxChildren - 1) / w.opt.MaxChildren; n > 1; n-- {
 			size := (rows.n - from) / n
 			parts = append(parts, rows.slice(from, from+size))
 			from += size

@@ -31,7 +31,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "open":
 		opt := DefaultOptions()
 		d.MaybeScanArgs(t, "split", &opt.SplitEntries)
-		d.MaybeScanArgs(t, "branch", &opt.Branch)
+		d.MaybeScanArgs(t, "branch", &opt.MaxChildren)
 		d.MaybeScanArgs(t, "deltas", &opt.MaxDeltas)
 		d.MaybeScanArgs(t, "bytes", &opt.MaxPageBytes)
 		if err := opt.Validate(); err != nil {

@@ -218,7 +218,7 @@ func (w *Writer) fell(o Order, no uint32, height uint8) error {
 			}
 		}
 	}
-	id := PageID{Order: o, No: no}
+	id := PageID{Order: o, Num: no}
 	if s := w.slots[id.pack()]; s != nil && s.gone {
 		return corruptf("page %s is used twice", id)
 	}

@@ -212,7 +212,7 @@ func (w *Writer) over(p *Page) bool { return w.overs(p.kind, p.live, p.blob) }
 // overs says that n rows with blob bytes of properties do not fit a page.
 func (w *Writer) overs(k kind, n, blob int) bool {
 	if k.branch() {
-		return n > w.opt.Branch
+		return n > w.opt.MaxChildren
 	}
 	return n > w.opt.SplitEntries || sizeBound(k, n, blob) > w.opt.MaxPageBytes
 }

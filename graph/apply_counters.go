@@ -161,7 +161,7 @@ func (m *Machine) flushChangedCounters() error {
 	for i := range m.changed {
 		c := &m.changed[i]
 		ref := m.refOf(c)
-		now, first, err := m.counters.Tell(ref, m.entry.Now, m.tellings)
+		now, first, err := m.counters.GetAndMark(ref, m.entry.Now, m.tellings)
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", c.Vertex, c.Metric, err)
 		}

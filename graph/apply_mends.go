@@ -229,7 +229,7 @@ func (m *Machine) dropPages(l ListKey) error {
 	for ok := it.First(); ok; ok = it.Next() {
 		id := edgelist.PageID{}
 		if page := it.Key()[headSize:]; len(page) == pageSuffix {
-			id = edgelist.PageID{Order: edgelist.Order(page[0]), No: binary.BigEndian.Uint32(page[1:])}
+			id = edgelist.PageID{Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:])}
 		}
 		m.stale = append(m.stale, makePageKey(&l, id))
 	}

@@ -82,7 +82,7 @@ func (m *Machine) readNow(o *openList) error {
 	if err != nil {
 		return err
 	}
-	o.wasTree = w.Tree()
+	o.wasTree = w.IsTree()
 	for _, e := range o.unread {
 		ok, err := w.Insert(e)
 		if err == nil && !ok {
@@ -112,7 +112,7 @@ func (m *Machine) flushBlind(b kv.Batch, o *openList) error {
 
 // noteForm keeps trees up to date after the list was flushed.
 func (m *Machine) noteForm(b kv.Batch, o *openList) error {
-	tree := o.w.Tree()
+	tree := o.w.IsTree()
 	if tree == o.wasTree || o.key.Dir != In {
 		return nil
 	}

@@ -271,7 +271,7 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 // P7: an edge that is there during the whole listing appears exactly once.
 func TestListingIsStableWhileTheListChanges(t *testing.T) {
 	opt := edgelist.DefaultOptions()
-	opt.SplitEntries, opt.Branch = 8, 5
+	opt.SplitEntries, opt.MaxChildren = 8, 5
 	w := newWorld(t, true, func(c *Config) { c.Lists = opt })
 	like := w.edgeType("like")
 	rng := rand.New(rand.NewSource(1))

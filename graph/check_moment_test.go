@@ -133,7 +133,7 @@ func TestDigestLeavesTheFormOut(t *testing.T) {
 	plain, tree := newTestMachine(t, 0, 1), newTestMachine(t, 0, 1)
 	defer plain.Close()
 	defer tree.Close()
-	tree.cfg.Lists.SplitEntries, tree.cfg.Lists.Branch, tree.cfg.Lists.MaxDeltas = 6, 4, 3
+	tree.cfg.Lists.SplitEntries, tree.cfg.Lists.MaxChildren, tree.cfg.Lists.MaxDeltas = 6, 4, 3
 	var digests []Digest
 	for _, m := range []*Machine{plain, tree} {
 		for i := range int64(200) {

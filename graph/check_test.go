@@ -85,7 +85,7 @@ const (
 
 func damagedStore(t *testing.T) *damaged {
 	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.Branch, small.MaxDeltas = 8, 5, 4
+	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	d := &damaged{t: t}
 	build := func(late int64, props string) *world {
 		w := newWorld(t, true, func(c *Config) { c.Lists = small })
@@ -144,7 +144,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			d.write(func(b kv.Batch) { must(d.t, b.Delete(rows[1][0])) })
 		},
 		"belongs to no tree": func(d *damaged) {
-			key := appendPageKey(nil, d.like.inverse(1), edgelist.PageID{Order: edgelist.ByTime, No: 999})
+			key := appendPageKey(nil, d.like.inverse(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
 			rows := d.rows(d.store, d.like.inverse(1))
 			d.write(func(b kv.Batch) { must(d.t, b.Set(key, rows[len(rows)-1][1])) })
 		},

@@ -44,7 +44,7 @@ func (g *Graph) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32
 		p := &parts[i]
 		p.propose(ctx, g, p.cmd.encode)
 	}
-	ctx, step := calltrace.Begin(ctx, "log")
+	ctx, step := calltrace.Start(ctx, "log")
 	defer step.End()
 	for i := range parts {
 		p := &parts[i]
@@ -126,7 +126,7 @@ func outcomeError(o counter.Outcome) error {
 		return nil
 	case counter.Overflow:
 		return ErrOverflow
-	case counter.ExpirePast:
+	case counter.ExpiryInPast:
 		return invalid("expire_at", "a time to come, in microseconds", "it has passed")
 	case counter.DedupeFull:
 		return ErrDedupeFull

@@ -29,7 +29,7 @@ type CounterEdit struct {
 // EditResult is the answer to one edit. Without Err the edit was applied, or held back as
 // Edited says.
 type EditResult struct {
-	counter.Edited
+	counter.EditResult
 	// Pos is a position of the counter's slot that shows the edit; 0 of one that changed the
 	// counter: it is not known.
 	Pos uint64
@@ -65,7 +65,7 @@ func decodeEdit(d *wire.Decoder) CounterEdit {
 	flags := d.Byte()
 	e.Keep = flags&editKeeps != 0
 	e.Value, e.ExpireAt = d.Varint(), d.Varint()
-	if d.Err == nil && (e.Kind < counter.Look || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeeps) {
+	if d.Err == nil && (e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeeps) {
 		d.Failf("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e
@@ -73,12 +73,12 @@ func decodeEdit(d *wire.Decoder) CounterEdit {
 
 // editsResult answers an edit command, one for each edit. Outcome 0 is a refusal by schema
 // or slot.
-type editsResult struct{ items []counter.Edited }
+type editsResult struct{ items []counter.EditResult }
 
 func (m *Machine) applyEdits(body []byte) (*editsResult, error) {
 	d := wire.Decoder{Rest: body}
 	n := d.Count()
-	res := &editsResult{items: make([]counter.Edited, 0, min(n, MaxBatch))}
+	res := &editsResult{items: make([]counter.EditResult, 0, min(n, MaxBatch))}
 	for i := 0; i < n && d.Err == nil; i++ {
 		e := decodeEdit(&d)
 		if d.Err != nil {
@@ -93,17 +93,17 @@ func (m *Machine) applyEdits(body []byte) (*editsResult, error) {
 	return res, d.Finish()
 }
 
-func (m *Machine) applyEdit(e *CounterEdit) (counter.Edited, error) {
+func (m *Machine) applyEdit(e *CounterEdit) (counter.EditResult, error) {
 	bounds, known := m.metricBounds(&e.Counter)
-	if e.Kind == counter.Look && e.Counter.Key == "" { // derived ones too
+	if e.Kind == counter.Read && e.Counter.Key == "" { // derived ones too
 		_, known = m.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
 	}
 	ref := m.refOf(&e.Counter)
 	if !known || !m.owns(Slot(ref.Slot)) {
-		return counter.Edited{}, nil
+		return counter.EditResult{}, nil
 	}
 	out, err := m.counters.Edit(counter.Edit{
-		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, Keep: e.Keep,
+		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
 	}, m.clock())
 	if err == nil && out.Changed {
 		m.changed.add(e.Counter)
@@ -127,7 +127,7 @@ func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResul
 		p := &parts[i]
 		p.propose(ctx, g, func() []byte { return encodeEdits(es, p.pick) })
 	}
-	ctx, step := calltrace.Begin(ctx, "log")
+	ctx, step := calltrace.Start(ctx, "log")
 	defer step.End()
 	for i := range parts {
 		p := &parts[i]
@@ -143,14 +143,14 @@ func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResul
 	return results, nil
 }
 
-func (g *Graph) editResult(id uint32, slot Slot, out counter.Edited) EditResult {
+func (g *Graph) editResult(id uint32, slot Slot, out counter.EditResult) EditResult {
 	switch out.Outcome {
 	case 0:
 		return EditResult{Err: g.disowned(id, slot)}
 	case counter.Overflow:
-		return EditResult{Edited: out, Err: ErrOverflow}
+		return EditResult{EditResult: out, Err: ErrOverflow}
 	}
-	return EditResult{Edited: out, Pos: g.lastChange(id, slot), Timeline: g.Timeline()}
+	return EditResult{EditResult: out, Pos: g.lastChange(id, slot), Timeline: g.Timeline()}
 }
 
 func (g *Graph) splitEdits(es []CounterEdit) []part {
@@ -176,16 +176,16 @@ func (g *Graph) checkEdits(es []CounterEdit) (removing bool, err error) {
 	removing = true
 	for i := range es {
 		e := &es[i]
-		if g.checkCounter(s, "", &e.Counter, e.Kind != counter.Look) != nil { // again, to name the field
-			return false, g.checkCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Look)
+		if g.checkCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
+			return false, g.checkCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
-		if e.Kind < counter.Look || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
+		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 			return false, invalid(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
 			return false, invalid(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
 		}
-		removing = removing && (e.Kind == counter.Look || e.Kind == counter.Remove)
+		removing = removing && (e.Kind == counter.Read || e.Kind == counter.Remove)
 	}
 	return removing, nil
 }
@@ -285,7 +285,7 @@ func (r *Router) editByIncrements(ctx context.Context, es []CounterEdit) ([]Edit
 	}
 	out := make([]EditResult, len(es))
 	for i := range res {
-		out[i] = EditResult{Edited: counter.Edited{Value: res[i].Value, Outcome: counter.Applied, Changed: res[i].Changed}, Err: res[i].Err}
+		out[i] = EditResult{EditResult: counter.EditResult{Value: res[i].Value, Outcome: counter.Applied, Changed: res[i].Changed}, Err: res[i].Err}
 		if !res[i].Changed {
 			out[i].Outcome = counter.Capped
 		}

@@ -69,10 +69,10 @@ func TestEditsAreRefusedWithTheFieldNamed(t *testing.T) {
 	w := newWorld(t, true, nil)
 	ok := CounterEdit{Counter: CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}
 	for field, bad := range map[string]CounterEdit{
-		"edits[1].counter.metric": {Counter: CounterRef{Vertex: Vertex{2, 7}, Metric: 99}, Kind: counter.Look},
+		"edits[1].counter.metric": {Counter: CounterRef{Vertex: Vertex{2, 7}, Metric: 99}, Kind: counter.Read},
 		"edits[1].kind":           {Counter: CounterRef{Key: "k"}, Kind: 9},
 		"edits[1].expire_at":      {Counter: CounterRef{Key: "k"}, Kind: counter.Put, ExpireAt: -1},
-		"edits[1].counter.key":    {Counter: CounterRef{Key: string(make([]byte, 513))}, Kind: counter.Look},
+		"edits[1].counter.key":    {Counter: CounterRef{Key: string(make([]byte, 513))}, Kind: counter.Read},
 	} {
 		_, err := w.g.EditCounters(context.Background(), []CounterEdit{ok, bad})
 		var inv *InvalidError
@@ -84,7 +84,7 @@ func TestEditsAreRefusedWithTheFieldNamed(t *testing.T) {
 	if _, err := w.g.EditCounters(context.Background(), []CounterEdit{ok, derived}); !errors.Is(err, ErrDerived) {
 		t.Errorf("a derived metric: %v", err)
 	}
-	derived.Kind = counter.Look
+	derived.Kind = counter.Read
 	res, err := w.g.EditCounters(context.Background(), []CounterEdit{derived, ok})
 	must(t, err)
 	if res[0].Err != nil || res[0].Before.Exists || res[1].Value != 1 { // nothing before has counted
@@ -99,7 +99,7 @@ func TestEditsOfACallKeepTheirOrder(t *testing.T) {
 	rnd := rand.New(rand.NewSource(seed))
 	one := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	town := newTown(t)
-	kinds := []counter.EditKind{counter.Look, counter.Add, counter.Put, counter.Remove, counter.Expire}
+	kinds := []counter.EditKind{counter.Read, counter.Add, counter.Put, counter.Remove, counter.Expire}
 	for round := range 60 {
 		es := make([]CounterEdit, 1+rnd.Intn(40))
 		for i := range es {
@@ -113,7 +113,7 @@ func TestEditsOfACallKeepTheirOrder(t *testing.T) {
 		for i := range es {
 			alone, err := one.g.EditCounters(context.Background(), es[i:i+1])
 			must(t, err)
-			if alone[0].Edited != together[i].Edited {
+			if alone[0].EditResult != together[i].EditResult {
 				t.Fatalf("edit %d, %+v: %+v together, %+v alone", i, es[i], together[i], alone[0])
 			}
 			if together[i].Changed && together[i].Pos == 0 {
@@ -130,7 +130,7 @@ func TestEditsAreChanges(t *testing.T) {
 	res := m.mustApply(t, 5, encodeEdits([]CounterEdit{
 		{Counter: CounterRef{Key: "a"}, Kind: counter.Add, Value: 1},
 		{Counter: CounterRef{Key: "a"}, Kind: counter.Add, Value: 1},
-		{Counter: CounterRef{Key: "b"}, Kind: counter.Look},
+		{Counter: CounterRef{Key: "b"}, Kind: counter.Read},
 		{Counter: CounterRef{Key: "c"}, Kind: counter.Remove},
 	}, []int{0, 1, 2, 3}))
 	items := res[0].(*editsResult).items
@@ -206,7 +206,7 @@ func TestSession(t *testing.T) {
 	}
 	// A change whose position is not known: every read has to be sure.
 	s = NewSession(timeline)
-	s.Edited(&refs[0], &EditResult{Edited: counter.Edited{Changed: true}})
+	s.Edited(&refs[0], &EditResult{EditResult: counter.EditResult{Changed: true}})
 	if tok, err = ParseToken(s.TokenFor(refs[1:2])); err != nil || !tok.Others {
 		t.Errorf("after a change without a position: %+v, %v", tok, err)
 	}

@@ -22,7 +22,7 @@ func (w *world) excerpt(want ExcerptWant) Excerpt {
 // Excerpts of random lists say what reads of these lists say.
 func TestExcerptsSayWhatReadsSay(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) {
-		c.Lists = edgelist.Options{SplitEntries: 32, MaxPageBytes: 4960, MaxDeltas: 4, Branch: 4}
+		c.Lists = edgelist.Options{SplitEntries: 32, MaxPageBytes: 4960, MaxDeltas: 4, MaxChildren: 4}
 	})
 	rng := rand.New(rand.NewSource(1))
 	like := w.edgeType("like")

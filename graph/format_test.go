@@ -31,7 +31,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	l := ListKey{Vertex: note, Type: 3, Dir: In}
 	line("slots", []byte(fmt.Sprint(SlotOf(user), SlotOf(note), SlotOfKey("hits"), SlotOfKey(""))))
 	line("key head", appendHeadKey(nil, l))
-	line("key page", appendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, No: 0x01020304}))
+	line("key page", appendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, Num: 0x01020304}))
 	line("key counter row", appendCounterKey(nil, &CounterRef{Vertex: user, Metric: 1}))
 	line("key free counter", appendCounterKey(nil, &CounterRef{Key: "hits"}))
 	line("key meta", appendLocal(nil, 3, localMeta))
@@ -265,7 +265,7 @@ func TestKeysSortBySlotThenVertex(t *testing.T) {
 	var keys [][]byte
 	for id := uint64(1); id < 200; id++ {
 		l := ListKey{Vertex: Vertex{2, id}, Type: 1}
-		keys = append(keys, appendHeadKey(nil, l), appendPageKey(nil, l, edgelist.PageID{No: 1}),
+		keys = append(keys, appendHeadKey(nil, l), appendPageKey(nil, l, edgelist.PageID{Num: 1}),
 			appendCounterKey(nil, &CounterRef{Vertex: l.Vertex, Metric: 1}), appendCounterKey(nil, &CounterRef{Key: fmt.Sprint(id)}))
 	}
 	slices.SortFunc(keys, bytes.Compare)

@@ -291,7 +291,7 @@ func (g *Graph) ReadFrozen(_ context.Context, name FrozenName, after []byte, has
 	if err != nil {
 		return FrozenBlock{}, fmt.Errorf("shard %d: %w", name.Shard, err)
 	}
-	out := FrozenBlock{Digest: backup.DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), Last: b.Last}
+	out := FrozenBlock{Digest: backup.DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), Last: b.LastKey}
 	if out.Digest != has {
 		out.Content = b.Content
 	}
@@ -324,7 +324,7 @@ func (f *frozen) next(after []byte) (*backup.Builder, error) {
 			if !kept(it.Key()) {
 				continue
 			}
-			if b.Ends(it.Key()) {
+			if b.EndsBefore(it.Key()) {
 				return b, nil
 			}
 			value, err := it.Value()
@@ -347,7 +347,7 @@ func kept(key []byte) bool {
 	case binary.BigEndian.Uint16(key) == localPrefix:
 		return key[6] != localChange && key[6] != localStaged
 	case binary.BigEndian.Uint16(key[2:]) == typeDedupe:
-		return !counter.OfRequests(key[4:])
+		return !counter.IsDedupeKey(key[4:])
 	}
 	return true
 }

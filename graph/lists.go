@@ -122,7 +122,7 @@ func (run *ListRun) read(ctx context.Context, list *edgelist.List, q *ListRead, 
 	most = min(most, q.Limit)
 	n := min(uint64(most), list.Count())
 	run.Peers, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
-	eq := edgelist.Query{Descending: q.Order == NewestFirst || q.Order == IDDescending, From: q.From, Bare: true}
+	eq := edgelist.Query{Descending: q.Order == NewestFirst || q.Order == IDDescending, From: q.From, OmitProps: true}
 	if q.Order < IDAscending {
 		eq.Order = edgelist.ByTime
 	}

@@ -466,7 +466,7 @@ func (m *Machine) Publish(uint64) {
 	}
 	m.tellTouched()
 	if m.counters != nil {
-		m.counters.Published(m.cfg.Store)
+		m.counters.BatchCommitted(m.cfg.Store)
 	}
 	err := m.publishSplits()
 	if err == nil && m.restore.reload {
@@ -501,7 +501,7 @@ func (m *Machine) Publish(uint64) {
 }
 
 // Parts implements shard.Machine.
-func (m *Machine) Parts() kv.Parts {
+func (m *Machine) Parts() kv.SpanSet {
 	var own *Claim
 	if v := m.view.Load(); v != nil {
 		own = v.own

@@ -40,7 +40,7 @@ func countsOnly(kind byte) bool {
 // PublishUnwritten implements shard.Shower.
 func (m *Machine) PublishUnwritten(uint64) bool {
 	s := &m.shown
-	if !s.able || m.counters == nil || m.counters.Full() || max(m.pos-s.pos, uint64(m.counters.Pending())) >= shownChanges || m.entry.Now-s.at >= shownTime.Microseconds() {
+	if !s.able || m.counters == nil || m.counters.CacheFull() || max(m.pos-s.pos, uint64(m.counters.PendingRows())) >= shownChanges || m.entry.Now-s.at >= shownTime.Microseconds() {
 		return false
 	}
 	last := m.view.Load()
@@ -49,7 +49,7 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	}
 	s.number++
 	v := m.newView(last.snap)
-	v.shown, v.number = m.counters.Show(s.number), s.number
+	v.shown, v.number = m.counters.PublishOverlay(s.number), s.number
 	m.tellTouched()
 	m.enter(v)
 	m.moved.wake()
@@ -82,7 +82,7 @@ func (m *Machine) newView(snap *snapshot) *view {
 	}
 	if m.counters != nil {
 		v.marked, v.jobs = len(m.marks.of), m.marks.runningJobs()
-		v.nextExpiry, v.nextForget = m.counters.NextExpiry(), m.counters.NextForget()
+		v.nextExpiry, v.nextForget = m.counters.NextExpiry(), m.counters.NextDedupeExpiry()
 	}
 	v.refs.Store(1)
 	return v

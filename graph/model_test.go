@@ -82,7 +82,7 @@ func sameEdges(a, b []edgelist.Edge) bool {
 // answers.
 func variants() map[string]func(*Config) {
 	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.Branch, small.MaxDeltas = 8, 5, 4
+	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	return map[string]func(*Config){
 		"default":          nil,
 		"one shard":        func(c *Config) { c.Shards = 1 },

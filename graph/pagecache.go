@@ -69,7 +69,7 @@ func makePageKey(l *ListKey, id edgelist.PageID) pageKey {
 	return pageKey{
 		id:   l.Vertex.ID,
 		kind: uint64(l.Vertex.Type)<<32 | uint64(l.Type)<<8 | uint64(l.Dir),
-		page: uint64(id.Order)<<32 | uint64(id.No),
+		page: uint64(id.Order)<<32 | uint64(id.Num),
 	}
 }
 

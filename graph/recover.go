@@ -157,10 +157,10 @@ func (s *sender) broken(ctx context.Context, cursor uint64) error {
 }
 
 // ReplicaParts names the state of a shard in the store of a node that is stopped.
-func ReplicaParts(store kv.Store, id uint32, shards int) (kv.Parts, error) {
+func ReplicaParts(store kv.Store, id uint32, shards int) (kv.SpanSet, error) {
 	m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store}, newPageCache(1<<20))
 	if err != nil {
-		return kv.Parts{}, fmt.Errorf("shard %d: %w", id, err)
+		return kv.SpanSet{}, fmt.Errorf("shard %d: %w", id, err)
 	}
 	defer m.Close()
 	return m.Parts(), nil

@@ -205,7 +205,7 @@ func bare(edges []edgelist.Edge) (out []edgelist.Edge) {
 // and at each start. With the lists put together anew it goes on, and that write is made.
 func TestAShardGoesOnWithListsPutTogether(t *testing.T) {
 	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.Branch, small.MaxDeltas = 8, 5, 4
+	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	w := newWorld(t, true, func(c *Config) { c.Lists, c.Schema = small, withFriends() })
 	like, _ := w.g.Schema().EdgeType("like")
 	props, err := EncodeProps(map[string]string{"k": "v"})

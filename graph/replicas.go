@@ -210,7 +210,7 @@ func (g *Graph) DestroyReplica(id uint32, replica string) error {
 
 // partsOf names the state of a replica that does not run, as far as it can be read: what
 // it says that it owns, or else what others say, without what other replicas here have.
-func (g *Graph) partsOf(id uint32) kv.Parts {
+func (g *Graph) partsOf(id uint32) kv.SpanSet {
 	o, err := readOwners(g.cfg.Store, id)
 	if err != nil {
 		o = *g.owners.Load()
@@ -235,9 +235,9 @@ func (g *Graph) partsOf(id uint32) kv.Parts {
 }
 
 // partsOf names the state of a shard that owns what it claims.
-func partsOf(id uint32, own *Claim) kv.Parts {
+func partsOf(id uint32, own *Claim) kv.SpanSet {
 	local := appendLocal(nil, id, 0)
-	return kv.Parts{Data: dataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
+	return kv.SpanSet{Data: dataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
 }
 
 // Words for what a replica does.

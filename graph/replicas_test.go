@@ -186,7 +186,7 @@ func randomCounting(rng *rand.Rand, now int64) []byte {
 	case 2:
 		return []byte{cmdExpire}
 	case 3, 4:
-		es := []CounterEdit{{Counter: c, Kind: counter.Look}, {
+		es := []CounterEdit{{Counter: c, Kind: counter.Read}, {
 			Counter: one(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
 			Value: value, ExpireAt: expiry, Keep: rng.Intn(2) == 0,
 		}}

@@ -429,7 +429,7 @@ func (m *Machine) settleRow(key, value []byte) error {
 		return err
 	}
 	m.totals.of(l.Type).n[l.Dir] += list.Count()
-	if list.Tree() && l.Dir == In {
+	if list.IsTree() && l.Dir == In {
 		m.rows = append(m.rows, row{key: appendHeadKey(appendLocal(nil, m.cfg.ID, localTree), l)})
 	}
 	return nil

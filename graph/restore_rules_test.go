@@ -40,7 +40,7 @@ func TestStreamsBeginAnewBehindARestore(t *testing.T) {
 	var b backup.Builder
 	list := ListKey{Vertex{1, at(1, 0, half-1, 1)}, 1, Out}
 	for page := range uint32(2) { // more than one step moves
-		b.Add(appendPageKey(nil, list, edgelist.PageID{No: page + 1}), make([]byte, switchBytes))
+		b.Add(appendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, switchBytes))
 	}
 	for _, c := range []restoreCommand{
 		{op: restoreBegin, id: 5, schema: DefaultSchema().encode()}, {op: restoreStage, id: 5, last: true, rows: b.Content},

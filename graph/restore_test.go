@@ -237,7 +237,7 @@ func (s *shelf) through(id uint64, shards []savedShard) []savedShard {
 		for _, content := range sh.blocks {
 			stored, _, err := s.dir.Put(content)
 			must(s.t, err)
-			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content), Stored: stored}
+			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content), StoredBytes: stored}
 			kept.Blocks = append(kept.Blocks, b)
 			files = append(files, filepath.Join("blocks", b.Digest.String()[:2], b.Digest.String()))
 		}

@@ -258,9 +258,9 @@ func attemptOf(ctx context.Context, p purpose, call func(context.Context) error)
 // enter notes that a call goes to a node.
 func (r *Router) enter(ctx context.Context, node string) (context.Context, calltrace.Step) {
 	if node == r.cfg.Self {
-		return calltrace.Begin(ctx, "storage")
+		return calltrace.Start(ctx, "storage")
 	}
-	return calltrace.Begin(ctx, node)
+	return calltrace.Start(ctx, node)
 }
 
 // one makes a call that concerns one shard.

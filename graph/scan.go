@@ -78,7 +78,7 @@ func (r *storedRow) takeList(it kv.Iterator) bool {
 		if len(page) == 0 {
 			r.head = true
 		} else {
-			r.pages = append(r.pages, edgelist.PageID{Order: edgelist.Order(page[0]), No: binary.BigEndian.Uint32(page[1:])})
+			r.pages = append(r.pages, edgelist.PageID{Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:])})
 		}
 		if !it.Next() {
 			return false

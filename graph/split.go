@@ -452,7 +452,7 @@ func decodeBirth(row []byte) (*Birth, error) {
 // the one that comes, without those of other replicas on this node. Where another one
 // has slots that come, the state is of before a split that this node has seen the child
 // of: it is refused, and a newer one comes (RULES F2).
-func (m *Machine) PartsToReplace(in kv.Parts) (kv.Parts, error) {
+func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 	first, end, ok := slotsOf(in.Data)
 	if !ok {
 		return in, nil // it owns nothing

@@ -75,7 +75,7 @@ func (s *shards) open(id uint32) {
 // shrink has a machine keep lists as trees from a few edges on, where all do.
 func (s *shards) shrink(m *Machine) {
 	if s.small {
-		m.cfg.Lists.SplitEntries, m.cfg.Lists.Branch, m.cfg.Lists.MaxDeltas = 6, 4, 3
+		m.cfg.Lists.SplitEntries, m.cfg.Lists.MaxChildren, m.cfg.Lists.MaxDeltas = 6, 4, 3
 	}
 }
 

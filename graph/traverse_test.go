@@ -45,7 +45,7 @@ type wander struct {
 func newWander(t *testing.T, edges int, seed int64) *wander {
 	t.Helper()
 	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.Branch, small.MaxDeltas = 8, 5, 4
+	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: model{}, rng: rand.New(rand.NewSource(seed))}
 	for i, r := range wd.routers {
 		plain, mu, rng := r.cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))

@@ -21,7 +21,7 @@ type view struct {
 	snap *snapshot
 	// shown are the counters that the snapshot does not show as they are, under number; nil:
 	// none. All else is in it, but for the change log: see member.settled.
-	shown    *counter.Shown
+	shown    *counter.Overlay
 	number   uint64
 	cut      uint64
 	position uint64 // of the shard's last change
@@ -106,7 +106,7 @@ func (m *Machine) acquireAt(ctx context.Context, patience time.Duration, f fresh
 	if v != nil || err != nil {
 		return v, err
 	}
-	ctx, step := calltrace.Begin(ctx, "newer state")
+	ctx, step := calltrace.Start(ctx, "newer state")
 	defer step.End()
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
@@ -274,5 +274,5 @@ func appendPageKey(b []byte, l ListKey, id edgelist.PageID) []byte {
 		return b
 	}
 	b = append(b, byte(id.Order))
-	return append(b, byte(id.No>>24), byte(id.No>>16), byte(id.No>>8), byte(id.No))
+	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
 }

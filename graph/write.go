@@ -34,11 +34,11 @@ func (g *Graph) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]Mutatio
 		return nil, "", err
 	}
 	w.propose(ctx)
-	inner, step := calltrace.Begin(ctx, "log")
+	inner, step := calltrace.Start(ctx, "log")
 	w.collect(inner)
 	step.End()
 	if wait == WaitBoth {
-		inner, step = calltrace.Begin(ctx, "inverses")
+		inner, step = calltrace.Start(ctx, "inverses")
 		w.awaitInverses(inner)
 		step.End()
 	}

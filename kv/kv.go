@@ -163,15 +163,15 @@ const (
 	Sync   Durability = true
 )
 
-// Parts names what a Replacement replaces: a data span, which may be large, and small
+// SpanSet names what a Replacement replaces: a data span, which may be large, and small
 // spans beside it. They are disjoint.
-type Parts struct {
+type SpanSet struct {
 	Data  Span
 	Local []Span
 }
 
 // Spans returns all of them.
-func (p Parts) Spans() []Span { return append([]Span{p.Data}, p.Local...) }
+func (p SpanSet) Spans() []Span { return append([]Span{p.Data}, p.Local...) }
 
 // Row is a key and its value.
 type Row struct{ Key, Value []byte }
@@ -191,9 +191,9 @@ type Replacement interface {
 	Close() error
 }
 
-// ErrOutside is returned by a Replacement for keys outside of its parts, for rows
+// ErrReplacementKey is returned by a Replacement for keys outside of its parts, for rows
 // inside of them or given twice, and for keys that do not ascend.
-var ErrOutside = errors.New("kv: key does not belong to the replacement")
+var ErrReplacementKey = errors.New("kv: key does not belong to the replacement")
 
 // Store is an open engine. All methods may be called concurrently.
 type Store interface {
@@ -202,7 +202,7 @@ type Store interface {
 	NewSnapshot() (Snapshot, error)
 	// Replace begins to replace parts of the store. Parts that the same time others
 	// write to are the caller's to prevent.
-	Replace(parts Parts) (Replacement, error)
+	Replace(parts SpanSet) (Replacement, error)
 	// GetDurable is Get on a state that loss of power cannot take: the state at
 	// some moment in the past, whole batches, never ahead of Get. It is a lower
 	// bound (Pebble: what lies in flushed tables; a synced batch is durable in the

@@ -266,7 +266,7 @@ func (c *calls) leave(ctx context.Context, method string, start time.Time, err e
 }
 
 // follow notes the steps of a call, for the log of slow ones or for traces; nil: nobody wants them.
-func (c *calls) follow(ctx context.Context, start time.Time) (context.Context, *calltrace.Trail) {
+func (c *calls) follow(ctx context.Context, start time.Time) (context.Context, *calltrace.Trace) {
 	if c.slow == 0 && c.tracer == nil {
 		return ctx, nil
 	}
@@ -274,7 +274,7 @@ func (c *calls) follow(ctx context.Context, start time.Time) (context.Context, *
 }
 
 // logSlow tells of a call that took long, at which steps, and what more there is.
-func (c *calls) logSlow(method string, from func() string, took time.Duration, way *calltrace.Trail, more ...any) {
+func (c *calls) logSlow(method string, from func() string, took time.Duration, way *calltrace.Trace, more ...any) {
 	if c.slow == 0 || took < c.slow {
 		return
 	}

@@ -61,7 +61,7 @@ var errorRows = map[string]struct {
 	"kv.ErrLocked":               {kv.ErrLocked, codes.Internal, "INTERNAL", false},
 	"kv.ErrCorruption":           {kv.ErrCorruption, codes.DataLoss, "CORRUPTION", false},
 	"kv.ErrTooLarge":             {kv.ErrTooLarge, codes.Internal, "INTERNAL", false},
-	"kv.ErrOutside":              {kv.ErrOutside, codes.Internal, "INTERNAL", false},
+	"kv.ErrOutside":              {kv.ErrReplacementKey, codes.Internal, "INTERNAL", false},
 	"kv.ErrCommitted":            {kv.ErrCommitted, codes.Internal, "INTERNAL", false},
 	"kv.ErrEmptyKey":             {kv.ErrEmptyKey, codes.Internal, "INTERNAL", false},
 	"kv.ErrNotOperand":           {kv.ErrNotOperand, codes.Internal, "INTERNAL", false},

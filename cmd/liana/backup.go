@@ -45,7 +45,7 @@ type backupInfo struct {
 }
 
 func infoOf(m *backup.Manifest) backupInfo {
-	i := backupInfo{Name: m.Name, Began: m.Began, ClusterID: m.ClusterID, Shards: len(m.Shards)}
+	i := backupInfo{Name: m.Name, Began: m.StartTime, ClusterID: m.ClusterID, Shards: len(m.Shards)}
 	i.Rows, i.Bytes, i.Stored = m.Size()
 	return i
 }
@@ -137,7 +137,7 @@ func (s *saving) learn() {
 			if s.dir.Has(&b) {
 				s.known[blockPlace(sh.ID, after)] = b
 			}
-			after = b.Last
+			after = b.LastKey
 		}
 	}
 }
@@ -151,12 +151,12 @@ func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	s.began = time.Now()
-	m := &backup.Manifest{Name: backup.NameAt(s.began), Began: s.began.UTC()}
+	m := &backup.Manifest{Name: backup.NameAt(s.began), StartTime: s.began.UTC()}
 	start, err := call(ctx, s.c, client.BeginBackup, &lianav1.BeginBackupRequest{})
 	if err != nil {
 		return nil, err
 	}
-	m.ClusterID, m.Level = start.GetClusterId(), start.GetLevel()
+	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
 	keeping, stop := context.WithCancel(ctx)
 	kept := make(chan struct{})
 	go func() {
@@ -218,7 +218,7 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 		} else if !has || string(res.GetDigest()) != string(known.Digest[:]) {
 			return nil, errors.New("the server left out a block that is not here")
 		}
-		blocks, after = append(blocks, b), b.Last
+		blocks, after = append(blocks, b), b.LastKey
 		s.account(ctx, sh, int(res.GetBytes()), after)
 	}
 }
@@ -226,7 +226,7 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 // take stores a block that is not here yet.
 func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
 	content := res.GetContent()
-	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(res.GetRows()), Bytes: len(content), Last: res.GetLast()}
+	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(res.GetRows()), Bytes: len(content), LastKey: res.GetLast()}
 	if string(b.Digest[:]) != string(res.GetDigest()) {
 		return b, errors.New("a block was altered on its way")
 	}
@@ -234,7 +234,7 @@ func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
 	if added {
 		s.added += stored
 	}
-	b.Stored = stored
+	b.StoredBytes = stored
 	return b, err
 }
 
@@ -271,7 +271,7 @@ func (c *cli) backupListCommand() *cobra.Command {
 		Example: `  liana backup list /backup/liana`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			dir, err := backup.Open(args[0], backup.ToRead)
+			dir, err := backup.Open(args[0], backup.ReadOnly)
 			if err != nil {
 				return err
 			}
@@ -316,7 +316,7 @@ needs. Any backup can go: none depends on another.`,
 			if keep < 1 {
 				return usagef("--keep: want 1 or more, got %d", keep)
 			}
-			dir, err := backup.Open(args[0], backup.ToWrite)
+			dir, err := backup.Open(args[0], backup.ReadWrite)
 			if err != nil {
 				return err
 			}

@@ -74,7 +74,7 @@ func scratchFlag(cmd *cobra.Command, scratch *string) {
 
 // openBackup opens the backup that arguments name: a directory, and one in it or the newest.
 func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
-	dir, err := backup.Open(args[0], backup.ToRead)
+	dir, err := backup.Open(args[0], backup.ReadOnly)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -87,8 +87,8 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 		name = names[len(names)-1]
 	}
 	m, err := dir.Load(name)
-	if err == nil && m.Level > catalog.ThisLevel {
-		err = fmt.Errorf("backup %s needs a program of feature level %d, and this one is of %d: use a newer one", name, m.Level, catalog.ThisLevel)
+	if err == nil && m.FeatureLevel > catalog.ThisLevel {
+		err = fmt.Errorf("backup %s needs a program of feature level %d, and this one is of %d: use a newer one", name, m.FeatureLevel, catalog.ThisLevel)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, dir.Close())
@@ -122,7 +122,7 @@ func (r *reading) block(ctx context.Context, dir *backup.Dir, b *backup.Block, a
 		rows, last = rows+1, key
 		return add(key, value)
 	})
-	if err == nil && (rows != b.Rows || string(last) != string(b.Last)) {
+	if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
 		err = kv.Corruptionf("block %s has other rows than its manifest says", b.Digest)
 	}
 	r.done += uint64(len(content))

@@ -94,7 +94,7 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 			return err
 		}
 	}
-	begun, err := call(ctx, c, client.BeginRestore, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.Level, SlotBytes: sizes})
+	begun, err := call(ctx, c, client.BeginRestore, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return err
 	}

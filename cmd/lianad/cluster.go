@@ -229,7 +229,7 @@ func (m *membership) ask(ctx context.Context, seeds []string, self catalog.Regis
 			if doubt {
 				return nil, err
 			}
-			return nil, fmt.Errorf("%w: %w", datadir.ErrRefused, err)
+			return nil, fmt.Errorf("%w: %w", datadir.ErrJoinRejected, err)
 		}
 		select {
 		case <-ctx.Done():
@@ -425,7 +425,7 @@ func (n *node) serveCluster() error {
 	m := n.cluster
 	served := n.attachment()
 	m.member.Start(n.graph, cluster.Local{Remarks: n.caches.remarks, Health: served.NodeHealth})
-	damaged := func(d *pebblekv.DamagedTable) {
+	damaged := func(d *pebblekv.CorruptTableError) {
 		n.graph.Damaged(d.Span, d)
 		m.member.Damaged(d.Span, d)
 	}

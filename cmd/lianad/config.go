@@ -214,14 +214,14 @@ func defaults() config {
 			JobEdges:         5_000,
 			Lists: listsConfig{
 				SplitEntries: lists.SplitEntries, MaxPageBytes: lists.MaxPageBytes,
-				MaxDeltas: lists.MaxDeltas, Branch: lists.Branch,
+				MaxDeltas: lists.MaxDeltas, Branch: lists.MaxChildren,
 			},
 		},
 	}
 }
 
 func (l listsConfig) options() edgelist.Options {
-	return edgelist.Options{SplitEntries: l.SplitEntries, MaxPageBytes: l.MaxPageBytes, MaxDeltas: l.MaxDeltas, Branch: l.Branch}
+	return edgelist.Options{SplitEntries: l.SplitEntries, MaxPageBytes: l.MaxPageBytes, MaxDeltas: l.MaxDeltas, MaxChildren: l.Branch}
 }
 
 // validate names every field that is wrong, by its YAML name.

@@ -42,7 +42,7 @@ type node struct {
 	sink       *changeSink // nil: none
 	here       []uint32    // shards that there are replicas of, as of the start
 	// damaged is told of tables of the state store; nil until somebody looks after them.
-	damaged atomic.Pointer[func(*pebblekv.DamagedTable)]
+	damaged atomic.Pointer[func(*pebblekv.CorruptTableError)]
 	// expelled says why the node may not be one of its cluster any more; of capacity 1.
 	expelled chan error
 	// flushed is called when the state has become durable; nil until there are shards.
@@ -88,7 +88,7 @@ func (n *node) limitMemory() error {
 
 func (n *node) openDir() (err error) {
 	var notJoined error // which is not about the directory
-	opts := datadir.Options{Shards: n.cfg.Shards, Founding: n.cfg.foundingShards(runtime.GOMAXPROCS(0))}
+	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.foundingShards(runtime.GOMAXPROCS(0))}
 	if n.cfg.Cluster.Join != "" {
 		opts.Join = func(id string) (joined datadir.Identity, err error) {
 			joined, notJoined = n.cluster.join(id)
@@ -143,7 +143,7 @@ func (n *node) openStores() (err error) {
 func (n *node) storeFault(store string) func(error) {
 	return func(err error) {
 		n.log.Error("fault of a store", "store", store, "error", err)
-		var table *pebblekv.DamagedTable
+		var table *pebblekv.CorruptTableError
 		if f := n.damaged.Load(); f != nil && store == "state" && errors.As(err, &table) {
 			(*f)(table)
 		}

@@ -22,8 +22,8 @@ type Tracer interface {
 // maxSteps bounds what is noted of a call: a batch may ask hundreds of shards.
 const maxSteps = 16
 
-// Trail is the way of one call.
-type Trail struct {
+// Trace is the way of one call.
+type Trace struct {
 	began  time.Time
 	tracer Tracer // nil: nobody traces
 
@@ -41,22 +41,22 @@ type step struct {
 type key struct{}
 
 // New begins the trail of a call that began at a time. t may be nil.
-func New(ctx context.Context, began time.Time, t Tracer) (context.Context, *Trail) {
-	trail := &Trail{began: began, tracer: t}
+func New(ctx context.Context, began time.Time, t Tracer) (context.Context, *Trace) {
+	trail := &Trace{began: began, tracer: t}
 	trail.steps = trail.few[:0]
 	return context.WithValue(ctx, key{}, trail), trail
 }
 
 // Step is a step under way.
 type Step struct {
-	trail *Trail
+	trail *Trace
 	index int
 	end   func()
 }
 
-// Begin notes that the call enters a step, for which the context returned is to be used.
-func Begin(ctx context.Context, name string) (context.Context, Step) {
-	t, _ := ctx.Value(key{}).(*Trail)
+// Start notes that the call enters a step, for which the context returned is to be used.
+func Start(ctx context.Context, name string) (context.Context, Step) {
+	t, _ := ctx.Value(key{}).(*Trace)
 	if t == nil {
 		return ctx, Step{}
 	}
@@ -95,7 +95,7 @@ func (s Step) End() {
 
 // String lists the steps in the order in which they began, with their times in ms since the
 // call did.
-func (t *Trail) String() string {
+func (t *Trace) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out strings.Builder
@@ -116,7 +116,7 @@ func (t *Trail) String() string {
 
 // Inject writes down the span of ctx for another node; "" where nobody traces.
 func Inject(ctx context.Context) string {
-	if t, _ := ctx.Value(key{}).(*Trail); t != nil && t.tracer != nil {
+	if t, _ := ctx.Value(key{}).(*Trace); t != nil && t.tracer != nil {
 		return t.tracer.Inject(ctx)
 	}
 	return ""

@@ -10,16 +10,16 @@ import (
 
 func TestTrailTellsTheSteps(t *testing.T) {
 	ctx, trail := New(context.Background(), time.Now(), nil)
-	inner, outer := Begin(ctx, "redis")
-	_, nested := Begin(inner, "storage")
+	inner, outer := Start(ctx, "redis")
+	_, nested := Start(inner, "storage")
 	nested.End()
 	outer.End()
-	Begin(ctx, "log")
+	Start(ctx, "log")
 	if got := trail.String(); !regexp.MustCompile(`^redis \d+\.\d-\d+\.\d, storage \d+\.\d-\d+\.\d, log \d+\.\d-$`).MatchString(got) {
 		t.Errorf("%q", got)
 	}
 	for range 100 {
-		_, s := Begin(ctx, "x")
+		_, s := Start(ctx, "x")
 		s.End()
 	}
 	if got := trail.String(); !strings.HasSuffix(got, ", and 87 more") || len(got) > 400 {
@@ -29,7 +29,7 @@ func TestTrailTellsTheSteps(t *testing.T) {
 
 func TestNobodyFollows(t *testing.T) {
 	ctx := context.Background()
-	same, s := Begin(ctx, "redis")
+	same, s := Start(ctx, "redis")
 	s.End()
 	if same != ctx || Inject(ctx) != "" || Resume(ctx, nil, "span") != ctx {
 		t.Error("a context that nobody follows was changed")
@@ -41,7 +41,7 @@ func BenchmarkStep(b *testing.B) {
 	plain := context.WithValue(context.Background(), other{}, 1)
 	b.Run("off", func(b *testing.B) {
 		for b.Loop() {
-			_, s := Begin(plain, "redis")
+			_, s := Start(plain, "redis")
 			s.End()
 		}
 	})
@@ -50,7 +50,7 @@ func BenchmarkStep(b *testing.B) {
 		for b.Loop() {
 			ctx, _ := New(plain, time.Now(), nil)
 			for range 3 {
-				_, s := Begin(ctx, "redis")
+				_, s := Start(ctx, "redis")
 				s.End()
 			}
 		}

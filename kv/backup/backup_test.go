@@ -44,7 +44,7 @@ func rowsOf(n int, changed ...int) (rows []kv.Row) {
 // save stores rows as the backup of one shard, and returns how much was new.
 func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
 	t.Helper()
-	m := &Manifest{Name: name, ClusterID: "test", Level: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
+	m := &Manifest{Name: name, ClusterID: "test", FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
 	b := Builder{}
 	flush := func() {
 		stored, isNew, err := d.Put(b.Content)
@@ -52,11 +52,11 @@ func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
 		if isNew {
 			added += stored
 		}
-		m.Shards[0].Blocks = append(m.Shards[0].Blocks, Block{Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), Stored: stored, Last: bytes.Clone(b.Last)})
+		m.Shards[0].Blocks = append(m.Shards[0].Blocks, Block{Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), StoredBytes: stored, LastKey: bytes.Clone(b.LastKey)})
 		b = Builder{}
 	}
 	for _, r := range rows {
-		if b.Ends(r.Key) {
+		if b.EndsBefore(r.Key) {
 			flush()
 		}
 		b.Add(r.Key, r.Value)
@@ -184,20 +184,20 @@ func TestAWriterThatWasKilledLeavesNoBackup(t *testing.T) {
 	d, err := Create(path)
 	must(t, err)
 	save(t, d, nameOf(1), rowsOf(300))
-	if _, err := Open(path, ToWrite); !errors.Is(err, kv.ErrLocked) {
+	if _, err := Open(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("two writers: %v", err)
 	}
 	must(t, d.Close())
 	part := filepath.Join(path, blocksName, "half"+partSuffix)
 	must(t, os.WriteFile(part, []byte("half"), 0o600))
 	must(t, os.WriteFile(filepath.Join(path, nameOf(2)+partSuffix), []byte("half"), 0o600))
-	d, err = Open(path, ToRead)
+	d, err = Open(path, ReadOnly)
 	must(t, err)
 	if names, err := d.Names(); err != nil || len(names) != 1 {
 		t.Errorf("backups: %q, %v", names, err)
 	}
 	must(t, d.Close())
-	d, err = Open(path, ToWrite)
+	d, err = Open(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
 	if _, err := os.Stat(part); !errors.Is(err, fs.ErrNotExist) {
@@ -222,7 +222,7 @@ func TestADirectoryOfOtherFilesIsLeftAlone(t *testing.T) {
 	if _, err := Create(path); err == nil {
 		t.Error("a backup among other files")
 	}
-	if _, err := Open(path, ToRead); err == nil {
+	if _, err := Open(path, ReadOnly); err == nil {
 		t.Error("read backups where there are none")
 	}
 }
@@ -235,7 +235,7 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 	for _, name := range []string{letter, block} {
 		must(t, os.WriteFile(name, []byte("text"), 0o600))
 	}
-	d, err := Open(path, ToWrite)
+	d, err := Open(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
 	if _, err := d.Prune(1); err == nil {
@@ -263,7 +263,7 @@ func TestOnlyFilesAreRead(t *testing.T) {
 	content := []byte("some rows")
 	must(t, os.MkdirAll(filepath.Dir(d.blockPath(DigestOf(content))), 0o700))
 	must(t, os.Symlink("/dev/zero", d.blockPath(DigestOf(content))))
-	if _, err := d.Read(&Block{Digest: DigestOf(content), Stored: 50}); !errors.Is(err, kv.ErrCorruption) {
+	if _, err := d.Read(&Block{Digest: DigestOf(content), StoredBytes: 50}); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("a device for a block: %v", err)
 	}
 }

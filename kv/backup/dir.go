@@ -33,13 +33,13 @@ type Dir struct {
 	dirty map[string]bool // directories with new names that are not synced
 }
 
-// Use says what a directory is opened for.
-type Use bool
+// Mode says what a directory is opened for.
+type Mode bool
 
 // The two uses. Who writes is alone.
 const (
-	ToRead  Use = false
-	ToWrite Use = true
+	ReadOnly  Mode = false
+	ReadWrite Mode = true
 )
 
 // Create opens a directory of backups to write, and makes it where it is missing.
@@ -47,12 +47,12 @@ func Create(path string) (*Dir, error) {
 	if err := prepare(path); err != nil {
 		return nil, err
 	}
-	return Open(path, ToWrite)
+	return Open(path, ReadWrite)
 }
 
 // Open opens a directory of backups. To write, what a writer that was killed has left half
 // written goes.
-func Open(path string, use Use) (*Dir, error) {
+func Open(path string, use Mode) (*Dir, error) {
 	d := &Dir{path: path, dirty: map[string]bool{}}
 	var err error
 	if d.codec, err = newBlockCodec(); err != nil {
@@ -61,14 +61,14 @@ func Open(path string, use Use) (*Dir, error) {
 	if _, err := os.Stat(filepath.Join(path, blocksName)); err != nil {
 		return nil, fmt.Errorf("%s is no directory of backups: %w", path, err)
 	}
-	d.lock, err = datadir.Acquire(filepath.Join(path, lockName), use == ToRead)
-	if use == ToRead && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
+	d.lock, err = datadir.Acquire(filepath.Join(path, lockName), use == ReadOnly)
+	if use == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
 		err = nil // a medium that nobody writes to
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: another backup, restore or prune is at work there: %w", path, err)
 	}
-	if use == ToWrite {
+	if use == ReadWrite {
 		err = d.sweep()
 	}
 	return d, errors.Join(err, d.closeIf(err))
@@ -120,7 +120,7 @@ func (d *Dir) blockPath(name Digest) string {
 // Has reports whether a block is there, in its full length.
 func (d *Dir) Has(b *Block) bool {
 	info, err := os.Stat(d.blockPath(b.Digest))
-	return err == nil && info.Size() == b.Stored
+	return err == nil && info.Size() == b.StoredBytes
 }
 
 // Put stores a content, and returns how long its file is. One that is there and sound stays.
@@ -202,12 +202,12 @@ func (d *Dir) sync() error {
 // Read returns the content of a block. One that is not what the manifest says is an error.
 func (d *Dir) Read(b *Block) ([]byte, error) {
 	path := d.blockPath(b.Digest)
-	file, err := readFile(path, min(b.Stored, maxStored))
+	file, err := readFile(path, min(b.StoredBytes, maxStored))
 	if err != nil {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
-	if int64(len(file)) != b.Stored {
-		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("%d bytes where %d were written", len(file), b.Stored))
+	if int64(len(file)) != b.StoredBytes {
+		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("%d bytes where %d were written", len(file), b.StoredBytes))
 	}
 	content, err := d.codec.decode(file)
 	if err == nil && (len(content) != b.Bytes || DigestOf(content) != b.Digest) {
@@ -279,8 +279,8 @@ func (d *Dir) Load(name string) (*Manifest, error) {
 	return m, nil
 }
 
-// Pruned is what Prune has removed.
-type Pruned struct {
+// PruneResult is what Prune has removed.
+type PruneResult struct {
 	Backups []string `json:"backups"`
 	Blocks  int      `json:"blocks"`
 	Bytes   int64    `json:"bytes"`
@@ -288,7 +288,7 @@ type Pruned struct {
 
 // Prune removes all backups but the newest keep, and the blocks that no other one needs.
 // Where the manifest of one that stays cannot be read, or there is none, nothing is removed.
-func (d *Dir) Prune(keep int) (p Pruned, err error) {
+func (d *Dir) Prune(keep int) (p PruneResult, err error) {
 	names, err := d.Names()
 	if err != nil {
 		return p, err

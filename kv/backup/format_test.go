@@ -13,9 +13,9 @@ import (
 var (
 	goldenContent  = []byte("\x04key1\x05value\x04key2\x00")
 	goldenManifest = Manifest{
-		Name: "2026-12-17T06-01-02.345Z", Began: time.Date(2026, 12, 17, 6, 1, 2, 345e6, time.UTC), ClusterID: "c", Level: 7,
+		Name: "2026-12-17T06-01-02.345Z", StartTime: time.Date(2026, 12, 17, 6, 1, 2, 345e6, time.UTC), ClusterID: "c", FeatureLevel: 7,
 		Shards: []Shard{{ID: 3, FirstSlot: 1, LastSlot: 9, Position: 88, Time: 99, Blocks: []Block{
-			{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), Stored: 40, Last: []byte("key2")},
+			{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), StoredBytes: 40, LastKey: []byte("key2")},
 		}}},
 	}
 )

@@ -16,14 +16,14 @@ import (
 type Manifest struct {
 	// Name is that of its file.
 	Name string `json:"name"`
-	// Began is when the backup was asked for, by the clock of who did: every write that was
+	// StartTime is when the backup was asked for, by the clock of who did: every write that was
 	// acknowledged before is in it.
-	Began     time.Time `json:"began"`
+	StartTime time.Time `json:"began"`
 	ClusterID string    `json:"cluster_id"`
-	// Level is the feature level of the cluster: a program of a lower one cannot read the
+	// FeatureLevel is the feature level of the cluster: a program of a lower one cannot read the
 	// rows.
-	Level  uint32  `json:"level"`
-	Shards []Shard `json:"shards"`
+	FeatureLevel uint32  `json:"level"`
+	Shards       []Shard `json:"shards"`
 }
 
 // Shard is the state of one shard, at the moment that the backup stands at.
@@ -39,11 +39,11 @@ type Shard struct {
 
 // Block is a run of a shard's rows.
 type Block struct {
-	Digest Digest `json:"digest"`
-	Rows   int    `json:"rows"`
-	Bytes  int    `json:"bytes"`  // of content
-	Stored int64  `json:"stored"` // bytes of its file
-	Last   []byte `json:"last"`   // key of its last row
+	Digest      Digest `json:"digest"`
+	Rows        int    `json:"rows"`
+	Bytes       int    `json:"bytes"`  // of content
+	StoredBytes int64  `json:"stored"` // bytes of its file
+	LastKey     []byte `json:"last"`   // key of its last row
 }
 
 const (
@@ -91,7 +91,7 @@ func decodeManifest(file []byte) (*Manifest, error) {
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
 		for _, b := range s.Blocks {
-			rows, size, stored = rows+uint64(b.Rows), size+uint64(b.Bytes), stored+b.Stored
+			rows, size, stored = rows+uint64(b.Rows), size+uint64(b.Bytes), stored+b.StoredBytes
 		}
 	}
 	return rows, size, stored

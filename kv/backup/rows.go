@@ -24,12 +24,12 @@ const (
 type Builder struct {
 	Content []byte
 	Rows    int
-	Last    []byte // key
+	LastKey []byte // key
 }
 
-// Ends reports whether the block ends before a key. Beyond the sizes it depends on the key
+// EndsBefore reports whether the block ends before a key. Beyond the sizes it depends on the key
 // alone, so that blocks end at the same places in each backup.
-func (b *Builder) Ends(next []byte) bool {
+func (b *Builder) EndsBefore(next []byte) bool {
 	switch n := len(b.Content); {
 	case n < leastBlock:
 		return false
@@ -43,7 +43,7 @@ func (b *Builder) Ends(next []byte) bool {
 func (b *Builder) Add(key, value []byte) {
 	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(key))), key...)
 	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(value))), value...)
-	b.Last = append(b.Last[:0], key...)
+	b.LastKey = append(b.LastKey[:0], key...)
 	b.Rows++
 }
 

@@ -99,10 +99,10 @@ func (m *Machine) Publish(uint64) {
 }
 
 // Parts implements shard.Machine.
-func (m *Machine) Parts() kv.Parts { return Parts() }
+func (m *Machine) Parts() kv.SpanSet { return Parts() }
 
 // Parts names the state of the catalog in a store.
-func Parts() kv.Parts { return kv.Parts{Data: kv.PrefixSpan([]byte(rowSpace))} }
+func Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte(rowSpace))} }
 
 // Restore implements shard.Machine: it reads the map from the store.
 func (m *Machine) Restore() error {

@@ -37,7 +37,7 @@ func BenchmarkIncr(b *testing.B) {
 	} {
 		b.Run(bench.name, func(b *testing.B) {
 			cfg := testConfig()
-			cfg.MaxAnswers = 1 << 30
+			cfg.MaxDedupeRecords = 1 << 30
 			r := newRig(b, cfg)
 			refs := make([]Ref, bench.counters)
 			for i := range refs {
@@ -54,7 +54,7 @@ func BenchmarkIncr(b *testing.B) {
 					if err := r.WriteBatch(discard{}); err != nil {
 						b.Fatal(err)
 					}
-					r.Published(r.store)
+					r.BatchCommitted(r.store)
 				}
 			}
 		})

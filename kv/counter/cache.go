@@ -24,7 +24,7 @@ type rows struct {
 	buf   []byte
 
 	unseen []*cachedRow // changed since readers were shown what was changed
-	shown  *Shown       // nil: nothing since the last cut
+	shown  *Overlay     // nil: nothing since the last cut
 	room   []byte       // of rows that are shown
 }
 

@@ -90,7 +90,7 @@ type Increment struct {
 	// schema is still the same request.
 	Caps, Schema Bounds
 	// ExpireAt, µs of log time, becomes the expiry where the counter has none. 0
-	// leaves it alone; a time that has come is refused with ExpirePast.
+	// leaves it alone; a time that has come is refused with ExpiryInPast.
 	ExpireAt int64
 	// RequestID, where not empty, makes the increment apply once in the window,
 	// together with Ordinal, its place in the request. Up to MaxRequestID bytes.
@@ -131,14 +131,14 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	Applied    Outcome = iota + 1
-	Capped             // the sum would lie outside the caps
-	Overflow           // the sum does not fit 64 bits
-	ExpirePast         // ExpireAt is not after log time
-	DedupeFull         // the slot remembers as many answers as it may
-	IDReused           // the request id came with other arguments before
-	IDTooOld           // the id's own time part lies before the window
-	Held               // a condition of an edit did not hold
+	Applied         Outcome = iota + 1
+	Capped                  // the sum would lie outside the caps
+	Overflow                // the sum does not fit 64 bits
+	ExpiryInPast            // ExpireAt is not after log time
+	DedupeFull              // the slot remembers as many answers as it may
+	IDReused                // the request id came with other arguments before
+	IDTooOld                // the id's own time part lies before the window
+	ConditionFailed         // a condition of an edit did not hold
 )
 
 func (o Outcome) String() string {
@@ -149,7 +149,7 @@ func (o Outcome) String() string {
 		return "capped"
 	case Overflow:
 		return "overflow"
-	case ExpirePast:
+	case ExpiryInPast:
 		return "expire_at lies in the past"
 	case DedupeFull:
 		return "too many request ids within the window"
@@ -157,7 +157,7 @@ func (o Outcome) String() string {
 		return "request_id was used with other arguments"
 	case IDTooOld:
 		return "request_id is older than the window"
-	case Held:
+	case ConditionFailed:
 		return "held back by a condition"
 	}
 	return fmt.Sprintf("outcome %d", uint8(o))
@@ -170,7 +170,7 @@ func (o Outcome) remembered() bool { return o == Applied || o == Capped || o == 
 // Result answers one increment.
 type Result struct {
 	// Value is the counter's after the call, for Applied, Capped, Overflow and
-	// ExpirePast; 0 for the refusals of a request id, which do not read it.
+	// ExpiryInPast; 0 for the refusals of a request id, which do not read it.
 	Value   int64
 	Outcome Outcome
 	// Repeated: the answer is that of an earlier call with the same request id;

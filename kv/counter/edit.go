@@ -7,8 +7,8 @@ type EditKind uint8
 
 // The kinds. The numbers lie in logs.
 const (
-	// Look changes nothing: it tells what the counter is, between two other edits.
-	Look EditKind = iota + 1
+	// Read changes nothing: it tells what the counter is, between two other edits.
+	Read EditKind = iota + 1
 	// Add adds Value; an absent counter counts as 0. The expiry stays.
 	Add
 	// Put gives the counter Value and an expiry, whatever it had.
@@ -24,15 +24,15 @@ type Condition uint8
 
 // The conditions. The numbers lie in logs.
 const (
-	IfAbsent   Condition = 1 << iota // there is no such counter
-	IfPresent                        // there is
-	IfLasting                        // it is there and does not expire
-	IfExpiring                       // it is there and expires
-	IfLater                          // ExpireAt is later than its expiry; never where it has none
-	IfEarlier                        // ExpireAt is earlier than its expiry; always where it has none
+	IfAbsent     Condition = 1 << iota // there is no such counter
+	IfPresent                          // there is
+	IfPersistent                       // it is there and does not expire
+	IfExpiring                         // it is there and expires
+	IfLater                            // ExpireAt is later than its expiry; never where it has none
+	IfEarlier                          // ExpireAt is earlier than its expiry; always where it has none
 
 	// AllConditions are those that this program knows.
-	AllConditions = IfAbsent | IfPresent | IfLasting | IfExpiring | IfLater | IfEarlier
+	AllConditions = IfAbsent | IfPresent | IfPersistent | IfExpiring | IfLater | IfEarlier
 )
 
 // Edit reads and writes one counter in one step.
@@ -45,12 +45,12 @@ type Edit struct {
 	// ExpireAt is the expiry that Put and Expire give, µs of log time; 0: none. One that has
 	// come removes the counter.
 	ExpireAt int64
-	// Keep has Put leave the expiry of the counter as it is.
-	Keep bool
+	// KeepExpiry has Put leave the expiry of the counter as it is.
+	KeepExpiry bool
 }
 
-// Edited answers an Edit.
-type Edited struct {
+// EditResult answers an Edit.
+type EditResult struct {
 	Before  Counter // as it was
 	Value   int64   // as it is
 	Outcome Outcome // Applied, Held, Capped or Overflow
@@ -63,7 +63,7 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 	switch {
 	case i&IfAbsent != 0 && c.Exists,
 		i&IfPresent != 0 && !c.Exists,
-		i&IfLasting != 0 && (!c.Exists || c.ExpireAt != 0),
+		i&IfPersistent != 0 && (!c.Exists || c.ExpireAt != 0),
 		i&IfExpiring != 0 && c.ExpireAt == 0,
 		i&IfLater != 0 && (c.ExpireAt == 0 || expireAt <= c.ExpireAt),
 		i&IfEarlier != 0 && c.ExpireAt != 0 && expireAt >= c.ExpireAt:
@@ -73,22 +73,22 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 }
 
 // Edit applies one edit.
-func (s *State) Edit(e Edit, clk Clock) (Edited, error) {
+func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
 	if err := s.enter(e.Ref, clk); err != nil {
-		return Edited{}, err
+		return EditResult{}, err
 	}
 	row, err := s.live(e.Ref, clk.Now)
 	if err != nil {
-		return Edited{}, err
+		return EditResult{}, err
 	}
 	was := row.get(e.Field)
-	out := Edited{Before: was, Value: was.Value, Outcome: Held}
+	out := EditResult{Before: was, Value: was.Value, Outcome: ConditionFailed}
 	if !e.If.holds(was, e.ExpireAt) {
 		return out, nil
 	}
 	out.Outcome = Applied
 	switch e.Kind {
-	case Look:
+	case Read:
 	case Add:
 		out.Value, out.Outcome = e.Schema.add(was.Value, e.Value)
 		if out.Changed = out.Outcome == Applied; out.Changed {
@@ -100,7 +100,7 @@ func (s *State) Edit(e Edit, clk Clock) (Edited, error) {
 			break
 		}
 		at := e.ExpireAt
-		if e.Keep {
+		if e.KeepExpiry {
 			at = was.ExpireAt
 		}
 		s.settle(row, e.Ref, &out, e.Value, at, clk.Now)
@@ -109,18 +109,18 @@ func (s *State) Edit(e Edit, clk Clock) (Edited, error) {
 		s.remove(row, e.Ref)
 	case Expire:
 		if !was.Exists {
-			out.Outcome = Held
+			out.Outcome = ConditionFailed
 			break
 		}
 		s.settle(row, e.Ref, &out, was.Value, e.ExpireAt, clk.Now)
 	default:
-		return Edited{}, fmt.Errorf("%v: edit of kind %d reached the state machine", e.Ref, e.Kind)
+		return EditResult{}, fmt.Errorf("%v: edit of kind %d reached the state machine", e.Ref, e.Kind)
 	}
 	return out, nil
 }
 
 // settle gives a counter a value and an expiry, and removes it where that has come.
-func (s *State) settle(row *cachedRow, ref Ref, out *Edited, value, expireAt, now int64) {
+func (s *State) settle(row *cachedRow, ref Ref, out *EditResult, value, expireAt, now int64) {
 	if expireAt != 0 && expireAt <= now {
 		out.Value, out.Changed = 0, out.Before.Exists
 		s.remove(row, ref)

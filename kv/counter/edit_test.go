@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func (r *rig) edit(e Edit, now int64) Edited {
+func (r *rig) edit(e Edit, now int64) EditResult {
 	r.t.Helper()
 	out, err := r.Edit(e, at(now))
 	if err != nil {
@@ -22,18 +22,18 @@ func TestEditsAnswerWhatTheCounterWas(t *testing.T) {
 	two := Counter{Value: 2, Exists: true}
 	for i, step := range []struct {
 		edit Edit
-		want Edited
+		want EditResult
 	}{
-		{Edit{Kind: Look}, Edited{Outcome: Applied}},
-		{Edit{Kind: Remove}, Edited{Outcome: Applied}},
-		{Edit{Kind: Add, Value: 2}, Edited{Value: 2, Outcome: Applied, Changed: true}},
-		{Edit{Kind: Add, Value: 4, Schema: atMost(5)}, Edited{Before: two, Value: 2, Outcome: Capped}},
-		{Edit{Kind: Add, Value: math.MaxInt64}, Edited{Before: two, Value: 2, Outcome: Overflow}},
-		{Edit{Kind: Put, Value: 6, Schema: atMost(5)}, Edited{Before: two, Value: 2, Outcome: Capped}},
-		{Edit{Kind: Look}, Edited{Before: two, Value: 2, Outcome: Applied}},
-		{Edit{Kind: Put, Value: 2}, Edited{Before: two, Value: 2, Outcome: Applied, Changed: true}},
-		{Edit{Kind: Remove}, Edited{Before: two, Outcome: Applied, Changed: true}},
-		{Edit{Kind: Expire, ExpireAt: 9 * sec}, Edited{Outcome: Held}},
+		{Edit{Kind: Read}, EditResult{Outcome: Applied}},
+		{Edit{Kind: Remove}, EditResult{Outcome: Applied}},
+		{Edit{Kind: Add, Value: 2}, EditResult{Value: 2, Outcome: Applied, Changed: true}},
+		{Edit{Kind: Add, Value: 4, Schema: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
+		{Edit{Kind: Add, Value: math.MaxInt64}, EditResult{Before: two, Value: 2, Outcome: Overflow}},
+		{Edit{Kind: Put, Value: 6, Schema: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
+		{Edit{Kind: Read}, EditResult{Before: two, Value: 2, Outcome: Applied}},
+		{Edit{Kind: Put, Value: 2}, EditResult{Before: two, Value: 2, Outcome: Applied, Changed: true}},
+		{Edit{Kind: Remove}, EditResult{Before: two, Outcome: Applied, Changed: true}},
+		{Edit{Kind: Expire, ExpireAt: 9 * sec}, EditResult{Outcome: ConditionFailed}},
 	} {
 		step.edit.Ref = c
 		if got := r.edit(step.edit, sec); got != step.want {
@@ -60,7 +60,7 @@ func TestConditionsOfEdits(t *testing.T) {
 		{"put if absent", Put, IfAbsent, 0, true, false, false},
 		{"put if present", Put, IfPresent, 0, false, true, true},
 		{"expire", Expire, 0, 60 * sec, false, true, true},
-		{"expire if lasting", Expire, IfLasting, 60 * sec, false, true, false},
+		{"expire if lasting", Expire, IfPersistent, 60 * sec, false, true, false},
 		{"expire if expiring", Expire, IfExpiring, 60 * sec, false, false, true},
 		{"expire if later, later", Expire, IfLater, 60 * sec, false, false, true},
 		{"expire if later, same", Expire, IfLater, 50 * sec, false, false, false},
@@ -99,7 +99,7 @@ func TestExpiryOfEdits(t *testing.T) {
 	r.edit(Edit{Ref: c, Kind: Put, Value: 1, ExpireAt: 5 * sec}, sec)
 	r.edit(Edit{Ref: c, Kind: Add, Value: 1}, sec)
 	r.wantValue(c, sec, Counter{Value: 2, Exists: true, ExpireAt: 5 * sec}) // stays
-	r.edit(Edit{Ref: c, Kind: Put, Value: 9, Keep: true}, sec)
+	r.edit(Edit{Ref: c, Kind: Put, Value: 9, KeepExpiry: true}, sec)
 	r.wantValue(c, sec, Counter{Value: 9, Exists: true, ExpireAt: 5 * sec})
 	r.edit(Edit{Ref: c, Kind: Put, Value: 9}, sec)
 	r.wantValue(c, sec, Counter{Value: 9, Exists: true})
@@ -125,12 +125,12 @@ func TestEditsFollowTheModel(t *testing.T) {
 	rnd := rand.New(rand.NewSource(seed))
 	r := newRig(t, testConfig())
 	model := map[string]Counter{}
-	kinds := []EditKind{Look, Add, Put, Remove, Expire}
-	conds := []Condition{0, 0, IfAbsent, IfPresent, IfLasting, IfExpiring, IfLater, IfEarlier, IfExpiring | IfLater}
+	kinds := []EditKind{Read, Add, Put, Remove, Expire}
+	conds := []Condition{0, 0, IfAbsent, IfPresent, IfPersistent, IfExpiring, IfLater, IfEarlier, IfExpiring | IfLater}
 	for now := sec; now < 3000*sec; now += rnd.Int63n(sec) {
 		e := Edit{
 			Ref: ref(rnd.Intn(6), uint16(rnd.Intn(2))), Kind: kinds[rnd.Intn(len(kinds))], If: conds[rnd.Intn(len(conds))],
-			Value: rnd.Int63n(9) - 4, Keep: rnd.Intn(3) == 0, Schema: Bounds{Min: -9, HasMin: true},
+			Value: rnd.Int63n(9) - 4, KeepExpiry: rnd.Intn(3) == 0, Schema: Bounds{Min: -9, HasMin: true},
 		}
 		if rnd.Intn(2) == 0 {
 			e.ExpireAt = now + rnd.Int63n(8*sec) - 2*sec
@@ -160,8 +160,8 @@ func TestEditsFollowTheModel(t *testing.T) {
 func modelEdit(c Counter, e Edit, now int64) Counter {
 	switch {
 	case e.If&IfAbsent != 0 && c.Exists, e.If&IfPresent != 0 && !c.Exists,
-		e.If&(IfLasting|IfExpiring) != 0 && !c.Exists,
-		e.If&IfLasting != 0 && c.ExpireAt != 0, e.If&IfExpiring != 0 && c.ExpireAt == 0,
+		e.If&(IfPersistent|IfExpiring) != 0 && !c.Exists,
+		e.If&IfPersistent != 0 && c.ExpireAt != 0, e.If&IfExpiring != 0 && c.ExpireAt == 0,
 		e.If&IfLater != 0 && (c.ExpireAt == 0 || e.ExpireAt <= c.ExpireAt),
 		e.If&IfEarlier != 0 && c.ExpireAt != 0 && e.ExpireAt >= c.ExpireAt:
 		return c
@@ -173,7 +173,7 @@ func modelEdit(c Counter, e Edit, now int64) Counter {
 		}
 	case Put:
 		c.Value, c.Exists = e.Value, true
-		if !e.Keep {
+		if !e.KeepExpiry {
 			c.ExpireAt = e.ExpireAt
 		}
 	case Remove:

@@ -63,7 +63,7 @@ func (r *rig) cut() {
 	if err := b.Commit(kv.NoSync); err != nil {
 		r.t.Fatal(err)
 	}
-	r.Published(r.store)
+	r.BatchCommitted(r.store)
 }
 
 func (r *rig) restart() {

@@ -22,6 +22,6 @@ func (k keySpace) local(dst []byte, slot uint16, kind byte) []byte {
 	return append(k.prefix(dst, slot), kind)
 }
 
-// OfRequests reports whether a row of a slot is of the memory of request ids. tail is what
+// IsDedupeKey reports whether a row of a slot is of the memory of request ids. tail is what
 // follows the slot's prefix in its key.
-func OfRequests(tail []byte) bool { return len(tail) > 0 && tail[0] != kindExpiry }
+func IsDedupeKey(tail []byte) bool { return len(tail) > 0 && tail[0] != kindExpiry }

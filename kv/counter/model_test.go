@@ -31,7 +31,7 @@ type modelAnswer struct {
 
 func newModel(cfg Config) *model {
 	return &model{
-		window: cfg.Window.Microseconds(), limit: int64(cfg.MaxAnswers), overdue: cfg.Overdue.Microseconds(),
+		window: cfg.Window.Microseconds(), limit: int64(cfg.MaxDedupeRecords), overdue: cfg.SweepGrace.Microseconds(),
 		counters: map[string]*Counter{}, answers: map[uint16][]modelAnswer{},
 	}
 }
@@ -112,7 +112,7 @@ func compareStrings(a, b string) int {
 func (m *model) add(in Increment, now int64) Result {
 	c := m.at(in.Ref, now)
 	if in.ExpireAt != 0 && in.ExpireAt <= now {
-		return Result{Value: c.Value, Outcome: ExpirePast}
+		return Result{Value: c.Value, Outcome: ExpiryInPast}
 	}
 	sum := new(big.Int).Add(big.NewInt(c.Value), big.NewInt(in.Delta))
 	for _, b := range []Bounds{in.Caps, in.Schema} {
@@ -134,7 +134,7 @@ func (m *model) set(a Assignment, clk Clock) Outcome {
 	m.touch(a.Slot, clk.Elapsed, m.overdue)
 	switch {
 	case a.ExpireAt != 0 && a.ExpireAt <= clk.Now:
-		return ExpirePast
+		return ExpiryInPast
 	case a.Schema.HasMin && a.Value < a.Schema.Min, a.Schema.HasMax && a.Value > a.Schema.Max:
 		return Capped
 	}
@@ -340,8 +340,8 @@ func TestAnswersAreTheModelsWhateverTheCutsAndRestarts(t *testing.T) {
 	}
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
-	cfg.MaxAnswers = 6
-	cfg.Overdue = 200 * time.Microsecond
+	cfg.MaxDedupeRecords = 6
+	cfg.SweepGrace = 200 * time.Microsecond
 	for i := range runs {
 		seed := seed + uint64(i)
 		// Rows are compared at the end of a run, so there are ends of many kinds.
@@ -369,8 +369,8 @@ func TestAnswersAreTheModelsWhateverTheCutsAndRestarts(t *testing.T) {
 func TestRandomRunMeetsEveryOutcome(t *testing.T) {
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
-	cfg.MaxAnswers = 6
-	cfg.Overdue = 200 * time.Microsecond
+	cfg.MaxDedupeRecords = 6
+	cfg.SweepGrace = 200 * time.Microsecond
 	r := newRig(t, cfg)
 	seen := map[string]int{}
 	for _, o := range randomOps(rand.New(rand.NewPCG(1, 1)), 3000) {
@@ -383,7 +383,7 @@ func TestRandomRunMeetsEveryOutcome(t *testing.T) {
 		}
 		seen[res.Outcome.String()]++
 	}
-	for _, o := range []Outcome{Applied, Capped, Overflow, ExpirePast, DedupeFull, IDReused} {
+	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast, DedupeFull, IDReused} {
 		if seen[o.String()] < 5 {
 			t.Errorf("%v met %d times", o, seen[o.String()])
 		}

@@ -68,7 +68,7 @@ func TestRuleE2SplitInheritsRequestIDs(t *testing.T) {
 // Schedule 37, second half: a full table refuses new ids and evicts none.
 func TestRuleE2FullTableRefusesAndNeverForgetsEarly(t *testing.T) {
 	cfg := testConfig()
-	cfg.MaxAnswers = 20
+	cfg.MaxDedupeRecords = 20
 	r := newRig(t, cfg)
 	request := func(i int) Increment {
 		return Increment{Ref: ref(1, 0), Delta: 1, RequestID: fmt.Sprint("id", i)}
@@ -282,7 +282,7 @@ func TestReplayFromTheLastCutCountsOnce(t *testing.T) {
 func TestTouchRemovesOnlyAFewOfItsSlot(t *testing.T) {
 	cfg := testConfig()
 	cfg.Window = time.Second
-	cfg.Overdue = -1
+	cfg.SweepGrace = -1
 	r := newRig(t, cfg)
 	for i := range 30 { // all in slot 1
 		r.incr(Increment{Ref: ref(1+8*i, 0), Delta: 1, ExpireAt: 2 * sec, RequestID: fmt.Sprint(i)}, at(sec))
@@ -299,8 +299,8 @@ func TestTouchRemovesOnlyAFewOfItsSlot(t *testing.T) {
 	}
 	r.cut()
 	r.check()
-	if r.NextExpiry() != Never || r.NextForget() != Never {
-		t.Fatalf("next expiry %d, next forgetting %d", r.NextExpiry(), r.NextForget())
+	if r.NextExpiry() != Never || r.NextDedupeExpiry() != Never {
+		t.Fatalf("next expiry %d, next forgetting %d", r.NextExpiry(), r.NextDedupeExpiry())
 	}
 }
 
@@ -339,8 +339,8 @@ func TestTouchLeavesWhatIsNotOverdue(t *testing.T) {
 	touch := func(clk Clock, expiry, forget int64) {
 		t.Helper()
 		r.incr(Increment{Ref: ref(9, 0), Delta: 1}, clk)
-		if r.NextExpiry() != expiry || r.NextForget() != forget {
-			t.Fatalf("at %+v: next expiry %d, next forgetting %d", clk, r.NextExpiry(), r.NextForget())
+		if r.NextExpiry() != expiry || r.NextDedupeExpiry() != forget {
+			t.Fatalf("at %+v: next expiry %d, next forgetting %d", clk, r.NextExpiry(), r.NextDedupeExpiry())
 		}
 	}
 	touch(Clock{Now: 705*sec - 1, Elapsed: 705*sec - 1}, 700*sec, 700*sec)

@@ -2,10 +2,10 @@ package counter
 
 import "sync"
 
-// Shown are the rows that were changed since a cut, as readers are to see them before the
+// Overlay are the rows that were changed since a cut, as readers are to see them before the
 // next. Each Show numbers what it adds, so that a view which was taken earlier goes on to see
 // what it saw. It is of one time between two cuts: the views of that time keep it.
-type Shown struct {
+type Overlay struct {
 	mu   sync.RWMutex
 	rows map[string]*shownRow
 }
@@ -21,7 +21,7 @@ type shownValue struct {
 
 // Get returns a row as it was under a number, nil where there was none. known is false where it
 // had not changed since the cut. The bytes must not be changed.
-func (s *Shown) Get(key []byte, number uint64) (row []byte, known bool) {
+func (s *Overlay) Get(key []byte, number uint64) (row []byte, known bool) {
 	if s == nil {
 		return nil, false
 	}
@@ -39,19 +39,19 @@ func (s *Shown) Get(key []byte, number uint64) (row []byte, known bool) {
 	return nil, false
 }
 
-// Show has readers see, under this number and later ones, what was changed since the last Show
+// PublishOverlay has readers see, under this number and later ones, what was changed since the last Show
 // or cut. Numbers ascend. The next cut begins another Shown.
-func (s *State) Show(number uint64) *Shown {
+func (s *State) PublishOverlay(number uint64) *Overlay {
 	s.rows.show(number)
 	return s.rows.shown
 }
 
-// Full reports whether so many rows were changed since the last cut that there should be one.
-func (s *State) Full() bool { return len(s.rows.young) >= s.rows.limit }
+// CacheFull reports whether so many rows were changed since the last cut that there should be one.
+func (s *State) CacheFull() bool { return len(s.rows.young) >= s.rows.limit }
 
-// Pending is how many rows the next cut writes: those of counters, and also of answers and
+// PendingRows is how many rows the next cut writes: those of counters, and also of answers and
 // expiries, which increments leave that share a change or make none.
-func (s *State) Pending() int {
+func (s *State) PendingRows() int {
 	return len(s.rows.dirty) + len(s.answers.pending) + s.answers.forgets.pending.Len() + s.expiry.pending.Len()
 }
 
@@ -60,7 +60,7 @@ const shownPiece = 16 << 10
 
 func (c *rows) show(number uint64) {
 	if c.shown == nil {
-		c.shown = &Shown{rows: map[string]*shownRow{}}
+		c.shown = &Overlay{rows: map[string]*shownRow{}}
 	}
 	c.shown.mu.Lock()
 	defer c.shown.mu.Unlock()

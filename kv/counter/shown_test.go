@@ -14,7 +14,7 @@ func TestWhatWasShownStays(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	r := newRig(t, testConfig())
 	type sight struct {
-		shown  *Shown
+		shown  *Overlay
 		number uint64
 		values map[int]int64 // of what was changed since the cut; 0: it was removed
 	}
@@ -36,7 +36,7 @@ func TestWhatWasShownStays(t *testing.T) {
 			clear(now)
 			continue
 		}
-		seen = append(seen, sight{r.Show(number), number, maps.Clone(now)})
+		seen = append(seen, sight{r.PublishOverlay(number), number, maps.Clone(now)})
 	}
 	for _, s := range seen {
 		for id := range 6 {

@@ -15,7 +15,7 @@ const (
 	forgetPerTouch = 4
 )
 
-// Config of a State. Window, MaxAnswers and Overdue decide what the state machine
+// Config of a State. Window, MaxDedupeRecords and Overdue decide what the state machine
 // does: they must be the same on all replicas and for all of a log.
 type Config struct {
 	// Prefix appends what the keys of the rows of a slot that belong to this
@@ -26,13 +26,13 @@ type Config struct {
 	FirstSlot, EndSlot uint16
 	// Window is how long the answer to a request id is kept. Default 10 minutes.
 	Window time.Duration
-	// MaxAnswers is how many answers a slot keeps at once. Default 262,144: 430
+	// MaxDedupeRecords is how many answers a slot keeps at once. Default 262,144: 430
 	// increments with an id per second on one slot, all the time.
-	MaxAnswers int
-	// Overdue is how long past its time a row must be before operations on its slot
+	MaxDedupeRecords int
+	// SweepGrace is how long past its time a row must be before operations on its slot
 	// help Sweep to remove it: Sweep pays for a scan once a slot, they once each.
 	// Default 5 s; negative: no time at all.
-	Overdue time.Duration
+	SweepGrace time.Duration
 	// CacheRows bounds the rows kept decoded between cuts. Default 32,768, about
 	// 150 bytes each where a row has one field. It changes speed only.
 	CacheRows int
@@ -42,11 +42,11 @@ func (c Config) withDefaults() Config {
 	if c.Window == 0 {
 		c.Window = 10 * time.Minute
 	}
-	if c.MaxAnswers == 0 {
-		c.MaxAnswers = 1 << 18
+	if c.MaxDedupeRecords == 0 {
+		c.MaxDedupeRecords = 1 << 18
 	}
-	if c.Overdue == 0 {
-		c.Overdue = 5 * time.Second
+	if c.SweepGrace == 0 {
+		c.SweepGrace = 5 * time.Second
 	}
 	if c.CacheRows == 0 {
 		c.CacheRows = 1 << 15
@@ -86,12 +86,12 @@ func Open(cfg Config, view kv.Reader) (*State, error) {
 		return nil, err
 	}
 	window := cfg.Window.Microseconds()
-	answers, err := openDedupe(keys, window, cfg.MaxAnswers, view)
+	answers, err := openDedupe(keys, window, cfg.MaxDedupeRecords, view)
 	if err != nil {
 		return nil, err
 	}
 	return &State{
-		keys: keys, window: window, overdue: max(0, cfg.Overdue.Microseconds()),
+		keys: keys, window: window, overdue: max(0, cfg.SweepGrace.Microseconds()),
 		rows:   newRows(view, max(1, cfg.CacheRows/2)),
 		expiry: expiry, answers: answers,
 	}, nil
@@ -143,7 +143,7 @@ func (s *State) add(in *Increment, now int64) (Result, error) {
 	}
 	c := row.get(in.Field)
 	if in.ExpireAt != 0 && in.ExpireAt <= now {
-		return Result{Value: c.Value, Outcome: ExpirePast}, nil
+		return Result{Value: c.Value, Outcome: ExpiryInPast}, nil
 	}
 	sum, outcome := in.Caps.Intersect(in.Schema).add(c.Value, in.Delta)
 	if outcome == Applied {
@@ -162,7 +162,7 @@ func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
 		return 0, err
 	}
 	if a.ExpireAt != 0 && a.ExpireAt <= clk.Now {
-		return ExpirePast, nil
+		return ExpiryInPast, nil
 	}
 	if !a.Schema.Contains(a.Value) {
 		return Capped, nil
@@ -200,9 +200,9 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 	return row.at(ref.Field, now), nil
 }
 
-// Tell is Get for who tells each counter once: first is false where it was told under this
+// GetAndMark is Get for who tells each counter once: first is false where it was told under this
 // number before. Between two numbers nothing is cut.
-func (s *State) Tell(ref Ref, now int64, number uint64) (c Counter, first bool, err error) {
+func (s *State) GetAndMark(ref Ref, now int64, number uint64) (c Counter, first bool, err error) {
 	if err := s.check(ref); err != nil {
 		return Counter{}, false, err
 	}
@@ -253,7 +253,7 @@ func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 // Sweep removes up to limit expired counters and as many answers past their
 // window, oldest first, and returns how many it removed. Reads never see an
 // expired counter nor a retry an old answer, so this only frees space. The leader
-// proposes it, at most once a second, when NextExpiry or NextForget has come, and
+// proposes it, at most once a second, when NextExpiry or NextDedupeExpiry has come, and
 // at once again where it removed limit or more.
 func (s *State) Sweep(clk Clock, limit int) (removed int, err error) {
 	expired, err := s.sweep(s.expiry, clk.Now, limit, func(slot uint16, left int) (int, error) {
@@ -291,9 +291,9 @@ func (s *State) NextExpiry() int64 {
 	return at
 }
 
-// NextForget is a time of the dedupe clock before which no answer leaves its
+// NextDedupeExpiry is a time of the dedupe clock before which no answer leaves its
 // window, or Never.
-func (s *State) NextForget() int64 {
+func (s *State) NextDedupeExpiry() int64 {
 	if _, at := s.answers.forgets.least(); at != Never {
 		return at + s.window
 	}
@@ -315,9 +315,9 @@ func (s *State) WriteBatch(b kv.Batch) error {
 	return nil
 }
 
-// Published ends a cut: view reads the state that the batch of the last Cut
+// BatchCommitted ends a cut: view reads the state that the batch of the last Cut
 // brought about. It may be the same Store each time.
-func (s *State) Published(view kv.Reader) {
+func (s *State) BatchCommitted(view kv.Reader) {
 	s.rows.published(view)
 	s.expiry.published(view)
 	s.answers.published(view)

@@ -75,7 +75,7 @@ func TestSetAndDelete(t *testing.T) {
 		}
 	}
 	set(Assignment{Value: 6, Schema: atMost(5)}, 1, Capped)
-	set(Assignment{Value: 6, ExpireAt: 1}, 1, ExpirePast)
+	set(Assignment{Value: 6, ExpireAt: 1}, 1, ExpiryInPast)
 	r.wantValue(c, 1, Counter{})
 	set(Assignment{Value: 6, ExpireAt: 9}, 1, Applied)
 	r.wantValue(c, 1, Counter{Value: 6, Exists: true, ExpireAt: 9})

@@ -14,7 +14,7 @@ func TestEachCounterIsToldOnceUnderANumber(t *testing.T) {
 	for number := uint64(1); number < 4; number++ {
 		for again := range 2 {
 			for field := range uint16(3) {
-				c, first, err := r.Tell(ref(1, field), 1, number)
+				c, first, err := r.GetAndMark(ref(1, field), 1, number)
 				if err != nil || first != (again == 0) || c.Value != int64(field)+5 {
 					t.Errorf("number %d, field %d, time %d: %+v, first %v, %v", number, field, again, c, first, err)
 				}

@@ -15,14 +15,14 @@ import (
 var (
 	// ErrFormat: the directory was made by a version with another layout.
 	ErrFormat = errors.New("data directory has another format")
-	// ErrForeign: the directory holds files and none of them is LIANA.
-	ErrForeign = errors.New("not a data directory of Liana")
-	// ErrRefused is for Options.Join: the cluster does not take this node.
-	ErrRefused = errors.New("refused")
-	// ErrAbsent: a read-only open of a directory that does not exist or is empty.
-	ErrAbsent = errors.New("there is no data directory")
-	// ErrShards: the directory was created with another number of shards.
-	ErrShards = errors.New("the number of shards is fixed when a data directory is created")
+	// ErrNotDataDir: the directory holds files and none of them is LIANA.
+	ErrNotDataDir = errors.New("not a data directory of Liana")
+	// ErrJoinRejected is for Options.Join: the cluster does not take this node.
+	ErrJoinRejected = errors.New("refused")
+	// ErrNotExist: a read-only open of a directory that does not exist or is empty.
+	ErrNotExist = errors.New("there is no data directory")
+	// ErrShardCount: the directory was created with another number of shards.
+	ErrShardCount = errors.New("the number of shards is fixed when a data directory is created")
 )
 
 // Names within the directory.
@@ -42,12 +42,12 @@ type Options struct {
 	// Shards is the number of shards wanted, 1 to MaxShards; 0: Founding in a new
 	// directory and in an existing one what it has.
 	Shards int
-	// Founding is the number of shards of a new directory where none is wanted. Default: 1.
-	Founding int
+	// DefaultShards is the number of shards of a new directory where none is wanted. Default: 1.
+	DefaultShards int
 	// Join makes the node of a new directory one of a cluster, and returns the identity that it has
 	// there. It is called when the directory is known to take what is written to it, and with the same
 	// node after an attempt that failed, so that none leaves another node behind in the cluster; with
-	// another one after ErrRefused. nil: a new directory founds a cluster of its own.
+	// another one after ErrJoinRejected. nil: a new directory founds a cluster of its own.
 	Join func(node string) (Identity, error)
 	// ReadOnly opens an existing directory and changes nothing in it. Several
 	// processes may have it open so, and none for writing meanwhile.
@@ -85,7 +85,7 @@ func open(path string, opts Options) (*Dir, error) {
 		return nil, err
 	}
 	if opts.ReadOnly && found != ours {
-		return nil, ErrAbsent
+		return nil, ErrNotExist
 	}
 	if found == missing {
 		if err := makeDir(path); err != nil {
@@ -134,7 +134,7 @@ func settle(path string, opts Options) (Identity, error) {
 	}
 	if found != ours {
 		if opts.ReadOnly {
-			return Identity{}, ErrAbsent
+			return Identity{}, ErrNotExist
 		}
 		return create(path, opts)
 	}
@@ -147,7 +147,7 @@ func settle(path string, opts Options) (Identity, error) {
 		return Identity{}, err
 	}
 	if opts.Shards != 0 && opts.Shards != id.Shards {
-		return Identity{}, fmt.Errorf("%w: it has %d, asked for were %d", ErrShards, id.Shards, opts.Shards)
+		return Identity{}, fmt.Errorf("%w: it has %d, asked for were %d", ErrShardCount, id.Shards, opts.Shards)
 	}
 	return id, nil
 }
@@ -182,7 +182,7 @@ func look(path string) (finding, error) {
 		}
 	}
 	if other != "" {
-		return missing, fmt.Errorf("%w: it holds %q and no %s", ErrForeign, other, identityFile)
+		return missing, fmt.Errorf("%w: it holds %q and no %s", ErrNotDataDir, other, identityFile)
 	}
 	return empty, nil
 }
@@ -190,7 +190,7 @@ func look(path string) (finding, error) {
 // create writes a new identity: complete and durable under its name, or not at
 // all.
 func create(path string, opts Options) (Identity, error) {
-	id := newIdentity(cmp.Or(opts.Shards, opts.Founding, 1), time.Now())
+	id := newIdentity(cmp.Or(opts.Shards, opts.DefaultShards, 1), time.Now())
 	if opts.Join != nil {
 		var err error
 		if id, err = join(path, opts.Join); err != nil {
@@ -226,7 +226,7 @@ func join(path string, as func(node string) (Identity, error)) (Identity, error)
 		}
 	}
 	id, err := as(node)
-	if errors.Is(err, ErrRefused) { // the next attempt is that of another node: this one may have been removed
+	if errors.Is(err, ErrJoinRejected) { // the next attempt is that of another node: this one may have been removed
 		return id, errors.Join(err, os.Remove(file))
 	}
 	id.NodeID, id.Joined, id.Created = node, true, time.Now().UTC().Truncate(time.Second)

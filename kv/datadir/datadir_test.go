@@ -17,7 +17,7 @@ import (
 
 func TestOpenCreatesOnceAndFindsTheSameIdentityAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a", "b", "data")
-	d := mustOpen(t, path, Options{Founding: 3})
+	d := mustOpen(t, path, Options{DefaultShards: 3})
 	first := d.Identity()
 	if first.Shards != 3 || len(first.TokenKey) != tokenKeyBytes || first.ClusterID == first.NodeID {
 		t.Errorf("identity %+v", first)
@@ -29,7 +29,7 @@ func TestOpenCreatesOnceAndFindsTheSameIdentityAgain(t *testing.T) {
 	}
 	mustClose(t, d)
 
-	d = mustOpen(t, path, Options{Shards: 3, Founding: 5})
+	d = mustOpen(t, path, Options{Shards: 3, DefaultShards: 5})
 	defer mustClose(t, d)
 	if !reflect.DeepEqual(d.Identity(), first) {
 		t.Errorf("second open: %+v, first: %+v", d.Identity(), first)
@@ -52,8 +52,8 @@ func TestOneNodeJoinsPerDirectory(t *testing.T) {
 			t.Fatalf("%v, want %v", err, fails)
 		}
 	}
-	answer = fmt.Errorf("%w: the node was removed", ErrRefused)
-	if _, err := Open(path, join); !errors.Is(err, ErrRefused) || asked[2] != asked[0] {
+	answer = fmt.Errorf("%w: the node was removed", ErrJoinRejected)
+	if _, err := Open(path, join); !errors.Is(err, ErrJoinRejected) || asked[2] != asked[0] {
 		t.Fatalf("%v after %q", err, asked)
 	}
 	answer, asked = fails, nil
@@ -137,9 +137,9 @@ func TestOpenRefuses(t *testing.T) {
 		{"another format", edit(`"format": 1`, `"format": 2`), Options{}, ErrFormat, "format 2"},
 		{"another format with other keys", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
-		{"other number of shards", valid, Options{Shards: 3}, ErrShards, "has 2, asked for were 3"},
-		{"foreign directory", content("photo.jpg", "x"), Options{}, ErrForeign, `"photo.jpg"`},
-		{"data without identity", content("raft.db", "x"), Options{}, ErrForeign, `"raft.db"`},
+		{"other number of shards", valid, Options{Shards: 3}, ErrShardCount, "has 2, asked for were 3"},
+		{"foreign directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
+		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
 		{"identity cut short", content(identityFile, `{"format": 1, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
@@ -149,7 +149,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"no shards", edit(`"shards": 2`, `"shards": 0`), Options{}, kv.ErrCorruption, "shards"},
 		{"shards as text", edit(`"shards": 2`, `"shards": "2"`), Options{}, kv.ErrCorruption, "shards has the wrong type"},
 		{"more after it", edit("\n}\n", "\n}\n{}"), Options{}, kv.ErrCorruption, "JSON"},
-		{"read-only, empty", func(*testing.T, string) {}, Options{ReadOnly: true}, ErrAbsent, "lianad start"},
+		{"read-only, empty", func(*testing.T, string) {}, Options{ReadOnly: true}, ErrNotExist, "lianad start"},
 		{"too many shards", valid, Options{Shards: MaxShards + 1}, nil, "4096"},
 		{"negative shards", valid, Options{Shards: -1}, nil, "1 to"},
 	}

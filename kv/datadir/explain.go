@@ -23,11 +23,11 @@ func advice(err error) string {
 		return "; stop that process, or choose another directory"
 	case errors.Is(err, ErrFormat):
 		return "; use the version of Liana that made it, or choose another directory"
-	case errors.Is(err, ErrForeign):
+	case errors.Is(err, ErrNotDataDir):
 		return "; choose an empty or a new directory"
-	case errors.Is(err, ErrAbsent):
+	case errors.Is(err, ErrNotExist):
 		return "; name one that `lianad start` has made"
-	case errors.Is(err, ErrShards):
+	case errors.Is(err, ErrShardCount):
 		return "; leave the number out to use what is there"
 	case errors.Is(err, kv.ErrCorruption):
 		return "; put " + identityFile + " back from a copy: without it the data cannot be opened"

@@ -24,12 +24,12 @@ func testReplace(t *testing.T, open New) {
 		"LeavesOpenIteratorsWhole":    replaceUnderIterators,
 		"TakesNothingMoreAfterCommit": replaceTwice,
 		"FailsOnAClosedStore": func(t *testing.T, s kv.Store) {
-			r, err := s.Replace(kv.Parts{Data: span("c", "f")})
+			r, err := s.Replace(kv.SpanSet{Data: span("c", "f")})
 			must(t, err)
 			must(t, s.Close())
 			wantErr(t, "commit", r.Commit(nil), kv.ErrClosed)
 			must(t, r.Close())
-			_, err = s.Replace(kv.Parts{})
+			_, err = s.Replace(kv.SpanSet{})
 			wantErr(t, "replace", err, kv.ErrClosed)
 		},
 		"RunsBesideWriters": replaceBesideWriters,
@@ -48,7 +48,7 @@ func span(lower, upper string) kv.Span {
 }
 
 // replace replaces parts by keys and values in turn.
-func replace(t *testing.T, s kv.Store, parts kv.Parts, rows []kv.Row, pairs ...string) error {
+func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ...string) error {
 	t.Helper()
 	r, err := s.Replace(parts)
 	must(t, err)
@@ -66,10 +66,10 @@ func row(key string) kv.Row { return kv.Row{Key: []byte(key), Value: []byte("w")
 // testParts replaces parts of every shape. A case without want is refused.
 func testParts(t *testing.T, open New) {
 	data, local := span("c", "f"), span("l", "n")
-	both := kv.Parts{Data: data, Local: []kv.Span{local}}
+	both := kv.SpanSet{Data: data, Local: []kv.Span{local}}
 	tests := map[string]func(*testing.T, kv.Store){}
 	for name, c := range map[string]struct {
-		parts kv.Parts
+		parts kv.SpanSet
 		rows  []kv.Row
 		set   string // keys
 		want  string
@@ -77,25 +77,25 @@ func testParts(t *testing.T, open New) {
 	}{
 		"Both":            {both, []kv.Row{row("y"), row("a")}, "cm", "a=w c=w f=v m=w y=w z=v", nil},
 		"NoContent":       {both, nil, "", "a=v f=v z=v", nil},
-		"NoLocal":         {kv.Parts{Data: data}, nil, "e", "a=v e=w f=v l=v m=v z=v", nil},
-		"EmptyData":       {kv.Parts{Data: span("c", "c"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"TurnedData":      {kv.Parts{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"EmptyLocal":      {kv.Parts{Data: data, Local: []kv.Span{span("l", "l")}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
-		"NoKeyInLocal":    {kv.Parts{Data: data, Local: []kv.Span{{Upper: []byte("\x00")}}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
-		"NoKeyInData":     {kv.Parts{Data: kv.Span{Upper: []byte("\x00")}, Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"Everything":      {kv.Parts{}, nil, "k", "k=w", nil},
-		"FromTheStart":    {kv.Parts{Data: kv.Span{Upper: []byte("d")}}, nil, "b", "b=w d=v f=v l=v m=v z=v", nil},
-		"ToTheEnd":        {kv.Parts{Data: span("f", "")}, nil, "g", "a=v c=v d=v g=w", nil},
-		"LocalFromStart":  {kv.Parts{Data: data, Local: []kv.Span{{Upper: []byte("b")}}}, nil, "", "f=v l=v m=v z=v", nil},
-		"LocalToTheEnd":   {kv.Parts{Data: data, Local: []kv.Span{span("m", "")}}, nil, "", "a=v f=v l=v", nil},
-		"LocalBeforeData": {kv.Parts{Data: local, Local: []kv.Span{data}}, nil, "mc", "a=v c=w f=v m=w z=v", nil},
-		"OutsideOfParts":  {both, nil, "cg", "", kv.ErrOutside},
-		"NotAscending":    {both, nil, "dc", "", kv.ErrOutside},
-		"TheSameKeyTwice": {both, nil, "cc", "", kv.ErrOutside},
-		"ASpanLeft":       {both, nil, "mc", "", kv.ErrOutside},
-		"RowInData":       {both, []kv.Row{row("d")}, "c", "", kv.ErrOutside},
-		"RowInLocal":      {both, []kv.Row{row("l")}, "c", "", kv.ErrOutside},
-		"RowTwice":        {both, []kv.Row{row("a"), row("a")}, "c", "", kv.ErrOutside},
+		"NoLocal":         {kv.SpanSet{Data: data}, nil, "e", "a=v e=w f=v l=v m=v z=v", nil},
+		"EmptyData":       {kv.SpanSet{Data: span("c", "c"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
+		"TurnedData":      {kv.SpanSet{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
+		"EmptyLocal":      {kv.SpanSet{Data: data, Local: []kv.Span{span("l", "l")}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
+		"NoKeyInLocal":    {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("\x00")}}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
+		"NoKeyInData":     {kv.SpanSet{Data: kv.Span{Upper: []byte("\x00")}, Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
+		"Everything":      {kv.SpanSet{}, nil, "k", "k=w", nil},
+		"FromTheStart":    {kv.SpanSet{Data: kv.Span{Upper: []byte("d")}}, nil, "b", "b=w d=v f=v l=v m=v z=v", nil},
+		"ToTheEnd":        {kv.SpanSet{Data: span("f", "")}, nil, "g", "a=v c=v d=v g=w", nil},
+		"LocalFromStart":  {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("b")}}}, nil, "", "f=v l=v m=v z=v", nil},
+		"LocalToTheEnd":   {kv.SpanSet{Data: data, Local: []kv.Span{span("m", "")}}, nil, "", "a=v f=v l=v", nil},
+		"LocalBeforeData": {kv.SpanSet{Data: local, Local: []kv.Span{data}}, nil, "mc", "a=v c=w f=v m=w z=v", nil},
+		"OutsideOfParts":  {both, nil, "cg", "", kv.ErrReplacementKey},
+		"NotAscending":    {both, nil, "dc", "", kv.ErrReplacementKey},
+		"TheSameKeyTwice": {both, nil, "cc", "", kv.ErrReplacementKey},
+		"ASpanLeft":       {both, nil, "mc", "", kv.ErrReplacementKey},
+		"RowInData":       {both, []kv.Row{row("d")}, "c", "", kv.ErrReplacementKey},
+		"RowInLocal":      {both, []kv.Row{row("l")}, "c", "", kv.ErrReplacementKey},
+		"RowTwice":        {both, []kv.Row{row("a"), row("a")}, "c", "", kv.ErrReplacementKey},
 		"RowWithoutKey":   {both, []kv.Row{row("")}, "c", "", kv.ErrEmptyKey},
 		"RowWithLongKey":  {both, []kv.Row{row(strings.Repeat("x", kv.MaxKeySize+1))}, "c", "", kv.ErrTooLarge},
 	} {
@@ -120,10 +120,10 @@ func testParts(t *testing.T, open New) {
 		}
 	}
 	tests["EmptyKey"] = func(t *testing.T, s kv.Store) {
-		wantErr(t, "set", replace(t, s, kv.Parts{}, nil, "", "w"), kv.ErrEmptyKey)
+		wantErr(t, "set", replace(t, s, kv.SpanSet{}, nil, "", "w"), kv.ErrEmptyKey)
 	}
 	tests["LongKey"] = func(t *testing.T, s kv.Store) {
-		wantErr(t, "set", replace(t, s, kv.Parts{}, nil, strings.Repeat("x", kv.MaxKeySize+1), "w"), kv.ErrTooLarge)
+		wantErr(t, "set", replace(t, s, kv.SpanSet{}, nil, strings.Repeat("x", kv.MaxKeySize+1), "w"), kv.ErrTooLarge)
 	}
 	cases(t, open, tests)
 }
@@ -140,7 +140,7 @@ func replaceMerges(t *testing.T, s kv.Store) {
 		must(t, b.DeleteRange(span("e", "z")))
 		must(t, b.Merge([]byte("m"), []byte("o2")))
 	})
-	must(t, replace(t, s, kv.Parts{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "c", "v7", "m", "v8"))
+	must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "c", "v7", "m", "v8"))
 	write(t, s, func(b kv.Batch) {
 		must(t, b.Merge([]byte("c"), []byte("o9")))
 		must(t, b.Merge([]byte("d"), []byte("o9")))
@@ -160,7 +160,7 @@ func replaceMerges(t *testing.T, s kv.Store) {
 func replaceUnseen(t *testing.T, s kv.Store) {
 	set(t, s, "c", "v", "l", "v")
 	for range 2 { // the second begins where the first was given up
-		r, err := s.Replace(kv.Parts{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}})
+		r, err := s.Replace(kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}})
 		must(t, err)
 		must(t, r.Set([]byte("c"), []byte("w")))
 		must(t, r.Set([]byte("m"), []byte("w")))
@@ -182,7 +182,7 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 	must(t, err)
 	ofSnap, err := snap.NewIter(kv.Span{})
 	must(t, err)
-	must(t, replace(t, s, kv.Parts{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "e", "2"))
+	must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "e", "2"))
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
 	for what, it := range map[string]kv.Iterator{"iterator": it, "iterator of a snapshot": ofSnap} {
@@ -201,7 +201,7 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 }
 
 func replaceTwice(t *testing.T, s kv.Store) {
-	r, err := s.Replace(kv.Parts{Data: span("c", "f")})
+	r, err := s.Replace(kv.SpanSet{Data: span("c", "f")})
 	must(t, err)
 	must(t, r.Set([]byte("c"), []byte("w")))
 	must(t, r.Commit(nil))
@@ -228,7 +228,7 @@ func replaceBesideWriters(t *testing.T, s kv.Store) {
 	}()
 	for i := range replacements {
 		text := fmt.Sprint(i)
-		must(t, replace(t, s, kv.Parts{Data: span("c", "f"), Local: []kv.Span{span("h", "i")}}, []kv.Row{row("b" + text)},
+		must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("h", "i")}}, []kv.Row{row("b" + text)},
 			"c"+text, text, "d", text, "h"+text, text))
 		wantGet(t, s, "d", text)
 	}
@@ -278,7 +278,7 @@ func (r *randomRun) replace() {
 		spans[2].Upper = nil
 	}
 	r.rng.Shuffle(len(spans), func(i, j int) { spans[i], spans[j] = spans[j], spans[i] })
-	parts := kv.Parts{Data: spans[0], Local: spans[1 : 1+r.rng.IntN(3)]}
+	parts := kv.SpanSet{Data: spans[0], Local: spans[1 : 1+r.rng.IntN(3)]}
 	content := map[string]string{}
 	for range r.rng.IntN(12) {
 		content[r.key()] = fmt.Sprint("v", r.rng.IntN(1000))

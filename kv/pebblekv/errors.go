@@ -25,18 +25,20 @@ func corrupt(err error) error {
 	return err
 }
 
-// DamagedTable says that a table is damaged. It is a kv.ErrCorruption.
-type DamagedTable struct {
+// CorruptTableError says that a table is damaged. It is a kv.ErrCorruption.
+type CorruptTableError struct {
 	Path string
 	Span kv.Span // where its keys lie
 	Err  error
 }
 
-func (d *DamagedTable) Error() string   { return fmt.Sprintf("pebblekv: table %s: %v", d.Path, d.Err) }
-func (d *DamagedTable) Unwrap() []error { return []error{kv.ErrCorruption, d.Err} }
+func (d *CorruptTableError) Error() string {
+	return fmt.Sprintf("pebblekv: table %s: %v", d.Path, d.Err)
+}
+func (d *CorruptTableError) Unwrap() []error { return []error{kv.ErrCorruption, d.Err} }
 
-func damagedTable(i pebble.DataCorruptionInfo) *DamagedTable {
-	d := &DamagedTable{Path: i.Path, Span: kv.Span{Lower: bytes.Clone(i.Bounds.Start)}, Err: i.Details}
+func damagedTable(i pebble.DataCorruptionInfo) *CorruptTableError {
+	d := &CorruptTableError{Path: i.Path, Span: kv.Span{Lower: bytes.Clone(i.Bounds.Start)}, Err: i.Details}
 	if end := i.Bounds.End; end.Key != nil {
 		d.Span.Upper = bytes.Clone(end.Key)
 		if end.IsUpperBoundFor(bytes.Compare, end.Key) { // inclusive

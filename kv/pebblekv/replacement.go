@@ -24,8 +24,8 @@ const bytesPerSync = 1 << 20
 // replacement writes tables beside the database and ingests them in one step.
 type replacement struct {
 	s     *Store
-	parts kv.Parts
-	place *kv.Place
+	parts kv.SpanSet
+	place *kv.ReplacementValidator
 	dir   string
 
 	files []string
@@ -41,7 +41,7 @@ type replacement struct {
 func (s *Store) replacementDir() string { return s.dir + ".incoming" }
 
 // Replace implements kv.Store.
-func (s *Store) Replace(parts kv.Parts) (kv.Replacement, error) {
+func (s *Store) Replace(parts kv.SpanSet) (kv.Replacement, error) {
 	if err := s.gate.enter(); err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (s *Store) Replace(parts kv.Parts) (kv.Replacement, error) {
 		return nil, fmt.Errorf("pebblekv: replacement: %w", err)
 	}
 	return &replacement{
-		s: s, parts: parts, place: kv.NewPlace(parts), dir: dir, span: -1, begun: make([]bool, 1+len(parts.Local)),
+		s: s, parts: parts, place: kv.NewReplacementValidator(parts), dir: dir, span: -1, begun: make([]bool, 1+len(parts.Local)),
 	}, nil
 }
 
@@ -60,7 +60,7 @@ func (r *replacement) Set(key, value []byte) error {
 	if r.ended != nil {
 		return r.ended
 	}
-	span, err := r.place.Of(key)
+	span, err := r.place.CheckKey(key)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (r *replacement) Commit(rows []kv.Row) error {
 		return r.ended
 	}
 	r.ended = kv.ErrCommitted
-	if err := r.place.Rows(rows); err != nil {
+	if err := r.place.CheckRows(rows); err != nil {
 		return err
 	}
 	for i, local := range r.parts.Local {

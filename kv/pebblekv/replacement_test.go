@@ -21,7 +21,7 @@ import (
 
 // testParts and testRows are the parts that these tests replace, "k1" to "k3" and "k5".
 var (
-	testParts = kv.Parts{
+	testParts = kv.SpanSet{
 		Data:  kv.Span{Lower: []byte("k1"), Upper: []byte("k4")},
 		Local: []kv.Span{{Lower: []byte("k5"), Upper: []byte("k6")}},
 	}
@@ -282,7 +282,7 @@ func TestDamageAtABorderEndsTheStore(t *testing.T) {
 		if s, err = Open(dir, Options{OnFault: f.add}); err != nil {
 			t.Fatal(err)
 		}
-		r, err := s.Replace(kv.Parts{Data: kv.Span{Lower: key(500), Upper: key(700)}})
+		r, err := s.Replace(kv.SpanSet{Data: kv.Span{Lower: key(500), Upper: key(700)}})
 		if err != nil {
 			t.Fatal(err)
 		}

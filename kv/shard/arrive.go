@@ -25,7 +25,7 @@ const ticketTime = 5 * time.Minute
 // arrival is a state that another replica sends.
 type arrival struct {
 	transferHead
-	parts kv.Parts // as they were when it began
+	parts kv.SpanSet // as they were when it began
 	rows  kv.Replacement
 	reads func(key []byte) error // nil: all
 	conn  net.Conn
@@ -232,7 +232,7 @@ func (a *arrival) add(block []byte) error {
 	return nil
 }
 
-func sameParts(a, b kv.Parts) bool {
+func sameParts(a, b kv.SpanSet) bool {
 	return slices.EqualFunc(a.Spans(), b.Spans(), func(x, y kv.Span) bool {
 		return bytes.Equal(x.Lower, y.Lower) && bytes.Equal(x.Upper, y.Upper) && (x.Upper == nil) == (y.Upper == nil)
 	})

@@ -137,7 +137,7 @@ func TestTheStateOfTheNewerLeaderCounts(t *testing.T) {
 // moved is a machine whose state lies elsewhere than before.
 type moved struct{ *sums }
 
-func (moved) Parts() kv.Parts { return kv.Parts{Data: kv.PrefixSpan([]byte{9})} }
+func (moved) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte{9})} }
 
 // A state that began to arrive before the machine's bounds changed replaces nothing.
 func TestAStateOfOtherBoundsIsRefused(t *testing.T) {

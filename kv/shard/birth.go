@@ -174,11 +174,11 @@ func raiseTerm(stable raft.StableStore, term uint64) error {
 
 // replaces is what gives way to an installed state whose data lies in a span; s.mu is
 // held.
-func (s *fsm) replaces(data kv.Span) (kv.Parts, error) {
+func (s *fsm) replaces(data kv.Span) (kv.SpanSet, error) {
 	own := s.machine.Parts()
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
 		return own, nil
 	}
-	return sp.PartsToReplace(kv.Parts{Data: data, Local: own.Local})
+	return sp.PartsToReplace(kv.SpanSet{Data: data, Local: own.Local})
 }

@@ -61,7 +61,7 @@ func (m *halves) IsSplitCommand(command []byte) bool { return string(command) ==
 
 func (m *halves) WasSplit() bool { return m.values["split"] > 0 }
 
-func (m *halves) PartsToReplace(in kv.Parts) (kv.Parts, error) { return in, nil }
+func (m *halves) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) { return in, nil }
 
 // nursery is a fleet on disks that lose power, whose shard 1 is split.
 type nursery struct {

@@ -301,7 +301,7 @@ func (s *fsm) lead(leading bool) {
 func (s *fsm) Apply(log *raft.Log) any { return s.ApplyBatch([]*raft.Log{log})[0] }
 
 // givesWay is replaces as things are now.
-func (s *fsm) givesWay(data kv.Span) (kv.Parts, error) {
+func (s *fsm) givesWay(data kv.Span) (kv.SpanSet, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.replaces(data)

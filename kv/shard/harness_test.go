@@ -131,7 +131,7 @@ func (m *sums) PublishUnwritten(applied uint64) bool {
 	return true
 }
 
-func (m *sums) Parts() kv.Parts { return kv.Parts{Data: kv.PrefixSpan(m.prefix())} }
+func (m *sums) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan(m.prefix())} }
 
 func (m *sums) Restore() error {
 	m.values, m.dirty = map[string]int64{}, map[string]int64{}

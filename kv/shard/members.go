@@ -294,7 +294,7 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 // way that was left behind, is ErrRunning. Data that is damaged is replaced by nothing: nobody
 // meets the damage any more, and compactions do not either. That flushes the store, which
 // costs those who read, so data that is well is deleted.
-func (n *Node) DestroyReplica(shard uint32, parts kv.Parts, damaged bool) error {
+func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, damaged bool) error {
 	n.making.Lock()
 	defer n.making.Unlock()
 	if err := n.free(shard); err != nil {
@@ -318,7 +318,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.Parts, damaged bool) error 
 	return clearLogs(n.cfg.Log, shard)
 }
 
-func deleteParts(store kv.Store, parts kv.Parts) error {
+func deleteParts(store kv.Store, parts kv.SpanSet) error {
 	b := store.NewBatch()
 	var err error
 	for _, span := range parts.Spans() {
@@ -330,7 +330,7 @@ func deleteParts(store kv.Store, parts kv.Parts) error {
 	return errors.Join(err, b.Close())
 }
 
-func replaceByNothing(store kv.Store, parts kv.Parts) error {
+func replaceByNothing(store kv.Store, parts kv.SpanSet) error {
 	r, err := store.Replace(parts)
 	if err != nil {
 		return err

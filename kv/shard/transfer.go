@@ -262,7 +262,7 @@ type outgoing struct {
 	pin      *pin
 	throttle *throttle   // may be nil
 	view     kv.Snapshot // nil once it is not needed
-	parts    kv.Parts
+	parts    kv.SpanSet
 	replaced uint64 // installs that had begun when it was taken
 	position position
 }

@@ -28,7 +28,7 @@ func (m still) span() kv.Span {
 func (m still) Apply(e statemachine.Entry) ([]any, error) { return make([]any, len(e.Commands)), nil }
 func (m still) WriteBatch(kv.Batch) error                 { return nil }
 func (m still) Publish(uint64)                            {}
-func (m still) Parts() kv.Parts                           { return kv.Parts{Data: m.span()} }
+func (m still) Parts() kv.SpanSet                         { return kv.SpanSet{Data: m.span()} }
 func (m still) Restore() error                            { return nil }
 func (m still) SetLeader(bool)                            {}
 

@@ -20,7 +20,7 @@ type Machine interface {
 	Publish(applied uint64)
 	// Parts names the machine's state in the store: all of its rows and no others. They
 	// are copied to replicas that are too far behind, and replaced by theirs.
-	Parts() kv.Parts
+	Parts() kv.SpanSet
 	// Restore takes over a state that was installed in the store: it drops what it has
 	// in memory and loads. Publish follows. It is called between entries.
 	Restore() error
@@ -84,7 +84,7 @@ type Splitter interface {
 	WasSplit() bool
 	// PartsToReplace returns what gives way to a state with these parts that is to be
 	// installed, or why it may not be installed now.
-	PartsToReplace(in kv.Parts) (kv.Parts, error)
+	PartsToReplace(in kv.SpanSet) (kv.SpanSet, error)
 }
 
 // Effects is what an entry asks of its shard.

@@ -181,7 +181,7 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	}
 	return each(res.GetResults(), func(r *peerv1.EditResult) graph.EditResult {
 		return graph.EditResult{
-			Edited: counter.Edited{
+			EditResult: counter.EditResult{
 				Before: counterValue(r.GetBefore()), Value: r.GetValue(),
 				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
 			},

@@ -108,8 +108,8 @@ func (e *echo) SetCounter(ctx context.Context, c graph.CounterRef, value, expire
 func (e *echo) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	res := make([]graph.EditResult, len(es))
 	for i := range res {
-		res[i].Edited = counter.Edited{
-			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i), Outcome: counter.Held, Changed: i == 0,
+		res[i].EditResult = counter.EditResult{
+			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i), Outcome: counter.ConditionFailed, Changed: i == 0,
 		}
 		res[i].Pos, res[i].Timeline = 77, 78
 	}
@@ -275,7 +275,7 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 	}
 	edits := []graph.CounterEdit{
 		{Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3, ExpireAt: 8, Keep: true},
-		{Counter: metric, Kind: counter.Look},
+		{Counter: metric, Kind: counter.Read},
 	}
 	ins := []graph.Increment{
 		{Counter: key, Delta: -3, Min: -9, HasMin: true, ExpireAt: 6},
@@ -364,8 +364,8 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 				t.Errorf("EditCounters: %v", res[0].Err)
 			}
 			return []any{res[1]}, err
-		}, []any{edits}, []any{graph.EditResult{Pos: 77, Timeline: 78, Edited: counter.Edited{
-			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.Held,
+		}, []any{edits}, []any{graph.EditResult{Pos: 77, Timeline: 78, EditResult: counter.EditResult{
+			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.ConditionFailed,
 		}}}},
 		{"LastChanges", func() ([]any, error) {
 			at := make([]uint64, 2)

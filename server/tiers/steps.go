@@ -17,7 +17,7 @@ type noted struct {
 
 // Load implements cache.Source.
 func (n noted) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
-	ctx, step := calltrace.Begin(ctx, n.name)
+	ctx, step := calltrace.Start(ctx, n.name)
 	defer step.End()
 	return n.tier.Load(ctx, wants, got)
 }

@@ -82,7 +82,7 @@ func (b *batch) cutBack(steps, edits int) {
 
 // reading reports whether an edit can be answered without the log.
 func (b *batch) reading(i int) bool {
-	if b.edits[i].Kind != counter.Look {
+	if b.edits[i].Kind != counter.Read {
 		return false
 	}
 	for _, w := range b.whole {
@@ -159,7 +159,7 @@ func (b *batch) readSome(ctx context.Context, d Backend, s *graph.Session, from,
 			continue
 		}
 		v := &values[i-from]
-		b.results[i] = graph.EditResult{Edited: counter.Edited{
+		b.results[i] = graph.EditResult{EditResult: counter.EditResult{
 			Before: counter.Counter{Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}, Value: v.Value, Outcome: counter.Applied,
 		}}
 	}

@@ -89,7 +89,7 @@ func (p *planner) expire(args [][]byte, unit string) {
 	}
 	p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
 	if k.isVertex {
-		p.metrics(k.vertex, counter.Look, true)
+		p.metrics(k.vertex, counter.Read, true)
 	}
 	p.add(replyExpire)
 }
@@ -106,7 +106,7 @@ func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
 	for _, w := range words {
 		switch {
 		case is(w, "NX"):
-			cond |= counter.IfLasting
+			cond |= counter.IfPersistent
 		case is(w, "XX"):
 			cond |= counter.IfExpiring
 		case is(w, "GT"):
@@ -117,7 +117,7 @@ func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
 			return 0, "ERR Unsupported option " + string(echo(w, maxEcho))
 		}
 	}
-	if cond&counter.IfLasting != 0 && cond != counter.IfLasting {
+	if cond&counter.IfPersistent != 0 && cond != counter.IfPersistent {
 		return 0, "ERR NX and XX, GT or LT options at the same time are not compatible"
 	}
 	if cond&counter.IfLater != 0 && cond&counter.IfEarlier != 0 {

@@ -156,7 +156,7 @@ func (p *planner) field(args [][]byte, none, reply func(*conn, *step, []graph.Ed
 		p.add(none)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Look})
+	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
 	p.add(reply)
 }
 
@@ -168,7 +168,7 @@ func planHMGet(p *planner, args [][]byte) {
 	}
 	for _, name := range args[2:] {
 		if ref, _ := p.metric(v, name); ref.Metric != 0 {
-			p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Look})
+			p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
 		}
 	}
 	s := p.add(replyFields)
@@ -211,7 +211,7 @@ func (p *planner) fields(args [][]byte, none, reply func(*conn, *step, []graph.E
 	if done {
 		return
 	}
-	p.metrics(v, counter.Look, true)
+	p.metrics(v, counter.Read, true)
 	p.add(reply).n = int64(v.Type)
 }
 

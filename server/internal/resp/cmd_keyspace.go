@@ -8,7 +8,7 @@ import (
 // Commands on keys, whatever they hold.
 
 func planDel(p *planner, args [][]byte)    { p.each(args[1:], counter.Remove, replyRemoved) }
-func planExists(p *planner, args [][]byte) { p.each(args[1:], counter.Look, replyExisting) }
+func planExists(p *planner, args [][]byte) { p.each(args[1:], counter.Read, replyExisting) }
 
 func (p *planner) each(names [][]byte, kind counter.EditKind, reply func(*conn, *step, []graph.EditResult)) {
 	for _, name := range names {
@@ -17,7 +17,7 @@ func (p *planner) each(names [][]byte, kind counter.EditKind, reply func(*conn, 
 			p.fail(bad)
 			return
 		}
-		p.all(k, kind, kind == counter.Look)
+		p.all(k, kind, kind == counter.Read)
 	}
 	p.add(reply)
 }

@@ -53,7 +53,7 @@ func replyBefore(c *conn, _ *step, res []graph.EditResult) {
 	c.w.number(res[0].Before.Value)
 }
 
-func planGet(p *planner, args [][]byte) { p.one(args[1], counter.Look, replyBefore) }
+func planGet(p *planner, args [][]byte) { p.one(args[1], counter.Read, replyBefore) }
 
 func planGetDel(p *planner, args [][]byte) { p.one(args[1], counter.Remove, replyBefore) }
 
@@ -75,7 +75,7 @@ func planMGet(p *planner, args [][]byte) {
 			p.fail(bad)
 			return
 		}
-		p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Look})
+		p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
 	}
 	p.add(replyMany)
 }
@@ -200,7 +200,7 @@ func replySet(c *conn, _ *step, res []graph.EditResult) {
 
 // planGetEX is GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST].
 func planGetEX(p *planner, args [][]byte) {
-	e := graph.CounterEdit{Kind: counter.Look}
+	e := graph.CounterEdit{Kind: counter.Read}
 	var unit string
 	var amount []byte
 	for i := 2; i < len(args); i++ {

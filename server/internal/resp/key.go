@@ -59,7 +59,7 @@ func (p *planner) number(b []byte) (graph.CounterRef, string) {
 }
 
 // look adds reads of all that a key holds.
-func (p *planner) look(k key) { p.all(k, counter.Look, true) }
+func (p *planner) look(k key) { p.all(k, counter.Read, true) }
 
 // all adds an edit of the number of a key, followed by one for each of its metrics.
 func (p *planner) all(k key, kind counter.EditKind, derived bool) {

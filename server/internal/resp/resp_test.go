@@ -226,7 +226,7 @@ func TestErrorsOfWrites(t *testing.T) {
 				case "capped":
 					out[i].Outcome = counter.Capped
 				default:
-					out[i].Edited = counter.Edited{Value: 1, Outcome: counter.Applied, Changed: true}
+					out[i].EditResult = counter.EditResult{Value: 1, Outcome: counter.Applied, Changed: true}
 				}
 			}
 			return out, nil
@@ -260,7 +260,7 @@ func TestAPipelineThatIsRefusedInPartIsNotSentAgain(t *testing.T) {
 					out[i].Err = graph.ErrUnreachable
 				} else {
 					made[key]++
-					out[i].Edited = counter.Edited{Value: made[key], Outcome: counter.Applied, Changed: true}
+					out[i].EditResult = counter.EditResult{Value: made[key], Outcome: counter.Applied, Changed: true}
 				}
 			}
 			return out, nil
@@ -353,7 +353,7 @@ func TestStopAnswersWhatIsExecuted(t *testing.T) {
 		r.store.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
 			close(entered)
 			<-release
-			return []graph.EditResult{{Edited: counter.Edited{Value: 5, Outcome: counter.Applied}}}, nil
+			return []graph.EditResult{{EditResult: counter.EditResult{Value: 5, Outcome: counter.Applied}}}, nil
 		}
 	})
 	c.send(array("INCR", "k"))

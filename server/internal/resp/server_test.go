@@ -86,13 +86,13 @@ func (s *store) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph
 			bounds = counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64}
 		}
 		r, err := s.state.Edit(counter.Edit{
-			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, Keep: e.Keep,
+			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
 		}, counter.Clock{Now: now, Elapsed: now})
 		if err != nil {
 			return nil, err
 		}
 		s.pos++
-		out[i] = graph.EditResult{Edited: r, Pos: s.pos}
+		out[i] = graph.EditResult{EditResult: r, Pos: s.pos}
 		if r.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}
