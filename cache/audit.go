@@ -19,7 +19,7 @@ import (
 type Auditor struct {
 	next    Source
 	storage AuditSource
-	polls   *Polls
+	polls   *Poller
 	ready   atomic.Bool // the next call gives a sample
 	samples chan sample
 	stats   AuditStats
@@ -34,9 +34,9 @@ type AuditSource interface {
 // AuditStats count what came of the samples. The share of inconsistent entries is
 // Wrong / (Wrong + Equal).
 type AuditStats struct {
-	Equal   atomic.Uint64
-	Wrong   atomic.Uint64
-	Skipped atomic.Uint64 // the slot had changed, or storage could not be asked
+	Matches    atomic.Uint64
+	Mismatches atomic.Uint64
+	Skipped    atomic.Uint64 // the slot had changed, or storage could not be asked
 	// Ages count samples by how old they were at most: Ages[i] those of up to
 	// AuditAges[i] and more than the one before, the last all others. AgeSum is in ns.
 	Ages   [len(AuditAges) + 1]atomic.Uint64
@@ -57,7 +57,7 @@ type sample struct {
 const auditPause = 50 * time.Millisecond
 
 // NewAuditor returns an Auditor over the uppermost tier. polls tells the ages.
-func NewAuditor(next Source, storage AuditSource, polls *Polls) *Auditor {
+func NewAuditor(next Source, storage AuditSource, polls *Poller) *Auditor {
 	return &Auditor{next: next, storage: storage, polls: polls, samples: make(chan sample, 1)}
 }
 
@@ -65,7 +65,7 @@ func NewAuditor(next Source, storage AuditSource, polls *Polls) *Auditor {
 func (a *Auditor) Stats() *AuditStats { return &a.stats }
 
 // Load implements Source.
-func (a *Auditor) Load(ctx context.Context, wants []Want, got []Entry) error {
+func (a *Auditor) Load(ctx context.Context, wants []Request, got []Entry) error {
 	if err := a.next.Load(ctx, wants, got); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (a *Auditor) Load(ctx context.Context, wants []Want, got []Entry) error {
 		return nil
 	}
 	i := rand.IntN(len(wants))
-	if got[i].IsNone() || !got[i].At.Covers(wants[i].Min) || !a.ready.CompareAndSwap(true, false) {
+	if got[i].IsZero() || !got[i].At.Covers(wants[i].Min) || !a.ready.CompareAndSwap(true, false) {
 		return nil
 	}
 	a.samples <- sample{wants[i].Key, got[i], a.polls.age(wants[i].Key.Slot, got[i].At)}
@@ -115,12 +115,12 @@ func (a *Auditor) audit(ctx context.Context, s *sample, wrong func(Key, error)) 
 		a.stats.Skipped.Add(1)
 		return
 	}
-	if err := s.entry.Differs(&truth); err != nil {
-		a.stats.Wrong.Add(1)
+	if err := s.entry.Verify(&truth); err != nil {
+		a.stats.Mismatches.Add(1)
 		wrong(s.key, err)
 		return
 	}
-	a.stats.Equal.Add(1)
+	a.stats.Matches.Add(1)
 }
 
 // truth loads what storage holds, and whether it is of the same state as the sample.
@@ -132,7 +132,7 @@ func (a *Auditor) truth(ctx context.Context, s *sample) (Entry, bool) {
 		return Entry{}, false
 	}
 	got := make([]Entry, 1)
-	if err := a.storage.Load(ctx, []Want{{Key: s.key, Min: before}}, got); err != nil || got[0].IsNone() {
+	if err := a.storage.Load(ctx, []Request{{Key: s.key, Min: before}}, got); err != nil || got[0].IsZero() {
 		return Entry{}, false
 	}
 	after, ok := a.last(ctx, s.key.Slot)
@@ -146,9 +146,9 @@ func (a *Auditor) last(ctx context.Context, s Slot) (Position, bool) {
 	return p, ok && err == nil
 }
 
-// Differs tells in what an entry is not what it should be, both being of one state. An entry
+// Verify tells in what an entry is not what it should be, both being of one state. An entry
 // may know less than the truth, as one of a row does that is older than the schema.
-func (e *Entry) Differs(truth *Entry) error {
+func (e *Entry) Verify(truth *Entry) error {
 	switch {
 	case e.Row != nil && truth.Row != nil:
 		return e.Row.differs(truth.Row)

@@ -15,7 +15,7 @@ type audited struct {
 	load  func() // called in each load
 }
 
-func (s *audited) Load(_ context.Context, wants []Want, got []Entry) error {
+func (s *audited) Load(_ context.Context, wants []Request, got []Entry) error {
 	if s.load != nil {
 		s.load()
 	}
@@ -36,7 +36,7 @@ func (s *audited) Poll(_ context.Context, slots []Slot, tell func(Slot, Position
 // fixed is a tier that gives one entry.
 type fixed struct{ entry Entry }
 
-func (f *fixed) Load(_ context.Context, wants []Want, got []Entry) error {
+func (f *fixed) Load(_ context.Context, wants []Request, got []Entry) error {
 	for i := range wants {
 		got[i] = f.entry
 	}
@@ -112,7 +112,7 @@ func audit(t *testing.T, cached Entry, at uint64, s *audited, last uint64) (equa
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = Position{1, at}
-		polls := NewPolls(time.Second)
+		polls := NewPoller(time.Second)
 		polls.tell(3, time.Now(), Position{1, 5})
 		a := NewAuditor(&fixed{cached}, s, polls)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
@@ -125,13 +125,13 @@ func audit(t *testing.T, cached Entry, at uint64, s *audited, last uint64) (equa
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Want{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, 5}}}, make([]Entry, 1)); err != nil {
+			if err := a.Load(ctx, []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, 5}}}, make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
 		st := a.Stats()
-		equal, wrong, skipped = st.Equal.Load(), st.Wrong.Load(), st.Skipped.Load()
+		equal, wrong, skipped = st.Matches.Load(), st.Mismatches.Load(), st.Skipped.Load()
 		n := equal + wrong + skipped
 		if n < 15 || n > 22 || told.Load() != wrong {
 			t.Errorf("%d samples in a second, %d told of %d wrong", n, told.Load(), wrong)

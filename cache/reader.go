@@ -10,14 +10,14 @@ import (
 type Reader struct {
 	storage Storage
 	source  Source
-	polls   *Polls
+	polls   *Poller
 	long    longLists
 	scratch sync.Pool // of *scratch
 	stats   Stats
 }
 
 // NewReader returns a Reader over storage. source is the uppermost tier.
-func NewReader(storage Storage, source Source, polls *Polls) *Reader {
+func NewReader(storage Storage, source Source, polls *Poller) *Reader {
 	return &Reader{storage: storage, source: source, polls: polls, scratch: sync.Pool{New: func() any { return new(scratch) }}}
 }
 
@@ -25,7 +25,7 @@ func NewReader(storage Storage, source Source, polls *Polls) *Reader {
 func (r *Reader) Stats() *Stats { return &r.stats }
 
 // Read answers queries. The token it returns is opt's with what was seen.
-func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, as []Answer) (Token, error) {
+func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, as []Result) (Token, error) {
 	if opt.Linearizable {
 		r.stats.Linearizable.Add(uint64(len(qs)))
 		return r.storage.Read(ctx, opt, qs, as)
@@ -49,7 +49,7 @@ type batch struct {
 	r     *Reader
 	opt   *Options
 	qs    []Query
-	as    []Answer
+	as    []Result
 	token Token
 	*scratch
 }
@@ -58,7 +58,7 @@ type batch struct {
 type scratch struct {
 	asked []asked
 	index keyIndex
-	wants []Want
+	wants []Request
 	got   []Entry
 }
 
@@ -90,7 +90,7 @@ func (b *batch) need() {
 		}
 		a.min.Number = max(a.min.Number, seen)
 	}
-	b.r.stats.Unpolled.Add(unpolled)
+	b.r.stats.FreshnessUnknown.Add(unpolled)
 }
 
 // key names the entry that may answer a query in a round.
@@ -144,7 +144,7 @@ func (b *batch) round(ctx context.Context, first bool) error {
 		}
 		place, known := b.index.place(wants, &key)
 		if !known {
-			wants = append(wants, Want{Key: key, Min: a.min})
+			wants = append(wants, Request{Key: key, Min: a.min})
 		}
 		a.want = place
 	}
@@ -159,22 +159,22 @@ func (b *batch) round(ctx context.Context, first bool) error {
 	for i := range b.qs {
 		// What was found before something failed is as good: storage would be asked for it as well, and it is
 		// storage that has failed.
-		if j := b.asked[i].want; j >= 0 && (err == nil || !got[j].IsNone()) {
+		if j := b.asked[i].want; j >= 0 && (err == nil || !got[j].IsZero()) {
 			b.answer(i, &wants[j], &got[j], &answered, &untold)
 		}
 	}
-	b.r.stats.Answered.Add(answered)
-	b.r.stats.Untold.Add(untold)
+	b.r.stats.Hits.Add(answered)
+	b.r.stats.NotCovered.Add(untold)
 	return err
 }
 
-func (b *batch) answer(i int, want *Want, e *Entry, answered, untold *uint64) {
+func (b *batch) answer(i int, want *Request, e *Entry, answered, untold *uint64) {
 	q := &b.qs[i]
 	if q.Kind == HasEdge && q.Dense {
 		b.r.long.learn(want.Key.Kind, e, b.asked[i].hash)
 	}
 	switch {
-	case e.IsNone() || !e.At.Covers(want.Min):
+	case e.IsZero() || !e.At.Covers(want.Min):
 	case e.answer(q, &b.as[i]):
 		b.asked[i].done = true
 		b.token.See(q.Slot, e.At)
@@ -196,8 +196,8 @@ func (b *batch) rest(ctx context.Context) (Token, error) {
 	if len(qs) == 0 {
 		return b.token, nil
 	}
-	b.r.stats.Asked.Add(uint64(len(qs)))
-	as := make([]Answer, len(qs))
+	b.r.stats.StorageReads.Add(uint64(len(qs)))
+	as := make([]Result, len(qs))
 	// The token of the request, not of what the entries showed: what they
 	// showed of other slots does not bind these answers.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, as)
@@ -215,7 +215,7 @@ func (b *batch) rest(ctx context.Context) (Token, error) {
 }
 
 // answer answers a query if the entry can tell.
-func (e *Entry) answer(q *Query, a *Answer) (known bool) {
+func (e *Entry) answer(q *Query, a *Result) (known bool) {
 	switch {
 	case e.Chunk != nil && q.Kind == HasEdge:
 		a.Found, known = e.Chunk.has(q.Peer), true

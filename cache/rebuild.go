@@ -10,23 +10,23 @@ type RebuildLimits struct {
 	// Loads is how often in any Window. Default 3 in 10 s.
 	Loads  int
 	Window time.Duration
-	// Least and Most are the pauses of an entry that was wanted more often: each is twice
+	// MinBackoff and Most are the pauses of an entry that was wanted more often: each is twice
 	// the one before. Default 0.5 s to 30 s. Most is also the pause of an entry that was
 	// not worth its memory.
-	Least, Most time.Duration
+	MinBackoff, MaxBackoff time.Duration
 }
 
 // DefaultRebuildLimits are those of the fields' descriptions.
 func DefaultRebuildLimits() RebuildLimits {
-	return RebuildLimits{Loads: 3, Window: 10 * time.Second, Least: 500 * time.Millisecond, Most: 30 * time.Second}
+	return RebuildLimits{Loads: 3, Window: 10 * time.Second, MinBackoff: 500 * time.Millisecond, MaxBackoff: 30 * time.Second}
 }
 
 const rebuildKeys = 65536 // remembered
 
-// Rebuilds limits how often one entry is loaded whole from storage: an entry that
+// RebuildLimiter limits how often one entry is loaded whole from storage: an entry that
 // will not stay, as its slot changes faster than it is loaded or the tier evicts
 // it at once, must not cost storage more than the questions themselves would.
-type Rebuilds struct {
+type RebuildLimiter struct {
 	limits RebuildLimits
 	now    func() time.Time
 
@@ -48,13 +48,13 @@ func (b *rebuild) last() (at time.Time) {
 	return at
 }
 
-// NewRebuilds returns Rebuilds that remember nothing yet.
-func NewRebuilds(l RebuildLimits) *Rebuilds {
-	return &Rebuilds{limits: l, now: time.Now, byKey: map[Key]*rebuild{}}
+// NewRebuildLimiter returns Rebuilds that remember nothing yet.
+func NewRebuildLimiter(l RebuildLimits) *RebuildLimiter {
+	return &RebuildLimiter{limits: l, now: time.Now, byKey: map[Key]*rebuild{}}
 }
 
 // Allow reports whether an entry may be loaded now, and counts it if so.
-func (r *Rebuilds) Allow(k Key) bool {
+func (r *RebuildLimiter) Allow(k Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
@@ -62,7 +62,7 @@ func (r *Rebuilds) Allow(k Key) bool {
 	if now.Before(b.until) {
 		return false
 	}
-	if now.Sub(b.until) > r.limits.Most {
+	if now.Sub(b.until) > r.limits.MaxBackoff {
 		b.backoff = 0
 	}
 	if len(b.times) < r.limits.Loads {
@@ -70,7 +70,7 @@ func (r *Rebuilds) Allow(k Key) bool {
 		return true
 	}
 	if now.Sub(b.times[0]) < r.limits.Window {
-		b.backoff = min(max(2*b.backoff, r.limits.Least), r.limits.Most)
+		b.backoff = min(max(2*b.backoff, r.limits.MinBackoff), r.limits.MaxBackoff)
 		b.until = now.Add(b.backoff)
 		return false
 	}
@@ -79,15 +79,15 @@ func (r *Rebuilds) Allow(k Key) bool {
 	return true
 }
 
-// Deny puts off the next load of an entry that is not worth one.
-func (r *Rebuilds) Deny(k Key) {
+// Postpone puts off the next load of an entry that is not worth one.
+func (r *RebuildLimiter) Postpone(k Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.get(k, now).until = now.Add(r.limits.Most)
+	r.get(k, now).until = now.Add(r.limits.MaxBackoff)
 }
 
-func (r *Rebuilds) get(k Key, now time.Time) *rebuild {
+func (r *RebuildLimiter) get(k Key, now time.Time) *rebuild {
 	b := r.byKey[k]
 	if b == nil {
 		if len(r.byKey) >= rebuildKeys {
@@ -101,7 +101,7 @@ func (r *Rebuilds) get(k Key, now time.Time) *rebuild {
 
 // forget lets go the keys that no longer limit anything, or, under a flood of new
 // ones, all.
-func (r *Rebuilds) forget(now time.Time) {
+func (r *RebuildLimiter) forget(now time.Time) {
 	for k, b := range r.byKey {
 		if now.After(b.until) && now.Sub(b.last()) > r.limits.Window {
 			delete(r.byKey, k)

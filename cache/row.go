@@ -51,8 +51,8 @@ func valueSize(size byte) int {
 	return int(size)
 }
 
-// IsWhole reports whether a row that was read consists of fields.
-func (r *Row) IsWhole() bool {
+// Valid reports whether a row that was read consists of fields.
+func (r *Row) Valid() bool {
 	at := 0
 	for at < len(r.Bytes) && r.Bytes[at] <= sizeUnknown {
 		at += 1 + valueSize(r.Bytes[at])
@@ -125,12 +125,12 @@ func (r *Row) field(i int) Field {
 }
 
 // ChunkPeers is the number of peers that a chunk covers, ChunkBytes its size, and
-// ChunkLeast how many edges it must hold to be worth its memory. A chunk is small
+// MinChunkEdges how many edges it must hold to be worth its memory. A chunk is small
 // enough to be read whole for one of its bits.
 const (
-	ChunkPeers = 2048
-	ChunkBytes = ChunkPeers / 8
-	ChunkLeast = 20
+	ChunkPeers    = 2048
+	ChunkBytes    = ChunkPeers / 8
+	MinChunkEdges = 20
 )
 
 // Chunk tells for ChunkPeers adjacent peers which of them are in a list: bit i

@@ -2,8 +2,8 @@ package cache
 
 import "context"
 
-// Want asks a Source for an entry at or past a position.
-type Want struct {
+// Request asks a Source for an entry at or past a position.
+type Request struct {
 	Key Key
 	Min Position
 }
@@ -16,7 +16,7 @@ type Source interface {
 	// length of wants, and holds nothing yet; neither is kept. An error is one of
 	// storage: a tier that fails only leaves gaps. It is no answer to a question, which
 	// is then put to storage.
-	Load(ctx context.Context, wants []Want, got []Entry) error
+	Load(ctx context.Context, wants []Request, got []Entry) error
 }
 
 // Storage is what the cache stands on. package graph's reader and its cluster
@@ -29,19 +29,19 @@ type Storage interface {
 	Source
 	// Read answers queries as the token and the level in opt ask, and returns
 	// opt's token with what was seen.
-	Read(ctx context.Context, opt Options, qs []Query, as []Answer) (Token, error)
+	Read(ctx context.Context, opt Options, qs []Query, as []Result) (Token, error)
 	Leaders
 }
 
 // WindowEdges is how many edges a window has when it is filled.
 const WindowEdges = 1000
 
-// MostLoads is how many entries a tier has loaded in one call; what is left is loaded by later
-// calls. MostWindows is how many windows a tier outside of this process gives in one call: each
+// MaxLoads is how many entries a tier has loaded in one call; what is left is loaded by later
+// calls. MaxWindows is how many windows a tier outside of this process gives in one call: each
 // may have 16 KB, and the questions themselves are answered by storage in less time.
 const (
-	MostLoads   = 1000
-	MostWindows = 128
+	MaxLoads   = 1000
+	MaxWindows = 128
 )
 
 // Leaders tells how far slots have come.
@@ -57,10 +57,10 @@ type Leaders interface {
 // Options are what a read asks for.
 type Options struct {
 	Linearizable bool
-	// AnyAge says that storage may answer from any state that the token permits, also one
+	// AllowStale says that storage may answer from any state that the token permits, also one
 	// that is older than the bound.
-	AnyAge bool
-	Token  Token
+	AllowStale bool
+	Token      Token
 }
 
 // QueryKind is what a query asks.
@@ -85,8 +85,8 @@ type Query struct {
 	Metric uint16
 }
 
-// Answer is the answer to a query.
-type Answer struct {
+// Result is the answer to a query.
+type Result struct {
 	Found bool   // HasEdge; ReadMetric: the counter exists
 	Count uint64 // CountEdges
 	Value int64  // ReadMetric
@@ -102,9 +102,9 @@ type Answer struct {
 
 // Log is the change log of the shards that are led here.
 type Log interface {
-	// Led returns the shards that this node leads. What is told of a shard by Bounds and
+	// LeaderShards returns the shards that this node leads. What is told of a shard by Bounds and
 	// Changes is for the slots that Led told; where it has lost some since, they fail.
-	Led() []Shard
+	LeaderShards() []Shard
 	// Bounds returns where a shard's log begins and ends: the changes with
 	// first <= number <= last can be read. All of them are committed.
 	Bounds(shard uint32) (Bounds, error)
@@ -134,28 +134,28 @@ type ChangeKind uint8
 // The kinds of changes.
 const (
 	EdgeAdded ChangeKind = iota + 1
-	EdgeRemoved
-	EdgeMoved  // a new time, or new properties
-	MetricSet  // a new value
-	MetricGone // deleted, or expired
-	// Untold says that more changed in the slot than is told: a vertex was removed or
+	EdgeDeleted
+	EdgeUpdated   // a new time, or new properties
+	MetricSet     // a new value
+	MetricDeleted // deleted, or expired
+	// SlotInvalidated says that more changed in the slot than is told: a vertex was removed or
 	// hidden as a whole. What is cached of the slot is to be forgotten.
-	Untold
-	// Beside is a change that concerns nothing which is cached, and yet the slot has changed: of a counter
+	SlotInvalidated
+	// UncachedChange is a change that concerns nothing which is cached, and yet the slot has changed: of a counter
 	// without a vertex.
-	Beside
+	UncachedChange
 )
 
 // Change is one change of a list or of a metric.
 type Change struct {
-	Kind   ChangeKind
-	Number uint64
-	Prev   uint64 // of the list's change before, 0 if it was empty; only for who nudges
-	Slot   Slot
-	List   List // metrics: only List.Vertex
-	Edge   Edge // EdgeRemoved: with the time that it had
-	Old    Edge // EdgeMoved
-	Props  bool // the edge has properties
-	Metric uint16
-	Value  Field // MetricSet; Unknown if the counter expires
+	Kind     ChangeKind
+	Number   uint64
+	Prev     uint64 // of the list's change before, 0 if it was empty; only for who nudges
+	Slot     Slot
+	List     List // metrics: only List.Vertex
+	Edge     Edge // EdgeDeleted: with the time that it had
+	Old      Edge // EdgeUpdated
+	HasProps bool // the edge has properties
+	Metric   uint16
+	Value    Field // MetricSet; Unknown if the counter expires
 }

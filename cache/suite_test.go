@@ -13,7 +13,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func hot(t *testing.T, next cache.Source) cache.Source {
-	h := cache.NewHot(next, cache.NewTopK(64, 1), 1, 1<<20, 0)
+	h := cache.NewMemoryTier(next, cache.NewTopK(64, 1), 1, 1<<20, 0)
 	return h
 }
 
@@ -21,11 +21,11 @@ func TestConformance(t *testing.T) {
 	for name, build := range map[string]func(*testing.T, *cachetest.Model) cachetest.Stack{
 		"Storage": func(t *testing.T, m *cachetest.Model) cachetest.Stack { return cachetest.Stack{Source: m} },
 		"Flights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
-			return cachetest.Stack{Source: cache.NewFlights(m), Dense: true}
+			return cachetest.Stack{Source: cache.NewSingleFlight(m), Dense: true}
 		},
 		"Hot": func(t *testing.T, m *cachetest.Model) cachetest.Stack { return cachetest.Stack{Source: hot(t, m)} },
 		"HotOverFlights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
-			return cachetest.Stack{Source: hot(t, cache.NewFlights(m)), Dense: true}
+			return cachetest.Stack{Source: hot(t, cache.NewSingleFlight(m)), Dense: true}
 		},
 	} {
 		t.Run(name, func(t *testing.T) { cachetest.Run(t, build) })
@@ -35,21 +35,21 @@ func TestConformance(t *testing.T) {
 // CACHE R5: a list of incoming edges follows the facts, so what is cached of it proves
 // nothing about one edge, however new it is.
 func TestHasEdgeIsNotAnsweredByTheOtherSide(t *testing.T) {
-	m, polls := cachetest.NewModel(16), cache.NewPolls(time.Hour)
+	m, polls := cachetest.NewModel(16), cache.NewPoller(time.Hour)
 	r := cache.NewReader(m, m, polls)
 	for _, in := range []bool{false, true} {
 		l := cachetest.Like(1)
 		l.In = in
 		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7, Dense: true}
 		ask := func() (reads int) {
-			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1)); err != nil {
+			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
 				t.Fatal(err)
 			}
 			_, reads = m.Calls()
 			return reads
 		}
 		before := ask() // has the slot polled
-		if err := polls.Round(t.Context(), m); err != nil {
+		if err := polls.PollOnce(t.Context(), m); err != nil {
 			t.Fatal(err)
 		}
 		if asked := ask() > before; asked != in {

@@ -48,10 +48,10 @@ func NewTopK(size int, threshold uint64) *TopK {
 const samplesAHotKey = 8
 
 // Touch counts one use of a key.
-func (t *TopK) Touch(k Key) { t.touch([]Want{{Key: k}}) }
+func (t *TopK) Touch(k Key) { t.touch([]Request{{Key: k}}) }
 
 // touch counts one use of the key of each want.
-func (t *TopK) touch(wants []Want) {
+func (t *TopK) touch(wants []Request) {
 	first := uint64(0)
 	if t.weight > 1 {
 		first = rand.Uint64N(t.weight)
@@ -108,11 +108,11 @@ func (t *TopK) halve() {
 
 // IsHot reports whether a key is among the most touched.
 func (t *TopK) IsHot(k Key) bool {
-	return t.areHot([]Want{{Key: k}}, []int{0})[0]
+	return t.areHot([]Request{{Key: k}}, []int{0})[0]
 }
 
 // areHot reports it for some wants.
-func (t *TopK) areHot(wants []Want, some []int) []bool {
+func (t *TopK) areHot(wants []Request, some []int) []bool {
 	hot := make([]bool, len(some))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,8 +131,8 @@ func (t *TopK) areHot(wants []Want, some []int) []bool {
 
 // HotKey is a key and how often it was surely touched, older touches counting less.
 type HotKey struct {
-	Key     Key
-	Touches uint64
+	Key   Key
+	Count uint64
 }
 
 // Top returns the n most touched keys, the most touched first.
@@ -149,6 +149,6 @@ func (t *TopK) Top(n int) []HotKey {
 			}
 		}
 	}
-	slices.SortFunc(top, func(a, b HotKey) int { return cmp.Compare(b.Touches, a.Touches) })
+	slices.SortFunc(top, func(a, b HotKey) int { return cmp.Compare(b.Count, a.Count) })
 	return top[:min(n, len(top))]
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // warmBatch is how many entries Warm loads in one call.
-const warmBatch = MostWindows
+const warmBatch = MaxWindows
 
 // Positions asks the leaders of slots for the positions of their last changes. Slots
 // whose leader did not answer are left out.
@@ -40,10 +40,10 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 	if err != nil {
 		return 0, err
 	}
-	var wants []Want
+	var wants []Request
 	for _, k := range keys {
 		if p, led := at[k.Slot]; led {
-			wants = append(wants, Want{Key: k, Min: p})
+			wants = append(wants, Request{Key: k, Min: p})
 		}
 	}
 	for len(wants) > 0 {
@@ -53,7 +53,7 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 			return warm, err
 		}
 		for i := range got {
-			if !got[i].IsNone() {
+			if !got[i].IsZero() {
 				warm++
 			}
 		}

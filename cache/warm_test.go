@@ -9,7 +9,7 @@ import (
 
 func TestWarmLoadsWhatItIsGiven(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewHot(m, cache.NewTopK(512, 1), 1, 1<<20, 0)
+	h := cache.NewMemoryTier(m, cache.NewTopK(512, 1), 1, 1<<20, 0)
 	var keys []cache.Key
 	for id := range uint64(300) {
 		l := cachetest.Like(id)
@@ -25,7 +25,7 @@ func TestWarmLoadsWhatItIsGiven(t *testing.T) {
 	before, _ := m.Calls()
 	got := make([]cache.Entry, 1)
 	for _, k := range keys[:300] {
-		if err := h.Load(t.Context(), []cache.Want{{Key: k, Min: m.Last(k.Slot)}}, got); err != nil {
+		if err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, got); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -36,11 +36,11 @@ func TestWarmLoadsWhatItIsGiven(t *testing.T) {
 
 func TestHotTellsItsKeysAndCounts(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewHot(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
+	h := cache.NewMemoryTier(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
 	load := func(id uint64, times int) {
 		k := cache.RowKey(cache.Slot(id), cachetest.Like(id).Vertex)
 		for range times {
-			if err := h.Load(t.Context(), []cache.Want{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1)); err != nil {
+			if err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -51,7 +51,7 @@ func TestHotTellsItsKeysAndCounts(t *testing.T) {
 	m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
 	load(1, 1)
 	top := h.Top(2)
-	if len(top) != 2 || top[0].Key.Vertex.ID != 1 || top[0].Touches != 10 || top[1].Key.Vertex.ID != 2 {
+	if len(top) != 2 || top[0].Key.Vertex.ID != 1 || top[0].Count != 10 || top[1].Key.Vertex.ID != 2 {
 		t.Errorf("the hottest are %+v", top)
 	}
 	s := h.Stats()
@@ -59,7 +59,7 @@ func TestHotTellsItsKeysAndCounts(t *testing.T) {
 		t.Errorf("%d hits, %d absent, %d stale; want 8, 7, 1", s.Hits.Load(), s.Absent.Load(), s.Stale.Load())
 	}
 	before := h.Bytes()
-	h.Drop(cachetest.Like(1).Vertex)
+	h.Invalidate(cachetest.Like(1).Vertex)
 	if h.Bytes() >= before || before == 0 {
 		t.Errorf("%d bytes before a drop, %d after", before, h.Bytes())
 	}

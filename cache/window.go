@@ -8,10 +8,10 @@ import (
 
 // Window holds the newest edges of a list: exactly those at or above Floor.
 type Window struct {
-	Edges []Edge // oldest first
-	Total uint64 // edges of the whole list
-	Floor Edge   // the least edge that the window covers; no matter when Complete
-	Props bool   // some edges had properties, which are not here
+	Edges    []Edge // oldest first
+	Total    uint64 // edges of the whole list
+	Floor    Edge   // the least edge that the window covers; no matter when Complete
+	HasProps bool   // some edges had properties, which are not here
 
 	lookups atomic.Uint32
 	peers   atomic.Pointer[peerSet] // of Edges, once there were many lookups
@@ -88,7 +88,7 @@ func (w *Window) count(since, until int64) (n uint64, known bool) {
 // page returns a page, and whether more edges of the query lie behind it. It is
 // known only where the page lies wholly inside the window.
 func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
-	if w.Props || q.Limit <= 0 {
+	if w.HasProps || q.Limit <= 0 {
 		return nil, false, false
 	}
 	from, to := w.span(q.Since, q.Until)

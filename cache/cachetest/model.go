@@ -14,23 +14,23 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// Flaws are the rules of docs/design/cache.md that a storage may break. They show that the
+// Bugs are the rules of docs/design/cache.md that a storage may break. They show that the
 // tests would notice.
-type Flaws struct {
-	OneNumberAnEntry bool // V1: changes applied together share a number
-	CounterFromOne   bool // V2: a split's child counts from 1
-	TimelineKept     bool // V3: a restore keeps the timeline
+type Bugs struct {
+	SharedPositions      bool // V1: changes applied together share a number
+	SplitResetsPosition  bool // V2: a split's child counts from 1
+	RestoreKeepsTimeline bool // V3: a restore keeps the timeline
 }
 
 // Model is a storage in memory: shards, positions, a change log, and every state
 // that there ever was. Slots are id % Slots.
 type Model struct {
-	Flaws  Flaws
-	Slots  int
-	Record bool // keep the history, for Check
-	Window int  // edges in a window
-	// ChunkLeast is the number of edges below which a chunk is not given.
-	ChunkLeast int
+	Bugs          Bugs
+	Slots         int
+	RecordHistory bool // keep the history, for Check
+	WindowEdges   int  // edges in a window
+	// MinChunkEdges is the number of edges below which a chunk is not given.
+	MinChunkEdges int
 
 	mu       sync.Mutex
 	timeline uint64
@@ -73,7 +73,7 @@ type version struct {
 // NewModel returns an empty storage of one shard.
 func NewModel(slots int) *Model {
 	m := &Model{
-		Slots: slots, timeline: 1, Window: cache.WindowEdges, ChunkLeast: 2,
+		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
 		lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{},
 		last: map[cache.Slot]uint64{}, versions: map[cache.List]uint64{}, history: map[cache.List][]version{}, values: map[metric][]version{},
 	}
@@ -110,7 +110,7 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 			continue
 		}
 		sh := m.owner(c.Slot)
-		if !m.Flaws.OneNumberAnEntry || entry[sh.ID] == 0 {
+		if !m.Bugs.SharedPositions || entry[sh.ID] == 0 {
 			sh.counter++
 			entry[sh.ID] = sh.counter
 		}
@@ -124,16 +124,16 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 
 // change changes the state.
 func (m *Model) change(c *cache.Change) bool {
-	if c.Kind == cache.Beside {
+	if c.Kind == cache.UncachedChange {
 		return true
 	}
-	if c.Kind == cache.MetricSet || c.Kind == cache.MetricGone {
+	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
 		row := m.metrics[c.List.Vertex]
 		if row == nil {
 			row = map[uint16]cache.Field{}
 			m.metrics[c.List.Vertex] = row
 		}
-		if c.Kind == cache.MetricGone {
+		if c.Kind == cache.MetricDeleted {
 			_, had := row[c.Metric]
 			delete(row, c.Metric)
 			return had
@@ -151,14 +151,14 @@ func (m *Model) change(c *cache.Change) bool {
 		return false
 	}
 	switch c.Kind {
-	case cache.EdgeRemoved:
+	case cache.EdgeDeleted:
 		c.Edge.Time = old.time
 		delete(l, c.Edge.Peer)
-	case cache.EdgeMoved:
+	case cache.EdgeUpdated:
 		c.Old = cache.Edge{Time: old.time, Peer: c.Edge.Peer}
-		l[c.Edge.Peer] = element{c.Edge.Time, c.Props}
+		l[c.Edge.Peer] = element{c.Edge.Time, c.HasProps}
 	default:
-		l[c.Edge.Peer] = element{c.Edge.Time, c.Props}
+		l[c.Edge.Peer] = element{c.Edge.Time, c.HasProps}
 	}
 	return true
 }
@@ -166,16 +166,16 @@ func (m *Model) change(c *cache.Change) bool {
 // note writes the state after a change into the history.
 func (m *Model) note(c *cache.Change) {
 	m.last[c.Slot] = c.Number
-	if c.Kind == cache.Beside {
+	if c.Kind == cache.UncachedChange {
 		return
 	}
 	m.versions[c.List] = c.Number
-	if !m.Record {
+	if !m.RecordHistory {
 		return
 	}
 	at := cache.Position{Timeline: m.timeline, Number: c.Number}
 	now := time.Now()
-	if c.Kind == cache.MetricSet || c.Kind == cache.MetricGone {
+	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
 		k := metric{c.List.Vertex, c.Metric}
 		v := cache.Absent
 		if c.Kind == cache.MetricSet {
@@ -220,7 +220,7 @@ func (m *Model) Poll(_ context.Context, slots []cache.Slot, tell func(cache.Slot
 }
 
 // Load implements cache.Source.
-func (m *Model) Load(_ context.Context, wants []cache.Want, got []cache.Entry) error {
+func (m *Model) Load(_ context.Context, wants []cache.Request, got []cache.Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := range wants {
@@ -253,7 +253,7 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 				n++
 			}
 		}
-		if n >= m.ChunkLeast {
+		if n >= m.MinChunkEdges {
 			e.Chunk = c
 		}
 	}
@@ -286,12 +286,12 @@ func (m *Model) row(v cache.Vertex) *cache.Row {
 func (m *Model) window(l cache.List) *cache.Window {
 	w := &cache.Window{Edges: m.edges(l)}
 	w.Total = uint64(len(w.Edges))
-	if n := len(w.Edges) - m.Window; n > 0 {
+	if n := len(w.Edges) - m.WindowEdges; n > 0 {
 		w.Edges = w.Edges[n:]
 		w.Floor = w.Edges[0]
 	}
 	for _, e := range w.Edges {
-		w.Props = w.Props || m.lists[l][e.Peer].props
+		w.HasProps = w.HasProps || m.lists[l][e.Peer].props
 	}
 	return w
 }
@@ -300,7 +300,7 @@ func (m *Model) window(l cache.List) *cache.Window {
 var ErrOldTimeline = fmt.Errorf("token is from before a restore")
 
 // Read implements cache.Storage.
-func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, as []cache.Answer) (cache.Token, error) {
+func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if opt.Token.Timeline != 0 && opt.Token.Timeline != m.timeline {
@@ -324,8 +324,8 @@ func (m *Model) value(q *cache.Query) cache.Field {
 	return cache.Absent
 }
 
-// Led implements cache.Log.
-func (m *Model) Led() []cache.Shard {
+// LeaderShards implements cache.Log.
+func (m *Model) LeaderShards() []cache.Shard {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var out []cache.Shard
@@ -381,13 +381,13 @@ func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, t
 	return sh.counter, nil
 }
 
-// Frozen is the storage as a leader sees it that has lost its quorum now: it goes
+// StaleLeader is the storage as a leader sees it that has lost its quorum now: it goes
 // on to tell what it knows.
-func (m *Model) Frozen() *Model {
+func (m *Model) StaleLeader() *Model {
 	b := m.Backup().m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b.Slots, b.Window, b.ChunkLeast, b.timeline = m.Slots, m.Window, m.ChunkLeast, m.timeline
+	b.Slots, b.WindowEdges, b.MinChunkEdges, b.timeline = m.Slots, m.WindowEdges, m.MinChunkEdges, m.timeline
 	return b
 }
 
@@ -414,11 +414,11 @@ func (m *Model) Split(at cache.Slot) {
 	child := &shard{Shard: parent.Shard, counter: parent.counter, floor: parent.counter}
 	child.ID = uint32(len(m.shards) + 1)
 	child.First, parent.Last = at, at-1
-	if m.Flaws.CounterFromOne {
+	if m.Bugs.SplitResetsPosition {
 		child.counter, child.floor = 0, 0
 	}
 	m.shards = append(m.shards, child)
-	if m.Flaws.CounterFromOne {
+	if m.Bugs.SplitResetsPosition {
 		return
 	}
 	child.counter++ // the split is a change of the slots that moved
@@ -454,7 +454,7 @@ func (m *Model) Backup() Backup {
 func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.Flaws.TimelineKept {
+	if !m.Bugs.RestoreKeepsTimeline {
 		m.timeline = r.Uint64() | 1
 	}
 	m.lists, m.metrics, m.last, m.versions, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.versions, b.m.shards

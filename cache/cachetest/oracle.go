@@ -9,8 +9,8 @@ import (
 )
 
 // answer answers a query from a list or a value.
-func answer(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Answer {
-	var a cache.Answer
+func answer(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result {
+	var a cache.Result
 	in := func(e cache.Edge) bool {
 		return e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
 	}
@@ -49,12 +49,12 @@ func answer(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Answer 
 }
 
 // same reports whether two answers are equal.
-func same(a, b *cache.Answer) bool {
+func same(a, b *cache.Result) bool {
 	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More && slices.Equal(a.Edges, b.Edges)
 }
 
-// Asked is a query as it was asked: alone, at a time, under a token.
-type Asked struct {
+// Invocation is a query as it was asked: alone, at a time, under a token.
+type Invocation struct {
 	Query cache.Query
 	Token cache.Token
 	At    time.Time
@@ -64,7 +64,7 @@ type Asked struct {
 // Check compares an answer with the history. It must be the state at a position
 // that covers the token and was not over already when the bound began; and the
 // token returned must not tell of a later state than the one that was answered.
-func (m *Model) Check(k *Asked, a *cache.Answer, t *cache.Token) error {
+func (m *Model) Check(k *Invocation, a *cache.Result, t *cache.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := &k.Query
@@ -114,7 +114,7 @@ func (m *Model) states(q *cache.Query) []version {
 }
 
 // fresh reports whether state i was still in force when the bound began.
-func (m *Model) fresh(k *Asked, states []version, i int) bool {
+func (m *Model) fresh(k *Invocation, states []version, i int) bool {
 	return i+1 == len(states) || !states[i+1].since.Before(k.At.Add(-k.Bound))
 }
 

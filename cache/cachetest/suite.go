@@ -43,7 +43,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := NewModel(8)
-			w := &world{t: t, m: m, s: build(t, m), polls: cache.NewPolls(bound)}
+			w := &world{t: t, m: m, s: build(t, m), polls: cache.NewPoller(bound)}
 			w.reader = cache.NewReader(m, w.s.Source, w.polls)
 			for s := range m.Slots { // so that each slot is polled from the first on
 				w.read(has(Like(uint64(s)), 1))
@@ -58,7 +58,7 @@ type world struct {
 	t      *testing.T
 	m      *Model
 	s      Stack
-	polls  *cache.Polls
+	polls  *cache.Poller
 	reader *cache.Reader
 	token  cache.Token
 }
@@ -83,7 +83,7 @@ func (w *world) settle() {
 	if w.s.Feed != nil {
 		w.s.Feed(w.t)
 	}
-	if err := w.polls.Round(context.Background(), w.m); err != nil {
+	if err := w.polls.PollOnce(context.Background(), w.m); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -97,12 +97,12 @@ func (w *world) read(qs ...cache.Query) {
 		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
 		qs[i].Dense = w.s.Dense
 	}
-	expect := make([]cache.Answer, len(qs))
+	expect := make([]cache.Result, len(qs))
 	for i := range qs {
 		expect[i] = answer(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
 	}
 	for round := range 3 {
-		as := make([]cache.Answer, len(qs))
+		as := make([]cache.Result, len(qs))
 		if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, qs, as); err != nil {
 			w.t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func Add(l cache.List, peer uint64, time int64) cache.Change {
 
 // Remove is a change that removes an edge.
 func Remove(l cache.List, peer uint64) cache.Change {
-	return cache.Change{Kind: cache.EdgeRemoved, List: l, Edge: cache.Edge{Peer: peer}}
+	return cache.Change{Kind: cache.EdgeDeleted, List: l, Edge: cache.Edge{Peer: peer}}
 }
 
 func has(l cache.List, peer uint64) cache.Query {
@@ -173,7 +173,7 @@ func testOwnWrites(t *testing.T, w *world) {
 		}
 		w.read(has(l, i+1), has(l, i+2), count(l), page(l, 5))
 		if i%5 == 4 {
-			w.write(Remove(l, i-1), cache.Change{Kind: cache.EdgeMoved, List: l, Edge: cache.Edge{Peer: i, Time: 1000}})
+			w.write(Remove(l, i-1), cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: i, Time: 1000}})
 			w.read(has(l, i-1), has(l, i), count(l), page(l, 50))
 		}
 	}
@@ -229,8 +229,8 @@ func testBackDated(t *testing.T, w *world) {
 	w.settle()
 	for i, c := range []cache.Change{
 		Add(l, 5000, 0), Add(l, 5001, 1003), Add(l, 1<<63, 1003), Add(l, 5002, -5), Add(l, 5003, 1000), Remove(l, 5000),
-		{Kind: cache.EdgeMoved, List: l, Edge: cache.Edge{Peer: 5002, Time: 1004}},
-		{Kind: cache.EdgeMoved, List: l, Edge: cache.Edge{Peer: 5001, Time: -9}},
+		{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: 5002, Time: 1004}},
+		{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: 5001, Time: -9}},
 		Remove(l, 5001), Remove(l, 3), Add(l, 3, 1003),
 	} {
 		w.write(c)
@@ -264,7 +264,7 @@ func testMetrics(t *testing.T, w *world) {
 	w.read(all...)
 	for i, c := range []cache.Change{
 		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)), set(2, cache.FieldOf(math.MinInt64+2)),
-		{Kind: cache.MetricGone, List: cache.List{Vertex: v}, Metric: 1}, set(2, -1), set(1, 0),
+		{Kind: cache.MetricDeleted, List: cache.List{Vertex: v}, Metric: 1}, set(2, -1), set(1, 0),
 		Add(cache.List{Vertex: v, Edge: 2, In: true}, 4, 4), set(1, -1<<53-1),
 	} {
 		w.write(c)
@@ -280,7 +280,7 @@ func testProperties(t *testing.T, w *world) {
 	w.write(Add(l, 1, 1), Add(l, 2, 2))
 	w.read(page(l, 5), has(l, 1))
 	c := Add(l, 3, 3)
-	c.Props = true
+	c.HasProps = true
 	w.write(c)
 	w.settle()
 	before, _ := w.m.Calls()
@@ -301,7 +301,7 @@ func testPages(t *testing.T, w *world) {
 	for _, limit := range []int{1, 7, 60, 100} {
 		q := page(l, limit)
 		for {
-			as := make([]cache.Answer, 1)
+			as := make([]cache.Result, 1)
 			w.read(q)
 			if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, []cache.Query{q}, as); err != nil {
 				t.Fatal(err)
@@ -351,7 +351,7 @@ func testRandom(t *testing.T, w *world) {
 			case 3:
 				w.write(Remove(l, peer))
 			case 4:
-				w.write(cache.Change{Kind: cache.EdgeMoved, List: l, Edge: cache.Edge{Peer: peer, Time: r.Int64N(9)}})
+				w.write(cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: r.Int64N(9)}})
 			case 5:
 				w.write(cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(r.IntN(3)), Value: cache.Field(r.IntN(100))})
 			case 6:

@@ -18,7 +18,7 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
 	l := cachetest.Like(1)
 	w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -27,11 +27,11 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	found := make(chan cache.Key, 1000)
 	running.Go(func() { audit.Run(ctx, func(k cache.Key, err error) { found <- k }) })
 	reader := cache.NewReader(w.m, audit, w.polls)
-	must(t, w.polls.Round(t.Context(), w.m))
+	must(t, w.polls.PollOnce(t.Context(), w.m))
 	q := count(1)
 	q.Slot = 1
 	read := func() uint64 {
-		as := make([]cache.Answer, 1)
+		as := make([]cache.Result, 1)
 		_, err := reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, as)
 		must(t, err)
 		return as[0].Count
@@ -39,14 +39,14 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	await := func(what string, done func() bool) {
 		eventually(t, what, func() error {
 			if read(); !done() {
-				return fmt.Errorf("%d equal, %d wrong, %d skipped", audit.Stats().Equal.Load(), audit.Stats().Wrong.Load(), audit.Stats().Skipped.Load())
+				return fmt.Errorf("%d equal, %d wrong, %d skipped", audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
 			}
 			return nil
 		})
 	}
-	await("the row is audited", func() bool { return audit.Stats().Equal.Load() > 2 })
-	if audit.Stats().Wrong.Load() > 0 || read() != 2 {
-		t.Fatalf("%d wrong entries before anything happened", audit.Stats().Wrong.Load())
+	await("the row is audited", func() bool { return audit.Stats().Matches.Load() > 2 })
+	if audit.Stats().Mismatches.Load() > 0 || read() != 2 {
+		t.Fatalf("%d wrong entries before anything happened", audit.Stats().Mismatches.Load())
 	}
 	k := cache.RowKey(1, l.Vertex)
 	e := w.m.Entry(&k)
@@ -57,10 +57,10 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	if read() != 77 {
 		t.Fatal("the operator's row is not read")
 	}
-	await("the wrong row is found", func() bool { return audit.Stats().Wrong.Load() > 0 })
+	await("the wrong row is found", func() bool { return audit.Stats().Mismatches.Load() > 0 })
 	if got := <-found; got != k {
 		t.Errorf("found %v, the operator has set %v", got, k)
 	}
-	must(t, w.tier.Forget(ctx, 1, 1))
+	must(t, w.tier.InvalidateSlot(ctx, 1, 1))
 	await("the row is right again", func() bool { return read() == 2 })
 }

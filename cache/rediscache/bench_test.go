@@ -38,7 +38,7 @@ type benchWorld struct {
 
 func newBenchWorld(b *testing.B, clients func(...func(*redis.UniversalOptions)) redis.UniversalClient) *benchWorld {
 	w := &benchWorld{m: cachetest.NewModel(cache.NumSlots), bare: clients()}
-	w.m.ChunkLeast = cache.ChunkLeast
+	w.m.MinChunkEdges = cache.MinChunkEdges
 	r := rand.New(rand.NewPCG(1, 1))
 	for user := range benchShort + benchMedium + benchLong {
 		n := r.IntN(16)
@@ -51,9 +51,9 @@ func newBenchWorld(b *testing.B, clients func(...func(*redis.UniversalOptions)) 
 		w.likes = append(w.likes, w.like(b, uint64(user), r, n))
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
-	must(b, NewFeeder(FeederConfig{}, clients(onlyFeeder), w.m).Round(b.Context()))
-	cold := cache.NewHot(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // all that stands above Redis, and nothing is hot
-	hot := cache.NewHot(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
+	must(b, NewFeeder(FeederConfig{}, clients(onlyFeeder), w.m).Sync(b.Context()))
+	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // all that stands above Redis, and nothing is hot
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
 	for _, q := range w.everything() {
 		for range 2 {
@@ -91,15 +91,15 @@ func benchNote(id uint64) cache.List {
 
 // reader has polled every slot, and goes on believing it.
 func (w *benchWorld) reader(b *testing.B, s cache.Source) *cache.Reader {
-	polls := cache.NewPolls(time.Hour)
+	polls := cache.NewPoller(time.Hour)
 	r := cache.NewReader(w.m, s, polls)
 	var qs []cache.Query
 	for id := range uint64(cache.NumSlots) {
 		qs = append(qs, w.count(id))
 	}
-	_, err := r.Read(b.Context(), cache.Options{}, qs, make([]cache.Answer, len(qs)))
+	_, err := r.Read(b.Context(), cache.Options{}, qs, make([]cache.Result, len(qs)))
 	must(b, err)
-	must(b, polls.Round(b.Context(), w.m))
+	must(b, polls.PollOnce(b.Context(), w.m))
 	return r
 }
 
@@ -125,7 +125,7 @@ func (w *benchWorld) everything() [][]cache.Query {
 }
 
 func (w *benchWorld) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
-	as := make([]cache.Answer, len(qs))
+	as := make([]cache.Result, len(qs))
 	if _, err := r.Read(context.Background(), cache.Options{}, qs, as); err != nil {
 		b.Error(err)
 	}

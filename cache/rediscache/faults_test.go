@@ -60,19 +60,19 @@ type realWorld struct {
 	m      *cachetest.Model
 	tier   *Tier
 	feeder *Feeder
-	polls  *cache.Polls
+	polls  *cache.Poller
 	reader *cache.Reader
 }
 
 func newRealWorld(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *realWorld {
 	m := cachetest.NewModel(16)
-	m.Record = true
-	w := &realWorld{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), polls: cache.NewPolls(10 * time.Second)}
-	w.reader = cache.NewReader(m, cache.NewFlights(w.tier), w.polls)
+	m.RecordHistory = true
+	w := &realWorld{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), polls: cache.NewPoller(10 * time.Second)}
+	w.reader = cache.NewReader(m, cache.NewSingleFlight(w.tier), w.polls)
 	for s := range uint64(16) {
 		w.ask(count(s))
 	}
-	must(t, w.polls.Round(t.Context(), m))
+	must(t, w.polls.PollOnce(t.Context(), m))
 	return w
 }
 
@@ -84,8 +84,8 @@ func count(id uint64) cache.Query {
 func (w *realWorld) ask(q cache.Query) time.Duration {
 	w.t.Helper()
 	q.Slot = w.m.SlotOf(q.List.Vertex)
-	asked := cachetest.Asked{Query: q, At: time.Now(), Bound: 10 * time.Second}
-	as := make([]cache.Answer, 1)
+	asked := cachetest.Invocation{Query: q, At: time.Now(), Bound: 10 * time.Second}
+	as := make([]cache.Result, 1)
 	tok, err := w.reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, as)
 	must(w.t, err)
 	if err := w.m.Check(&asked, &as[0], &tok); err != nil {
@@ -102,7 +102,7 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 	s := startServer(t)
 	const timeout = 150 * time.Millisecond
 	w := newRealWorld(t, TierConfig{Timeout: timeout}, s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	eventually(t, "something is cached", func() error {
 		if w.ask(count(1)); w.tier.Stats().Hits.Load() == 0 {
 			return errors.New("no hit")
@@ -126,7 +126,7 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 	s.resume()
 	eventually(t, "Redis is used again", func() error {
 		before := w.tier.Stats().Hits.Load()
-		_ = w.feeder.Round(t.Context())
+		_ = w.feeder.Sync(t.Context())
 		w.ask(count(1))
 		if w.tier.Stats().Hits.Load() == before {
 			return fmt.Errorf("no hit")
@@ -139,7 +139,7 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 func TestAFullRedisIsRead(t *testing.T) {
 	s := startServer(t)
 	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	w.ask(count(1))
 	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures { // in a row, as where many read what is missing
@@ -170,10 +170,10 @@ func TestAServerThatRefusesUsIsQuoted(t *testing.T) {
 				}
 			}
 			m, cfg, why := cachetest.NewModel(4), patient(), []error(nil)
-			cfg.Failed = func(err error) { why = append(why, err) }
+			cfg.OnBreakerOpen = func(err error) { why = append(why, err) }
 			tier := NewTier(cfg, client, m)
 			for range 2 * breakerFailures {
-				must(t, tier.Load(t.Context(), []cache.Want{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
+				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
 			}
 			if len(why) == 0 || !strings.Contains(why[0].Error(), "WRONGPASS") {
 				t.Errorf("the server is left alone since %v", why)
@@ -186,16 +186,16 @@ func TestAServerThatRefusesUsIsQuoted(t *testing.T) {
 func TestRedisThatLostEverything(t *testing.T) {
 	s := startServer(t)
 	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	id := uint64(1)
 	for round := range uint64(3) {
 		w.m.Apply(cachetest.Add(cachetest.Like(1), round+1, 5))
-		must(t, w.feeder.Round(t.Context()))
+		must(t, w.feeder.Sync(t.Context()))
 		// The client's pool may take a second to believe in the server again.
 		eventually(t, "something is cached", func() error {
 			before := w.tier.Stats().Hits.Load()
 			id += 16 // another vertex each time: rebuilds of one are limited
-			must(t, w.feeder.Round(t.Context()))
+			must(t, w.feeder.Sync(t.Context()))
 			for range 3 {
 				w.ask(count(id))
 			}
@@ -207,12 +207,12 @@ func TestRedisThatLostEverything(t *testing.T) {
 		s.kill()
 		w.ask(count(1))
 		w.m.Apply(cachetest.Add(cachetest.Like(2), round+1, 5))
-		if err := w.feeder.Round(t.Context()); err == nil {
+		if err := w.feeder.Sync(t.Context()); err == nil {
 			t.Error("fed a server that is not there")
 		}
 		s.start()
-		eventually(t, "fed again", func() error { return w.feeder.Round(t.Context()) })
-		must(t, w.feeder.Round(t.Context()))
+		eventually(t, "fed again", func() error { return w.feeder.Sync(t.Context()) })
+		must(t, w.feeder.Sync(t.Context()))
 		w.tier.breakers = newBreakers()
 	}
 }
@@ -224,16 +224,16 @@ func TestOneLoadForAllGateways(t *testing.T) {
 	cfg := patient()
 	cfg.Lease = 10 * time.Second
 	w := newRealWorld(t, cfg, s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	loads, _ := w.m.Calls()
 	var all sync.WaitGroup
 	for range 4 {
-		reader := cache.NewReader(w.m, cache.NewFlights(NewTier(cfg, s.client(), w.m)), w.polls)
+		reader := cache.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.polls)
 		for range 16 {
 			all.Go(func() {
 				q := count(3)
 				q.Slot = w.m.SlotOf(q.List.Vertex)
-				if _, err := reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1)); err != nil {
+				if _, err := reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -258,10 +258,10 @@ func TestAConnectionThatTakesLongIsUsed(t *testing.T) {
 		}
 	}
 	w := newRealWorld(t, cfg, s.client(far), s.client(onlyFeeder))
-	must(t, NewTier(cfg, s.client(far), w.m).Forget(t.Context(), 1, 1)) // an operator waits for it
+	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // an operator waits for it
 	for range 2 {
 		eventually(t, "Redis answers reads", func() error {
-			if err := w.feeder.Round(t.Context()); err != nil { // opens the slots, also those of a Redis that came back
+			if err := w.feeder.Sync(t.Context()); err != nil { // opens the slots, also those of a Redis that came back
 				return err
 			}
 			before := w.tier.Stats().Hits.Load()
@@ -286,9 +286,9 @@ func TestATrialThatIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &hangingConn{modelRedis: newModelRedis()}
 		tier, f := newTier(TierConfig{}, c, m), newFeeder(FeederConfig{}, c.modelRedis, m)
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		load := func(ctx context.Context) {
-			_ = tier.Load(ctx, []cache.Want{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1))
+			_ = tier.Load(ctx, []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1))
 		}
 		c.hangs = true
 		for range breakerFailures {
@@ -337,7 +337,7 @@ func TestAClusterThatWasNeverSeen(t *testing.T) {
 	tier := NewTier(TierConfig{}, newClient(t, o), m)
 	began := time.Now()
 	for range 5 {
-		must(t, tier.Load(t.Context(), []cache.Want{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
+		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
 	}
 	if waited := time.Since(began); waited > 10*time.Second {
 		t.Errorf("five reads waited %v", waited)
@@ -373,11 +373,11 @@ func TestOneSlowAnswerOpensNoBreaker(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(4), newModelRedis()
-				must(t, newFeeder(FeederConfig{}, r, m).Round(t.Context()))
+				must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
 				tier := newTier(TierConfig{}, &slowConn{r, c.takes}, m)
-				wants := make([]cache.Want, 4)
+				wants := make([]cache.Request, 4)
 				for i := range wants {
-					wants[i] = cache.Want{Key: cache.RowKey(cache.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(cache.Slot(i))}
+					wants[i] = cache.Request{Key: cache.RowKey(cache.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(cache.Slot(i))}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)
 				defer cancel()

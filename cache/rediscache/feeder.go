@@ -18,26 +18,26 @@ type FeederConfig struct {
 	// Tick is how often changes are brought to Redis. A tenth of the bound of
 	// staleness, or less. Default 100 ms.
 	Tick time.Duration
-	// Raise is how often the slots that do not change are brought up to the shard's
+	// IdleAdvanceInterval is how often the slots that do not change are brought up to the shard's
 	// position, so that the log may be trimmed. Default 1 minute.
-	Raise time.Duration
+	IdleAdvanceInterval time.Duration
 	// Timeout bounds the wait for Redis in each step of a round. A server that does not
 	// answer in time again and again is left alone for up to 5 s at a time, so that it does
 	// not hold up the slots of others. Default 500 ms.
 	Timeout time.Duration
 	// Rand makes gens. Default: the runtime's source.
 	Rand func() uint64
-	// Window and Least are how many edges a window holds, and below how many one
+	// MaxWindowEdges and Least are how many edges a window holds, and below how many one
 	// that is not complete is given up. Default cache.WindowEdges and half of it.
-	Window, Least int
+	MaxWindowEdges, MinWindowEdges int
 }
 
 func (c *FeederConfig) setDefaults() {
 	if c.Tick == 0 {
 		c.Tick = 100 * time.Millisecond
 	}
-	if c.Raise == 0 {
-		c.Raise = time.Minute
+	if c.IdleAdvanceInterval == 0 {
+		c.IdleAdvanceInterval = time.Minute
 	}
 	if c.Timeout == 0 {
 		c.Timeout = 500 * time.Millisecond
@@ -45,8 +45,8 @@ func (c *FeederConfig) setDefaults() {
 	if c.Rand == nil {
 		c.Rand = rand.Uint64
 	}
-	if c.Window == 0 {
-		c.Window, c.Least = cache.WindowEdges, cache.WindowEdges/2
+	if c.MaxWindowEdges == 0 {
+		c.MaxWindowEdges, c.MinWindowEdges = cache.WindowEdges, cache.WindowEdges/2
 	}
 }
 
@@ -71,11 +71,11 @@ type Feeder struct {
 
 // FeederStats count what a Feeder did.
 type FeederStats struct {
-	Changes atomic.Uint64 // of the logs, sent; again after a failure
-	Pushes  atomic.Uint64 // calls of PUSH that moved p
-	Opened  atomic.Uint64 // slots that had no p
-	Regens  atomic.Uint64 // slots whose entries were all forgotten
-	Faults  atomic.Uint64 // calls that failed
+	Changes    atomic.Uint64 // of the logs, sent; again after a failure
+	Pushes     atomic.Uint64 // calls of PUSH that moved p
+	SlotInits  atomic.Uint64 // slots that had no p
+	SlotResets atomic.Uint64 // slots whose entries were all forgotten
+	Errors     atomic.Uint64 // calls that failed
 }
 
 // NewFeeder returns a Feeder.
@@ -181,18 +181,18 @@ func (f *Feeder) Run(ctx context.Context, failed func(error)) {
 			return
 		case <-tick.C:
 		}
-		if err := f.Round(ctx); err != nil && ctx.Err() == nil {
+		if err := f.Sync(ctx); err != nil && ctx.Err() == nil {
 			failed(err)
 		}
 	}
 }
 
-// Round brings every slot that is led here as far as its log goes. What fails is
+// Sync brings every slot that is led here as far as its log goes. What fails is
 // tried again in the next round.
-func (f *Feeder) Round(ctx context.Context) error {
+func (f *Feeder) Sync(ctx context.Context) error {
 	led := map[uint32]bool{}
 	var errs []error
-	for _, sh := range f.log.Led() {
+	for _, sh := range f.log.LeaderShards() {
 		led[sh.ID] = true
 		s := f.shards[sh.ID]
 		if s == nil || s.Shard != sh {

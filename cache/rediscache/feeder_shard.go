@@ -151,7 +151,7 @@ func (s *fedShard) know(i int, p head) {
 // fault notes that what became of a call on a slot is not known.
 func (s *fedShard) fault(i int, err, first error) error {
 	if !errors.Is(err, errLeftAlone) {
-		s.f.stats.Faults.Add(1)
+		s.f.stats.Errors.Add(1)
 	}
 	s.slots[i].known = false
 	s.slots[i].unsettled = s.slots[i].unsettled || isMigrating(err)
@@ -194,7 +194,7 @@ func (s *fedShard) take(c *cache.Change) {
 	}
 	sl := &s.slots[c.Slot-s.First]
 	switch {
-	case c.Kind == cache.Beside:
+	case c.Kind == cache.UncachedChange:
 		sl.beside = max(sl.beside, c.Number)
 	case sl.known && c.Number > sl.told:
 		sl.changes = append(sl.changes, *c)
@@ -250,7 +250,7 @@ func (s *fedShard) pushes(i int, cs []cache.Change, through uint64) (calls []cal
 
 func untold(cs []cache.Change) bool {
 	for i := range cs {
-		if cs[i].Kind == cache.Untold {
+		if cs[i].Kind == cache.SlotInvalidated {
 			return true
 		}
 	}
@@ -259,7 +259,7 @@ func untold(cs []cache.Change) bool {
 
 // pushCall makes one PUSH: the operations of each entry that the changes concern.
 func (s *fedShard) pushCall(i int, p head, to uint64, cs []cache.Change) call {
-	c := call{scriptPush, []string{s.head(i)}, pushArgs(p, to, s.f.cfg.Window, s.f.cfg.Least)}
+	c := call{scriptPush, []string{s.head(i)}, pushArgs(p, to, s.f.cfg.MaxWindowEdges, s.f.cfg.MinWindowEdges)}
 	ops := foldOps(cs)
 	for _, o := range ops {
 		c.keys = append(c.keys, entryKey(p.gen, &o.key))
@@ -303,9 +303,9 @@ func wanted(c *call) string {
 func (s *fedShard) count(c *call) {
 	switch c.script {
 	case scriptOpen:
-		s.f.stats.Opened.Add(1)
+		s.f.stats.SlotInits.Add(1)
 	case scriptRegen:
-		s.f.stats.Regens.Add(1)
+		s.f.stats.SlotResets.Add(1)
 	case scriptPush:
 		s.f.stats.Pushes.Add(1)
 	}
@@ -319,7 +319,7 @@ func (s *fedShard) raise(ctx context.Context, to uint64) error {
 	now := s.f.now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		every := s.f.cfg.Raise
+		every := s.f.cfg.IdleAdvanceInterval
 		if sl.beside > sl.p.h { // readers ask for entries that are up to it
 			every = min(every, raiseBeside)
 		}

@@ -22,7 +22,7 @@ func TestFeederTellsItsLag(t *testing.T) {
 		if f.Lag() != 0 {
 			t.Errorf("a feeder that has nothing to feed lags %v", f.Lag())
 		}
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		m.Apply(cachetest.Add(cachetest.Like(0), 1, 1), cachetest.Add(cachetest.Like(1), 1, 1))
 		time.Sleep(100 * time.Millisecond)
 		if f.Lag() != 100*time.Millisecond {
@@ -30,7 +30,7 @@ func TestFeederTellsItsLag(t *testing.T) {
 		}
 		c.down = true
 		for range 10 {
-			if err := f.Round(t.Context()); err == nil {
+			if err := f.Sync(t.Context()); err == nil {
 				t.Error("a node is down and the feeder says nothing")
 			}
 			time.Sleep(100 * time.Millisecond)
@@ -39,7 +39,7 @@ func TestFeederTellsItsLag(t *testing.T) {
 			t.Errorf("it lags %v, of 1.1 s without the node", f.Lag())
 		}
 		c.down = false
-		for back := time.Now(); f.Round(t.Context()) != nil; time.Sleep(100 * time.Millisecond) {
+		for back := time.Now(); f.Sync(t.Context()) != nil; time.Sleep(100 * time.Millisecond) {
 			if time.Since(back) > breakerMost {
 				t.Fatal("a node that is back is not fed")
 			}
@@ -50,10 +50,10 @@ func TestFeederTellsItsLag(t *testing.T) {
 		m.Apply(cache.Change{Kind: cache.EdgeAdded, List: cachetest.Like(3), Edge: cache.Edge{Peer: 1}})
 		delete(c.keys, headKey(1, 3))
 		time.Sleep(lookEvery)
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		s := f.Stats()
-		if s.Opened.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Faults.Load() < 2 || s.Regens.Load() != 0 {
-			t.Errorf("opened %d, %d pushes, %d changes, %d faults, %d regens", s.Opened.Load(), s.Pushes.Load(), s.Changes.Load(), s.Faults.Load(), s.Regens.Load())
+		if s.SlotInits.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Errors.Load() < 2 || s.SlotResets.Load() != 0 {
+			t.Errorf("opened %d, %d pushes, %d changes, %d faults, %d regens", s.SlotInits.Load(), s.Pushes.Load(), s.Changes.Load(), s.Errors.Load(), s.SlotResets.Load())
 		}
 	})
 }
@@ -65,13 +65,13 @@ func TestAServerThatHangsHoldsUpNoOtherSlots(t *testing.T) {
 		m := cachetest.NewModel(4)
 		c := &hangingConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{Timeout: 300 * time.Millisecond}, c, m)
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		c.hangs = true
 		began, waited := time.Now(), time.Duration(0)
 		for peer := uint64(1); time.Since(began) < 20*time.Second; peer++ {
 			m.Apply(cachetest.Add(cachetest.Like(0), peer, 1), cachetest.Add(cachetest.Like(1), peer, 1))
 			at := time.Now()
-			if err := f.Round(t.Context()); err == nil {
+			if err := f.Sync(t.Context()); err == nil {
 				t.Fatal("a server hangs and the feeder says nothing")
 			}
 			waited += time.Since(at)
@@ -88,8 +88,8 @@ func TestAServerThatHangsHoldsUpNoOtherSlots(t *testing.T) {
 		}
 		c.hangs = false
 		time.Sleep(breakerMost)
-		_ = f.Round(t.Context()) // asks for one slot
-		must(t, f.Round(t.Context()))
+		_ = f.Sync(t.Context()) // asks for one slot
+		must(t, f.Sync(t.Context()))
 		if p := f.shards[1].slots[0].p; p.h < m.Last(0).Number || f.OpenBreakers() > 0 {
 			t.Errorf("the slot of the server that is back is fed up to %d, its last change is %d", p.h, m.Last(0).Number)
 		}
@@ -125,18 +125,18 @@ func TestEntriesKeepUpWithChangesBesideThem(t *testing.T) {
 		tier, f := newTier(patient(), c, m), newFeeder(FeederConfig{}, c, m)
 		load := func() (hit bool) {
 			before := tier.Stats().Hits.Load()
-			must(t, tier.Load(t.Context(), []cache.Want{{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)}}, make([]cache.Entry, 1)))
+			must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)}}, make([]cache.Entry, 1)))
 			return tier.Stats().Hits.Load() > before
 		}
 		m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		if load(); !load() {
 			t.Fatal("the row is not cached: the test is wrong")
 		}
 		for range 5 {
-			m.Apply(cache.Change{Kind: cache.Beside, List: cachetest.Like(1)})
+			m.Apply(cache.Change{Kind: cache.UncachedChange, List: cachetest.Like(1)})
 			for range 12 {
-				must(t, f.Round(t.Context()))
+				must(t, f.Sync(t.Context()))
 				time.Sleep(100 * time.Millisecond)
 			}
 			if !load() {
@@ -166,21 +166,21 @@ func TestATornReadOfTheLogCountsOnce(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
 	log := &tornLog{Model: m}
 	tier, f := newTier(patient(), c, m), newFeeder(FeederConfig{}, c, log)
-	want := []cache.Want{{Key: cache.RowKey(1, cachetest.Like(1).Vertex)}}
+	want := []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex)}}
 	got := make([]cache.Entry, 1)
 	load := func() {
 		want[0].Min = m.Last(1)
 		must(t, tier.Load(t.Context(), want, got))
 	}
 	m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
-	must(t, f.Round(t.Context()))
+	must(t, f.Sync(t.Context()))
 	load()
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
 	log.tears = true
-	if err := f.Round(t.Context()); err == nil {
+	if err := f.Sync(t.Context()); err == nil {
 		t.Fatal("a torn read is no error")
 	}
-	must(t, f.Round(t.Context()))
+	must(t, f.Sync(t.Context()))
 	before := tier.Stats().Hits.Load()
 	load()
 	if hit := tier.Stats().Hits.Load() > before; !hit || !bytes.Equal(got[0].Row.Bytes, m.Entry(&want[0].Key).Row.Bytes) {

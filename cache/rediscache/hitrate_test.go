@@ -140,7 +140,7 @@ type overLRU struct {
 	lru *lru
 }
 
-func (o overLRU) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (o overLRU) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	for i := range wants {
 		o.lru.touch(wants[i].Key)
 	}
@@ -153,7 +153,7 @@ type loads struct {
 	of map[cache.Key]bool
 }
 
-func (l loads) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (l loads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	for i := range wants {
 		l.of[wants[i].Key] = true
 	}
@@ -283,7 +283,7 @@ func (w *feedWorld) step(read func([]cache.Query)) {
 		w.like(cache.EdgeAdded, user, w.note(), time.Now().UnixMicro())
 		return
 	default:
-		w.like(cache.EdgeRemoved, user, w.note(), 0)
+		w.like(cache.EdgeDeleted, user, w.note(), 0)
 		return
 	}
 	w.asked += len(qs)
@@ -309,10 +309,10 @@ func hitRate(b *testing.B, w *feedWorld) {
 	defer running.Wait()
 	defer stop()
 	q := &byQuestion{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
-	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(), loads{cache.NewFlights(w.m), q.loaded})
-	hot := cache.NewHot(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
+	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(), loads{cache.NewSingleFlight(w.m), q.loaded})
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
 	feeder := NewFeeder(FeederConfig{}, s.client(onlyFeeder), w.m)
-	must(b, feeder.Round(ctx))
+	must(b, feeder.Sync(ctx))
 	before := usedMemory(b, admin)
 	n, err := cache.Warm(ctx, w.m, tier, w.keys())
 	must(b, err)
@@ -322,16 +322,16 @@ func hitRate(b *testing.B, w *feedWorld) {
 	// Empty, as the tables of a Redis that once held all do not shrink with what is in them.
 	must(b, admin.FlushAll(ctx).Err())
 	must(b, admin.ConfigSet(ctx, "maxmemory", fmt.Sprint(before+all/4)).Err())
-	must(b, feeder.Round(ctx))
-	polls := cache.NewPolls(time.Second)
+	must(b, feeder.Sync(ctx))
+	polls := cache.NewPoller(time.Second)
 	reader := cache.NewReader(w.m, overLRU{hot, c}, polls)
 	running.Go(func() { polls.Run(ctx, w.m, func(err error) { b.Error(err) }) })
 	running.Go(func() { feeder.Run(ctx, func(err error) { b.Error(err) }) })
 	read := func(qs []cache.Query) {
-		asked := reader.Stats().Asked.Load()
-		_, err := reader.Read(ctx, cache.Options{}, qs, make([]cache.Answer, len(qs)))
+		asked := reader.Stats().StorageReads.Load()
+		_, err := reader.Read(ctx, cache.Options{}, qs, make([]cache.Result, len(qs)))
 		must(b, err)
-		q.count(qs, reader.Stats().Asked.Load()-asked)
+		q.count(qs, reader.Stats().StorageReads.Load()-asked)
 	}
 	run := func() {
 		for range 60_000 { // about 400,000 entries wanted
@@ -342,16 +342,16 @@ func hitRate(b *testing.B, w *feedWorld) {
 	hits, asks, questions := c.hits, c.asks, w.asked
 	loads, reads := w.m.Calls()
 	h, t := hot.Stats(), tier.Stats()
-	inMemory, inRedis, limited := h.Hits.Load(), t.Hits.Load(), t.Limited.Load()
-	unpolled := reader.Stats().Unpolled.Load()
+	inMemory, inRedis, limited := h.Hits.Load(), t.Hits.Load(), t.Throttled.Load()
+	unpolled := reader.Stats().FreshnessUnknown.Load()
 	q.all, q.hits, q.ideal = 0, 0, 0
 	run()
 	hits, asks, questions = c.hits-hits, c.asks-asks, w.asked-questions
 	l, r := w.m.Calls()
-	inMemory, inRedis, limited = h.Hits.Load()-inMemory, t.Hits.Load()-inRedis, t.Limited.Load()-limited
+	inMemory, inRedis, limited = h.Hits.Load()-inMemory, t.Hits.Load()-inRedis, t.Throttled.Load()-limited
 	rate, ideal := float64(inMemory+inRedis)/float64(asks), float64(hits)/float64(asks)
 	b.Logf("%d vertices, %d entries of %d bytes in all, Redis with room for a quarter; %d questions wanted %d entries: %d hits in memory, %d in Redis; %d loads and %d questions to storage; %d loads limited, %d questions unpolled",
-		len(w.users)+len(w.notes), n, all, questions, asks, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().Unpolled.Load()-unpolled)
+		len(w.users)+len(w.notes), n, all, questions, asks, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().FreshnessUnknown.Load()-unpolled)
 	b.ReportMetric(100*rate, "%hits")
 	b.ReportMetric(100*q.hits/q.all, "%question-hits")
 	b.ReportMetric(100*q.ideal/q.all, "%question-ideal-LRU")

@@ -76,7 +76,7 @@ func encodeEntry(e *cache.Entry) string {
 		b = append(b, e.Row.Bytes...)
 	case e.Window != nil:
 		b = append(b, 0)
-		if e.Window.Props {
+		if e.Window.HasProps {
 			b[numberSize] = flagProps
 		}
 		if !e.Window.Complete() {
@@ -124,7 +124,7 @@ func (s *entries) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err erro
 	switch k {
 	case cache.KindRow:
 		row := next(&s.rows, n)
-		if row.Bytes = b[numberSize:]; !row.IsWhole() {
+		if row.Bytes = b[numberSize:]; !row.Valid() {
 			return e, corruptf("row of %x", row.Bytes)
 		}
 		e.Row = row
@@ -151,7 +151,7 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	if flags > flagProps|flagPart || part && size < windowHeader+windowPart {
 		return nil, corruptf("window of %d bytes with flags %#x", size, flags)
 	}
-	w := &cache.Window{Props: flags&flagProps != 0}
+	w := &cache.Window{HasProps: flags&flagProps != 0}
 	b = b[windowHeader:]
 	if part {
 		w.Total, w.Floor = binary.BigEndian.Uint64(b), decodeEdge(b[numberSize:])
@@ -197,13 +197,13 @@ func appendWindowOp(b []byte, c *cache.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, c.Number)
 	kind := byte(opAdd)
 	switch c.Kind {
-	case cache.EdgeRemoved:
+	case cache.EdgeDeleted:
 		kind = opRemove
-	case cache.EdgeMoved:
+	case cache.EdgeUpdated:
 		kind = opMove
 	}
 	b = append(b, kind, 0)
-	if c.Props {
+	if c.HasProps {
 		b[len(b)-1] = 1
 	}
 	return appendEdge(appendEdge(b, c.Edge), c.Old)
@@ -215,9 +215,9 @@ func appendRowOp(b []byte, c *cache.Change) []byte {
 	switch c.Kind {
 	case cache.EdgeAdded:
 		mode, field = rowInc, cache.CountField(c.List)
-	case cache.EdgeRemoved:
+	case cache.EdgeDeleted:
 		mode, field = rowDec, cache.CountField(c.List)
-	case cache.MetricGone:
+	case cache.MetricDeleted:
 		value = cache.Absent
 	}
 	b = append(b, mode)

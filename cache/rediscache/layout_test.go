@@ -29,7 +29,7 @@ func goldenEntries() []struct {
 	}{
 		{cache.RowKey(4095, l.Vertex), cache.Entry{Row: cache.NewRow(7, cache.Unknown, cache.Absent, -1)}},
 		{cache.WindowKey(4095, l), cache.Entry{Window: &cache.Window{
-			Total: 300, Floor: cache.Edge{Time: -2, Peer: 9}, Props: true, Edges: []cache.Edge{{Time: -2, Peer: 9}, {Time: 1_700_000_000_000_000, Peer: 1 << 63}},
+			Total: 300, Floor: cache.Edge{Time: -2, Peer: 9}, HasProps: true, Edges: []cache.Edge{{Time: -2, Peer: 9}, {Time: 1_700_000_000_000_000, Peer: 1 << 63}},
 		}}},
 		{cache.WindowKey(0, in), cache.Entry{Window: &cache.Window{}}},
 		{cache.ChunkKey(4095, l, 3*cache.ChunkPeers+13), cache.Entry{Chunk: chunk}},
@@ -85,11 +85,11 @@ func TestGoldenLayout(t *testing.T) {
 		case "push":
 			l := cache.List{Vertex: cache.Vertex{Type: 2, ID: 5}, Edge: 1}
 			for _, o := range foldOps([]cache.Change{
-				{Kind: cache.EdgeAdded, Number: 6, Slot: 1, List: l, Edge: cache.Edge{Time: 3, Peer: 70000}, Props: true},
-				{Kind: cache.EdgeMoved, Number: 7, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}, Old: cache.Edge{Time: 3, Peer: 70000}},
+				{Kind: cache.EdgeAdded, Number: 6, Slot: 1, List: l, Edge: cache.Edge{Time: 3, Peer: 70000}, HasProps: true},
+				{Kind: cache.EdgeUpdated, Number: 7, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}, Old: cache.Edge{Time: 3, Peer: 70000}},
 				{Kind: cache.MetricSet, Number: 8, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2, Value: -5},
-				{Kind: cache.EdgeRemoved, Number: 9, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}},
-				{Kind: cache.MetricGone, Number: 10, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2},
+				{Kind: cache.EdgeDeleted, Number: 9, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}},
+				{Kind: cache.MetricDeleted, Number: 10, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2},
 			}) {
 				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
 			}

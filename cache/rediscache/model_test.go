@@ -237,7 +237,7 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 		fits = remove(old) && add(edge)
 	}
 	if op[1] == 1 {
-		w.Props = true
+		w.HasProps = true
 	}
 	if n := len(w.Edges) - limit; n > 0 {
 		w.Edges = w.Edges[n:]
@@ -282,7 +282,7 @@ func (r *modelRedis) nudge(c *call) reply {
 		if op[8] != opAdd {
 			return one("0")
 		}
-		w := &cache.Window{Total: 1, Edges: []cache.Edge{decodeEdge([]byte(op[10:]))}, Props: op[9] == 1}
+		w := &cache.Window{Total: 1, Edges: []cache.Edge{decodeEdge([]byte(op[10:]))}, HasProps: op[9] == 1}
 		r.keys[c.keys[1]] = encodeEntry(&cache.Entry{At: cache.Position{Number: be(op)}, Window: w})
 		return one("1")
 	}

@@ -15,7 +15,7 @@ type naiveFlights struct {
 	under map[cache.Key]chan cache.Entry
 }
 
-func (f *naiveFlights) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (f *naiveFlights) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	for i := range wants {
 		f.mu.Lock()
 		ch, there := f.under[wants[i].Key]
@@ -61,7 +61,7 @@ type naiveCopy struct {
 	since time.Time
 }
 
-func (h *naiveHot) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (h *naiveHot) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	for i := range wants {
 		h.mu.Lock()
 		c, ok := h.copies[wants[i].Key]
@@ -75,7 +75,7 @@ func (h *naiveHot) Load(ctx context.Context, wants []cache.Want, got []cache.Ent
 		if err := h.next.Load(ctx, wants[i:i+1], one); err != nil {
 			return err
 		}
-		if got[i] = one[0]; !one[0].IsNone() {
+		if got[i] = one[0]; !one[0].IsZero() {
 			h.mu.Lock()
 			h.copies[wants[i].Key] = naiveCopy{one[0], time.Now()}
 			h.mu.Unlock()

@@ -21,7 +21,7 @@ func nudgeCall(timeline uint64, g gen, k *cache.Key, c *cache.Change, window, le
 // not for it: a row has many writers, who would pass each other (CACHE F1).
 func (t *Tier) Nudge(ctx context.Context, timeline uint64, c *cache.Change) {
 	g, known := t.slots.gen(slotOf{c.Slot, timeline})
-	if !known || c.Number > cache.MaxNumber || c.Kind > cache.EdgeMoved {
+	if !known || c.Number > cache.MaxNumber || c.Kind > cache.EdgeUpdated {
 		return
 	}
 	k := cache.WindowKey(c.Slot, c.List)

@@ -35,11 +35,11 @@ type dialer func(change ...func(*redis.UniversalOptions)) redis.UniversalClient
 
 func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dial dialer) *oracle {
 	o := &oracle{t: t, m: cachetest.NewModel(16)}
-	o.m.Record = true
+	o.m.RecordHistory = true
 	for range 2 {
 		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond, Lease: 50 * time.Millisecond}, dial(), slowLoads{o.m})
-		polls := cache.NewPolls(oracleBound)
-		hot := cache.NewHot(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)
+		polls := cache.NewPoller(oracleBound)
+		hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)
 		audit := cache.NewAuditor(hot, o.m, polls)
 		running.Go(func() { polls.Run(ctx, o.m, func(err error) { t.Error(err) }) })
 		running.Go(func() {
@@ -55,7 +55,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 // slowLoads lets some loads take so long that their slots move on meanwhile.
 type slowLoads struct{ cache.Source }
 
-func (s slowLoads) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (s slowLoads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	err := s.Source.Load(ctx, wants, got)
 	if rand.IntN(2) == 0 {
 		time.Sleep(time.Duration(rand.IntN(80)) * time.Millisecond)
@@ -81,12 +81,12 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			}
 		}
 		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(4)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Dense: true, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
-		k := cachetest.Asked{Query: q, Bound: oracleBound, At: time.Now()}
+		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
 			k.Token = tok
 			k.Token.Seen = slices.Clone(tok.Seen)
 		}
-		as := make([]cache.Answer, 1)
+		as := make([]cache.Result, 1)
 		got, err := o.readers[r.IntN(2)].Read(ctx, cache.Options{Token: k.Token}, []cache.Query{q}, as)
 		if err != nil {
 			if ctx.Err() == nil {
@@ -187,11 +187,11 @@ func (o *oracle) atRest(ctx context.Context, admin redis.UniversalClient) {
 	kinds := map[cache.Kind]int{}
 	must(o.t, Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
 		truth := o.m.Entry(&k)
-		if truth.IsNone() { // a chunk that is not worth it any more
+		if truth.IsZero() { // a chunk that is not worth it any more
 			return
 		}
 		kinds[k.Kind]++
-		if err := e.Differs(&truth); err != nil {
+		if err := e.Verify(&truth); err != nil {
 			o.t.Errorf("%v at %+v: %v", k, e.At, err)
 		}
 	}))
@@ -204,11 +204,11 @@ func (o *oracle) atRest(ctx context.Context, admin redis.UniversalClient) {
 func (o *oracle) sums() (hits, fills, failed, equal uint64) {
 	for _, tier := range o.tiers {
 		s := tier.Stats()
-		hits, fills, failed = hits+s.Hits.Load(), fills+s.Fills.Load(), failed+s.Failed.Load()
+		hits, fills, failed = hits+s.Hits.Load(), fills+s.Fills.Load(), failed+s.Unavailable.Load()
 	}
 	var skipped uint64
 	for _, a := range o.audits {
-		equal, skipped = equal+a.Stats().Equal.Load(), skipped+a.Stats().Skipped.Load()
+		equal, skipped = equal+a.Stats().Matches.Load(), skipped+a.Stats().Skipped.Load()
 	}
 	o.t.Logf("%d answers, %d hits and %d fills in Redis, %d lookups failed; %d entries audited, %d more were skipped", o.asked.Load(), hits, fills, failed, equal, skipped)
 	return hits, fills, failed, equal

@@ -29,9 +29,9 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 		"F3 a fill is at or past h": 3210, "L1 the floor is a whole key": 2580, "R3 a flight's result is looked at": 3600, "V4 what begins a list replaces": 450,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
-		"V1 a number a change":              func(f *simFaults) { f.storage.OneNumberAnEntry = true },
-		"V2 the counter is inherited":       func(f *simFaults) { f.storage.CounterFromOne = true },
-		"V3 a timeline a restore":           func(f *simFaults) { f.storage.TimelineKept = true },
+		"V1 a number a change":              func(f *simFaults) { f.storage.SharedPositions = true },
+		"V2 the counter is inherited":       func(f *simFaults) { f.storage.SplitResetsPosition = true },
+		"V3 a timeline a restore":           func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
 		"V4 what begins a list replaces":    func(f *simFaults) { f.redis.createAdds = true },
 		"R1 polls":                          func(f *simFaults) { f.noPolls = true },
 		"R1 confirmed leaders":              func(f *simFaults) { f.unconfirmed = true },

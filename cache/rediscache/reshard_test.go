@@ -101,10 +101,10 @@ func TestReshardingUnderChanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cl := startCluster(t)
 			w := newRealWorld(t, patient(), newClient(t, cl.options()), newClient(t, cl.options(), onlyFeeder))
-			round := func() error { return w.feeder.Round(t.Context()) }
+			round := func() error { return w.feeder.Sync(t.Context()) }
 			change := func(peer uint64) {
 				w.m.Apply(cachetest.Add(cachetest.Like(5), peer, 1), cachetest.Add(cachetest.Like(21), peer, 1))
-				must(t, w.polls.Round(t.Context(), w.m))
+				must(t, w.polls.PollOnce(t.Context(), w.m))
 				w.ask(count(5))
 				w.ask(count(21))
 			}

@@ -31,11 +31,11 @@ type stage struct {
 
 func newStage(t *testing.T, f simFaults) *stage {
 	w := &stage{t: t, m: cachetest.NewModel(4), redis: newModelRedis()}
-	w.m.Record, w.m.Window, w.m.Flaws, w.redis.flaws = true, 3, f.storage, f.redis
+	w.m.RecordHistory, w.m.WindowEdges, w.m.Bugs, w.redis.flaws = true, 3, f.storage, f.redis
 	w.leaders, w.unconfirmed = w.m, f.unconfirmed
 	w.tier = newTier(patient(), w.redis, hooked{w})
 	w.source = w.tier
-	cfg := FeederConfig{Window: 3, Least: 1}
+	cfg := FeederConfig{MaxWindowEdges: 3, MinWindowEdges: 1}
 	if f.oneGen {
 		cfg.Rand = func() uint64 { return 7 }
 	}
@@ -47,7 +47,7 @@ func newStage(t *testing.T, f simFaults) *stage {
 // hooked is storage with a hook.
 type hooked struct{ w *stage }
 
-func (h hooked) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (h hooked) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	err := h.w.m.Load(ctx, wants, got)
 	if f := h.w.loaded; f != nil {
 		h.w.loaded = nil
@@ -65,22 +65,22 @@ func (w *stage) feed() {
 		}
 	}
 	for range 2 {
-		must(w.t, w.feeder.Round(context.Background()))
+		must(w.t, w.feeder.Sync(context.Background()))
 	}
 }
 
 // ask polls, then asks, and checks that the answer is of now.
-func (w *stage) ask(q cache.Query, tok cache.Token) (cache.Answer, cache.Token) {
+func (w *stage) ask(q cache.Query, tok cache.Token) (cache.Result, cache.Token) {
 	w.t.Helper()
-	polls := cache.NewPolls(time.Hour)
+	polls := cache.NewPoller(time.Hour)
 	reader := cache.NewReader(w.m, w.source, polls)
 	q.Slot = w.m.SlotOf(q.List.Vertex)
-	as := make([]cache.Answer, 1)
+	as := make([]cache.Result, 1)
 	_, err := reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, as)
 	must(w.t, err)
-	must(w.t, polls.Round(context.Background(), w.leaders))
-	asked := cachetest.Asked{Query: q, At: time.Now(), Token: tok}
-	w.tier.rebuilds = cache.NewRebuilds(cache.DefaultRebuildLimits())
+	must(w.t, polls.PollOnce(context.Background(), w.leaders))
+	asked := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
+	w.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
 	time.Sleep(2 * time.Millisecond) // leases end
 	got, err := reader.Read(context.Background(), cache.Options{Token: tok}, []cache.Query{q}, as)
 	must(w.t, err)
@@ -134,7 +134,7 @@ func TestCounterexamples(t *testing.T) {
 			}
 			w.feed()
 			w.all(l)
-		}, func(f *simFaults) { f.storage.OneNumberAnEntry = true }},
+		}, func(f *simFaults) { f.storage.SharedPositions = true }},
 		"2 split": {func(w *stage) {
 			for i := range uint64(9) {
 				w.m.Apply(cachetest.Add(cachetest.Like(2), i%2+1, 1), cachetest.Remove(cachetest.Like(2), i%2+1))
@@ -146,7 +146,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(cachetest.Like(3), 2, 1), cachetest.Add(cachetest.Like(3), 3, 1))
 			w.feed()
 			w.all(cachetest.Like(3))
-		}, func(f *simFaults) { f.storage.CounterFromOne = true }},
+		}, func(f *simFaults) { f.storage.SplitResetsPosition = true }},
 		"3 restore": {func(w *stage) {
 			b := w.m.Backup()
 			w.m.Apply(cachetest.Add(l, 1, 1))
@@ -156,7 +156,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 2, 1), cachetest.Add(l, 3, 1))
 			w.feed()
 			w.all(l)
-		}, func(f *simFaults) { f.storage.TimelineKept = true }},
+		}, func(f *simFaults) { f.storage.RestoreKeepsTimeline = true }},
 		"4 a token past a quiet list": {func(w *stage) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
@@ -263,7 +263,7 @@ func TestCounterexamples(t *testing.T) {
 			w.redis.keys = replica
 			w.all(l)
 			w.m.Apply(cachetest.Add(l, 3, 3))
-			must(w.t, w.feeder.Round(context.Background()))
+			must(w.t, w.feeder.Sync(context.Background()))
 			w.all(l)
 			w.feed()
 			w.all(l)
@@ -272,10 +272,10 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.all(l)
-			old := w.m.Frozen()
+			old := w.m.StaleLeader()
 			w.m.Apply(cachetest.Add(l, 2, 2))
 			f := newFeeder(FeederConfig{}, w.redis, old)
-			must(w.t, f.Round(context.Background()))
+			must(w.t, f.Sync(context.Background()))
 			if w.unconfirmed {
 				w.leaders = old
 			}
@@ -411,21 +411,21 @@ func TestOneNodeDownLeavesTheOthers(t *testing.T) {
 	m := cachetest.NewModel(4)
 	c := &halfConn{modelRedis: newModelRedis()}
 	tier, f := newTier(patient(), c, m), newFeeder(FeederConfig{}, c, m)
-	must(t, f.Round(t.Context()))
+	must(t, f.Sync(t.Context()))
 	c.down = true
 	m.Apply(cachetest.Add(cachetest.Like(0), 1, 1), cachetest.Add(cachetest.Like(1), 1, 1))
 	for range 5 {
-		if err := f.Round(t.Context()); err == nil {
+		if err := f.Sync(t.Context()); err == nil {
 			t.Error("a node is down and the feeder says nothing")
 		}
-		wants := []cache.Want{
+		wants := []cache.Request{
 			{Key: cache.WindowKey(0, cachetest.Like(0)), Min: m.Last(0)}, {Key: cache.WindowKey(1, cachetest.Like(1)), Min: m.Last(1)},
 		}
 		must(t, tier.Load(t.Context(), wants, make([]cache.Entry, 2)))
 		time.Sleep(2 * time.Millisecond)
 	}
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 2))
-	if err := f.Round(t.Context()); err == nil {
+	if err := f.Sync(t.Context()); err == nil {
 		t.Error("a node is down and the feeder says nothing")
 	}
 	if p := f.shards[1].slots[1].p; p.h < m.Last(1).Number {
@@ -459,7 +459,7 @@ func (c *halfConn) do(ctx context.Context, calls []call) []reply {
 func TestForgetASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := newStage(t, simFaults{}), cachetest.Like(1)
-		must(t, w.tier.Forget(t.Context(), 1, 3))
+		must(t, w.tier.InvalidateSlot(t.Context(), 1, 3))
 		w.m.Apply(cachetest.Add(l, 1, 1))
 		w.feed()
 		w.all(l)
@@ -469,7 +469,7 @@ func TestForgetASlot(t *testing.T) {
 				w.redis.keys[k] = encodeEntry(&cache.Entry{At: cache.Position{Number: 1}, Row: cache.NewRow(make([]cache.Field, 12)...)})
 			}
 		}
-		must(t, w.tier.Forget(t.Context(), 1, 1))
+		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
 		if after := w.redis.keys[headKey(1, 1)]; after == before || after[8:] != before[8:] {
 			t.Errorf("p was %x, is %x", before, after)
 		}
@@ -491,7 +491,7 @@ func TestPositionsPastWhatScriptsHold(t *testing.T) {
 	c.keys[headKey(1, 1)] = head{3, 5}.encode()
 	for range 3 {
 		got := make([]cache.Entry, 1)
-		must(t, tier.Load(t.Context(), []cache.Want{{Key: cache.WindowKey(1, l), Min: cache.Position{Timeline: 1, Number: far}}}, got))
+		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.WindowKey(1, l), Min: cache.Position{Timeline: 1, Number: far}}}, got))
 		time.Sleep(2 * time.Millisecond)
 	}
 	if len(c.keys) != 1 || tier.Stats().Fills.Load() > 0 {
@@ -501,7 +501,7 @@ func TestPositionsPastWhatScriptsHold(t *testing.T) {
 
 type fixedSource cache.Position
 
-func (s fixedSource) Load(_ context.Context, wants []cache.Want, got []cache.Entry) error {
+func (s fixedSource) Load(_ context.Context, wants []cache.Request, got []cache.Entry) error {
 	for i := range wants {
 		got[i] = cache.Entry{At: cache.Position(s), Window: &cache.Window{}}
 	}

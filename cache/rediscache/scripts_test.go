@@ -41,7 +41,7 @@ func (s *scriptRun) change() cache.Change {
 	s.at += s.r.Uint64N(3)
 	c := cache.Change{
 		Kind: cache.ChangeKind(1 + s.r.IntN(5)), Number: s.at, Slot: s.slot, List: s.list(), Edge: s.edge(), Old: s.edge(),
-		Props: s.r.IntN(20) == 0, Metric: uint16(s.r.IntN(4)), Value: cache.Field(s.r.Uint64()),
+		HasProps: s.r.IntN(20) == 0, Metric: uint16(s.r.IntN(4)), Value: cache.Field(s.r.Uint64()),
 	}
 	if s.r.IntN(2) == 0 {
 		c.Kind = cache.EdgeAdded
@@ -59,7 +59,7 @@ func (s *scriptRun) entry(kind cache.Kind) cache.Entry {
 			e.Row = cache.NewRow(append(e.Row.Fields(), []cache.Field{cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0}[s.r.IntN(12)])...)
 		}
 	case cache.KindWindow:
-		w := &cache.Window{Props: s.r.IntN(9) == 0}
+		w := &cache.Window{HasProps: s.r.IntN(9) == 0}
 		for range s.r.IntN(9) {
 			w.Edges = append(w.Edges, s.edge())
 		}
@@ -116,7 +116,7 @@ func (s *scriptRun) next(now []byte) call {
 	if s.r.IntN(12) > 0 {
 		from = p.h
 	}
-	sh := &fedShard{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, f: newFeeder(FeederConfig{Window: 6, Least: 3}, nil, nil)}
+	sh := &fedShard{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, f: newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil)}
 	return sh.pushCall(0, head{p.gen, from}, s.at+s.r.Uint64N(2), cs)
 }
 

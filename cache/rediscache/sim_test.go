@@ -43,7 +43,7 @@ type simFaults struct {
 	oneGen       bool // gens do not change
 	slotCursor   bool // the feeder keeps its own cursor (what F4 forbids)
 	redis        redisFlaws
-	storage      cachetest.Flaws
+	storage      cachetest.Bugs
 }
 
 // everything is all faults that the protocol has to bear.
@@ -94,7 +94,7 @@ type sim struct {
 type gateway struct {
 	name   string
 	tier   *Tier
-	polls  *cache.Polls
+	polls  *cache.Poller
 	reader *cache.Reader
 	conn   *simConn
 }
@@ -276,7 +276,7 @@ type simStorage struct {
 	gate *gateway
 }
 
-func (st *simStorage) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (st *simStorage) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	found := make([]cache.Entry, len(got))
 	var err error
 	if e := st.s.call(ctx, st.name+" load", func() { err = st.s.m.Load(ctx, wants, found) }); e != nil {
@@ -286,8 +286,8 @@ func (st *simStorage) Load(ctx context.Context, wants []cache.Want, got []cache.
 	return err
 }
 
-func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Answer) (cache.Token, error) {
-	found := make([]cache.Answer, len(as))
+func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
+	found := make([]cache.Result, len(as))
 	var tok cache.Token
 	var err error
 	if e := st.s.call(ctx, st.name+" read", func() { tok, err = st.s.m.Read(ctx, opt, qs, found) }); e != nil {
@@ -323,7 +323,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, tell func(ca
 // newSim builds two gateways, a feeder and two Redis nodes over an empty storage.
 func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s := &sim{t: t, r: rand.New(rand.NewPCG(seed, 99)), faults: f, m: cachetest.NewModel(3)}
-	s.m.Record, s.m.Window, s.m.Flaws = true, 3, f.storage
+	s.m.RecordHistory, s.m.WindowEdges, s.m.Bugs = true, 3, f.storage
 	for range 2 {
 		n := &simNode{now: newModelRedis()}
 		n.now.flaws = f.redis
@@ -335,7 +335,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		st := &simStorage{s, g.name, g}
 		gens := rand.New(rand.NewPCG(seed, uint64(i)))
 		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond, Rand: gens.Uint64}, g.conn, st)
-		g.polls = cache.NewPolls(simBound)
+		g.polls = cache.NewPoller(simBound)
 		g.reader = cache.NewReader(st, s.above(g), g.polls)
 		s.gates = append(s.gates, g)
 	}
@@ -349,12 +349,12 @@ func (s *sim) above(g *gateway) cache.Source {
 	if s.faults.naiveFlights {
 		src = &naiveFlights{next: src, under: map[cache.Key]chan cache.Entry{}}
 	} else {
-		src = cache.NewFlights(src)
+		src = cache.NewSingleFlight(src)
 	}
 	if s.faults.naiveHot {
 		return &naiveHot{next: src, copies: map[cache.Key]naiveCopy{}}
 	}
-	return cache.NewHot(src, cache.NewTopK(16, 2), 2, 1<<16, 0)
+	return cache.NewMemoryTier(src, cache.NewTopK(16, 2), 2, 1<<16, 0)
 }
 
 func (s *sim) addFeeder(log cache.Log) {
@@ -364,7 +364,7 @@ func (s *sim) addFeeder(log cache.Log) {
 	if s.faults.oneGen {
 		gens = func() uint64 { return 7 }
 	}
-	f := newFeeder(FeederConfig{Rand: gens, Window: 3, Least: 1, Raise: 3 * time.Second}, c, log)
+	f := newFeeder(FeederConfig{Rand: gens, MaxWindowEdges: 3, MinWindowEdges: 1, IdleAdvanceInterval: 3 * time.Second}, c, log)
 	s.feeds = append(s.feeds, &simFeeder{f: f, conn: c})
 }
 
@@ -413,7 +413,7 @@ func (s *sim) warm(ctx context.Context) {
 			for _, g := range s.gates {
 				q := count(id)
 				q.Slot = s.m.SlotOf(q.List.Vertex)
-				s.spawn(func() { _, _ = g.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1)) })
+				s.spawn(func() { _, _ = g.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)) })
 			}
 		}
 		s.feed(ctx, s.feeds[0])
@@ -466,7 +466,7 @@ func (s *sim) write(ctx context.Context) {
 		case 3:
 			cs = append(cs, cachetest.Remove(l, peer))
 		case 4:
-			cs = append(cs, cache.Change{Kind: cache.EdgeMoved, List: l, Edge: cache.Edge{Peer: peer, Time: s.r.Int64N(4)}})
+			cs = append(cs, cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: s.r.Int64N(4)}})
 		default:
 			cs = append(cs, cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(s.r.IntN(2)), Value: cache.Field(s.r.IntN(1000))})
 		}
@@ -478,7 +478,7 @@ func (s *sim) write(ctx context.Context) {
 	}
 	s.tokens[s.r.IntN(len(s.tokens))].See(made[0].Slot, s.m.Last(made[0].Slot))
 	for i := range made {
-		if s.faults.nudge && made[i].Kind <= cache.EdgeMoved && s.r.IntN(3) > 0 {
+		if s.faults.nudge && made[i].Kind <= cache.EdgeUpdated && s.r.IntN(3) > 0 {
 			s.nudge(ctx, &made[i])
 		}
 	}
@@ -540,15 +540,15 @@ func (s *sim) query() cache.Query {
 // read has a session ask through some gateway.
 func (s *sim) read(ctx context.Context) {
 	g, session := s.gates[s.r.IntN(len(s.gates))], s.r.IntN(len(s.tokens)+2)
-	k := cachetest.Asked{Query: s.query(), At: time.Now(), Bound: simBound}
+	k := cachetest.Invocation{Query: s.query(), At: time.Now(), Bound: simBound}
 	if session < len(s.tokens) {
 		k.Token = s.tokens[session]
 		k.Token.Seen = slices.Clone(k.Token.Seen)
 	}
-	g.tier.rebuilds = cache.NewRebuilds(cache.DefaultRebuildLimits())
+	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
 	g.tier.breakers = newBreakers()
 	s.spawn(func() {
-		as := make([]cache.Answer, 1)
+		as := make([]cache.Result, 1)
 		tok, err := g.reader.Read(ctx, cache.Options{Token: k.Token}, []cache.Query{k.Query}, as)
 		switch {
 		case errors.Is(err, cachetest.ErrOldTimeline):
@@ -582,7 +582,7 @@ func (s *sim) see(session int, tok cache.Token, reset bool) {
 }
 
 func (s *sim) poll(ctx context.Context, g *gateway) {
-	s.spawn(func() { _ = g.polls.Round(ctx, &simStorage{s, g.name, g}) })
+	s.spawn(func() { _ = g.polls.PollOnce(ctx, &simStorage{s, g.name, g}) })
 }
 
 func (s *sim) feed(ctx context.Context, f *simFeeder) {
@@ -593,7 +593,7 @@ func (s *sim) feed(ctx context.Context, f *simFeeder) {
 		if s.faults.slotCursor {
 			f.keepCursor()
 		}
-		_ = f.f.Round(ctx)
+		_ = f.f.Sync(ctx)
 		f.busy.Store(false)
 	})
 }
@@ -633,7 +633,7 @@ func (s *sim) upset() {
 		s.m.Trim(s.r.Uint64N(5))
 	case n == 6 && s.faults.oldLeader && len(s.feeds) < 3:
 		s.note("old leader")
-		s.old = s.m.Frozen()
+		s.old = s.m.StaleLeader()
 		s.addFeeder(s.old)
 	case n == 7 && s.faults.restore:
 		if s.backup == nil {
@@ -730,7 +730,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		want.Window.Floor = w.Floor
 	}
 	if w := e.Window; w != nil {
-		want.Window.Props = w.Props // a window that had some stays so
+		want.Window.HasProps = w.HasProps // a window that had some stays so
 	}
 	if encodeEntry(&e) != encodeEntry(&want) {
 		return fmt.Errorf("cached %s, storage %s", show(&e), show(&want))

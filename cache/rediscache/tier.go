@@ -29,8 +29,8 @@ type TierConfig struct {
 	Rebuilds cache.RebuildLimits
 	// Rand is the source of jitter. Default: the runtime's.
 	Rand func() uint64
-	// Failed is told why a server is left alone for a while. Default: nobody is.
-	Failed func(error)
+	// OnBreakerOpen is told why a server is left alone for a while. Default: nobody is.
+	OnBreakerOpen func(error)
 }
 
 func (c *TierConfig) setDefaults() {
@@ -49,8 +49,8 @@ func (c *TierConfig) setDefaults() {
 	if c.Rand == nil {
 		c.Rand = rand.Uint64
 	}
-	if c.Failed == nil {
-		c.Failed = func(error) {}
+	if c.OnBreakerOpen == nil {
+		c.OnBreakerOpen = func(error) {}
 	}
 }
 
@@ -60,7 +60,7 @@ type Tier struct {
 	cfg      TierConfig
 	conn     conn
 	next     cache.Source
-	rebuilds *cache.Rebuilds
+	rebuilds *cache.RebuildLimiter
 	admitted *admission
 	breakers *breakers
 	stats    Stats
@@ -70,15 +70,15 @@ type Tier struct {
 
 // Stats count what became of the entries that were wanted.
 type Stats struct {
-	Hits    atomic.Uint64
-	Absent  atomic.Uint64 // no such entry
-	Behind  atomic.Uint64 // there was one, from before what was wanted
-	Closed  atomic.Uint64 // the slot has no p: no feeder has opened it
-	Failed  atomic.Uint64 // Redis did not answer in time, or was left alone
-	Corrupt atomic.Uint64
-	Fills   atomic.Uint64
-	Refused atomic.Uint64 // fills that came too late
-	Limited atomic.Uint64 // not asked for, as the call wants too many, not loaded, as somebody else does or it was too often, or not stored, as Redis is full
+	Hits          atomic.Uint64
+	Absent        atomic.Uint64 // no such entry
+	Stale         atomic.Uint64 // there was one, from before what was wanted
+	Uninitialized atomic.Uint64 // the slot has no p: no feeder has opened it
+	Unavailable   atomic.Uint64 // Redis did not answer in time, or was left alone
+	Corrupt       atomic.Uint64
+	Fills         atomic.Uint64
+	FillsRejected atomic.Uint64 // fills that came too late
+	Throttled     atomic.Uint64 // not asked for, as the call wants too many, not loaded, as somebody else does or it was too often, or not stored, as Redis is full
 }
 
 // NewTier returns a Tier over client. next is what entries are loaded from.
@@ -89,7 +89,7 @@ func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *T
 func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	cfg.setDefaults()
 	return &Tier{
-		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuilds(cfg.Rebuilds), admitted: newAdmission(), breakers: newBreakers(),
+		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuildLimiter(cfg.Rebuilds), admitted: newAdmission(), breakers: newBreakers(),
 		rooms: sync.Pool{New: func() any { return new(room) }}, slots: slots{begun: time.Now()},
 	}
 }
@@ -117,7 +117,7 @@ const (
 // lookup is one Load under way.
 type lookup struct {
 	t     *Tier
-	wants []cache.Want
+	wants []cache.Request
 	got   []cache.Entry
 	kept  bool // only what Redis can keep is wanted
 	*room
@@ -138,22 +138,22 @@ type room struct {
 func zeroed[T any](s []T, n int) []T { return append(s[:0], make([]T, n)...) }
 
 // Load implements cache.Source.
-func (t *Tier) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (t *Tier) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	return t.look(ctx, wants, got, false)
 }
 
-// Kept is the tier for cache.Warm, which is to load what Redis can keep: where it cannot be
+// StoredOnly is the tier for cache.Warm, which is to load what Redis can keep: where it cannot be
 // asked, there is no entry.
-func (t *Tier) Kept() cache.Source { return kept{t} }
+func (t *Tier) StoredOnly() cache.Source { return kept{t} }
 
 type kept struct{ t *Tier }
 
 // Load implements cache.Source.
-func (k kept) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (k kept) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	return k.t.look(ctx, wants, got, true)
 }
 
-func (t *Tier) look(ctx context.Context, wants []cache.Want, got []cache.Entry, kept bool) error {
+func (t *Tier) look(ctx context.Context, wants []cache.Request, got []cache.Entry, kept bool) error {
 	l := lookup{t: t, wants: wants, got: got, kept: kept, room: t.rooms.Get().(*room)}
 	defer t.rooms.Put(l.room)
 	l.miss, l.heads, l.next = zeroed(l.miss, len(wants)), zeroed(l.heads, len(wants)), zeroed(l.next, len(wants))
@@ -167,7 +167,7 @@ func (t *Tier) count(ms []miss) {
 	for _, m := range ms {
 		n[m]++
 	}
-	for m, c := range [misses]*atomic.Uint64{&t.stats.Hits, &t.stats.Absent, &t.stats.Behind, &t.stats.Closed, &t.stats.Failed, &t.stats.Corrupt, &t.stats.Limited} {
+	for m, c := range [misses]*atomic.Uint64{&t.stats.Hits, &t.stats.Absent, &t.stats.Stale, &t.stats.Uninitialized, &t.stats.Unavailable, &t.stats.Corrupt, &t.stats.Throttled} {
 		if n[m] > 0 {
 			c.Add(n[m])
 		}
@@ -200,13 +200,13 @@ type group struct {
 	again  bool   // is to be asked for again
 }
 
-// sort sorts the wants by slot. Windows past the first cache.MostWindows are left out: Redis could
+// sort sorts the wants by slot. Windows past the first cache.MaxWindows are left out: Redis could
 // not send them within the timeout, and would be taken for one that does not answer.
 func (l *lookup) sort() []group {
 	groups, index, windows := l.groups[:0], &l.index, 0
 	for i := range l.wants {
 		if l.wants[i].Key.Kind == cache.KindWindow {
-			if windows++; windows > cache.MostWindows {
+			if windows++; windows > cache.MaxWindows {
 				l.miss[i] = excess
 				continue
 			}
@@ -316,7 +316,7 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	if len(calls) == 0 {
 		return nil
 	}
-	wait := cache.Share(ctx, t.cfg.Timeout)
+	wait := cache.FallbackTimeout(ctx, t.cfg.Timeout)
 	short, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	replies := t.conn.do(short, calls)
@@ -333,7 +333,7 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 			continue
 		}
 		if t.breakers.report(node, ok) {
-			t.cfg.Failed(err)
+			t.cfg.OnBreakerOpen(err)
 		}
 		if !ok {
 			failed = append(failed, node)
@@ -395,7 +395,7 @@ func (l *lookup) takeEntry(i int, p head, value []byte) (own uint64, m miss) {
 
 // load gets from the source below what Redis lacks, and stores it.
 func (l *lookup) load(ctx context.Context) error {
-	var wants []cache.Want
+	var wants []cache.Request
 	var which []int
 	for _, i := range l.mine(ctx) {
 		wants, which = append(wants, l.wants[i]), append(which, i)
@@ -408,8 +408,8 @@ func (l *lookup) load(ctx context.Context) error {
 		return err
 	}
 	for j, i := range which {
-		if found[j].IsNone() { // not worth an entry, nor another try soon
-			l.t.rebuilds.Deny(wants[j].Key)
+		if found[j].IsZero() { // not worth an entry, nor another try soon
+			l.t.rebuilds.Postpone(wants[j].Key)
 			continue
 		}
 		l.got[i] = found[j]
@@ -421,7 +421,7 @@ func (l *lookup) load(ctx context.Context) error {
 // fillable reports whether what was loaded for a want may be stored.
 func (l *lookup) fillable(i int) bool {
 	e := &l.got[i]
-	return !e.IsNone() && l.miss[i] != failed && e.At.Timeline == l.wants[i].Min.Timeline && e.At.Number <= cache.MaxNumber
+	return !e.IsZero() && l.miss[i] != failed && e.At.Timeline == l.wants[i].Min.Timeline && e.At.Number <= cache.MaxNumber
 }
 
 // mine returns the places of those missing entries that are to be loaded here and now.
@@ -433,13 +433,13 @@ func (l *lookup) mine(ctx context.Context) (which []int) {
 		if m != absent && m != corrupt && (m != failed || l.kept) {
 			continue
 		}
-		if len(which)+len(leased) == cache.MostLoads {
-			l.t.stats.Limited.Add(1)
+		if len(which)+len(leased) == cache.MaxLoads {
+			l.t.stats.Throttled.Add(1)
 			continue
 		}
 		// A row costs storage no more than the question for which it is wanted.
 		if l.wants[i].Key.Kind != cache.KindRow && !l.t.rebuilds.Allow(l.wants[i].Key) {
-			l.t.stats.Limited.Add(1)
+			l.t.stats.Throttled.Add(1)
 			continue
 		}
 		if m == failed {
@@ -452,7 +452,7 @@ func (l *lookup) mine(ctx context.Context) (which []int) {
 	}
 	for j, r := range l.t.do(ctx, calls) {
 		if r.err == nil && string(r.values[0]) != "1" {
-			l.t.stats.Limited.Add(1)
+			l.t.stats.Throttled.Add(1)
 			continue
 		}
 		// Who has no lease may have read just before another stored the entry.
@@ -481,7 +481,7 @@ func (l *lookup) fill(ctx context.Context, which []int) {
 		}
 		w, value := &l.wants[i], encodeEntry(&l.got[i])
 		if !l.t.admitted.admits(w.Key.Kind, len(value), l.t.cfg.Rand) {
-			l.t.stats.Limited.Add(1)
+			l.t.stats.Throttled.Add(1)
 			l.unkept(i)
 			continue
 		}
@@ -500,7 +500,7 @@ func (l *lookup) fill(ctx context.Context, which []int) {
 			l.t.admitted.keep(calls[j].keys[1])
 			l.t.stats.Fills.Add(1)
 		default:
-			l.t.stats.Refused.Add(1)
+			l.t.stats.FillsRejected.Add(1)
 		}
 	}
 }
@@ -523,9 +523,9 @@ func (t *Tier) jitter() time.Duration {
 // does, as for a connection that is to be set up first.
 const forgetTimeout = 5 * time.Second
 
-// Forget has all that is cached of a slot read anew: it gives the slot a new gen, as
+// InvalidateSlot has all that is cached of a slot read anew: it gives the slot a new gen, as
 // REGEN does, at the position where it stands. A slot without p has nothing to forget.
-func (t *Tier) Forget(ctx context.Context, timeline uint64, slot cache.Slot) error {
+func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot cache.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
 	key := headKey(timeline, slot)

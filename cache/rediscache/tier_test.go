@@ -24,7 +24,7 @@ func stack(m *cachetest.Model, reads, feeds conn) (*Tier, *Feeder) {
 func feed(f *Feeder) func(*testing.T) {
 	return func(t *testing.T) {
 		t.Helper()
-		must(t, f.Round(context.Background()))
+		must(t, f.Sync(context.Background()))
 	}
 }
 
@@ -32,7 +32,7 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 	for name, above := range map[string]func(*testing.T, *Tier) cache.Source{
 		"Redis": func(_ *testing.T, tier *Tier) cache.Source { return tier },
 		"HotOverFlightsOverRedis": func(t *testing.T, tier *Tier) cache.Source {
-			h := cache.NewHot(tier, cache.NewTopK(64, 1), 1, 1<<20, 0)
+			h := cache.NewMemoryTier(tier, cache.NewTopK(64, 1), 1, 1<<20, 0)
 			return h
 		},
 	} {
@@ -41,12 +41,12 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 			cachetest.Run(t, func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 				empty()
 				tier, f := stack(m, reads, feeds)
-				must(t, f.Round(context.Background()))
+				must(t, f.Sync(context.Background()))
 				t.Cleanup(func() {
 					s := tier.Stats()
 					hits, fills = hits+s.Hits.Load(), fills+s.Fills.Load()
-					if s.Corrupt.Load() > 0 || s.Failed.Load() > 0 {
-						t.Errorf("%d corrupt entries, %d failures", s.Corrupt.Load(), s.Failed.Load())
+					if s.Corrupt.Load() > 0 || s.Unavailable.Load() > 0 {
+						t.Errorf("%d corrupt entries, %d failures", s.Corrupt.Load(), s.Unavailable.Load())
 					}
 				})
 				return cachetest.Stack{Source: above(t, tier), Feed: feed(f), Dense: true}
@@ -121,13 +121,13 @@ func TestPIsReadWhereItIsNeeded(t *testing.T) {
 			{"p was not read for long", func() { time.Sleep(aloneFor) }, 1, 0},
 			{"another list changes", change(cachetest.Add(neighbour, 1, 1)), 1, 1},
 			{"the entry changes", change(cachetest.Add(l, 2, 2)), 1, 0},
-			{"the gen changes", func() { must(t, tier.Forget(t.Context(), 1, 1)) }, 2, 1},
+			{"the gen changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
 		} {
 			step.do()
 			for i, want := range []int{step.first, step.then} {
 				c.asked = 0
 				got := make([]cache.Entry, 1)
-				must(t, tier.Load(t.Context(), []cache.Want{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
+				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
 				if c.asked != want || !got[0].At.Covers(m.Last(1)) {
 					t.Errorf("%s: read %d asked for p %d times, not %d, and got %+v", step.what, i+1, c.asked, want, got[0])
 				}
@@ -140,8 +140,8 @@ func TestPIsReadWhereItIsNeeded(t *testing.T) {
 // capped is storage that loads no more entries in one call than it has to.
 type capped struct{ cache.Source }
 
-func (c capped) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
-	n := min(len(wants), cache.MostLoads)
+func (c capped) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
+	n := min(len(wants), cache.MaxLoads)
 	return c.Source.Load(ctx, wants[:n], got[:n])
 }
 
@@ -149,20 +149,20 @@ func (c capped) Load(ctx context.Context, wants []cache.Want, got []cache.Entry)
 func TestLargeCallsPutNothingOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
-		m.ChunkLeast = 0
-		must(t, newFeeder(FeederConfig{}, c, m).Round(t.Context()))
+		m.MinChunkEdges = 0
+		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
 		tier := newTier(patient(), c, capped{m})
-		wants := make([]cache.Want, 3*cache.MostLoads/2)
+		wants := make([]cache.Request, 3*cache.MaxLoads/2)
 		for i := range wants {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			wants[i] = cache.Want{Key: cache.ChunkKey(s, l, 0), Min: m.Last(s)}
+			wants[i] = cache.Request{Key: cache.ChunkKey(s, l, 0), Min: m.Last(s)}
 		}
-		for _, want := range []int{cache.MostLoads, len(wants)} {
+		for _, want := range []int{cache.MaxLoads, len(wants)} {
 			got, n := make([]cache.Entry, len(wants)), 0
 			must(t, tier.Load(t.Context(), wants, got))
 			for i := range got {
-				if !got[i].IsNone() {
+				if !got[i].IsZero() {
 					n++
 				}
 			}
@@ -179,14 +179,14 @@ func TestLargeCallsPutNothingOff(t *testing.T) {
 func TestACallGetsSoManyWindows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, r := cachetest.NewModel(4), newModelRedis()
-		must(t, newFeeder(FeederConfig{}, r, m).Round(t.Context()))
+		must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
 		c := &widest{modelRedis: r}
 		tier := newTier(patient(), c, m)
-		wants := make([]cache.Want, 4*cache.MostWindows)
+		wants := make([]cache.Request, 4*cache.MaxWindows)
 		for i := range wants {
 			l := cachetest.Like(uint64(i / 2))
 			s := m.SlotOf(l.Vertex)
-			if wants[i] = (cache.Want{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}); i%2 == 0 {
+			if wants[i] = (cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}); i%2 == 0 {
 				wants[i].Key = cache.WindowKey(s, l)
 			}
 		}
@@ -200,12 +200,12 @@ func TestACallGetsSoManyWindows(t *testing.T) {
 					rows++
 				}
 			}
-			if windows != cache.MostWindows || rows != len(wants)/2 || c.windows > cache.MostWindows {
+			if windows != cache.MaxWindows || rows != len(wants)/2 || c.windows > cache.MaxWindows {
 				t.Errorf("%d windows and %d rows of %d, %d windows asked for at once", windows, rows, len(wants), c.windows)
 			}
 		}
-		if s := tier.Stats(); s.Limited.Load() != 2*cache.MostWindows || s.Failed.Load() > 0 {
-			t.Errorf("%d entries are counted as limited, %d as failed", s.Limited.Load(), s.Failed.Load())
+		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxWindows || s.Unavailable.Load() > 0 {
+			t.Errorf("%d entries are counted as limited, %d as failed", s.Throttled.Load(), s.Unavailable.Load())
 		}
 	})
 }
@@ -249,13 +249,13 @@ func (c *overtaken) do(ctx context.Context, calls []call) []reply {
 func TestMissesAtOnceAreNoSignOfAFullRedis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &overtaken{modelRedis: newModelRedis()}
-		must(t, newFeeder(FeederConfig{}, c, m).Round(t.Context()))
+		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
 		tier := newTier(patient(), c, m)
-		wants := make([]cache.Want, missesALook)
+		wants := make([]cache.Request, missesALook)
 		for i := range wants {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			wants[i] = cache.Want{Key: cache.WindowKey(s, l), Min: m.Last(s)}
+			wants[i] = cache.Request{Key: cache.WindowKey(s, l), Min: m.Last(s)}
 		}
 		load := func() { must(t, tier.Load(t.Context(), wants, make([]cache.Entry, len(wants)))) }
 		c.between = load
@@ -304,11 +304,11 @@ func TestNothingIsWarmWithoutRedis(t *testing.T) {
 		kept int
 	}{{"full", full{r}, 0}, {"there", r, 1}, {"away", deaf{r}, 0}} {
 		tier, f := stack(m, c.conn, r)
-		must(t, f.Round(t.Context()))
+		must(t, f.Sync(t.Context()))
 		for _, s := range []struct {
 			of   cache.Source
 			want int
-		}{{tier.Kept(), c.kept}, {tier, 1}} {
+		}{{tier.StoredOnly(), c.kept}, {tier, 1}} {
 			if n, err := cache.Warm(t.Context(), m, s.of, keys); err != nil || n != s.want {
 				t.Errorf("Redis is %s: %d entries of %T, %v, want %d", c.name, n, s.of, err, s.want)
 			}

@@ -20,7 +20,7 @@ import (
 type caches struct {
 	clients []redis.UniversalClient
 	reader  *tiers.Reader // nil on a node that is no gateway
-	panel   tiers.Panel
+	panel   tiers.Admin
 
 	end   context.CancelFunc
 	ended sync.WaitGroup
@@ -49,7 +49,7 @@ func (n *node) openCaches() error {
 	if err != nil {
 		return err
 	}
-	c := &caches{panel: tiers.Panel{Graph: n.graph, Self: n.cluster.id.NodeID, Others: others(n.cluster, func(c *peer.Client) peer.Copies { return c })}}
+	c := &caches{panel: tiers.Admin{Graph: n.graph, Self: n.cluster.id.NodeID, Peers: others(n.cluster, func(c *peer.Client) peer.Copies { return c })}}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.end = cancel
 	n.caches = c
@@ -66,11 +66,11 @@ func (c *caches) openReader(ctx context.Context, n *node, o redis.UniversalOptio
 	cfg, p := n.cfg.Cache, &c.panel
 	p.Storage = tiers.NewStorage(n.cluster.router, n.graph)
 	away := complaints{log: n.log, text: "Redis does not answer this gateway: what would be cached there is read from the storage"}
-	tier := rediscache.TierConfig{TTL: cfg.TTL, Timeout: cfg.RedisTimeout, Rebuilds: cfg.Rebuilds.limits(), Failed: away.tell}
-	p.Tier = rediscache.NewTier(tier, c.client(rediscache.ReaderOptions(o)), cache.NewFlights(p.Storage))
-	p.Hot = cache.NewHot(tiers.Noted("redis", p.Tier), cache.NewTopK(hotKeys, hotTouches), copyAfter, cfg.HotBytes, loadWait)
-	polls := cache.NewPolls(cfg.Staleness)
-	p.Auditor = cache.NewAuditor(tiers.Noted("memory", p.Hot), p.Storage, polls)
+	tier := rediscache.TierConfig{TTL: cfg.TTL, Timeout: cfg.RedisTimeout, Rebuilds: cfg.Rebuilds.limits(), OnBreakerOpen: away.tell}
+	p.Tier = rediscache.NewTier(tier, c.client(rediscache.ReaderOptions(o)), cache.NewSingleFlight(p.Storage))
+	p.Memory = cache.NewMemoryTier(tiers.Traced("redis", p.Tier), cache.NewTopK(hotKeys, hotTouches), copyAfter, cfg.HotBytes, loadWait)
+	polls := cache.NewPoller(cfg.Staleness)
+	p.Auditor = cache.NewAuditor(tiers.Traced("memory", p.Memory), p.Storage, polls)
 	p.Reader = cache.NewReader(p.Storage, p.Auditor, polls)
 	c.reader = tiers.NewReader(n.cluster.router, n.graph, p.Reader)
 	told := complaints{log: n.log, text: "leaders did not say how far they are: reads of their shards pass the cache by"}
@@ -108,7 +108,7 @@ func (c *caches) remarks() []string {
 	if c == nil {
 		return nil
 	}
-	return c.panel.Remarks()
+	return c.panel.Warnings()
 }
 
 // close ends the loops and the connections. Calls that are still at work find a cache that

@@ -25,7 +25,7 @@ func (o *cacheOracle) atRest() {
 		err := rediscache.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
 			kinds[k.Kind]++
 			truth := o.stored(k, &e)
-			if err := e.Differs(&truth); err != nil {
+			if err := e.Verify(&truth); err != nil {
 				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Number, err)
 			}
 		})

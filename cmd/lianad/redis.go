@@ -74,14 +74,14 @@ type rebuildsConfig struct {
 }
 
 func (r rebuildsConfig) limits() cache.RebuildLimits {
-	return cache.RebuildLimits{Loads: r.Loads, Window: r.Window, Least: r.LeastPause, Most: r.MostPause}
+	return cache.RebuildLimits{Loads: r.Loads, Window: r.Window, MinBackoff: r.LeastPause, MaxBackoff: r.MostPause}
 }
 
 func cacheDefaults() cacheConfig {
 	l := cache.DefaultRebuildLimits()
 	return cacheConfig{
 		Staleness: time.Second, HotBytes: 64 << 20, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond, FeedTimeout: 500 * time.Millisecond,
-		Rebuilds: rebuildsConfig{Loads: l.Loads, Window: l.Window, LeastPause: l.Least, MostPause: l.Most},
+		Rebuilds: rebuildsConfig{Loads: l.Loads, Window: l.Window, LeastPause: l.MinBackoff, MostPause: l.MaxBackoff},
 	}
 }
 

@@ -55,7 +55,7 @@ func (n *node) openSink() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.sink = &changeSink{client: redis.NewUniversalClient(&o), end: cancel}
 	told := complaints{log: n.log, text: "changes do not come to the streams in Redis; they are kept until the change log is trimmed"}
-	n.sink.sink = sink.New(sink.Config{Source: n.graph, Client: n.sink.client, Stream: n.cfg.Sink.Stream, MaxLen: n.cfg.Sink.MaxLen, Tell: told.tell})
+	n.sink.sink = sink.New(sink.Config{Source: n.graph, Client: n.sink.client, Stream: n.cfg.Sink.Stream, MaxLen: n.cfg.Sink.MaxLen, OnError: told.tell})
 	n.sink.ended.Go(func() { n.sink.sink.Run(ctx) })
 	return nil
 }

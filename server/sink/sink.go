@@ -30,8 +30,8 @@ type Config struct {
 	Stream string
 	// MaxLen is about how many entries a stream keeps; 0: all.
 	MaxLen int64
-	// Tell hears of errors; the sink goes on by itself.
-	Tell func(error)
+	// OnError hears of errors; the sink goes on by itself.
+	OnError func(error)
 }
 
 // Sink writes the streams of the shards that a node leads.
@@ -129,7 +129,7 @@ func (w *worker) run(ctx context.Context) {
 		} else {
 			w.failed.Inc()
 			w.progress.failed(err)
-			w.cfg.Tell(fmt.Errorf("stream %s: %w", w.key, err))
+			w.cfg.OnError(fmt.Errorf("stream %s: %w", w.key, err))
 		}
 		select {
 		case <-ctx.Done():

@@ -85,8 +85,8 @@ func run(t *testing.T, cfg Config) (s *Sink, stop func()) {
 	if cfg.Stream == "" {
 		cfg.Stream = "s"
 	}
-	if cfg.Tell == nil {
-		cfg.Tell = func(err error) { t.Logf("told: %v", err) }
+	if cfg.OnError == nil {
+		cfg.OnError = func(err error) { t.Logf("told: %v", err) }
 	}
 	s = New(cfg)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -407,7 +407,7 @@ func TestAStreamWaitsForTheSchema(t *testing.T) {
 	source.known.Store(old)
 	told := make(chan error, 1)
 	write(t, g, rand.New(rand.NewSource(1)), 5)
-	run(t, Config{Source: source, Client: c, Tell: func(err error) {
+	run(t, Config{Source: source, Client: c, OnError: func(err error) {
 		select {
 		case told <- err:
 		default:
@@ -434,7 +434,7 @@ func TestAnEmptiedStreamOfAnotherClusterIsRefused(t *testing.T) {
 		c.XTrimMaxLen(t.Context(), key, 0)
 	}
 	told := make(chan error, 1)
-	run(t, Config{Source: g, Client: c, Tell: func(err error) {
+	run(t, Config{Source: g, Client: c, OnError: func(err error) {
 		select {
 		case told <- err:
 		default:

@@ -24,8 +24,8 @@ var _ cache.Log = (*Log)(nil)
 // NewLog returns the log of a node.
 func NewLog(g *graph.Graph) *Log { return &Log{graph: g, led: map[uint32]graph.Claim{}} }
 
-// Led implements cache.Log.
-func (l *Log) Led() []cache.Shard {
+// LeaderShards implements cache.Log.
+func (l *Log) LeaderShards() []cache.Shard {
 	claims := l.graph.Led()
 	led := make(map[uint32]graph.Claim, len(claims))
 	var out []cache.Shard
@@ -84,24 +84,24 @@ func changeOf(c *graph.Change) (out cache.Change, ok bool) {
 	}
 	out = cache.Change{
 		Number: c.Position, Slot: slotOf(c.List.Vertex), List: listOf(c.List),
-		Edge: cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}, Props: len(c.Edge.Props) > 0,
+		Edge: cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}, HasProps: len(c.Edge.Props) > 0,
 	}
 	switch c.Kind {
 	case graph.EdgeAdded:
 		out.Kind = cache.EdgeAdded
 	case graph.EdgeDeleted:
-		out.Kind = cache.EdgeRemoved
+		out.Kind = cache.EdgeDeleted
 	case graph.EdgeUpdated:
-		out.Kind, out.Old = cache.EdgeMoved, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
+		out.Kind, out.Old = cache.EdgeUpdated, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
 	default:
-		out.Kind = cache.Untold // a list was mended, or a newer version knows
+		out.Kind = cache.SlotInvalidated // a list was mended, or a newer version knows
 	}
 	return out, true
 }
 
 func counterChange(c *graph.Change) cache.Change {
 	if c.Counter.Key != "" {
-		return cache.Change{Kind: cache.Beside, Number: c.Position, Slot: cache.Slot(graph.SlotOfKey(c.Counter.Key))}
+		return cache.Change{Kind: cache.UncachedChange, Number: c.Position, Slot: cache.Slot(graph.SlotOfKey(c.Counter.Key))}
 	}
 	out := cache.Change{
 		Kind: cache.MetricSet, Number: c.Position, Slot: slotOf(c.Counter.Vertex),
@@ -109,7 +109,7 @@ func counterChange(c *graph.Change) cache.Change {
 	}
 	switch {
 	case c.Gone:
-		out.Kind = cache.MetricGone
+		out.Kind = cache.MetricDeleted
 	case c.Expires:
 		out.Value = cache.Unknown
 	}

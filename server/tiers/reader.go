@@ -21,13 +21,13 @@ type Reader struct {
 // form is the questions of a call and their answers, in memory that is used again.
 type form struct {
 	qs []cache.Query
-	as []cache.Answer
+	as []cache.Result
 }
 
 // form returns one for n questions; it is to be handed back.
 func (r *Reader) form(n int) *form {
 	f := r.forms.Get().(*form)
-	f.qs, f.as = append(f.qs[:0], make([]cache.Query, n)...), append(f.as[:0], make([]cache.Answer, n)...)
+	f.qs, f.as = append(f.qs[:0], make([]cache.Query, n)...), append(f.as[:0], make([]cache.Result, n)...)
 	return f
 }
 
@@ -48,7 +48,7 @@ func (r *Reader) options(ro graph.ReadOptions, page string, questions int) (opt 
 		r.cache.Stats().Linearizable.Add(uint64(questions))
 		return opt, false
 	}
-	opt.AnyAge = ro.Level == graph.AtLeastAsFresh
+	opt.AllowStale = ro.Level == graph.AtLeastAsFresh
 	return opt, ok
 }
 
@@ -144,7 +144,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	if from != nil {
 		query.Page.From = &cache.Edge{Time: from.Time, Peer: from.ID}
 	}
-	as := make([]cache.Answer, 1)
+	as := make([]cache.Result, 1)
 	token, err := r.cache.Read(ctx, opt, []cache.Query{query}, as)
 	if err != nil {
 		return graph.ListPage{}, err
@@ -153,7 +153,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 }
 
 // page is an answer as a page. first is the token of the first page, none on that one.
-func (r *Reader) page(q *graph.ListQuery, a *cache.Answer, token, first string) graph.ListPage {
+func (r *Reader) page(q *graph.ListQuery, a *cache.Result, token, first string) graph.ListPage {
 	page := graph.ListPage{Edges: make([]edgelist.Edge, len(a.Edges)), Token: token}
 	for i, e := range a.Edges {
 		page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
@@ -178,7 +178,7 @@ func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 	if !ok || qs == nil {
 		return r.Router.GetCounters(ctx, ro, refs)
 	}
-	as := make([]cache.Answer, len(qs))
+	as := make([]cache.Result, len(qs))
 	token, err := r.cache.Read(ctx, opt, qs, as)
 	if err != nil {
 		return nil, "", err

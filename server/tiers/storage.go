@@ -32,7 +32,7 @@ func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.
 }
 
 // Load implements cache.Source. Of a large call only the first entries are loaded.
-func (s *Storage) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (s *Storage) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	wants = wants[:min(len(wants), graph.MaxExcerpts)]
 	ask, found := make([]graph.ExcerptWant, len(wants)), make([]graph.Excerpt, len(wants))
 	for i := range wants {
@@ -49,7 +49,7 @@ func (s *Storage) Load(ctx context.Context, wants []cache.Want, got []cache.Entr
 	return nil
 }
 
-func excerptOf(w *cache.Want) graph.ExcerptWant {
+func excerptOf(w *cache.Request) graph.ExcerptWant {
 	ask := graph.ExcerptWant{List: graphList(w.Key.List()), Min: w.Min.Number}
 	switch w.Key.Kind {
 	case cache.KindRow:
@@ -57,7 +57,7 @@ func excerptOf(w *cache.Want) graph.ExcerptWant {
 	case cache.KindWindow:
 		ask.Kind, ask.Edges = graph.ExcerptNewest, cache.WindowEdges
 	case cache.KindChunk:
-		ask.Kind, ask.First, ask.Span, ask.Least = graph.ExcerptPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.ChunkLeast
+		ask.Kind, ask.First, ask.Span, ask.Least = graph.ExcerptPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
 	}
 	return ask
 }
@@ -107,7 +107,7 @@ func rowOf(x *graph.Excerpt) *cache.Row {
 }
 
 func windowOf(x *graph.Excerpt) *cache.Window {
-	w := &cache.Window{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, Props: x.Props}
+	w := &cache.Window{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
 	for i, e := range x.Edges {
 		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Peer: e.Peer}
 	}
@@ -118,7 +118,7 @@ func windowOf(x *graph.Excerpt) *cache.Window {
 }
 
 // Read implements cache.Storage: the queries that are alike are one call.
-func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Answer) (cache.Token, error) {
+func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
 	r := read{s: s, qs: qs, as: as, out: opt.Token, ro: readOptions(&opt)}
 	r.out.Seen, r.out.Pending = slices.Clone(opt.Token.Seen), slices.Clone(opt.Token.Pending)
 	done := make([]bool, len(qs))
@@ -152,7 +152,7 @@ func readOptions(opt *cache.Options) graph.ReadOptions {
 	switch {
 	case opt.Linearizable:
 		ro.Level = graph.Linearizable
-	case opt.AnyAge:
+	case opt.AllowStale:
 		ro.Level = graph.AtLeastAsFresh
 	}
 	return ro
@@ -176,7 +176,7 @@ type read struct {
 	s   *Storage
 	ro  graph.ReadOptions
 	qs  []cache.Query
-	as  []cache.Answer
+	as  []cache.Result
 	out cache.Token
 }
 
@@ -234,7 +234,7 @@ func (r *read) metrics(ctx context.Context, which []int) (string, error) {
 	return token, nil
 }
 
-func (r *read) page(ctx context.Context, q *cache.Query, a *cache.Answer) (string, error) {
+func (r *read) page(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {
 	ask := graph.ListQuery{List: graphList(q.List), PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: windowOfPage(&q.Page)}
 	if from := q.Page.From; from != nil {
 		ask.PageToken = r.s.graph.PageToken(&ask, graph.PageCursor{Time: from.Time, ID: from.Peer})

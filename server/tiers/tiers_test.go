@@ -77,7 +77,7 @@ func TestTheLogTellsWhatCachesKeep(t *testing.T) {
 	must(t, err)
 
 	l := NewLog(g)
-	led := l.Led()
+	led := l.LeaderShards()
 	if len(led) != 1 || led[0] != (cache.Shard{Timeline: 77, Last: cache.NumSlots - 1}) {
 		t.Fatalf("led: %+v", led)
 	}
@@ -93,23 +93,23 @@ func TestTheLogTellsWhatCachesKeep(t *testing.T) {
 	var want []cache.Change
 	for _, c := range []cache.Change{
 		{Kind: cache.EdgeAdded, Edge: cache.Edge{Time: 10}},
-		{Kind: cache.EdgeMoved, Edge: cache.Edge{Time: 20}, Old: cache.Edge{Time: 10}, Props: true},
-		{Kind: cache.EdgeRemoved, Edge: cache.Edge{Time: 20}},
+		{Kind: cache.EdgeUpdated, Edge: cache.Edge{Time: 20}, Old: cache.Edge{Time: 10}, HasProps: true},
+		{Kind: cache.EdgeDeleted, Edge: cache.Edge{Time: 20}},
 	} {
 		for _, list := range []cache.List{{Vertex: user, Edge: 1}, {Vertex: note, Edge: 1, In: true}} {
 			c.List, c.Slot, c.Edge.Peer = list, slotOf(graphVertex(list.Vertex)), 3-list.Vertex.ID
-			if c.Kind == cache.EdgeMoved {
+			if c.Kind == cache.EdgeUpdated {
 				c.Old.Peer = c.Edge.Peer
 			}
 			want = append(want, c)
 		}
 	}
 	metric := cache.Change{Slot: slotOf(views.Vertex), List: cache.List{Vertex: note}, Metric: 1}
-	for _, c := range []cache.Change{{Kind: cache.MetricSet, Value: 5}, {Kind: cache.MetricSet, Value: cache.Unknown}, {Kind: cache.MetricGone}} {
+	for _, c := range []cache.Change{{Kind: cache.MetricSet, Value: 5}, {Kind: cache.MetricSet, Value: cache.Unknown}, {Kind: cache.MetricDeleted}} {
 		metric.Kind, metric.Value = c.Kind, c.Value
 		want = append(want, metric)
 	}
-	want = append(want, cache.Change{Kind: cache.Beside, Slot: cache.Slot(graph.SlotOfKey("free"))})
+	want = append(want, cache.Change{Kind: cache.UncachedChange, Slot: cache.Slot(graph.SlotOfKey("free"))})
 	for i := range got {
 		if i > 0 && got[i].Number <= got[i-1].Number {
 			t.Errorf("change %d after %d", got[i].Number, got[i-1].Number)
@@ -129,7 +129,7 @@ func TestTheLogOfASplitShardIsToldAnew(t *testing.T) {
 	g, _ := open(t)
 	ctx := context.Background()
 	l := NewLog(g)
-	l.Led()
+	l.LeaderShards()
 	must(t, g.Split(ctx, 0, 1, 2048))
 	if b, err := l.Bounds(0); err == nil {
 		t.Errorf("bounds of before the split: %+v", b)
@@ -137,7 +137,7 @@ func TestTheLogOfASplitShardIsToldAnew(t *testing.T) {
 	if through, err := l.Changes(ctx, 0, 0, 10, func(*cache.Change) {}); err == nil {
 		t.Errorf("changes of before the split, through %d", through)
 	}
-	eventually(t, "the child is led", func() bool { return len(l.Led()) == 2 })
+	eventually(t, "the child is led", func() bool { return len(l.LeaderShards()) == 2 })
 	for id := range uint32(2) {
 		b, err := l.Bounds(id)
 		must(t, err)
@@ -155,7 +155,7 @@ func TestARowKnowsWhatItMayKeep(t *testing.T) {
 	_, err = g.SetCounter(ctx, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
-	must(t, NewStorage(router, g).Load(ctx, []cache.Want{{Key: cache.RowKey(slotOf(note), vertexOf(note))}}, got))
+	must(t, NewStorage(router, g).Load(ctx, []cache.Request{{Key: cache.RowKey(slotOf(note), vertexOf(note))}}, got))
 	r := got[0].Row
 	if r == nil || got[0].At.Timeline != 77 || got[0].At.Number == 0 {
 		t.Fatalf("%+v", got[0])
@@ -208,7 +208,7 @@ func TestStorageIsAskedAtTheLevelOfTheRequest(t *testing.T) {
 func TestReadsThatPassCachesByAreCounted(t *testing.T) {
 	g, router := open(t)
 	s := NewStorage(router, g)
-	c := cache.NewReader(s, s, cache.NewPolls(time.Second))
+	c := cache.NewReader(s, s, cache.NewPoller(time.Second))
 	lists := []graph.ListKey{{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}}
 	_, err := NewReader(router, g, c).CountEdges(t.Context(), graph.ReadOptions{Level: graph.Linearizable}, lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
 	must(t, err)

@@ -27,13 +27,13 @@ func (l *longLists) isLong(hash uint64) bool { return l.place(hash).Load() == ha
 
 // learn looks at what came of asking for a peer among dense ids in an entry of a kind.
 func (l *longLists) learn(kind Kind, e *Entry, hash uint64) {
-	if kind == KindWindow && (e.IsNone() || len(e.Window.Edges) < longWindow && e.Window.Complete()) {
+	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < longWindow && e.Window.Complete()) {
 		return
 	}
 	place := l.place(hash)
 	was, is := place.Load(), hash|1
 	switch {
-	case kind == KindChunk && e.IsNone():
+	case kind == KindChunk && e.IsZero():
 		is = hash &^ 1
 	case kind == KindWindow && was == hash&^1 && l.again.Add(1)%longRetry != 0:
 		return

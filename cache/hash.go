@@ -76,7 +76,7 @@ func (x *keyIndex) clear(n int) {
 
 // place returns the place of a key's want. Where it is not known it is to be added at
 // the end of wants, and that is its place.
-func (x *keyIndex) place(wants []Want, k *Key) (place int, known bool) {
+func (x *keyIndex) place(wants []Request, k *Key) (place int, known bool) {
 	if n := len(wants); n > 0 && wants[n-1].Key == *k { // many questions of one list
 		return n - 1, true
 	}

@@ -19,15 +19,15 @@ type poll struct {
 // moment is a time by this process' monotonic clock, which begins a moment before Polls do.
 type moment time.Duration
 
-func (p *Polls) moment(t time.Time) moment { return moment(t.Sub(p.begun)) + 1 }
+func (p *Poller) moment(t time.Time) moment { return moment(t.Sub(p.begun)) + 1 }
 
-func (p *Polls) now() moment { return p.moment(time.Now()) }
+func (p *Poller) now() moment { return p.moment(time.Now()) }
 
-// Polls knows how far each slot had come, and when. From it follows how old a
+// Poller knows how far each slot had come, and when. From it follows how old a
 // copy is at most (CACHE R1): a state at or past what a leader said to a poll that
 // was sent at t shows all that was acknowledged before t. Only this process'
 // monotonic clock is used, and only for when polls were sent.
-type Polls struct {
+type Poller struct {
 	bound time.Duration
 	begun time.Time
 
@@ -47,13 +47,13 @@ type slotPolls struct {
 	kept [pollsKept]poll // by sent, oldest first
 }
 
-// NewPolls returns Polls for a bound of staleness.
-func NewPolls(bound time.Duration) *Polls {
-	return &Polls{bound: bound, begun: time.Now(), wake: make(chan struct{}, 1)}
+// NewPoller returns Polls for a bound of staleness.
+func NewPoller(bound time.Duration) *Poller {
+	return &Poller{bound: bound, begun: time.Now(), wake: make(chan struct{}, 1)}
 }
 
 // tell keeps what a leader said to a poll sent at the given time.
-func (p *Polls) tell(slot Slot, asked time.Time, at Position) {
+func (p *Poller) tell(slot Slot, asked time.Time, at Position) {
 	sent := p.moment(asked)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,7 +80,7 @@ func (p *Polls) tell(slot Slot, asked time.Time, at Position) {
 	s.n++
 }
 
-func (p *Polls) slot(slot Slot) *slotPolls {
+func (p *Poller) slot(slot Slot) *slotPolls {
 	together := &p.slots[slot/slotsTogether]
 	if *together == nil {
 		*together = new([slotsTogether]slotPolls)
@@ -91,7 +91,7 @@ func (p *Polls) slot(slot Slot) *slotPolls {
 // needs sets for each query the least position of its slot that is within the bound,
 // or that only storage may answer, as no leader was heard within it. The slots are
 // polled from now on.
-func (p *Polls) needs(qs []Query, asked []asked) {
+func (p *Poller) needs(qs []Query, asked []asked) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, known := p.now(), true
@@ -134,7 +134,7 @@ func (s *slotPolls) need(now, bound moment) (Position, bool) {
 
 // age is how old a state of a slot at a position is at most: it shows all that was
 // acknowledged before the newest poll that it covers was sent.
-func (p *Polls) age(slot Slot, at Position) time.Duration {
+func (p *Poller) age(slot Slot, at Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, now := p.slot(slot), p.now()
@@ -156,12 +156,12 @@ const (
 )
 
 // isPolled reports whether rounds ask for a slot.
-func (p *Polls) isPolled(s *slotPolls, now moment) bool {
+func (p *Poller) isPolled(s *slotPolls, now moment) bool {
 	return s.read != 0 && now-s.read <= pollFor*moment(p.bound)
 }
 
 // lately returns the slots that were read lately.
-func (p *Polls) lately() []Slot {
+func (p *Poller) lately() []Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var slots []Slot
@@ -176,8 +176,8 @@ func (p *Polls) lately() []Slot {
 	return slots
 }
 
-// Round polls all slots that were read lately, once.
-func (p *Polls) Round(ctx context.Context, leaders Leaders) error {
+// PollOnce polls all slots that were read lately, once.
+func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	slots := p.lately()
 	if len(slots) == 0 {
 		return nil
@@ -190,14 +190,14 @@ func (p *Polls) Round(ctx context.Context, leaders Leaders) error {
 
 // Run polls until ctx ends. A round that hangs does not hold up the next. Failed
 // rounds are told to failed.
-func (p *Polls) Run(ctx context.Context, leaders Leaders, failed func(error)) {
+func (p *Poller) Run(ctx context.Context, leaders Leaders, failed func(error)) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	tick := time.NewTicker(p.bound / pollsABound)
 	defer tick.Stop()
 	for {
 		rounds.Go(func() {
-			if err := p.Round(ctx, leaders); err != nil && ctx.Err() == nil {
+			if err := p.PollOnce(ctx, leaders); err != nil && ctx.Err() == nil {
 				failed(err)
 			}
 		})

@@ -8,9 +8,9 @@ import (
 // behind is for how long changes may be on their way to Redis before it is remarked.
 const behind = 5 * time.Second
 
-// Remarks are what operators should know of this node's caches. Answers are right all the
+// Warnings are what operators should know of this node's caches. Answers are right all the
 // same; they cost the storage more.
-func (p *Panel) Remarks() (out []string) {
+func (p *Admin) Warnings() (out []string) {
 	if p.Tier != nil {
 		if n := p.Tier.OpenBreakers(); n > 0 {
 			out = append(out, fmt.Sprintf("node %s: %s not answer this gateway: what would be cached there is read from the storage", p.Self, servers(n)))

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 )
 
-// Noted is a tier whose work is a step of the calls that it is done for.
-func Noted(name string, tier cache.Source) cache.Source { return noted{tier, name} }
+// Traced is a tier whose work is a step of the calls that it is done for.
+func Traced(name string, tier cache.Source) cache.Source { return noted{tier, name} }
 
 type noted struct {
 	tier cache.Source
@@ -16,7 +16,7 @@ type noted struct {
 }
 
 // Load implements cache.Source.
-func (n noted) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (n noted) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	ctx, step := calltrace.Start(ctx, n.name)
 	defer step.End()
 	return n.tier.Load(ctx, wants, got)

@@ -8,10 +8,10 @@ import (
 
 const flightParts = 64
 
-// Flights lets callers that want the same entry at the same time share one load.
+// SingleFlight lets callers that want the same entry at the same time share one load.
 // A shared result is taken only if it covers what its taker wants (CACHE R3):
 // a load that began before a write may well end after it.
-type Flights struct {
+type SingleFlight struct {
 	next  Source
 	seed  maphash.Seed
 	parts [flightParts]flightPart
@@ -30,16 +30,16 @@ type flight struct {
 	failed   bool
 }
 
-// NewFlights returns Flights over a source.
-func NewFlights(next Source) *Flights {
-	f := &Flights{next: next, seed: maphash.MakeSeed()}
+// NewSingleFlight returns Flights over a source.
+func NewSingleFlight(next Source) *SingleFlight {
+	f := &SingleFlight{next: next, seed: maphash.MakeSeed()}
 	for i := range f.parts {
 		f.parts[i].under = map[Key]*flight{}
 	}
 	return f
 }
 
-func (f *Flights) part(k Key) *flightPart {
+func (f *SingleFlight) part(k Key) *flightPart {
 	return &f.parts[maphash.Comparable(f.seed, k)%flightParts]
 }
 
@@ -48,7 +48,7 @@ func (f *Flights) part(k Key) *flightPart {
 const joinRounds = 3
 
 // Load implements Source.
-func (f *Flights) Load(ctx context.Context, wants []Want, got []Entry) error {
+func (f *SingleFlight) Load(ctx context.Context, wants []Request, got []Entry) error {
 	left, all := make([]int, len(wants)), make([]bool, len(wants))
 	for i := range left {
 		left[i], all[i] = i, true
@@ -58,7 +58,7 @@ func (f *Flights) Load(ctx context.Context, wants []Want, got []Entry) error {
 
 // load loads those of wants whose places are in left, and shares the loads of which
 // shared says so. All that is not loaded by others is loaded in one call.
-func (f *Flights) load(ctx context.Context, wants []Want, got []Entry, left []int, shared []bool) error {
+func (f *SingleFlight) load(ctx context.Context, wants []Request, got []Entry, left []int, shared []bool) error {
 	for range joinRounds {
 		var err error
 		if left, err = f.share(ctx, wants, got, left, shared); err != nil || len(left) == 0 {
@@ -71,7 +71,7 @@ func (f *Flights) load(ctx context.Context, wants []Want, got []Entry, left []in
 
 // share gets the entries in left, by loads of its own and of others, and returns
 // those for which another's load was no good. shared nil: all may be shared.
-func (f *Flights) share(ctx context.Context, wants []Want, got []Entry, left []int, shared []bool) (again []int, err error) {
+func (f *SingleFlight) share(ctx context.Context, wants []Request, got []Entry, left []int, shared []bool) (again []int, err error) {
 	var own, joined []int
 	var flights, others []*flight
 	for j, i := range left {
@@ -99,7 +99,7 @@ func (f *Flights) share(ctx context.Context, wants []Want, got []Entry, left []i
 			return nil, ctx.Err()
 		}
 		switch {
-		case fl.failed || !fl.got.IsNone() && !fl.got.At.Covers(wants[i].Min):
+		case fl.failed || !fl.got.IsZero() && !fl.got.At.Covers(wants[i].Min):
 			again = append(again, i)
 		default:
 			got[i] = fl.got
@@ -110,7 +110,7 @@ func (f *Flights) share(ctx context.Context, wants []Want, got []Entry, left []i
 
 // join returns the flight of a want: one under way, or a new one that the caller
 // has to lead.
-func (f *Flights) join(w *Want) (fl *flight, mine bool) {
+func (f *SingleFlight) join(w *Request) (fl *flight, mine bool) {
 	p := f.part(w.Key)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -123,7 +123,7 @@ func (f *Flights) join(w *Want) (fl *flight, mine bool) {
 }
 
 // lead loads the entries in own and ends their flights; nil is none.
-func (f *Flights) lead(ctx context.Context, wants []Want, got []Entry, own []int, flights []*flight) error {
+func (f *SingleFlight) lead(ctx context.Context, wants []Request, got []Entry, own []int, flights []*flight) error {
 	defer func() { // also where the source panics: others wait
 		for j, i := range own {
 			if flights[j] == nil {
@@ -150,11 +150,11 @@ func (f *Flights) lead(ctx context.Context, wants []Want, got []Entry, own []int
 }
 
 // loadSome loads those of wants whose places are in some. With an error, some may be there all the same.
-func loadSome(ctx context.Context, s Source, wants []Want, got []Entry, some []int) error {
+func loadSome(ctx context.Context, s Source, wants []Request, got []Entry, some []int) error {
 	if len(some) == len(wants) {
 		return s.Load(ctx, wants, got)
 	}
-	part, found := make([]Want, len(some)), make([]Entry, len(some))
+	part, found := make([]Request, len(some)), make([]Entry, len(some))
 	for j, i := range some {
 		part[j] = wants[i]
 	}

@@ -21,7 +21,7 @@ type gate struct {
 	release chan struct{} // nil: loads pass
 }
 
-func (g *gate) Load(ctx context.Context, wants []Want, got []Entry) error {
+func (g *gate) Load(ctx context.Context, wants []Request, got []Entry) error {
 	g.mu.Lock()
 	at, err, release := g.at, g.err, g.release
 	g.loads++
@@ -50,8 +50,8 @@ func (g *gate) count() int {
 	return g.loads
 }
 
-func wantAt(number uint64) []Want {
-	return []Want{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, number}}}
+func wantAt(number uint64) []Request {
+	return []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, number}}}
 }
 
 // CACHE 1.13, rule R3: R1 loads at 10, slowly; a write at 11; R2 with token 11
@@ -61,7 +61,7 @@ func TestFlightServesNobodyAnOlderState(t *testing.T) {
 		slow := make(chan struct{})
 		g := &gate{}
 		g.set(10, slow)
-		f := NewFlights(g)
+		f := NewSingleFlight(g)
 		first, second := make([]Entry, 1), make([]Entry, 1)
 		var errs [2]error
 		go func() { errs[0] = f.Load(t.Context(), wantAt(10), first) }()
@@ -82,7 +82,7 @@ func TestFlightIsShared(t *testing.T) {
 		slow := make(chan struct{})
 		g := &gate{}
 		g.set(10, slow)
-		f := NewFlights(g)
+		f := NewSingleFlight(g)
 		for range 50 {
 			go func() {
 				got := make([]Entry, 1)
@@ -106,7 +106,7 @@ func TestFlightOfOthersFails(t *testing.T) {
 		slow := make(chan struct{})
 		g := &gate{err: errors.New("cancelled")}
 		g.set(10, slow)
-		f := NewFlights(g)
+		f := NewSingleFlight(g)
 		go f.Load(t.Context(), wantAt(10), make([]Entry, 1))
 		synctest.Wait()
 		got := make([]Entry, 1)
@@ -118,7 +118,7 @@ func TestFlightOfOthersFails(t *testing.T) {
 		g.mu.Unlock()
 		g.set(10, nil)
 		close(slow)
-		if err := <-done; err != nil || got[0].IsNone() {
+		if err := <-done; err != nil || got[0].IsZero() {
 			t.Errorf("got %+v, %v", got[0], err)
 		}
 	})
@@ -129,7 +129,7 @@ func TestHotCopyIsUsedByItsPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{}
 		g.set(10, nil)
-		h := NewHot(g, NewTopK(8, 1), 1, 1<<16, 0)
+		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
 		load := func(number uint64) Position {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), wantAt(number), got); err != nil {
@@ -156,7 +156,7 @@ func TestHotCopyIsUsedByItsPosition(t *testing.T) {
 func TestColdKeysStayOutOfHot(t *testing.T) {
 	g := &gate{}
 	g.set(10, nil)
-	h := NewHot(g, NewTopK(8, 5), 5, 1<<16, 0)
+	h := NewMemoryTier(g, NewTopK(8, 5), 5, 1<<16, 0)
 	for i := range 10 {
 		if err := h.Load(t.Context(), wantAt(10), make([]Entry, 1)); err != nil {
 			t.Fatal(err)
@@ -168,7 +168,7 @@ func TestColdKeysStayOutOfHot(t *testing.T) {
 }
 
 // need is the position that a query of a slot must be answered at, if a cache may.
-func need(p *Polls, slot Slot) (Position, bool) {
+func need(p *Poller, slot Slot) (Position, bool) {
 	a := make([]asked, 1)
 	p.needs([]Query{{Slot: slot}}, a)
 	return a[0].min, !a[0].storage
@@ -177,7 +177,7 @@ func need(p *Polls, slot Slot) (Position, bool) {
 // CACHE R1: the oldest poll within the bound counts, and none outside.
 func TestPollsWithinTheBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPolls(time.Second)
+		p := NewPoller(time.Second)
 		if _, ok := need(p, 5); ok {
 			t.Error("a need without a poll")
 		}
@@ -198,7 +198,7 @@ func TestPollsWithinTheBound(t *testing.T) {
 
 func TestPollsAnsweredOutOfOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPolls(time.Second)
+		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
 		p.tell(5, time.Now(), Position{1, 20})
@@ -236,7 +236,7 @@ func (l *fixedLeaders) Poll(_ context.Context, slots []Slot, tell func(Slot, Pos
 
 func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, l := NewPolls(time.Second), &fixedLeaders{}
+		p, l := NewPoller(time.Second), &fixedLeaders{}
 		ctx, stop := context.WithCancel(t.Context())
 		go p.Run(ctx, l, func(err error) { t.Error(err) })
 		time.Sleep(time.Minute)
@@ -280,7 +280,7 @@ func TestTopKFindsTheHotOnes(t *testing.T) {
 		for _, k := range top.Top(10) {
 			found[k.Key.Vertex.ID] = true
 			if !top.IsHot(k.Key) {
-				t.Errorf("%v is on top and not hot: %d touches", k.Key, k.Touches)
+				t.Errorf("%v is on top and not hot: %d touches", k.Key, k.Count)
 			}
 		}
 		for id := range uint64(10) {
@@ -298,7 +298,7 @@ func TestTopKFindsTheHotOnes(t *testing.T) {
 func TestRebuildsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := DefaultRebuildLimits()
-		r, k, began := NewRebuilds(limits), RowKey(1, Vertex{1, 1}), time.Now()
+		r, k, began := NewRebuildLimiter(limits), RowKey(1, Vertex{1, 1}), time.Now()
 		var at []time.Duration
 		for time.Since(began) < 5*time.Minute {
 			if r.Allow(k) {
@@ -320,8 +320,8 @@ func TestRebuildsAreLimited(t *testing.T) {
 				t.Errorf("rebuild %d after a quiet minute is refused", i)
 			}
 		}
-		r.Deny(RowKey(1, Vertex{1, 2}))
-		if time.Sleep(limits.Most - time.Nanosecond); r.Allow(RowKey(1, Vertex{1, 2})) {
+		r.Postpone(RowKey(1, Vertex{1, 2}))
+		if time.Sleep(limits.MaxBackoff - time.Nanosecond); r.Allow(RowKey(1, Vertex{1, 2})) {
 			t.Error("allowed before its time")
 		}
 		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, Vertex{1, 2})) {
@@ -369,7 +369,7 @@ func (l *leaders) Poll(ctx context.Context, slots []Slot, tell func(Slot, Positi
 // these would have to be newer than the bound asks for.
 func TestASlotWithoutLeaderDoesNotHastenPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, l := NewPolls(time.Second), &leaders{}
+		p, l := NewPoller(time.Second), &leaders{}
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { p.Run(ctx, l, func(error) {}) })

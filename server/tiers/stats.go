@@ -7,7 +7,7 @@ import (
 )
 
 // Figures are the numbers of this node's caches. They count from its start.
-func (p *Panel) Figures() []server.CacheFigure {
+func (p *Admin) Figures() []server.CacheFigure {
 	var f figures
 	if p.Reader != nil {
 		f.gateway(p)
@@ -16,9 +16,9 @@ func (p *Panel) Figures() []server.CacheFigure {
 		s := p.Feeder.Stats()
 		f.count("feeder", "changes_total", "Changes sent to Redis; again after a failure.", &s.Changes)
 		f.count("feeder", "pushes_total", "Calls that brought changes to Redis.", &s.Pushes)
-		f.count("feeder", "opened_total", "Slots that Redis knew nothing of.", &s.Opened)
-		f.count("feeder", "emptied_total", "Slots whose entries were all forgotten.", &s.Regens)
-		f.count("feeder", "faults_total", "Calls to Redis that failed.", &s.Faults)
+		f.count("feeder", "opened_total", "Slots that Redis knew nothing of.", &s.SlotInits)
+		f.count("feeder", "emptied_total", "Slots whose entries were all forgotten.", &s.SlotResets)
+		f.count("feeder", "faults_total", "Calls to Redis that failed.", &s.Errors)
 		f.gauge("feeder", "breakers_open", breakersHelp, float64(p.Feeder.OpenBreakers()))
 		f.gauge("feeder", "lag_seconds", "For how long there have been changes that are not in Redis.", p.Feeder.Lag().Seconds())
 	}
@@ -48,32 +48,32 @@ const (
 	breakersHelp = "Redis servers that are left alone, as they do not answer."
 )
 
-func (f *figures) gateway(p *Panel) {
+func (f *figures) gateway(p *Admin) {
 	r := p.Reader.Stats()
-	f.count("reader", "hits_total", hitsHelp, &r.Answered)
-	f.count("reader", "asked_total", "Questions that the storage answered.", &r.Asked)
+	f.count("reader", "hits_total", hitsHelp, &r.Hits)
+	f.count("reader", "asked_total", "Questions that the storage answered.", &r.StorageReads)
 	f.count("reader", "linearizable_total", "Questions that pass caches by.", &r.Linearizable)
-	f.miss("reader", "unpolled", &r.Unpolled)
-	f.miss("reader", "untold", &r.Untold)
-	h := p.Hot.Stats()
+	f.miss("reader", "unpolled", &r.FreshnessUnknown)
+	f.miss("reader", "untold", &r.NotCovered)
+	h := p.Memory.Stats()
 	f.count("hot", "hits_total", hitsHelp, &h.Hits)
 	f.miss("hot", "absent", &h.Absent)
 	f.miss("hot", "stale", &h.Stale)
-	f.gauge("hot", "bytes", "Memory of the copies, about.", float64(p.Hot.Bytes()))
+	f.gauge("hot", "bytes", "Memory of the copies, about.", float64(p.Memory.Bytes()))
 	t := p.Tier.Stats()
 	f.count("redis", "hits_total", hitsHelp, &t.Hits)
 	f.miss("redis", "absent", &t.Absent)
-	f.miss("redis", "behind", &t.Behind)
-	f.miss("redis", "closed", &t.Closed)
-	f.miss("redis", "failed", &t.Failed)
+	f.miss("redis", "behind", &t.Stale)
+	f.miss("redis", "closed", &t.Uninitialized)
+	f.miss("redis", "failed", &t.Unavailable)
 	f.miss("redis", "corrupt", &t.Corrupt)
 	f.count("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
-	f.count("redis", "refused_total", "Entries that came too late to be stored.", &t.Refused)
-	f.count("redis", "limited_total", "Entries that were not asked for, loaded or stored: a call wanted too many, another gateway did, it was too often, or Redis is full.", &t.Limited)
+	f.count("redis", "refused_total", "Entries that came too late to be stored.", &t.FillsRejected)
+	f.count("redis", "limited_total", "Entries that were not asked for, loaded or stored: a call wanted too many, another gateway did, it was too often, or Redis is full.", &t.Throttled)
 	f.gauge("redis", "breakers_open", breakersHelp, float64(p.Tier.OpenBreakers()))
 	a := p.Auditor.Stats()
-	f.count("audit", "equal_total", "Sampled entries that were what the storage holds.", &a.Equal)
-	f.count("audit", "wrong_total", "Sampled entries that were not.", &a.Wrong)
+	f.count("audit", "equal_total", "Sampled entries that were what the storage holds.", &a.Matches)
+	f.count("audit", "wrong_total", "Sampled entries that were not.", &a.Mismatches)
 	f.count("audit", "skipped_total", "Sampled entries whose slot had changed.", &a.Skipped)
 	var samples uint64
 	for i := range a.Ages {

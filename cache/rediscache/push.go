@@ -34,16 +34,16 @@ func foldOps(cs []cache.Change) []entryOps {
 		c := &cs[i]
 		row := cache.RowKey(c.Slot, c.List.Vertex)
 		switch c.Kind {
-		case cache.MetricSet, cache.MetricGone:
+		case cache.MetricSet, cache.MetricDeleted:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
-		case cache.EdgeAdded, cache.EdgeRemoved:
+		case cache.EdgeAdded, cache.EdgeDeleted:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
 			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Peer))
 			e.ops = appendChunkOp(e.ops, c)
 			fallthrough
-		case cache.EdgeMoved:
+		case cache.EdgeUpdated:
 			e := entry(cache.WindowKey(c.Slot, c.List))
 			e.ops = appendWindowOp(e.ops, c)
 		}

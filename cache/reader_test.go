@@ -53,7 +53,7 @@ func TestKeyIndexFindsPlaces(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, n := range []int{1, 2, 300, 7} {
 		x.clear(n)
-		var wants []Want
+		var wants []Request
 		places := map[Key]int{}
 		for range n {
 			l := List{Vertex: Vertex{Type: uint16(r.IntN(2)), ID: r.Uint64N(4)}, Edge: uint16(r.IntN(2)), In: r.IntN(2) == 0}
@@ -64,7 +64,7 @@ func TestKeyIndexFindsPlaces(t *testing.T) {
 			}
 			if !known {
 				places[k] = place
-				wants = append(wants, Want{Key: k})
+				wants = append(wants, Request{Key: k})
 			}
 		}
 	}
@@ -77,7 +77,7 @@ type listed struct {
 	asked  map[Kind]int
 }
 
-func (l *listed) Load(_ context.Context, wants []Want, got []Entry) error {
+func (l *listed) Load(_ context.Context, wants []Request, got []Entry) error {
 	for i := range wants {
 		l.asked[wants[i].Key.Kind]++
 		got[i].At = wants[i].Min
@@ -96,7 +96,7 @@ func (l *listed) Load(_ context.Context, wants []Want, got []Entry) error {
 	return nil
 }
 
-func (l *listed) Read(_ context.Context, _ Options, qs []Query, _ []Answer) (Token, error) {
+func (l *listed) Read(_ context.Context, _ Options, qs []Query, _ []Result) (Token, error) {
 	l.asked[0] += len(qs)
 	return Token{}, nil
 }
@@ -111,15 +111,15 @@ func (l *listed) Poll(_ context.Context, slots []Slot, tell func(Slot, Position)
 // leaderless is storage that answers questions and has nobody to load entries from.
 type leaderless struct{ *listed }
 
-func (leaderless) Load(context.Context, []Want, []Entry) error { return errors.New("no leader") }
+func (leaderless) Load(context.Context, []Request, []Entry) error { return errors.New("no leader") }
 
 // Questions are answered where entries cannot be loaded: while a shard was without leader, reads
 // failed that its followers could answer.
 func TestQuestionsAreAnsweredWhereNothingCanBeLoaded(t *testing.T) {
 	l := leaderless{&listed{asked: map[Kind]int{}}}
-	polls := NewPolls(time.Hour)
+	polls := NewPoller(time.Hour)
 	polls.tell(0, time.Now(), Position{1, 1})
-	_, err := NewReader(l, l, polls).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Answer, 1))
+	_, err := NewReader(l, l, polls).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
 	if err != nil || l.asked[0] != 1 {
 		t.Errorf("storage was asked %d times, the read ended with %v", l.asked[0], err)
 	}
@@ -128,7 +128,7 @@ func TestQuestionsAreAnsweredWhereNothingCanBeLoaded(t *testing.T) {
 // halved is a tier that has the entries of odd vertices, and fails at the others.
 type halved struct{ *listed }
 
-func (h halved) Load(ctx context.Context, wants []Want, got []Entry) error {
+func (h halved) Load(ctx context.Context, wants []Request, got []Entry) error {
 	for i := range wants {
 		if wants[i].Key.Vertex.ID%2 == 1 {
 			_ = h.listed.Load(ctx, wants[i:i+1], got[i:i+1])
@@ -140,14 +140,14 @@ func (h halved) Load(ctx context.Context, wants []Want, got []Entry) error {
 // Storage that cannot load one entry is not asked for all others of the call as well.
 func TestWhatWasFoundCountsWhereTheRestCannotBeLoaded(t *testing.T) {
 	l := &listed{edges: 5, asked: map[Kind]int{}}
-	polls := NewPolls(time.Hour)
+	polls := NewPoller(time.Hour)
 	polls.tell(0, time.Now(), Position{1, 1})
 	var qs []Query
 	for id := range uint64(10) {
 		qs = append(qs, Query{Kind: HasEdge, List: List{Vertex: Vertex{1, id}}, Peer: 2})
 	}
-	as := make([]Answer, len(qs))
-	r := NewReader(l, NewFlights(halved{l}), polls)
+	as := make([]Result, len(qs))
+	r := NewReader(l, NewSingleFlight(halved{l}), polls)
 	if _, err := r.Read(t.Context(), Options{}, qs, as); err != nil || l.asked[0] != 5 || !as[1].Found {
 		t.Errorf("storage was asked %d of 10 questions, the read ended with %v", l.asked[0], err)
 	}
@@ -169,12 +169,12 @@ func TestLongListsAreAskedByTheirChunks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &listed{edges: c.edges, chunks: c.chunks, asked: map[Kind]int{}}
-			polls := NewPolls(time.Hour)
+			polls := NewPoller(time.Hour)
 			r := NewReader(l, l, polls)
 			polls.tell(0, time.Now(), Position{1, 1})
 			for range 1000 {
 				q := Query{Kind: HasEdge, Peer: 5, Dense: true}
-				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Answer, 1)); err != nil {
+				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Result, 1)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -198,7 +198,7 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 	if !top.IsHot(RowKey(1, Vertex{1, 1})) || top.IsHot(RowKey(1, Vertex{2, 7})) {
 		t.Error("a key with 20,000 touches should be hot, those with 40 not")
 	}
-	if n := top.Top(1)[0].Touches; n < 15_000 || n > 25_000 {
+	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {
 		t.Errorf("%d touches of 20,000", n)
 	}
 }
@@ -206,7 +206,7 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 // hung is a tier that never answers.
 type hung struct{}
 
-func (hung) Load(ctx context.Context, _ []Want, _ []Entry) error {
+func (hung) Load(ctx context.Context, _ []Request, _ []Entry) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -217,7 +217,7 @@ func TestALoadLeavesTimeForTheQuestion(t *testing.T) {
 	const wait = 500 * time.Millisecond
 	for _, most := range []uint64{0, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			h := NewHot(hung{}, NewTopK(16, 1), 1, most, wait)
+			h := NewMemoryTier(hung{}, NewTopK(16, 1), 1, most, wait)
 			var wg sync.WaitGroup
 			for i := range 20 {
 				has, want := time.Minute, wait
@@ -229,7 +229,7 @@ func TestALoadLeavesTimeForTheQuestion(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), has)
 					defer cancel()
 					began := time.Now()
-					if err := h.Load(ctx, make([]Want, 1), make([]Entry, 1)); err == nil || time.Since(began) != want {
+					if err := h.Load(ctx, make([]Request, 1), make([]Entry, 1)); err == nil || time.Since(began) != want {
 						t.Errorf("of %v a load took %v and ended with %v", has, time.Since(began), err)
 					}
 				})

@@ -18,12 +18,12 @@ type far struct {
 	takes time.Duration
 }
 
-func (f far) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (f far) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	time.Sleep(f.takes)
 	return f.Model.Load(ctx, wants, got)
 }
 
-func (f far) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Answer) (cache.Token, error) {
+func (f far) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
 	time.Sleep(f.takes)
 	return f.Model.Read(ctx, opt, qs, as)
 }
@@ -42,29 +42,29 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		}
 	}
 	storage := far{m, 300 * time.Microsecond}
-	polls := cache.NewPolls(time.Hour)
+	polls := cache.NewPoller(time.Hour)
 	feeder := NewFeeder(FeederConfig{}, s.client(onlyFeeder), m)
 	gateway := func() func(cache.Query) {
-		hot := cache.NewHot(NewTier(TierConfig{}, s.client(), cache.NewFlights(storage)), cache.NewTopK(4096, 64), 2, 1<<24, 0)
+		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)), cache.NewTopK(4096, 64), 2, 1<<24, 0)
 		r := cache.NewReader(storage, hot, polls)
 		return func(q cache.Query) {
-			_, err := r.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1))
+			_, err := r.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 			must(b, err)
 		}
 	}
 	bare := func(q cache.Query) {
-		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1))
+		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 		must(b, err)
 	}
 	for range 2 { // has all slots polled
 		for id := range uint64(16) {
 			gateway()(benchQuestion(m, id, 1))
 		}
-		must(b, polls.Round(b.Context(), m))
+		must(b, polls.PollOnce(b.Context(), m))
 	}
 	var none, hangs, gone []time.Duration
 	for b.Loop() {
-		must(b, feeder.Round(b.Context()))
+		must(b, feeder.Sync(b.Context()))
 		none = append(none, readTimes(m, bare)...)
 		read := gateway()
 		readTimes(m, read)
@@ -76,7 +76,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		s.kill()
 		gone = append(gone, readTimes(m, read)...)
 		s.start()
-		eventually(b, "Redis is fed again", func() error { return feeder.Round(b.Context()) })
+		eventually(b, "Redis is fed again", func() error { return feeder.Sync(b.Context()) })
 	}
 	b.ReportMetric(0, "ns/op")
 	for _, p := range []struct {

@@ -123,8 +123,8 @@ type Entry struct {
 	Chunk  *Chunk
 }
 
-// IsNone reports whether there is no entry.
-func (e *Entry) IsNone() bool { return e.Row == nil && e.Window == nil && e.Chunk == nil }
+// IsZero reports whether there is no entry.
+func (e *Entry) IsZero() bool { return e.Row == nil && e.Window == nil && e.Chunk == nil }
 
 // size is about how many bytes an entry takes in memory.
 func (e *Entry) size() int {

@@ -27,7 +27,7 @@ type heldLoads struct {
 	hold atomic.Pointer[func()]
 }
 
-func (h *heldLoads) Load(ctx context.Context, wants []cache.Want, got []cache.Entry) error {
+func (h *heldLoads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
 	err := h.Source.Load(ctx, wants, got)
 	if f := h.hold.Swap(nil); f != nil {
 		(*f)()
@@ -43,7 +43,7 @@ func TestCase28ASlowReaderIsRefused(t *testing.T) {
 	held := &heldLoads{Source: w.m}
 	tier := NewTier(patient(), s.client(), held)
 	slow := cache.NewReader(w.m, tier, w.polls)
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	for i, c := range []cache.Query{
 		{Kind: cache.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
 		{Kind: cache.HasEdge, List: cachetest.Like(2), Peer: 7},
@@ -52,15 +52,15 @@ func TestCase28ASlowReaderIsRefused(t *testing.T) {
 		c.Slot = w.m.SlotOf(c.List.Vertex)
 		wrote := func() {
 			w.m.Apply(cachetest.Add(c.List, 7, 7))
-			must(t, w.feeder.Round(t.Context()))
+			must(t, w.feeder.Sync(t.Context()))
 		}
 		held.hold.Store(&wrote)
-		_, err := slow.Read(t.Context(), cache.Options{}, []cache.Query{c}, make([]cache.Answer, 1))
+		_, err := slow.Read(t.Context(), cache.Options{}, []cache.Query{c}, make([]cache.Result, 1))
 		must(t, err)
-		if st := tier.Stats(); st.Refused.Load() != uint64(i+1) || st.Fills.Load() != 0 {
-			t.Errorf("query %d: %d fills refused, %d taken", i, st.Refused.Load(), st.Fills.Load())
+		if st := tier.Stats(); st.FillsRejected.Load() != uint64(i+1) || st.Fills.Load() != 0 {
+			t.Errorf("query %d: %d fills refused, %d taken", i, st.FillsRejected.Load(), st.Fills.Load())
 		}
-		must(t, w.polls.Round(t.Context(), w.m))
+		must(t, w.polls.PollOnce(t.Context(), w.m))
 		w.ask(c)
 		w.ask(c)
 	}
@@ -103,12 +103,12 @@ func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
 		return cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 	}
 	k := cache.WindowKey(1, l)
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	w.ask(page(1)) // filled, with nothing in it
 	key := entryKey(w.feeder.shards[1].slots[1].p.gen, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
-		must(t, w.feeder.Round(t.Context()))
+		must(t, w.feeder.Sync(t.Context()))
 		v, err := c.Get(t.Context(), key).Bytes()
 		must(t, err)
 		e, err := decodeEntry(cache.KindWindow, v)
@@ -118,7 +118,7 @@ func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
 			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
 		}
 		if n >= 999 && n <= 1001 || n == 1500 {
-			must(t, w.polls.Round(t.Context(), w.m))
+			must(t, w.polls.PollOnce(t.Context(), w.m))
 			for _, q := range []cache.Query{page(1), page(999), page(1000), page(1001), {Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
 				w.ask(q)
 			}
@@ -127,8 +127,8 @@ func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
 			}
 		}
 	}
-	if st := w.tier.Stats(); st.Corrupt.Load()+st.Refused.Load() > 0 {
-		t.Errorf("%d corrupt, %d refused", st.Corrupt.Load(), st.Refused.Load())
+	if st := w.tier.Stats(); st.Corrupt.Load()+st.FillsRejected.Load() > 0 {
+		t.Errorf("%d corrupt, %d refused", st.Corrupt.Load(), st.FillsRejected.Load())
 	}
 }
 
@@ -145,12 +145,12 @@ func TestCase30LargeIDsAndCloseTimes(t *testing.T) {
 		}
 	}
 	add(0, 700)
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	all := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
 	w.ask(all)
 	add(700, 1200) // by PUSH
-	must(t, w.feeder.Round(t.Context()))
-	must(t, w.polls.Round(t.Context(), w.m))
+	must(t, w.feeder.Sync(t.Context()))
+	must(t, w.polls.PollOnce(t.Context(), w.m))
 	hits := w.tier.Stats().Hits.Load()
 	_, reads := w.m.Calls()
 	var got []cache.Edge
@@ -158,7 +158,7 @@ func TestCase30LargeIDsAndCloseTimes(t *testing.T) {
 	q.Slot, q.Page.Limit = w.m.SlotOf(l.Vertex), 70
 	for more := true; more; {
 		w.ask(q)
-		as := make([]cache.Answer, 1)
+		as := make([]cache.Result, 1)
 		_, err := w.reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, as)
 		must(t, err)
 		got = append(got, as[0].Edges...)
@@ -190,19 +190,19 @@ func TestCase31ASharedServer(t *testing.T) {
 	must(t, c.ConfigResetStat(ctx).Err())
 	must(t, c.SlowLogReset(ctx).Err())
 	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(ctx))
+	must(t, w.feeder.Sync(ctx))
 	for i := range uint64(1200) { // a long window and its chunks, in pushes of as many changes as one carries
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
 	}
 	for round := range uint64(5) {
-		must(t, w.polls.Round(ctx, w.m))
+		must(t, w.polls.PollOnce(ctx, w.m))
 		w.ask(cache.Query{Kind: cache.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
 		w.ask(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round, Dense: true})
 		for i := range uint64(80) {
 			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
 		must(t, c.ScriptFlush(ctx).Err())
-		must(t, w.feeder.Round(ctx))
+		must(t, w.feeder.Sync(ctx))
 	}
 	w.everythingCachedIsRight(c, 1)
 	stats, err := c.Info(ctx, "commandstats").Result()
@@ -273,7 +273,7 @@ func hashSlot(tag string) int {
 func TestCase32DeadlinesAreKept(t *testing.T) {
 	s := startServer(t)
 	w := newRealWorld(t, TierConfig{Timeout: time.Minute}, s.client(), s.client(onlyFeeder))
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	w.ask(count(1))
 	s.pause()
 	defer s.resume()
@@ -282,7 +282,7 @@ func TestCase32DeadlinesAreKept(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		q := count(i)
 		q.Slot = w.m.SlotOf(q.List.Vertex)
-		if _, err := w.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1)); err != nil {
+		if _, err := w.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
 			t.Errorf("read %d: %v", i, err)
 		}
 		if ctx.Err() != nil {
@@ -307,15 +307,15 @@ func TestCase33HugeIDs(t *testing.T) {
 		}
 		return n
 	}
-	must(t, w.feeder.Round(t.Context()))
+	must(t, w.feeder.Sync(t.Context()))
 	before, likes := memory(), 0
 	for id := range uint64(200) {
 		for _, p := range peers {
 			w.m.Apply(cachetest.Add(cachetest.Like(id), p, 1))
 			likes++
 		}
-		must(t, w.feeder.Round(t.Context()))
-		must(t, w.polls.Round(t.Context(), w.m))
+		must(t, w.feeder.Sync(t.Context()))
+		must(t, w.polls.PollOnce(t.Context(), w.m))
 		for range 2 {
 			for _, p := range peers {
 				for _, peer := range []uint64{p, p + 1, p - 1} {
@@ -353,9 +353,9 @@ func TestHotNoteCostsNoCalls(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
-				tier := newTier(TierConfig{}, r, cache.NewFlights(m))
-				hot := cache.NewHot(tier, cache.NewTopK(64, 64), 64, 1<<20, 0)
-				polls := cache.NewPolls(time.Second)
+				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
+				hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 64), 64, 1<<20, 0)
+				polls := cache.NewPoller(time.Second)
 				reader := cache.NewReader(m, hot, polls)
 				ctx, stop := context.WithCancel(t.Context())
 				var running sync.WaitGroup
@@ -371,7 +371,7 @@ func TestHotNoteCostsNoCalls(t *testing.T) {
 						for time.Sleep(time.Duration(i) * 17 * time.Microsecond); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 							q := count(5)
 							q.Slot = 5
-							_, err := reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Answer, 1))
+							_, err := reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 							must(t, err)
 							asked.Add(1)
 						}

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Hot keeps the entries that are asked for again and again in the memory of this process. A
+// MemoryTier keeps the entries that are asked for again and again in the memory of this process. A
 // copy carries its position and is used by the same test as any other entry (CACHE R2), so
 // it adds nothing to how old an answer can be.
-type Hot struct {
-	next   *Flights
+type MemoryTier struct {
+	next   *SingleFlight
 	top    *TopK
 	now    func() time.Time
 	reads  *reads
@@ -19,11 +19,11 @@ type Hot struct {
 	wait   time.Duration
 	copies *copies // nil: none are kept
 	drops  atomic.Uint64
-	stats  HotStats
+	stats  MemoryStats
 }
 
-// HotStats count what became of the entries that were wanted of a Hot.
-type HotStats struct {
+// MemoryStats count what became of the entries that were wanted of a Hot.
+type MemoryStats struct {
 	Hits   atomic.Uint64
 	Absent atomic.Uint64 // no copy
 	Stale  atomic.Uint64 // there was a copy, from before what was wanted
@@ -33,12 +33,12 @@ type HotStats struct {
 // what an operator has dropped is gone everywhere, also where that was not heard.
 const hotKeep = 10 * time.Second
 
-// NewHot returns a Hot over a source. An entry is kept when it was looked for so many times
+// NewMemoryTier returns a Hot over a source. An entry is kept when it was looked for so many times
 // lately, in up to maxBytes. 0 bytes: it keeps no copies, and only finds out what is hot. What it
 // lacks is waited for so long, and for half of the time that the caller has left: only leaders give
 // entries, and the question itself is answered also where there is none. 0: as long as it takes.
-func NewHot(next Source, top *TopK, after, maxBytes uint64, wait time.Duration) *Hot {
-	h := &Hot{next: NewFlights(next), top: top, now: time.Now, reads: new(reads), after: after, wait: wait}
+func NewMemoryTier(next Source, top *TopK, after, maxBytes uint64, wait time.Duration) *MemoryTier {
+	h := &MemoryTier{next: NewSingleFlight(next), top: top, now: time.Now, reads: new(reads), after: after, wait: wait}
 	if maxBytes > 0 {
 		h.copies = newCopies(maxBytes)
 	}
@@ -46,13 +46,13 @@ func NewHot(next Source, top *TopK, after, maxBytes uint64, wait time.Duration) 
 }
 
 // Stats returns the counters of this tier.
-func (h *Hot) Stats() *HotStats { return &h.stats }
+func (h *MemoryTier) Stats() *MemoryStats { return &h.stats }
 
 // Top returns the n keys that are asked for most, the most asked for first.
-func (h *Hot) Top(n int) []HotKey { return h.top.Top(n) }
+func (h *MemoryTier) Top(n int) []HotKey { return h.top.Top(n) }
 
 // Bytes is about how much memory the copies take.
-func (h *Hot) Bytes() uint64 {
+func (h *MemoryTier) Bytes() uint64 {
 	if h.copies == nil {
 		return 0
 	}
@@ -61,7 +61,7 @@ func (h *Hot) Bytes() uint64 {
 
 // Load implements Source. Callers that miss the same hot entry at the same time share
 // one load of it.
-func (h *Hot) Load(ctx context.Context, wants []Want, got []Entry) error {
+func (h *MemoryTier) Load(ctx context.Context, wants []Request, got []Entry) error {
 	h.top.touch(wants)
 	if h.copies == nil {
 		h.stats.Absent.Add(uint64(len(wants)))
@@ -87,7 +87,7 @@ func (h *Hot) Load(ctx context.Context, wants []Want, got []Entry) error {
 		if h.drops.Load() != drops { // what was loaded may be what was dropped
 			break
 		}
-		if !got[i].IsNone() && h.reads.add(&wants[i].Key) >= h.after {
+		if !got[i].IsZero() && h.reads.add(&wants[i].Key) >= h.after {
 			h.copies.put(wants[i].Key, got[i], h.now())
 		}
 	}
@@ -95,16 +95,16 @@ func (h *Hot) Load(ctx context.Context, wants []Want, got []Entry) error {
 }
 
 // brief bounds how long is waited for what is not here.
-func (h *Hot) brief(ctx context.Context) (context.Context, context.CancelFunc) {
+func (h *MemoryTier) brief(ctx context.Context) (context.Context, context.CancelFunc) {
 	if h.wait == 0 {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, Share(ctx, h.wait))
+	return context.WithTimeout(ctx, FallbackTimeout(ctx, h.wait))
 }
 
-// Share is how long to wait for an answer that storage can give as well: most, and half of the time
+// FallbackTimeout is how long to wait for an answer that storage can give as well: most, and half of the time
 // that the caller has left.
-func Share(ctx context.Context, most time.Duration) time.Duration {
+func FallbackTimeout(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		return min(most, time.Until(end)/2)
 	}
@@ -113,7 +113,7 @@ func Share(ctx context.Context, most time.Duration) time.Duration {
 
 // find gives the entries of which there are copies that will do, and returns the places of
 // the others.
-func (h *Hot) find(wants []Want, got []Entry) (left []int) {
+func (h *MemoryTier) find(wants []Request, got []Entry) (left []int) {
 	var stale uint64
 	now := h.now()
 	for i := range wants {
@@ -138,8 +138,8 @@ func (h *Hot) find(wants []Want, got []Entry) (left []int) {
 	return left
 }
 
-// Drop forgets the copies of a vertex.
-func (h *Hot) Drop(v Vertex) {
+// Invalidate forgets the copies of a vertex.
+func (h *MemoryTier) Invalidate(v Vertex) {
 	if h.copies != nil {
 		h.drops.Add(1)
 		h.copies.drop(v)

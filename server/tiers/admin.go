@@ -15,13 +15,13 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Panel is what operators see of the caches, and do with them: of this node for others
+// Admin is what operators see of the caches, and do with them: of this node for others
 // (peer.Copies), of all for who asks here (server.Cache).
-type Panel struct {
+type Admin struct {
 	Graph *graph.Graph
 	// Of a gateway; else all are nil.
 	Reader  *cache.Reader
-	Hot     *cache.Hot
+	Memory  *cache.MemoryTier
 	Auditor *cache.Auditor
 	Tier    *rediscache.Tier
 	Storage *Storage
@@ -29,29 +29,29 @@ type Panel struct {
 	Feeder *rediscache.Feeder
 
 	Self string // id of this node
-	// Others returns the other nodes, by their ids.
-	Others func() map[string]peer.Copies
+	// Peers returns the other nodes, by their ids.
+	Peers func() map[string]peer.Copies
 }
 
 var (
 	_ peer.Copies  = (*local)(nil)
-	_ server.Cache = (*Panel)(nil)
+	_ server.Cache = (*Admin)(nil)
 )
 
 // local is the caches of this node.
-type local struct{ p *Panel }
+type local struct{ p *Admin }
 
 // Local is what other nodes ask of this one.
-func (p *Panel) Local() peer.Copies { return &local{p} }
+func (p *Admin) Local() peer.Copies { return &local{p} }
 
 // HotKeys implements peer.Copies.
 func (l *local) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	out := &peerv1.HotKeysResponse{}
-	if l.p.Hot == nil {
+	if l.p.Memory == nil {
 		return out, nil
 	}
-	for _, h := range l.p.Hot.Top(int(req.GetLimit())) {
-		if h.Touches > 0 {
+	for _, h := range l.p.Memory.Top(int(req.GetLimit())) {
+		if h.Count > 0 {
 			out.Keys = append(out.Keys, wireKey(h))
 		}
 	}
@@ -69,8 +69,8 @@ func (l *local) Figures(context.Context, *peerv1.FiguresRequest) (*peerv1.Figure
 
 // DropCopies implements peer.Copies.
 func (l *local) DropCopies(_ context.Context, req *peerv1.DropCopiesRequest) (*peerv1.DropCopiesResponse, error) {
-	if l.p.Hot != nil {
-		l.p.Hot.Drop(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
+	if l.p.Memory != nil {
+		l.p.Memory.Invalidate(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
 	}
 	return &peerv1.DropCopiesResponse{}, nil
 }
@@ -78,7 +78,7 @@ func (l *local) DropCopies(_ context.Context, req *peerv1.DropCopiesRequest) (*p
 func wireKey(h cache.HotKey) *peerv1.HotKey {
 	return &peerv1.HotKey{
 		Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
-		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Touches: h.Touches,
+		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Touches: h.Count,
 	}
 }
 
@@ -91,14 +91,14 @@ func keyOf(k *peerv1.HotKey) cache.Key {
 }
 
 // each asks all nodes, as server.AskNodes does.
-func each[R any](ctx context.Context, p *Panel, call func(context.Context, peer.Copies) (R, error), take func(node string, r R)) (unanswered []string) {
-	nodes := p.Others()
+func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.Copies) (R, error), take func(node string, r R)) (unanswered []string) {
+	nodes := p.Peers()
 	nodes[p.Self] = p.Local()
 	return server.AskNodes(ctx, nodes, call, take)
 }
 
 // hottest gathers the keys that all gateways are asked for most, the most touched first.
-func (p *Panel) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswered []string) {
+func (p *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswered []string) {
 	touches := map[cache.Key]uint64{}
 	unanswered = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.HotKeysResponse, error) {
 		return c.HotKeys(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
@@ -108,21 +108,21 @@ func (p *Panel) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswe
 		}
 	})
 	for k, t := range touches { // any order: sorted below
-		top = append(top, cache.HotKey{Key: k, Touches: t})
+		top = append(top, cache.HotKey{Key: k, Count: t})
 	}
 	slices.SortFunc(top, func(a, b cache.HotKey) int {
-		return cmp.Or(cmp.Compare(b.Touches, a.Touches), cmp.Compare(a.Key.String(), b.Key.String()))
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Key.String(), b.Key.String()))
 	})
 	return top[:min(n, len(top))], unanswered
 }
 
 // HotKeys implements server.Cache.
-func (p *Panel) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
+func (p *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
 	top, unanswered := p.hottest(ctx, n)
 	out := &pb.ListHotKeysResponse{Unanswered: unanswered}
 	s := p.Graph.Schema()
 	for _, h := range top {
-		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Touches: h.Touches}
+		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Touches: h.Count}
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {
@@ -143,7 +143,7 @@ func (p *Panel) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 }
 
 // Warm implements server.Cache.
-func (p *Panel) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
+func (p *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if p.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", server.ErrNoCache)
 	}
@@ -152,12 +152,12 @@ func (p *Panel) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 	for i := range top {
 		keys[i] = top[i].Key
 	}
-	warm, err := cache.Warm(ctx, p.Storage, p.Tier.Kept(), keys)
+	warm, err := cache.Warm(ctx, p.Storage, p.Tier.StoredOnly(), keys)
 	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), Unanswered: unanswered}, err
 }
 
 // Stats implements server.Cache.
-func (p *Panel) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
+func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
 	out.Unanswered = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.FiguresResponse, error) {
 		return c.Figures(ctx, &peerv1.FiguresRequest{})
@@ -173,7 +173,7 @@ func (p *Panel) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 }
 
 // Drop implements server.Cache: first in Redis, or a gateway would copy what is there still.
-func (p *Panel) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
+func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if p.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", server.ErrNoCache)
 	}
@@ -182,7 +182,7 @@ func (p *Panel) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	if err != nil {
 		return nil, err
 	}
-	if err := p.Tier.Forget(ctx, at[slot].Timeline, slot); err != nil {
+	if err := p.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
 		return nil, fmt.Errorf("%w: %w", server.ErrCacheAway, err)
 	}
 	unanswered := each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.DropCopiesResponse, error) {
