@@ -45,7 +45,7 @@ func (s *activityService) others() map[string]pb.ActivityClient {
 func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
 	out := &pb.GetActivityResponse{}
 	var err error
-	out.Unanswered, err = gather(ctx, s, req, (*ownActivity).GetActivity, pb.ActivityClient.GetActivity, func(r *pb.GetActivityResponse) {
+	out.UnreachableNodes, err = gather(ctx, s, req, (*ownActivity).GetActivity, pb.ActivityClient.GetActivity, func(r *pb.GetActivityResponse) {
 		out.Nodes = append(out.Nodes, r.GetNodes()...)
 	})
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
@@ -63,7 +63,7 @@ func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequ
 	if err != nil {
 		return nil, err
 	}
-	out.Unanswered = unanswered
+	out.UnreachableNodes = unanswered
 	return out, nil
 }
 
@@ -86,7 +86,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListLongestResponse{Unanswered: unanswered}
+	out := &pb.ListLongestResponse{UnreachableNodes: unanswered}
 	for _, l := range longest { // any order: sorted below
 		out.Lists = append(out.Lists, l)
 	}

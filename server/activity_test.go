@@ -103,7 +103,7 @@ func TestSilentNodesAndMistakesAreTold(t *testing.T) {
 	r.Attach(a)
 	c := pb.NewActivityClient(r.conn)
 	busy, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
-	if err != nil || len(busy.GetNodes()) != 1 || len(busy.GetUnanswered()) != 1 {
+	if err != nil || len(busy.GetNodes()) != 1 || len(busy.GetUnreachableNodes()) != 1 {
 		t.Errorf("activity: %v, %v", busy, err)
 	}
 	_, long := c.GetActivity(testCtx(t), &pb.GetActivityRequest{Minutes: 61})

@@ -158,7 +158,7 @@ func TestAStreamThatIsNotReadEnds(t *testing.T) {
 		for err == nil {
 			_, err = s.Recv()
 		}
-		wantError(t, err, codes.DeadlineExceeded, "NOT_READ", "")
+		wantError(t, err, codes.DeadlineExceeded, "SLOW_CONSUMER", "")
 	}
 }
 

@@ -182,16 +182,16 @@ func TestEveryCallHasADeadline(t *testing.T) {
 		}
 	})
 	_, err := r.graph.HasEdge(context.Background(), hasRequest)
-	wantError(t, err, codes.DeadlineExceeded, "DEADLINE", "")
+	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 	_, err = r.graph.HasEdge(ctx, hasRequest) // asks for 20 s
-	wantError(t, err, codes.DeadlineExceeded, "DEADLINE", "")
+	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 	stream, err := r.graph.StreamMutations(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	sendBatch(t, stream, 7, like(1, 1))
 	_, err = stream.Recv()
-	if info := wantError(t, err, codes.DeadlineExceeded, "DEADLINE", ""); info.Metadata["sequence"] != "7" {
+	if info := wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", ""); info.Metadata["sequence"] != "7" {
 		t.Errorf("metadata %v", info.Metadata)
 	}
 }

@@ -170,7 +170,7 @@ func (n names) change(c *graph.Change) (*pb.Change, error) {
 	}
 	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Gone, out.Expires = n.encodeCounter(c.Counter), c.Value, c.Gone, c.Expires
+		out.Counter, out.Value, out.Deleted, out.Expires = n.encodeCounter(c.Counter), c.Value, c.Gone, c.Expires
 		return out, nil
 	}
 	props, err := graph.DecodeProps(c.Edge.Props)

@@ -208,7 +208,7 @@ func TestAWatchDoesNotTellWhatItCannotName(t *testing.T) {
 			t.Fatalf("told: %v", m)
 		}
 	}
-	token := wantError(t, err, codes.Unavailable, "NOT_FRESH", "").Metadata["resume_token"]
+	token := wantError(t, err, codes.Unavailable, "TOKEN_NOT_REACHED", "").Metadata["resume_token"]
 	b.known.Store(b.Graph.Schema())
 	if stream, err = c.Watch(ctx, &pb.WatchRequest{ResumeToken: token}); err != nil {
 		t.Fatal(err)

@@ -175,7 +175,7 @@ type readyShard struct {
 	Position      uint64 `json:"position"`
 	OutboxPending uint64 `json:"outbox_pending"`
 	Fault         string `json:"fault,omitempty"`
-	Sick          string `json:"sick,omitempty"` // of the disk under it
+	Sick          string `json:"disk_slow,omitempty"` // of the disk under it
 }
 
 func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {

@@ -69,7 +69,7 @@ func TestMetricNamesAreFrozen(t *testing.T) {
 	for _, want := range []string{
 		`liana_grpc_calls_total{code="OK",method="liana.v1.Graph/HasEdge"} 1`,
 		`liana_grpc_call_seconds_count{method="liana.v1.Graph/HasEdge"} 1`,
-		`liana_shard_leader{shard="1"} 1`, `liana_shard_fault{shard="2"} 1`, `liana_shard_applied{shard="1"} 7`,
+		`liana_shard_leader{shard="1"} 1`, `liana_shard_failed{shard="2"} 1`, `liana_shard_applied_index{shard="1"} 7`,
 		`liana_store_disk_bytes{store="state"} 77`, `liana_build_info{version="v"} 1`, `go_goroutines`, `process_resident_memory_bytes`,
 	} {
 		if !strings.Contains(body, want) {

@@ -199,15 +199,15 @@ func TestMistakesInJSONAreNamed(t *testing.T) {
 		{"GET", "/v1/vertices/note/7/edges/like?page_size=%zz", "", 400, "INVALID_FIELD", ""},
 		{"GET", "/v1/vertices/note/seven/edges/like", "", 400, "INVALID_FIELD", "vertex.id"},
 		{"DELETE", edgePath + "?time=5", "", 400, "INVALID_FIELD", "time"},
-		{"DELETE", edgePath, `{"time": 5}`, 400, "BAD_BODY", ""},
-		{"GET", edgePath, `{"consistency": {"level": "LINEARIZABLE"}}`, 400, "BAD_BODY", ""},
+		{"DELETE", edgePath, `{"time": 5}`, 400, "INVALID_BODY", ""},
+		{"GET", edgePath, `{"consistency": {"level": "LINEARIZABLE"}}`, 400, "INVALID_BODY", ""},
 		{"PUT", "/v1/counters/a", `{"counter": {"key": "b"}, "value": 1}`, 400, "INVALID_FIELD", "counter.key"},
 		{"POST", "/v1/vertices/user/1:hide", `{"vertex": {"type": "user", "id": 2}}`, 400, "INVALID_FIELD", "vertex.id"},
-		{"GET", edgePath, "", 404, "NO_EDGE", ""},
-		{"GET", "/v1/nothing", "", 404, "NO_ROUTE", ""},
-		{"POST", "/v1/nothing", "{}", 404, "NO_ROUTE", ""},
-		{"POST", "/v1/schema", "{}", 405, "NO_ROUTE", ""},
-		{"DELETE", "/v1/edges", "", 405, "NO_ROUTE", ""},
+		{"GET", edgePath, "", 404, "EDGE_NOT_FOUND", ""},
+		{"GET", "/v1/nothing", "", 404, "ROUTE_NOT_FOUND", ""},
+		{"POST", "/v1/nothing", "{}", 404, "ROUTE_NOT_FOUND", ""},
+		{"POST", "/v1/schema", "{}", 405, "ROUTE_NOT_FOUND", ""},
+		{"DELETE", "/v1/edges", "", 405, "ROUTE_NOT_FOUND", ""},
 		{"GET", "/v1/cluster", "", 501, "NO_CLUSTER", ""},
 	} {
 		got := ask(t, r.Server, c.method, c.path, c.body)
@@ -231,9 +231,9 @@ func TestNestedJSONIsBounded(t *testing.T) {
 func TestNoPageCanPostUnasked(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.HTTP.CORSOrigins = "https://app.example.com, http://localhost:3000" })
 	for _, kind := range []string{"text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "", "text/plain; application/json", "application/jsonx"} {
-		wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415, "BAD_BODY", "")
+		wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415, "INVALID_BODY", "")
 	}
-	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "BAD_BODY", "")
+	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "INVALID_BODY", "")
 	if got := ask(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type", "application/x-www-form-urlencoded"); got.code != 415 {
 		t.Errorf("an overridden method: %d", got.code)
 	}
@@ -242,9 +242,9 @@ func TestNoPageCanPostUnasked(t *testing.T) {
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "no-cors"}, {"Sec-Fetch-Site", "same-site"},
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "iframe"},
 	} {
-		wantRefusal(t, ask(t, r.Server, "GET", "/v1/status", "", headers...), 403, "WRONG_ORIGIN", "")
-		wantRefusal(t, ask(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403, "WRONG_ORIGIN", "")
-		wantRefusal(t, ask(t, r.Server, "OPTIONS", "/v1/edges", "", headers...), 403, "WRONG_ORIGIN", "")
+		wantRefusal(t, ask(t, r.Server, "GET", "/v1/status", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantRefusal(t, ask(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantRefusal(t, ask(t, r.Server, "OPTIONS", "/v1/edges", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
 	}
 	if len(r.fake.edges) != 0 {
 		t.Errorf("edges %v, want none", r.fake.edges)
@@ -287,7 +287,7 @@ func TestOtherNamesOfTheServerAreRefused(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.HTTP.Hosts = "liana.internal" })
 	for _, path := range []string{"/v1/status", "/docs", "/openapi.json", "/debug/pprof/", "/"} {
 		for _, host := range []string{"evil.example.com", "evil.example.com:7401", "localhost.evil.example.com", "127.0.0.1.evil.example.com"} {
-			wantRefusal(t, ask(t, r.Server, "GET", path, "", "Host", host), 421, "WRONG_HOST", "")
+			wantRefusal(t, ask(t, r.Server, "GET", path, "", "Host", host), 421, "HOST_NOT_ALLOWED", "")
 		}
 		for _, host := range []string{"localhost", "localhost:9", "127.0.0.1", "[::1]:7401", "[::1]", "10.1.2.3:80", "Liana.Internal:7401"} {
 			if got := ask(t, r.Server, "GET", path, "", "Host", host); got.code != 200 {
@@ -341,18 +341,18 @@ func TestLimitsHoldForJSON(t *testing.T) {
 	<-began
 	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 429, "TOO_MANY_CALLS", "")
 	close(release)
-	wantRefusal(t, <-first, 404, "NO_EDGE", "")
+	wantRefusal(t, <-first, 404, "EDGE_NOT_FOUND", "")
 }
 
 func TestDeadlinesHoldForJSON(t *testing.T) {
 	waits := func(f *fake) { f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() } }
 	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 100 * time.Millisecond })
 	r.fake.hook(waits)
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 504, "DEADLINE", "")
+	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 504, "DEADLINE_EXCEEDED", "")
 	r = newRig(t, nil)
 	r.fake.hook(waits)
 	began := time.Now()
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "20m"), 504, "DEADLINE", "")
+	wantRefusal(t, ask(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "20m"), 504, "DEADLINE_EXCEEDED", "")
 	if took := time.Since(began); took > soon {
 		t.Errorf("a call with a deadline of 20 ms took %v", took)
 	}
@@ -375,7 +375,7 @@ func TestASlowBodyIsCut(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	b, _ := io.ReadAll(resp.Body)
-	wantRefusal(t, said{resp.StatusCode, resp.Header, string(b)}, 408, "SLOW_BODY", "")
+	wantRefusal(t, said{resp.StatusCode, resp.Header, string(b)}, 408, "BODY_TIMEOUT", "")
 }
 
 // Bodies are read whole before their calls are counted: a thousand clients that send all but the

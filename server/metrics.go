@@ -141,7 +141,7 @@ func (n nodeMetrics) Collect(ch chan<- prometheus.Metric) {
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		one.gauge("liana_disk_free_bytes", "Free space under the data directory.", float64(free))
-		one.gauge("liana_disk_writes_refused", "1 while writes are refused for lack of space, 2 deletes too.", float64(level))
+		one.gauge("liana_disk_writes_rejected", "1 while writes are refused for lack of space, 2 deletes too.", float64(level))
 	}
 	for _, st := range a.Backend.Status() {
 		one.shard(st)

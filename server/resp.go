@@ -93,13 +93,13 @@ func (e emitter) resp(f resp.Stats) {
 	e.gauge("liana_resp_connections", "Open connections of the Redis-protocol port.", float64(f.Connections))
 	e.gauge("liana_resp_buffer_bytes", "Buffers of its connections, beyond the few KiB that each has.", float64(f.BufferBytes))
 	e.counter("liana_resp_connections_total", "Connections accepted.", float64(f.Accepted))
-	e.counter("liana_resp_connections_refused_total", "Connections refused: there were too many.", float64(f.Rejected))
+	e.counter("liana_resp_connections_rejected_total", "Connections refused: there were too many.", float64(f.Rejected))
 	e.counter("liana_resp_panics_total", "Commands that ended in a panic.", float64(f.Panics))
 	e.counter("liana_resp_bytes_read_total", "Bytes of commands.", float64(f.BytesIn))
 	e.counter("liana_resp_bytes_written_total", "Bytes of replies.", float64(f.BytesOut))
 	e.counter("liana_resp_batches_total", "Batches in which commands were executed.", float64(f.Batches))
 	for _, end := range f.Disconnects {
-		e.counter("liana_resp_connections_cut_total", "Connections that the server ended, by reason.", float64(end.N), "reason", end.Reason)
+		e.counter("liana_resp_connections_terminated_total", "Connections that the server ended, by reason.", float64(end.N), "reason", end.Reason)
 	}
 	for _, c := range f.Commands {
 		e.counter("liana_resp_commands_total", "Commands answered.", float64(c.Calls), "command", c.Name)

@@ -181,7 +181,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 		t.Fatalf("update: %v, %v", up, err)
 	}
 	_, err = r.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: like(1, 3)})
-	wantError(t, err, codes.NotFound, "NO_EDGE", "")
+	wantError(t, err, codes.NotFound, "EDGE_NOT_FOUND", "")
 
 	has, err := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
 	if err != nil || !has.Exists {
@@ -192,7 +192,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 		t.Fatalf("get: %v, %v", got, err)
 	}
 	_, err = r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(9)})
-	wantError(t, err, codes.NotFound, "NO_EDGE", "")
+	wantError(t, err, codes.NotFound, "EDGE_NOT_FOUND", "")
 	del := &pb.DeleteEdgeRequest{Src: user(1), Type: "like", Dst: note(2)}
 	if d, err := r.graph.DeleteEdge(ctx, del); err != nil || !d.Changed {
 		t.Fatalf("delete: %v, %v", d, err)

@@ -84,11 +84,11 @@ func encodeTraverseEnd(e graph.TraverseEnd) *pb.TraverseEnd {
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))
 	}
-	by := map[graph.CutBy]pb.TraverseCut_Limit{
-		graph.CutByStep: pb.TraverseCut_STEP_LIMIT, graph.CutByLimit: pb.TraverseCut_VERTICES, graph.CutByMaxEdges: pb.TraverseCut_MAX_EDGES,
+	by := map[graph.CutBy]pb.TraverseTruncation_Limit{
+		graph.CutByStep: pb.TraverseTruncation_STEP_LIMIT, graph.CutByLimit: pb.TraverseTruncation_VERTICES, graph.CutByMaxEdges: pb.TraverseTruncation_MAX_EDGES,
 	}
 	for _, c := range e.Cuts {
-		out.Cuts = append(out.Cuts, &pb.TraverseCut{Limit: by[c.By], Depth: uint32(c.Depth), Vertices: uint32(c.Vertices)})
+		out.Truncations = append(out.Truncations, &pb.TraverseTruncation{Limit: by[c.By], Depth: uint32(c.Depth), Vertices: uint32(c.Vertices)})
 	}
 	return out
 }

@@ -156,7 +156,7 @@ func TestRejectedCallsWithDeadlinesDoNotAccumulate(t *testing.T) {
 	objectsAfterCalls := func() int64 {
 		for range calls {
 			_, err := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{})
-			wantError(t, err, codes.Unauthenticated, "NO_KEY", "")
+			wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
 		}
 		runtime.GC()
 		runtime.GC() // The second cycle empties every sync.Pool.

@@ -72,14 +72,14 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 func (n names) vertexJob(j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
 		Vertex: &pb.Vertex{Type: n.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
-		State:  encodeVertexState(j.State), Began: j.Began, Total: j.Total, Done: j.Done,
+		State:  encodeVertexState(j.State), StartTime: j.Began, Total: j.Total, Done: j.Done,
 	}
 }
 
 func encodeVertexState(s graph.VertexState) pb.VertexState {
 	switch s {
 	case graph.VertexPlain:
-		return pb.VertexState_VERTEX_PLAIN
+		return pb.VertexState_VERTEX_ACTIVE
 	case graph.VertexDeleting:
 		return pb.VertexState_VERTEX_DELETING
 	case graph.VertexHiding:

@@ -44,12 +44,12 @@ func TestVerticesOverTheWire(t *testing.T) {
 	if _, err := r.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: note(5)}); err != nil {
 		t.Fatal(err)
 	}
-	become(note(5), pb.VertexState_VERTEX_PLAIN)
+	become(note(5), pb.VertexState_VERTEX_ACTIVE)
 	likes(4)
 	if _, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: user(2)}); err != nil {
 		t.Fatal(err)
 	}
-	become(user(2), pb.VertexState_VERTEX_PLAIN)
+	become(user(2), pb.VertexState_VERTEX_ACTIVE)
 	likes(3)
 	if all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{}); err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
 		t.Errorf("jobs: %v, %v", all, err)

@@ -37,7 +37,7 @@ func TestAStrangerSendsLittle(t *testing.T) {
 	// A watch whose request is whole costs nothing more, and does not keep what follows from being answered.
 	batch := &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{1}, DstIds: make([]uint64, 300_000)}
 	_, err = pb.NewGraphClient(conn).HasEdges(ctx, batch)
-	wantError(t, err, codes.Unauthenticated, "NO_KEY", "")
+	wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
 
 	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
 		t.Fatal(err)

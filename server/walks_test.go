@@ -110,7 +110,7 @@ func TestTraverseOverTheWire(t *testing.T) {
 	if err != nil || len(got) != 4 || end == nil || end.Token == "" {
 		t.Fatalf("%v, %v, %v", got, end, err)
 	}
-	if len(end.Cuts) != 1 || end.Cuts[0].Limit != pb.TraverseCut_STEP_LIMIT || end.Cuts[0].Depth != 1 || fmt.Sprint(end.StepLimits) != "[4 1000]" || end.Limit != 10_000 || end.MaxEdges != 1_000_000 {
+	if len(end.Truncations) != 1 || end.Truncations[0].Limit != pb.TraverseTruncation_STEP_LIMIT || end.Truncations[0].Depth != 1 || fmt.Sprint(end.StepLimits) != "[4 1000]" || end.Limit != 10_000 || end.MaxEdges != 1_000_000 {
 		t.Errorf("end: %v", end)
 	}
 	if x := got[0]; x.Depth != 1 || x.Vertex.Id != 9 || x.From.Id != 1 || x.Vertex.Type != "user" {

@@ -184,11 +184,11 @@ func TestExportedEdgesComeBackByImport(t *testing.T) {
 func (f *fakeServer) ListHotKeys(_ context.Context, req *lianav1.ListHotKeysRequest) (*lianav1.ListHotKeysResponse, error) {
 	note := &lianav1.Vertex{Type: "note", Id: 7}
 	keys := []*lianav1.HotKey{
-		{Kind: "row", Vertex: note, Touches: 90},
-		{Kind: "window", Vertex: note, Type: "like", Direction: lianav1.Direction_IN, Touches: 8},
-		{Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: 1}, Type: "like", Direction: lianav1.Direction_OUT, FirstId: 4096, Touches: 2},
+		{Kind: "row", Vertex: note, Reads: 90},
+		{Kind: "window", Vertex: note, Type: "like", Direction: lianav1.Direction_IN, Reads: 8},
+		{Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: 1}, Type: "like", Direction: lianav1.Direction_OUT, FirstId: 4096, Reads: 2},
 	}
-	return &lianav1.ListHotKeysResponse{Keys: keys[:min(len(keys), int(req.GetLimit()))], Unanswered: []string{"n9"}}, nil
+	return &lianav1.ListHotKeysResponse{Keys: keys[:min(len(keys), int(req.GetLimit()))], UnreachableNodes: []string{"n9"}}, nil
 }
 
 func (f *fakeServer) WarmCache(_ context.Context, req *lianav1.WarmCacheRequest) (*lianav1.WarmCacheResponse, error) {
@@ -197,8 +197,8 @@ func (f *fakeServer) WarmCache(_ context.Context, req *lianav1.WarmCacheRequest)
 
 func (f *fakeServer) GetCacheStats(context.Context, *lianav1.GetCacheStatsRequest) (*lianav1.GetCacheStatsResponse, error) {
 	return &lianav1.GetCacheStatsResponse{Nodes: []*lianav1.NodeCacheStats{
-		{Node: "a", Figures: []*lianav1.CacheFigure{{Tier: "redis", Name: "hits_total", Value: 12345678}, {Tier: "redis", Name: "misses_total", Reason: "behind", Value: 2}}},
-		{Node: "b", Figures: []*lianav1.CacheFigure{{Tier: "redis", Name: "hits_total", Value: 1}, {Tier: "feeder", Name: "lag_seconds", Value: 0.25}}},
+		{Node: "a", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 12345678}, {Tier: "redis", Name: "misses_total", Reason: "behind", Value: 2}}},
+		{Node: "b", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 1}, {Tier: "feeder", Name: "lag_seconds", Value: 0.25}}},
 	}}, nil
 }
 

@@ -197,7 +197,7 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 		known, has := s.known[blockPlace(sh.GetId(), after)]
 		req := &lianav1.ReadBackupRequest{Backup: name, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
 		if has {
-			req.Has = known.Digest[:]
+			req.KnownChecksum = known.Digest[:]
 		}
 		var res *lianav1.ReadBackupResponse
 		for try := 1; ; try++ {
@@ -215,7 +215,7 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 			if b, err = s.take(res); err != nil {
 				return nil, err
 			}
-		} else if !has || string(res.GetDigest()) != string(known.Digest[:]) {
+		} else if !has || string(res.GetChecksum()) != string(known.Digest[:]) {
 			return nil, errors.New("the server left out a block that is not here")
 		}
 		blocks, after = append(blocks, b), b.LastKey
@@ -227,7 +227,7 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
 	content := res.GetContent()
 	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(res.GetRows()), Bytes: len(content), LastKey: res.GetLast()}
-	if string(b.Digest[:]) != string(res.GetDigest()) {
+	if string(b.Digest[:]) != string(res.GetChecksum()) {
 		return b, errors.New("a block was altered on its way")
 	}
 	stored, added, err := s.dir.Put(content)

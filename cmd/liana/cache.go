@@ -49,9 +49,9 @@ and metrics of a vertex, a window the newest edges of a list, a chunk some peers
 func hotTable(w io.Writer, a *lianav1.ListHotKeysResponse) {
 	fmt.Fprintln(w, "READS\tVERTEX\tENTRY")
 	for _, k := range a.GetKeys() {
-		fmt.Fprintf(w, "%d\t%s:%d\t%s\n", k.GetTouches(), k.GetVertex().GetType(), k.GetVertex().GetId(), hotEntry(k))
+		fmt.Fprintf(w, "%d\t%s:%d\t%s\n", k.GetReads(), k.GetVertex().GetType(), k.GetVertex().GetId(), hotEntry(k))
 	}
-	silentNodes(w, a.GetUnanswered())
+	silentNodes(w, a.GetUnreachableNodes())
 }
 
 func hotEntry(k *lianav1.HotKey) string {
@@ -87,7 +87,7 @@ func (c *cli) cacheWarmCommand() *cobra.Command {
 			}
 			return c.out.message(answer, func(w io.Writer) {
 				fmt.Fprintf(w, "%d of the %d hottest entries are in Redis\n", answer.GetWarm(), answer.GetHot())
-				silentNodes(w, answer.GetUnanswered())
+				silentNodes(w, answer.GetUnreachableNodes())
 			})
 		},
 	}
@@ -121,7 +121,7 @@ func cacheTable(w io.Writer, a *lianav1.GetCacheStatsResponse) {
 	values := map[figure][]string{}
 	for i, n := range a.GetNodes() {
 		head += "\t" + shortNode(n.GetNode(), "?")
-		for _, f := range n.GetFigures() {
+		for _, f := range n.GetStats() {
 			k := figure{f.GetTier(), f.GetName(), f.GetReason()}
 			if values[k] == nil {
 				order = append(order, k)
@@ -138,7 +138,7 @@ func cacheTable(w io.Writer, a *lianav1.GetCacheStatsResponse) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", k.tier, name, strings.Join(values[k], "\t"))
 	}
-	silentNodes(w, a.GetUnanswered())
+	silentNodes(w, a.GetUnreachableNodes())
 }
 
 func (c *cli) cacheDropCommand() *cobra.Command {
@@ -160,7 +160,7 @@ that were changed in Redis by hand. In Redis the whole slot of the vertex is emp
 			}
 			return c.out.message(answer, func(w io.Writer) {
 				fmt.Fprintln(w, "dropped")
-				silentNodes(w, answer.GetUnanswered())
+				silentNodes(w, answer.GetUnreachableNodes())
 			})
 		},
 	}

@@ -79,10 +79,10 @@ func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, slots, shortNode(s.GetLeader(), "NONE"), strings.Join(replicaWords(s), ", "))
 	}
 	problemTable(w, a.GetHealth())
-	if len(a.GetRemarks()) > 0 {
+	if len(a.GetWarnings()) > 0 {
 		fmt.Fprintln(w)
 	}
-	for _, r := range a.GetRemarks() {
+	for _, r := range a.GetWarnings() {
 		fmt.Fprintln(w, r)
 	}
 }

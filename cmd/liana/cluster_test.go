@@ -24,7 +24,7 @@ func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*l
 			{Id: 0, LastSlot: 2047, Leader: "aaaa-1", Replicas: []*lianav1.ClusterReplica{{Node: "aaaa-1", Voter: true}}, SplittingInto: 5, SplittingAt: 1024},
 			{Id: 1, FirstSlot: 2048, LastSlot: 4095, Replicas: []*lianav1.ClusterReplica{{Node: "bbbb-2", Voter: true, Fault: "corrupt page"}}, MovingFrom: "bbbb-2", MovingTo: "aaaa-1"},
 		},
-		Remarks: []string{"node bbbb-2 does not answer"},
+		Warnings: []string{"node bbbb-2 does not answer"},
 	}, nil
 }
 

@@ -175,7 +175,7 @@ func TestTourOfARealServer(t *testing.T) {
 		"edge add user:1 like note:1 --time 9223372036854775807": "field: edge.time",
 		"edge list note:7 like --in --page-token x":              "field: page_token",
 		"edge count note:7 like --in --token x":                  "field: consistency.token",
-		"edge get user:1 like note:1":                            "reason: NO_EDGE",
+		"edge get user:1 like note:1":                            "reason: EDGE_NOT_FOUND",
 		"counter incr note:7 likes":                              "field: increment.counter.metric",
 		"counter incr --key invites 9223372036854775807":         "reason: OVERFLOW",
 		"export edges --type love":                               "field: type",

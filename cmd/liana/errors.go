@@ -109,12 +109,12 @@ func (c *cli) hint(code codes.Code, message string, info *errdetails.ErrorInfo) 
 		return fmt.Sprintf("no server answers at %s; start one with: lianad start --data-dir DIR (or give --addr)", c.addr)
 	case code == codes.DeadlineExceeded:
 		return fmt.Sprintf("no answer within %s; a write may have taken effect or not (--timeout waits longer)", c.timeout)
-	case info != nil && (info.Reason == "NO_KEY" || info.Reason == "WRONG_KEY"):
+	case info != nil && (info.Reason == "API_KEY_MISSING" || info.Reason == "API_KEY_INVALID"):
 		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case info != nil && info.Reason == "DISK_FULL":
 		return "make room on the disk of the server's data directory; disk.reserve_bytes in its configuration says how much stays free"
-	case info != nil && (info.Reason == "NOT_LEADER" || info.Reason == "UNREACHABLE"):
+	case info != nil && (info.Reason == "NO_LEADER" || info.Reason == "UNREACHABLE"):
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
 	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
 		return "the write may have taken effect or not; edge writes may be repeated freely, increments with the same --request-id"

@@ -106,7 +106,7 @@ func (t top) print(w io.Writer) {
 			wr.GetRate(), seconds(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(), last.GetCpu(),
 			float64(n.GetMemoryBytes())/1e9, float64(n.GetDiskFreeBytes())/1e9)
 	}
-	silentNodes(w, t.Activity.m.GetUnanswered())
+	silentNodes(w, t.Activity.m.GetUnreachableNodes())
 	t.printMethods(w)
 	if !t.noCache {
 		fmt.Fprintln(w)

@@ -17,7 +17,7 @@ func (f *fakeServer) GetActivity(context.Context, *lianav1.GetActivityRequest) (
 			Methods: []*lianav1.MethodActivity{{Method: "liana.v1.Graph/HasEdge", Calls: &lianav1.CallActivity{Rate: 700, P50: 0.0002, P99: 0.002}}},
 		}
 	}
-	return &lianav1.GetActivityResponse{Nodes: []*lianav1.NodeActivity{node("aaaa-1"), node("bbbb-2")}, Unanswered: []string{"cccc-3"}}, nil
+	return &lianav1.GetActivityResponse{Nodes: []*lianav1.NodeActivity{node("aaaa-1"), node("bbbb-2")}, UnreachableNodes: []string{"cccc-3"}}, nil
 }
 
 func (f *fakeServer) ListLongest(context.Context, *lianav1.ListLongestRequest) (*lianav1.ListLongestResponse, error) {

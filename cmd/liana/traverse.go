@@ -139,7 +139,7 @@ func (c *cli) traverse(ctx context.Context, client lianav1.GraphClient, request 
 	if c.out.json {
 		return nil
 	}
-	for _, cut := range whole.GetEnd().GetCuts() {
+	for _, cut := range whole.GetEnd().GetTruncations() {
 		fmt.Fprintln(c.stderr, cutText(cut, whole.GetEnd()))
 	}
 	return nil
@@ -152,16 +152,16 @@ func reachedTable(w io.Writer, vertices []*lianav1.ReachedVertex) {
 	}
 }
 
-func cutText(cut *lianav1.TraverseCut, end *lianav1.TraverseEnd) string {
+func cutText(cut *lianav1.TraverseTruncation, end *lianav1.TraverseEnd) string {
 	switch cut.GetLimit() {
-	case lianav1.TraverseCut_STEP_LIMIT:
+	case lianav1.TraverseTruncation_STEP_LIMIT:
 		limits := end.GetStepLimits()
 		limit := int32(0)
 		if n := len(limits); n > 0 {
 			limit = limits[min(int(cut.GetDepth()), n)-1]
 		}
 		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; the rest was left out", cut.GetDepth(), cut.GetVertices(), limit)
-	case lianav1.TraverseCut_VERTICES:
+	case lianav1.TraverseTruncation_VERTICES:
 		return fmt.Sprintf("depth %d: ended at %d vertices; there may be more (--limit)", cut.GetDepth(), end.GetLimit())
 	}
 	return fmt.Sprintf("depth %d: ended after %d edges; there may be more (--max-edges)", cut.GetDepth(), end.GetEdgesRead())

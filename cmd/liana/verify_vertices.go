@@ -63,7 +63,7 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 		return nil, err
 	}
 	for v, state := range states {
-		if *state != lianav1.VertexState_VERTEX_PLAIN {
+		if *state != lianav1.VertexState_VERTEX_ACTIVE {
 			s.known[v] = true
 		}
 	}

@@ -111,7 +111,7 @@ func atWork(s lianav1.VertexState) bool {
 func vertexRow(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 	total, done := "-", "-" // a plain vertex has no job
-	if j.GetState() != lianav1.VertexState_VERTEX_PLAIN {
+	if j.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
 		total, done = strconv.FormatUint(j.GetTotal(), 10), strconv.FormatUint(j.GetDone(), 10)
 	}
 	fmt.Fprintf(w, "%s:%d\t%s\t%s\t%s\n", j.GetVertex().GetType(), j.GetVertex().GetId(), state, total, done)

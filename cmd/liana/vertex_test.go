@@ -27,14 +27,14 @@ func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest)
 
 func (f *fakeServer) RestoreVertex(_ context.Context, r *lianav1.RestoreVertexRequest) (*lianav1.VertexJob, error) {
 	f.keep("restore vertex", r)
-	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_PLAIN}, nil
+	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE}, nil
 }
 
 func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequest) (*lianav1.VertexJob, error) {
 	f.keep("vertex job", r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	state := cmp.Or(f.states[vertexText(r.Vertex)], lianav1.VertexState_VERTEX_PLAIN)
+	state := cmp.Or(f.states[vertexText(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: state, Total: 7, Done: 7}, nil
 }
 
@@ -50,7 +50,7 @@ func TestVertexCommands(t *testing.T) {
 	for _, c := range []struct{ line, name, shown string }{
 		{"vertex delete user:42", "delete vertex", "deleting"},
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
-		{"vertex restore user:42", "restore vertex", "plain"},
+		{"vertex restore user:42", "restore vertex", "active"},
 		{"vertex show user:42", "vertex job", "hidden"},
 		{"vertex jobs", "", "25 %"},
 	} {

@@ -27,8 +27,8 @@ func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStre
 		return err
 	}
 	return stream.Send(&lianav1.TraverseResponse{End: &lianav1.TraverseEnd{
-		Cuts:       []*lianav1.TraverseCut{{Limit: lianav1.TraverseCut_STEP_LIMIT, Depth: 2, Vertices: 3}, {Limit: lianav1.TraverseCut_VERTICES, Depth: 3}},
-		StepLimits: []int32{50, 60}, Limit: 10, Token: "t",
+		Truncations: []*lianav1.TraverseTruncation{{Limit: lianav1.TraverseTruncation_STEP_LIMIT, Depth: 2, Vertices: 3}, {Limit: lianav1.TraverseTruncation_VERTICES, Depth: 3}},
+		StepLimits:  []int32{50, 60}, Limit: 10, Token: "t",
 	}})
 }
 

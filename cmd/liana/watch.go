@@ -325,7 +325,7 @@ func keyText(key string) string {
 }
 
 func counterChange(change *lianav1.Change) string {
-	if change.GetGone() {
+	if change.GetDeleted() {
 		return "removed"
 	}
 	return fmt.Sprint(change.GetValue())

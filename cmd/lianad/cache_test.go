@@ -288,13 +288,13 @@ func TestARedisThatFailsFailsNoCall(t *testing.T) {
 	server.pause()
 	waitFor(t, "the state of the cluster tells of it", func() bool {
 		ask(t, []*daemon{d}, r, s, 200*time.Millisecond)
-		all := strings.Join(d.overviewOf(t).GetRemarks(), "\n")
+		all := strings.Join(d.overviewOf(t).GetWarnings(), "\n")
 		return strings.Contains(all, "does not answer this gateway") && strings.Contains(all, "does not take the changes")
 	})
 	if warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{}); err != nil || warm.GetWarm() > 0 || warm.GetHot() == 0 {
 		t.Errorf("warmed without Redis: %v, %v", warm, err)
 	}
-	if _, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)}); reason(err) != "CACHE_AWAY" {
+	if _, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)}); reason(err) != "CACHE_UNAVAILABLE" {
 		t.Errorf("dropped without Redis: %v", err)
 	}
 	if ready := d.get("/readyz"); !strings.Contains(ready, `"ready":true`) {
@@ -361,7 +361,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 func operate(t *testing.T, server *redisServer, d *daemon, nodes int) {
 	t.Helper()
 	hot, err := d.cache.ListHotKeys(testCtx(t), &pb.ListHotKeysRequest{Limit: 10})
-	if err != nil || len(hot.GetKeys()) != 10 || len(hot.GetUnanswered()) > 0 || hot.GetKeys()[0].GetTouches() < hot.GetKeys()[9].GetTouches() {
+	if err != nil || len(hot.GetKeys()) != 10 || len(hot.GetUnreachableNodes()) > 0 || hot.GetKeys()[0].GetReads() < hot.GetKeys()[9].GetReads() {
 		t.Errorf("hot keys: %v, %v", hot, err)
 	}
 	c := server.client()
@@ -379,18 +379,18 @@ func operate(t *testing.T, server *redisServer, d *daemon, nodes int) {
 	})
 	waitFor(t, "a note is dropped", func() bool {
 		_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})
-		if err != nil && reason(err) != "CACHE_AWAY" { // as on a busy machine
+		if err != nil && reason(err) != "CACHE_UNAVAILABLE" { // as on a busy machine
 			t.Fatal(err)
 		}
 		return err == nil
 	})
 	stats, err := d.cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
-	if err != nil || len(stats.GetNodes()) != nodes || len(stats.GetUnanswered()) > 0 {
+	if err != nil || len(stats.GetNodes()) != nodes || len(stats.GetUnreachableNodes()) > 0 {
 		t.Fatalf("stats: %v, %v", stats, err)
 	}
 	sum := map[string]float64{}
 	for _, n := range stats.GetNodes() {
-		for _, f := range n.GetFigures() {
+		for _, f := range n.GetStats() {
 			sum[f.GetTier()+" "+f.GetName()] += f.GetValue()
 		}
 	}

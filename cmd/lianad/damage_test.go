@@ -183,7 +183,7 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 
 	node := launchWith(t, f.board.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
 	a := f.await("it tells of damage", func(a *pb.GetClusterResponse) bool { return remarked(a, "is damaged, another is made in its place") })
-	t.Logf("remarks: %q", a.GetRemarks())
+	t.Logf("remarks: %q", a.GetWarnings())
 	p.mu.Lock()
 	p.d, p.up = node.daemon(), true
 	p.mu.Unlock()
@@ -198,8 +198,8 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 		after := replicasOn(a, f.id(victim))
 		return atRest(a) && after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
 	})
-	if len(a.GetRemarks()) > 0 {
-		t.Errorf("remarks that are left: %q", a.GetRemarks())
+	if len(a.GetWarnings()) > 0 {
+		t.Errorf("remarks that are left: %q", a.GetWarnings())
 	}
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the half state is still there: %v", err)

@@ -256,7 +256,7 @@ func (d *daemon) write(call func(context.Context) error) {
 	d.t.Helper()
 	err := call(testCtx(d.t))
 	for range 10 {
-		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NOT_LEADER" && reason != "UNREACHABLE" || !d.clustered {
+		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NO_LEADER" && reason != "UNREACHABLE" || !d.clustered {
 			break
 		}
 		err = call(testCtx(d.t))

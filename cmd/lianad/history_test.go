@@ -174,7 +174,7 @@ func reasonOf(err error) (reason string, meta map[string]string) {
 func nothingChanged(err error) bool {
 	reason, _ := reasonOf(err)
 	return slices.Contains([]string{
-		"UNREACHABLE", "BACKLOGGED", "NOT_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "BUSY", "TOO_MANY_CALLS", "DEADLINE",
+		"UNREACHABLE", "BACKLOGGED", "NO_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "BUSY", "TOO_MANY_CALLS", "DEADLINE_EXCEEDED",
 	}, reason)
 }
 

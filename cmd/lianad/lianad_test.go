@@ -319,7 +319,7 @@ func TestAFullDiskRefusesWritesOnly(t *testing.T) {
 	if n := d.countIn(1); n != 1 {
 		t.Errorf("count %d", n)
 	}
-	if body := httpGet(t, d, "/metrics"); !strings.Contains(body, "liana_disk_writes_refused 2") {
+	if body := httpGet(t, d, "/metrics"); !strings.Contains(body, "liana_disk_writes_rejected 2") {
 		t.Error("the metric does not tell")
 	}
 }

@@ -69,7 +69,7 @@ func without(a *pb.GetClusterResponse, node string) bool {
 }
 
 func remarked(a *pb.GetClusterResponse, text string) bool {
-	return slices.ContainsFunc(a.GetRemarks(), func(r string) bool { return strings.Contains(r, text) })
+	return slices.ContainsFunc(a.GetWarnings(), func(r string) bool { return strings.Contains(r, text) })
 }
 
 // A node that stays away is replaced after the delay, by itself; before, the cluster
@@ -300,7 +300,7 @@ func TestARollingUpgradeUnderLoad(t *testing.T) {
 		if a.GetLevel() != 1 {
 			t.Errorf("level %d with %d of 3 nodes upgraded", a.GetLevel(), i+1)
 		}
-		if reason, _ := reasonOf(hide(i)); reason != "OLD_PROGRAM" {
+		if reason, _ := reasonOf(hide(i)); reason != "UPGRADE_REQUIRED" {
 			t.Errorf("with %d of 3 nodes upgraded, hiding says %q", i+1, reason)
 		}
 	}

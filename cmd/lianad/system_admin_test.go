@@ -117,7 +117,7 @@ func (s *systemRun) changeCluster(rng *rand.Rand, change func(context.Context, *
 			err = change(ctx, d, cluster)
 		}
 		s.logf("  cluster change via %s: error %v", d.ready["peer"], err)
-		return transientIf("CLUSTER_REFUSED", err)
+		return transientIf("CLUSTER_OPERATION_REJECTED", err)
 	})
 }
 
@@ -129,7 +129,7 @@ func (s *systemRun) split(rng *rand.Rand) error {
 				_, err = receiveAll(d.cluster.SplitShard(ctx, &pb.SplitShardRequest{Shard: shard.GetId(), At: slot}))
 			}
 		}
-		return transientIf("NO_SPLIT", err) // The node's map may be outdated.
+		return transientIf("SPLIT_REJECTED", err) // The node's map may be outdated.
 	})
 }
 

@@ -184,7 +184,7 @@ func isTransient(err error) bool {
 			return true
 		}
 	}
-	return meta["retryable"] == "true" || reason == "OUTCOME_UNKNOWN" || reason == "BACKUP_GONE"
+	return meta["retryable"] == "true" || reason == "OUTCOME_UNKNOWN" || reason == "BACKUP_SNAPSHOT_EXPIRED"
 }
 
 // transientIf makes an error transient if it has the given reason.

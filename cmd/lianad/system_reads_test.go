@@ -35,7 +35,7 @@ func (c *systemClient) getEdge() error {
 	src, dst := c.drawEnds(e)
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
 		resp, err := d.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: src, Type: e.kind.name, Dst: dst, Consistency: v.consistency})
-		if err != nil && !hasReason(err, "NO_EDGE") {
+		if err != nil && !hasReason(err, "EDGE_NOT_FOUND") {
 			return err
 		}
 		return checkOneOf(e, edgeValueOf(resp.GetEdge()), v.edgeValues(e.lists()[0], e.dst, nil)...)

@@ -265,7 +265,7 @@ func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequ
 				key, value = copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric()), change.GetValue()
 			}
 			w.data[key] = value
-			if change.GetGone() || change.GetKind() == pb.ChangeKind_EDGE_DELETED {
+			if change.GetDeleted() || change.GetKind() == pb.ChangeKind_EDGE_DELETED {
 				delete(w.data, key)
 			}
 		}

@@ -123,7 +123,7 @@ func (c *systemClient) mutateEdge() error {
 			resp, err = d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: src, Type: e.Type, Dst: dst, Wait: wait})
 		default:
 			resp, err = d.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e, Wait: wait})
-			if missing := hasReason(err, "NO_EDGE"); missing || err == nil {
+			if missing := hasReason(err, "EDGE_NOT_FOUND"); missing || err == nil {
 				err = checkOneOf("edge found", !missing, c.model.visible[m.edge].latest().exists())
 			}
 		}
@@ -142,7 +142,7 @@ func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 // batchOutcomes returns which mutations changed an edge, or an error if any did not complete.
 func batchOutcomes(outcomes []pb.Outcome, failures []*pb.MutationError, err error) (changed []bool, _ error) {
 	for _, f := range failures {
-		if outcomes[f.GetIndex()] == pb.Outcome_FAILED && !f.GetRetryable() && f.GetReason() != "DEADLINE" && f.GetReason() != "CANCELED" {
+		if outcomes[f.GetIndex()] == pb.Outcome_FAILED && !f.GetRetryable() && f.GetReason() != "DEADLINE_EXCEEDED" && f.GetReason() != "CANCELED" {
 			return nil, fmt.Errorf("mutation failed: %v", f)
 		}
 		err = fmt.Errorf("%w: %v", errTransient, f)
@@ -227,7 +227,7 @@ func (c *systemClient) mayChangeVertex(v vertexName) bool {
 }
 
 func (c *systemClient) changeVertex() error {
-	v, op, want := c.drawVertex(), vertexDelete, pb.VertexState_VERTEX_PLAIN
+	v, op, want := c.drawVertex(), vertexDelete, pb.VertexState_VERTEX_ACTIVE
 	switch {
 	case !c.mayChangeVertex(v):
 		return nil

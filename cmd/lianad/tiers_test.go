@@ -259,11 +259,11 @@ func TestTiersScaleApart(t *testing.T) {
 	f.settled()
 	c.end()
 	stats, err := c.gateways[0].cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
-	if err != nil || len(stats.GetUnanswered()) > 0 {
+	if err != nil || len(stats.GetUnreachableNodes()) > 0 {
 		t.Fatalf("%v, %v", stats, err)
 	}
 	for _, n := range stats.GetNodes() {
-		for _, fig := range n.GetFigures() {
+		for _, fig := range n.GetStats() {
 			if fig.GetTier() == "audit" && fig.GetName() == "wrong_total" && fig.GetValue() > 0 {
 				t.Errorf("node %s: %v entries were not what the storage holds", n.GetNode(), fig.GetValue())
 			}

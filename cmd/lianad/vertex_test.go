@@ -110,7 +110,7 @@ func TestCase14_ADeletionGoesOnAfterKills(t *testing.T) {
 
 func ended(t *testing.T, d *daemon, note uint64) {
 	t.Helper()
-	for begun := time.Now(); d.job(note).State != pb.VertexState_VERTEX_PLAIN; time.Sleep(20 * time.Millisecond) {
+	for begun := time.Now(); d.job(note).State != pb.VertexState_VERTEX_ACTIVE; time.Sleep(20 * time.Millisecond) {
 		if time.Since(begun) > 10*time.Minute {
 			t.Fatalf("the job does not end: %v", d.job(note))
 		}
@@ -167,7 +167,7 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	if _, err := d.graph.RestoreVertex(testCtx(t), &pb.RestoreVertexRequest{Vertex: v}); err != nil {
 		t.Fatal(err)
 	}
-	become(pb.VertexState_VERTEX_PLAIN)
+	become(pb.VertexState_VERTEX_ACTIVE)
 	for begun := time.Now(); d.countIn(note) != fans && time.Since(begun) < time.Minute; time.Sleep(20 * time.Millisecond) {
 	}
 	likes(fans)

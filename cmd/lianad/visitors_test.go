@@ -116,7 +116,7 @@ func (v *visitor) step() error {
 // stepVertex has a job done on a vertex, to its end.
 func (v *visitor) stepVertex(op vertexOp, x vertexName) error {
 	job, err := pick(v.rnd, v.edges).job(op, x)
-	for begun := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_PLAIN && job.State != pb.VertexState_VERTEX_HIDDEN; {
+	for begun := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE && job.State != pb.VertexState_VERTEX_HIDDEN; {
 		if time.Since(begun) > time.Minute {
 			return fmt.Errorf("%s %v: the job does not end: %v", op, x, job)
 		}
@@ -277,7 +277,7 @@ func (k known) follow(m *pb.WatchResponse) error {
 			if x := c.Counter.Vertex; x != nil {
 				ref.vertex = vertexName{x.Type, x.Id}
 			}
-			if k.counters[ref] = c.Value; c.Gone {
+			if k.counters[ref] = c.Value; c.Deleted {
 				delete(k.counters, ref)
 			}
 		case kind == pb.ChangeKind_EDGE_ADDED && !there:

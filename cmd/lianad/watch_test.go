@@ -246,7 +246,7 @@ func TestWatchAndStreamsTellTheState(t *testing.T) {
 // installs is how often replicas of a node have taken over the state of others.
 func (d *daemon) installs() (n int) {
 	for line := range strings.Lines(d.get("/metrics")) {
-		if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "liana_shard_installs_total{") && value != "0" {
+		if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "liana_shard_snapshots_applied_total{") && value != "0" {
 			n++
 		}
 	}

@@ -187,10 +187,10 @@ func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb
 		return nil, err
 	}
 	var has backup.Digest
-	copy(has[:], req.GetHas())
+	copy(has[:], req.GetKnownChecksum())
 	b, err := k.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadBackupResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, nil
+	return &pb.ReadBackupResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content}, nil
 }

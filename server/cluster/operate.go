@@ -24,9 +24,9 @@ func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.
 	seen := observe(reports)
 	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
 	for _, rep := range reports { // of the catalog's leader, and of each node about itself
-		out.Remarks = append(out.Remarks, rep.GetRemarks()...)
+		out.Warnings = append(out.Warnings, rep.GetRemarks()...)
 	}
-	slices.Sort(out.Remarks)
+	slices.Sort(out.Warnings)
 	for _, n := range mp.Nodes {
 		out.Nodes = append(out.Nodes, describeNode(n, reports[n.ID]))
 	}

@@ -119,10 +119,10 @@ func (p *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswe
 // HotKeys implements server.Cache.
 func (p *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
 	top, unanswered := p.hottest(ctx, n)
-	out := &pb.ListHotKeysResponse{Unanswered: unanswered}
+	out := &pb.ListHotKeysResponse{UnreachableNodes: unanswered}
 	s := p.Graph.Schema()
 	for _, h := range top {
-		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Touches: h.Count}
+		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {
@@ -153,18 +153,18 @@ func (p *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 		keys[i] = top[i].Key
 	}
 	warm, err := cache.Warm(ctx, p.Storage, p.Tier.StoredOnly(), keys)
-	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), Unanswered: unanswered}, err
+	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unanswered}, err
 }
 
 // Stats implements server.Cache.
 func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
-	out.Unanswered = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.FiguresResponse, error) {
+	out.UnreachableNodes = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.FiguresResponse, error) {
 		return c.Figures(ctx, &peerv1.FiguresRequest{})
 	}, func(node string, r *peerv1.FiguresResponse) {
 		n := &pb.NodeCacheStats{Node: node}
 		for _, f := range r.GetFigures() {
-			n.Figures = append(n.Figures, &pb.CacheFigure{Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue()})
+			n.Stats = append(n.Stats, &pb.CacheStat{Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue()})
 		}
 		out.Nodes = append(out.Nodes, n)
 	})
@@ -188,5 +188,5 @@ func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	unanswered := each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.DropCopiesResponse, error) {
 		return c.DropCopies(ctx, &peerv1.DropCopiesRequest{VertexType: uint32(v.Type), VertexId: v.ID})
 	}, func(string, *peerv1.DropCopiesResponse) {})
-	return &pb.DropCachedResponse{Unanswered: unanswered}, nil
+	return &pb.DropCachedResponse{UnreachableNodes: unanswered}, nil
 }

@@ -47,12 +47,12 @@ func (s *lianaServer) CacheFigures(ctx context.Context) (map[string]float64, err
 	if err != nil {
 		return nil, err
 	}
-	if len(stats.GetUnanswered()) > 0 {
-		return nil, fmt.Errorf("nodes %v do not tell the figures of their caches", stats.GetUnanswered())
+	if len(stats.GetUnreachableNodes()) > 0 {
+		return nil, fmt.Errorf("nodes %v do not tell the figures of their caches", stats.GetUnreachableNodes())
 	}
 	sums := map[string]float64{}
 	for _, n := range stats.GetNodes() {
-		for _, f := range n.GetFigures() {
+		for _, f := range n.GetStats() {
 			sums[f.GetTier()+" "+f.GetName()] += f.GetValue()
 		}
 	}

@@ -19,7 +19,7 @@ func (s *lianaServer) DeleteNote(ctx context.Context, note uint64, progress func
 	graph := lianav1.NewGraphClient(s.conns[0])
 	v := &lianav1.Vertex{Type: noteType, Id: note}
 	job, err := graph.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
-	for err == nil && job.GetState() != lianav1.VertexState_VERTEX_PLAIN {
+	for err == nil && job.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
 		progress(job.GetTotal(), job.GetDone())
 		select {
 		case <-ctx.Done():

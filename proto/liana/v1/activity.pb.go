@@ -70,10 +70,10 @@ func (x *GetActivityRequest) GetMinutes() uint32 {
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// By id.
-	Nodes         []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Unanswered    []string        `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Nodes            []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	UnreachableNodes []string        `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetActivityResponse) Reset() {
@@ -113,9 +113,9 @@ func (x *GetActivityResponse) GetNodes() []*NodeActivity {
 	return nil
 }
 
-func (x *GetActivityResponse) GetUnanswered() []string {
+func (x *GetActivityResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -489,11 +489,11 @@ type GetHeatMapResponse struct {
 	// Of the first minute all ranges, then of the second, and so on. Reads are those that
 	// storage answered, caches apart. Writes are changes of lists and counters, counted
 	// once for all replicas.
-	Reads         []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
-	Writes        []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
-	Unanswered    []string `protobuf:"bytes,6,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Reads            []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
+	Writes           []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
+	UnreachableNodes []string `protobuf:"bytes,6,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetHeatMapResponse) Reset() {
@@ -561,9 +561,9 @@ func (x *GetHeatMapResponse) GetWrites() []uint32 {
 	return nil
 }
 
-func (x *GetHeatMapResponse) GetUnanswered() []string {
+func (x *GetHeatMapResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -616,10 +616,10 @@ func (x *ListLongestRequest) GetLimit() uint32 {
 type ListLongestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The longest first.
-	Lists         []*LongList `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
-	Unanswered    []string    `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Lists            []*LongList `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
+	UnreachableNodes []string    `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ListLongestResponse) Reset() {
@@ -659,9 +659,9 @@ func (x *ListLongestResponse) GetLists() []*LongList {
 	return nil
 }
 
-func (x *ListLongestResponse) GetUnanswered() []string {
+func (x *ListLongestResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -941,12 +941,10 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"\x17liana/v1/activity.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\".\n" +
 	"\x12GetActivityRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"c\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"p\n" +
 	"\x13GetActivityResponse\x12,\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x02 \x03(\tR\n" +
-	"unanswered\"\xc4\x02\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xc4\x02\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
@@ -972,23 +970,19 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12,\n" +
 	"\x05calls\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05calls\"-\n" +
 	"\x11GetHeatMapRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xba\x01\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xc7\x01\n" +
 	"\x12GetHeatMapResponse\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x18\n" +
 	"\aminutes\x18\x02 \x01(\rR\aminutes\x12&\n" +
 	"\x0fslots_per_range\x18\x03 \x01(\rR\rslotsPerRange\x12\x14\n" +
 	"\x05reads\x18\x04 \x03(\rR\x05reads\x12\x16\n" +
-	"\x06writes\x18\x05 \x03(\rR\x06writes\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x06 \x03(\tR\n" +
-	"unanswered\"*\n" +
+	"\x06writes\x18\x05 \x03(\rR\x06writes\x12+\n" +
+	"\x11unreachable_nodes\x18\x06 \x03(\tR\x10unreachableNodes\"*\n" +
 	"\x12ListLongestRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"_\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
 	"\x13ListLongestResponse\x12(\n" +
-	"\x05lists\x18\x01 \x03(\v2\x12.liana.v1.LongListR\x05lists\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x02 \x03(\tR\n" +
-	"unanswered\"\x91\x01\n" +
+	"\x05lists\x18\x01 \x03(\v2\x12.liana.v1.LongListR\x05lists\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\x91\x01\n" +
 	"\bLongList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +

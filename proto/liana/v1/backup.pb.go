@@ -806,7 +806,7 @@ type ReadBackupRequest struct {
 	// The key that the block follows; empty: the first block.
 	After []byte `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
 	// SHA-256 of the block that the caller has there.
-	Has           []byte `protobuf:"bytes,5,opt,name=has,proto3" json:"has,omitempty"`
+	KnownChecksum []byte `protobuf:"bytes,5,opt,name=known_checksum,json=knownChecksum,proto3" json:"known_checksum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -869,9 +869,9 @@ func (x *ReadBackupRequest) GetAfter() []byte {
 	return nil
 }
 
-func (x *ReadBackupRequest) GetHas() []byte {
+func (x *ReadBackupRequest) GetKnownChecksum() []byte {
 	if x != nil {
-		return x.Has
+		return x.KnownChecksum
 	}
 	return nil
 }
@@ -883,8 +883,8 @@ type ReadBackupResponse struct {
 	// Of the content.
 	Bytes uint32 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Key of the last row.
-	Last   []byte `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
-	Digest []byte `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
+	Last     []byte `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
+	Checksum []byte `protobuf:"bytes,4,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	// Empty where the caller has it.
 	Content       []byte `protobuf:"bytes,5,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -942,9 +942,9 @@ func (x *ReadBackupResponse) GetLast() []byte {
 	return nil
 }
 
-func (x *ReadBackupResponse) GetDigest() []byte {
+func (x *ReadBackupResponse) GetChecksum() []byte {
 	if x != nil {
-		return x.Digest
+		return x.Checksum
 	}
 	return nil
 }
@@ -1100,18 +1100,18 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\tlast_slot\x18\x03 \x01(\rR\blastSlot\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\x04R\bposition\x12\x12\n" +
-	"\x04time\x18\x06 \x01(\x03R\x04time\"}\n" +
+	"\x04time\x18\x06 \x01(\x03R\x04time\"\x92\x01\n" +
 	"\x11ReadBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x14\n" +
-	"\x05after\x18\x04 \x01(\fR\x05after\x12\x10\n" +
-	"\x03has\x18\x05 \x01(\fR\x03has\"\x84\x01\n" +
+	"\x05after\x18\x04 \x01(\fR\x05after\x12%\n" +
+	"\x0eknown_checksum\x18\x05 \x01(\fR\rknownChecksum\"\x88\x01\n" +
 	"\x12ReadBackupResponse\x12\x12\n" +
 	"\x04rows\x18\x01 \x01(\rR\x04rows\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
+	"\x04last\x18\x03 \x01(\fR\x04last\x12\x1a\n" +
+	"\bchecksum\x18\x04 \x01(\fR\bchecksum\x12\x18\n" +
 	"\acontent\x18\x05 \x01(\fR\acontent\"?\n" +
 	"\x11KeepBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +

@@ -68,11 +68,11 @@ func (x *ListHotKeysRequest) GetLimit() uint32 {
 }
 
 type ListHotKeysResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          []*HotKey              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	Unanswered    []string               `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Keys             []*HotKey              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	UnreachableNodes []string               `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ListHotKeysResponse) Reset() {
@@ -112,9 +112,9 @@ func (x *ListHotKeysResponse) GetKeys() []*HotKey {
 	return nil
 }
 
-func (x *ListHotKeysResponse) GetUnanswered() []string {
+func (x *ListHotKeysResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ type HotKey struct {
 	// Of chunks: the first id.
 	FirstId uint64 `protobuf:"varint,5,opt,name=first_id,json=firstId,proto3" json:"first_id,omitempty"`
 	// Reads in about the last two seconds, on all gateways.
-	Touches       uint64 `protobuf:"varint,6,opt,name=touches,proto3" json:"touches,omitempty"`
+	Reads         uint64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,9 +201,9 @@ func (x *HotKey) GetFirstId() uint64 {
 	return 0
 }
 
-func (x *HotKey) GetTouches() uint64 {
+func (x *HotKey) GetReads() uint64 {
 	if x != nil {
-		return x.Touches
+		return x.Reads
 	}
 	return 0
 }
@@ -256,11 +256,11 @@ func (x *WarmCacheRequest) GetTop() uint32 {
 type WarmCacheResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Entries that were hot, and of these how many are in Redis now.
-	Hot           uint32   `protobuf:"varint,1,opt,name=hot,proto3" json:"hot,omitempty"`
-	Warm          uint32   `protobuf:"varint,2,opt,name=warm,proto3" json:"warm,omitempty"`
-	Unanswered    []string `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Hot              uint32   `protobuf:"varint,1,opt,name=hot,proto3" json:"hot,omitempty"`
+	Warm             uint32   `protobuf:"varint,2,opt,name=warm,proto3" json:"warm,omitempty"`
+	UnreachableNodes []string `protobuf:"bytes,3,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WarmCacheResponse) Reset() {
@@ -307,9 +307,9 @@ func (x *WarmCacheResponse) GetWarm() uint32 {
 	return 0
 }
 
-func (x *WarmCacheResponse) GetUnanswered() []string {
+func (x *WarmCacheResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -351,11 +351,11 @@ func (*GetCacheStatsRequest) Descriptor() ([]byte, []int) {
 }
 
 type GetCacheStatsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []*NodeCacheStats      `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Unanswered    []string               `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Nodes            []*NodeCacheStats      `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	UnreachableNodes []string               `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetCacheStatsResponse) Reset() {
@@ -395,9 +395,9 @@ func (x *GetCacheStatsResponse) GetNodes() []*NodeCacheStats {
 	return nil
 }
 
-func (x *GetCacheStatsResponse) GetUnanswered() []string {
+func (x *GetCacheStatsResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -405,7 +405,7 @@ func (x *GetCacheStatsResponse) GetUnanswered() []string {
 type NodeCacheStats struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Figures       []*CacheFigure         `protobuf:"bytes,2,rep,name=figures,proto3" json:"figures,omitempty"`
+	Stats         []*CacheStat           `protobuf:"bytes,2,rep,name=stats,proto3" json:"stats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -447,14 +447,14 @@ func (x *NodeCacheStats) GetNode() string {
 	return ""
 }
 
-func (x *NodeCacheStats) GetFigures() []*CacheFigure {
+func (x *NodeCacheStats) GetStats() []*CacheStat {
 	if x != nil {
-		return x.Figures
+		return x.Stats
 	}
 	return nil
 }
 
-type CacheFigure struct {
+type CacheStat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// reader, hot, redis, feeder or audit.
 	Tier string `protobuf:"bytes,1,opt,name=tier,proto3" json:"tier,omitempty"`
@@ -467,20 +467,20 @@ type CacheFigure struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CacheFigure) Reset() {
-	*x = CacheFigure{}
+func (x *CacheStat) Reset() {
+	*x = CacheStat{}
 	mi := &file_liana_v1_cache_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CacheFigure) String() string {
+func (x *CacheStat) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CacheFigure) ProtoMessage() {}
+func (*CacheStat) ProtoMessage() {}
 
-func (x *CacheFigure) ProtoReflect() protoreflect.Message {
+func (x *CacheStat) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_cache_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -492,33 +492,33 @@ func (x *CacheFigure) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CacheFigure.ProtoReflect.Descriptor instead.
-func (*CacheFigure) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheStat.ProtoReflect.Descriptor instead.
+func (*CacheStat) Descriptor() ([]byte, []int) {
 	return file_liana_v1_cache_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *CacheFigure) GetTier() string {
+func (x *CacheStat) GetTier() string {
 	if x != nil {
 		return x.Tier
 	}
 	return ""
 }
 
-func (x *CacheFigure) GetName() string {
+func (x *CacheStat) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *CacheFigure) GetReason() string {
+func (x *CacheStat) GetReason() string {
 	if x != nil {
 		return x.Reason
 	}
 	return ""
 }
 
-func (x *CacheFigure) GetValue() float64 {
+func (x *CacheStat) GetValue() float64 {
 	if x != nil {
 		return x.Value
 	}
@@ -570,10 +570,10 @@ func (x *DropCachedRequest) GetVertex() *Vertex {
 }
 
 type DropCachedResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Unanswered    []string               `protobuf:"bytes,1,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	UnreachableNodes []string               `protobuf:"bytes,1,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DropCachedResponse) Reset() {
@@ -606,9 +606,9 @@ func (*DropCachedResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_cache_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *DropCachedResponse) GetUnanswered() []string {
+func (x *DropCachedResponse) GetUnreachableNodes() []string {
 	if x != nil {
-		return x.Unanswered
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -619,47 +619,39 @@ const file_liana_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/cache.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\"*\n" +
 	"\x12ListHotKeysRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"[\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"h\n" +
 	"\x13ListHotKeysResponse\x12$\n" +
-	"\x04keys\x18\x01 \x03(\v2\x10.liana.v1.HotKeyR\x04keys\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x02 \x03(\tR\n" +
-	"unanswered\"\xc2\x01\n" +
+	"\x04keys\x18\x01 \x03(\v2\x10.liana.v1.HotKeyR\x04keys\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xbe\x01\n" +
 	"\x06HotKey\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12(\n" +
 	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x04 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x19\n" +
-	"\bfirst_id\x18\x05 \x01(\x04R\afirstId\x12\x18\n" +
-	"\atouches\x18\x06 \x01(\x04R\atouches\"$\n" +
+	"\bfirst_id\x18\x05 \x01(\x04R\afirstId\x12\x14\n" +
+	"\x05reads\x18\x06 \x01(\x04R\x05reads\"$\n" +
 	"\x10WarmCacheRequest\x12\x10\n" +
-	"\x03top\x18\x01 \x01(\rR\x03top\"Y\n" +
+	"\x03top\x18\x01 \x01(\rR\x03top\"f\n" +
 	"\x11WarmCacheResponse\x12\x10\n" +
 	"\x03hot\x18\x01 \x01(\rR\x03hot\x12\x12\n" +
-	"\x04warm\x18\x02 \x01(\rR\x04warm\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x03 \x03(\tR\n" +
-	"unanswered\"\x16\n" +
-	"\x14GetCacheStatsRequest\"g\n" +
+	"\x04warm\x18\x02 \x01(\rR\x04warm\x12+\n" +
+	"\x11unreachable_nodes\x18\x03 \x03(\tR\x10unreachableNodes\"\x16\n" +
+	"\x14GetCacheStatsRequest\"t\n" +
 	"\x15GetCacheStatsResponse\x12.\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x18.liana.v1.NodeCacheStatsR\x05nodes\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x02 \x03(\tR\n" +
-	"unanswered\"U\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x18.liana.v1.NodeCacheStatsR\x05nodes\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"O\n" +
 	"\x0eNodeCacheStats\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\x12/\n" +
-	"\afigures\x18\x02 \x03(\v2\x15.liana.v1.CacheFigureR\afigures\"c\n" +
-	"\vCacheFigure\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12)\n" +
+	"\x05stats\x18\x02 \x03(\v2\x13.liana.v1.CacheStatR\x05stats\"a\n" +
+	"\tCacheStat\x12\x12\n" +
 	"\x04tier\x18\x01 \x01(\tR\x04tier\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\x01R\x05value\"=\n" +
 	"\x11DropCachedRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"4\n" +
-	"\x12DropCachedResponse\x12\x1e\n" +
-	"\n" +
-	"unanswered\x18\x01 \x03(\tR\n" +
-	"unanswered2\xe8\x02\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"A\n" +
+	"\x12DropCachedResponse\x12+\n" +
+	"\x11unreachable_nodes\x18\x01 \x03(\tR\x10unreachableNodes2\xe8\x02\n" +
 	"\x05Cache\x12e\n" +
 	"\vListHotKeys\x12\x1c.liana.v1.ListHotKeysRequest\x1a\x1d.liana.v1.ListHotKeysResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cache/hotKeys\x12D\n" +
 	"\tWarmCache\x12\x1a.liana.v1.WarmCacheRequest\x1a\x1b.liana.v1.WarmCacheResponse\x12i\n" +
@@ -689,7 +681,7 @@ var file_liana_v1_cache_proto_goTypes = []any{
 	(*GetCacheStatsRequest)(nil),  // 5: liana.v1.GetCacheStatsRequest
 	(*GetCacheStatsResponse)(nil), // 6: liana.v1.GetCacheStatsResponse
 	(*NodeCacheStats)(nil),        // 7: liana.v1.NodeCacheStats
-	(*CacheFigure)(nil),           // 8: liana.v1.CacheFigure
+	(*CacheStat)(nil),             // 8: liana.v1.CacheStat
 	(*DropCachedRequest)(nil),     // 9: liana.v1.DropCachedRequest
 	(*DropCachedResponse)(nil),    // 10: liana.v1.DropCachedResponse
 	(*Vertex)(nil),                // 11: liana.v1.Vertex
@@ -700,7 +692,7 @@ var file_liana_v1_cache_proto_depIdxs = []int32{
 	11, // 1: liana.v1.HotKey.vertex:type_name -> liana.v1.Vertex
 	12, // 2: liana.v1.HotKey.direction:type_name -> liana.v1.Direction
 	7,  // 3: liana.v1.GetCacheStatsResponse.nodes:type_name -> liana.v1.NodeCacheStats
-	8,  // 4: liana.v1.NodeCacheStats.figures:type_name -> liana.v1.CacheFigure
+	8,  // 4: liana.v1.NodeCacheStats.stats:type_name -> liana.v1.CacheStat
 	11, // 5: liana.v1.DropCachedRequest.vertex:type_name -> liana.v1.Vertex
 	0,  // 6: liana.v1.Cache.ListHotKeys:input_type -> liana.v1.ListHotKeysRequest
 	3,  // 7: liana.v1.Cache.WarmCache:input_type -> liana.v1.WarmCacheRequest

@@ -295,7 +295,7 @@ type Change struct {
 	// What the counter came to.
 	Value int64 `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
 	// The counter was removed.
-	Gone bool `protobuf:"varint,6,opt,name=gone,proto3" json:"gone,omitempty"`
+	Deleted bool `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// The counter has an expiry. That it came is told by no change.
 	Expires bool `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
 	// The slot of the source vertex or counter (0 to 4095). Within a slot positions rise,
@@ -371,9 +371,9 @@ func (x *Change) GetValue() int64 {
 	return 0
 }
 
-func (x *Change) GetGone() bool {
+func (x *Change) GetDeleted() bool {
 	if x != nil {
-		return x.Gone
+		return x.Deleted
 	}
 	return false
 }
@@ -415,14 +415,14 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\a \x01(\x05R\vheartbeatMs\"^\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\x95\x02\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\x9b\x02\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
 	"\bold_time\x18\x03 \x01(\x03R\aoldTime\x12.\n" +
 	"\acounter\x18\x04 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x12\n" +
-	"\x04gone\x18\x06 \x01(\bR\x04gone\x12\x18\n" +
+	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x18\n" +
+	"\adeleted\x18\x06 \x01(\bR\adeleted\x12\x18\n" +
 	"\aexpires\x18\a \x01(\bR\aexpires\x12\x12\n" +
 	"\x04slot\x18\b \x01(\rR\x04slot\x12\x1a\n" +
 	"\bposition\x18\t \x01(\x04R\bposition*r\n" +

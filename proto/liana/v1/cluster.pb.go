@@ -68,7 +68,7 @@ type GetClusterResponse struct {
 	Shards []*ClusterShard `protobuf:"bytes,5,rep,name=shards,proto3" json:"shards,omitempty"`
 	// What operators should know, in words: nodes that do not answer, shards that cannot
 	// be helped.
-	Remarks []string `protobuf:"bytes,6,rep,name=remarks,proto3" json:"remarks,omitempty"`
+	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Feature level: what all nodes can read.
 	Level         uint32  `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
 	Health        *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
@@ -141,9 +141,9 @@ func (x *GetClusterResponse) GetShards() []*ClusterShard {
 	return nil
 }
 
-func (x *GetClusterResponse) GetRemarks() []string {
+func (x *GetClusterResponse) GetWarnings() []string {
 	if x != nil {
-		return x.Remarks
+		return x.Warnings
 	}
 	return nil
 }
@@ -1053,7 +1053,7 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\"\x13\n" +
-	"\x11GetClusterRequest\"\xad\x02\n" +
+	"\x11GetClusterRequest\"\xaf\x02\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1061,8 +1061,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"mapVersion\x12 \n" +
 	"\vreplication\x18\x03 \x01(\rR\vreplication\x12+\n" +
 	"\x05nodes\x18\x04 \x03(\v2\x15.liana.v1.ClusterNodeR\x05nodes\x12.\n" +
-	"\x06shards\x18\x05 \x03(\v2\x16.liana.v1.ClusterShardR\x06shards\x12\x18\n" +
-	"\aremarks\x18\x06 \x03(\tR\aremarks\x12\x14\n" +
+	"\x06shards\x18\x05 \x03(\v2\x16.liana.v1.ClusterShardR\x06shards\x12\x1a\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\a \x01(\rR\x05level\x12(\n" +
 	"\x06health\x18\b \x01(\v2\x10.liana.v1.HealthR\x06health\"\x99\x02\n" +
 	"\vClusterNode\x12\x0e\n" +

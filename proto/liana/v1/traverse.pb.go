@@ -21,27 +21,27 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type TraverseCut_Limit int32
+type TraverseTruncation_Limit int32
 
 const (
-	TraverseCut_LIMIT_UNSPECIFIED TraverseCut_Limit = 0
+	TraverseTruncation_LIMIT_UNSPECIFIED TraverseTruncation_Limit = 0
 	// steps[].limit; the traversal went on.
-	TraverseCut_STEP_LIMIT TraverseCut_Limit = 1
+	TraverseTruncation_STEP_LIMIT TraverseTruncation_Limit = 1
 	// limit: the traversal ended. There may be more.
-	TraverseCut_VERTICES TraverseCut_Limit = 2
+	TraverseTruncation_VERTICES TraverseTruncation_Limit = 2
 	// max_edges: the traversal ended. There may be more.
-	TraverseCut_MAX_EDGES TraverseCut_Limit = 3
+	TraverseTruncation_MAX_EDGES TraverseTruncation_Limit = 3
 )
 
-// Enum value maps for TraverseCut_Limit.
+// Enum value maps for TraverseTruncation_Limit.
 var (
-	TraverseCut_Limit_name = map[int32]string{
+	TraverseTruncation_Limit_name = map[int32]string{
 		0: "LIMIT_UNSPECIFIED",
 		1: "STEP_LIMIT",
 		2: "VERTICES",
 		3: "MAX_EDGES",
 	}
-	TraverseCut_Limit_value = map[string]int32{
+	TraverseTruncation_Limit_value = map[string]int32{
 		"LIMIT_UNSPECIFIED": 0,
 		"STEP_LIMIT":        1,
 		"VERTICES":          2,
@@ -49,30 +49,30 @@ var (
 	}
 )
 
-func (x TraverseCut_Limit) Enum() *TraverseCut_Limit {
-	p := new(TraverseCut_Limit)
+func (x TraverseTruncation_Limit) Enum() *TraverseTruncation_Limit {
+	p := new(TraverseTruncation_Limit)
 	*p = x
 	return p
 }
 
-func (x TraverseCut_Limit) String() string {
+func (x TraverseTruncation_Limit) String() string {
 	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
 }
 
-func (TraverseCut_Limit) Descriptor() protoreflect.EnumDescriptor {
+func (TraverseTruncation_Limit) Descriptor() protoreflect.EnumDescriptor {
 	return file_liana_v1_traverse_proto_enumTypes[0].Descriptor()
 }
 
-func (TraverseCut_Limit) Type() protoreflect.EnumType {
+func (TraverseTruncation_Limit) Type() protoreflect.EnumType {
 	return &file_liana_v1_traverse_proto_enumTypes[0]
 }
 
-func (x TraverseCut_Limit) Number() protoreflect.EnumNumber {
+func (x TraverseTruncation_Limit) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// Deprecated: Use TraverseCut_Limit.Descriptor instead.
-func (TraverseCut_Limit) EnumDescriptor() ([]byte, []int) {
+// Deprecated: Use TraverseTruncation_Limit.Descriptor instead.
+func (TraverseTruncation_Limit) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_traverse_proto_rawDescGZIP(), []int{5, 0}
 }
 
@@ -362,7 +362,7 @@ func (x *ReachedVertex) GetFrom() *Vertex {
 type TraverseEnd struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: nothing was cut.
-	Cuts []*TraverseCut `protobuf:"bytes,1,rep,name=cuts,proto3" json:"cuts,omitempty"`
+	Truncations []*TraverseTruncation `protobuf:"bytes,1,rep,name=truncations,proto3" json:"truncations,omitempty"`
 	// The limits that were in force.
 	StepLimits    []int32 `protobuf:"varint,2,rep,packed,name=step_limits,json=stepLimits,proto3" json:"step_limits,omitempty"`
 	Limit         int32   `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -403,9 +403,9 @@ func (*TraverseEnd) Descriptor() ([]byte, []int) {
 	return file_liana_v1_traverse_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *TraverseEnd) GetCuts() []*TraverseCut {
+func (x *TraverseEnd) GetTruncations() []*TraverseTruncation {
 	if x != nil {
-		return x.Cuts
+		return x.Truncations
 	}
 	return nil
 }
@@ -446,9 +446,9 @@ func (x *TraverseEnd) GetToken() string {
 }
 
 // A limit that kept vertices out.
-type TraverseCut struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Limit TraverseCut_Limit      `protobuf:"varint,1,opt,name=limit,proto3,enum=liana.v1.TraverseCut_Limit" json:"limit,omitempty"`
+type TraverseTruncation struct {
+	state protoimpl.MessageState   `protogen:"open.v1"`
+	Limit TraverseTruncation_Limit `protobuf:"varint,1,opt,name=limit,proto3,enum=liana.v1.TraverseTruncation_Limit" json:"limit,omitempty"`
 	// The hop at which it was met.
 	Depth uint32 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`
 	// Vertices whose lists were not read to their end at that hop.
@@ -457,20 +457,20 @@ type TraverseCut struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *TraverseCut) Reset() {
-	*x = TraverseCut{}
+func (x *TraverseTruncation) Reset() {
+	*x = TraverseTruncation{}
 	mi := &file_liana_v1_traverse_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *TraverseCut) String() string {
+func (x *TraverseTruncation) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*TraverseCut) ProtoMessage() {}
+func (*TraverseTruncation) ProtoMessage() {}
 
-func (x *TraverseCut) ProtoReflect() protoreflect.Message {
+func (x *TraverseTruncation) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_traverse_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -482,26 +482,26 @@ func (x *TraverseCut) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use TraverseCut.ProtoReflect.Descriptor instead.
-func (*TraverseCut) Descriptor() ([]byte, []int) {
+// Deprecated: Use TraverseTruncation.ProtoReflect.Descriptor instead.
+func (*TraverseTruncation) Descriptor() ([]byte, []int) {
 	return file_liana_v1_traverse_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *TraverseCut) GetLimit() TraverseCut_Limit {
+func (x *TraverseTruncation) GetLimit() TraverseTruncation_Limit {
 	if x != nil {
 		return x.Limit
 	}
-	return TraverseCut_LIMIT_UNSPECIFIED
+	return TraverseTruncation_LIMIT_UNSPECIFIED
 }
 
-func (x *TraverseCut) GetDepth() uint32 {
+func (x *TraverseTruncation) GetDepth() uint32 {
 	if x != nil {
 		return x.Depth
 	}
 	return 0
 }
 
-func (x *TraverseCut) GetVertices() uint32 {
+func (x *TraverseTruncation) GetVertices() uint32 {
 	if x != nil {
 		return x.Vertices
 	}
@@ -532,18 +532,18 @@ const file_liana_v1_traverse_proto_rawDesc = "" +
 	"\rReachedVertex\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\rR\x05depth\x12$\n" +
-	"\x04from\x18\x03 \x01(\v2\x10.liana.v1.VertexR\x04from\"\xc1\x01\n" +
-	"\vTraverseEnd\x12)\n" +
-	"\x04cuts\x18\x01 \x03(\v2\x15.liana.v1.TraverseCutR\x04cuts\x12\x1f\n" +
+	"\x04from\x18\x03 \x01(\v2\x10.liana.v1.VertexR\x04from\"\xd6\x01\n" +
+	"\vTraverseEnd\x12>\n" +
+	"\vtruncations\x18\x01 \x03(\v2\x1c.liana.v1.TraverseTruncationR\vtruncations\x12\x1f\n" +
 	"\vstep_limits\x18\x02 \x03(\x05R\n" +
 	"stepLimits\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x1b\n" +
 	"\tmax_edges\x18\x04 \x01(\x05R\bmaxEdges\x12\x1d\n" +
 	"\n" +
 	"edges_read\x18\x05 \x01(\x04R\tedgesRead\x12\x14\n" +
-	"\x05token\x18\x06 \x01(\tR\x05token\"\xbf\x01\n" +
-	"\vTraverseCut\x121\n" +
-	"\x05limit\x18\x01 \x01(\x0e2\x1b.liana.v1.TraverseCut.LimitR\x05limit\x12\x14\n" +
+	"\x05token\x18\x06 \x01(\tR\x05token\"\xcd\x01\n" +
+	"\x12TraverseTruncation\x128\n" +
+	"\x05limit\x18\x01 \x01(\x0e2\".liana.v1.TraverseTruncation.LimitR\x05limit\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\rR\x05depth\x12\x1a\n" +
 	"\bvertices\x18\x03 \x01(\rR\bvertices\"K\n" +
 	"\x05Limit\x12\x15\n" +
@@ -568,18 +568,18 @@ func file_liana_v1_traverse_proto_rawDescGZIP() []byte {
 var file_liana_v1_traverse_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_liana_v1_traverse_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_liana_v1_traverse_proto_goTypes = []any{
-	(TraverseCut_Limit)(0),   // 0: liana.v1.TraverseCut.Limit
-	(*Step)(nil),             // 1: liana.v1.Step
-	(*TraverseRequest)(nil),  // 2: liana.v1.TraverseRequest
-	(*TraverseResponse)(nil), // 3: liana.v1.TraverseResponse
-	(*ReachedVertex)(nil),    // 4: liana.v1.ReachedVertex
-	(*TraverseEnd)(nil),      // 5: liana.v1.TraverseEnd
-	(*TraverseCut)(nil),      // 6: liana.v1.TraverseCut
-	(Direction)(0),           // 7: liana.v1.Direction
-	(Order)(0),               // 8: liana.v1.Order
-	(*Window)(nil),           // 9: liana.v1.Window
-	(*Vertex)(nil),           // 10: liana.v1.Vertex
-	(*Consistency)(nil),      // 11: liana.v1.Consistency
+	(TraverseTruncation_Limit)(0), // 0: liana.v1.TraverseTruncation.Limit
+	(*Step)(nil),                  // 1: liana.v1.Step
+	(*TraverseRequest)(nil),       // 2: liana.v1.TraverseRequest
+	(*TraverseResponse)(nil),      // 3: liana.v1.TraverseResponse
+	(*ReachedVertex)(nil),         // 4: liana.v1.ReachedVertex
+	(*TraverseEnd)(nil),           // 5: liana.v1.TraverseEnd
+	(*TraverseTruncation)(nil),    // 6: liana.v1.TraverseTruncation
+	(Direction)(0),                // 7: liana.v1.Direction
+	(Order)(0),                    // 8: liana.v1.Order
+	(*Window)(nil),                // 9: liana.v1.Window
+	(*Vertex)(nil),                // 10: liana.v1.Vertex
+	(*Consistency)(nil),           // 11: liana.v1.Consistency
 }
 var file_liana_v1_traverse_proto_depIdxs = []int32{
 	7,  // 0: liana.v1.Step.direction:type_name -> liana.v1.Direction
@@ -592,8 +592,8 @@ var file_liana_v1_traverse_proto_depIdxs = []int32{
 	5,  // 7: liana.v1.TraverseResponse.end:type_name -> liana.v1.TraverseEnd
 	10, // 8: liana.v1.ReachedVertex.vertex:type_name -> liana.v1.Vertex
 	10, // 9: liana.v1.ReachedVertex.from:type_name -> liana.v1.Vertex
-	6,  // 10: liana.v1.TraverseEnd.cuts:type_name -> liana.v1.TraverseCut
-	0,  // 11: liana.v1.TraverseCut.limit:type_name -> liana.v1.TraverseCut.Limit
+	6,  // 10: liana.v1.TraverseEnd.truncations:type_name -> liana.v1.TraverseTruncation
+	0,  // 11: liana.v1.TraverseTruncation.limit:type_name -> liana.v1.TraverseTruncation.Limit
 	12, // [12:12] is the sub-list for method output_type
 	12, // [12:12] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name

@@ -26,7 +26,7 @@ type VertexState int32
 const (
 	VertexState_VERTEX_STATE_UNSPECIFIED VertexState = 0
 	// Nothing is being done to it.
-	VertexState_VERTEX_PLAIN    VertexState = 1
+	VertexState_VERTEX_ACTIVE   VertexState = 1
 	VertexState_VERTEX_DELETING VertexState = 2
 	VertexState_VERTEX_HIDING   VertexState = 3
 	// Its edges are hidden.
@@ -38,7 +38,7 @@ const (
 var (
 	VertexState_name = map[int32]string{
 		0: "VERTEX_STATE_UNSPECIFIED",
-		1: "VERTEX_PLAIN",
+		1: "VERTEX_ACTIVE",
 		2: "VERTEX_DELETING",
 		3: "VERTEX_HIDING",
 		4: "VERTEX_HIDDEN",
@@ -46,7 +46,7 @@ var (
 	}
 	VertexState_value = map[string]int32{
 		"VERTEX_STATE_UNSPECIFIED": 0,
-		"VERTEX_PLAIN":             1,
+		"VERTEX_ACTIVE":            1,
 		"VERTEX_DELETING":          2,
 		"VERTEX_HIDING":            3,
 		"VERTEX_HIDDEN":            4,
@@ -87,7 +87,7 @@ type VertexJob struct {
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	State  VertexState            `protobuf:"varint,2,opt,name=state,proto3,enum=liana.v1.VertexState" json:"state,omitempty"`
 	// When the job began, in microseconds since 1970.
-	Began int64 `protobuf:"varint,3,opt,name=began,proto3" json:"began,omitempty"`
+	StartTime int64 `protobuf:"varint,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	// Edges that the vertex had when the job began, and those that the job has passed. More
 	// may come while it runs.
 	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
@@ -140,9 +140,9 @@ func (x *VertexJob) GetState() VertexState {
 	return VertexState_VERTEX_STATE_UNSPECIFIED
 }
 
-func (x *VertexJob) GetBegan() int64 {
+func (x *VertexJob) GetStartTime() int64 {
 	if x != nil {
-		return x.Began
+		return x.StartTime
 	}
 	return 0
 }
@@ -431,11 +431,12 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xa2\x01\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xab\x01\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x14\n" +
-	"\x05began\x18\x03 \x01(\x03R\x05began\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
+	"\n" +
+	"start_time\x18\x03 \x01(\x03R\tstartTime\x12\x14\n" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\x04R\x04done\"?\n" +
 	"\x13DeleteVertexRequest\x12(\n" +
@@ -449,10 +450,10 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x0fListJobsRequest\"u\n" +
 	"\x10ListJobsResponse\x12/\n" +
 	"\bvertices\x18\x01 \x03(\v2\x13.liana.v1.VertexJobR\bvertices\x120\n" +
-	"\tbackfills\x18\x02 \x03(\v2\x12.liana.v1.BackfillR\tbackfills*\x8e\x01\n" +
+	"\tbackfills\x18\x02 \x03(\v2\x12.liana.v1.BackfillR\tbackfills*\x8f\x01\n" +
 	"\vVertexState\x12\x1c\n" +
-	"\x18VERTEX_STATE_UNSPECIFIED\x10\x00\x12\x10\n" +
-	"\fVERTEX_PLAIN\x10\x01\x12\x13\n" +
+	"\x18VERTEX_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rVERTEX_ACTIVE\x10\x01\x12\x13\n" +
 	"\x0fVERTEX_DELETING\x10\x02\x12\x11\n" +
 	"\rVERTEX_HIDING\x10\x03\x12\x11\n" +
 	"\rVERTEX_HIDDEN\x10\x04\x12\x14\n" +

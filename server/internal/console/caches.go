@@ -53,7 +53,7 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := cachesPage{Silent: longest.GetUnanswered()}
+	p := cachesPage{Silent: longest.GetUnreachableNodes()}
 	for _, l := range longest.GetLists() {
 		p.Longest = append(p.Longest, longRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+directionText(l.GetDirection()))})
 	}
@@ -85,7 +85,7 @@ func (p *cachesPage) addFigures(nodes []*pb.NodeCacheStats) {
 	}
 	var ages, samples float64
 	for _, n := range nodes {
-		for _, f := range n.GetFigures() {
+		for _, f := range n.GetStats() {
 			if i := slices.IndexFunc(p.Tiers, func(t tier) bool { return t.Name == f.GetTier() }); i >= 0 {
 				p.Tiers[i].add(f)
 			}
@@ -115,7 +115,7 @@ func (p *cachesPage) addFigures(nodes []*pb.NodeCacheStats) {
 }
 
 // add counts a figure of the tier. What the storage was asked is what the reader missed.
-func (t *tier) add(f *pb.CacheFigure) {
+func (t *tier) add(f *pb.CacheStat) {
 	why := f.GetReason()
 	switch f.GetName() {
 	case "hits_total":

@@ -91,7 +91,7 @@ func notes(cluster *pb.GetClusterResponse) []string {
 		}
 		out = append(out, text+": "+p.GetMessage())
 	}
-	return append(out, cluster.GetRemarks()...)
+	return append(out, cluster.GetWarnings()...)
 }
 
 func (p *clusterPage) addNode(n *pb.ClusterNode, busy []*pb.NodeActivity) {

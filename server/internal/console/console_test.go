@@ -71,7 +71,7 @@ func TestWhatIsWrongIsTold(t *testing.T) {
 	}
 	young := newFake()
 	young.answers[pb.Activity_GetActivity_FullMethodName] = func(proto.Message) (proto.Message, error) {
-		return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{{Node: nodeIDs[0]}}, Unanswered: nodeIDs[1:]}, nil
+		return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{{Node: nodeIDs[0]}}, UnreachableNodes: nodeIDs[1:]}, nil
 	}
 	for _, c := range []struct {
 		f    *fake

@@ -45,17 +45,17 @@ func newFake() *fake {
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
 		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
-			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: 42}, State: pb.VertexState_VERTEX_HIDING, Began: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
+			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: 42}, State: pb.VertexState_VERTEX_HIDING, StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
 			Backfills: []*pb.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.37}},
 		},
-		pb.Graph_GetVertexJob_FullMethodName: &pb.VertexJob{State: pb.VertexState_VERTEX_PLAIN},
+		pb.Graph_GetVertexJob_FullMethodName: &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
 		pb.Counters_Get_FullMethodName: &pb.GetCounterResponse{Counters: []*pb.Counter{
 			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true}, {Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
 		}},
 		pb.Cache_GetCacheStats_FullMethodName: fakeCaches(),
 		pb.Cache_ListHotKeys_FullMethodName: &pb.ListHotKeysResponse{Keys: []*pb.HotKey{
-			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: 7}, Touches: 5120},
-			{Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, Touches: 890},
+			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: 7}, Reads: 5120},
+			{Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, Reads: 890},
 		}},
 		pb.Activity_ListLongest_FullMethodName: &pb.ListLongestResponse{Lists: []*pb.LongList{
 			{Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, Count: 104_857_600},
@@ -95,7 +95,7 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 }
 
 func fakeCluster() *pb.GetClusterResponse {
-	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Remarks: []string{"Shard 2 waits for a node with room: " + hostile}}
+	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Warnings: []string{"Shard 2 waits for a node with room: " + hostile}}
 	c.Health = &pb.Health{State: "unhealthy", Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: hostile}}}
 	for i, id := range nodeIDs {
 		c.Nodes = append(c.Nodes, &pb.ClusterNode{
@@ -142,7 +142,7 @@ func fakeActivity() *pb.GetActivityResponse {
 func fakeCaches() *pb.GetCacheStatsResponse {
 	out := &pb.GetCacheStatsResponse{}
 	for _, id := range nodeIDs {
-		out.Nodes = append(out.Nodes, &pb.NodeCacheStats{Node: id, Figures: []*pb.CacheFigure{
+		out.Nodes = append(out.Nodes, &pb.NodeCacheStats{Node: id, Stats: []*pb.CacheStat{
 			{Tier: "reader", Name: "hits_total", Value: 912_345}, {Tier: "reader", Name: "asked_total", Value: 40_123}, {Tier: "reader", Name: "linearizable_total", Value: 1200},
 			{Tier: "hot", Name: "hits_total", Value: 500_000}, {Tier: "hot", Name: "misses_total", Reason: "absent", Value: 400_000}, {Tier: "hot", Name: "misses_total", Reason: "stale", Value: 20_000},
 			{Tier: "redis", Name: "hits_total", Value: 380_000}, {Tier: "redis", Name: "misses_total", Reason: "absent", Value: 39_000}, {Tier: "redis", Name: "misses_total", Reason: "failed", Value: 12},

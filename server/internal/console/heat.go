@@ -65,7 +65,7 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Silent = heat.GetUnanswered()
+	p.Silent = heat.GetUnreachableNodes()
 	p.Map = heatMap{
 		First: heat.GetFirst(), Minutes: int(heat.GetMinutes()), SlotsPerRange: int(heat.GetSlotsPerRange()),
 		Reads: heat.GetReads(), Writes: heat.GetWrites(),

@@ -24,12 +24,12 @@ const (
 	errorDomain = "liana.dev"
 
 	reasonInvalid  = "INVALID_FIELD" // the server's own, for what it never saw
-	reasonNoRoute  = "NO_ROUTE"
-	reasonHost     = "WRONG_HOST"
-	reasonOrigin   = "WRONG_ORIGIN"
-	reasonBody     = "BAD_BODY"
+	reasonNoRoute  = "ROUTE_NOT_FOUND"
+	reasonHost     = "HOST_NOT_ALLOWED"
+	reasonOrigin   = "ORIGIN_NOT_ALLOWED"
+	reasonBody     = "INVALID_BODY"
 	reasonTooLarge = "BODY_TOO_LARGE"
-	reasonSlowBody = "SLOW_BODY"
+	reasonSlowBody = "BODY_TIMEOUT"
 )
 
 // Reasons are those that only this door gives.
