@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // activityService is liana.v1.Activity of all nodes: what each tells of itself, put together.
@@ -31,12 +32,12 @@ func gather[Req, R any](ctx context.Context, s *activityService, req Req, own fu
 		return nil, err
 	}
 	take(r)
-	return AskNodes(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return other(c, ctx, req) },
+	return backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return other(c, ctx, req) },
 		func(_ string, r R) { take(r) }), nil
 }
 
 func (s *activityService) others() map[string]pb.ActivityClient {
-	if others := s.attached.Load().Others; others != nil {
+	if others := s.attached.Load().ActivityPeers; others != nil {
 		return others()
 	}
 	return nil
@@ -104,7 +105,7 @@ func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShape
 	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}
-	AskNodes(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
+	backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
 		return c.GetListShape(ctx, req)
 	},
 		func(_ string, r *pb.GetListShapeResponse) { out = r })

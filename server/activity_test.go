@@ -49,7 +49,7 @@ func (silent) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...gr
 func TestActivityIsThatOfAllNodes(t *testing.T) {
 	r := newRig(t, nil)
 	a := *r.calls.attached.Load()
-	a.Others = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"b": other{own: r.activity}} }
+	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"b": other{own: r.activity}} }
 	r.Attach(a)
 	for range 3 {
 		if _, err := r.graph.HasEdge(testCtx(t), hasRequest); err != nil {
@@ -99,7 +99,7 @@ func TestActivityIsThatOfAllNodes(t *testing.T) {
 func TestSilentNodesAndMistakesAreTold(t *testing.T) {
 	r := newRig(t, nil)
 	a := *r.calls.attached.Load()
-	a.Others = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": silent{}} }
+	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": silent{}} }
 	r.Attach(a)
 	c := pb.NewActivityClient(r.conn)
 	busy, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})

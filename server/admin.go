@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // adminService is liana.v1.Admin.
@@ -35,7 +36,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	}
 	c := s.attached.Load().Cluster
 	if c == nil {
-		return nil, ErrNoCluster
+		return nil, backend.ErrNoCluster
 	}
 	now, changed, err := c.PutSchema(ctx, next)
 	if err != nil {
@@ -87,7 +88,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	if req.GetCluster() || req.GetRepair() {
 		c := s.attached.Load().Cluster
 		if c == nil {
-			return ErrNoCluster
+			return backend.ErrNoCluster
 		}
 		check = func(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
 			return c.Check(ctx, req.GetRepair(), progress)

@@ -9,7 +9,9 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // Backend is the domain as the services use it; *graph.Graph is one.
@@ -20,7 +22,7 @@ type Backend interface {
 	Vertices
 	Watcher
 	Counters
-	Operator
+	LocalBackend
 }
 
 // Writer changes edges.
@@ -76,8 +78,8 @@ type Counters interface {
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 }
 
-// Operator is what operators ask.
-type Operator interface {
+// LocalBackend is what operators ask.
+type LocalBackend interface {
 	Schema() *graph.Schema
 	// Timeline is the number that all tokens of the cluster carry.
 	Timeline() uint64
@@ -111,14 +113,14 @@ type Attachment struct {
 	Backend Backend
 	Node    Node
 	Stores  []Store
-	Disk    *DiskGuard // may be nil
-	Cluster Cluster    // may be nil
-	Cache   Cache      // may be nil
-	Backup  Backup     // may be nil
+	Disk    *diskspace.Monitor // may be nil
+	Cluster backend.Cluster    // may be nil
+	Cache   backend.Cache      // may be nil
+	Backup  backend.Backup     // may be nil
 	// Sinks, if non-nil, returns the progress of the change streams that this node writes.
 	Sinks func() []health.Sink
-	// Others are the other nodes by id, to ask what they are busy with; nil: there are none.
-	Others func() map[string]pb.ActivityClient
+	// ActivityPeers are the other nodes by id, to ask what they are busy with; nil: there are none.
+	ActivityPeers func() map[string]pb.ActivityClient
 	// Admission is the admission control of Backend. It may be nil.
 	Admission Admission
 	// Metrics are shown beside the server's own.

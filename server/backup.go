@@ -3,25 +3,9 @@ package server
 import (
 	"context"
 
-	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/backend"
 )
-
-// Backup reads the state of a cluster for backups and exports, and puts that of a backup in
-// its place. The calls are those of liana.v1.Backup.
-type Backup interface {
-	// Export hands on edges or counters of all shards, as they were at one moment after the
-	// call began, and how much was read (0 to 1).
-	Export(ctx context.Context, q graph.ExportQuery, do func(part graph.Exported, done float64) error) error
-	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
-	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)
-	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error
-	BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error)
-	StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error
-	CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error
-	GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error)
-	DropRestore(ctx context.Context, restore uint64) error
-}
 
 // backupService is liana.v1.Backup.
 type backupService struct {
@@ -29,11 +13,11 @@ type backupService struct {
 	*calls
 }
 
-func (c *calls) backup() (Backup, error) {
+func (c *calls) backup() (backend.Backup, error) {
 	if b := c.attached.Load().Backup; b != nil {
 		return b, nil
 	}
-	return nil, ErrNoCluster
+	return nil, backend.ErrNoCluster
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {

@@ -2,39 +2,10 @@ package server
 
 import (
 	"context"
-	"errors"
 
-	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/backend"
 )
-
-// Cache is what operators ask of the caches before the storage.
-type Cache interface {
-	// Figures are those of this node's caches.
-	Figures() []CacheFigure
-	// HotKeys returns the n keys that all gateways together are asked for most.
-	HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error)
-	// Warm loads the n hottest entries into Redis.
-	Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error)
-	Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error)
-	// Drop has all that is cached of a vertex read anew.
-	Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error)
-}
-
-// CacheFigure is a number of a tier: the metric liana_cache_<Name>, a counter where that
-// ends with _total.
-type CacheFigure struct {
-	Tier, Name string
-	Reason     string // of misses; else empty
-	Help       string
-	Value      float64
-}
-
-// ErrNoCache: there is no cache.
-var ErrNoCache = errors.New("no cache: the cluster's nodes were started without a Redis (--redis)")
-
-// ErrCacheAway: what was to be done in Redis is not done.
-var ErrCacheAway = errors.New("redis does not answer")
 
 // cacheService is liana.v1.Cache.
 type cacheService struct {
@@ -42,11 +13,11 @@ type cacheService struct {
 	*calls
 }
 
-func (s *cacheService) cache() (Cache, error) {
+func (s *cacheService) cache() (backend.Cache, error) {
 	if c := s.attached.Load().Cache; c != nil {
 		return c, nil
 	}
-	return nil, ErrNoCache
+	return nil, backend.ErrCacheDisabled
 }
 
 // The numbers of keys that can be asked for.

@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // emitter sends single samples to a collector's channel.
@@ -69,7 +70,7 @@ func (e emitter) commits(shardID string, t shard.LatencyHistogram) {
 }
 
 // scrub tells of the checks in the background, on the node that has made one.
-func (e emitter) scrub(s Scrub) {
+func (e emitter) scrub(s backend.ScrubStats) {
 	if s.Ended.IsZero() {
 		return
 	}
@@ -79,7 +80,7 @@ func (e emitter) scrub(s Scrub) {
 	e.counter("liana_scrub_repaired_total", "Faults that such checks have put right.", float64(s.Repaired))
 }
 
-func (e emitter) cache(f CacheFigure) {
+func (e emitter) cache(f backend.CacheStat) {
 	labels := []string{"tier", f.Tier}
 	if f.Reason != "" {
 		labels = append(labels, "reason", f.Reason)

@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/internal/resp"
 )
 
@@ -102,11 +103,11 @@ func rules() []rule {
 		{is: kv.ErrReplicaFailed, code: codes.Unavailable, reason: "SHARD_FAILED", retry: later},
 		{is: shard.ErrLogLost, code: codes.DataLoss, reason: "LOG_LOST"},
 
-		{is: ErrClusterRefused, code: codes.FailedPrecondition, reason: "CLUSTER_OPERATION_REJECTED", detail: true, long: true},
-		{is: ErrBootstrapping, code: codes.Unavailable, reason: "BOOTSTRAPPING", retry: later, detail: true},
-		{is: ErrNoCluster, code: codes.Unimplemented, reason: "NO_CLUSTER"},
-		{is: ErrCacheAway, code: codes.Unavailable, reason: "CACHE_UNAVAILABLE", retry: later, detail: true},
-		{is: ErrNoCache, code: codes.FailedPrecondition, reason: "CACHE_DISABLED", detail: true},
+		{is: backend.ErrOperationRejected, code: codes.FailedPrecondition, reason: "CLUSTER_OPERATION_REJECTED", detail: true, long: true},
+		{is: backend.ErrBootstrapping, code: codes.Unavailable, reason: "BOOTSTRAPPING", retry: later, detail: true},
+		{is: backend.ErrNoCluster, code: codes.Unimplemented, reason: "NO_CLUSTER"},
+		{is: backend.ErrCacheUnavailable, code: codes.Unavailable, reason: "CACHE_UNAVAILABLE", retry: later, detail: true},
+		{is: backend.ErrCacheDisabled, code: codes.FailedPrecondition, reason: "CACHE_DISABLED", detail: true},
 
 		{is: auth.ErrMissingKey, code: codes.Unauthenticated, reason: "API_KEY_MISSING", detail: true, resp: "NOAUTH"},
 		{is: auth.ErrNotLocal, code: codes.Unauthenticated, reason: "API_KEYS_NOT_CONFIGURED", detail: true, resp: "NOAUTH"},

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // fake is a Backend in a map: enough of the domain to see what a request became.
@@ -308,7 +309,7 @@ func (f *fake) Check(ctx context.Context, progress func(graph.CheckProgress)) (g
 
 // fakeState is what a fake has to export.
 type fakeState struct {
-	Backup // not called
+	backend.Backup // not called
 	*fake
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -15,7 +16,7 @@ func (a *Attachment) NodeHealth() health.Node {
 	}
 	if a.Disk != nil {
 		free, level := a.Disk.State()
-		n.DiskLow, n.DiskFree = level != DiskOK, free
+		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
 	if a.Sinks != nil {
 		n.Sinks = a.Sinks()

@@ -11,13 +11,14 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
 )
 
 func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	r, ctx := newRig(t, nil), testCtx(t)
 	a := *r.calls.attached.Load()
-	a.Disk = NewDiskGuard(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
+	a.Disk = diskspace.NewMonitor(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
 	defer a.Disk.Close()
 	a.Sinks = func() []health.Sink { return []health.Sink{{Stalled: time.Hour, Err: errors.New("redis.internal")}} }
 	r.Attach(a)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/diskspace"
 )
 
 func get(t *testing.T, s *Server, path string) (int, string) {
@@ -57,7 +58,7 @@ func TestMetricNamesAreFrozen(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stop(t, s)
-	guard := NewDiskGuard(t.TempDir(), 1, slog.New(slog.DiscardHandler))
+	guard := diskspace.NewMonitor(t.TempDir(), 1, slog.New(slog.DiscardHandler))
 	defer guard.Close()
 	s.Attach(Attachment{Backend: newFake(), Node: Node{Version: "v"}, Disk: guard,
 		Stores: []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})

@@ -9,6 +9,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // keyService is liana.v1.Auth.
@@ -61,7 +62,7 @@ func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*
 func (s *keyService) edit(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
 	c := s.attached.Load().Cluster
 	if c == nil {
-		return ErrNoCluster
+		return backend.ErrNoCluster
 	}
 	return c.EditKeys(ctx, edit)
 }

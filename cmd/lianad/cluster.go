@@ -75,7 +75,7 @@ type domain interface {
 // backend is what the server serves.
 type backend struct {
 	domain
-	server.Operator
+	server.LocalBackend
 }
 
 // reached reports whether every node of the cluster knows what a feature level brought.

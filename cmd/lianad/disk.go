@@ -3,16 +3,16 @@ package main
 import (
 	"time"
 
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/reclaim"
 )
 
-func (n *node) newDiskGuard() *server.DiskGuard {
+func (n *node) newDiskGuard() *diskspace.Monitor {
 	dir, reserve := n.dir.Path(), n.cfg.Disk.ReserveBytes
 	if n.host.diskFree == nil {
-		return server.NewDiskGuard(dir, reserve, n.log)
+		return diskspace.NewMonitor(dir, reserve, n.log)
 	}
-	return server.NewDiskGuardFunc(func() (uint64, error) { return n.host.diskFree(dir) }, reserve, n.log)
+	return diskspace.NewMonitorFunc(func() (uint64, error) { return n.host.diskFree(dir) }, reserve, n.log)
 }
 
 // leaderTransferGrace is how long a node keeps accepting writes after it falls below its disk

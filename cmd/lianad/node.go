@@ -18,6 +18,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/reclaim"
 )
@@ -31,7 +32,7 @@ type node struct {
 	fatal func(error)
 
 	dir        *datadir.Dir
-	guard      *server.DiskGuard
+	guard      *diskspace.Monitor
 	reclaimer  *reclaim.Reclaimer
 	state, wal *pebblekv.Store
 	shards     *shard.Node
@@ -201,13 +202,13 @@ func (n *node) openGraph(schema *graph.Schema) (err error) {
 func (n *node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
-		Backend: n.backend(),
-		Node:    server.Node{Version: version, ClusterID: id.ClusterID, NodeID: id.NodeID},
-		Stores:  []server.Store{{Name: "state", Stats: n.state.Stats}, {Name: "log", Stats: n.wal.Stats}},
-		Disk:    n.guard,
-		Cluster: n.cluster.member,
-		Others:  others(n.cluster, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
-		Backup:  n.cluster.member,
+		Backend:       n.backend(),
+		Node:          server.Node{Version: version, ClusterID: id.ClusterID, NodeID: id.NodeID},
+		Stores:        []server.Store{{Name: "state", Stats: n.state.Stats}, {Name: "log", Stats: n.wal.Stats}},
+		Disk:          n.guard,
+		Cluster:       n.cluster.member,
+		ActivityPeers: others(n.cluster, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
+		Backup:        n.cluster.member,
 	}
 	a.Admission = n.cluster.router
 	if n.caches != nil {

@@ -12,11 +12,11 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
 )
 
-var _ server.Backup = (*Member)(nil)
+var _ backend.Backup = (*Member)(nil)
 
 // Times of the beginning of a backup.
 const (

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // Bootstrapped returns nil once every shard has had all its voters. Until then it returns
@@ -13,7 +13,7 @@ import (
 func (m *Member) Bootstrapped() error {
 	mp := m.Map()
 	if mp.Version == 0 {
-		return fmt.Errorf("%w: the catalog is being created", server.ErrBootstrapping)
+		return fmt.Errorf("%w: the catalog is being created", backend.ErrBootstrapping)
 	}
 	if !mp.Bootstrapping {
 		return nil
@@ -26,8 +26,8 @@ func (m *Member) Bootstrapped() error {
 	}
 	if nodes < mp.Replication {
 		return fmt.Errorf("%w: %d of %d storage nodes have joined; start the others with --join, "+
-			"or run `liana cluster replication --replicas 1`", server.ErrBootstrapping, nodes, mp.Replication)
+			"or run `liana cluster replication --replicas 1`", backend.ErrBootstrapping, nodes, mp.Replication)
 	}
 	return fmt.Errorf("%w: not every shard has %d voters yet; `liana cluster status` shows the progress",
-		server.ErrBootstrapping, mp.Replication)
+		backend.ErrBootstrapping, mp.Replication)
 }

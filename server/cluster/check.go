@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -35,11 +35,11 @@ const (
 // repair, what is wrong is put right and looked at again.
 func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
 	if repair && m.Map().Level < catalog.MendLevel {
-		return graph.CheckReport{}, fmt.Errorf("%w: some nodes run a program that cannot repair yet: upgrade them first", server.ErrClusterRefused)
+		return graph.CheckReport{}, fmt.Errorf("%w: some nodes run a program that cannot repair yet: upgrade them first", backend.ErrOperationRejected)
 	}
 	if repair {
 		if !m.repairing.TryLock() {
-			return graph.CheckReport{}, fmt.Errorf("%w: this node repairs the cluster already", server.ErrClusterRefused)
+			return graph.CheckReport{}, fmt.Errorf("%w: this node repairs the cluster already", backend.ErrOperationRejected)
 		}
 		defer m.repairing.Unlock()
 	}

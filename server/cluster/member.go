@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -29,7 +29,7 @@ type Config struct {
 	Node  *shard.Node
 	State kv.Store
 	// Disk, if non-nil, provides the free space that this node reports to others.
-	Disk *server.DiskGuard
+	Disk *diskspace.Monitor
 	// Board holds the newest map known, at first the one this node was stopped with.
 	Board *catalog.Board
 	// File keeps the newest map for the next start.

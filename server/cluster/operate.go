@@ -11,11 +11,12 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
-var _ server.Cluster = (*Member)(nil)
+var _ backend.Cluster = (*Member)(nil)
 
 // Overview implements server.Cluster: the map, and what the nodes tell of themselves.
 func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
@@ -126,7 +127,7 @@ func (m *Member) decide(ctx context.Context, do func() error) error {
 	}
 }
 
-func refused(err error) error { return fmt.Errorf("%w: %w", server.ErrClusterRefused, err) }
+func refused(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
 
 // Drain implements server.Cluster.
 func (m *Member) Drain(ctx context.Context, node string) error {
@@ -267,7 +268,7 @@ func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
 	}
 	if disk := m.cfg.Disk; disk != nil {
 		free, level := disk.State()
-		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != server.DiskOK
+		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != diskspace.OK
 	}
 	return report, nil
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // scrubber checks the whole cluster now and then, on the node that leads the catalog, and puts
@@ -18,7 +18,7 @@ type scrubber struct {
 	first time.Duration // after this node has begun to lead
 
 	mu   sync.Mutex
-	last server.Scrub
+	last backend.ScrubStats
 }
 
 // Pauses of the scrubber.
@@ -66,12 +66,12 @@ func (s *scrubber) scrub(ctx context.Context) time.Duration {
 	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(begun).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = server.Scrub{Ended: time.Now(), Took: time.Since(begun), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
+	s.last = backend.ScrubStats{Ended: time.Now(), Took: time.Since(begun), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
 	return s.every
 }
 
 // Scrubbed implements server.Cluster.
-func (m *Member) Scrubbed() server.Scrub {
+func (m *Member) Scrubbed() backend.ScrubStats {
 	m.scrub.mu.Lock()
 	defer m.scrub.mu.Unlock()
 	return m.scrub.last

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -34,8 +34,8 @@ type Admin struct {
 }
 
 var (
-	_ peer.Copies  = (*local)(nil)
-	_ server.Cache = (*Admin)(nil)
+	_ peer.Copies   = (*local)(nil)
+	_ backend.Cache = (*Admin)(nil)
 )
 
 // local is the caches of this node.
@@ -90,11 +90,11 @@ func keyOf(k *peerv1.HotKey) cache.Key {
 	}
 }
 
-// each asks all nodes, as server.AskNodes does.
+// each asks all nodes, as server.FanOut does.
 func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.Copies) (R, error), take func(node string, r R)) (unanswered []string) {
 	nodes := p.Peers()
 	nodes[p.Self] = p.Local()
-	return server.AskNodes(ctx, nodes, call, take)
+	return backend.FanOut(ctx, nodes, call, take)
 }
 
 // hottest gathers the keys that all gateways are asked for most, the most touched first.
@@ -145,7 +145,7 @@ func (p *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 // Warm implements server.Cache.
 func (p *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if p.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", server.ErrNoCache)
+		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
 	}
 	top, unanswered := p.hottest(ctx, n)
 	keys := make([]cache.Key, len(top))
@@ -175,7 +175,7 @@ func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 // Drop implements server.Cache: first in Redis, or a gateway would copy what is there still.
 func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if p.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", server.ErrNoCache)
+		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
 	}
 	slot := slotOf(v)
 	at, err := cache.Positions(ctx, p.Storage, []cache.Slot{slot})
@@ -183,7 +183,7 @@ func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 		return nil, err
 	}
 	if err := p.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
-		return nil, fmt.Errorf("%w: %w", server.ErrCacheAway, err)
+		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
 	}
 	unanswered := each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.DropCopiesResponse, error) {
 		return c.DropCopies(ctx, &peerv1.DropCopiesRequest{VertexType: uint32(v.Type), VertexId: v.ID})

@@ -3,11 +3,11 @@ package tiers
 import (
 	"sync/atomic"
 
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // Figures are the numbers of this node's caches. They count from its start.
-func (p *Admin) Figures() []server.CacheFigure {
+func (p *Admin) Figures() []backend.CacheStat {
 	var f figures
 	if p.Reader != nil {
 		f.gateway(p)
@@ -25,18 +25,18 @@ func (p *Admin) Figures() []server.CacheFigure {
 	return f
 }
 
-type figures []server.CacheFigure
+type figures []backend.CacheStat
 
 func (f *figures) count(tier, name, help string, v *atomic.Uint64) {
-	*f = append(*f, server.CacheFigure{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
+	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
 }
 
 func (f *figures) gauge(tier, name, help string, v float64) {
-	*f = append(*f, server.CacheFigure{Tier: tier, Name: name, Help: help, Value: v})
+	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
 }
 
 func (f *figures) miss(tier, reason string, v *atomic.Uint64) {
-	*f = append(*f, server.CacheFigure{
+	*f = append(*f, backend.CacheStat{
 		Tier: tier, Name: "misses_total", Reason: reason, Value: float64(v.Load()),
 		Help: "What a tier was asked for in vain, by reason.",
 	})

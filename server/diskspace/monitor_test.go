@@ -1,4 +1,4 @@
-package server
+package diskspace
 
 import (
 	"errors"
@@ -14,26 +14,26 @@ func TestDiskLevels(t *testing.T) {
 	const reserve = 1600
 	cases := []struct {
 		free   uint64
-		before DiskLevel
-		want   DiskLevel
+		before Level
+		want   Level
 	}{
-		{1600, DiskOK, DiskOK},
-		{1599, DiskOK, DiskLow},
-		{800, DiskOK, DiskLow},
-		{799, DiskOK, DiskExhausted},
-		{1650, DiskLow, DiskLow}, // it takes a sixteenth more to go back
-		{1700, DiskLow, DiskOK},
-		{850, DiskExhausted, DiskExhausted},
-		{900, DiskExhausted, DiskLow},
-		{1700, DiskExhausted, DiskOK},
-		{0, DiskOK, DiskExhausted},
+		{1600, OK, OK},
+		{1599, OK, Low},
+		{800, OK, Low},
+		{799, OK, Exhausted},
+		{1650, Low, Low}, // it takes a sixteenth more to go back
+		{1700, Low, OK},
+		{850, Exhausted, Exhausted},
+		{900, Exhausted, Low},
+		{1700, Exhausted, OK},
+		{0, OK, Exhausted},
 	}
 	for _, c := range cases {
 		if got := diskLevel(c.free, reserve, c.before); got != c.want {
 			t.Errorf("%d bytes free, at level %d: %d, want %d", c.free, c.before, got, c.want)
 		}
 	}
-	if got := diskLevel(0, 0, DiskOK); got != DiskOK {
+	if got := diskLevel(0, 0, OK); got != OK {
 		t.Errorf("no reserve: %d", got)
 	}
 }
@@ -42,7 +42,7 @@ func TestTheDiskGuardRefusesWritesAndRecoversByItself(t *testing.T) {
 	var free atomic.Uint64
 	var broken atomic.Bool
 	free.Store(10_000)
-	g := newDiskGuard(func() (uint64, error) {
+	g := newMonitor(func() (uint64, error) {
 		if broken.Load() {
 			return 0, errors.New("planted")
 		}
@@ -82,5 +82,14 @@ func TestFreeBytesReadsTheFileSystem(t *testing.T) {
 	}
 	if _, err := freeBytes("/does/not/exist"); err == nil {
 		t.Error("no error for a path that is not there")
+	}
+}
+
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 // askTime bounds the wait for another node.
 const askTime = 2 * time.Second
 
-// AskNodes asks all nodes at once and returns the ids of those that did not answer in time. take
+// FanOut asks all nodes at once and returns the ids of those that did not answer in time. take
 // is called by one goroutine at a time.
-func AskNodes[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), take func(node string, r R)) (unanswered []string) {
+func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), take func(node string, r R)) (unanswered []string) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	var mu sync.Mutex

@@ -1,4 +1,4 @@
-package server
+package diskspace
 
 import (
 	"fmt"
@@ -11,27 +11,27 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// DiskLevel says what the free space permits.
-type DiskLevel int32
+// Level says what the free space permits.
+type Level int32
 
 // The levels.
 const (
-	DiskOK        DiskLevel = iota // everything
-	DiskLow                        // deletes only: they are how people make room
-	DiskExhausted                  // nothing
+	OK        Level = iota // everything
+	Low                    // deletes only: they are how people make room
+	Exhausted              // nothing
 )
 
-// DiskGuard watches the free space under a directory. Its Admit goes into
+// Monitor watches the free space under a directory. Its Admit goes into
 // graph.Config: writes are refused before the log, where nothing has changed yet,
 // since an engine that meets a full disk can only end the process.
-type DiskGuard struct {
+type Monitor struct {
 	reserve uint64
 	free    func() (uint64, error) // bytes left on the file system
 	log     *slog.Logger
 
 	level atomic.Int32
 	last  atomic.Uint64
-	lowAt atomic.Pointer[time.Time] // when the level last left DiskOK
+	lowAt atomic.Pointer[time.Time] // when the level last left OK
 
 	stop    chan struct{}
 	watcher sync.WaitGroup
@@ -44,19 +44,19 @@ const diskInterval = time.Second
 // A disk returns to a better level only with reserve/diskHysteresis bytes to spare.
 const diskHysteresis = 16
 
-// NewDiskGuard watches the file system of path until Close. A reserve of 0 admits
+// NewMonitor watches the file system of path until Close. A reserve of 0 admits
 // everything.
-func NewDiskGuard(path string, reserve uint64, log *slog.Logger) *DiskGuard {
-	return NewDiskGuardFunc(func() (uint64, error) { return freeBytes(path) }, reserve, log)
+func NewMonitor(path string, reserve uint64, log *slog.Logger) *Monitor {
+	return NewMonitorFunc(func() (uint64, error) { return freeBytes(path) }, reserve, log)
 }
 
-// NewDiskGuardFunc is NewDiskGuard with a function that returns the free bytes.
-func NewDiskGuardFunc(free func() (uint64, error), reserve uint64, log *slog.Logger) *DiskGuard {
-	return newDiskGuard(free, reserve, diskInterval, log)
+// NewMonitorFunc is NewMonitor with a function that returns the free bytes.
+func NewMonitorFunc(free func() (uint64, error), reserve uint64, log *slog.Logger) *Monitor {
+	return newMonitor(free, reserve, diskInterval, log)
 }
 
-func newDiskGuard(free func() (uint64, error), reserve uint64, interval time.Duration, log *slog.Logger) *DiskGuard {
-	g := &DiskGuard{reserve: reserve, free: free, log: log, stop: make(chan struct{})}
+func newMonitor(free func() (uint64, error), reserve uint64, interval time.Duration, log *slog.Logger) *Monitor {
+	g := &Monitor{reserve: reserve, free: free, log: log, stop: make(chan struct{})}
 	g.look()
 	g.watcher.Go(func() {
 		tick := time.NewTicker(interval)
@@ -83,35 +83,35 @@ func freeBytes(path string) (uint64, error) {
 
 // look measures and sets the level. A file system that does not answer leaves
 // it as it is.
-func (g *DiskGuard) look() {
+func (g *Monitor) look() {
 	free, err := g.free()
 	if err != nil {
 		g.log.Warn("disk: cannot read the free space", "error", err)
 		return
 	}
 	g.last.Store(free)
-	before := DiskLevel(g.level.Load())
+	before := Level(g.level.Load())
 	after := diskLevel(free, g.reserve, before)
 	if after == before {
 		return
 	}
-	if before == DiskOK {
+	if before == OK {
 		now := time.Now()
 		g.lowAt.Store(&now)
 	}
 	g.level.Store(int32(after))
 	if after > before {
 		g.log.Error("disk: space is below the reserve, writes are refused", "free_bytes", free, "reserve_bytes", g.reserve,
-			"deletes_refused", after == DiskExhausted)
+			"deletes_refused", after == Exhausted)
 	} else {
-		g.log.Info("disk: space is back", "free_bytes", free, "reserve_bytes", g.reserve, "writes_refused", after != DiskOK)
+		g.log.Info("disk: space is back", "free_bytes", free, "reserve_bytes", g.reserve, "writes_refused", after != OK)
 	}
 }
 
 // diskLevel asks for a sixteenth more than the reserve to leave a level, so that
 // it does not flap.
-func diskLevel(free, reserve uint64, before DiskLevel) DiskLevel {
-	needs := func(level DiskLevel, bytes uint64) bool {
+func diskLevel(free, reserve uint64, before Level) Level {
+	needs := func(level Level, bytes uint64) bool {
 		if before >= level {
 			bytes += reserve / diskHysteresis
 		}
@@ -119,19 +119,19 @@ func diskLevel(free, reserve uint64, before DiskLevel) DiskLevel {
 	}
 	switch {
 	case reserve == 0:
-		return DiskOK
-	case needs(DiskExhausted, reserve/2):
-		return DiskExhausted
-	case needs(DiskLow, reserve):
-		return DiskLow
+		return OK
+	case needs(Exhausted, reserve/2):
+		return Exhausted
+	case needs(Low, reserve):
+		return Low
 	}
-	return DiskOK
+	return OK
 }
 
 // Admit is nil where a write (or a delete) may go on, else graph.ErrDiskFull.
-func (g *DiskGuard) Admit(del bool) error {
-	level := DiskLevel(g.level.Load())
-	if level == DiskOK || (level == DiskLow && del) {
+func (g *Monitor) Admit(del bool) error {
+	level := Level(g.level.Load())
+	if level == OK || (level == Low && del) {
 		return nil
 	}
 	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, g.last.Load(), g.reserve)
@@ -139,15 +139,15 @@ func (g *DiskGuard) Admit(del bool) error {
 
 // BecameLowWithin reports whether the free space fell below the reserve less than d ago and is
 // still above half of it.
-func (g *DiskGuard) BecameLowWithin(d time.Duration) bool {
-	return DiskLevel(g.level.Load()) == DiskLow && time.Since(*g.lowAt.Load()) < d
+func (g *Monitor) BecameLowWithin(d time.Duration) bool {
+	return Level(g.level.Load()) == Low && time.Since(*g.lowAt.Load()) < d
 }
 
 // Shortfall returns how many more bytes must be free before writes are admitted again, or 0 if
 // they are admitted. It measures again, so it reflects space that was just freed.
-func (g *DiskGuard) Shortfall() uint64 {
+func (g *Monitor) Shortfall() uint64 {
 	free, level := g.State()
-	if level == DiskOK {
+	if level == OK {
 		return 0
 	}
 	if now, err := g.free(); err == nil {
@@ -158,15 +158,15 @@ func (g *DiskGuard) Shortfall() uint64 {
 }
 
 // Reserve returns the free space in bytes below which writes are rejected.
-func (g *DiskGuard) Reserve() uint64 { return g.reserve }
+func (g *Monitor) Reserve() uint64 { return g.reserve }
 
 // State is the free space as last seen, and what it permits.
-func (g *DiskGuard) State() (free uint64, level DiskLevel) {
-	return g.last.Load(), DiskLevel(g.level.Load())
+func (g *Monitor) State() (free uint64, level Level) {
+	return g.last.Load(), Level(g.level.Load())
 }
 
 // Close ends the watch. It is called once.
-func (g *DiskGuard) Close() {
+func (g *Monitor) Close() {
 	close(g.stop)
 	g.watcher.Wait()
 }
