@@ -87,8 +87,8 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 		name = names[len(names)-1]
 	}
 	m, err := dir.Load(name)
-	if err == nil && m.FeatureLevel > catalog.ThisLevel {
-		err = fmt.Errorf("backup %s needs a program of feature level %d, and this one is of %d: use a newer one", name, m.FeatureLevel, catalog.ThisLevel)
+	if err == nil && m.FeatureLevel > catalog.CurrentLevel {
+		err = fmt.Errorf("backup %s needs a program of feature level %d, and this one is of %d: use a newer one", name, m.FeatureLevel, catalog.CurrentLevel)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, dir.Close())

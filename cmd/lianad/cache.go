@@ -49,7 +49,7 @@ func (n *node) openCaches() error {
 	if err != nil {
 		return err
 	}
-	c := &caches{panel: tiers.Admin{Graph: n.graph, Self: n.cluster.id.NodeID, Peers: others(n.cluster, func(c *peer.Client) peer.Copies { return c })}}
+	c := &caches{panel: tiers.Admin{Graph: n.graph, Self: n.cluster.id.NodeID, Peers: others(n.cluster, func(c *peer.Client) peer.CacheAdmin { return c })}}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.end = cancel
 	n.caches = c
@@ -96,7 +96,7 @@ func (c *caches) client(o redis.UniversalOptions) redis.UniversalClient {
 }
 
 // copies are what other nodes may ask of this node's caches; nil where there are none.
-func (c *caches) copies() peer.Copies {
+func (c *caches) copies() peer.CacheAdmin {
 	if c == nil {
 		return nil
 	}

@@ -26,7 +26,7 @@ import (
 
 // ports are where this node is reached.
 type ports struct {
-	peer *peer.Port         // nil: other nodes do not reach it
+	peer *peer.Server       // nil: other nodes do not reach it
 	tls  *auth.Certificates // nil: no TLS
 	grpc string
 	// guard decides who may call; it follows the cluster's API keys.
@@ -96,7 +96,7 @@ type membership struct {
 
 	id     datadir.Identity
 	file   *catalog.File
-	board  *catalog.Board
+	board  *catalog.MapCache
 	pool   *peer.Pool
 	member *cluster.Member
 	router *graph.Router
@@ -108,7 +108,7 @@ type membership struct {
 }
 
 func newMembership(h host, cfg config, p *ports, log *slog.Logger) *membership {
-	m := &membership{host: h, cfg: cfg, ports: p, log: log, board: catalog.NewBoard(nil), hints: map[string]hint{}}
+	m := &membership{host: h, cfg: cfg, ports: p, log: log, board: catalog.NewMapCache(nil), hints: map[string]hint{}}
 	m.pool = peer.NewPool(m.address, h.wire, p.tls.ClientConfig)
 	return m
 }
@@ -280,10 +280,10 @@ func (m *membership) load(dir *datadir.Dir) error {
 	if len(last.Nodes) > 1 && m.ports.peer == nil {
 		return errors.New("peer_addr: this node has others in its cluster and needs the port; stop what listens there, or choose another address")
 	}
-	if err := cluster.Admitted(last, m.id.NodeID, m.host.featureLevel()); err != nil {
+	if err := cluster.CheckMembership(last, m.id.NodeID, m.host.featureLevel()); err != nil {
 		return err
 	}
-	m.board.Post(last.Since(0))
+	m.board.Apply(last.Since(0))
 	return err
 }
 
@@ -293,8 +293,8 @@ func (n *node) openCluster(schema *graph.Schema) error {
 	m := n.cluster
 	m.member = cluster.New(cluster.Config{
 		Self: m.self(m.id.NodeID), Node: n.shards, State: n.state, Disk: n.guard,
-		Board: m.board, File: m.file, Pool: m.pool, DeadAfter: m.cfg.Cluster.DeadAfter, MaxDead: m.cfg.Cluster.MaxDead, MovesAtOnce: m.cfg.Cluster.MovesAtOnce, ScrubEvery: m.cfg.Cluster.ScrubEvery,
-		Guard: m.ports.guard, Schema: schema, Expelled: n.expel, Log: m.log,
+		Maps: m.board, File: m.file, Pool: m.pool, DeadAfter: m.cfg.Cluster.DeadAfter, MaxDead: m.cfg.Cluster.MaxDead, MaxConcurrentMoves: m.cfg.Cluster.MovesAtOnce, ScrubInterval: m.cfg.Cluster.ScrubEvery,
+		Guard: m.ports.guard, Schema: schema, OnExpelled: n.expel, Log: m.log,
 	})
 	var err error
 	if n.here, err = n.shards.Replicas(); err != nil {
@@ -332,7 +332,7 @@ func (m *membership) recall() error {
 	if err != nil {
 		return fmt.Errorf("ask %s for the map of the cluster: %w", strings.Join(seeds, ","), err)
 	}
-	return m.board.Post(mp.Since(0))
+	return m.board.Apply(mp.Since(0))
 }
 
 // jobs refuses jobs on vertices while a node could not read their entries.
@@ -424,17 +424,17 @@ func others[N any](m *membership, as func(*peer.Client) N) func() map[string]N {
 func (n *node) serveCluster() error {
 	m := n.cluster
 	served := n.attachment()
-	m.member.Start(n.graph, cluster.Local{Remarks: n.caches.remarks, Health: served.NodeHealth})
+	m.member.Start(n.graph, cluster.Local{Warnings: n.caches.remarks, Health: served.NodeHealth})
 	damaged := func(d *pebblekv.CorruptTableError) {
 		n.graph.Damaged(d.Span, d)
-		m.member.Damaged(d.Span, d)
+		m.member.ReportCorruption(d.Span, d)
 	}
 	n.damaged.Store(&damaged)
 	if m.ports.peer != nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		m.endSeek = cancel
 		m.seekEnded.Go(func() { m.seek(ctx) })
-		m.ports.peer.Serve(peer.Services{NodeID: m.id.NodeID, Local: n.graph, MaxReads: n.cfg.Limits.MaxCalls, Cluster: m.member.Service(), Streams: n.shards.Accept, Copies: n.caches.copies(), Activity: m.ports.activity, Tracer: m.ports.tracer})
+		m.ports.peer.Serve(peer.Services{NodeID: m.id.NodeID, Local: n.graph, MaxReads: n.cfg.Limits.MaxCalls, Cluster: m.member.Service(), AcceptRaft: n.shards.Accept, Cache: n.caches.copies(), Activity: m.ports.activity, Tracer: m.ports.tracer})
 	}
 	return nil
 }

@@ -101,7 +101,7 @@ func (c tlsConfig) load(log *slog.Logger) (*auth.Certificates, error) {
 	if c == (tlsConfig{}) {
 		return nil, nil
 	}
-	certs, err := auth.LoadCertificates(auth.TLSFiles(c), peer.NodeName, log)
+	certs, err := auth.LoadCertificates(auth.TLSFiles(c), peer.CertificateName, log)
 	if err != nil {
 		return nil, usageError{fmt.Errorf("cluster.tls: %w", err)}
 	}

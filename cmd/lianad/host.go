@@ -15,8 +15,8 @@ import (
 type host struct {
 	clock shard.Clock
 	fs    pebblekv.FS
-	wire  peer.Wire // to other nodes, and to Redis
-	level uint32    // of the program, where it is to be taken for an older or newer one
+	wire  peer.DialFunc // to other nodes, and to Redis
+	level uint32        // of the program, where it is to be taken for an older or newer one
 	// diskFree, if non-nil, returns the free bytes of the disk that holds a data directory.
 	diskFree func(dir string) (uint64, error)
 }
@@ -26,7 +26,7 @@ func (h host) featureLevel() uint32 {
 	if h.level != 0 {
 		return h.level
 	}
-	return catalog.ThisLevel
+	return catalog.CurrentLevel
 }
 
 // now is the wall clock; nil: the computer's.

@@ -178,7 +178,7 @@ func (n *node) openGraph(schema *graph.Schema) (err error) {
 	n.graph, err = graph.Open(graph.Config{
 		Node: n.shards, Store: n.state, Shards: id.Shards, Begin: begin,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
-		Owners:   cluster.Claims(n.cluster.board.Map()),
+		Owners:   cluster.ShardDescriptors(n.cluster.board.Map()),
 		Replicas: n.cluster.replicas(n.here, id.Shards), Remote: n.cluster.member,
 		CacheBytes: s.PageCacheBytes, Lists: s.Lists.options(), Retain: s.retention(),
 		MaxBacklogBytes: s.MaxBacklogBytes, MaxBacklogAge: s.MaxBacklogAge, FreshWait: s.FreshWait, JobEdges: s.JobEdges,

@@ -304,7 +304,7 @@ func TestARollingUpgradeUnderLoad(t *testing.T) {
 			t.Errorf("with %d of 3 nodes upgraded, hiding says %q", i+1, reason)
 		}
 	}
-	f.await("the level of this program", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.ThisLevel })
+	f.await("the level of this program", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.CurrentLevel })
 	until(t, f, rand.New(rand.NewSource(1)), func(context.Context, *daemon) error { return hide(0) })
 	l.end()
 

@@ -222,7 +222,7 @@ func (s *stopped) recovered(own cluster.Survivor) bool {
 }
 
 func tell(w io.Writer, plan *cluster.Recovery) {
-	fmt.Fprintf(w, "given up:  %s\n", strings.Join(plan.Lost, ", "))
+	fmt.Fprintf(w, "given up:  %s\n", strings.Join(plan.LostNodes, ", "))
 	for _, s := range plan.Shards {
 		name := fmt.Sprintf("shard %d", s.ID)
 		if s.ID == catalog.CatalogShard {
@@ -233,7 +233,7 @@ func tell(w io.Writer, plan *cluster.Recovery) {
 			at = "the last change applied is of " + time.UnixMicro(s.Newest.Applied.Now).UTC().Format(time.RFC3339)
 		}
 		fmt.Fprintf(w, "%s: %d voters are lost. Its copy on node %s becomes the only one: it ends at entry %d of term %d; %s\n",
-			name, s.Lost, s.Node, s.Newest.LastIndex, s.Newest.Term, at)
+			name, s.LostVoters, s.Node, s.Newest.LastIndex, s.Newest.Term, at)
 		for _, o := range s.Others {
 			fmt.Fprintf(w, "  the older copy on node %s (entry %d of term %d) is destroyed\n", shard.NodeOf(o.Replica), o.LastIndex, o.Term)
 		}
@@ -246,7 +246,7 @@ const lookTime = 2 * time.Second
 
 // seeThatLostAreDown refuses to give up nodes that answer.
 func (s *stopped) seeThatLostAreDown(plan *cluster.Recovery) error {
-	for _, id := range plan.Lost {
+	for _, id := range plan.LostNodes {
 		n := s.last.Node(id)
 		if n == nil || n.PeerAddr == "" {
 			continue
@@ -303,7 +303,7 @@ func (s *stopped) recover(plan *cluster.Recovery, w io.Writer) error {
 	fmt.Fprintln(w, "done on this node. When it is done on all that are left, start them, add nodes, and run `liana check`.")
 	if !slices.ContainsFunc(plan.Shards, func(s cluster.RecoveredShard) bool { return s.ID == catalog.CatalogShard }) {
 		fmt.Fprintln(w, "The catalog kept its majority and does not know yet which nodes are lost. Tell it of each:")
-		for _, id := range plan.Lost {
+		for _, id := range plan.LostNodes {
 			fmt.Fprintf(w, "  liana cluster remove-node %s\n", id)
 		}
 	}

@@ -75,7 +75,7 @@ func withRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 	const limit = 3
 	for _, s := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
-		if s.On(node) >= 0 && len(s.Replicas) == 1 {
+		if s.ReplicaIndex(node) >= 0 && len(s.Replicas) == 1 {
 			return nil
 		}
 	}
@@ -89,7 +89,9 @@ func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 
 // sharesShards reports whether a shard on node has a replica on another node.
 func sharesShards(m *catalog.Map, node string) bool {
-	shared := func(s catalog.Shard) bool { return s.On(node) >= 0 && len(s.Replicas) > 1 || s.Moving.Adds(node) }
+	shared := func(s catalog.Shard) bool {
+		return s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1 || s.Moving.Adds(node)
+	}
 	return shared(m.Catalog) || slices.ContainsFunc(m.Shards, shared)
 }
 
@@ -191,11 +193,11 @@ func (s *stopped) recoverReplicaLogs() error {
 		return err
 	}
 	for _, sh := range append([]catalog.Shard{s.last.Catalog}, s.last.Shards...) {
-		if sh.On(s.shards.ID()) >= 0 && !slices.Contains(have, sh.ID) {
+		if sh.ReplicaIndex(s.shards.ID()) >= 0 && !slices.Contains(have, sh.ID) {
 			return fmt.Errorf("the record that created shard %d on this node was lost", sh.ID)
 		}
 	}
-	fastForward, err := catalog.Command(catalog.AnyVersion, catalog.FastForward{Map: s.last})
+	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, catalog.FastForward{Map: s.last})
 	if err != nil {
 		return err
 	}
@@ -205,7 +207,7 @@ func (s *stopped) recoverReplicaLogs() error {
 		case id == catalog.CatalogShard:
 			commands = [][]byte{fastForward}
 		case s.last.Version > 0:
-			commands = append(commands, graph.RecoverOwners(cluster.Claims(s.last)))
+			commands = append(commands, graph.RecoverOwners(cluster.ShardDescriptors(s.last)))
 		}
 		if err := s.shards.RecoverLog(id, commands); err != nil {
 			return err

@@ -110,7 +110,7 @@ const notReadyInterval = 10 * time.Second
 // serve announces the node when it is ready and returns when it is to stop: nil
 // after a signal, else why it cannot go on.
 func serve(srv *server.Server, n *node, signals <-chan os.Signal, stdout io.Writer, log *slog.Logger) error {
-	ready, firstMap := srv.Ready(), n.cluster.board.Newer(0)
+	ready, firstMap := srv.Ready(), n.cluster.board.NewerThan(0)
 	waiting := time.NewTicker(notReadyInterval)
 	defer waiting.Stop()
 	for {

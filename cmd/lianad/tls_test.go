@@ -72,7 +72,7 @@ func (a *authority) write(file, kind string, der []byte) {
 // node returns the configuration file of a node that is certified.
 func (a *authority) node(name string) string {
 	a.t.Helper()
-	a.issue(name, &x509.Certificate{DNSNames: []string{peer.NodeName}})
+	a.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
 	return writeFile(a.t, "liana.yaml", fmt.Sprintf("cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
 		a.file(name+".pem"), a.file(name+".key"), a.file("ca.pem")))
 }

@@ -4,33 +4,33 @@ import (
 	"sync"
 )
 
-// Board shows the newest map that a node knows. On a node with a replica of the
+// MapCache shows the newest map that a node knows. On a node with a replica of the
 // catalog it is the Machine's; on others whoever follows the catalog posts to it. All
 // methods may be called concurrently; the maps are shared, not to be changed.
-type Board struct {
+type MapCache struct {
 	mu    sync.Mutex
 	m     *Map          // never nil
 	newer chan struct{} // closed and replaced at each new map
 }
 
-// NewBoard returns a board that shows m; nil stands for an unfounded map.
-func NewBoard(m *Map) *Board {
+// NewMapCache returns a board that shows m; nil stands for an unfounded map.
+func NewMapCache(m *Map) *MapCache {
 	if m == nil {
 		m = &Map{}
 	}
-	return &Board{m: m, newer: make(chan struct{})}
+	return &MapCache{m: m, newer: make(chan struct{})}
 }
 
 // Map returns the newest map, never nil: a node that knows none has one of version 0.
-func (b *Board) Map() *Map {
+func (b *MapCache) Map() *Map {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.m
 }
 
-// Newer returns a channel that is closed once the board shows a map newer than
+// NewerThan returns a channel that is closed once the board shows a map newer than
 // version; it may be closed already.
-func (b *Board) Newer(version uint64) <-chan struct{} {
+func (b *MapCache) NewerThan(version uint64) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.m.Version > version {
@@ -41,10 +41,10 @@ func (b *Board) Newer(version uint64) <-chan struct{} {
 	return b.newer
 }
 
-// Post adds what a node was sent. A delta that is not newer changes nothing;
-// ErrForeign, ErrGap and maps that do not validate are errors, and change nothing
+// Apply adds what a node was sent. A delta that is not newer changes nothing;
+// ErrWrongCluster, ErrGap and maps that do not validate are errors, and change nothing
 // either.
-func (b *Board) Post(d Delta) error {
+func (b *MapCache) Apply(d Delta) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	next, err := b.m.Advance(d)
@@ -56,13 +56,13 @@ func (b *Board) Post(d Delta) error {
 }
 
 // show replaces the map, unless it is not newer.
-func (b *Board) show(m *Map) {
+func (b *MapCache) show(m *Map) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.set(m)
 }
 
-func (b *Board) set(m *Map) {
+func (b *MapCache) set(m *Map) {
 	if m.Version <= b.m.Version {
 		return
 	}

@@ -14,32 +14,32 @@ import (
 )
 
 func TestABoardTellsOfNewMaps(t *testing.T) {
-	b := NewBoard(nil)
-	newer := b.Newer(0)
-	if err := b.Post(sample().Since(0)); err != nil {
+	b := NewMapCache(nil)
+	newer := b.NewerThan(0)
+	if err := b.Apply(sample().Since(0)); err != nil {
 		t.Fatal(err)
 	}
 	<-newer
-	<-b.Newer(899)
+	<-b.NewerThan(899)
 	select {
-	case <-b.Newer(900):
+	case <-b.NewerThan(900):
 		t.Error("900 is newer than 900")
 	default:
 	}
 	other := *sample()
 	other.ClusterID, other.Version = "x", 1000
-	if err := b.Post(other.Since(0)); !errors.Is(err, ErrForeign) || b.Map().Version != 900 {
+	if err := b.Apply(other.Since(0)); !errors.Is(err, ErrWrongCluster) || b.Map().Version != 900 {
 		t.Error(err)
 	}
 	next := *sample()
 	next.Version, next.SettingsVersion, next.Replication = 901, 901, 1
-	if err := b.Post(next.Since(900)); err != nil || b.Map().Replication != 1 || len(b.Map().Shards) != 3 {
+	if err := b.Apply(next.Since(900)); err != nil || b.Map().Replication != 1 || len(b.Map().Shards) != 3 {
 		t.Error(err)
 	}
-	shown, newer := b.Map(), b.Newer(901)
+	shown, newer := b.Map(), b.NewerThan(901)
 	for _, m := range []*Map{sample(), &next} {
 		b.show(m)
-		if err := b.Post(m.Since(0)); err != nil || b.Map() != shown {
+		if err := b.Apply(m.Since(0)); err != nil || b.Map() != shown {
 			t.Error("the board shows another map", err)
 		}
 	}
@@ -130,12 +130,12 @@ func TestADamagedFileIsNotTaken(t *testing.T) {
 
 func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "MAP")
-	board := NewBoard(nil)
+	board := NewMapCache(nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		NewFile(path).Follow(ctx, board, time.Millisecond, func(err error) { t.Error(err) })
+		NewFile(path).SaveUpdates(ctx, board, time.Millisecond, func(err error) { t.Error(err) })
 	}()
 	load := func() uint64 {
 		m, err := NewFile(path).Load()
@@ -145,7 +145,7 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 		return m.Version
 	}
 	first := sample()
-	if err := board.Post(first.Since(0)); err != nil {
+	if err := board.Apply(first.Since(0)); err != nil {
 		t.Fatal(err)
 	}
 	for load() != 900 {
@@ -153,7 +153,7 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 	}
 	next := *first
 	next.Version = 901
-	if err := board.Post(next.Since(900)); err != nil {
+	if err := board.Apply(next.Since(900)); err != nil {
 		t.Fatal(err)
 	}
 	cancel()
@@ -165,9 +165,9 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 
 func TestAFollowerReportsErrorsAndTriesAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
-	board := NewBoard(sample())
+	board := NewMapCache(sample())
 	ctx, cancel := context.WithCancel(context.Background())
-	NewFile(filepath.Join(dir, "MAP")).Follow(ctx, board, 0, func(err error) {
+	NewFile(filepath.Join(dir, "MAP")).SaveUpdates(ctx, board, 0, func(err error) {
 		if !errors.Is(err, os.ErrNotExist) {
 			t.Error(err)
 		}

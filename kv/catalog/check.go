@@ -17,10 +17,10 @@ type Limits struct {
 	Total int
 }
 
-// Startable returns the steps of a plan that may begin now: one a shard, within the
+// StartableSteps returns the steps of a plan that may begin now: one a shard, within the
 // limits, and none that would leave a shard without a quorum of answering copies at
 // any moment, while it has one copy more or after.
-func Startable(m *Map, plan Plan, sit Situation, limits Limits) []Step {
+func StartableSteps(m *Map, plan Plan, sit ClusterStatus, limits Limits) []Step {
 	shards := make(map[uint32]*Shard, len(m.Shards)+1)
 	shards[CatalogShard] = &m.Catalog
 	for i := range m.Shards {
@@ -62,7 +62,7 @@ func Startable(m *Map, plan Plan, sit Situation, limits Limits) []Step {
 // parties are the nodes that a move costs something: those that gain a copy, and the leader
 // who sends the copy. Where the leader is not known, the first copy stands for it. A move
 // that only gives up a copy costs nothing.
-func parties(s *Shard, to, next string, sit Situation) []string {
+func parties(s *Shard, to, next string, sit ClusterStatus) []string {
 	if to == "" {
 		return nil
 	}
@@ -78,7 +78,7 @@ func parties(s *Shard, to, next string, sit Situation) []string {
 
 // keepsQuorum reports whether a shard has a quorum throughout a move: now, with the
 // new copy beside the old ones, and without the one that goes.
-func keepsQuorum(s *Shard, step Step, sit Situation) bool {
+func keepsQuorum(s *Shard, step Step, sit ClusterStatus) bool {
 	n, live := len(s.Replicas), answering(s, sit)
 	if live < quorum(n) {
 		return false
@@ -98,7 +98,7 @@ func keepsQuorum(s *Shard, step Step, sit Situation) bool {
 	return n > 0 && live >= quorum(n)
 }
 
-func answering(s *Shard, sit Situation) int {
+func answering(s *Shard, sit ClusterStatus) int {
 	n := 0
 	for _, r := range s.Replicas {
 		if sit.answers(r.Node) {
@@ -108,14 +108,14 @@ func answering(s *Shard, sit Situation) int {
 	return n
 }
 
-// CheckDrain returns nil where a node can be emptied, else an error (ErrRefused,
-// ErrUnknown or ErrRemoved) that says why not and what to do. Draining never costs a
+// CheckDrain returns nil where a node can be emptied, else an error (ErrRejected,
+// ErrNotFound or ErrRemoved) that says why not and what to do. Draining never costs a
 // shard copies: who wants fewer says so first.
-func CheckDrain(m *Map, node string, sit Situation) error {
+func CheckDrain(m *Map, node string, sit ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
-		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrUnknown, node)
+		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrNotFound, node)
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s: there is nothing to drain", ErrRemoved, node)
 	}
@@ -129,11 +129,11 @@ func CheckDrain(m *Map, node string, sit Situation) error {
 // not answer and every shard has its quorum without it, and another node for its copy.
 // Else it returns an error as CheckDrain does. Nodes that answer are drained first:
 // they can hand over what they hold.
-func CheckRemoval(m *Map, node string, sit Situation) error {
+func CheckRemoval(m *Map, node string, sit ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
-		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrUnknown, node)
+		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrNotFound, node)
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s was removed before", ErrRemoved, node)
 	}
@@ -143,7 +143,7 @@ func CheckRemoval(m *Map, node string, sit Situation) error {
 	}
 	if sit.answers(node) {
 		return fmt.Errorf("%w: node %s answers and holds copies of %s. Drain it first: `liana cluster drain %s`, wait until "+
-			"`liana cluster status` shows no copies on it, then `liana cluster remove-node %s`", ErrRefused, node, namesOf(held), node, node)
+			"`liana cluster status` shows no copies on it, then `liana cluster remove-node %s`", ErrRejected, node, namesOf(held), node, node)
 	}
 	if err := checkQuorums(m, node, sit, true); err != nil {
 		return err
@@ -155,18 +155,18 @@ func CheckRemoval(m *Map, node string, sit Situation) error {
 func copiesOn(m *Map, node string) []*Shard {
 	var held []*Shard
 	for i := range m.Shards {
-		if s := &m.Shards[i]; s.On(node) >= 0 || s.Moving.Adds(node) {
+		if s := &m.Shards[i]; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
 			held = append(held, s)
 		}
 	}
-	if s := &m.Catalog; s.On(node) >= 0 || s.Moving.Adds(node) {
+	if s := &m.Catalog; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
 		held = append(held, s)
 	}
 	return held
 }
 
 // checkRoom refuses what would leave too few nodes for the copies that shards have.
-func checkRoom(m *Map, node string, sit Situation, what string) error {
+func checkRoom(m *Map, node string, sit ClusterStatus, what string) error {
 	homes := 0
 	for _, n := range m.Nodes {
 		if n.ID != node && n.Storage && n.State == Active && !sit.Dead[n.ID] {
@@ -182,16 +182,16 @@ func checkRoom(m *Map, node string, sit Situation, what string) error {
 	}
 	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d copies, each on a node of its own, and %d other active storage "+
 		"nodes would be left. Add a storage node first, or lower the replication to %d",
-		ErrRefused, node, what, copies, homes, max(1, homes-(homes+1)%2))
+		ErrRejected, node, what, copies, homes, max(1, homes-(homes+1)%2))
 }
 
 // checkQuorums refuses what needs a quorum that a shard on the node has not, or, where
 // the node is given up, would not have without it.
-func checkQuorums(m *Map, node string, sit Situation, givenUp bool) error {
+func checkQuorums(m *Map, node string, sit ClusterStatus, givenUp bool) error {
 	var lost []*Shard
 	for _, s := range copiesOn(m, node) {
 		live := answering(s, sit)
-		if givenUp && s.On(node) >= 0 && sit.answers(node) {
+		if givenUp && s.ReplicaIndex(node) >= 0 && sit.answers(node) {
 			live--
 		}
 		if live < quorum(len(s.Replicas)) {
@@ -205,7 +205,7 @@ func checkQuorums(m *Map, node string, sit Situation, givenUp bool) error {
 	if givenUp {
 		what = "removed"
 	}
-	return fmt.Errorf("%w: node %s cannot be %s: %s", ErrRefused, node, what, lostQuorum(lost[0], sit)+others(len(lost)-1))
+	return fmt.Errorf("%w: node %s cannot be %s: %s", ErrRejected, node, what, lostQuorum(lost[0], sit)+others(len(lost)-1))
 }
 
 func others(n int) string {
@@ -216,7 +216,7 @@ func others(n int) string {
 }
 
 // lostQuorum says that a shard has lost its quorum and how it comes back.
-func lostQuorum(s *Shard, sit Situation) string {
+func lostQuorum(s *Shard, sit ClusterStatus) string {
 	var away []string
 	for _, r := range s.Replicas {
 		if !sit.answers(r.Node) {
@@ -232,7 +232,7 @@ func lostQuorum(s *Shard, sit Situation) string {
 	return fmt.Sprintf("%s has %d of its %d copies on nodes that answer and needs %d to elect a leader, so nothing can move. "+
 		"Nodes that do not answer: %s. Bring %s back with the data directory as it was (the address may change); the shard then "+
 		"goes on by itself. Where the data directories are lost for good, the shard's data must come from a backup",
-		shardName(s.ID), live, n, quorum(n), strings.Join(away, ", "), back)
+		ShardName(s.ID), live, n, quorum(n), strings.Join(away, ", "), back)
 }
 
 // namesOf names a few shards.
@@ -240,7 +240,7 @@ func namesOf(shards []*Shard) string {
 	const most = 3
 	var names []string
 	for _, s := range shards[:min(most, len(shards))] {
-		names = append(names, shardName(s.ID))
+		names = append(names, ShardName(s.ID))
 	}
 	text := strings.Join(names, ", ")
 	if more := len(shards) - most; more > 0 {

@@ -50,11 +50,11 @@ func TestCopiesAreMadeOnceThereIsRoom(t *testing.T) {
 	more := makeNodes(3, oneZone)
 	s.add(more[1])
 	s.settle()
-	if n := s.moves[ForCopies]; n != 0 {
+	if n := s.moves[ReasonUnderReplicated]; n != 0 {
 		t.Errorf("a second node: %d copies are made; two voters need both nodes", n)
 	}
 	s.add(more[2])
-	if n := s.settle(); n != 10 && s.moves[ForCopies] != 10 {
+	if n := s.settle(); n != 10 && s.moves[ReasonUnderReplicated] != 10 {
 		t.Errorf("a third node: %d moves, %v", n, s.moves)
 	}
 	for _, sh := range append(s.w.m.Shards, s.w.m.Catalog) {
@@ -68,11 +68,11 @@ func TestCopiesAreMadeOnceThereIsRoom(t *testing.T) {
 func TestAnEvenNumberOfCopiesIsNotBegun(t *testing.T) {
 	m := cluster(t, 1, 4, 3)
 	m.Nodes = append(m.Nodes, makeNodes(3, oneZone)[1:]...)
-	plan := MakePlan(m, Situation{Away: set("n0002")})
-	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 || !strings.Contains(plan.Stuck[0].Why, "stays at 1 of 3 copies until two more nodes") {
+	plan := MakePlan(m, ClusterStatus{Unreachable: set("n0002")})
+	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 || !strings.Contains(plan.Stuck[0].Message, "stays at 1 of 3 copies until two more nodes") {
 		t.Errorf("%+v", plan)
 	}
-	if plan = MakePlan(m, Situation{}); len(plan.Steps) != 10 || len(plan.Stuck) != 0 {
+	if plan = MakePlan(m, ClusterStatus{}); len(plan.Steps) != 10 || len(plan.Stuck) != 0 {
 		t.Errorf("with room: %+v", plan)
 	}
 }
@@ -80,7 +80,7 @@ func TestAnEvenNumberOfCopiesIsNotBegun(t *testing.T) {
 // The catalog takes no time, and all other shards wait for it where it is lost.
 func TestTheCatalogComesFirstAmongEquals(t *testing.T) {
 	m := cluster(t, 9, 60, 3)
-	plan := MakePlan(m, Situation{Dead: set(m.Catalog.Replicas[1].Node)})
+	plan := MakePlan(m, ClusterStatus{Dead: set(m.Catalog.Replicas[1].Node)})
 	if len(plan.Steps) < 2 || plan.Steps[0].Shard != CatalogShard {
 		t.Errorf("%+v", plan.Steps)
 	}
@@ -90,11 +90,11 @@ func TestTheCatalogComesFirstAmongEquals(t *testing.T) {
 func TestAShardThatIsHeldIsLeftAlone(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 	dead := s.w.m.Shards[3].Replicas[1].Node
-	sit := Situation{Dead: set(dead), Held: map[uint32]string{3: "its state is damaged"}}
-	to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return s.w.m.Shards[3].On(n.ID) < 0 })
+	sit := ClusterStatus{Dead: set(dead), Blocked: map[uint32]string{3: "its state is damaged"}}
+	to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return s.w.m.Shards[3].ReplicaIndex(n.ID) < 0 })
 	for _, moving := range []bool{false, true} {
 		if moving {
-			s.begin(Step{Shard: 3, From: dead, To: s.w.m.Nodes[to].ID, Reason: ForDead})
+			s.begin(Step{Shard: 3, From: dead, To: s.w.m.Nodes[to].ID, Reason: ReasonDeadNode})
 		}
 		plan := MakePlan(&s.w.m, sit)
 		if slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) || len(plan.Steps) == 0 ||
@@ -107,23 +107,23 @@ func TestAShardThatIsHeldIsLeftAlone(t *testing.T) {
 // A node that fails is no reason to keep fewer copies.
 func TestACopyThatHasNoOtherPlaceStays(t *testing.T) {
 	m := cluster(t, 3, 8, 3)
-	plan := MakePlan(m, Situation{Dead: set("n0001")})
-	if len(plan.Steps) != 0 || len(plan.Stuck) != 9 || !strings.Contains(plan.Stuck[0].Why, "Add a storage node") {
+	plan := MakePlan(m, ClusterStatus{Dead: set("n0001")})
+	if len(plan.Steps) != 0 || len(plan.Stuck) != 9 || !strings.Contains(plan.Stuck[0].Message, "Add a storage node") {
 		t.Errorf("%+v", plan)
 	}
 }
 
 func TestAwayIsNotDead(t *testing.T) {
 	m := cluster(t, 5, 64, 3)
-	if plan := MakePlan(m, Situation{Away: set("n0001")}); len(plan.Steps) != 0 || len(plan.Stuck) != 0 {
+	if plan := MakePlan(m, ClusterStatus{Unreachable: set("n0001")}); len(plan.Steps) != 0 || len(plan.Stuck) != 0 {
 		t.Errorf("%+v", plan)
 	}
 	// Nothing goes to it, and shards with a copy there are not moved for balance.
 	skewed := scatter(rand.New(rand.NewSource(5)), makeNodes(8, oneZone), 100, 3)
 	for _, away := range []string{"n0000", "n0003", "n0007"} {
-		all, some := Rebalance(skewed, Situation{}), Rebalance(skewed, Situation{Away: set(away)})
+		all, some := Rebalance(skewed, ClusterStatus{}), Rebalance(skewed, ClusterStatus{Unreachable: set(away)})
 		for _, s := range some.Steps {
-			if s.To == away || s.From == away || skewed.Shard(s.Shard).On(away) >= 0 {
+			if s.To == away || s.From == away || skewed.Shard(s.Shard).ReplicaIndex(away) >= 0 {
 				t.Errorf("%+v", s)
 			}
 		}
@@ -145,18 +145,18 @@ func zoned(t *testing.T) *Map {
 
 func TestZonesWaitForNodesThatDoNotAnswer(t *testing.T) {
 	m := zoned(t)
-	if n := MakePlan(m, Situation{}).reasons()[ForZones]; n != 2*31 {
+	if n := MakePlan(m, ClusterStatus{}).reasons()[ReasonZoneSpread]; n != 2*31 {
 		t.Errorf("%d moves to spread two copies of 31 shards over zones", n)
 	}
-	if n := MakePlan(m, Situation{Away: set("n0004")}).reasons()[ForZones]; n != 31 {
+	if n := MakePlan(m, ClusterStatus{Unreachable: set("n0004")}).reasons()[ReasonZoneSpread]; n != 31 {
 		t.Errorf("%d moves to spread one copy of 31 shards over zones", n)
 	}
-	steps := MakePlan(m, Situation{Away: set("n0001")}).Steps
+	steps := MakePlan(m, ClusterStatus{Unreachable: set("n0001")}).Steps
 	if len(steps) == 0 {
 		t.Error("nothing was tried")
 	}
 	for _, s := range steps {
-		if m.Shard(s.Shard).On("n0001") >= 0 {
+		if m.Shard(s.Shard).ReplicaIndex("n0001") >= 0 {
 			t.Errorf("a shard with a copy on a node that does not answer moves: %+v", s)
 		}
 	}
@@ -166,14 +166,14 @@ func TestTheCopyThatDoesNotAnswerIsGivenUpFirst(t *testing.T) {
 	m := *cluster(t, 5, 64, 5)
 	m.Replication = 4
 	for _, away := range []string{"n0000", "n0001", "n0002", "n0003", "n0004"} {
-		sit := Situation{Away: set(away)}
+		sit := ClusterStatus{Unreachable: set(away)}
 		plan := MakePlan(&m, sit)
 		steps := plan.Steps
-		if n := len(Startable(&m, plan, sit, Limits{PerNode: 1})); n != len(steps) {
+		if n := len(StartableSteps(&m, plan, sit, Limits{PerNode: 1})); n != len(steps) {
 			t.Errorf("%d of %d begin: to give up a copy costs no node anything", n, len(steps))
 		}
 		for _, s := range steps {
-			if s.Reason != ForFewer || s.From != away {
+			if s.Reason != ReasonOverReplicated || s.From != away {
 				t.Errorf("%s is away: %+v", away, s)
 			}
 		}
@@ -185,10 +185,10 @@ func TestTheCopyThatDoesNotAnswerIsGivenUpFirst(t *testing.T) {
 
 func TestALostQuorumIsSaidAndLeftAlone(t *testing.T) {
 	m := cluster(t, 9, 60, 3)
-	sit := Situation{Dead: set("n0001", "n0002"), Away: set()}
+	sit := ClusterStatus{Dead: set("n0001", "n0002"), Unreachable: set()}
 	lost := map[uint32]bool{}
 	for _, s := range m.Shards {
-		if s.On("n0001") >= 0 && s.On("n0002") >= 0 {
+		if s.ReplicaIndex("n0001") >= 0 && s.ReplicaIndex("n0002") >= 0 {
 			lost[s.ID] = true
 		}
 	}
@@ -197,8 +197,8 @@ func TestALostQuorumIsSaidAndLeftAlone(t *testing.T) {
 		t.Fatalf("%d lost, %d stuck, %d steps", len(lost), len(plan.Stuck), len(plan.Steps))
 	}
 	for _, s := range plan.Stuck {
-		if !lost[s.Shard] || !strings.Contains(s.Why, "1 of its 3 copies") || !strings.Contains(s.Why, "n0001, n0002") ||
-			!strings.Contains(s.Why, "1 of them back") {
+		if !lost[s.Shard] || !strings.Contains(s.Message, "1 of its 3 copies") || !strings.Contains(s.Message, "n0001, n0002") ||
+			!strings.Contains(s.Message, "1 of them back") {
 			t.Errorf("%+v", s)
 		}
 	}
@@ -212,11 +212,11 @@ func TestALostQuorumIsSaidAndLeftAlone(t *testing.T) {
 // Shards that have fewer answering copies come first.
 func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 	s := newSimulation(t, makeNodes(20, oneZone), 200, 5)
-	sit := Situation{Dead: set("n0003", "n0007")}
+	sit := ClusterStatus{Dead: set("n0003", "n0007")}
 	steps := MakePlan(&s.w.m, sit).Steps
 	last := 0
 	for i, step := range steps {
-		if step.Reason != ForDead {
+		if step.Reason != ReasonDeadNode {
 			steps = steps[:i]
 			break
 		}
@@ -240,8 +240,8 @@ func TestAMoveToALostNodeIsCancelled(t *testing.T) {
 	} {
 		s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 		sh := s.w.m.Shards[3]
-		to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return sh.On(n.ID) < 0 })
-		s.begin(Step{Shard: 3, From: sh.Replicas[1].Node, To: s.w.m.Nodes[to].ID, Reason: ForBalance})
+		to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return sh.ReplicaIndex(n.ID) < 0 })
+		s.begin(Step{Shard: 3, From: sh.Replicas[1].Node, To: s.w.m.Nodes[to].ID, Reason: ReasonBalance})
 		if plan := MakePlan(&s.w.m, s.sit); len(plan.Cancel) != 0 {
 			t.Errorf("%s: %+v", name, plan.Cancel)
 		}
@@ -257,7 +257,7 @@ func TestAMoveToALostNodeIsCancelled(t *testing.T) {
 func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 	m := cluster(t, 10, 128, 3)
 	held := len(copiesOn(m, "n0004"))
-	drain, replace := Drain(m, "n0004", Situation{}), Replace(m, "n0004", Situation{})
+	drain, replace := Drain(m, "n0004", ClusterStatus{}), Replace(m, "n0004", ClusterStatus{})
 	for _, plan := range []Plan{drain, replace} {
 		if len(plan.Steps) != held {
 			t.Errorf("%d steps for %d copies", len(plan.Steps), held)
@@ -268,10 +268,10 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 			}
 		}
 	}
-	if drain.Steps[0].Reason != ForDrain || replace.Steps[0].Reason != ForDead || m.Node("n0004").State != Active {
+	if drain.Steps[0].Reason != ReasonDrain || replace.Steps[0].Reason != ReasonDeadNode || m.Node("n0004").State != Active {
 		t.Error("reasons, or the map was changed")
 	}
-	if Drain(m, "nobody", Situation{}).Steps != nil {
+	if Drain(m, "nobody", ClusterStatus{}).Steps != nil {
 		t.Error("steps for nobody")
 	}
 }
@@ -280,7 +280,7 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 // before the delay after which it counts as dead.
 func TestANodeThatDoesNotAnswerCanBeDrained(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 32, 3)
-	s.sit.Away["n0002"] = true
+	s.sit.Unreachable["n0002"] = true
 	s.lead()
 	if err := CheckDrain(&s.w.m, "n0002", s.sit); err != nil {
 		t.Error(err)
@@ -296,7 +296,7 @@ func TestANodeThatDoesNotAnswerCanBeDrained(t *testing.T) {
 func TestADrainedCopyTooManyIsJustGivenUp(t *testing.T) {
 	m := *cluster(t, 10, 128, 5)
 	m.Replication = 3
-	for _, s := range Drain(&m, "n0004", Situation{}).Steps {
+	for _, s := range Drain(&m, "n0004", ClusterStatus{}).Steps {
 		if s.To != "" {
 			t.Errorf("%+v", s)
 		}
@@ -305,13 +305,13 @@ func TestADrainedCopyTooManyIsJustGivenUp(t *testing.T) {
 
 func TestStepsBeginWithinTheLimits(t *testing.T) {
 	m := cluster(t, 10, 100, 3)
-	sit := Situation{Leaders: PreferredLeaders(m, Situation{})}
+	sit := ClusterStatus{Leaders: PreferredLeaders(m, ClusterStatus{})}
 	plan := Drain(m, "n0004", sit)
 	for _, s := range plan.Steps { // it leads what it is to lose
 		sit.Leaders[s.Shard] = "n0004"
 	}
 	for _, limits := range []Limits{{PerNode: 1}, {PerNode: 3}, {PerNode: 3, Total: 2}, {}} {
-		begin := Startable(m, plan, sit, limits)
+		begin := StartableSteps(m, plan, sit, limits)
 		load := map[string]int{}
 		for _, s := range begin {
 			load[s.To]++
@@ -335,23 +335,23 @@ func TestStepsBeginWithinTheLimits(t *testing.T) {
 	}
 	// Moves under way count.
 	w := newWorking(*m)
-	for _, s := range Startable(m, plan, sit, Limits{PerNode: 1}) {
-		if _, err := w.apply(AnyVersion, BeginMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
+	for _, s := range StartableSteps(m, plan, sit, Limits{PerNode: 1}) {
+		if _, err := w.apply(AnyVersion, StartMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if more := Startable(&w.m, plan, sit, Limits{PerNode: 1}); len(more) != 0 {
+	if more := StartableSteps(&w.m, plan, sit, Limits{PerNode: 1}); len(more) != 0 {
 		t.Errorf("%+v", more)
 	}
-	if more := Startable(&w.m, plan, sit, Limits{Total: 1}); len(more) != 0 {
+	if more := StartableSteps(&w.m, plan, sit, Limits{Total: 1}); len(more) != 0 {
 		t.Errorf("%+v", more)
 	}
-	if more := Startable(&w.m, plan, sit, Limits{}); len(more) != len(plan.Steps)-1 {
+	if more := StartableSteps(&w.m, plan, sit, Limits{}); len(more) != len(plan.Steps)-1 {
 		t.Errorf("%d begin beside the one under way, %d steps", len(more), len(plan.Steps))
 	}
 	// The plan is older than the news that two nodes do not answer.
-	for _, s := range Startable(m, plan, Situation{Away: set("n0001", "n0002")}, Limits{}) {
-		if sh := m.Shard(s.Shard); sh.On("n0001") >= 0 && sh.On("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
+	for _, s := range StartableSteps(m, plan, ClusterStatus{Unreachable: set("n0001", "n0002")}, Limits{}) {
+		if sh := m.Shard(s.Shard); sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
 			t.Errorf("%+v begins", s)
 		}
 	}
@@ -380,7 +380,7 @@ func TestNoStepThatCostsTheQuorumBegins(t *testing.T) {
 		{two, Step{To: "d"}, []string{"a"}, false},
 		{two, Step{From: "a", To: "d"}, nil, true},
 	} {
-		if got := keepsQuorum(c.shard, c.step, Situation{Away: set(c.away...)}); got != c.want {
+		if got := keepsQuorum(c.shard, c.step, ClusterStatus{Unreachable: set(c.away...)}); got != c.want {
 			t.Errorf("%d: %+v", i, c)
 		}
 	}
@@ -394,17 +394,17 @@ func TestDrainIsRefusedWhereItCannotEnd(t *testing.T) {
 	for i, c := range []struct {
 		m    *Map
 		node string
-		sit  Situation
+		sit  ClusterStatus
 		is   error
 		want []string
 	}{
 		{m: four, node: "n0001"},
-		{m: four, node: "n0001", sit: Situation{Away: set("n0002")}},
-		{four, "nobody", Situation{}, ErrUnknown, []string{"liana cluster status"}},
-		{&removed, "n0000", Situation{}, ErrRemoved, nil},
-		{three, "n0001", Situation{}, ErrRefused, []string{"3 copies", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
-		{four, "n0001", Situation{Dead: set("n0002")}, ErrRefused, []string{"2 other active"}},
-		{four, "n0001", Situation{Away: set("n0002", "n0003")}, ErrRefused, []string{"needs 2 to elect", "n0002, n0003", "back"}},
+		{m: four, node: "n0001", sit: ClusterStatus{Unreachable: set("n0002")}},
+		{four, "nobody", ClusterStatus{}, ErrNotFound, []string{"liana cluster status"}},
+		{&removed, "n0000", ClusterStatus{}, ErrRemoved, nil},
+		{three, "n0001", ClusterStatus{}, ErrRejected, []string{"3 copies", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
+		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active"}},
+		{four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected, []string{"needs 2 to elect", "n0002, n0003", "back"}},
 	} {
 		mustRefuse(t, i, CheckDrain(c.m, c.node, c.sit), c.is, c.want)
 	}
@@ -431,18 +431,18 @@ func TestRemovalIsRefusedWhereItCostsAQuorum(t *testing.T) {
 	for i, c := range []struct {
 		m    *Map
 		node string
-		sit  Situation
+		sit  ClusterStatus
 		is   error
 		want []string
 	}{
 		{m: &empty, node: "x"},
-		{m: &empty, node: "x", sit: Situation{Dead: set("n0001", "n0002")}},
-		{m: four, node: "n0001", sit: Situation{Dead: set("n0001")}},
-		{four, "nobody", Situation{}, ErrUnknown, nil},
-		{four, "n0001", Situation{}, ErrRefused, []string{"Drain it first: `liana cluster drain n0001`", "and"}},
-		{three, "n0001", Situation{Away: set("n0001")}, ErrRefused, []string{"Add a storage node first"}},
-		{four, "n0001", Situation{Dead: set("n0001"), Away: set("n0002")}, ErrRefused, []string{"needs 2 to elect", "n0001, n0002", "1 of them back"}},
-		{one, "n0001", Situation{Dead: set("n0001")}, ErrRefused, []string{"0 of its 1 copies", "Bring it back", "backup"}},
+		{m: &empty, node: "x", sit: ClusterStatus{Dead: set("n0001", "n0002")}},
+		{m: four, node: "n0001", sit: ClusterStatus{Dead: set("n0001")}},
+		{four, "nobody", ClusterStatus{}, ErrNotFound, nil},
+		{four, "n0001", ClusterStatus{}, ErrRejected, []string{"Drain it first: `liana cluster drain n0001`", "and"}},
+		{three, "n0001", ClusterStatus{Unreachable: set("n0001")}, ErrRejected, []string{"Add a storage node first"}},
+		{four, "n0001", ClusterStatus{Dead: set("n0001"), Unreachable: set("n0002")}, ErrRejected, []string{"needs 2 to elect", "n0001, n0002", "1 of them back"}},
+		{one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected, []string{"0 of its 1 copies", "Bring it back", "backup"}},
 	} {
 		mustRefuse(t, i, CheckRemoval(c.m, c.node, c.sit), c.is, c.want)
 	}
@@ -452,7 +452,7 @@ func TestLeadersAreSpreadWithFewHandovers(t *testing.T) {
 	for seed := range int64(60) {
 		rng := rand.New(rand.NewSource(seed))
 		m := cluster(t, 3+rng.Intn(20), 1+rng.Intn(300), 3)
-		sit := Situation{Leaders: map[uint32]string{}}
+		sit := ClusterStatus{Leaders: map[uint32]string{}}
 		now := map[string]int{}
 		for _, s := range m.Shards {
 			sit.Leaders[s.ID] = s.Replicas[rng.Intn(3)].Node
@@ -463,7 +463,7 @@ func TestLeadersAreSpreadWithFewHandovers(t *testing.T) {
 		lo, hi := band(len(m.Shards), len(m.Nodes))
 		load, changed := map[string]int{}, 0
 		for _, s := range m.Shards {
-			if s.On(chosen[s.ID]) < 0 {
+			if s.ReplicaIndex(chosen[s.ID]) < 0 {
 				t.Fatalf("seed %d: shard %d is to be led by %q", seed, s.ID, chosen[s.ID])
 			}
 			load[chosen[s.ID]]++
@@ -494,7 +494,7 @@ func TestLeadersAreWhereTheyCanStay(t *testing.T) {
 	draining.Shards = slices.Clone(m.Shards)
 	leaving := draining.Shards[7].Replicas[0].Node
 	draining.Shards[7].Moving = &Move{From: leaving}
-	chosen := PreferredLeaders(&draining, Situation{Away: set("n0001"), Dead: set("n0002")})
+	chosen := PreferredLeaders(&draining, ClusterStatus{Unreachable: set("n0001"), Dead: set("n0002")})
 	for id, node := range chosen {
 		if node == "n0001" || node == "n0002" || node == "n0003" {
 			t.Errorf("shard %d is to be led by %s", id, node)
@@ -503,14 +503,14 @@ func TestLeadersAreWhereTheyCanStay(t *testing.T) {
 	if chosen[7] == leaving {
 		t.Errorf("shard 7 is to be led by the copy that goes")
 	}
-	gone := PreferredLeaders(m, Situation{Away: set("n0000", "n0001", "n0002")})
+	gone := PreferredLeaders(m, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")})
 	for _, s := range m.Shards {
 		_, has := gone[s.ID]
-		if live := answering(&s, Situation{Away: set("n0000", "n0001", "n0002")}); has != (live > 0) {
+		if live := answering(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")}); has != (live > 0) {
 			t.Errorf("shard %d has %d answering copies, and a leader: %v", s.ID, live, has)
 		}
 	}
-	if len(PreferredLeaders(&Map{}, Situation{})) != 0 {
+	if len(PreferredLeaders(&Map{}, ClusterStatus{})) != 0 {
 		t.Error("leaders of nothing")
 	}
 }

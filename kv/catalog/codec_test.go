@@ -107,13 +107,13 @@ func TestFormatOneIsRead(t *testing.T) {
 		if i == 0 {
 			n += 256 // the first is longer than its one byte says
 		}
-		_, got, err := ParseCommand(rest[1 : 1+n])
+		_, got, err := DecodeCommand(rest[1 : 1+n])
 		if err != nil {
 			t.Fatalf("%T: %v", edits[i], err)
 		}
 		switch e := edits[i].(type) {
-		case Found:
-			edits[i] = Found{Map: firstOf(want)}
+		case Initialize:
+			edits[i] = Initialize{Map: firstOf(want)}
 		case RegisterNode:
 			e.Level = 1
 			edits[i] = e
@@ -145,17 +145,17 @@ func TestFormatOneIsRead(t *testing.T) {
 // goldenEdits has one of each kind.
 func goldenEdits() []Edit {
 	return []Edit{
-		Found{Map: firstOf(sample())},
+		Initialize{Map: firstOf(sample())},
 		RegisterNode{ID: "a", Incarnation: 1, PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2},
 		SetNodeState{ID: "a", State: Draining},
 		SetReplicas{Shard: 1, Replicas: []Replica{{Node: "a", ID: ReplicaID("a", 5)}, {Node: "b"}}},
-		NameReplica{Shard: CatalogShard, Node: "a", ID: ReplicaID("a", 7)},
-		BeginMove{Shard: 300, From: "a", To: "b"},
+		SetReplicaID{Shard: CatalogShard, Node: "a", ID: ReplicaID("a", 7)},
+		StartMove{Shard: 300, From: "a", To: "b"},
 		FinishMove{Shard: 300},
 		CancelMove{Shard: 300},
 		SetSchema{Text: []byte("text")},
-		SetReplication{Copies: 5},
-		SplitShard{Shard: 1, At: 3000, New: 70000},
+		SetReplication{Replicas: 5},
+		FinishSplit{Shard: 1, At: 3000, New: 70000},
 		RaiseLevel{Level: 3},
 	}
 }
@@ -164,7 +164,7 @@ func goldenCommands(t *testing.T) []byte {
 	var all []byte
 	for i, e := range goldenEdits() {
 		b := mustCommand(t, uint64(i*100), e)
-		expected, got, err := ParseCommand(b)
+		expected, got, err := DecodeCommand(b)
 		if err != nil || expected != uint64(i*100) {
 			t.Fatalf("%T: %d, %v", e, expected, err)
 		}
@@ -176,7 +176,7 @@ func goldenCommands(t *testing.T) []byte {
 
 func mustCommand(t testing.TB, expected uint64, e Edit) []byte {
 	t.Helper()
-	b, err := Command(expected, e)
+	b, err := EncodeCommand(expected, e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,13 +224,13 @@ func each(t *testing.T, r kv.Reader, f func(key, value []byte)) {
 
 func TestCommandRefusesWhatCannotBeApplied(t *testing.T) {
 	for _, e := range []Edit{
-		Found{}, Found{Map: &Map{Version: 1}},
+		Initialize{}, Initialize{Map: &Map{Version: 1}},
 		RegisterNode{}, RegisterNode{ID: strings.Repeat("x", 65)}, RegisterNode{ID: "a", Zone: strings.Repeat("x", 65)},
 		SetNodeState{ID: "a", State: 9}, SetReplicas{Replicas: []Replica{{Node: "a", ID: "a-1"}}}, SetReplicas{Replicas: make([]Replica, 8)},
-		NameReplica{Node: "a", ID: "b-0000000000000001"}, SetReplication{Copies: -1}, SetReplication{Copies: 8},
-		SetSchema{Text: make([]byte, MaxSchema+1)}, SplitShard{At: 4096},
+		SetReplicaID{Node: "a", ID: "b-0000000000000001"}, SetReplication{Replicas: -1}, SetReplication{Replicas: 8},
+		SetSchema{Text: make([]byte, MaxSchema+1)}, FinishSplit{At: 4096},
 	} {
-		if _, err := Command(1, e); !errors.Is(err, ErrRefused) {
+		if _, err := EncodeCommand(1, e); !errors.Is(err, ErrRejected) {
 			t.Errorf("%T: %v", e, err)
 		}
 	}
@@ -244,12 +244,12 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 		"an id by a number not given yet":      {1, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 2},
 		"a flag that is neither 0 nor 1":       {1, byte(kindBeginMove), 0, 5, 2, 0, 1, 'a', 0},
 	} {
-		if _, e, err := ParseCommand(b); !errors.Is(err, kv.ErrCorruption) {
+		if _, e, err := DecodeCommand(b); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: %+v, %v", name, e, err)
 		}
 	}
 	good := []byte{1, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
-	if _, _, err := ParseCommand(good); err != nil {
+	if _, _, err := DecodeCommand(good); err != nil {
 		t.Error(err)
 	}
 }
@@ -290,7 +290,7 @@ func TestDeltasOfOthersAreRefused(t *testing.T) {
 	restored := *m
 	restored.Timeline++
 	for _, d := range []Delta{other.Since(0), restored.Since(0)} {
-		if _, err := m.Advance(d); !errors.Is(err, ErrForeign) {
+		if _, err := m.Advance(d); !errors.Is(err, ErrWrongCluster) {
 			t.Error(err)
 		}
 	}
@@ -367,7 +367,7 @@ func FuzzParseCommand(f *testing.F) {
 		seeds = append(seeds, mustCommand(f, AnyVersion, e))
 	}
 	fuzzDecoder(f, seeds, func(b []byte) ([]byte, error) {
-		expected, edit, err := ParseCommand(b)
+		expected, edit, err := DecodeCommand(b)
 		if err != nil {
 			return nil, err
 		}
@@ -376,7 +376,7 @@ func FuzzParseCommand(f *testing.F) {
 		if err := w.m.Validate(); err != nil {
 			return nil, err
 		}
-		return Command(expected, edit)
+		return EncodeCommand(expected, edit)
 	})
 }
 
@@ -396,7 +396,7 @@ func TestABigMapIsSmall(t *testing.T) {
 		}
 	}
 	whole := s.w.published()
-	step := MakePlan(whole, Situation{Dead: set(nodes[0].ID)}).Steps[0]
+	step := MakePlan(whole, ClusterStatus{Dead: set(nodes[0].ID)}).Steps[0]
 	s.begin(step)
 	m := s.w.published()
 	b := whole.Encode()
@@ -430,21 +430,21 @@ func BenchmarkMap(b *testing.B) {
 	b.Run("Edit", func(b *testing.B) { // and publish
 		w := newWorking(*m)
 		for i := 0; b.Loop(); i++ {
-			if _, err := w.apply(AnyVersion, SetReplication{Copies: 1 + i%7}); err != nil {
+			if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1 + i%7}); err != nil {
 				b.Fatal(err)
 			}
 			w.published()
 		}
 	})
 	b.Run("Plan", func(b *testing.B) {
-		sit := Situation{Dead: set("n0007")}
+		sit := ClusterStatus{Dead: set("n0007")}
 		for b.Loop() {
 			MakePlan(m, sit)
 		}
 	})
 	b.Run("Leaders", func(b *testing.B) {
 		for b.Loop() {
-			PreferredLeaders(m, Situation{})
+			PreferredLeaders(m, ClusterStatus{})
 		}
 	})
 }

@@ -9,8 +9,8 @@ import (
 
 // Errors of maps that come from elsewhere. They are wrapped; test with errors.Is.
 var (
-	// ErrForeign: the map is of another cluster, or of data that was restored since.
-	ErrForeign = errors.New("map of another cluster")
+	// ErrWrongCluster: the map is of another cluster, or of data that was restored since.
+	ErrWrongCluster = errors.New("map of another cluster")
 	// ErrGap: the delta begins after the map that it is to be added to. Ask for what
 	// changed since the version of that map.
 	ErrGap = errors.New("map lacks what lies before the delta")
@@ -72,7 +72,7 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 	switch {
 	case m.Version != 0 && (m.ClusterID != d.Part.ClusterID || m.Timeline != d.Part.Timeline):
 		return nil, fmt.Errorf("%w: %q, timeline %016x; this one is of %q, timeline %016x",
-			ErrForeign, d.Part.ClusterID, d.Part.Timeline, m.ClusterID, m.Timeline)
+			ErrWrongCluster, d.Part.ClusterID, d.Part.Timeline, m.ClusterID, m.Timeline)
 	case d.Part.Version <= m.Version:
 		return m, nil
 	case d.Base > m.Version:

@@ -12,12 +12,12 @@ var (
 	// ErrStale: what the edit is about was changed since the version that the editor
 	// has seen. Look again, and decide anew.
 	ErrStale = errors.New("changed meanwhile")
-	// ErrUnfounded: the cluster is not founded yet.
-	ErrUnfounded = errors.New("the cluster is not founded")
-	// ErrUnknown: there is no such node or shard.
-	ErrUnknown = errors.New("not in the map")
-	// ErrRefused: the edit is not possible now, or never.
-	ErrRefused = errors.New("refused")
+	// ErrUninitialized: the cluster is not founded yet.
+	ErrUninitialized = errors.New("the cluster is not founded")
+	// ErrNotFound: there is no such node or shard.
+	ErrNotFound = errors.New("not in the map")
+	// ErrRejected: the edit is not possible now, or never.
+	ErrRejected = errors.New("refused")
 	// ErrWiped: a node's data is not what the catalog knows under its id.
 	ErrWiped = errors.New("another node's data")
 	// ErrRemoved: the node was removed from the cluster.
@@ -59,10 +59,10 @@ const (
 	kindFastForward
 )
 
-// Found founds the cluster: it is the first edit of a catalog, and the only one that
+// Initialize founds the cluster: it is the first edit of a catalog, and the only one that
 // an unfounded catalog takes. Founding the same cluster again changes nothing, another
 // one is refused: a founder that was wiped, or a flag left over, makes no second cluster.
-type Found struct {
+type Initialize struct {
 	// Map is the whole of the first map, of version 1.
 	Map *Map
 }
@@ -98,15 +98,15 @@ type SetReplicas struct {
 	Replicas []Replica
 }
 
-// NameReplica records the id of the copy of a shard on a node, once it was made.
-type NameReplica struct {
+// SetReplicaID records the id of the copy of a shard on a node, once it was made.
+type SetReplicaID struct {
 	Shard    uint32
 	Node, ID string
 }
 
-// BeginMove records that a copy of a shard is to move; see Move. The node it moves to
+// StartMove records that a copy of a shard is to move; see Move. The node it moves to
 // must be an active storage node.
-type BeginMove struct {
+type StartMove struct {
 	Shard          uint32
 	From, To, Next string
 }
@@ -127,19 +127,19 @@ type SetKeys struct{ Text []byte }
 
 // SetReplication sets how many copies of each shard are wanted. More than there are
 // storage nodes is no error: what is missing is made when nodes join.
-type SetReplication struct{ Copies int }
+type SetReplication struct{ Replicas int }
 
-// BeginSplit notes that the slots of a shard from At on are to become shard New. It is
-// refused while the shard moves, and no move begins before SplitShard.
-type BeginSplit struct {
+// StartSplit notes that the slots of a shard from At on are to become shard New. It is
+// refused while the shard moves, and no move begins before FinishSplit.
+type StartSplit struct {
 	Shard uint32
 	At    uint16
 	New   uint32
 }
 
-// SplitShard gives the slots from At on to a new shard New, whose copies lie where
+// FinishSplit gives the slots from At on to a new shard New, whose copies lie where
 // those of Shard do. It is refused while the shard moves.
-type SplitShard struct {
+type FinishSplit struct {
 	Shard uint32
 	At    uint16
 	New   uint32
@@ -149,23 +149,23 @@ type SplitShard struct {
 // never lowered: raising it to a lower one changes nothing.
 type RaiseLevel struct{ Level uint32 }
 
-func (Found) kind() editKind          { return kindFound }
+func (Initialize) kind() editKind     { return kindFound }
 func (RegisterNode) kind() editKind   { return kindRegisterNode }
 func (SetNodeState) kind() editKind   { return kindSetNodeState }
 func (SetReplicas) kind() editKind    { return kindSetReplicas }
-func (NameReplica) kind() editKind    { return kindNameReplica }
-func (BeginMove) kind() editKind      { return kindBeginMove }
+func (SetReplicaID) kind() editKind   { return kindNameReplica }
+func (StartMove) kind() editKind      { return kindBeginMove }
 func (FinishMove) kind() editKind     { return kindFinishMove }
 func (CancelMove) kind() editKind     { return kindCancelMove }
 func (SetSchema) kind() editKind      { return kindSetSchema }
 func (SetReplication) kind() editKind { return kindSetReplication }
-func (SplitShard) kind() editKind     { return kindSplitShard }
+func (FinishSplit) kind() editKind    { return kindSplitShard }
 func (RaiseLevel) kind() editKind     { return kindRaiseLevel }
-func (BeginSplit) kind() editKind     { return kindBeginSplit }
+func (StartSplit) kind() editKind     { return kindBeginSplit }
 func (FastForward) kind() editKind    { return kindFastForward }
 func (SetKeys) kind() editKind        { return kindSetKeys }
 
-func (c Found) encode(e *encoder) { e.bytes(c.Map.Encode()) }
+func (c Initialize) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
 func (c FastForward) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
@@ -183,13 +183,13 @@ func (c SetNodeState) encode(e *encoder) { e.id(c.ID); e.byte(byte(c.State)) }
 
 func (c SetReplicas) encode(e *encoder) { e.uvarint(uint64(c.Shard)); e.replicas(c.Replicas) }
 
-func (c NameReplica) encode(e *encoder) {
+func (c SetReplicaID) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
 	e.id(c.Node)
 	e.number(c.Node, c.ID)
 }
 
-func (c BeginMove) encode(e *encoder) {
+func (c StartMove) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
 	e.optional(c.From)
 	e.optional(c.To)
@@ -202,46 +202,46 @@ func (c FinishMove) encode(e *encoder)     { e.uvarint(uint64(c.Shard)) }
 func (c CancelMove) encode(e *encoder)     { e.uvarint(uint64(c.Shard)) }
 func (c SetSchema) encode(e *encoder)      { e.bytes(c.Text) }
 func (c SetKeys) encode(e *encoder)        { e.bytes(c.Text) }
-func (c SetReplication) encode(e *encoder) { e.uvarint(uint64(c.Copies)) }
+func (c SetReplication) encode(e *encoder) { e.uvarint(uint64(c.Replicas)) }
 
-func (c SplitShard) encode(e *encoder) {
+func (c FinishSplit) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
 	e.uvarint(uint64(c.At))
 	e.uvarint(uint64(c.New))
 }
 
-func (c BeginSplit) encode(e *encoder) { SplitShard(c).encode(e) }
+func (c StartSplit) encode(e *encoder) { FinishSplit(c).encode(e) }
 
 func (c RaiseLevel) encode(e *encoder) { e.uvarint(uint64(c.Level)) }
 
-// Command returns the bytes of an edit, to be proposed to the catalog's group. It is
+// EncodeCommand returns the bytes of an edit, to be proposed to the catalog's group. It is
 // refused there (ErrStale) when what it edits was changed after the version expected,
 // commonly that of the map which the editor has looked at.
 //
 // An edit that no catalog would take is an error here: ids of nodes and replicas that
 // cannot be ones, figures out of bounds.
-func Command(expected uint64, edit Edit) ([]byte, error) {
+func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	e := newEncoder(formatVersion, byte(edit.kind()))
 	e.uvarint(expected)
-	if f, ok := edit.(Found); ok {
+	if f, ok := edit.(Initialize); ok {
 		if f.Map == nil {
-			return nil, fmt.Errorf("%w: the first map is missing", ErrRefused)
+			return nil, fmt.Errorf("%w: the first map is missing", ErrRejected)
 		}
 		if err := f.Map.Validate(); err != nil {
-			return nil, fmt.Errorf("%w: the first map: %w", ErrRefused, err)
+			return nil, fmt.Errorf("%w: the first map: %w", ErrRejected, err)
 		}
 	}
 	edit.encode(e)
-	if _, _, err := ParseCommand(e.b); err != nil || e.bad {
-		return nil, fmt.Errorf("%w: %T %+v holds what an edit cannot", ErrRefused, edit, edit)
+	if _, _, err := DecodeCommand(e.b); err != nil || e.bad {
+		return nil, fmt.Errorf("%w: %T %+v holds what an edit cannot", ErrRejected, edit, edit)
 	}
 	return e.b, nil
 }
 
-// ParseCommand reads what Command made. Anything else is an error marked
+// DecodeCommand reads what Command made. Anything else is an error marked
 // kv.ErrCorruption. Whoever takes commands from another node parses them before
 // proposing them: bytes that cannot be applied stop the catalog on every node.
-func ParseCommand(b []byte) (expected uint64, edit Edit, err error) {
+func DecodeCommand(b []byte) (expected uint64, edit Edit, err error) {
 	d := newDecoder(b)
 	if d.bad {
 		return 0, nil, corruptf("command of %d bytes: unknown format", len(b))
@@ -262,7 +262,7 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		if err != nil {
 			return nil, err
 		}
-		return Found{Map: m}, nil
+		return Initialize{Map: m}, nil
 	case kindFastForward:
 		m, err := DecodeMap(d.bytes(math.MaxInt32))
 		return FastForward{Map: m}, err
@@ -277,11 +277,11 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 	case kindSetReplicas:
 		return SetReplicas{Shard: d.shardID(), Replicas: d.replicas()}, nil
 	case kindNameReplica:
-		c := NameReplica{Shard: d.shardID(), Node: d.id()}
+		c := SetReplicaID{Shard: d.shardID(), Node: d.id()}
 		c.ID = d.number(c.Node)
 		return c, nil
 	case kindBeginMove:
-		c := BeginMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}
+		c := StartMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}
 		if len(d.rest) > 0 {
 			c.Next = d.id()
 		}
@@ -295,11 +295,11 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 	case kindSetKeys:
 		return SetKeys{Text: d.bytes(MaxKeys)}, nil
 	case kindSetReplication:
-		return SetReplication{Copies: int(d.uvarint(MaxReplication))}, nil
+		return SetReplication{Replicas: int(d.uvarint(MaxReplication))}, nil
 	case kindSplitShard:
-		return SplitShard{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
+		return FinishSplit{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
 	case kindBeginSplit:
-		return BeginSplit{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
+		return StartSplit{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
 	case kindRaiseLevel:
 		return RaiseLevel{Level: uint32(d.uvarint(MaxLevel))}, nil
 	}

@@ -12,7 +12,7 @@ const (
 	// FirstLevel: everything up to the catalog's format 2, with SetSchema, RaiseLevel and
 	// nodes that are Leaving.
 	FirstLevel = 1
-	// SplitLevel: BeginSplit, SplitShard, the parts of maps that come of them, and the
+	// SplitLevel: StartSplit, FinishSplit, the parts of maps that come of them, and the
 	// entries with which shards split.
 	SplitLevel = 2
 	// JobsLevel: schemas with derived counters over edges that are there already, which
@@ -46,17 +46,17 @@ const (
 	// EmptyLevel: the entry that empties a damaged list, so that it can be filled again.
 	EmptyLevel = 11
 
-	// ThisLevel is the level of this program.
-	ThisLevel = EmptyLevel
+	// CurrentLevel is the level of this program.
+	CurrentLevel = EmptyLevel
 
 	// MaxLevel bounds levels. It is part of the format.
 	MaxLevel = 1<<31 - 1
 )
 
-// LevelOf returns the level that a cluster must have reached before an edit is proposed.
-func LevelOf(e Edit) uint32 {
+// RequiredLevel returns the level that a cluster must have reached before an edit is proposed.
+func RequiredLevel(e Edit) uint32 {
 	switch e.(type) {
-	case BeginSplit, SplitShard:
+	case StartSplit, FinishSplit:
 		return BirthLevel
 	case SetKeys:
 		return KeysLevel

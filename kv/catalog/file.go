@@ -110,10 +110,10 @@ func replace(path string, b []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Follow saves what board shows, at most once every pause, until ctx ends; then it
+// SaveUpdates saves what board shows, at most once every pause, until ctx ends; then it
 // saves once more and returns. report is called with each error; the map is saved at
 // the next change again.
-func (f *File) Follow(ctx context.Context, board *Board, pause time.Duration, report func(error)) {
+func (f *File) SaveUpdates(ctx context.Context, board *MapCache, pause time.Duration, report func(error)) {
 	for {
 		last := ctx.Err() != nil // asked first: what was shown before the end is saved
 		m := board.Map()
@@ -124,7 +124,7 @@ func (f *File) Follow(ctx context.Context, board *Board, pause time.Duration, re
 			return
 		}
 		select {
-		case <-board.Newer(m.Version):
+		case <-board.NewerThan(m.Version):
 		case <-ctx.Done():
 		}
 		rest := time.NewTimer(pause)

@@ -49,22 +49,22 @@ func (g group) propose(t *testing.T, expected uint64, e Edit) Result {
 func TestTheCatalogRunsAsAGroup(t *testing.T) {
 	state, log, stable := kv.NewMem(nil), kv.NewMem(nil), filepath.Join(t.TempDir(), "raft.db")
 	g := startGroup(t, state, log, stable)
-	if r := g.propose(t, 0, SetReplication{Copies: 2}); !errors.Is(r.Err, ErrUnfounded) {
+	if r := g.propose(t, 0, SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
 		t.Errorf("%+v", r)
 	}
-	if r := g.propose(t, 0, Found{Map: firstOf(sample())}); r.Err != nil || !r.Changed || r.Version != 1 {
+	if r := g.propose(t, 0, Initialize{Map: firstOf(sample())}); r.Err != nil || !r.Changed || r.Version != 1 {
 		t.Errorf("%+v", r)
 	}
-	newer := g.machine.Board().Newer(1)
-	if r := g.propose(t, 1, BeginMove{Shard: 0, From: "a", To: "d"}); r.Err != nil || r.Version != 2 {
+	newer := g.machine.MapCache().NewerThan(1)
+	if r := g.propose(t, 1, StartMove{Shard: 0, From: "a", To: "d"}); r.Err != nil || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
 	<-newer
 	if r := g.propose(t, 1, CancelMove{Shard: 0}); !errors.Is(r.Err, ErrStale) || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
-	want := g.machine.Board().Map()
-	if want.Shard(0).Moving == nil || !g.machine.Leading() {
+	want := g.machine.MapCache().Map()
+	if want.Shard(0).Moving == nil || !g.machine.IsLeader() {
 		t.Errorf("%+v", want.Shard(0))
 	}
 	// Loss of power: what was not flushed comes back from the log.
@@ -75,10 +75,10 @@ func TestTheCatalogRunsAsAGroup(t *testing.T) {
 		}
 	}
 	g = startGroup(t, state2, log2, stable)
-	if r := g.propose(t, AnyVersion, BeginMove{Shard: 0, From: "a", To: "d"}); r.Changed || r.Version != 2 {
+	if r := g.propose(t, AnyVersion, StartMove{Shard: 0, From: "a", To: "d"}); r.Changed || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
-	mustEqual(t, g.machine.Board().Map(), want)
+	mustEqual(t, g.machine.MapCache().Map(), want)
 	for _, err := range []error{g.node.Close(), state2.Close(), log2.Close()} {
 		if err != nil {
 			t.Fatal(err)

@@ -14,7 +14,7 @@ func bootstrapping(t *testing.T) *working {
 // resulting map survives one too.
 func applyEncoded(t *testing.T, w *working, e Edit) {
 	t.Helper()
-	_, e, err := ParseCommand(mustCommand(t, AnyVersion, e))
+	_, e, err := DecodeCommand(mustCommand(t, AnyVersion, e))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,18 +30,18 @@ func applyEncoded(t *testing.T, w *working, e Edit) {
 
 func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 	w := bootstrapping(t)
-	for _, s := range Startable(&w.m, MakePlan(&w.m, Situation{}), Situation{}, Limits{}) {
-		applyEncoded(t, w, BeginMove{Shard: s.Shard, To: s.To, Next: s.Next})
-		mustEqual(t, MakePlan(&w.m, Situation{}.with(s.Next)).Cancel, []uint32{s.Shard})
+	for _, s := range StartableSteps(&w.m, MakePlan(&w.m, ClusterStatus{}), ClusterStatus{}, Limits{}) {
+		applyEncoded(t, w, StartMove{Shard: s.Shard, To: s.To, Next: s.Next})
+		mustEqual(t, MakePlan(&w.m, ClusterStatus{}.with(s.Next)).Cancel, []uint32{s.Shard})
 		for _, node := range []string{s.To, s.Next} {
 			if !w.m.Bootstrapping {
 				t.Fatalf("bootstrapping ended before shard %d had a replica on %s", s.Shard, node)
 			}
-			applyEncoded(t, w, NameReplica{Shard: s.Shard, Node: node, ID: ReplicaID(node, 1)})
+			applyEncoded(t, w, SetReplicaID{Shard: s.Shard, Node: node, ID: ReplicaID(node, 1)})
 			applyEncoded(t, w, FinishMove{Shard: s.Shard})
 		}
 	}
-	applyEncoded(t, w, SetReplication{Copies: 5})
+	applyEncoded(t, w, SetReplication{Replicas: 5})
 	if w.m.Bootstrapping {
 		t.Error("a cluster that was fully replicated is bootstrapping")
 	}
@@ -49,7 +49,7 @@ func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 
 func TestLoweringTheReplicationEndsBootstrapping(t *testing.T) {
 	w := bootstrapping(t)
-	applyEncoded(t, w, SetReplication{Copies: 1})
+	applyEncoded(t, w, SetReplication{Replicas: 1})
 	if w.m.Bootstrapping {
 		t.Error("the cluster is still bootstrapping")
 	}
@@ -59,5 +59,5 @@ func TestTheFormatOfGrowthIsFrozen(t *testing.T) {
 	m := sample()
 	m.Bootstrapping = true
 	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
-	mustBeGolden(t, "growth.v2", append(m.Encode(), mustCommand(t, 5, BeginMove{To: "b", Next: "d"})...))
+	mustBeGolden(t, "growth.v2", append(m.Encode(), mustCommand(t, 5, StartMove{To: "b", Next: "d"})...))
 }

@@ -9,11 +9,11 @@ import (
 // nothing is moved: a copy that moves costs its whole size in disk and network.
 const balancePercent = 5
 
-// Situation is what is known about nodes and shards beside the map.
-type Situation struct {
-	// Away are the nodes that do not answer now. They are given nothing, and shards
+// ClusterStatus is what is known about nodes and shards beside the map.
+type ClusterStatus struct {
+	// Unreachable are the nodes that do not answer now. They are given nothing, and shards
 	// with a copy there are not moved for balance.
-	Away map[string]bool
+	Unreachable map[string]bool
 	// Dead are the nodes that have not answered for longer than the delay after which
 	// their copies are made elsewhere. They need not be in Away too.
 	Dead map[string]bool
@@ -22,17 +22,17 @@ type Situation struct {
 	LowDisk map[string]bool
 	// Leaders are the nodes that lead shards, as far as known.
 	Leaders map[uint32]string
-	// Held are the shards of which no copy can be begun for now, and why. Nothing is planned for
+	// Blocked are the shards of which no copy can be begun for now, and why. Nothing is planned for
 	// them, and a move to a new copy is given up, so that others have their turn.
-	Held map[uint32]string
+	Blocked map[uint32]string
 }
 
-func (s Situation) answers(node string) bool { return !s.Away[node] && !s.Dead[node] }
+func (s ClusterStatus) answers(node string) bool { return !s.Unreachable[node] && !s.Dead[node] }
 
 // layout is a map being rearranged: where the copies will be when all moves under way
 // and all steps planned so far are made.
 type layout struct {
-	sit     Situation
+	sit     ClusterStatus
 	wanted  int // copies of a shard
 	homes   int // nodes where copies may stay
 	places  []place
@@ -72,7 +72,7 @@ type spread struct {
 	whole bool  // every copy is on a node that answers
 }
 
-func newLayout(m *Map, sit Situation) *layout {
+func newLayout(m *Map, sit ClusterStatus) *layout {
 	l := &layout{sit: sit, wanted: m.Replication}
 	l.addPlaces(m)
 	l.limitZones()
@@ -150,12 +150,12 @@ func (l *layout) addSpread(s *Shard, index map[string]int) {
 	p.whole = p.live == len(s.Replicas)
 	if len(s.Replicas) > 0 && p.live < quorum(len(s.Replicas)) {
 		p.busy = true
-		l.plan.Stuck = append(l.plan.Stuck, Stuck{Shard: s.ID, Why: lostQuorum(s, l.sit)})
+		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: lostQuorum(s, l.sit)})
 	}
-	why, held := l.sit.Held[s.ID]
+	why, held := l.sit.Blocked[s.ID]
 	if held {
 		p.busy = true
-		l.plan.Stuck = append(l.plan.Stuck, Stuck{Shard: s.ID, Why: shardName(s.ID) + ": " + why})
+		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: ShardName(s.ID) + ": " + why})
 	}
 	if s.Moving != nil {
 		p.busy = true

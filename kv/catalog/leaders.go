@@ -14,7 +14,7 @@ import "slices"
 //
 // It depends on its arguments alone; who transfers leadership compares the result
 // with the present leaders.
-func PreferredLeaders(m *Map, sit Situation) map[uint32]string {
+func PreferredLeaders(m *Map, sit ClusterStatus) map[uint32]string {
 	b := newBallot(m, sit)
 	b.settle()
 	chosen := make(map[uint32]string, len(b.seats))
@@ -46,7 +46,7 @@ type seat struct {
 	led   int   // node
 }
 
-func newBallot(m *Map, sit Situation) *ballot {
+func newBallot(m *Map, sit ClusterStatus) *ballot {
 	b := &ballot{}
 	index := make(map[string]int)
 	for i := range m.Nodes {
@@ -71,7 +71,7 @@ func newBallot(m *Map, sit Situation) *ballot {
 }
 
 // needsLowDisk reports whether the quorum of a shard depends on a node that is low on disk space.
-func needsLowDisk(s *Shard, sit Situation) bool {
+func needsLowDisk(s *Shard, sit ClusterStatus) bool {
 	low, others := 0, 0
 	for _, r := range s.Replicas {
 		switch {
@@ -85,7 +85,7 @@ func needsLowDisk(s *Shard, sit Situation) bool {
 	return low > 0 && others <= len(s.Replicas)/2
 }
 
-func (b *ballot) add(s *Shard, index map[string]int, sit Situation) {
+func (b *ballot) add(s *Shard, index map[string]int, sit ClusterStatus) {
 	t := seat{shard: s.ID, led: -1}
 	low := needsLowDisk(s, sit)
 	for _, r := range s.Replicas {
@@ -197,7 +197,7 @@ func (b *ballot) search(i int, next func(n int, visit func(node, seat int)), wan
 func first(shards []Shard, leaders map[uint32]string) {
 	for i := range shards {
 		s := &shards[i]
-		if k := s.On(leaders[s.ID]); k > 0 {
+		if k := s.ReplicaIndex(leaders[s.ID]); k > 0 {
 			s.Replicas = slices.Clone(s.Replicas)
 			s.Replicas[0], s.Replicas[k] = s.Replicas[k], s.Replicas[0]
 		}

@@ -147,7 +147,7 @@ func (l *layout) shift(from, to int) bool {
 	if k < 0 {
 		return false
 	}
-	l.step(k, from, to, ForBalance)
+	l.step(k, from, to, ReasonBalance)
 	return true
 }
 

@@ -27,7 +27,7 @@ const (
 // Board shows the map to readers.
 type Machine struct {
 	store   kv.Reader
-	board   *Board
+	board   *MapCache
 	leading atomic.Bool
 
 	// Of the caller of Apply, Cut, Publish and Restore; see shard.Machine.
@@ -45,7 +45,7 @@ type Result struct {
 
 // NewMachine returns the machine whose state lies in store, perhaps empty.
 func NewMachine(store kv.Reader) (*Machine, error) {
-	m := &Machine{store: store, board: NewBoard(nil)}
+	m := &Machine{store: store, board: NewMapCache(nil)}
 	if err := m.Restore(); err != nil {
 		return nil, err
 	}
@@ -53,11 +53,11 @@ func NewMachine(store kv.Reader) (*Machine, error) {
 	return m, nil
 }
 
-// Board shows the map as of the last Publish.
-func (m *Machine) Board() *Board { return m.board }
+// MapCache shows the map as of the last Publish.
+func (m *Machine) MapCache() *MapCache { return m.board }
 
-// Leading reports whether this replica leads the catalog, with its term open.
-func (m *Machine) Leading() bool { return m.leading.Load() }
+// IsLeader reports whether this replica leads the catalog, with its term open.
+func (m *Machine) IsLeader() bool { return m.leading.Load() }
 
 // SetLeader implements shard.Machine.
 func (m *Machine) SetLeader(leading bool) { m.leading.Store(leading) }
@@ -69,7 +69,7 @@ func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	}
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
-		expected, edit, err := ParseCommand(cmd)
+		expected, edit, err := DecodeCommand(cmd)
 		if err != nil {
 			m.stopped = fmt.Errorf("catalog: entry %d, command %d: %w", e.Index, i, err)
 			return nil, m.stopped

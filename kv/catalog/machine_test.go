@@ -28,7 +28,7 @@ func newHistory(t *testing.T, rng *rand.Rand) *history {
 	h := &history{t: t, rng: rng, store: kv.NewMem(nil), refused: map[string]int{}}
 	t.Cleanup(func() { h.store.Close() })
 	h.machine = mustMachine(t, h.store)
-	h.apply(mustCommand(t, 0, Found{Map: firstOf(sample())}))
+	h.apply(mustCommand(t, 0, Initialize{Map: firstOf(sample())}))
 	return h
 }
 
@@ -47,7 +47,7 @@ func (h *history) apply(cmds ...[]byte) []Result {
 	h.entry.Index++
 	h.entry.Commands = cmds
 	results := applyTo(h.t, h.machine, h.store, h.entry)
-	if m := h.machine.Board().Map(); len(h.maps) == 0 || m != h.maps[len(h.maps)-1] {
+	if m := h.machine.MapCache().Map(); len(h.maps) == 0 || m != h.maps[len(h.maps)-1] {
 		h.maps = append(h.maps, m)
 	}
 	return results
@@ -76,7 +76,7 @@ func applyTo(t *testing.T, m *Machine, store kv.Store, e statemachine.Entry) []R
 func (h *history) step() {
 	h.t.Helper()
 	var cmds [][]byte
-	now := h.machine.Board().Map()
+	now := h.machine.MapCache().Map()
 	for range 1 + h.rng.Intn(3) {
 		expected := uint64(AnyVersion)
 		if h.rng.Intn(3) == 0 {
@@ -92,13 +92,13 @@ func (h *history) step() {
 		if r.Changed {
 			h.t.Fatalf("refused and changed: %+v", r)
 		}
-		for _, reason := range []error{ErrStale, ErrUnfounded, ErrUnknown, ErrRefused, ErrWiped, ErrRemoved} {
+		for _, reason := range []error{ErrStale, ErrUninitialized, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
 			if errors.Is(r.Err, reason) {
 				h.refused[reason.Error()]++
 			}
 		}
 	}
-	if err := h.machine.Board().Map().Validate(); err != nil {
+	if err := h.machine.MapCache().Map().Validate(); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -130,9 +130,9 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 		if s.Moving != nil && s.Moving.To != "" {
 			n = s.Moving.To
 		}
-		return NameReplica{Shard: s.ID, Node: n, ID: ReplicaID(n, uint64(rng.Intn(2)))}
+		return SetReplicaID{Shard: s.ID, Node: n, ID: ReplicaID(n, uint64(rng.Intn(2)))}
 	case 6, 7:
-		move := BeginMove{Shard: s.ID, From: held, To: node()}
+		move := StartMove{Shard: s.ID, From: held, To: node()}
 		if rng.Intn(4) == 0 {
 			move.From = ""
 		} else if rng.Intn(4) == 0 {
@@ -150,9 +150,9 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 		if rng.Intn(2) == 0 {
 			return SetKeys{Text: []byte(fmt.Sprint(rng.Intn(3)))}
 		}
-		return SetReplication{Copies: rng.Intn(MaxReplication + 1)}
+		return SetReplication{Replicas: rng.Intn(MaxReplication + 1)}
 	}
-	return SplitShard{Shard: s.ID, At: uint16(rng.Intn(NumSlots)), New: uint32(rng.Intn(40))}
+	return FinishSplit{Shard: s.ID, At: uint16(rng.Intn(NumSlots)), New: uint32(rng.Intn(40))}
 }
 
 func TestRandomEditsKeepTheMapSoundAndTheStoreEqual(t *testing.T) {
@@ -166,17 +166,17 @@ func TestRandomEditsKeepTheMapSoundAndTheStoreEqual(t *testing.T) {
 			h.step()
 			applyTo(t, twin, twinStore, h.entry) // a replica that applies the same entries
 			if i%10 == 0 {
-				mustEqual(t, mustMachine(t, h.store).Board().Map().Encode(), h.machine.Board().Map().Encode())
+				mustEqual(t, mustMachine(t, h.store).MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
 			}
 		}
-		mustEqual(t, twin.Board().Map().Encode(), h.machine.Board().Map().Encode())
+		mustEqual(t, twin.MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
 		mustEqual(t, dump(t, twinStore), dump(t, h.store))
 		for reason, n := range h.refused {
 			refused[reason] += n
 		}
 	}
 	t.Log(refused)
-	for _, reason := range []error{ErrStale, ErrUnknown, ErrRefused, ErrWiped, ErrRemoved} {
+	for _, reason := range []error{ErrStale, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
 		if refused[reason.Error()] == 0 {
 			t.Errorf("nothing was refused because: %v", reason)
 		}
@@ -207,11 +207,11 @@ func TestPublishedMapsStayAsTheyWere(t *testing.T) {
 func TestACutHasTheChangedRowsOnly(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	for e, want := range map[Edit]int{
-		SetNodeState{ID: "d", State: Draining}:   2,
-		SetReplication{Copies: 2}:                2,
-		CancelMove{Shard: 1}:                     2,
-		SplitShard{Shard: 9, At: 1500, New: 100}: 3,
-		SetReplication{Copies: 0}:                0, // refused
+		SetNodeState{ID: "d", State: Draining}:    2,
+		SetReplication{Replicas: 2}:               2,
+		CancelMove{Shard: 1}:                      2,
+		FinishSplit{Shard: 9, At: 1500, New: 100}: 3,
+		SetReplication{Replicas: 0}:               0, // refused
 	} {
 		if _, err := h.machine.Apply(statemachine.Entry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
 			t.Fatal(err)
@@ -228,7 +228,7 @@ func TestACutHasTheChangedRowsOnly(t *testing.T) {
 
 func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	good := mustCommand(t, AnyVersion, SetReplication{Copies: 1})
+	good := mustCommand(t, AnyVersion, SetReplication{Replicas: 1})
 	for _, bad := range [][]byte{{}, {2}, {1, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
 		m := mustMachine(t, h.store)
 		if _, err := m.Apply(statemachine.Entry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
@@ -250,22 +250,22 @@ func TestAMachineRestoresFromItsStore(t *testing.T) {
 	own := kv.NewMem(nil)
 	defer own.Close()
 	behind := mustMachine(t, own)
-	if behind.Board().Map().Version != 0 {
+	if behind.MapCache().Map().Version != 0 {
 		t.Fatal("an empty store has a map")
 	}
 	for range 20 {
 		h.step()
 	}
 	behind.store = h.store // a snapshot of another replica was installed
-	newer := behind.Board().Newer(0)
+	newer := behind.MapCache().NewerThan(0)
 	if err := behind.Restore(); err != nil {
 		t.Fatal(err)
 	}
 	behind.Publish(1)
 	<-newer
-	mustEqual(t, behind.Board().Map().Encode(), h.machine.Board().Map().Encode())
+	mustEqual(t, behind.MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
 	behind.SetLeader(true)
-	if !behind.Leading() {
+	if !behind.IsLeader() {
 		t.Error("Leading")
 	}
 }
@@ -305,7 +305,7 @@ func TestALostRowIsCorruption(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m, err := NewMachine(store); err == nil {
-			t.Errorf("without row %q: %+v", k, m.Board().Map())
+			t.Errorf("without row %q: %+v", k, m.MapCache().Map())
 		}
 	})
 }

@@ -106,8 +106,8 @@ func (s NodeState) String() string {
 	return "node state " + strconv.Itoa(int(s))
 }
 
-// Drains reports whether the node's copies are to be moved elsewhere.
-func (n *Node) Drains() bool { return n.State == Draining || n.State == Leaving }
+// IsDraining reports whether the node's copies are to be moved elsewhere.
+func (n *Node) IsDraining() bool { return n.State == Draining || n.State == Leaving }
 
 // LowestLevel is the lowest level of the nodes that are not removed: what the cluster's
 // can be raised to.
@@ -172,8 +172,8 @@ type Split struct {
 	New uint32
 }
 
-// NextShard returns the least number that no shard has, or is to have.
-func (m *Map) NextShard() uint32 {
+// NextShardID returns the least number that no shard has, or is to have.
+func (m *Map) NextShardID() uint32 {
 	next := uint32(0)
 	for i := range m.Shards {
 		s := &m.Shards[i]
@@ -185,9 +185,9 @@ func (m *Map) NextShard() uint32 {
 	return next
 }
 
-// FirstMap returns m as the map of a cluster that is being founded: of version 1, with
+// InitialMap returns m as the map of a cluster that is being founded: of version 1, with
 // all lists in order. Of m.Catalog only the copies count.
-func FirstMap(m Map) (*Map, error) {
+func InitialMap(m Map) (*Map, error) {
 	m.Version, m.SettingsVersion = 1, 1
 	m.KeysVersion = min(m.KeysVersion, 1)
 	m.Level = m.LowestLevel()
@@ -247,8 +247,8 @@ func (m *Map) ShardOf(slot uint16) *Shard {
 	return &m.Shards[i]
 }
 
-// On returns the place in s.Replicas of the copy on a node, or -1.
-func (s *Shard) On(node string) int {
+// ReplicaIndex returns the place in s.Replicas of the copy on a node, or -1.
+func (s *Shard) ReplicaIndex(node string) int {
 	return slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Node == node })
 }
 

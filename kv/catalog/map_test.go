@@ -38,7 +38,7 @@ func sample() *Map {
 
 // firstOf is the map of a cluster founded as m is.
 func firstOf(m *Map) *Map {
-	first, err := FirstMap(*m)
+	first, err := InitialMap(*m)
 	if err != nil {
 		panic("bug: " + err.Error())
 	}

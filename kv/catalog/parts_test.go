@@ -18,7 +18,7 @@ func TestASnapshotReplacesTheMap(t *testing.T) {
 		h.step()
 		own.step()
 	}
-	for h.machine.Board().Map().Version <= own.machine.Board().Map().Version {
+	for h.machine.MapCache().Map().Version <= own.machine.MapCache().Map().Version {
 		h.step()
 	}
 	parts := own.machine.Parts()
@@ -42,6 +42,6 @@ func TestASnapshotReplacesTheMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	own.machine.Publish(1)
-	mustEqual(t, own.machine.Board().Map().Encode(), h.machine.Board().Map().Encode())
+	mustEqual(t, own.machine.MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
 	own.step() // and goes on
 }

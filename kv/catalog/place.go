@@ -20,7 +20,7 @@ func Place(nodes []Node, shards, replication int) ([]Shard, []Replica, error) {
 		s.First, s.Last = SlotRange(i, shards)
 		m.Shards = append(m.Shards, s)
 	}
-	l := newLayout(m, Situation{})
+	l := newLayout(m, ClusterStatus{})
 	if l.homes == 0 {
 		return nil, nil, fmt.Errorf("catalog: none of %d nodes is an active storage node", len(nodes))
 	}
@@ -32,6 +32,6 @@ func Place(nodes []Node, shards, replication int) ([]Shard, []Replica, error) {
 			p.shard.Replicas = append(p.shard.Replicas, Replica{Node: l.places[i].node.ID})
 		}
 	}
-	first(m.Shards, PreferredLeaders(m, Situation{}))
+	first(m.Shards, PreferredLeaders(m, ClusterStatus{}))
 	return m.Shards, m.Catalog.Replicas, nil
 }

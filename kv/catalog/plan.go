@@ -16,7 +16,7 @@ type Plan struct {
 	// takes its steps one after the other.
 	Steps []Step
 	// Stuck are the shards that no step can help.
-	Stuck []Stuck
+	Stuck []StuckShard
 }
 
 // Step is one move to make: From, To and Next as in Move. A step with Next is followed by
@@ -27,10 +27,10 @@ type Step struct {
 	Reason         Reason
 }
 
-// Stuck says why a shard cannot be helped and what people can do.
-type Stuck struct {
-	Shard uint32
-	Why   string
+// StuckShard says why a shard cannot be helped and what people can do.
+type StuckShard struct {
+	Shard   uint32
+	Message string
 }
 
 // Reason says why a copy moves. Smaller is more urgent.
@@ -38,23 +38,23 @@ type Reason int
 
 // The reasons of steps.
 const (
-	ForDead    Reason = iota + 1 // its node is dead
-	ForCopies                    // the shard has too few copies
-	ForDrain                     // its node is to be emptied
-	ForFewer                     // the shard has too many copies
-	ForZones                     // one zone has too many of the shard's copies
-	ForBalance                   // its node has too many copies, or another too few
+	ReasonDeadNode        Reason = iota + 1 // its node is dead
+	ReasonUnderReplicated                   // the shard has too few copies
+	ReasonDrain                             // its node is to be emptied
+	ReasonOverReplicated                    // the shard has too many copies
+	ReasonZoneSpread                        // one zone has too many of the shard's copies
+	ReasonBalance                           // its node has too many copies, or another too few
 )
 
 func (r Reason) String() string {
 	return [...]string{"?", "replace the copy of a dead node", "more copies", "drain", "fewer copies", "spread over zones",
-		"balance"}[max(0, min(int(r), int(ForBalance)))]
+		"balance"}[max(0, min(int(r), int(ReasonBalance)))]
 }
 
 // MakePlan returns what is to be done about m: copies on dead nodes replaced, missing
 // ones made, draining nodes emptied, copies spread over zones, and nodes balanced. It
 // depends on its arguments alone.
-func MakePlan(m *Map, sit Situation) Plan {
+func MakePlan(m *Map, sit ClusterStatus) Plan {
 	l := newLayout(m, sit)
 	l.repair()
 	l.level()
@@ -62,17 +62,17 @@ func MakePlan(m *Map, sit Situation) Plan {
 }
 
 // Drain returns the steps that empty a node, whatever its state.
-func Drain(m *Map, node string, sit Situation) Plan {
-	return planLeaving(m, node, sit, ForDrain)
+func Drain(m *Map, node string, sit ClusterStatus) Plan {
+	return planLeaving(m, node, sit, ReasonDrain)
 }
 
 // Replace returns the steps that make the copies of a dead node elsewhere.
-func Replace(m *Map, node string, sit Situation) Plan {
-	return planLeaving(m, node, sit.with(node), ForDead)
+func Replace(m *Map, node string, sit ClusterStatus) Plan {
+	return planLeaving(m, node, sit.with(node), ReasonDeadNode)
 }
 
 // with is the situation in which one more node is dead.
-func (s Situation) with(dead string) Situation {
+func (s ClusterStatus) with(dead string) ClusterStatus {
 	all := map[string]bool{dead: true}
 	for node := range s.Dead {
 		all[node] = s.Dead[node]
@@ -81,7 +81,7 @@ func (s Situation) with(dead string) Situation {
 	return s
 }
 
-func planLeaving(m *Map, node string, sit Situation, why Reason) Plan {
+func planLeaving(m *Map, node string, sit ClusterStatus, why Reason) Plan {
 	leaving := *m
 	leaving.Nodes = slices.Clone(m.Nodes)
 	if n := leaving.Node(node); n != nil && n.State == Active {
@@ -94,23 +94,23 @@ func planLeaving(m *Map, node string, sit Situation, why Reason) Plan {
 
 // Rebalance returns the steps that bring every node within its share of copies, and
 // nothing else: what MakePlan does last.
-func Rebalance(m *Map, sit Situation) Plan {
+func Rebalance(m *Map, sit ClusterStatus) Plan {
 	l := newLayout(m, sit)
 	l.level()
 	return l.plan
 }
 
 func (l *layout) repair() {
-	l.empty(ForDead, func(p *place) bool {
+	l.empty(ReasonDeadNode, func(p *place) bool {
 		return l.sit.Dead[p.node.ID] || !p.node.Storage || p.node.State == Removed || p.node.State == Leaving
 	})
 	for _, k := range l.urgent {
 		l.grow(k)
 	}
-	l.empty(ForDrain, func(p *place) bool { return p.node.Drains() })
+	l.empty(ReasonDrain, func(p *place) bool { return p.node.IsDraining() })
 	for _, k := range l.urgent {
 		for p := &l.spreads[k]; len(p.at) > l.wanted; {
-			l.step(k, l.superfluous(k), -1, ForFewer)
+			l.step(k, l.superfluous(k), -1, ReasonOverReplicated)
 		}
 	}
 	for _, k := range l.urgent {
@@ -124,9 +124,9 @@ func (l *layout) grow(k int) {
 	single, first := len(p.at) == 1, len(l.plan.Steps)
 	for len(p.at) < l.copies(len(p.at)) {
 		if n := len(p.at); n%2 == 1 && n+1 < l.copies(n) && l.room(p) < 2 {
-			l.plan.Stuck = append(l.plan.Stuck, Stuck{Shard: p.shard.ID, Why: fmt.Sprintf(
+			l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: p.shard.ID, Message: fmt.Sprintf(
 				"%s stays at %d of %d copies until two more nodes can take one: with a single one more, one more node must not fail",
-				shardName(p.shard.ID), n, l.copies(n))})
+				ShardName(p.shard.ID), n, l.copies(n))})
 			return
 		}
 		to := l.pick(k, -1, false)
@@ -134,7 +134,7 @@ func (l *layout) grow(k int) {
 			l.noRoom(k)
 			return
 		}
-		l.step(k, -1, to, ForCopies)
+		l.step(k, -1, to, ReasonUnderReplicated)
 		if single && len(p.at) == 3 {
 			l.plan.Steps[first].Next = l.places[to].node.ID
 		}
@@ -183,12 +183,12 @@ func (l *layout) leave(k, from int, why Reason) bool {
 
 func (l *layout) noRoom(k int) {
 	s := l.spreads[k].shard
-	l.plan.Stuck = append(l.plan.Stuck, Stuck{Shard: s.ID, Why: fmt.Sprintf(
+	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: fmt.Sprintf(
 		"%s: no node can take a copy: %d active storage nodes are known and answer or did lately, and each one that answers has a copy. "+
-			"Add a storage node, or lower the replication", shardName(s.ID), l.homes)})
+			"Add a storage node, or lower the replication", ShardName(s.ID), l.homes)})
 }
 
-func shardName(id uint32) string {
+func ShardName(id uint32) string {
 	if id == CatalogShard {
 		return "the catalog"
 	}
@@ -234,7 +234,7 @@ func (l *layout) spreadOut(k int) {
 		if to < 0 {
 			return
 		}
-		l.step(k, from, to, ForZones)
+		l.step(k, from, to, ReasonZoneSpread)
 	}
 }
 

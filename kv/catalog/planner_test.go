@@ -31,7 +31,7 @@ func scatter(rng *rand.Rand, nodes []Node, shards, replication int) *Map {
 		m.Shards = append(m.Shards, s)
 	}
 	m.Catalog.Replicas = some()
-	out, err := FirstMap(m)
+	out, err := InitialMap(m)
 	if err != nil {
 		panic("bug: " + err.Error())
 	}
@@ -122,7 +122,7 @@ func TestRandomClustersWithZonesSettle(t *testing.T) {
 	if off > 2 {
 		t.Errorf("%d nodes ended one copy outside of their band", off)
 	}
-	for r := ForDead; r <= ForBalance; r++ {
+	for r := ReasonDeadNode; r <= ReasonBalance; r++ {
 		if reasons[r] < 50 {
 			t.Errorf("%d moves were made to %v: it was not tried", reasons[r], r)
 		}
@@ -161,7 +161,7 @@ func (s *simulation) disturb() {
 			}
 		}
 	case 4:
-		s.edit(SetReplication{Copies: 1 + s.rng.Intn(min(MaxReplication, homes))})
+		s.edit(SetReplication{Replicas: 1 + s.rng.Intn(min(MaxReplication, homes))})
 	}
 }
 
@@ -235,9 +235,9 @@ func TestPlansAreDeterministic(t *testing.T) {
 	for seed := range int64(20) {
 		s := randomSimulation(t, seed, 3)
 		s.sit.Dead[s.w.m.Nodes[0].ID] = true
-		s.sit.Away[s.w.m.Nodes[len(s.w.m.Nodes)-1].ID] = true
+		s.sit.Unreachable[s.w.m.Nodes[len(s.w.m.Nodes)-1].ID] = true
 		want, leaders := MakePlan(&s.w.m, s.sit), PreferredLeaders(&s.w.m, s.sit)
-		begin := Startable(&s.w.m, want, s.sit, s.limits)
+		begin := StartableSteps(&s.w.m, want, s.sit, s.limits)
 		for range 5 {
 			if got := MakePlan(s.w.published(), s.sit); !reflect.DeepEqual(got, want) {
 				t.Fatalf("seed %d: another plan", seed)
@@ -245,7 +245,7 @@ func TestPlansAreDeterministic(t *testing.T) {
 			if got := PreferredLeaders(s.w.published(), s.sit); !reflect.DeepEqual(got, leaders) {
 				t.Fatalf("seed %d: other leaders", seed)
 			}
-			if got := Startable(&s.w.m, want, s.sit, s.limits); !reflect.DeepEqual(got, begin) {
+			if got := StartableSteps(&s.w.m, want, s.sit, s.limits); !reflect.DeepEqual(got, begin) {
 				t.Fatalf("seed %d: other steps begin", seed)
 			}
 		}
@@ -256,15 +256,15 @@ func TestLowDiskNodesLeadOnlyIfTheQuorumNeedsThem(t *testing.T) {
 	m := cluster(t, 3, 12, 3)
 	a, b, c := m.Nodes[0].ID, m.Nodes[1].ID, m.Nodes[2].ID
 	for name, test := range map[string]struct {
-		sit  Situation
+		sit  ClusterStatus
 		want []string
 	}{
-		"one low":           {Situation{LowDisk: set(a)}, []string{b, c}},
-		"two low":           {Situation{LowDisk: set(a, b)}, []string{a, b}},
-		"all low":           {Situation{LowDisk: set(a, b, c)}, []string{a, b, c}},
-		"one low, one away": {Situation{LowDisk: set(a), Away: set(b)}, []string{a}},
+		"one low":           {ClusterStatus{LowDisk: set(a)}, []string{b, c}},
+		"two low":           {ClusterStatus{LowDisk: set(a, b)}, []string{a, b}},
+		"all low":           {ClusterStatus{LowDisk: set(a, b, c)}, []string{a, b, c}},
+		"one low, one away": {ClusterStatus{LowDisk: set(a), Unreachable: set(b)}, []string{a}},
 	} {
-		test.sit.Leaders = PreferredLeaders(m, Situation{})
+		test.sit.Leaders = PreferredLeaders(m, ClusterStatus{})
 		load := map[string]int{}
 		for _, node := range PreferredLeaders(m, test.sit) {
 			load[node]++

@@ -9,17 +9,17 @@ import (
 // of the replicated state: a change of what it decides is switched by a logged version
 // (RULES B7), or replicas of the catalog come to differ.
 
-func (c Found) seen(*working) uint64 { return 0 }
+func (c Initialize) seen(*working) uint64 { return 0 }
 
-func (c Found) propose(w *working) (change, error) {
+func (c Initialize) propose(w *working) (change, error) {
 	switch {
 	case w.m.Version == 0 && c.Map.Version != 1:
-		return change{}, fmt.Errorf("%w: the first map has version %d, not 1", ErrRefused, c.Map.Version)
+		return change{}, fmt.Errorf("%w: the first map has version %d, not 1", ErrRejected, c.Map.Version)
 	case w.m.Version == 0:
 		return change{founding: c.Map}, nil
 	case c.Map.ClusterID != w.m.ClusterID:
 		return change{}, fmt.Errorf("%w: cluster %s was founded here already, cluster %s is not founded beside it",
-			ErrRefused, w.m.ClusterID, c.Map.ClusterID)
+			ErrRejected, w.m.ClusterID, c.Map.ClusterID)
 	}
 	return change{}, nil
 }
@@ -31,7 +31,7 @@ func (c FastForward) propose(w *working) (change, error) {
 	case c.Map.Version <= w.m.Version:
 		return change{}, nil
 	case w.m.Version > 0 && c.Map.ClusterID != w.m.ClusterID:
-		return change{}, fmt.Errorf("%w: the map belongs to cluster %s, not %s", ErrRefused, c.Map.ClusterID, w.m.ClusterID)
+		return change{}, fmt.Errorf("%w: the map belongs to cluster %s, not %s", ErrRejected, c.Map.ClusterID, w.m.ClusterID)
 	}
 	return change{founding: c.Map}, nil
 }
@@ -52,16 +52,16 @@ func (c RegisterNode) propose(w *working) (change, error) {
 		Gateway: c.Gateway, Storage: c.Storage, Zone: c.Zone, State: Active, Level: c.Level, Changed: w.m.Version,
 	}
 	if err := n.validate(w.m.Version); err != nil {
-		return change{}, fmt.Errorf("%w: %w", ErrRefused, err)
+		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	if c.Level < w.m.Level {
 		return change{}, fmt.Errorf("%w: node %s reads what programs of level %d write, and this cluster is at level %d: "+
-			"start it with the newer program", ErrRefused, c.ID, c.Level, w.m.Level)
+			"start it with the newer program", ErrRejected, c.ID, c.Level, w.m.Level)
 	}
 	old := w.m.Node(c.ID)
 	if old == nil {
 		if len(w.m.Nodes) >= MaxNodes {
-			return change{}, fmt.Errorf("%w: the map has %d nodes, removed ones included, and takes no more", ErrRefused, MaxNodes)
+			return change{}, fmt.Errorf("%w: the map has %d nodes, removed ones included, and takes no more", ErrRejected, MaxNodes)
 		}
 		return change{node: &n}, nil
 	}
@@ -75,7 +75,7 @@ func (c RegisterNode) propose(w *working) (change, error) {
 			ErrWiped, c.ID, old.Incarnation, c.Incarnation, c.ID)
 	case old.Storage && !c.Storage && w.holds(c.ID) > 0:
 		return change{}, fmt.Errorf("%w: node %s holds copies of %d shards and cannot stop to be a storage node: "+
-			"drain it first with `liana cluster drain %s`", ErrRefused, c.ID, w.holds(c.ID), c.ID)
+			"drain it first with `liana cluster drain %s`", ErrRejected, c.ID, w.holds(c.ID), c.ID)
 	}
 	n.State = old.State
 	if n.Incarnation == 0 {
@@ -88,7 +88,7 @@ func (c RegisterNode) propose(w *working) (change, error) {
 func (w *working) holds(node string) int {
 	count := 0
 	for _, s := range append([]Shard{w.m.Catalog}, w.m.Shards...) {
-		if s.On(node) >= 0 || s.Moving.Adds(node) {
+		if s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
 			count++
 		}
 	}
@@ -98,7 +98,7 @@ func (w *working) holds(node string) int {
 func (c SetNodeState) propose(w *working) (change, error) {
 	old := w.m.Node(c.ID)
 	if old == nil {
-		return change{}, fmt.Errorf("%w: node %q", ErrUnknown, c.ID)
+		return change{}, fmt.Errorf("%w: node %q", ErrNotFound, c.ID)
 	}
 	n := *old
 	n.State = c.State
@@ -108,21 +108,21 @@ func (c SetNodeState) propose(w *working) (change, error) {
 	case old.State == Removed:
 		return change{}, fmt.Errorf("%w: node %s, and cannot be %v again", ErrRemoved, c.ID, c.State)
 	case n.validate(w.m.Version) != nil:
-		return change{}, fmt.Errorf("%w: %w", ErrRefused, n.validate(w.m.Version))
+		return change{}, fmt.Errorf("%w: %w", ErrRejected, n.validate(w.m.Version))
 	case c.State == Removed && w.holds(c.ID) > 0:
 		return change{}, fmt.Errorf("%w: node %s still holds copies of %d shards: drain it with `liana cluster drain %s` and wait "+
-			"until it is empty", ErrRefused, c.ID, w.holds(c.ID), c.ID)
+			"until it is empty", ErrRejected, c.ID, w.holds(c.ID), c.ID)
 	}
 	return change{node: &n}, nil
 }
 
-func (c SetReplicas) seen(w *working) uint64 { return shardChanged(w, c.Shard) }
-func (c NameReplica) seen(w *working) uint64 { return shardChanged(w, c.Shard) }
-func (c BeginMove) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
-func (c FinishMove) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
-func (c CancelMove) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
-func (c SplitShard) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
-func (c BeginSplit) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
+func (c SetReplicas) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
+func (c SetReplicaID) seen(w *working) uint64 { return shardChanged(w, c.Shard) }
+func (c StartMove) seen(w *working) uint64    { return shardChanged(w, c.Shard) }
+func (c FinishMove) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
+func (c CancelMove) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
+func (c FinishSplit) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
+func (c StartSplit) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
 
 func shardChanged(w *working, id uint32) uint64 {
 	if s := w.shard(id); s != nil {
@@ -135,7 +135,7 @@ func shardChanged(w *working, id uint32) uint64 {
 func (w *working) copyOf(id uint32) (Shard, error) {
 	s := w.shard(id)
 	if s == nil {
-		return Shard{}, fmt.Errorf("%w: shard %d", ErrUnknown, id)
+		return Shard{}, fmt.Errorf("%w: shard %d", ErrNotFound, id)
 	}
 	out := *s
 	out.Replicas = slices.Clone(s.Replicas)
@@ -146,7 +146,7 @@ func (w *working) copyOf(id uint32) (Shard, error) {
 func (w *working) to(s Shard) (change, error) {
 	s.Changed = w.m.Version
 	if err := w.m.validateCopies(&s); err != nil {
-		return change{}, fmt.Errorf("%w: %w", ErrRefused, err)
+		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return change{shards: []Shard{s}}, nil
 }
@@ -164,21 +164,21 @@ func (c SetReplicas) propose(w *working) (change, error) {
 }
 
 func moves(s *Shard) error {
-	return fmt.Errorf("%w: shard %d moves from %q to %q: finish or cancel that first", ErrRefused, s.ID, s.Moving.From, s.Moving.To)
+	return fmt.Errorf("%w: shard %d moves from %q to %q: finish or cancel that first", ErrRejected, s.ID, s.Moving.From, s.Moving.To)
 }
 
-func (c NameReplica) propose(w *working) (change, error) {
+func (c SetReplicaID) propose(w *working) (change, error) {
 	s, err := w.copyOf(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
 	name := func(old string) error {
 		if old != "" && old != c.ID {
-			return fmt.Errorf("%w: the copy of shard %d on node %s is %s already, not %q", ErrRefused, c.Shard, c.Node, old, c.ID)
+			return fmt.Errorf("%w: the copy of shard %d on node %s is %s already, not %q", ErrRejected, c.Shard, c.Node, old, c.ID)
 		}
 		return nil
 	}
-	switch i := s.On(c.Node); {
+	switch i := s.ReplicaIndex(c.Node); {
 	case i >= 0:
 		err = name(s.Replicas[i].ID)
 		s.Replicas[i].ID = c.ID
@@ -186,7 +186,7 @@ func (c NameReplica) propose(w *working) (change, error) {
 		err = name(s.Moving.ID)
 		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.ID, Next: s.Moving.Next}
 	default:
-		err = fmt.Errorf("%w: a copy of shard %d on node %q", ErrUnknown, c.Shard, c.Node)
+		err = fmt.Errorf("%w: a copy of shard %d on node %q", ErrNotFound, c.Shard, c.Node)
 	}
 	if err != nil {
 		return change{}, err
@@ -194,7 +194,7 @@ func (c NameReplica) propose(w *working) (change, error) {
 	return w.to(s)
 }
 
-func (c BeginMove) propose(w *working) (change, error) {
+func (c StartMove) propose(w *working) (change, error) {
 	s, err := w.copyOf(c.Shard)
 	if err != nil {
 		return change{}, err
@@ -206,12 +206,12 @@ func (c BeginMove) propose(w *working) (change, error) {
 		return change{shards: []Shard{s}}, nil // under way already
 	}
 	if s.Splitting != nil {
-		return change{}, fmt.Errorf("%w: shard %d is being split into %d: it moves when that is done", ErrRefused, s.ID, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: shard %d is being split into %d: it moves when that is done", ErrRejected, s.ID, s.Splitting.New)
 	}
 	s.Moving = &Move{From: c.From, To: c.To, Next: c.Next}
 	for _, to := range []string{c.To, c.Next} {
 		if n := w.m.Node(to); n != nil && n.State != Active {
-			return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRefused, c.Shard, to, n.State)
+			return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRejected, c.Shard, to, n.State)
 		}
 	}
 	return w.to(s)
@@ -225,12 +225,12 @@ func (c FinishMove) propose(w *working) (change, error) {
 	v := s.Moving
 	switch {
 	case v == nil:
-		return change{}, fmt.Errorf("%w: shard %d does not move", ErrRefused, c.Shard)
+		return change{}, fmt.Errorf("%w: shard %d does not move", ErrRejected, c.Shard)
 	case v.To != "" && v.ID == "":
-		return change{}, fmt.Errorf("%w: the copy of shard %d on node %s has no id yet", ErrRefused, c.Shard, v.To)
+		return change{}, fmt.Errorf("%w: the copy of shard %d on node %s has no id yet", ErrRejected, c.Shard, v.To)
 	}
 	arrived := Replica{Node: v.To, ID: v.ID}
-	switch i := s.On(v.From); {
+	switch i := s.ReplicaIndex(v.From); {
 	case v.From == "":
 		s.Replicas = append(s.Replicas, arrived)
 	case v.To == "":
@@ -262,10 +262,10 @@ func (c SetSchema) propose(w *working) (change, error) {
 }
 
 func (c SetReplication) propose(w *working) (change, error) {
-	if err := validateReplication(c.Copies); err != nil {
-		return change{}, fmt.Errorf("%w: %w", ErrRefused, err)
+	if err := validateReplication(c.Replicas); err != nil {
+		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
-	return change{settings: &settings{replication: c.Copies, schema: w.m.Schema}}, nil
+	return change{settings: &settings{replication: c.Replicas, schema: w.m.Schema}}, nil
 }
 
 func (c SetKeys) seen(w *working) uint64 { return w.m.KeysVersion }
@@ -276,12 +276,12 @@ func (c RaiseLevel) seen(*working) uint64 { return 0 }
 
 func (c RaiseLevel) propose(w *working) (change, error) {
 	if lowest := w.m.LowestLevel(); c.Level > lowest {
-		return change{}, fmt.Errorf("%w: the cluster cannot go to level %d: a node is of level %d", ErrRefused, c.Level, lowest)
+		return change{}, fmt.Errorf("%w: the cluster cannot go to level %d: a node is of level %d", ErrRejected, c.Level, lowest)
 	}
 	return change{level: max(c.Level, w.m.Level)}, nil
 }
 
-func (c BeginSplit) propose(w *working) (change, error) {
+func (c StartSplit) propose(w *working) (change, error) {
 	s, err := w.copyOf(c.Shard)
 	if err != nil {
 		return change{}, err
@@ -291,7 +291,7 @@ func (c BeginSplit) propose(w *working) (change, error) {
 		if *s.Splitting == want {
 			return change{shards: []Shard{s}}, nil // under way already
 		}
-		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d already", ErrRefused, c.Shard, s.Splitting.At, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d already", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
 	}
 	if w.splitInto(c.Shard, want) {
 		return change{}, nil // done already
@@ -315,22 +315,22 @@ func (w *working) splittable(s *Shard, v Split) error {
 	case s.Moving != nil:
 		return moves(s)
 	case s.ID == CatalogShard || v.New == CatalogShard:
-		return fmt.Errorf("%w: the catalog's own group has no slots", ErrRefused)
+		return fmt.Errorf("%w: the catalog's own group has no slots", ErrRejected)
 	case w.shard(v.New) != nil || v.New >= NumSlots:
-		return fmt.Errorf("%w: there is a shard %d already, or it is past %d", ErrRefused, v.New, NumSlots-1)
+		return fmt.Errorf("%w: there is a shard %d already, or it is past %d", ErrRejected, v.New, NumSlots-1)
 	case v.At <= s.First || v.At > s.Last:
 		return fmt.Errorf("%w: shard %d has slots %d to %d and cannot be split at %d: both parts need one",
-			ErrRefused, s.ID, s.First, s.Last, v.At)
+			ErrRejected, s.ID, s.First, s.Last, v.At)
 	}
 	for i := range w.m.Shards {
 		if o := w.m.Shards[i].Splitting; o != nil && o.New == v.New && w.m.Shards[i].ID != s.ID {
-			return fmt.Errorf("%w: shard %d is to become %d", ErrRefused, w.m.Shards[i].ID, v.New)
+			return fmt.Errorf("%w: shard %d is to become %d", ErrRejected, w.m.Shards[i].ID, v.New)
 		}
 	}
 	return nil
 }
 
-func (c SplitShard) propose(w *working) (change, error) {
+func (c FinishSplit) propose(w *working) (change, error) {
 	s, err := w.copyOf(c.Shard)
 	if err != nil {
 		return change{}, err
@@ -340,7 +340,7 @@ func (c SplitShard) propose(w *working) (change, error) {
 		return change{}, nil // split already
 	}
 	if s.Splitting != nil && *s.Splitting != v {
-		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d", ErrRefused, c.Shard, s.Splitting.At, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
 	}
 	if err := w.splittable(&s, v); err != nil {
 		return change{}, err

@@ -14,7 +14,7 @@ import (
 type simulation struct {
 	t      testing.TB
 	w      *working
-	sit    Situation
+	sit    ClusterStatus
 	limits Limits
 	rng    *rand.Rand
 
@@ -36,7 +36,7 @@ func newSimulation(t testing.TB, nodes []Node, shards, replication int) *simulat
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := FirstMap(Map{
+	m, err := InitialMap(Map{
 		ClusterID: "simulated", Replication: replication, Nodes: nodes, Shards: spread, Catalog: Shard{Replicas: own},
 	})
 	if err != nil {
@@ -44,7 +44,7 @@ func newSimulation(t testing.TB, nodes []Node, shards, replication int) *simulat
 	}
 	s := &simulation{
 		t: t, w: newWorking(*m), limits: Limits{PerNode: 2}, rng: rand.New(rand.NewSource(1)),
-		sit:   Situation{Away: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}},
+		sit:   ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}},
 		since: map[uint32]int{}, moves: map[Reason]int{}, reason: map[uint32]Reason{},
 	}
 	s.lead()
@@ -105,7 +105,7 @@ func (s *simulation) settle() int {
 		if len(plan.Steps) == 0 && len(s.since) == 0 {
 			break
 		}
-		begin := Startable(&s.w.m, plan, s.sit, s.limits)
+		begin := StartableSteps(&s.w.m, plan, s.sit, s.limits)
 		for _, step := range begin {
 			s.begin(step)
 		}
@@ -128,10 +128,10 @@ func (s *simulation) begin(step Step) {
 	s.moves[step.Reason]++
 	s.reason[step.Shard] = step.Reason
 	s.since[step.Shard] = s.rounds
-	s.edit(BeginMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
+	s.edit(StartMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
 	if step.To != "" {
 		s.number++
-		s.edit(NameReplica{Shard: step.Shard, Node: step.To, ID: ReplicaID(step.To, s.number)})
+		s.edit(SetReplicaID{Shard: step.Shard, Node: step.To, ID: ReplicaID(step.To, s.number)})
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *simulation) finish() {
 		s.edit(FinishMove{Shard: id})
 		delete(s.since, id)
 		if v := s.w.shard(id).Moving; v != nil { // the second replica of a growing shard
-			s.begin(Step{Shard: id, To: v.To, Reason: ForCopies})
+			s.begin(Step{Shard: id, To: v.To, Reason: ReasonUnderReplicated})
 		}
 		if s.sit.Leaders[id] == gone && gone != "" {
 			delete(s.sit.Leaders, id) // Raft elects another
@@ -213,7 +213,7 @@ func (s *simulation) check() {
 // counts returns the copies of shards on each active node that is not dead.
 func (s *simulation) counts() map[string]int { return copyCounts(&s.w.m, s.sit) }
 
-func copyCounts(m *Map, sit Situation) map[string]int {
+func copyCounts(m *Map, sit ClusterStatus) map[string]int {
 	c := map[string]int{}
 	for _, n := range m.Nodes {
 		if n.State == Active && n.Storage && !sit.Dead[n.ID] {
@@ -506,7 +506,7 @@ func TestALostZoneIsReplacedAndTakenBack(t *testing.T) {
 func TestReplicationIsRaisedAndLowered(t *testing.T) {
 	s := newSimulation(t, makeNodes(50, zonesOf(5)), 256, 3)
 	for _, c := range []struct{ copies, moves int }{{5, 2 * 257}, {1, 4 * 257}, {3, 2 * 257}} {
-		s.edit(SetReplication{Copies: c.copies})
+		s.edit(SetReplication{Replicas: c.copies})
 		moves := s.settle()
 		s.report(fmt.Sprint(c.copies, " copies"), moves, c.moves)
 		if moves > c.moves+c.moves/20 {

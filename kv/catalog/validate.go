@@ -176,7 +176,7 @@ func (m *Map) validateHolder(shard uint32, node, id string) error {
 func (m *Map) validateMove(s *Shard) error {
 	v := s.Moving
 	if v.Next != "" {
-		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.On(v.Next) >= 0 {
+		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.ReplicaIndex(v.Next) >= 0 {
 			return fmt.Errorf("shard %d: a move to two nodes must grow the shard from one replica to three", s.ID)
 		}
 		if err := m.validateHolder(s.ID, v.Next, ""); err != nil {
@@ -186,7 +186,7 @@ func (m *Map) validateMove(s *Shard) error {
 	switch {
 	case v.From == "" && v.To == "":
 		return fmt.Errorf("shard %d has a move from nowhere to nowhere", s.ID)
-	case v.From != "" && s.On(v.From) < 0:
+	case v.From != "" && s.ReplicaIndex(v.From) < 0:
 		return fmt.Errorf("shard %d moves from node %q, where it has no copy", s.ID, v.From)
 	case v.From == "" && len(s.Replicas) == MaxReplication:
 		return fmt.Errorf("shard %d has %d copies and may not gain one", s.ID, MaxReplication)
@@ -196,7 +196,7 @@ func (m *Map) validateMove(s *Shard) error {
 		return fmt.Errorf("shard %d loses a copy, and names %q as the new one", s.ID, v.ID)
 	case v.To == "":
 		return nil
-	case s.On(v.To) >= 0:
+	case s.ReplicaIndex(v.To) >= 0:
 		return fmt.Errorf("shard %d moves to node %s, where it has a copy already", s.ID, v.To)
 	}
 	return m.validateHolder(s.ID, v.To, v.ID)

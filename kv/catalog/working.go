@@ -61,7 +61,7 @@ func (w *working) shard(id uint32) *Shard {
 // apply makes one edit. An error is a refusal, and w is as it was.
 func (w *working) apply(expected uint64, edit Edit) (changed bool, err error) {
 	if k := edit.kind(); w.m.Version == 0 && k != kindFound && k != kindFastForward {
-		return false, ErrUnfounded
+		return false, ErrUninitialized
 	}
 	c, err := edit.propose(w)
 	if err == nil && w.has(c) {

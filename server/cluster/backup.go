@@ -128,7 +128,7 @@ func (m *Member) freeze(ctx context.Context, name uint64, fit func(id uint32, f 
 }
 
 // keeper is a node as it answers in a backup.
-func (m *Member) keeper(node string) (peer.Keeper, error) {
+func (m *Member) keeper(node string) (peer.BackupSource, error) {
 	if node == m.cfg.Self.ID {
 		return m.replicas.shards, nil
 	}
@@ -136,7 +136,7 @@ func (m *Member) keeper(node string) (peer.Keeper, error) {
 }
 
 // keepers has nodes do something at once.
-func (m *Member) keepers(nodes map[string]bool, do func(peer.Keeper) error) error {
+func (m *Member) keepers(nodes map[string]bool, do func(peer.BackupSource) error) error {
 	errs := make(chan error, len(nodes))
 	for node := range nodes { // any order: at once
 		go func() {
@@ -158,7 +158,7 @@ func (m *Member) keepers(nodes map[string]bool, do func(peer.Keeper) error) erro
 func (m *Member) rest(ctx context.Context, nodes map[string]bool, name uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, restTime/2)
 	defer cancel()
-	return m.keepers(nodes, func(k peer.Keeper) error { return k.Rest(ctx, name, d) })
+	return m.keepers(nodes, func(k peer.BackupSource) error { return k.Rest(ctx, name, d) })
 }
 
 // keep keeps the states of a backup, or lets them go: by themselves they go a minute later.
@@ -171,7 +171,7 @@ func (m *Member) keep(ctx context.Context, name uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = m.keepers(nodes, func(k peer.Keeper) error { return k.KeepFrozen(ctx, name, keep) }) // who is away has none
+	_ = m.keepers(nodes, func(k peer.BackupSource) error { return k.KeepFrozen(ctx, name, keep) }) // who is away has none
 }
 
 // KeepBackup implements server.Backup.

@@ -112,13 +112,13 @@ func (c *catalogReplica) group() (*shard.Shard, error) {
 }
 
 // board shows what the replica applies; nil where there is none.
-func (c *catalogReplica) board() *catalog.Board {
+func (c *catalogReplica) board() *catalog.MapCache {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.machine == nil {
 		return nil
 	}
-	return c.machine.Board()
+	return c.machine.MapCache()
 }
 
 // hears reports whether the replica knows its leader, and has heard of it lately.
@@ -135,13 +135,13 @@ func (c *catalogReplica) hears() bool {
 func (c *catalogReplica) leads() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.machine != nil && c.machine.Leading()
+	return c.machine != nil && c.machine.IsLeader()
 }
 
 // propose has the catalog apply a command, where this node leads it.
 func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
-	if _, _, err := catalog.ParseCommand(cmd); err != nil { // it may come from another node
-		return catalog.Result{Err: fmt.Errorf("%w: %v", catalog.ErrRefused, err)}, nil
+	if _, _, err := catalog.DecodeCommand(cmd); err != nil { // it may come from another node
+		return catalog.Result{Err: fmt.Errorf("%w: %v", catalog.ErrRejected, err)}, nil
 	}
 	s, err := c.group()
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 // refusals are the reasons of the catalog by their numbers in the protocol, from 1.
 func refusals() []error {
 	return []error{
-		catalog.ErrRefused, catalog.ErrStale, catalog.ErrUnfounded, catalog.ErrUnknown, catalog.ErrWiped, catalog.ErrRemoved,
+		catalog.ErrRejected, catalog.ErrStale, catalog.ErrUninitialized, catalog.ErrNotFound, catalog.ErrWiped, catalog.ErrRemoved,
 	}
 }
 
@@ -179,10 +179,10 @@ func wireResult(r catalog.Result) *peerv1.ProposeResponse {
 	if r.Err == nil {
 		return out
 	}
-	out.Refusal, out.Message = 1, r.Err.Error()
+	out.Rejection, out.Message = 1, r.Err.Error()
 	for i, is := range refusals() {
 		if errors.Is(r.Err, is) {
-			out.Refusal = uint32(i + 1)
+			out.Rejection = uint32(i + 1)
 		}
 	}
 	return out
@@ -190,7 +190,7 @@ func wireResult(r catalog.Result) *peerv1.ProposeResponse {
 
 func result(r *peerv1.ProposeResponse) catalog.Result {
 	out := catalog.Result{Version: r.GetMapVersion(), Changed: r.GetChanged()}
-	if n := r.GetRefusal(); n > 0 {
+	if n := r.GetRejection(); n > 0 {
 		known := refusals()
 		out.Err = &refusal{r.GetMessage(), known[min(int(n), len(known))-1]}
 	}

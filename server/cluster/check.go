@@ -78,7 +78,7 @@ type clusterCheck struct {
 	nodes     map[uint32][]string // with a replica, by shard
 	leads     map[uint32]string
 	elsewhere uint64
-	at        func(node string) (peer.Auditor, error)
+	at        func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
 	report  graph.CheckReport
@@ -119,7 +119,7 @@ func (c *clusterCheck) run(ctx context.Context, progress func(graph.CheckProgres
 }
 
 // auditor is a node as it answers in a check.
-func (m *Member) auditor(node string) (peer.Auditor, error) {
+func (m *Member) auditor(node string) (peer.Checker, error) {
 	if node == m.cfg.Self.ID {
 		return m.replicas.shards, nil
 	}

@@ -13,12 +13,12 @@ func (c *clusterCheck) derived(ctx context.Context) error {
 	if c.elsewhere == 0 || c.mp.Level < catalog.MendLevel {
 		return nil
 	}
-	suspects, err := c.suspects(func(a peer.Auditor, id uint32) ([]uint64, error) { return a.SumDerived(ctx, id, c.seed) })
+	suspects, err := c.suspects(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumDerived(ctx, id, c.seed) })
 	if err != nil || len(suspects) == 0 {
 		return err
 	}
 	wrong, settled, err := graph.ProveDerived(ctx, c.shards(), c.seed, suspects, func(want graph.DerivedWant) (*graph.DerivedParts, error) {
-		return ask(c, want.Shard, func(a peer.Auditor) (*graph.DerivedParts, error) { return a.FindDerived(ctx, want) })
+		return ask(c, want.Shard, func(a peer.Checker) (*graph.DerivedParts, error) { return a.FindDerived(ctx, want) })
 	})
 	if err == nil && !settled {
 		c.report.Skipped++

@@ -11,7 +11,7 @@ import (
 
 // summer is an auditor of a shard that knows parts of one derived counter.
 type summer struct {
-	peer.Auditor
+	peer.Checker
 	own    graph.DerivedParts // what it knows of its own counters
 	others graph.DerivedParts // what it gives to others
 	asked  []graph.DerivedWant
@@ -51,7 +51,7 @@ func TestDerivedCountersAreComparedOverShards(t *testing.T) {
 			}
 			nodes := map[string]*summer{"a": c.notes, "b": c.author}
 			k := scripted(nil, map[uint32][]string{1: {"a"}, 2: {"b"}})
-			k.elsewhere, k.at = 1, func(node string) (peer.Auditor, error) { return nodes[node], nil }
+			k.elsewhere, k.at = 1, func(node string) (peer.Checker, error) { return nodes[node], nil }
 			if err := k.derived(context.Background()); err != nil {
 				t.Fatal(err)
 			}

@@ -20,7 +20,7 @@ func (c *clusterCheck) ends(ctx context.Context) error {
 	if c.elsewhere == 0 {
 		return nil
 	}
-	suspects, err := c.suspects(func(a peer.Auditor, id uint32) ([]uint64, error) { return a.SumEnds(ctx, id, c.seed) })
+	suspects, err := c.suspects(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumEnds(ctx, id, c.seed) })
 	if err != nil || len(suspects) == 0 {
 		return err
 	}
@@ -32,10 +32,10 @@ func (c *clusterCheck) ends(ctx context.Context) error {
 }
 
 // suspects returns the numbers of the sums that are not 0 over all shards.
-func (c *clusterCheck) suspects(sum func(a peer.Auditor, id uint32) ([]uint64, error)) ([]uint32, error) {
+func (c *clusterCheck) suspects(sum func(a peer.Checker, id uint32) ([]uint64, error)) ([]uint32, error) {
 	var sums []uint64
 	for _, id := range c.shards() {
-		part, err := ask(c, id, func(a peer.Auditor) ([]uint64, error) { return sum(a, id) })
+		part, err := ask(c, id, func(a peer.Checker) ([]uint64, error) { return sum(a, id) })
 		if err != nil {
 			return nil, err
 		}
@@ -53,13 +53,13 @@ func (c *clusterCheck) suspects(sum func(a peer.Auditor, id uint32) ([]uint64, e
 }
 
 // ask asks the leader of a shard, or another node with a replica of it.
-func ask[T any](c *clusterCheck, id uint32, call func(peer.Auditor) (T, error)) (out T, err error) {
+func ask[T any](c *clusterCheck, id uint32, call func(peer.Checker) (T, error)) (out T, err error) {
 	nodes := slices.Clone(c.nodes[id])
 	if i := slices.Index(nodes, c.leads[id]); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}
 	for _, node := range nodes {
-		var a peer.Auditor
+		var a peer.Checker
 		if a, err = c.at(node); err == nil {
 			if out, err = call(a); err == nil {
 				return out, nil
@@ -74,7 +74,7 @@ func (c *clusterCheck) doubts(ctx context.Context, suspects []uint32) ([]doubtfu
 	seen := map[graph.EdgeName]*[2]uint64{}
 	var order []graph.EdgeName
 	for _, id := range c.shards() {
-		ends, err := ask(c, id, func(a peer.Auditor) ([]graph.EdgeEnd, error) { return a.FindEnds(ctx, id, c.seed, suspects) })
+		ends, err := ask(c, id, func(a peer.Checker) ([]graph.EdgeEnd, error) { return a.FindEnds(ctx, id, c.seed, suspects) })
 		if err != nil {
 			return nil, err
 		}
@@ -192,7 +192,7 @@ func (c *clusterCheck) look(ctx context.Context, doubts []doubtfulEdge) (*endsLo
 	}
 	out := &endsLook{edges: make([]edgeLook, len(doubts)), shards: map[uint32]*graph.SeenEnds{}}
 	for id, ends := range asked { // any order: the rule of graph.Passed asks for none
-		seen, err := ask(c, id, func(a peer.Auditor) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
+		seen, err := ask(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
 		if err != nil {
 			return nil, err
 		}

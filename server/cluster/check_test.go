@@ -14,7 +14,7 @@ import (
 
 // script is an auditor that answers as a test says, each time the next.
 type script struct {
-	peer.Auditor
+	peer.Checker
 	digests []graph.Digest
 	looks   []graph.SeenEnds
 	asked   int
@@ -39,7 +39,7 @@ func (s *script) LookAtEnds(context.Context, uint32, uint64, []graph.EdgeEnd) (*
 }
 
 func scripted(nodes map[string]*script, shards map[uint32][]string) *clusterCheck {
-	return &clusterCheck{mp: &catalog.Map{Level: catalog.ThisLevel}, nodes: shards, leads: map[uint32]string{}, at: func(node string) (peer.Auditor, error) { return nodes[node], nil }}
+	return &clusterCheck{mp: &catalog.Map{Level: catalog.CurrentLevel}, nodes: shards, leads: map[uint32]string{}, at: func(node string) (peer.Checker, error) { return nodes[node], nil }}
 }
 
 // sealer seals shards as a member does.

@@ -35,7 +35,7 @@ func (m *Member) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key
 			return err
 		}
 		select { // another change came first: look again
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -48,7 +48,7 @@ func (m *Member) awaitKeys(ctx context.Context, version uint64) {
 	mp := m.Map()
 	for ; mp.KeysVersion <= version; mp = m.Map() {
 		select {
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 			return
 		}
@@ -62,7 +62,7 @@ func (m *Member) followKeys(ctx context.Context) {
 		mp := m.Map()
 		m.adoptKeys(mp)
 		select {
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 		}
 	}

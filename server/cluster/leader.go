@@ -38,7 +38,7 @@ type leader struct {
 }
 
 func newLeader(m *Member) *leader {
-	return &leader{m: m, heard: map[string]time.Time{}, missed: map[string]time.Time{}, work: newWork(m.cfg.MovesAtOnce, m.cfg.Log)}
+	return &leader{m: m, heard: map[string]time.Time{}, missed: map[string]time.Time{}, work: newWork(m.cfg.MaxConcurrentMoves, m.cfg.Log)}
 }
 
 func (l *leader) run(ctx context.Context) {
@@ -159,7 +159,7 @@ func (l *leader) foundCluster(ctx context.Context) {
 	if l.found == nil {
 		return
 	}
-	cmd, err := catalog.Command(0, catalog.Found{Map: l.found})
+	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: l.found})
 	if err == nil {
 		_, err = l.m.replicas.catalog.propose(ctx, cmd)
 	}
@@ -291,7 +291,7 @@ func (l *leader) clean(ctx context.Context, mp *catalog.Map, reports map[string]
 }
 
 // plan begins the moves that the state of the cluster calls for.
-func (l *leader) plan(ctx context.Context, mp *catalog.Map, seen map[uint32]seenShard, sit catalog.Situation) {
+func (l *leader) plan(ctx context.Context, mp *catalog.Map, seen map[uint32]seenShard, sit catalog.ClusterStatus) {
 	for _, e := range append(corrections(mp, seen, sit), planned(mp, sit)...) {
 		if err := l.m.Edit(ctx, mp.Version, e); err != nil {
 			l.m.cfg.Log.Debug("catalog: a planned edit was refused", "edit", fmt.Sprintf("%T", e), "error", err)
@@ -303,7 +303,7 @@ func (l *leader) plan(ctx context.Context, mp *catalog.Map, seen map[uint32]seen
 // the nodes lead about as many each. One that has failed, or whose disk is sick, has
 // just given way and is not asked to lead. Transfers from a node that is low on disk space
 // are not limited to one per round, because that node rejects writes.
-func (l *leader) spread(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, seen map[uint32]seenShard, sit catalog.Situation) {
+func (l *leader) spread(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, seen map[uint32]seenShard, sit catalog.ClusterStatus) {
 	for id, node := range catalog.PreferredLeaders(mp, sit) {
 		s, view := mp.Shard(id), seen[id]
 		m, ok := view.on(node)

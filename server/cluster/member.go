@@ -30,8 +30,8 @@ type Config struct {
 	State kv.Store
 	// Disk, if non-nil, provides the free space that this node reports to others.
 	Disk *diskspace.Monitor
-	// Board holds the newest map known, at first the one this node was stopped with.
-	Board *catalog.Board
+	// Maps holds the newest map known, at first the one this node was stopped with.
+	Maps *catalog.MapCache
 	// File keeps the newest map for the next start.
 	File *catalog.File
 	Pool *peer.Pool
@@ -40,21 +40,21 @@ type Config struct {
 	// MaxDead is how many nodes may be away for so long at once and still be replaced: more
 	// are a sign that the network is cut. 0: a quarter of the storage nodes, at least one.
 	MaxDead int
-	// MovesAtOnce bounds the shards that change their members at the same time, and with
+	// MaxConcurrentMoves bounds the shards that change their members at the same time, and with
 	// that what the cluster copies beside its work.
-	MovesAtOnce int
+	MaxConcurrentMoves int
 	// Guard is told of the API keys.
 	Guard *auth.Authenticator
-	// ScrubEvery is the time between two checks of the whole cluster in the background; 0:
+	// ScrubInterval is the time between two checks of the whole cluster in the background; 0:
 	// there are none.
-	ScrubEvery time.Duration
+	ScrubInterval time.Duration
 	// Schema, where set, is to be put into force.
 	Schema *graph.Schema
 
-	// Expelled is called once where this node may not be one of the cluster any more: it
+	// OnExpelled is called once where this node may not be one of the cluster any more: it
 	// was removed, or its program is too old. The node is to end.
-	Expelled func(error)
-	Log      *slog.Logger
+	OnExpelled func(error)
+	Log        *slog.Logger
 }
 
 // Member is this process as a member of its cluster.
@@ -82,12 +82,12 @@ func New(cfg Config) *Member {
 		catalog: &catalogReplica{node: cfg.Node, store: cfg.State},
 	}
 	m.lead = newLeader(m)
-	m.scrub = &scrubber{m: m, every: cfg.ScrubEvery, first: scrubFirst}
+	m.scrub = &scrubber{m: m, every: cfg.ScrubInterval, first: scrubFirst}
 	return m
 }
 
 // Map returns the newest map known.
-func (m *Member) Map() *catalog.Map { return m.cfg.Board.Map() }
+func (m *Member) Map() *catalog.Map { return m.cfg.Maps.Map() }
 
 // ReplicasOf returns the nodes that should have a replica of a shard.
 func (m *Member) ReplicasOf(id uint32) []string {
@@ -192,7 +192,7 @@ func (m *Member) StartCatalog(found *catalog.Map) error {
 		return fmt.Errorf("catalog: %w", err)
 	}
 	if own := m.replicas.catalog.board(); own != nil && own.Map().Version > m.Map().Version { // than the file had
-		if err := m.cfg.Board.Post(own.Map().Since(0)); err != nil {
+		if err := m.cfg.Maps.Apply(own.Map().Since(0)); err != nil {
 			return fmt.Errorf("catalog: %w", err)
 		}
 	}
@@ -202,13 +202,13 @@ func (m *Member) StartCatalog(found *catalog.Map) error {
 	return nil
 }
 
-// Damaged tells that what the state store holds of a span is damaged.
-func (m *Member) Damaged(span kv.Span, err error) { m.replicas.catalog.damaged(span, err) }
+// ReportCorruption tells that what the state store holds of a span is damaged.
+func (m *Member) ReportCorruption(span kv.Span, err error) { m.replicas.catalog.damaged(span, err) }
 
 // Local provides what this node reports about itself to other nodes.
 type Local struct {
-	Remarks func() []string
-	Health  func() health.Node
+	Warnings func() []string
+	Health   func() health.Node
 }
 
 // Start begins to watch the cluster map and to reconcile this node with it.
@@ -277,16 +277,16 @@ func (m *Member) follow(ctx context.Context) {
 }
 
 // copy shows what the replica of the catalog applies, for some time.
-func (m *Member) copy(ctx context.Context, own *catalog.Board) {
+func (m *Member) copy(ctx context.Context, own *catalog.MapCache) {
 	have := m.Map().Version
 	select {
-	case <-own.Newer(have):
+	case <-own.NewerThan(have):
 	case <-ctx.Done():
 		return
 	case <-time.After(followRetry): // the replica may be gone
 		return
 	}
-	if err := m.cfg.Board.Post(own.Map().Since(have)); err != nil {
+	if err := m.cfg.Maps.Apply(own.Map().Since(have)); err != nil {
 		m.cfg.Log.Error("map: not taken over from the catalog", "error", err)
 	}
 }
@@ -322,13 +322,13 @@ func (m *Member) watch(ctx context.Context, node string, patience time.Duration)
 		if err != nil {
 			return err
 		}
-		return m.cfg.Board.Post(d)
+		return m.cfg.Maps.Apply(d)
 	})
 }
 
 // save keeps each new map for the next start.
 func (m *Member) save(ctx context.Context) {
-	m.cfg.File.Follow(ctx, m.cfg.Board, savePause, func(err error) {
+	m.cfg.File.SaveUpdates(ctx, m.cfg.Maps, savePause, func(err error) {
 		m.cfg.Log.Error("map: not saved", "error", err)
 	})
 }
@@ -341,7 +341,7 @@ func (m *Member) register(ctx context.Context) {
 	for ctx.Err() == nil {
 		if mp := m.Map(); m.registered(mp) {
 			select {
-			case <-m.cfg.Board.Newer(mp.Version):
+			case <-m.cfg.Maps.NewerThan(mp.Version):
 			case <-ctx.Done():
 			}
 			continue
@@ -357,20 +357,20 @@ func (m *Member) register(ctx context.Context) {
 func (m *Member) watchOwn(ctx context.Context) {
 	for ctx.Err() == nil {
 		mp := m.Map()
-		if err := Admitted(mp, m.cfg.Self.ID, m.cfg.Self.Level); err != nil {
-			m.cfg.Expelled(err)
+		if err := CheckMembership(mp, m.cfg.Self.ID, m.cfg.Self.Level); err != nil {
+			m.cfg.OnExpelled(err)
 			return
 		}
 		select {
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// Admitted returns why a node of a level may not be one of the cluster of a map, nil
+// CheckMembership returns why a node of a level may not be one of the cluster of a map, nil
 // where it may.
-func Admitted(mp *catalog.Map, node string, level uint32) error {
+func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
 		return fmt.Errorf("%w from cluster %s: node %s does not come back under its id; with an empty data directory and --join it "+
 			"becomes a new one", catalog.ErrRemoved, mp.ClusterID, node)
@@ -391,7 +391,7 @@ func (m *Member) registered(mp *catalog.Map) bool {
 // founded waits for the first map of the cluster.
 func (m *Member) founded(ctx context.Context) error {
 	select {
-	case <-m.cfg.Board.Newer(0):
+	case <-m.cfg.Maps.NewerThan(0):
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("catalog: the cluster has no map yet: %w", ctx.Err())
@@ -407,11 +407,11 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 	if err := m.founded(ctx); err != nil {
 		return err
 	}
-	if need, have := catalog.LevelOf(e), m.Map().Level; need > have {
+	if need, have := catalog.RequiredLevel(e), m.Map().Level; need > have {
 		return fmt.Errorf("%w: this needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
-			catalog.ErrRefused, need, have)
+			catalog.ErrRejected, need, have)
 	}
-	cmd, err := catalog.Command(expected, e)
+	cmd, err := catalog.EncodeCommand(expected, e)
 	if err != nil {
 		return err
 	}
@@ -421,7 +421,7 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 	}
 	for mp := m.Map(); res.Err == nil && mp.Version < res.Version && ctx.Err() == nil; mp = m.Map() {
 		select {
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 		}
 	}

@@ -36,7 +36,7 @@ func among(t *testing.T, mp *catalog.Map, others ...peer.Services) *Member {
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
 	}, nil)
 	t.Cleanup(func() { _ = pool.Close() })
-	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Board: catalog.NewBoard(mp)})
+	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
 }
 
 // taker takes deliveries, or stands still.
@@ -94,11 +94,11 @@ func TestWhoEditsTheMapSeesIt(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		after := *before
 		after.Version++
-		if err := m.cfg.Board.Post(after.Since(0)); err != nil {
+		if err := m.cfg.Maps.Apply(after.Since(0)); err != nil {
 			t.Error(err)
 		}
 	}()
-	if err := m.Edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Copies: 3}); err != nil || m.Map().Version != e.version {
+	if err := m.Edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Replicas: 3}); err != nil || m.Map().Version != e.version {
 		t.Errorf("%v; the map is of version %d", err, m.Map().Version)
 	}
 }

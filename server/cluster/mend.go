@@ -86,7 +86,7 @@ func stoppedReplicas(reports map[string]*peerv1.GetReplicasResponse, seen map[ui
 			}
 			s := stoppedReplica{
 				place: place{r.GetShard(), node}, replica: r.GetReplica(), spare: seen[r.GetShard()].spares(r.GetReplica()),
-				damaged: r.GetDamaged(), made: time.Duration(r.GetMadeSeconds()) * time.Second, why: r.GetFault(),
+				damaged: r.GetCorrupt(), made: time.Duration(r.GetAgeSeconds()) * time.Second, why: r.GetFault(),
 			}
 			out, voted = append(out, s), voted || !s.spare
 		}

@@ -14,7 +14,7 @@ func stoppedOn(damaged bool, nodes ...string) map[string]*peerv1.GetReplicasResp
 	out := map[string]*peerv1.GetReplicasResponse{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "the disk is sick"}}}}
 	for _, n := range nodes {
 		out[n] = &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{
-			{Shard: 7, Replica: n + "-1", Failed: true, Damaged: damaged, Fault: "because"}, {Shard: 8, Replica: n + "-1"},
+			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: damaged, Fault: "because"}, {Shard: 8, Replica: n + "-1"},
 		}}
 	}
 	return out
@@ -85,7 +85,7 @@ func TestWhatWasJustMadeIsNotMadeAnewAtOnce(t *testing.T) {
 			now = now.Add(time.Second)
 		}
 	}
-	made := &reports["b"].Replicas[0].MadeSeconds
+	made := &reports["b"].Replicas[0].AgeSeconds
 	for _, *made = range []uint32{1, 59} {
 		m := mending{}
 		if due, remarks := m.look(reports, observe(reports), 0, 1, after, now); due["b-1"] || !strings.Contains(remarks[0], fmt.Sprintf("after %ds", 60-*made)) {

@@ -25,7 +25,7 @@ func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.
 	seen := observe(reports)
 	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
 	for _, rep := range reports { // of the catalog's leader, and of each node about itself
-		out.Warnings = append(out.Warnings, rep.GetRemarks()...)
+		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
 	}
 	slices.Sort(out.Warnings)
 	for _, n := range mp.Nodes {
@@ -120,7 +120,7 @@ func (m *Member) decide(ctx context.Context, do func() error) error {
 			return err
 		}
 		select {
-		case <-m.cfg.Board.Newer(seen):
+		case <-m.cfg.Maps.NewerThan(seen):
 		case <-ctx.Done():
 			return err
 		}
@@ -141,12 +141,12 @@ func (m *Member) Drain(ctx context.Context, node string) error {
 }
 
 // look returns the map and what can be seen of its nodes now.
-func (m *Member) look(ctx context.Context) (*catalog.Map, catalog.Situation) {
+func (m *Member) look(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := m.Map()
 	reports := m.ask(ctx, mp)
-	sit := catalog.Situation{Away: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
+	sit := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
 	for _, n := range mp.Nodes {
-		sit.Away[n.ID] = reports[n.ID] == nil
+		sit.Unreachable[n.ID] = reports[n.ID] == nil
 		sit.Dead[n.ID] = reports[n.ID] == nil && !holds(mp, n.ID) // it was replaced, or is no room to count on yet
 	}
 	for id, s := range observe(reports) {
@@ -181,7 +181,7 @@ func (m *Member) Remove(ctx context.Context, node string) error {
 // SetReplication implements server.Cluster.
 func (m *Member) SetReplication(ctx context.Context, replicas int) error {
 	return m.decide(ctx, func() error {
-		return m.edit(ctx, m.Map().Version, catalog.SetReplication{Copies: replicas})
+		return m.edit(ctx, m.Map().Version, catalog.SetReplication{Replicas: replicas})
 	})
 }
 
@@ -237,7 +237,7 @@ func inWords(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
 		}
 	}
 	for _, s := range plan.Stuck {
-		out = append(out, s.Why)
+		out = append(out, s.Message)
 	}
 	return out
 }
@@ -263,7 +263,7 @@ func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
 		return nil, err
 	}
 	report := &peerv1.GetReplicasResponse{
-		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Remarks: append(m.local.Remarks(), m.lead.remarked()...),
+		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Warnings: append(m.local.Warnings(), m.lead.remarked()...),
 		Problems: health.Encode(m.local.Health().Problems()),
 	}
 	if disk := m.cfg.Disk; disk != nil {

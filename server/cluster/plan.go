@@ -11,12 +11,12 @@ import (
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
 // situation is what the leader of the catalog knows of the nodes beside the map.
-func (l *leader) situation(mp *catalog.Map, seen map[uint32]seenShard, now time.Time) catalog.Situation {
-	sit := catalog.Situation{Away: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Held: l.work.held(now)}
+func (l *leader) situation(mp *catalog.Map, seen map[uint32]seenShard, now time.Time) catalog.ClusterStatus {
+	sit := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Blocked: l.work.held(now)}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		silent := l.silent(n.ID, now)
-		sit.Away[n.ID] = silent > aliveWithin
+		sit.Unreachable[n.ID] = silent > aliveWithin
 		sit.Dead[n.ID] = silent > l.m.cfg.DeadAfter
 	}
 	if lost := missed(mp, sit); len(lost) > maxDead(mp, l.m.cfg.MaxDead) {
@@ -41,7 +41,7 @@ func (l *leader) silent(node string, now time.Time) time.Duration {
 
 // missed returns the dead nodes that copies are wanted of: not those that somebody gave
 // up or drains, nor those that were replaced already.
-func missed(mp *catalog.Map, sit catalog.Situation) []string {
+func missed(mp *catalog.Map, sit catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
@@ -70,7 +70,7 @@ func maxDead(mp *catalog.Map, configured int) int {
 
 // holds reports whether a node has a copy, or is about to.
 func holds(mp *catalog.Map, node string) bool {
-	on := func(s *catalog.Shard) bool { return s.On(node) >= 0 || s.Moving.Adds(node) }
+	on := func(s *catalog.Shard) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
 	for i := range mp.Shards {
 		if on(&mp.Shards[i]) {
 			return true
@@ -104,28 +104,28 @@ func arrived(s *catalog.Shard, view seenShard) catalog.Edit {
 		return nil
 	}
 	if to, ok := view.on(v.To); ok && v.ID == "" {
-		return catalog.NameReplica{Shard: s.ID, Node: to.node, ID: to.replica}
+		return catalog.SetReplicaID{Shard: s.ID, Node: to.node, ID: to.replica}
 	}
 	return catalog.FinishMove{Shard: s.ID}
 }
 
 // planned returns the edits that the state of the cluster calls for now: what the map
 // itself calls for, moves given up, and moves to begin.
-func planned(mp *catalog.Map, sit catalog.Situation) []catalog.Edit {
+func planned(mp *catalog.Map, sit catalog.ClusterStatus) []catalog.Edit {
 	plan := catalog.MakePlan(mp, sit)
 	edits := upkeep(mp)
 	for _, id := range plan.Cancel {
 		edits = append(edits, catalog.CancelMove{Shard: id})
 	}
-	for _, s := range catalog.Startable(mp, plan, sit, moveLimits()) {
-		edits = append(edits, catalog.BeginMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
+	for _, s := range catalog.StartableSteps(mp, plan, sit, moveLimits()) {
+		edits = append(edits, catalog.StartMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
 	}
 	return edits
 }
 
 // corrections returns the edits of shards whose map is at odds with their groups in a way that no
 // change of members ends.
-func corrections(mp *catalog.Map, seen map[uint32]seenShard, sit catalog.Situation) []catalog.Edit {
+func corrections(mp *catalog.Map, seen map[uint32]seenShard, sit catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		view, ok := seen[s.ID]
@@ -143,11 +143,11 @@ func corrections(mp *catalog.Map, seen map[uint32]seenShard, sit catalog.Situati
 
 // lacksLost reports whether a copy was to be made anew on a node that is lost since. Moves would wait
 // for it; without it in the map another is made.
-func lacksLost(s *catalog.Shard, view seenShard, mp *catalog.Map, sit catalog.Situation) bool {
+func lacksLost(s *catalog.Shard, view seenShard, mp *catalog.Map, sit catalog.ClusterStatus) bool {
 	return slices.ContainsFunc(s.Replicas, func(r catalog.Replica) bool {
 		_, there := view.on(r.Node)
 		moves := s.Moving != nil && s.Moving.From == r.Node
-		leaves := mp.Node(r.Node).State == catalog.Leaving && sit.Away[r.Node]
+		leaves := mp.Node(r.Node).State == catalog.Leaving && sit.Unreachable[r.Node]
 		return !there && !moves && (sit.Dead[r.Node] || leaves)
 	})
 }
@@ -155,7 +155,7 @@ func lacksLost(s *catalog.Shard, view seenShard, mp *catalog.Map, sit catalog.Si
 // present returns the copies that a group has: its voters, and learners that the map wants.
 func present(s *catalog.Shard, view seenShard) (out []catalog.Replica) {
 	for _, m := range view.members {
-		if best, _ := view.on(m.node); best.replica == m.replica && (m.voter || s.On(m.node) >= 0) {
+		if best, _ := view.on(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
 			out = append(out, catalog.Replica{Node: m.node, ID: m.replica})
 		}
 	}
@@ -165,10 +165,10 @@ func present(s *catalog.Shard, view seenShard) (out []catalog.Replica) {
 // goesOnAlone reports whether a group has a leader although most of the copies in the map are
 // silent: it was recovered from the loss of its majority, and the catalog, which had kept its own, does
 // not know.
-func goesOnAlone(s *catalog.Shard, view seenShard, sit catalog.Situation) bool {
+func goesOnAlone(s *catalog.Shard, view seenShard, sit catalog.ClusterStatus) bool {
 	silent := 0
 	for _, r := range s.Replicas {
-		if _, there := view.on(r.Node); !there && sit.Away[r.Node] {
+		if _, there := view.on(r.Node); !there && sit.Unreachable[r.Node] {
 			silent++
 		}
 	}

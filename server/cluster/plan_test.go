@@ -34,7 +34,7 @@ func mapOf(t *testing.T, n, replication int) *catalog.Map {
 		m.Shards = append(m.Shards, s)
 	}
 	m.Catalog.Replicas = copies(0)
-	first, err := catalog.FirstMap(m)
+	first, err := catalog.InitialMap(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,8 +78,8 @@ func TestManySilentNodesAreNotReplaced(t *testing.T) {
 		if countTrue(sit.Dead) != c.dead {
 			t.Errorf("%+v: dead %v", c, sit.Dead)
 		}
-		if n := countTrue(sit.Away); n != len(c.silent) {
-			t.Errorf("%+v: away %v", c, sit.Away)
+		if n := countTrue(sit.Unreachable); n != len(c.silent) {
+			t.Errorf("%+v: away %v", c, sit.Unreachable)
 		}
 		told := strings.Join(l.remarks(m, sit, now), "\n")
 		if c.dead == 0 != strings.Contains(told, "so none is") || c.dead > 0 != strings.Contains(told, "taken for dead") {
@@ -127,7 +127,7 @@ func TestASilentNodeIsToldOfBeforeItIsDead(t *testing.T) {
 	if want := "node n01 has not answered for 40s: after 5m0s its copies are made elsewhere"; told != want {
 		t.Errorf("%q", told)
 	}
-	if sit.Dead["n01"] || !sit.Away["n01"] {
+	if sit.Dead["n01"] || !sit.Unreachable["n01"] {
 		t.Errorf("%+v", sit)
 	}
 }
@@ -135,10 +135,10 @@ func TestASilentNodeIsToldOfBeforeItIsDead(t *testing.T) {
 // Where a group goes on without most of its copies in the map, it was recovered, and the map follows. A
 // move that waits for a copy on a lost node is given up, so that this one is replaced.
 func TestTheMapFollowsWhatChangesOfMembersCannotEnd(t *testing.T) {
-	away := func(nodes ...string) catalog.Situation {
-		sit := catalog.Situation{Away: map[string]bool{}, Dead: map[string]bool{}}
+	away := func(nodes ...string) catalog.ClusterStatus {
+		sit := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}}
 		for _, n := range nodes {
-			sit.Away[n] = true
+			sit.Unreachable[n] = true
 		}
 		return sit
 	}
@@ -149,7 +149,7 @@ func TestTheMapFollowsWhatChangesOfMembersCannotEnd(t *testing.T) {
 		name   string
 		voters []string // of shard 2, which is on n02, n03, n04
 		moving *catalog.Move
-		sit    catalog.Situation
+		sit    catalog.ClusterStatus
 		want   string
 	}{
 		{"all is well", []string{"n02", "n03", "n04"}, nil, away(), "[]"},
@@ -197,8 +197,8 @@ func TestUpkeep(t *testing.T) {
 func TestEditsWaitForTheirLevel(t *testing.T) {
 	m := someMap(t, 3)
 	m.Level = catalog.SplitLevel - 1
-	mb := &Member{cfg: Config{Board: catalog.NewBoard(m)}}
-	err := mb.Edit(t.Context(), catalog.AnyVersion, catalog.SplitShard{Shard: 0, At: 5, New: 9})
+	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
+	err := mb.Edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "every node has to run the newer program first") {
 		t.Errorf("%v", err)
 	}
@@ -207,7 +207,7 @@ func TestEditsWaitForTheirLevel(t *testing.T) {
 // What an operator asks is not refused because something else was changed in the map.
 func TestWhatAnOperatorAsksIsDecidedByTheNewestMap(t *testing.T) {
 	m := someMap(t, 3)
-	mb := &Member{cfg: Config{Board: catalog.NewBoard(m)}}
+	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
 	var seen []uint64
 	err := mb.decide(t.Context(), func() error {
 		seen = append(seen, mb.Map().Version)
@@ -217,7 +217,7 @@ func TestWhatAnOperatorAsksIsDecidedByTheNewestMap(t *testing.T) {
 		go func() {
 			next := *m
 			next.Version++
-			if err := mb.cfg.Board.Post(next.Since(0)); err != nil {
+			if err := mb.cfg.Maps.Apply(next.Since(0)); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -246,7 +246,7 @@ func (s *mapStream) Send(*peerv1.WatchMapResponse) error {
 // neither would look elsewhere, as long as both are up.
 func TestNodesDoNotFollowTheCatalogFromEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Member{cfg: Config{Board: catalog.NewBoard(someMap(t, 3))}, replicas: &replicas{catalog: &catalogReplica{}}}
+		m := &Member{cfg: Config{Maps: catalog.NewMapCache(someMap(t, 3))}, replicas: &replicas{catalog: &catalogReplica{}}}
 		stream := &mapStream{ctx: t.Context()}
 		if err := m.Service().WatchMap(&peerv1.WatchMapRequest{}, stream); err == nil || stream.sent != 1 {
 			t.Errorf("told of %d maps, and then %v", stream.sent, err)
@@ -257,7 +257,7 @@ func TestNodesDoNotFollowTheCatalogFromEachOther(t *testing.T) {
 // An operator may put a schema as soon as the nodes answer, while they found the cluster yet.
 func TestASchemaWaitsForTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, schema := &Member{cfg: Config{Board: catalog.NewBoard(nil)}}, graph.DefaultSchema()
+		m, schema := &Member{cfg: Config{Maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, _, err := m.PutSchema(short, schema); !errors.Is(err, context.DeadlineExceeded) {
@@ -266,7 +266,7 @@ func TestASchemaWaitsForTheCluster(t *testing.T) {
 		time.AfterFunc(time.Minute, func() {
 			first := someMap(t, 3)
 			first.Schema = []byte(schema.YAML())
-			if err := m.cfg.Board.Post(first.Since(0)); err != nil {
+			if err := m.cfg.Maps.Apply(first.Since(0)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -278,7 +278,7 @@ func TestASchemaWaitsForTheCluster(t *testing.T) {
 
 // Bytes that cannot be applied would stop the catalog on every node.
 func TestTheCatalogTakesNoCommandThatItCannotRead(t *testing.T) {
-	if res, err := (&catalogReplica{}).propose(t.Context(), []byte{2, 99, 0}); err != nil || !errors.Is(res.Err, catalog.ErrRefused) {
+	if res, err := (&catalogReplica{}).propose(t.Context(), []byte{2, 99, 0}); err != nil || !errors.Is(res.Err, catalog.ErrRejected) {
 		t.Errorf("%+v, %v", res, err)
 	}
 }
@@ -289,8 +289,8 @@ func TestAMoveEndsWhoseReplicaWasMadeAnew(t *testing.T) {
 	machine := machineOf(t, someMap(t, 4))
 	edit := func(e catalog.Edit) {
 		t.Helper()
-		m := machine.Board().Map()
-		cmd, err := catalog.Command(m.Version, e)
+		m := machine.MapCache().Map()
+		cmd, err := catalog.EncodeCommand(m.Version, e)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -298,15 +298,15 @@ func TestAMoveEndsWhoseReplicaWasMadeAnew(t *testing.T) {
 			t.Fatalf("%T: %v", e, res.Err)
 		}
 	}
-	edit(catalog.BeginMove{Shard: 0, From: "n00", To: "n03"})
-	for number := uint64(1); machine.Board().Map().Shard(0).Moving != nil; number++ {
+	edit(catalog.StartMove{Shard: 0, From: "n00", To: "n03"})
+	for number := uint64(1); machine.MapCache().Map().Shard(0).Moving != nil; number++ {
 		if number > 2 {
 			t.Fatal("two edits did not end the move")
 		}
 		view := seenShard{id: 0, leader: "n01", members: []member{{replica: catalog.ReplicaID("n03", number), node: "n03", voter: true}}}
-		edit(arrived(machine.Board().Map().Shard(0), view))
+		edit(arrived(machine.MapCache().Map().Shard(0), view))
 	}
-	if s := machine.Board().Map().Shard(0); s.On("n03") < 0 || s.On("n00") >= 0 || arrived(s, seenShard{}) != nil {
+	if s := machine.MapCache().Map().Shard(0); s.ReplicaIndex("n03") < 0 || s.ReplicaIndex("n00") >= 0 || arrived(s, seenShard{}) != nil {
 		t.Errorf("%+v", s)
 	}
 }

@@ -22,9 +22,9 @@ type Survivor struct {
 // Recovery is what to do about a cluster of which only some nodes are left. It follows
 // from what they tell alone, so each of them comes to the same.
 type Recovery struct {
-	Lost   []string // nodes that are given up
-	Shards []RecoveredShard
-	Owners []graph.Claim // to all slots, as the newest map has them
+	LostNodes []string // nodes that are given up
+	Shards    []RecoveredShard
+	Owners    []graph.Claim // to all slots, as the newest map has them
 	// Edits bring the catalog to what is left. Its own group takes them first, where it is recovered
 	// too; else its leader finds out what has become of the shards (corrections).
 	Edits []catalog.Edit
@@ -34,18 +34,18 @@ type Recovery struct {
 type RecoveredShard struct {
 	ID uint32
 	// Newest is the replica that becomes the only one; Others are to be destroyed.
-	Newest shard.StoredReplica
-	Node   string
-	Others []shard.StoredReplica
-	Lost   int // voters that are lost
+	Newest     shard.StoredReplica
+	Node       string
+	Others     []shard.StoredReplica
+	LostVoters int // voters that are lost
 }
 
 // Reasons why there is nothing to recover, or no way.
 var (
-	// ErrMajorityLives: every shard has a majority among the nodes that are left.
-	ErrMajorityLives = errors.New("every shard has a majority among these nodes: start them, and remove the lost ones with `liana cluster remove-node`")
-	// ErrNotSurvivors: the nodes do not belong together, or lack a shard.
-	ErrNotSurvivors = errors.New("these nodes cannot be recovered")
+	// ErrQuorumIntact: every shard has a majority among the nodes that are left.
+	ErrQuorumIntact = errors.New("every shard has a majority among these nodes: start them, and remove the lost ones with `liana cluster remove-node`")
+	// ErrUnrecoverable: the nodes do not belong together, or lack a shard.
+	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
 // PlanRecovery says how the nodes that are left become a cluster again.
@@ -54,10 +54,10 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recovery{Owners: Claims(mp)}
+	r := &Recovery{Owners: ShardDescriptors(mp)}
 	for _, n := range mp.Nodes {
 		if n.State != catalog.Removed && !slices.Contains(left, n.ID) {
-			r.Lost = append(r.Lost, n.ID)
+			r.LostNodes = append(r.LostNodes, n.ID)
 		}
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -74,7 +74,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 		}
 	}
 	if len(r.Shards) == 0 {
-		return nil, ErrMajorityLives
+		return nil, ErrQuorumIntact
 	}
 	for _, s := range r.Shards {
 		if mp.Shard(s.ID) == nil {
@@ -83,7 +83,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 		r.Edits = append(r.Edits, catalog.CancelMove{Shard: s.ID},
 			catalog.SetReplicas{Shard: s.ID, Replicas: []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}})
 	}
-	for _, id := range r.Lost {
+	for _, id := range r.LostNodes {
 		r.Edits = append(r.Edits, catalog.SetNodeState{ID: id, State: catalog.Leaving})
 	}
 	return r, nil
@@ -96,14 +96,14 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: the map of node %s: %w", ErrNotSurvivors, s.Node, err)
+			return nil, nil, fmt.Errorf("%w: the map of node %s: %w", ErrUnrecoverable, s.Node, err)
 		}
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:
 			return nil, nil, fmt.Errorf("%w: node %s is of cluster %s, node %s of cluster %s",
-				ErrNotSurvivors, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
+				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
 		case slices.Contains(left, s.Node):
-			return nil, nil, fmt.Errorf("%w: node %s is there twice", ErrNotSurvivors, s.Node)
+			return nil, nil, fmt.Errorf("%w: node %s is there twice", ErrUnrecoverable, s.Node)
 		}
 		left = append(left, s.Node)
 		if newest == nil || m.Version > newest.Version {
@@ -111,11 +111,11 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 		}
 	}
 	if newest == nil || newest.Version == 0 {
-		return nil, nil, fmt.Errorf("%w: no node knows the map of its cluster", ErrNotSurvivors)
+		return nil, nil, fmt.Errorf("%w: no node knows the map of its cluster", ErrUnrecoverable)
 	}
 	for _, id := range left {
 		if n := newest.Node(id); n == nil || n.State == catalog.Removed {
-			return nil, nil, fmt.Errorf("%w: node %s is not one of the cluster's any more", ErrNotSurvivors, id)
+			return nil, nil, fmt.Errorf("%w: node %s is not one of the cluster's any more", ErrUnrecoverable, id)
 		}
 	}
 	return newest, left, nil
@@ -139,7 +139,7 @@ func noCopy(id uint32) error {
 	if id == catalogShard {
 		name = "the catalog"
 	}
-	return fmt.Errorf("%w: none has a copy of %s. Find a node that has, or its data directory", ErrNotSurvivors, name)
+	return fmt.Errorf("%w: none has a copy of %s. Find a node that has, or its data directory", ErrUnrecoverable, name)
 }
 
 // addShard adds what to do about a shard, if it has lost its majority. have are its copies.
@@ -155,7 +155,7 @@ func (r *Recovery) addShard(have []shard.StoredReplica, left []string) {
 		}
 	}
 	r.Shards = append(r.Shards, RecoveredShard{
-		ID: newest.Shard, Newest: newest, Node: shard.NodeOf(newest.Replica), Others: have[1:], Lost: lost,
+		ID: newest.Shard, Newest: newest, Node: shard.NodeOf(newest.Replica), Others: have[1:], LostVoters: lost,
 	})
 }
 
@@ -169,7 +169,7 @@ func newerFirst(a, b shard.StoredReplica) int {
 func (r *Recovery) CatalogCommands() ([][]byte, error) {
 	var out [][]byte
 	for _, e := range r.Edits {
-		cmd, err := catalog.Command(catalog.AnyVersion, e)
+		cmd, err := catalog.EncodeCommand(catalog.AnyVersion, e)
 		if err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ func wreck(m *catalog.Map, left []string, ends func(shard uint32, node string) (
 	for _, node := range left {
 		s := Survivor{ClusterID: m.ClusterID, Node: node, Map: m.Encode()}
 		for _, sh := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
-			if sh.On(node) < 0 {
+			if sh.ReplicaIndex(node) < 0 {
 				continue
 			}
 			r := shard.StoredReplica{Shard: sh.ID, Replica: catalog.ReplicaID(node, uint64(sh.ID))}
@@ -42,8 +42,8 @@ func TestTheNewestCopyIsKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fmt.Sprint(r.Lost) != "[n00 n01 n03]" {
-		t.Errorf("lost %v", r.Lost)
+	if fmt.Sprint(r.LostNodes) != "[n00 n01 n03]" {
+		t.Errorf("lost %v", r.LostNodes)
 	}
 	got := map[uint32]string{}
 	for _, s := range r.Shards {
@@ -67,7 +67,7 @@ func TestTheNewestCopyIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range r.Shards {
-		if want := map[bool]string{false: "n03", true: "n02"}[s.ID == 1]; s.Node != want || len(s.Others) != 1 || s.Lost != 3 {
+		if want := map[bool]string{false: "n03", true: "n02"}[s.ID == 1]; s.Node != want || len(s.Others) != 1 || s.LostVoters != 3 {
 			t.Errorf("shard %d: %+v", s.ID, s)
 		}
 	}
@@ -90,7 +90,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range r.Shards {
-		if s.ID == catalogShard && (s.Node != "n04" || len(s.Others) != 1 || s.Lost != 2) {
+		if s.ID == catalogShard && (s.Node != "n04" || len(s.Others) != 1 || s.LostVoters != 2) {
 			t.Errorf("%+v", s)
 		}
 	}
@@ -152,7 +152,7 @@ func TestTheCatalogIsBroughtToWhatIsLeft(t *testing.T) {
 			t.Errorf("edit %d, %+v: %v", i, r.Edits[i], res.Err)
 		}
 	}
-	after := machine.Board().Map()
+	after := machine.MapCache().Map()
 	for _, s := range append([]catalog.Shard{after.Catalog}, after.Shards...) {
 		if len(s.Replicas) != 1 || s.Replicas[0].Node != "n01" || s.Replicas[0].ID != catalog.ReplicaID("n01", uint64(s.ID)) {
 			t.Errorf("shard %d: %+v", s.ID, s.Replicas)
@@ -186,7 +186,7 @@ func TestWhatCannotBeRecoveredIsRefused(t *testing.T) {
 		"the map of node n02":             {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
-		if err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, ErrNotSurvivors) && !errors.Is(err, ErrMajorityLives) {
+		if err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}
@@ -206,7 +206,7 @@ func machineOf(t *testing.T, m *catalog.Map) machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd, err := catalog.Command(0, catalog.Found{Map: m})
+	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: m})
 	if err != nil {
 		t.Fatal(err)
 	}

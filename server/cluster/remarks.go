@@ -11,15 +11,15 @@ import (
 // remarks says, on the node that leads the catalog, what operators should know about the
 // cluster: nodes that are silent and what becomes of them, and shards that cannot be
 // helped.
-func (l *leader) remarks(mp *catalog.Map, sit catalog.Situation, now time.Time) []string {
+func (l *leader) remarks(mp *catalog.Map, sit catalog.ClusterStatus, now time.Time) []string {
 	var out []string
 	var late []string // silent for too long, and not taken for dead
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		silent := l.silent(n.ID, now).Round(time.Second)
 		switch {
-		case n.State == catalog.Removed || !sit.Away[n.ID] || !holds(mp, n.ID):
-		case n.Drains():
+		case n.State == catalog.Removed || !sit.Unreachable[n.ID] || !holds(mp, n.ID):
+		case n.IsDraining():
 			out = append(out, fmt.Sprintf("node %s does not answer: its copies are being made elsewhere, as it is %s", n.ID, n.State))
 		case sit.Dead[n.ID]:
 			out = append(out, fmt.Sprintf("node %s is taken for dead: its copies are being made elsewhere", n.ID))
@@ -35,7 +35,7 @@ func (l *leader) remarks(mp *catalog.Map, sit catalog.Situation, now time.Time) 
 			"back, or give up those that are lost with `liana cluster remove-node`: %s", len(late), maxDead(mp, l.m.cfg.MaxDead), late[0]+andMore(late[1:])))
 	}
 	for _, s := range catalog.MakePlan(mp, sit).Stuck {
-		out = append(out, s.Why)
+		out = append(out, s.Message)
 	}
 	return out
 }

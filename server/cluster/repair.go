@@ -48,7 +48,7 @@ func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, arrivalTime)
 	defer cancel()
 	return true, graph.AwaitStreams(ctx, c.shards(), func(id uint32) (*graph.SeenEnds, error) {
-		return ask(c, id, func(a peer.Auditor) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
+		return ask(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
 	})
 }
 

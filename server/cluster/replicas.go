@@ -28,8 +28,8 @@ type Shards interface {
 	SplitPoint(id uint32) (graph.Slot, error)
 	Seal(ctx context.Context, id uint32, name uint64) error
 	Mend(ctx context.Context, r *graph.CheckReport) (int, error)
-	peer.Auditor
-	peer.Keeper
+	peer.Checker
+	peer.BackupSource
 	Restorer
 }
 
@@ -139,7 +139,7 @@ func (r *replicas) report() ([]*peerv1.Replica, error) {
 		} else {
 			describe(rep, g)
 		}
-		rep.MadeSeconds = r.madeSeconds(rep.Replica)
+		rep.AgeSeconds = r.madeSeconds(rep.Replica)
 		out = append(out, rep)
 	}
 	return out, nil
@@ -147,7 +147,7 @@ func (r *replicas) report() ([]*peerv1.Replica, error) {
 
 func noteFault(rep *peerv1.Replica, err error) {
 	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // a bug has its stack behind it
-	rep.Failed, rep.Damaged = true, shard.IsCorrupt(err)
+	rep.Failed, rep.Corrupt = true, shard.IsCorrupt(err)
 }
 
 func describe(rep *peerv1.Replica, g *shard.Shard) {

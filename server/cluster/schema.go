@@ -46,7 +46,7 @@ func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Sche
 			return nil, false, err
 		}
 		select { // another change came first: look again
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 			return nil, false, ctx.Err()
 		}
@@ -74,7 +74,7 @@ func (m *Member) followSchema(ctx context.Context) {
 			settings = mp.SettingsVersion
 		}
 		select {
-		case <-m.cfg.Board.Newer(mp.Version):
+		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
 		}
 	}

@@ -26,7 +26,7 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: max(req.GetLevel(), catalog.FirstLevel),
 	})
 	if err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	// This node may not have seen the edit yet; the map need not show it.
 	return &peerv1.JoinResponse{Map: s.m.Map().Encode()}, nil
@@ -38,10 +38,10 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 	have := req.GetHaveVersion()
 	for {
 		select {
-		case <-s.m.cfg.Board.Newer(have):
+		case <-s.m.cfg.Maps.NewerThan(have):
 		case <-time.After(aliveWithin):
 			if !s.m.replicas.catalog.hears() {
-				return peer.StatusOf(fmt.Errorf("%w: it does not hear of the catalog itself", graph.ErrUnreachable))
+				return peer.ToStatus(fmt.Errorf("%w: it does not hear of the catalog itself", graph.ErrUnreachable))
 			}
 			continue
 		case <-stream.Context().Done():
@@ -58,7 +58,7 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
 	res, err := s.m.replicas.catalog.propose(ctx, req.GetCommand())
 	if err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return wireResult(res), nil
 }
@@ -66,21 +66,21 @@ func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*pee
 func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
 	replica, err := s.m.replicas.prepare(req.GetShard())
 	if err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.PrepareReplicaResponse{Replica: replica}, nil
 }
 
 func (s *service) DestroyReplica(_ context.Context, req *peerv1.DestroyReplicaRequest) (*peerv1.DestroyReplicaResponse, error) {
 	if err := s.m.replicas.destroy(req.GetShard(), req.GetReplica()); err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.DestroyReplicaResponse{}, nil
 }
 
 func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
 	if err := s.m.replicas.change(ctx, req); err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.ChangeMembersResponse{}, nil
 }
@@ -88,18 +88,18 @@ func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRe
 func (s *service) SplitShard(ctx context.Context, req *peerv1.SplitShardRequest) (*peerv1.SplitShardResponse, error) {
 	at, err := s.m.replicas.split(ctx, req)
 	if err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.SplitShardResponse{At: uint32(at)}, nil
 }
 
 func (s *service) GetReplicas(context.Context, *peerv1.GetReplicasRequest) (*peerv1.GetReplicasResponse, error) {
 	if s.m.left.Load() {
-		return nil, peer.StatusOf(fmt.Errorf("%w: it is stopping", graph.ErrUnreachable))
+		return nil, peer.ToStatus(fmt.Errorf("%w: it is stopping", graph.ErrUnreachable))
 	}
 	rep, err := s.m.report()
 	if err != nil {
-		return nil, peer.StatusOf(err)
+		return nil, peer.ToStatus(err)
 	}
 	return rep, nil
 }

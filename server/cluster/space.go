@@ -89,7 +89,7 @@ func restoredBytes(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (byt
 		s := &mp.Shards[i]
 		// A shard that lacks replicas may get one on any storage node.
 		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active
-		if candidate || s.On(node.ID) >= 0 || s.Moving.Adds(node.ID) {
+		if candidate || s.ReplicaIndex(node.ID) >= 0 || s.Moving.Adds(node.ID) {
 			affected = true
 			for _, n := range slotBytes[s.First : s.Last+1] {
 				bytes += n

@@ -12,15 +12,15 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// A split is an intent in the map first (BeginSplit). The node that leads the catalog has
+// A split is an intent in the map first (StartSplit). The node that leads the catalog has
 // the shard's leader split it, as often as it takes; when the child is led, the map gives
-// it its slots (SplitShard). Until then the child's replicas are looked for where the
+// it its slots (FinishSplit). Until then the child's replicas are looked for where the
 // parent's are.
 
 // splitEvery is the pause between looks at a split that is under way.
 const splitEvery = 100 * time.Millisecond
 
-// SplitShard implements server.Cluster.
+// FinishSplit implements server.Cluster.
 func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
 	var v catalog.Split
 	err := m.decide(ctx, func() (err error) {
@@ -52,7 +52,7 @@ func (m *Member) beginSplit(ctx context.Context, id uint32, at uint16) (catalog.
 	mp := m.Map()
 	s := mp.Shard(id)
 	if s == nil || id == catalogShard {
-		return catalog.Split{}, refused(fmt.Errorf("%w: shard %d", catalog.ErrUnknown, id))
+		return catalog.Split{}, refused(fmt.Errorf("%w: shard %d", catalog.ErrNotFound, id))
 	}
 	if s.Splitting != nil && (at == 0 || at == s.Splitting.At) {
 		return *s.Splitting, nil
@@ -66,8 +66,8 @@ func (m *Member) beginSplit(ctx context.Context, id uint32, at uint16) (catalog.
 			return catalog.Split{}, err
 		}
 	}
-	v := catalog.Split{At: at, New: mp.NextShard()}
-	return v, m.edit(ctx, mp.Version, catalog.BeginSplit{Shard: id, At: v.At, New: v.New})
+	v := catalog.Split{At: at, New: mp.NextShardID()}
+	return v, m.edit(ctx, mp.Version, catalog.StartSplit{Shard: id, At: v.At, New: v.New})
 }
 
 // middle asks a shard's leader where its data has the middle.
@@ -93,7 +93,7 @@ func (l *leader) splitOn(ctx context.Context, s *catalog.Shard, seen map[uint32]
 	id, led := s.ID, seen[v.New].leader != ""
 	l.work.do(ctx, task{shard: id, what: fmt.Sprintf("split off %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
 		if led {
-			return l.m.Edit(ctx, catalog.AnyVersion, catalog.SplitShard{Shard: id, At: v.At, New: v.New})
+			return l.m.Edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
 		}
 		_, err := l.m.at(parent.leader).split(ctx, id, v.New, v.At)
 		return err
@@ -104,20 +104,20 @@ func (l *leader) splitOn(ctx context.Context, s *catalog.Shard, seen map[uint32]
 func (m *Member) teach(ctx context.Context) {
 	for have := uint64(0); ; {
 		select {
-		case <-m.cfg.Board.Newer(have):
+		case <-m.cfg.Maps.NewerThan(have):
 		case <-ctx.Done():
 			return
 		}
 		mp := m.Map()
 		have = mp.Version
-		if err := m.replicas.shards.Learn(Claims(mp)); err != nil {
+		if err := m.replicas.shards.Learn(ShardDescriptors(mp)); err != nil {
 			m.cfg.Log.Error("map: its shards are not taken over", "error", err)
 		}
 	}
 }
 
-// Claims says who owns slots, as a map tells it.
-func Claims(mp *catalog.Map) []graph.Claim {
+// ShardDescriptors says who owns slots, as a map tells it.
+func ShardDescriptors(mp *catalog.Map) []graph.Claim {
 	out := make([]graph.Claim, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
 		out = append(out, graph.Claim{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Gen: s.Gen})

@@ -58,15 +58,15 @@ func TestAMapTellsOfSplits(t *testing.T) {
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
 		{ID: 1, First: 100, Last: 4095, Gen: 3, Replicas: []catalog.Replica{{Node: "c"}}},
 	}}
-	board := catalog.NewBoard(mp)
-	m := &Member{cfg: Config{Board: board}}
+	board := catalog.NewMapCache(mp)
+	m := &Member{cfg: Config{Maps: board}}
 	if got := m.ReplicasOf(2); len(got) != 2 || got[0] != "a" {
 		t.Errorf("replicas of the child: %v", got)
 	}
 	if got := m.ReplicasOf(9); got != nil {
 		t.Errorf("replicas of no shard: %v", got)
 	}
-	claims := Claims(mp)
+	claims := ShardDescriptors(mp)
 	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Gen != 3 || claims[1].First != 100 || claims[1].Last != 4095 {
 		t.Errorf("claims %+v", claims)
 	}

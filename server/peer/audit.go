@@ -9,9 +9,9 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Auditor answers for this node where the cluster is checked. graph.Graph implements it
+// Checker answers for this node where the cluster is checked. graph.Graph implements it
 // for this node, Client for another.
-type Auditor interface {
+type Checker interface {
 	Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
 	Digest(ctx context.Context, shard uint32, seal uint64) (graph.Digest, error)
 	SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
@@ -22,7 +22,7 @@ type Auditor interface {
 	Condemn(ctx context.Context, shard uint32, why string) error
 }
 
-var _ Auditor = (*Client)(nil)
+var _ Checker = (*Client)(nil)
 
 // restsKey is the metadata of calls that are not to be felt on the other node, see
 // graph.Background.
@@ -39,7 +39,7 @@ func (c *Client) resting(ctx context.Context) context.Context {
 // audit serves the Audit calls of other nodes: decode, call, encode.
 type audit struct {
 	peerv1.UnimplementedAuditServer
-	local Auditor
+	local Checker
 }
 
 // resting is the context of a call as its caller wants it to be worked on.
@@ -53,7 +53,7 @@ func resting(ctx context.Context) context.Context {
 func (a *audit) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasRequest) (*peerv1.CheckReplicasResponse, error) {
 	r, err := a.local.Check(resting(ctx), nil)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.CheckReplicasResponse{
 		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, Elsewhere: r.Elsewhere,
@@ -67,7 +67,7 @@ func (a *audit) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasReques
 func (a *audit) Digest(ctx context.Context, req *peerv1.DigestRequest) (*peerv1.DigestResponse, error) {
 	d, err := a.local.Digest(resting(ctx), req.GetShard(), req.GetSeal())
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.DigestResponse{Applied: d.Applied, Hash: d.Hash}, nil
 }
@@ -75,7 +75,7 @@ func (a *audit) Digest(ctx context.Context, req *peerv1.DigestRequest) (*peerv1.
 func (a *audit) SumEnds(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv1.SumEndsResponse, error) {
 	sums, err := a.local.SumEnds(resting(ctx), req.GetShard(), req.GetSeed())
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.SumEndsResponse{Sums: sums}, nil
 }
@@ -83,7 +83,7 @@ func (a *audit) SumEnds(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv
 func (a *audit) FindEnds(ctx context.Context, req *peerv1.FindEndsRequest) (*peerv1.FindEndsResponse, error) {
 	ends, err := a.local.FindEnds(resting(ctx), req.GetShard(), req.GetSeed(), req.GetSums())
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.FindEndsResponse{Ends: each(ends, wireEnd)}, nil
 }
@@ -91,7 +91,7 @@ func (a *audit) FindEnds(ctx context.Context, req *peerv1.FindEndsRequest) (*pee
 func (a *audit) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (*peerv1.LookAtEndsResponse, error) {
 	seen, err := a.local.LookAtEnds(ctx, req.GetShard(), req.GetSeed(), each(req.GetEnds(), edgeEnd))
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.LookAtEndsResponse{
 		Given: seen.Given, Received: seen.Received,
@@ -104,7 +104,7 @@ func (a *audit) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (
 func (a *audit) SumDerived(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv1.SumEndsResponse, error) {
 	sums, err := a.local.SumDerived(resting(ctx), req.GetShard(), req.GetSeed())
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.SumEndsResponse{Sums: sums}, nil
 }
@@ -114,14 +114,14 @@ func (a *audit) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest)
 		Shard: req.GetShard(), Seed: req.GetSeed(), Sums: req.GetSums(), Others: req.GetOthers(), Received: req.GetReceived(),
 	})
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.FindDerivedResponse{Parts: each(found.Parts, wirePart), Received: found.Received, Late: found.Late, Slots: uint32(found.Slots)}, nil
 }
 
 func (a *audit) Condemn(ctx context.Context, req *peerv1.CondemnRequest) (*peerv1.CondemnResponse, error) {
 	if err := a.local.Condemn(ctx, req.GetShard(), req.GetWhy()); err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.CondemnResponse{}, nil
 }

@@ -10,9 +10,9 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Keeper keeps states of this node's shards for backups. graph.Graph implements it for this
+// BackupSource keeps states of this node's shards for backups. graph.Graph implements it for this
 // node, Client for another.
-type Keeper interface {
+type BackupSource interface {
 	Rest(ctx context.Context, backup uint64, d time.Duration) error
 	Freeze(ctx context.Context, name graph.FrozenName) (graph.Frozen, error)
 	KeepFrozen(ctx context.Context, backup uint64, keep bool) error
@@ -20,23 +20,23 @@ type Keeper interface {
 	ReadExport(ctx context.Context, name graph.FrozenName, q graph.ExportQuery, from graph.ExportPlace) (graph.Exported, error)
 }
 
-var _ Keeper = (*Client)(nil)
+var _ BackupSource = (*Client)(nil)
 
 // keeping serves the Backup calls of other nodes: decode, call, encode.
 type keeping struct {
 	peerv1.UnimplementedBackupServer
-	local Keeper
+	local BackupSource
 }
 
 func (k *keeping) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.RestResponse, error) {
 	err := k.local.Rest(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
-	return &peerv1.RestResponse{}, StatusOf(err)
+	return &peerv1.RestResponse{}, ToStatus(err)
 }
 
 func (k *keeping) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
 	f, err := k.local.Freeze(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.FreezeResponse{
 		Owners: each(f.Owners, wireClaim), Position: f.Position, Time: f.Time,
@@ -45,7 +45,7 @@ func (k *keeping) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv
 }
 
 func (k *keeping) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest) (*peerv1.KeepFrozenResponse, error) {
-	return &peerv1.KeepFrozenResponse{}, StatusOf(k.local.KeepFrozen(ctx, req.GetBackup(), req.GetKeep()))
+	return &peerv1.KeepFrozenResponse{}, ToStatus(k.local.KeepFrozen(ctx, req.GetBackup(), req.GetKeep()))
 }
 
 func (k *keeping) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
@@ -53,7 +53,7 @@ func (k *keeping) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest)
 	copy(has[:], req.GetHas())
 	b, err := k.local.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadFrozenResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, nil
 }
@@ -63,7 +63,7 @@ func (k *keeping) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest)
 		graph.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
 		graph.ExportPlace{Row: req.GetRow(), Peer: req.GetPeer()})
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadExportResponse{
 		Edges: each(x.Edges, func(e graph.ExportedEdge) *peerv1.ExportedEdge {

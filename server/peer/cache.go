@@ -13,14 +13,14 @@ import (
 type cacheCalls struct {
 	peerv1.UnimplementedCacheServer
 	local  Local
-	copies Copies
+	copies CacheAdmin
 }
 
 func (c *cacheCalls) LastChanges(ctx context.Context, req *peerv1.LastChangesRequest) (*peerv1.LastChangesResponse, error) {
 	at := make([]uint64, len(req.GetSlots()))
 	timeline, err := c.local.LastChanges(ctx, req.GetShard(), each(req.GetSlots(), slot), at)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.LastChangesResponse{Timeline: timeline, Positions: at}, nil
 }
@@ -32,7 +32,7 @@ func (c *cacheCalls) Excerpts(ctx context.Context, req *peerv1.ExcerptsRequest) 
 	wants := each(req.GetWants(), excerptWant)
 	got := make([]graph.Excerpt, len(wants))
 	if err := c.local.Excerpts(ctx, wants, got); err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.ExcerptsResponse{Excerpts: each(got, wireExcerpt)}, nil
 }

@@ -134,7 +134,7 @@ func encodeStatus(err error) []byte {
 func (t *tour) call(ctx context.Context, e *peerv1.Errand) (any, error) {
 	select {
 	case <-t.stop:
-		return nil, StatusOf(fmt.Errorf("%w: it is stopping", graph.ErrUnreachable))
+		return nil, ToStatus(fmt.Errorf("%w: it is stopping", graph.ErrUnreachable))
 	default:
 	}
 	m := t.methods[e.GetMethod()]

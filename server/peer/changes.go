@@ -15,7 +15,7 @@ func (c *calls) ChangeRows(ctx context.Context, req *peerv1.ChangeRowsRequest) (
 	wait := time.Duration(min(req.GetWait(), uint64(maxChangeWait/time.Microsecond))) * time.Microsecond
 	rows, err := c.local.ChangeRows(ctx, graph.ChangesWant{Shard: req.GetShard(), Past: req.GetPast(), Wait: wait})
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	out := &peerv1.ChangeRowsResponse{
 		Timeline: rows.Timeline, Owners: each(rows.Owners, wireClaim), Floor: rows.Floor, Through: rows.Through, Rows: rows.Rows,

@@ -6,25 +6,25 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Copies is what operators ask of the caches of one node. A node without caches has none.
-type Copies interface {
+// CacheAdmin is what operators ask of the caches of one node. A node without caches has none.
+type CacheAdmin interface {
 	HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error)
-	Figures(ctx context.Context, req *peerv1.FiguresRequest) (*peerv1.FiguresResponse, error)
-	DropCopies(ctx context.Context, req *peerv1.DropCopiesRequest) (*peerv1.DropCopiesResponse, error)
+	CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error)
+	InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error)
 }
 
-var _ Copies = (*Client)(nil)
+var _ CacheAdmin = (*Client)(nil)
 
 func (c *cacheCalls) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	return answerOf(c.copies == nil, func() (*peerv1.HotKeysResponse, error) { return c.copies.HotKeys(ctx, req) })
 }
 
-func (c *cacheCalls) Figures(ctx context.Context, req *peerv1.FiguresRequest) (*peerv1.FiguresResponse, error) {
-	return answerOf(c.copies == nil, func() (*peerv1.FiguresResponse, error) { return c.copies.Figures(ctx, req) })
+func (c *cacheCalls) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+	return answerOf(c.copies == nil, func() (*peerv1.CacheStatsResponse, error) { return c.copies.CacheStats(ctx, req) })
 }
 
-func (c *cacheCalls) DropCopies(ctx context.Context, req *peerv1.DropCopiesRequest) (*peerv1.DropCopiesResponse, error) {
-	return answerOf(c.copies == nil, func() (*peerv1.DropCopiesResponse, error) { return c.copies.DropCopies(ctx, req) })
+func (c *cacheCalls) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+	return answerOf(c.copies == nil, func() (*peerv1.InvalidateVertexResponse, error) { return c.copies.InvalidateVertex(ctx, req) })
 }
 
 // answerOf is the answer of the node's caches, the empty one where there are none.
@@ -33,7 +33,7 @@ func answerOf[R any](none bool, ask func() (*R, error)) (*R, error) {
 		return new(R), nil
 	}
 	r, err := ask()
-	return r, StatusOf(err)
+	return r, ToStatus(err)
 }
 
 // HotKeys implements Copies.
@@ -41,12 +41,12 @@ func (c *Client) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peer
 	return call(ctx, c, false, c.cache.HotKeys, req)
 }
 
-// Figures implements Copies.
-func (c *Client) Figures(ctx context.Context, req *peerv1.FiguresRequest) (*peerv1.FiguresResponse, error) {
-	return call(ctx, c, false, c.cache.Figures, req)
+// CacheStats implements Copies.
+func (c *Client) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+	return call(ctx, c, false, c.cache.CacheStats, req)
 }
 
-// DropCopies implements Copies.
-func (c *Client) DropCopies(ctx context.Context, req *peerv1.DropCopiesRequest) (*peerv1.DropCopiesResponse, error) {
-	return call(ctx, c, false, c.cache.DropCopies, req)
+// InvalidateVertex implements Copies.
+func (c *Client) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+	return call(ctx, c, false, c.cache.InvalidateVertex, req)
 }

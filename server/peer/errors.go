@@ -130,8 +130,8 @@ func decodeError(node string, e *peerv1.Error) error {
 	return &farError{node, e.Message, nil}
 }
 
-// StatusOf is err as the answer to a call.
-func StatusOf(err error) error {
+// ToStatus is err as the answer to a call.
+func ToStatus(err error) error {
 	if err == nil {
 		return nil
 	}

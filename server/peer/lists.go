@@ -12,7 +12,7 @@ func (c *calls) ReadLists(ctx context.Context, req *peerv1.ReadListsRequest) (*p
 	runs := make([]graph.ListRun, len(req.GetReads()))
 	token, err := c.local.ReadLists(ctx, readOptions(req.GetOptions()), each(req.GetReads(), listRead), runs)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadListsResponse{Runs: each(runs, wireListRun), Token: token}, nil
 }
@@ -21,7 +21,7 @@ func (c *calls) FindPeers(ctx context.Context, req *peerv1.FindPeersRequest) (*p
 	found := make([]graph.FoundPeers, len(req.GetLists()))
 	token, err := c.local.FindPeers(ctx, readOptions(req.GetOptions()), each(req.GetLists(), listKey), req.GetPeers(), found)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.FindPeersResponse{Found: each(found, wireFoundPeers), Token: token}, nil
 }

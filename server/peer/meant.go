@@ -35,7 +35,7 @@ func asked(node string) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
 		for _, other := range metadata.ValueFromIncomingContext(ctx, meantKey) {
 			if other != node {
-				return StatusOf(fmt.Errorf("%w: its address is that of node %s", graph.ErrUnreachable, node))
+				return ToStatus(fmt.Errorf("%w: its address is that of node %s", graph.ErrUnreachable, node))
 			}
 		}
 		return nil

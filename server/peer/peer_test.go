@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // echo is a Local whose answers are made of its arguments, and whose error is err.
 type echo struct {
-	Keeper
+	BackupSource
 	err   error
 	block chan struct{} // where set, calls wait for it or their context
 	got   any
@@ -172,19 +172,19 @@ type noCluster struct {
 }
 
 // serve opens a port and a client of it.
-func serve(t *testing.T, local Local, streams func(net.Conn)) (*Port, *Client) {
+func serve(t *testing.T, local Local, streams func(net.Conn)) (*Server, *Client) {
 	t.Helper()
 	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, Streams: streams})
+	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, AcceptRaft: streams})
 	t.Cleanup(p.Stop)
 	return p, clientOf(t, p, "b")
 }
 
 // clientOf returns a client of a node that is said to be at the port's address.
-func clientOf(t *testing.T, p *Port, node string) *Client {
+func clientOf(t *testing.T, p *Server, node string) *Client {
 	t.Helper()
 	pool := NewPool(func(string) string { return p.Addr() }, nil, nil)
 	t.Cleanup(func() { _ = pool.Close() })
@@ -549,7 +549,7 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	addr := first.Addr()
 	pool := NewPool(func(string) string { return addr }, nil, nil)
 	defer pool.Close()
-	for _, p := range []*Port{first, second} {
+	for _, p := range []*Server{first, second} {
 		addr = p.Addr()
 		c, err := pool.Client("b")
 		if err != nil {

@@ -34,7 +34,7 @@ type pooled struct {
 
 // NewPool returns an empty pool. address gives a node's peer address as it is known
 // now.
-func NewPool(address func(node string) string, wire Wire, secure Secure) *Pool {
+func NewPool(address func(node string) string, wire DialFunc, secure TLSConfigFunc) *Pool {
 	return &Pool{dialer: dialer{wire, secure}, address: address, clients: map[string]pooled{}}
 }
 
@@ -97,7 +97,7 @@ func (p *Pool) Close() error {
 
 // DialClient returns a client of the peer port at an address, before its node is
 // known. The caller closes it.
-func DialClient(addr string, wire Wire, secure Secure) (*Client, error) {
+func DialClient(addr string, wire DialFunc, secure TLSConfigFunc) (*Client, error) {
 	return dialer{wire, secure}.client(addr, addr)
 }
 

@@ -24,10 +24,10 @@ import (
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
-// NodeName is the DNS name that the certificate of every node must hold. A certificate
+// CertificateName is the DNS name that the certificate of every node must hold. A certificate
 // says that its owner is a node, not where it is reached: addresses change, and one that
 // the same authority gave to a client opens no peer port.
-const NodeName = "liana-node"
+const CertificateName = "liana-node"
 
 // Limits of the port.
 const (
@@ -46,8 +46,8 @@ const (
 	stopWait = 2 * time.Second
 )
 
-// Port serves one address to the other nodes of the cluster.
-type Port struct {
+// Server serves one address to the other nodes of the cluster.
+type Server struct {
 	listener net.Listener
 	log      *slog.Logger
 	streams  func(net.Conn)
@@ -68,16 +68,16 @@ type Services struct {
 	// MaxReads bounds the reads of other nodes that are answered at once; 0: no bound.
 	MaxReads int
 	Cluster  peerv1.ClusterServer
-	Copies   Copies // nil: none
+	Cache    CacheAdmin // nil: none
 	// Activity tells what this node is busy with.
 	Activity pb.ActivityServer
 	// Tracer makes spans of what other nodes ask; nil: nobody traces.
-	Tracer  calltrace.Tracer
-	Streams func(net.Conn)
+	Tracer     calltrace.Tracer
+	AcceptRaft func(net.Conn)
 }
 
 // Listen opens a port. config may be nil: no TLS. Nothing is answered before Serve.
-func Listen(addr string, config *tls.Config, log *slog.Logger) (*Port, error) {
+func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("peer port: %w", err)
@@ -86,18 +86,18 @@ func Listen(addr string, config *tls.Config, log *slog.Logger) (*Port, error) {
 	if config != nil {
 		l = tls.NewListener(l, config)
 	}
-	return &Port{
+	return &Server{
 		listener: l, log: log, patience: stopWait,
 		calls: make(chan net.Conn), stop: make(chan struct{}),
 	}, nil
 }
 
 // Addr returns the address that others dial.
-func (p *Port) Addr() string { return p.listener.Addr().String() }
+func (p *Server) Addr() string { return p.listener.Addr().String() }
 
 // Serve answers until Stop.
-func (p *Port) Serve(s Services) {
-	p.streams = s.Streams
+func (p *Server) Serve(s Services) {
+	p.streams = s.AcceptRaft
 	reads := &turnstile{most: int64(s.MaxReads), log: p.log}
 	p.grpc = grpc.NewServer(append(asked(s.NodeID), grpc.ChainUnaryInterceptor(reads.pass),
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
@@ -111,7 +111,7 @@ func (p *Port) Serve(s Services) {
 	peerv1.RegisterLaneServer(p.grpc, &carrier{calls: local, reads: reads, stop: p.stop, trace: s.Tracer})
 	peerv1.RegisterAuditServer(p.grpc, &audit{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &keeping{local: s.Local})
-	peerv1.RegisterCacheServer(p.grpc, &cacheCalls{local: s.Local, copies: s.Copies})
+	peerv1.RegisterCacheServer(p.grpc, &cacheCalls{local: s.Local, copies: s.Cache})
 	peerv1.RegisterClusterServer(p.grpc, &endingWatches{s.Cluster, p.stop})
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)
@@ -123,7 +123,7 @@ func (p *Port) Serve(s Services) {
 	p.done.Go(p.accept)
 }
 
-func (p *Port) accept() {
+func (p *Server) accept() {
 	for {
 		conn, err := p.listener.Accept()
 		if err != nil {
@@ -143,7 +143,7 @@ func (p *Port) accept() {
 }
 
 // sort hands a new connection to those it is for.
-func (p *Port) sort(conn net.Conn) {
+func (p *Server) sort(conn net.Conn) {
 	first := make([]byte, 1)
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteWait))
 	_, err := io.ReadFull(conn, first)
@@ -168,7 +168,7 @@ func (p *Port) sort(conn net.Conn) {
 }
 
 // Stop ends the port. Calls under way get a moment to end.
-func (p *Port) Stop() {
+func (p *Server) Stop() {
 	p.once.Do(func() {
 		close(p.stop)
 		_ = p.listener.Close()
@@ -225,7 +225,7 @@ func (c *begunConn) Read(b []byte) (int, error) {
 
 // callListener gives gRPC the connections that are for it, until gRPC closes it.
 type callListener struct {
-	p      *Port
+	p      *Server
 	closed chan struct{}
 	once   sync.Once
 }
@@ -246,17 +246,17 @@ func (l *callListener) Close() error {
 
 func (l *callListener) Addr() net.Addr { return l.p.listener.Addr() }
 
-// Wire connects to an address. nil is TCP.
-type Wire func(ctx context.Context, addr string) (net.Conn, error)
+// DialFunc connects to an address. nil is TCP.
+type DialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// Secure is the configuration of a connection that is about to be made: certificates are
+// TLSConfigFunc is the configuration of a connection that is about to be made: certificates are
 // renewed. It may be nil, and so may its answer: no TLS.
-type Secure func() *tls.Config
+type TLSConfigFunc func() *tls.Config
 
 // dialer opens connections to peer ports.
 type dialer struct {
-	wire Wire
-	tls  Secure
+	wire DialFunc
+	tls  TLSConfigFunc
 }
 
 func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {

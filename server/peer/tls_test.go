@@ -82,7 +82,7 @@ func (a *authority) files(file, dns string, expires time.Time) auth.TLSFiles {
 
 func mustConfig(t *testing.T, f auth.TLSFiles) *tls.Config {
 	t.Helper()
-	c, err := auth.LoadCertificates(f, NodeName, slog.New(slog.DiscardHandler))
+	c, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,26 +90,26 @@ func mustConfig(t *testing.T, f auth.TLSFiles) *tls.Config {
 }
 
 // always is a configuration that does not change.
-func always(c *tls.Config) Secure { return func() *tls.Config { return c } }
+func always(c *tls.Config) TLSConfigFunc { return func() *tls.Config { return c } }
 
 func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	ours, other := newAuthority(t), newAuthority(t)
 	soon := time.Now().Add(time.Hour)
-	node := mustConfig(t, ours.files("node", NodeName, soon))
+	node := mustConfig(t, ours.files("node", CertificateName, soon))
 	streams := make(chan string, 16)
 	p, err := Listen("127.0.0.1:0", node, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	local := &echo{}
-	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, Streams: func(c net.Conn) {
+	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, AcceptRaft: func(c net.Conn) {
 		defer c.Close()
 		b, _ := io.ReadAll(c)
 		streams <- string(b)
 	}})
 	t.Cleanup(p.Stop)
 
-	client := mustConfig(t, ours.files("node", NodeName, soon)) // a client of the same authority:
+	client := mustConfig(t, ours.files("node", CertificateName, soon)) // a client of the same authority:
 	pair, err := tls.LoadX509KeyPair(func() (string, string) {
 		f := ours.files("client", "some-client", soon)
 		return f.Cert, f.Key
@@ -126,7 +126,7 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	}{
 		"a node":                         {node, true},
 		"plain text":                     {nil, false},
-		"a node of another authority":    {mustConfig(t, other.files("node", NodeName, soon)), false},
+		"a node of another authority":    {mustConfig(t, other.files("node", CertificateName, soon)), false},
 		"a client of the same authority": {client, false},
 		"one without a certificate":      {bare, false},
 	} {
@@ -165,7 +165,7 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	}
 
 	// And nobody is talked to who is not a node of the authority.
-	foreign, _ := serveWith(t, mustConfig(t, other.files("far", NodeName, soon)))
+	foreign, _ := serveWith(t, mustConfig(t, other.files("far", CertificateName, soon)))
 	pool := NewPool(func(string) string { return foreign.Addr() }, nil, always(node))
 	defer pool.Close()
 	far, err := pool.Client("b")
@@ -177,21 +177,21 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	}
 }
 
-func serveWith(t *testing.T, config *tls.Config) (*Port, *echo) {
+func serveWith(t *testing.T, config *tls.Config) (*Server, *echo) {
 	t.Helper()
 	p, err := Listen("127.0.0.1:0", config, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	local := &echo{}
-	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, Streams: func(c net.Conn) { _ = c.Close() }})
+	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, AcceptRaft: func(c net.Conn) { _ = c.Close() }})
 	t.Cleanup(p.Stop)
 	return p, local
 }
 
 func TestFilesThatCannotServeAreNamed(t *testing.T) {
 	a := newAuthority(t)
-	good := a.files("good", NodeName, time.Now().Add(time.Hour))
+	good := a.files("good", CertificateName, time.Now().Add(time.Hour))
 	mustConfig(t, good)
 	client := a.files("client", "some-client", time.Now().Add(time.Hour))
 	for want, f := range map[string]auth.TLSFiles{
@@ -201,7 +201,7 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 		"good.key holds no":       {Cert: good.Cert, Key: good.Key, CA: good.Key},
 		"nothing: no such file":   {Cert: good.Cert, Key: good.Key, CA: "nothing"},
 	} {
-		if _, err := auth.LoadCertificates(f, NodeName, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}
@@ -211,13 +211,13 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 func TestNodesTakeRenewedCertificates(t *testing.T) {
 	old, next := newAuthority(t), newAuthority(t)
 	soon := time.Now().Add(time.Hour)
-	files := old.files("node", NodeName, soon)
-	certs, err := auth.LoadCertificates(files, NodeName, slog.New(slog.DiscardHandler))
+	files := old.files("node", CertificateName, soon)
+	certs, err := auth.LoadCertificates(files, CertificateName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	p, _ := serveWith(t, certs.ServerConfig())
-	call := func(secure Secure) error {
+	call := func(secure TLSConfigFunc) error {
 		c, err := DialClient(p.Addr(), nil, secure)
 		if err != nil {
 			t.Fatal(err)
@@ -230,7 +230,7 @@ func TestNodesTakeRenewedCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	was := always(certs.ClientConfig())
-	renewed := next.files("node", NodeName, soon)
+	renewed := next.files("node", CertificateName, soon)
 	for from, to := range map[string]string{renewed.Cert: files.Cert, renewed.Key: files.Key, renewed.CA: files.CA} {
 		if err := os.Rename(from, to); err != nil {
 			t.Fatal(err)

@@ -27,7 +27,7 @@ type turnstile struct {
 func (t *turnstile) pass(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (res any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			res, err = nil, StatusOf(t.caught(info.FullMethod, p))
+			res, err = nil, ToStatus(t.caught(info.FullMethod, p))
 		}
 	}()
 	if t.most == 0 || !isRead(info.FullMethod) {
@@ -35,7 +35,7 @@ func (t *turnstile) pass(ctx context.Context, req any, info *grpc.UnaryServerInf
 	}
 	defer t.inside.Add(-1)
 	if t.inside.Add(1) > t.most {
-		return nil, StatusOf(fmt.Errorf("%w (allowed: %d)", graph.ErrTooManyReads, t.most))
+		return nil, ToStatus(fmt.Errorf("%w (allowed: %d)", graph.ErrTooManyReads, t.most))
 	}
 	return handle(ctx, req)
 }

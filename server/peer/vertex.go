@@ -15,7 +15,7 @@ func (c *calls) ChangeVertex(ctx context.Context, req *peerv1.ChangeVertexReques
 	v := graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()}
 	job, err := c.local.VertexJob(ctx, graph.VertexOp(req.GetOp()), v)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return wireVertexJob(job), nil
 }
@@ -23,7 +23,7 @@ func (c *calls) ChangeVertex(ctx context.Context, req *peerv1.ChangeVertexReques
 func (c *calls) GetShardJobs(ctx context.Context, req *peerv1.GetShardJobsRequest) (*peerv1.GetShardJobsResponse, error) {
 	jobs, err := c.local.ShardJobs(ctx, req.GetShard())
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	return &peerv1.GetShardJobsResponse{
 		Vertices: each(jobs.Vertices, wireVertexJob),
@@ -44,7 +44,7 @@ func (c *calls) GetVertexStates(ctx context.Context, req *peerv1.GetVertexStates
 	}
 	plain, err := c.local.VertexStates(ctx, vs, states)
 	if err != nil {
-		return nil, StatusOf(err)
+		return nil, ToStatus(err)
 	}
 	res := &peerv1.GetVertexStatesResponse{PlainShards: plain}
 	for _, s := range states {

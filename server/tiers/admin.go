@@ -30,19 +30,19 @@ type Admin struct {
 
 	Self string // id of this node
 	// Peers returns the other nodes, by their ids.
-	Peers func() map[string]peer.Copies
+	Peers func() map[string]peer.CacheAdmin
 }
 
 var (
-	_ peer.Copies   = (*local)(nil)
-	_ backend.Cache = (*Admin)(nil)
+	_ peer.CacheAdmin = (*local)(nil)
+	_ backend.Cache   = (*Admin)(nil)
 )
 
 // local is the caches of this node.
 type local struct{ p *Admin }
 
 // Local is what other nodes ask of this one.
-func (p *Admin) Local() peer.Copies { return &local{p} }
+func (p *Admin) Local() peer.CacheAdmin { return &local{p} }
 
 // HotKeys implements peer.Copies.
 func (l *local) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
@@ -58,27 +58,27 @@ func (l *local) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.
 	return out, nil
 }
 
-// Figures implements peer.Copies.
-func (l *local) Figures(context.Context, *peerv1.FiguresRequest) (*peerv1.FiguresResponse, error) {
-	out := &peerv1.FiguresResponse{}
+// CacheStats implements peer.Copies.
+func (l *local) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+	out := &peerv1.CacheStatsResponse{}
 	for _, f := range l.p.Figures() {
-		out.Figures = append(out.Figures, &peerv1.Figure{Tier: f.Tier, Name: f.Name, Reason: f.Reason, Value: f.Value})
+		out.Stats = append(out.Stats, &peerv1.CacheStat{Tier: f.Tier, Name: f.Name, Reason: f.Reason, Value: f.Value})
 	}
 	return out, nil
 }
 
-// DropCopies implements peer.Copies.
-func (l *local) DropCopies(_ context.Context, req *peerv1.DropCopiesRequest) (*peerv1.DropCopiesResponse, error) {
+// InvalidateVertex implements peer.Copies.
+func (l *local) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
 	if l.p.Memory != nil {
 		l.p.Memory.Invalidate(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
 	}
-	return &peerv1.DropCopiesResponse{}, nil
+	return &peerv1.InvalidateVertexResponse{}, nil
 }
 
 func wireKey(h cache.HotKey) *peerv1.HotKey {
 	return &peerv1.HotKey{
 		Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
-		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Touches: h.Count,
+		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Accesses: h.Count,
 	}
 }
 
@@ -91,7 +91,7 @@ func keyOf(k *peerv1.HotKey) cache.Key {
 }
 
 // each asks all nodes, as server.FanOut does.
-func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.Copies) (R, error), take func(node string, r R)) (unanswered []string) {
+func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.CacheAdmin) (R, error), take func(node string, r R)) (unanswered []string) {
 	nodes := p.Peers()
 	nodes[p.Self] = p.Local()
 	return backend.FanOut(ctx, nodes, call, take)
@@ -100,11 +100,11 @@ func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.
 // hottest gathers the keys that all gateways are asked for most, the most touched first.
 func (p *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswered []string) {
 	touches := map[cache.Key]uint64{}
-	unanswered = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.HotKeysResponse, error) {
+	unanswered = each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
 		return c.HotKeys(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
 	}, func(_ string, r *peerv1.HotKeysResponse) {
 		for _, k := range r.GetKeys() {
-			touches[keyOf(k)] += k.GetTouches()
+			touches[keyOf(k)] += k.GetAccesses()
 		}
 	})
 	for k, t := range touches { // any order: sorted below
@@ -159,11 +159,11 @@ func (p *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 // Stats implements server.Cache.
 func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
-	out.UnreachableNodes = each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.FiguresResponse, error) {
-		return c.Figures(ctx, &peerv1.FiguresRequest{})
-	}, func(node string, r *peerv1.FiguresResponse) {
+	out.UnreachableNodes = each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
+		return c.CacheStats(ctx, &peerv1.CacheStatsRequest{})
+	}, func(node string, r *peerv1.CacheStatsResponse) {
 		n := &pb.NodeCacheStats{Node: node}
-		for _, f := range r.GetFigures() {
+		for _, f := range r.GetStats() {
 			n.Stats = append(n.Stats, &pb.CacheStat{Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue()})
 		}
 		out.Nodes = append(out.Nodes, n)
@@ -185,8 +185,8 @@ func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	if err := p.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
 		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
 	}
-	unanswered := each(ctx, p, func(ctx context.Context, c peer.Copies) (*peerv1.DropCopiesResponse, error) {
-		return c.DropCopies(ctx, &peerv1.DropCopiesRequest{VertexType: uint32(v.Type), VertexId: v.ID})
-	}, func(string, *peerv1.DropCopiesResponse) {})
+	unanswered := each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
+		return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
+	}, func(string, *peerv1.InvalidateVertexResponse) {})
 	return &pb.DropCachedResponse{UnreachableNodes: unanswered}, nil
 }

@@ -117,7 +117,7 @@ type HotKey struct {
 	Type          uint32                 `protobuf:"varint,4,opt,name=type,proto3" json:"type,omitempty"`
 	In            bool                   `protobuf:"varint,5,opt,name=in,proto3" json:"in,omitempty"`
 	Chunk         uint64                 `protobuf:"varint,6,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Touches       uint64                 `protobuf:"varint,7,opt,name=touches,proto3" json:"touches,omitempty"`
+	Accesses      uint64                 `protobuf:"varint,7,opt,name=accesses,proto3" json:"accesses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -194,33 +194,33 @@ func (x *HotKey) GetChunk() uint64 {
 	return 0
 }
 
-func (x *HotKey) GetTouches() uint64 {
+func (x *HotKey) GetAccesses() uint64 {
 	if x != nil {
-		return x.Touches
+		return x.Accesses
 	}
 	return 0
 }
 
-type FiguresRequest struct {
+type CacheStatsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FiguresRequest) Reset() {
-	*x = FiguresRequest{}
+func (x *CacheStatsRequest) Reset() {
+	*x = CacheStatsRequest{}
 	mi := &file_peer_v1_cache_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FiguresRequest) String() string {
+func (x *CacheStatsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FiguresRequest) ProtoMessage() {}
+func (*CacheStatsRequest) ProtoMessage() {}
 
-func (x *FiguresRequest) ProtoReflect() protoreflect.Message {
+func (x *CacheStatsRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_cache_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -232,32 +232,32 @@ func (x *FiguresRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FiguresRequest.ProtoReflect.Descriptor instead.
-func (*FiguresRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheStatsRequest.ProtoReflect.Descriptor instead.
+func (*CacheStatsRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{3}
 }
 
-type FiguresResponse struct {
+type CacheStatsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Figures       []*Figure              `protobuf:"bytes,1,rep,name=figures,proto3" json:"figures,omitempty"`
+	Stats         []*CacheStat           `protobuf:"bytes,1,rep,name=stats,proto3" json:"stats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FiguresResponse) Reset() {
-	*x = FiguresResponse{}
+func (x *CacheStatsResponse) Reset() {
+	*x = CacheStatsResponse{}
 	mi := &file_peer_v1_cache_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FiguresResponse) String() string {
+func (x *CacheStatsResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FiguresResponse) ProtoMessage() {}
+func (*CacheStatsResponse) ProtoMessage() {}
 
-func (x *FiguresResponse) ProtoReflect() protoreflect.Message {
+func (x *CacheStatsResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_cache_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -269,19 +269,19 @@ func (x *FiguresResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FiguresResponse.ProtoReflect.Descriptor instead.
-func (*FiguresResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheStatsResponse.ProtoReflect.Descriptor instead.
+func (*CacheStatsResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *FiguresResponse) GetFigures() []*Figure {
+func (x *CacheStatsResponse) GetStats() []*CacheStat {
 	if x != nil {
-		return x.Figures
+		return x.Stats
 	}
 	return nil
 }
 
-type Figure struct {
+type CacheStat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tier          string                 `protobuf:"bytes,1,opt,name=tier,proto3" json:"tier,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
@@ -291,20 +291,20 @@ type Figure struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Figure) Reset() {
-	*x = Figure{}
+func (x *CacheStat) Reset() {
+	*x = CacheStat{}
 	mi := &file_peer_v1_cache_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Figure) String() string {
+func (x *CacheStat) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Figure) ProtoMessage() {}
+func (*CacheStat) ProtoMessage() {}
 
-func (x *Figure) ProtoReflect() protoreflect.Message {
+func (x *CacheStat) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_cache_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -316,40 +316,40 @@ func (x *Figure) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Figure.ProtoReflect.Descriptor instead.
-func (*Figure) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheStat.ProtoReflect.Descriptor instead.
+func (*CacheStat) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *Figure) GetTier() string {
+func (x *CacheStat) GetTier() string {
 	if x != nil {
 		return x.Tier
 	}
 	return ""
 }
 
-func (x *Figure) GetName() string {
+func (x *CacheStat) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *Figure) GetReason() string {
+func (x *CacheStat) GetReason() string {
 	if x != nil {
 		return x.Reason
 	}
 	return ""
 }
 
-func (x *Figure) GetValue() float64 {
+func (x *CacheStat) GetValue() float64 {
 	if x != nil {
 		return x.Value
 	}
 	return 0
 }
 
-type DropCopiesRequest struct {
+type InvalidateVertexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexId      uint64                 `protobuf:"varint,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
@@ -357,20 +357,20 @@ type DropCopiesRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *DropCopiesRequest) Reset() {
-	*x = DropCopiesRequest{}
+func (x *InvalidateVertexRequest) Reset() {
+	*x = InvalidateVertexRequest{}
 	mi := &file_peer_v1_cache_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *DropCopiesRequest) String() string {
+func (x *InvalidateVertexRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*DropCopiesRequest) ProtoMessage() {}
+func (*InvalidateVertexRequest) ProtoMessage() {}
 
-func (x *DropCopiesRequest) ProtoReflect() protoreflect.Message {
+func (x *InvalidateVertexRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_cache_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -382,45 +382,45 @@ func (x *DropCopiesRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use DropCopiesRequest.ProtoReflect.Descriptor instead.
-func (*DropCopiesRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use InvalidateVertexRequest.ProtoReflect.Descriptor instead.
+func (*InvalidateVertexRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *DropCopiesRequest) GetVertexType() uint32 {
+func (x *InvalidateVertexRequest) GetVertexType() uint32 {
 	if x != nil {
 		return x.VertexType
 	}
 	return 0
 }
 
-func (x *DropCopiesRequest) GetVertexId() uint64 {
+func (x *InvalidateVertexRequest) GetVertexId() uint64 {
 	if x != nil {
 		return x.VertexId
 	}
 	return 0
 }
 
-type DropCopiesResponse struct {
+type InvalidateVertexResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *DropCopiesResponse) Reset() {
-	*x = DropCopiesResponse{}
+func (x *InvalidateVertexResponse) Reset() {
+	*x = InvalidateVertexResponse{}
 	mi := &file_peer_v1_cache_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *DropCopiesResponse) String() string {
+func (x *InvalidateVertexResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*DropCopiesResponse) ProtoMessage() {}
+func (*InvalidateVertexResponse) ProtoMessage() {}
 
-func (x *DropCopiesResponse) ProtoReflect() protoreflect.Message {
+func (x *InvalidateVertexResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_cache_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -432,8 +432,8 @@ func (x *DropCopiesResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use DropCopiesResponse.ProtoReflect.Descriptor instead.
-func (*DropCopiesResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use InvalidateVertexResponse.ProtoReflect.Descriptor instead.
+func (*InvalidateVertexResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{7}
 }
 
@@ -996,7 +996,7 @@ const file_peer_v1_cache_proto_rawDesc = "" +
 	"\x0eHotKeysRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"6\n" +
 	"\x0fHotKeysResponse\x12#\n" +
-	"\x04keys\x18\x01 \x03(\v2\x0f.peer.v1.HotKeyR\x04keys\"\xae\x01\n" +
+	"\x04keys\x18\x01 \x03(\v2\x0f.peer.v1.HotKeyR\x04keys\"\xb0\x01\n" +
 	"\x06HotKey\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
@@ -1004,21 +1004,21 @@ const file_peer_v1_cache_proto_rawDesc = "" +
 	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\x12\x12\n" +
 	"\x04type\x18\x04 \x01(\rR\x04type\x12\x0e\n" +
 	"\x02in\x18\x05 \x01(\bR\x02in\x12\x14\n" +
-	"\x05chunk\x18\x06 \x01(\x04R\x05chunk\x12\x18\n" +
-	"\atouches\x18\a \x01(\x04R\atouches\"\x10\n" +
-	"\x0eFiguresRequest\"<\n" +
-	"\x0fFiguresResponse\x12)\n" +
-	"\afigures\x18\x01 \x03(\v2\x0f.peer.v1.FigureR\afigures\"^\n" +
-	"\x06Figure\x12\x12\n" +
+	"\x05chunk\x18\x06 \x01(\x04R\x05chunk\x12\x1a\n" +
+	"\baccesses\x18\a \x01(\x04R\baccesses\"\x13\n" +
+	"\x11CacheStatsRequest\">\n" +
+	"\x12CacheStatsResponse\x12(\n" +
+	"\x05stats\x18\x01 \x03(\v2\x12.peer.v1.CacheStatR\x05stats\"a\n" +
+	"\tCacheStat\x12\x12\n" +
 	"\x04tier\x18\x01 \x01(\tR\x04tier\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x14\n" +
-	"\x05value\x18\x04 \x01(\x01R\x05value\"Q\n" +
-	"\x11DropCopiesRequest\x12\x1f\n" +
+	"\x05value\x18\x04 \x01(\x01R\x05value\"W\n" +
+	"\x17InvalidateVertexRequest\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
-	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\"\x14\n" +
-	"\x12DropCopiesResponse\"@\n" +
+	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\"\x1a\n" +
+	"\x18InvalidateVertexResponse\"@\n" +
 	"\x12LastChangesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05slots\x18\x02 \x03(\rR\x05slots\"O\n" +
@@ -1062,14 +1062,14 @@ const file_peer_v1_cache_proto_rawDesc = "" +
 	"\x06Length\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x1c\n" +
 	"\tdirection\x18\x02 \x01(\rR\tdirection\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count2\xd5\x02\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count2\xf0\x02\n" +
 	"\x05Cache\x12H\n" +
 	"\vLastChanges\x12\x1b.peer.v1.LastChangesRequest\x1a\x1c.peer.v1.LastChangesResponse\x12?\n" +
 	"\bExcerpts\x12\x18.peer.v1.ExcerptsRequest\x1a\x19.peer.v1.ExcerptsResponse\x12<\n" +
-	"\aHotKeys\x12\x17.peer.v1.HotKeysRequest\x1a\x18.peer.v1.HotKeysResponse\x12<\n" +
-	"\aFigures\x12\x17.peer.v1.FiguresRequest\x1a\x18.peer.v1.FiguresResponse\x12E\n" +
+	"\aHotKeys\x12\x17.peer.v1.HotKeysRequest\x1a\x18.peer.v1.HotKeysResponse\x12E\n" +
 	"\n" +
-	"DropCopies\x12\x1a.peer.v1.DropCopiesRequest\x1a\x1b.peer.v1.DropCopiesResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
+	"CacheStats\x12\x1a.peer.v1.CacheStatsRequest\x1a\x1b.peer.v1.CacheStatsResponse\x12W\n" +
+	"\x10InvalidateVertex\x12 .peer.v1.InvalidateVertexRequest\x1a!.peer.v1.InvalidateVertexResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
 	file_peer_v1_cache_proto_rawDescOnce sync.Once
@@ -1085,26 +1085,26 @@ func file_peer_v1_cache_proto_rawDescGZIP() []byte {
 
 var file_peer_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_peer_v1_cache_proto_goTypes = []any{
-	(*HotKeysRequest)(nil),      // 0: peer.v1.HotKeysRequest
-	(*HotKeysResponse)(nil),     // 1: peer.v1.HotKeysResponse
-	(*HotKey)(nil),              // 2: peer.v1.HotKey
-	(*FiguresRequest)(nil),      // 3: peer.v1.FiguresRequest
-	(*FiguresResponse)(nil),     // 4: peer.v1.FiguresResponse
-	(*Figure)(nil),              // 5: peer.v1.Figure
-	(*DropCopiesRequest)(nil),   // 6: peer.v1.DropCopiesRequest
-	(*DropCopiesResponse)(nil),  // 7: peer.v1.DropCopiesResponse
-	(*LastChangesRequest)(nil),  // 8: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil), // 9: peer.v1.LastChangesResponse
-	(*ExcerptWant)(nil),         // 10: peer.v1.ExcerptWant
-	(*ExcerptsRequest)(nil),     // 11: peer.v1.ExcerptsRequest
-	(*ExcerptsResponse)(nil),    // 12: peer.v1.ExcerptsResponse
-	(*Excerpt)(nil),             // 13: peer.v1.Excerpt
-	(*Metric)(nil),              // 14: peer.v1.Metric
-	(*Length)(nil),              // 15: peer.v1.Length
+	(*HotKeysRequest)(nil),           // 0: peer.v1.HotKeysRequest
+	(*HotKeysResponse)(nil),          // 1: peer.v1.HotKeysResponse
+	(*HotKey)(nil),                   // 2: peer.v1.HotKey
+	(*CacheStatsRequest)(nil),        // 3: peer.v1.CacheStatsRequest
+	(*CacheStatsResponse)(nil),       // 4: peer.v1.CacheStatsResponse
+	(*CacheStat)(nil),                // 5: peer.v1.CacheStat
+	(*InvalidateVertexRequest)(nil),  // 6: peer.v1.InvalidateVertexRequest
+	(*InvalidateVertexResponse)(nil), // 7: peer.v1.InvalidateVertexResponse
+	(*LastChangesRequest)(nil),       // 8: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),      // 9: peer.v1.LastChangesResponse
+	(*ExcerptWant)(nil),              // 10: peer.v1.ExcerptWant
+	(*ExcerptsRequest)(nil),          // 11: peer.v1.ExcerptsRequest
+	(*ExcerptsResponse)(nil),         // 12: peer.v1.ExcerptsResponse
+	(*Excerpt)(nil),                  // 13: peer.v1.Excerpt
+	(*Metric)(nil),                   // 14: peer.v1.Metric
+	(*Length)(nil),                   // 15: peer.v1.Length
 }
 var file_peer_v1_cache_proto_depIdxs = []int32{
 	2,  // 0: peer.v1.HotKeysResponse.keys:type_name -> peer.v1.HotKey
-	5,  // 1: peer.v1.FiguresResponse.figures:type_name -> peer.v1.Figure
+	5,  // 1: peer.v1.CacheStatsResponse.stats:type_name -> peer.v1.CacheStat
 	10, // 2: peer.v1.ExcerptsRequest.wants:type_name -> peer.v1.ExcerptWant
 	13, // 3: peer.v1.ExcerptsResponse.excerpts:type_name -> peer.v1.Excerpt
 	14, // 4: peer.v1.Excerpt.metrics:type_name -> peer.v1.Metric
@@ -1112,13 +1112,13 @@ var file_peer_v1_cache_proto_depIdxs = []int32{
 	8,  // 6: peer.v1.Cache.LastChanges:input_type -> peer.v1.LastChangesRequest
 	11, // 7: peer.v1.Cache.Excerpts:input_type -> peer.v1.ExcerptsRequest
 	0,  // 8: peer.v1.Cache.HotKeys:input_type -> peer.v1.HotKeysRequest
-	3,  // 9: peer.v1.Cache.Figures:input_type -> peer.v1.FiguresRequest
-	6,  // 10: peer.v1.Cache.DropCopies:input_type -> peer.v1.DropCopiesRequest
+	3,  // 9: peer.v1.Cache.CacheStats:input_type -> peer.v1.CacheStatsRequest
+	6,  // 10: peer.v1.Cache.InvalidateVertex:input_type -> peer.v1.InvalidateVertexRequest
 	9,  // 11: peer.v1.Cache.LastChanges:output_type -> peer.v1.LastChangesResponse
 	12, // 12: peer.v1.Cache.Excerpts:output_type -> peer.v1.ExcerptsResponse
 	1,  // 13: peer.v1.Cache.HotKeys:output_type -> peer.v1.HotKeysResponse
-	4,  // 14: peer.v1.Cache.Figures:output_type -> peer.v1.FiguresResponse
-	7,  // 15: peer.v1.Cache.DropCopies:output_type -> peer.v1.DropCopiesResponse
+	4,  // 14: peer.v1.Cache.CacheStats:output_type -> peer.v1.CacheStatsResponse
+	7,  // 15: peer.v1.Cache.InvalidateVertex:output_type -> peer.v1.InvalidateVertexResponse
 	11, // [11:16] is the sub-list for method output_type
 	6,  // [6:11] is the sub-list for method input_type
 	6,  // [6:6] is the sub-list for extension type_name

@@ -19,11 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cache_LastChanges_FullMethodName = "/peer.v1.Cache/LastChanges"
-	Cache_Excerpts_FullMethodName    = "/peer.v1.Cache/Excerpts"
-	Cache_HotKeys_FullMethodName     = "/peer.v1.Cache/HotKeys"
-	Cache_Figures_FullMethodName     = "/peer.v1.Cache/Figures"
-	Cache_DropCopies_FullMethodName  = "/peer.v1.Cache/DropCopies"
+	Cache_LastChanges_FullMethodName      = "/peer.v1.Cache/LastChanges"
+	Cache_Excerpts_FullMethodName         = "/peer.v1.Cache/Excerpts"
+	Cache_HotKeys_FullMethodName          = "/peer.v1.Cache/HotKeys"
+	Cache_CacheStats_FullMethodName       = "/peer.v1.Cache/CacheStats"
+	Cache_InvalidateVertex_FullMethodName = "/peer.v1.Cache/InvalidateVertex"
 )
 
 // CacheClient is the client API for Cache service.
@@ -40,9 +40,9 @@ type CacheClient interface {
 	// What the copies of the node are asked for most.
 	HotKeys(ctx context.Context, in *HotKeysRequest, opts ...grpc.CallOption) (*HotKeysResponse, error)
 	// The figures of its caches.
-	Figures(ctx context.Context, in *FiguresRequest, opts ...grpc.CallOption) (*FiguresResponse, error)
+	CacheStats(ctx context.Context, in *CacheStatsRequest, opts ...grpc.CallOption) (*CacheStatsResponse, error)
 	// Forgets the copies of a vertex in its memory.
-	DropCopies(ctx context.Context, in *DropCopiesRequest, opts ...grpc.CallOption) (*DropCopiesResponse, error)
+	InvalidateVertex(ctx context.Context, in *InvalidateVertexRequest, opts ...grpc.CallOption) (*InvalidateVertexResponse, error)
 }
 
 type cacheClient struct {
@@ -83,20 +83,20 @@ func (c *cacheClient) HotKeys(ctx context.Context, in *HotKeysRequest, opts ...g
 	return out, nil
 }
 
-func (c *cacheClient) Figures(ctx context.Context, in *FiguresRequest, opts ...grpc.CallOption) (*FiguresResponse, error) {
+func (c *cacheClient) CacheStats(ctx context.Context, in *CacheStatsRequest, opts ...grpc.CallOption) (*CacheStatsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FiguresResponse)
-	err := c.cc.Invoke(ctx, Cache_Figures_FullMethodName, in, out, cOpts...)
+	out := new(CacheStatsResponse)
+	err := c.cc.Invoke(ctx, Cache_CacheStats_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *cacheClient) DropCopies(ctx context.Context, in *DropCopiesRequest, opts ...grpc.CallOption) (*DropCopiesResponse, error) {
+func (c *cacheClient) InvalidateVertex(ctx context.Context, in *InvalidateVertexRequest, opts ...grpc.CallOption) (*InvalidateVertexResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DropCopiesResponse)
-	err := c.cc.Invoke(ctx, Cache_DropCopies_FullMethodName, in, out, cOpts...)
+	out := new(InvalidateVertexResponse)
+	err := c.cc.Invoke(ctx, Cache_InvalidateVertex_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -117,9 +117,9 @@ type CacheServer interface {
 	// What the copies of the node are asked for most.
 	HotKeys(context.Context, *HotKeysRequest) (*HotKeysResponse, error)
 	// The figures of its caches.
-	Figures(context.Context, *FiguresRequest) (*FiguresResponse, error)
+	CacheStats(context.Context, *CacheStatsRequest) (*CacheStatsResponse, error)
 	// Forgets the copies of a vertex in its memory.
-	DropCopies(context.Context, *DropCopiesRequest) (*DropCopiesResponse, error)
+	InvalidateVertex(context.Context, *InvalidateVertexRequest) (*InvalidateVertexResponse, error)
 	mustEmbedUnimplementedCacheServer()
 }
 
@@ -139,11 +139,11 @@ func (UnimplementedCacheServer) Excerpts(context.Context, *ExcerptsRequest) (*Ex
 func (UnimplementedCacheServer) HotKeys(context.Context, *HotKeysRequest) (*HotKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method HotKeys not implemented")
 }
-func (UnimplementedCacheServer) Figures(context.Context, *FiguresRequest) (*FiguresResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Figures not implemented")
+func (UnimplementedCacheServer) CacheStats(context.Context, *CacheStatsRequest) (*CacheStatsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CacheStats not implemented")
 }
-func (UnimplementedCacheServer) DropCopies(context.Context, *DropCopiesRequest) (*DropCopiesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method DropCopies not implemented")
+func (UnimplementedCacheServer) InvalidateVertex(context.Context, *InvalidateVertexRequest) (*InvalidateVertexResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method InvalidateVertex not implemented")
 }
 func (UnimplementedCacheServer) mustEmbedUnimplementedCacheServer() {}
 func (UnimplementedCacheServer) testEmbeddedByValue()               {}
@@ -220,38 +220,38 @@ func _Cache_HotKeys_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cache_Figures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FiguresRequest)
+func _Cache_CacheStats_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CacheStatsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(CacheServer).Figures(ctx, in)
+		return srv.(CacheServer).CacheStats(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Cache_Figures_FullMethodName,
+		FullMethod: Cache_CacheStats_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CacheServer).Figures(ctx, req.(*FiguresRequest))
+		return srv.(CacheServer).CacheStats(ctx, req.(*CacheStatsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cache_DropCopies_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DropCopiesRequest)
+func _Cache_InvalidateVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InvalidateVertexRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(CacheServer).DropCopies(ctx, in)
+		return srv.(CacheServer).InvalidateVertex(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Cache_DropCopies_FullMethodName,
+		FullMethod: Cache_InvalidateVertex_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CacheServer).DropCopies(ctx, req.(*DropCopiesRequest))
+		return srv.(CacheServer).InvalidateVertex(ctx, req.(*InvalidateVertexRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -276,12 +276,12 @@ var Cache_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Cache_HotKeys_Handler,
 		},
 		{
-			MethodName: "Figures",
-			Handler:    _Cache_Figures_Handler,
+			MethodName: "CacheStats",
+			Handler:    _Cache_CacheStats_Handler,
 		},
 		{
-			MethodName: "DropCopies",
-			Handler:    _Cache_DropCopies_Handler,
+			MethodName: "InvalidateVertex",
+			Handler:    _Cache_InvalidateVertex_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

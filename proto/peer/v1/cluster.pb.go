@@ -79,7 +79,7 @@ func (ChangeMembersRequest_Change) EnumDescriptor() ([]byte, []int) {
 
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: a new node.
+	// Empty for a new node.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	NodeId    string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	PeerAddr  string `protobuf:"bytes,3,opt,name=peer_addr,json=peerAddr,proto3" json:"peer_addr,omitempty"`
@@ -88,7 +88,7 @@ type JoinRequest struct {
 	Storage   bool   `protobuf:"varint,6,opt,name=storage,proto3" json:"storage,omitempty"`
 	Zone      string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
 	Version   string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	// Feature level of the program (kv/catalog). 0: the first.
+	// The feature level of the caller's binary. See kv/catalog.
 	Level         uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -189,7 +189,7 @@ func (x *JoinRequest) GetLevel() uint32 {
 
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The map as kv/catalog encodes it. It holds the cluster's identity.
+	// An encoded catalog.Map, which includes the cluster's identity.
 	Map           []byte `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -234,7 +234,7 @@ func (x *JoinResponse) GetMap() []byte {
 
 type WatchMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The newest map that the asking node has.
+	// The latest map version that the caller has.
 	HaveVersion   uint64 `protobuf:"varint,1,opt,name=have_version,json=haveVersion,proto3" json:"have_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -278,8 +278,9 @@ func (x *WatchMapRequest) GetHaveVersion() uint64 {
 }
 
 type WatchMapResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Map           []byte                 `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An encoded catalog.Delta.
+	Map           []byte `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -369,9 +370,8 @@ type ProposeResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	Changed    bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Why the catalog refused the command: a number of the table in
-	// server/cluster/catalog.go. 0: it did not.
-	Refusal       uint32 `protobuf:"varint,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// Why the catalog rejected the command, or 0 on success. See rejectionReasons in server/cluster.
+	Rejection     uint32 `protobuf:"varint,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -421,9 +421,9 @@ func (x *ProposeResponse) GetChanged() bool {
 	return false
 }
 
-func (x *ProposeResponse) GetRefusal() uint32 {
+func (x *ProposeResponse) GetRejection() uint32 {
 	if x != nil {
-		return x.Refusal
+		return x.Rejection
 	}
 	return 0
 }
@@ -526,7 +526,7 @@ func (x *PrepareReplicaResponse) GetReplica() string {
 type DestroyReplicaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The replica that is meant: another one is left alone.
+	// The request has no effect if the node's replica has a different ID.
 	Replica       string `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -711,8 +711,7 @@ func (*ChangeMembersResponse) Descriptor() ([]byte, []int) {
 type SplitShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The shard that is split off, which never is 0. 0: only tell where the data has its
-	// middle.
+	// The ID of the new shard. If 0, the node only returns the slot that divides the data in half.
 	Child uint32 `protobuf:"varint,2,opt,name=child,proto3" json:"child,omitempty"`
 	// The child's first slot.
 	At            uint32 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`
@@ -860,8 +859,8 @@ type GetReplicasResponse struct {
 	DiskReserveBytes uint64                 `protobuf:"varint,6,opt,name=disk_reserve_bytes,json=diskReserveBytes,proto3" json:"disk_reserve_bytes,omitempty"`
 	// The node rejects writes because its free space is below the reserve.
 	DiskLow bool `protobuf:"varint,7,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
-	// What operators should know; told by the node that leads the catalog.
-	Remarks []string `protobuf:"bytes,5,rep,name=remarks,proto3" json:"remarks,omitempty"`
+	// Warnings for operators. The catalog leader also includes cluster-wide warnings.
+	Warnings []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The health problems of this node.
 	Problems      []*v1.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -940,9 +939,9 @@ func (x *GetReplicasResponse) GetDiskLow() bool {
 	return false
 }
 
-func (x *GetReplicasResponse) GetRemarks() []string {
+func (x *GetReplicasResponse) GetWarnings() []string {
 	if x != nil {
-		return x.Remarks
+		return x.Warnings
 	}
 	return nil
 }
@@ -963,14 +962,15 @@ type Replica struct {
 	Applied    uint64                 `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
 	Term       uint64                 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	Fault      string                 `protobuf:"bytes,7,opt,name=fault,proto3" json:"fault,omitempty"`
-	Members    []*Member              `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
-	DiskBytes  uint64                 `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// It has stopped here: the fault says why.
+	// Set only by the leader.
+	Members   []*Member `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
+	DiskBytes uint64    `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// The replica has stopped. The fault field has the cause.
 	Failed bool `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`
-	// What it has stored is damaged: it is of no use any more.
-	Damaged bool `protobuf:"varint,11,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	// Since it was made to join, while its process has run; 0 where that is longer ago.
-	MadeSeconds   uint32 `protobuf:"varint,12,opt,name=made_seconds,json=madeSeconds,proto3" json:"made_seconds,omitempty"`
+	// The stored data is corrupt, so a restart will not help.
+	Corrupt bool `protobuf:"varint,11,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
+	// The time since the replica was created, or 0 if that was before the process started.
+	AgeSeconds    uint32 `protobuf:"varint,12,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1075,16 +1075,16 @@ func (x *Replica) GetFailed() bool {
 	return false
 }
 
-func (x *Replica) GetDamaged() bool {
+func (x *Replica) GetCorrupt() bool {
 	if x != nil {
-		return x.Damaged
+		return x.Corrupt
 	}
 	return false
 }
 
-func (x *Replica) GetMadeSeconds() uint32 {
+func (x *Replica) GetAgeSeconds() uint32 {
 	if x != nil {
-		return x.MadeSeconds
+		return x.AgeSeconds
 	}
 	return 0
 }
@@ -1164,12 +1164,12 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x10WatchMapResponse\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\"*\n" +
 	"\x0eProposeRequest\x12\x18\n" +
-	"\acommand\x18\x01 \x01(\fR\acommand\"\x80\x01\n" +
+	"\acommand\x18\x01 \x01(\fR\acommand\"\x84\x01\n" +
 	"\x0fProposeResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x18\n" +
-	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
-	"\arefusal\x18\x03 \x01(\rR\arefusal\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\bR\achanged\x12\x1c\n" +
+	"\trejection\x18\x03 \x01(\rR\trejection\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\"-\n" +
 	"\x15PrepareReplicaRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"2\n" +
@@ -1196,7 +1196,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xbd\x02\n" +
+	"\x12GetReplicasRequest\"\xbf\x02\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1204,9 +1204,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"mapVersion\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x04 \x01(\x04R\rdiskFreeBytes\x12,\n" +
 	"\x12disk_reserve_bytes\x18\x06 \x01(\x04R\x10diskReserveBytes\x12\x19\n" +
-	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x18\n" +
-	"\aremarks\x18\x05 \x03(\tR\aremarks\x123\n" +
-	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\"\xd5\x02\n" +
+	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x123\n" +
+	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\"\xd3\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1221,8 +1221,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"disk_bytes\x18\t \x01(\x04R\tdiskBytes\x12\x16\n" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x18\n" +
-	"\adamaged\x18\v \x01(\bR\adamaged\x12!\n" +
-	"\fmade_seconds\x18\f \x01(\rR\vmadeSeconds\"8\n" +
+	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
+	"\vage_seconds\x18\f \x01(\rR\n" +
+	"ageSeconds\"8\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter2\xc6\x04\n" +

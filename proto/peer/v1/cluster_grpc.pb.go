@@ -33,24 +33,23 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cluster is how nodes become and stay one cluster. It is served on the peer port
-// only.
+// Cluster manages node membership and replica placement. It is served only on the peer port.
 type ClusterClient interface {
-	// Makes the asking node a member, or renews its addresses.
+	// Adds the calling node to the cluster, or updates its addresses.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
-	// The catalog's map now and whenever it changes.
+	// Streams changes to the cluster map.
 	WatchMap(ctx context.Context, in *WatchMapRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchMapResponse], error)
-	// Has the catalog's leader apply a command. Answered by the leader only.
+	// Proposes a catalog command. The node must be the catalog leader.
 	Propose(ctx context.Context, in *ProposeRequest, opts ...grpc.CallOption) (*ProposeResponse, error)
-	// Makes a replica of a shard on this node that waits to be added.
+	// Creates an empty replica that waits for the shard leader to add it.
 	PrepareReplica(ctx context.Context, in *PrepareReplicaRequest, opts ...grpc.CallOption) (*PrepareReplicaResponse, error)
-	// Removes this node's replica of a shard and its data.
+	// Deletes a replica and its data.
 	DestroyReplica(ctx context.Context, in *DestroyReplicaRequest, opts ...grpc.CallOption) (*DestroyReplicaResponse, error)
-	// Changes the members of a shard. Answered by its leader only.
+	// Changes the Raft membership of a shard. The node must be the shard leader.
 	ChangeMembers(ctx context.Context, in *ChangeMembersRequest, opts ...grpc.CallOption) (*ChangeMembersResponse, error)
-	// Splits a shard. Answered by its leader only.
+	// Splits a shard. The node must be the shard leader.
 	SplitShard(ctx context.Context, in *SplitShardRequest, opts ...grpc.CallOption) (*SplitShardResponse, error)
-	// What this node's replicas are doing.
+	// Returns the status of the node and its replicas.
 	GetReplicas(ctx context.Context, in *GetReplicasRequest, opts ...grpc.CallOption) (*GetReplicasResponse, error)
 }
 
@@ -155,24 +154,23 @@ func (c *clusterClient) GetReplicas(ctx context.Context, in *GetReplicasRequest,
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Cluster is how nodes become and stay one cluster. It is served on the peer port
-// only.
+// Cluster manages node membership and replica placement. It is served only on the peer port.
 type ClusterServer interface {
-	// Makes the asking node a member, or renews its addresses.
+	// Adds the calling node to the cluster, or updates its addresses.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
-	// The catalog's map now and whenever it changes.
+	// Streams changes to the cluster map.
 	WatchMap(*WatchMapRequest, grpc.ServerStreamingServer[WatchMapResponse]) error
-	// Has the catalog's leader apply a command. Answered by the leader only.
+	// Proposes a catalog command. The node must be the catalog leader.
 	Propose(context.Context, *ProposeRequest) (*ProposeResponse, error)
-	// Makes a replica of a shard on this node that waits to be added.
+	// Creates an empty replica that waits for the shard leader to add it.
 	PrepareReplica(context.Context, *PrepareReplicaRequest) (*PrepareReplicaResponse, error)
-	// Removes this node's replica of a shard and its data.
+	// Deletes a replica and its data.
 	DestroyReplica(context.Context, *DestroyReplicaRequest) (*DestroyReplicaResponse, error)
-	// Changes the members of a shard. Answered by its leader only.
+	// Changes the Raft membership of a shard. The node must be the shard leader.
 	ChangeMembers(context.Context, *ChangeMembersRequest) (*ChangeMembersResponse, error)
-	// Splits a shard. Answered by its leader only.
+	// Splits a shard. The node must be the shard leader.
 	SplitShard(context.Context, *SplitShardRequest) (*SplitShardResponse, error)
-	// What this node's replicas are doing.
+	// Returns the status of the node and its replicas.
 	GetReplicas(context.Context, *GetReplicasRequest) (*GetReplicasResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
