@@ -144,7 +144,7 @@ groups:
           summary: 'The check in the background found {{ $value }} faults that it could not put right.'
           description: 'The log of {{ $labels.instance }} has them. operations.md: Checks and repairs.'
       - alert: LianaCacheWrong
-        expr: 'increase(liana_cache_wrong_total[10m]) > 0'
+        expr: 'increase(liana_cache_audit_mismatches_total[10m]) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:

@@ -197,7 +197,7 @@ func (f *fakeServer) WarmCache(_ context.Context, req *lianav1.WarmCacheRequest)
 
 func (f *fakeServer) GetCacheStats(context.Context, *lianav1.GetCacheStatsRequest) (*lianav1.GetCacheStatsResponse, error) {
 	return &lianav1.GetCacheStatsResponse{Nodes: []*lianav1.NodeCacheStats{
-		{Node: "a", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 12345678}, {Tier: "redis", Name: "misses_total", Reason: "behind", Value: 2}}},
+		{Node: "a", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 12345678}, {Tier: "redis", Name: "misses_total", Reason: "stale", Value: 2}}},
 		{Node: "b", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 1}, {Tier: "feeder", Name: "lag_seconds", Value: 0.25}}},
 	}}, nil
 }
@@ -218,7 +218,7 @@ func TestCacheCommands(t *testing.T) {
 		{[]string{"hot"}, []string{"90     note:7  row", "8      note:7  window of like in", "2      user:1  chunk of like out from id 4096", "node n9 did not answer"}},
 		{[]string{"hot", "--top", "1"}, []string{"note:7  row"}},
 		{[]string{"warm", "--top", "30"}, []string{"29 of the 30 hottest entries are in Redis"}},
-		{[]string{"stats"}, []string{"TIER    FIGURE", "redis   hits            12345678  1", "redis   misses: behind  2         -", "feeder  lag_seconds     -         0.25"}},
+		{[]string{"stats"}, []string{"TIER    FIGURE", "redis   hits           12345678  1", "redis   misses: stale  2         -", "feeder  lag_seconds    -         0.25"}},
 		{[]string{"drop", "note:7"}, []string{"dropped"}},
 	} {
 		out := must(t, append([]string{"cache", "--addr", addr}, c.args...)...)

@@ -316,7 +316,7 @@ func (r *cacheRun) oneNote(ctx context.Context, gateway *subject) error {
 	}
 	took := time.Since(begun).Seconds()
 	more := func(figure string) float64 { return (after[figure] - before[figure]) / took }
-	r.hotNote = [2]float64{more("redis hits_total") + more("redis misses_total"), more("reader asked_total")}
+	r.hotNote = [2]float64{more("redis hits_total") + more("redis misses_total"), more("reader storage_reads_total")}
 	r.progress.say("one note, %d callers: %s answers/s, %.1f entries a second asked of Redis, %.1f questions of the storage", readers, report.Number(result.Rate()), r.hotNote[0], r.hotNote[1])
 	return nil
 }
@@ -412,10 +412,10 @@ func (r *cacheRun) feed(ctx context.Context) error {
 		return err
 	}
 	more := func(figure string) float64 { return after[figure] - before[figure] }
-	loads := more("redis fills_total") + more("redis refused_total")
-	questions := more("reader hits_total") + more("reader asked_total")
-	r.saved = 1 - (more("reader asked_total")+loads)/questions
-	r.progress.say("a feed: %s questions, of which the storage answered %s, beside %s entries that it gave", report.Number(questions), report.Number(more("reader asked_total")), report.Number(loads))
+	loads := more("redis fills_total") + more("redis fills_rejected_total")
+	questions := more("reader hits_total") + more("reader storage_reads_total")
+	r.saved = 1 - (more("reader storage_reads_total")+loads)/questions
+	r.progress.say("a feed: %s questions, of which the storage answered %s, beside %s entries that it gave", report.Number(questions), report.Number(more("reader storage_reads_total")), report.Number(loads))
 	return nil
 }
 

@@ -280,7 +280,7 @@ func TestARedisThatFailsFailsNoCall(t *testing.T) {
 		return server.stat("keyspace_hits") > 100 && !strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
 	metrics := d.get("/metrics")
-	for _, m := range []string{`liana_cache_hits_total{tier="redis"} `, `liana_cache_misses_total{reason="failed",tier="redis"} `, `liana_cache_lag_seconds{tier="feeder"} `} {
+	for _, m := range []string{`liana_cache_hits_total{tier="redis"} `, `liana_cache_misses_total{reason="unavailable",tier="redis"} `, `liana_cache_lag_seconds{tier="feeder"} `} {
 		if !strings.Contains(metrics, "\n"+m) || strings.Contains(metrics, "\n"+m+"0\n") {
 			t.Errorf("metrics: %s", m)
 		}
@@ -394,13 +394,13 @@ func operate(t *testing.T, server *redisServer, d *daemon, nodes int) {
 			sum[f.GetTier()+" "+f.GetName()] += f.GetValue()
 		}
 	}
-	for _, name := range []string{"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit equal_total"} {
+	for _, name := range []string{"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit audit_matches_total"} {
 		if sum[name] == 0 {
 			t.Errorf("no %s: %v", name, sum)
 		}
 	}
-	if sum["audit wrong_total"] > 0 {
-		t.Errorf("the auditor found %v wrong entries", sum["audit wrong_total"])
+	if sum["audit audit_mismatches_total"] > 0 {
+		t.Errorf("the auditor found %v wrong entries", sum["audit audit_mismatches_total"])
 	}
 }
 

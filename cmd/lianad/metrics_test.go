@@ -39,7 +39,7 @@ func TestMetricsAreDocumentedAndAskedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range problems {
-		if strings.HasPrefix(p.Metric, "liana_") && !strings.HasPrefix(p.Metric, "liana_cache_age_seconds") { // a sum and a count of their own
+		if strings.HasPrefix(p.Metric, "liana_") {
 			t.Errorf("%s: %s", p.Metric, p.Text)
 		}
 	}

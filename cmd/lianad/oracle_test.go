@@ -120,7 +120,7 @@ func (o *cacheOracle) torment(rng *rand.Rand, length time.Duration, groups [][]r
 	struck := map[string]int{}
 	// On a slow machine the time can run out before any fault has made a Redis request fail.
 	sawFailure := func() bool {
-		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.figure("redis", "misses_total", "failed") > 0 })
+		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.figure("redis", "misses_total", "unavailable") > 0 })
 	}
 	for n, end := 0, time.Now().Add(length); (time.Now().Before(end) || n < len(all) && !sawFailure()) && o.running(); n++ {
 		one := all[n%len(all)]
@@ -177,15 +177,15 @@ func (o *cacheOracle) tell() {
 	o.t.Helper()
 	var told []string
 	for _, f := range [][3]string{
-		{"reader", "hits_total"}, {"reader", "asked_total"}, {"hot", "hits_total"}, {"redis", "hits_total"}, {"redis", "fills_total"}, {"redis", "refused_total"},
-		{"redis", "misses_total", "behind"}, {"redis", "misses_total", "failed"}, {"audit", "equal_total"}, {"audit", "wrong_total"},
+		{"reader", "hits_total"}, {"reader", "storage_reads_total"}, {"memory", "hits_total"}, {"redis", "hits_total"}, {"redis", "fills_total"}, {"redis", "fills_rejected_total"},
+		{"redis", "misses_total", "stale"}, {"redis", "misses_total", "unavailable"}, {"audit", "audit_matches_total"}, {"audit", "audit_mismatches_total"},
 	} {
 		sum := 0.0
 		for _, d := range o.gateways {
 			sum += d.figure(f[0], f[1], f[2])
 		}
 		told = append(told, fmt.Sprintf("%s %s %s %.0f", f[0], f[1], f[2], sum))
-		if (sum == 0) == (f[1] != "wrong_total") && f[1] != "refused_total" {
+		if (sum == 0) == (f[1] != "audit_mismatches_total") && f[1] != "fills_rejected_total" {
 			o.t.Errorf("%v: %v", f, sum)
 		}
 	}

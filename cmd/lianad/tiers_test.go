@@ -264,7 +264,7 @@ func TestTiersScaleApart(t *testing.T) {
 	}
 	for _, n := range stats.GetNodes() {
 		for _, fig := range n.GetStats() {
-			if fig.GetTier() == "audit" && fig.GetName() == "wrong_total" && fig.GetValue() > 0 {
+			if fig.GetTier() == "audit" && fig.GetName() == "audit_mismatches_total" && fig.GetValue() > 0 {
 				t.Errorf("node %s: %v entries were not what the storage holds", n.GetNode(), fig.GetValue())
 			}
 		}

@@ -67,7 +67,7 @@ func (n names) counter(out []any, c *graph.Change) []any {
 	}
 	out = append(out, "value", c.Value)
 	if c.Gone {
-		out = append(out, "gone", 1)
+		out = append(out, "deleted", 1)
 	}
 	if c.Expires {
 		out = append(out, "expires", 1)

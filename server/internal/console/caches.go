@@ -80,7 +80,7 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 func (p *cachesPage) addFigures(nodes []*pb.NodeCacheStats) {
 	p.Tiers = []tier{
 		{Name: "reader", About: "questions answered without the storage"},
-		{Name: "hot", About: "copies in the memory of gateways"},
+		{Name: "memory", About: "copies in the memory of gateways"},
 		{Name: "redis", About: "entries in Redis"},
 	}
 	var ages, samples float64
@@ -90,13 +90,13 @@ func (p *cachesPage) addFigures(nodes []*pb.NodeCacheStats) {
 				p.Tiers[i].add(f)
 			}
 			switch f.GetTier() + " " + f.GetName() {
-			case "audit age_seconds_sum":
+			case "audit audit_staleness_seconds_total":
 				ages += f.GetValue()
-			case "audit age_seconds_count":
+			case "audit audits_total":
 				samples += f.GetValue()
-			case "audit equal_total":
+			case "audit audit_matches_total":
 				p.Checked += f.GetValue()
-			case "audit wrong_total":
+			case "audit audit_mismatches_total":
 				p.Checked += f.GetValue()
 				p.Wrong += f.GetValue()
 			case "feeder lag_seconds":
@@ -121,9 +121,9 @@ func (t *tier) add(f *pb.CacheStat) {
 	case "hits_total":
 		t.Hits += f.GetValue()
 		return
-	case "asked_total":
+	case "storage_reads_total":
 		why = "asked of the storage"
-	case "linearizable_total":
+	case "linearizable_reads_total":
 		why = "linearizable"
 	case "misses_total":
 		if t.Name == "reader" {

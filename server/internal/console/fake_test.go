@@ -143,10 +143,10 @@ func fakeCaches() *pb.GetCacheStatsResponse {
 	out := &pb.GetCacheStatsResponse{}
 	for _, id := range nodeIDs {
 		out.Nodes = append(out.Nodes, &pb.NodeCacheStats{Node: id, Stats: []*pb.CacheStat{
-			{Tier: "reader", Name: "hits_total", Value: 912_345}, {Tier: "reader", Name: "asked_total", Value: 40_123}, {Tier: "reader", Name: "linearizable_total", Value: 1200},
-			{Tier: "hot", Name: "hits_total", Value: 500_000}, {Tier: "hot", Name: "misses_total", Reason: "absent", Value: 400_000}, {Tier: "hot", Name: "misses_total", Reason: "stale", Value: 20_000},
-			{Tier: "redis", Name: "hits_total", Value: 380_000}, {Tier: "redis", Name: "misses_total", Reason: "absent", Value: 39_000}, {Tier: "redis", Name: "misses_total", Reason: "failed", Value: 12},
-			{Tier: "audit", Name: "equal_total", Value: 9000}, {Tier: "audit", Name: "age_seconds_count", Value: 100}, {Tier: "audit", Name: "age_seconds_sum", Value: 23},
+			{Tier: "reader", Name: "hits_total", Value: 912_345}, {Tier: "reader", Name: "storage_reads_total", Value: 40_123}, {Tier: "reader", Name: "linearizable_reads_total", Value: 1200},
+			{Tier: "memory", Name: "hits_total", Value: 500_000}, {Tier: "memory", Name: "misses_total", Reason: "absent", Value: 400_000}, {Tier: "memory", Name: "misses_total", Reason: "stale", Value: 20_000},
+			{Tier: "redis", Name: "hits_total", Value: 380_000}, {Tier: "redis", Name: "misses_total", Reason: "absent", Value: 39_000}, {Tier: "redis", Name: "misses_total", Reason: "unavailable", Value: 12},
+			{Tier: "audit", Name: "audit_matches_total", Value: 9000}, {Tier: "audit", Name: "audits_total", Value: 100}, {Tier: "audit", Name: "audit_staleness_seconds_total", Value: 23},
 			{Tier: "feeder", Name: "lag_seconds", Value: 0.08},
 		}})
 	}
