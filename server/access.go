@@ -60,8 +60,8 @@ func access() map[string]auth.Role {
 	return table
 }
 
-// need is the role that a call takes.
-func (c *calls) need(method string) auth.Role {
+// requiredRole is the role that a call takes.
+func (c *interceptor) requiredRole(method string) auth.Role {
 	if role, ok := c.access[method]; ok {
 		return role
 	}
@@ -71,69 +71,69 @@ func (c *calls) need(method string) auth.Role {
 // callerKey is where the context of a call has its caller, once that is known.
 type callerKey struct{}
 
-// knock looks at a call of the gRPC port when its headers have come, and nothing else yet:
+// checkHeaders looks at a call of the gRPC port when its headers have come, and nothing else yet:
 // what nobody may ask is not read.
-func (c *calls) knock(ctx context.Context, info *tap.Info) (context.Context, error) {
-	start, v, method := time.Now(), visitorOf(ctx), info.FullMethodName
-	caller, err := c.identify(ctx, method, info.Header)
+func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context.Context, error) {
+	start, conn, method := time.Now(), connFromContext(ctx), info.FullMethodName
+	caller, err := c.authorizeHeaders(ctx, method, info.Header)
 	if caller != nil {
-		v.limited.MarkAuthenticated()
+		conn.limited.MarkAuthenticated()
 	}
-	if !ours(method) {
-		err = v.guest(method)
+	if !isLianaMethod(method) {
+		err = conn.admitCall(method)
 	}
 	if err == nil {
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
-	if !c.early.allow(ctx) {
+	if !c.earlyRejections.allow(ctx) {
 		// The interceptor rejects the call instead, or it ends with its connection.
-		if v.guest(method) != nil {
-			_ = v.limited.Close()
+		if conn.admitCall(method) != nil {
+			_ = conn.limited.Close()
 		}
 		return ctx, nil
 	}
-	err = c.leave(ctx, method, start, err)
-	if ours(method) {
-		c.witness(ctx, method, caller, nil, start, err)
+	err = c.finishCall(ctx, method, start, err)
+	if isLianaMethod(method) {
+		c.auditCall(ctx, method, caller, nil, start, err)
 	}
 	return nil, err
 }
 
-// admit says who makes a call, and why it may not be made. The caller is nil for calls that
+// authorize says who makes a call, and why it may not be made. The caller is nil for calls that
 // are everybody's.
-func (c *calls) admit(ctx context.Context, method string) (*auth.Caller, error) {
+func (c *interceptor) authorize(ctx context.Context, method string) (*auth.Caller, error) {
 	if caller, ok := ctx.Value(callerKey{}).(*auth.Caller); ok {
 		return caller, nil // knock has looked
 	}
 	header, _ := metadata.FromIncomingContext(ctx)
-	return c.identify(ctx, method, header)
+	return c.authorizeHeaders(ctx, method, header)
 }
 
-// identify is admit for a call that nobody has looked at yet.
-func (c *calls) identify(ctx context.Context, method string, header metadata.MD) (*auth.Caller, error) {
-	if !ours(method) {
+// authorizeHeaders is admit for a call that nobody has looked at yet.
+func (c *interceptor) authorizeHeaders(ctx context.Context, method string, header metadata.MD) (*auth.Caller, error) {
+	if !isLianaMethod(method) {
 		return nil, nil
 	}
 	if c.attached.Load() == nil {
-		return nil, errNotReady // nor are the keys known
+		return nil, ErrNotReady // nor are the keys known
 	}
 	secret := ""
 	if v := header["authorization"]; len(v) > 0 {
 		secret = auth.SecretFromHeader(v[0])
 	}
-	caller, err := c.guard.Authenticate(secret, func() bool {
+	caller, err := c.authenticator.Authenticate(secret, func() bool {
 		p, ok := peer.FromContext(ctx)
-		return ok && auth.IsLocal(p.Addr, p.LocalAddr) && !forwarded(header)
+		return ok && auth.IsLocal(p.Addr, p.LocalAddr) && !isForwarded(header)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return caller, caller.CheckRole(c.need(method))
+	return caller, caller.CheckRole(c.requiredRole(method))
 }
 
-// forwarded reports whether headers say that a proxy asks for somebody else: who that is need
+// isForwarded reports whether headers say that a proxy asks for somebody else: who that is need
 // not be on the proxy's machine.
-func forwarded(headers map[string][]string) bool {
+func isForwarded(headers map[string][]string) bool {
 	const family = "x-forwarded-"
 	for name := range headers { // any order: one is enough
 		if len(name) > len(family) && strings.EqualFold(name[:len(family)], family) ||
@@ -144,8 +144,8 @@ func forwarded(headers map[string][]string) bool {
 	return false
 }
 
-// permit judges one request of a call that the caller may make.
-func permit(caller *auth.Caller, req any) error {
+// authorizeRequest judges one request of a call that the caller may make.
+func authorizeRequest(caller *auth.Caller, req any) error {
 	if caller == nil {
 		return nil
 	}
@@ -154,22 +154,22 @@ func permit(caller *auth.Caller, req any) error {
 	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
-		types = edgeTypes(m.ProtoReflect(), nil)
+		types = appendEdgeTypes(m.ProtoReflect(), nil)
 	}
 	return caller.CheckEdgeTypes(types)
 }
 
-// edgeTypes adds the names of edge types that a request holds.
-func edgeTypes(m protoreflect.Message, names []string) []string {
+// appendEdgeTypes adds the names of edge types that a request holds.
+func appendEdgeTypes(m protoreflect.Message, names []string) []string {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case f.IsMap():
 		case f.Kind() == protoreflect.MessageKind && f.IsList():
 			for i := range v.List().Len() {
-				names = edgeTypes(v.List().Get(i).Message(), names)
+				names = appendEdgeTypes(v.List().Get(i).Message(), names)
 			}
 		case f.Kind() == protoreflect.MessageKind:
-			names = edgeTypes(v.Message(), names)
+			names = appendEdgeTypes(v.Message(), names)
 		case isEdgeType(f) && f.IsList():
 			for i := range v.List().Len() {
 				names = append(names, v.List().Get(i).String())
@@ -193,27 +193,27 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	return false
 }
 
-// admitted is a stream whose caller is looked at again with each message: the key may have
+// authorizedStream is a stream whose caller is looked at again with each message: the key may have
 // been revoked since it began.
-type admitted struct {
+type authorizedStream struct {
 	grpc.ServerStream
 	caller *auth.Caller
 	// audited: the request is written down at the end, and so kept until then.
-	audited bool
-	first   any // request
+	audited      bool
+	firstRequest any // request
 }
 
-func (s *admitted) RecvMsg(m any) error {
+func (s *authorizedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
-	if s.audited && s.first == nil {
-		s.first = m
+	if s.audited && s.firstRequest == nil {
+		s.firstRequest = m
 	}
-	return permit(s.caller, m)
+	return authorizeRequest(s.caller, m)
 }
 
-func (s *admitted) SendMsg(m any) error {
+func (s *authorizedStream) SendMsg(m any) error {
 	if s.caller != nil {
 		if err := s.caller.CheckActive(); err != nil {
 			return err

@@ -29,24 +29,24 @@ func newKeyring(t *testing.T, s *Server) *keyring {
 	t.Helper()
 	k := &keyring{}
 	add := func(key auth.Key) string {
-		made, secret := auth.GenerateKey(key)
-		k.keys = append(k.keys, made)
+		generated, secret := auth.GenerateKey(key)
+		k.keys = append(k.keys, generated)
 		return secret
 	}
 	k.read, k.write = add(auth.Key{Name: "reader", Role: auth.Read}), add(auth.Key{Name: "writer", Role: auth.Write})
 	k.admin, k.likes = add(auth.Key{Name: "ops", Role: auth.Admin}), add(auth.Key{Name: "likes", Role: auth.Write, Types: []string{"like"}})
-	k.tell(t, s)
+	k.install(t, s)
 	return k
 }
 
-func (k *keyring) tell(t *testing.T, s *Server) {
+func (k *keyring) install(t *testing.T, s *Server) {
 	t.Helper()
 	text, err := auth.Encode(k.keys)
 	if err != nil {
 		t.Fatal(err)
 	}
 	k.version++
-	if err := s.Guard().UpdateKeys(k.version, text); err != nil {
+	if err := s.Authenticator().UpdateKeys(k.version, text); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -55,7 +55,7 @@ func (k *keyring) tell(t *testing.T, s *Server) {
 func (k *keyring) revoke(t *testing.T, s *Server, name string) {
 	t.Helper()
 	k.keys = slices.DeleteFunc(k.keys, func(key auth.Key) bool { return key.Name == name })
-	k.tell(t, s)
+	k.install(t, s)
 }
 
 func withKey(ctx context.Context, secret string) context.Context {
@@ -63,22 +63,22 @@ func withKey(ctx context.Context, secret string) context.Context {
 }
 
 // Whoever adds a call says in access.go who may make it.
-func TestEveryCallHasARole(t *testing.T) {
-	r := newRig(t, nil)
+func TestMethodTable(t *testing.T) {
+	r := newTestEnv(t, nil)
 	served := map[string]bool{}
 	for name, info := range r.Server.grpc.GetServiceInfo() {
 		for _, m := range info.Methods {
 			method := "/" + name + "/" + m.Name
-			if !ours(method) {
+			if !isLianaMethod(method) {
 				continue
 			}
 			served[method] = true
-			if _, ok := r.calls.access[method]; !ok {
+			if _, ok := r.interceptor.access[method]; !ok {
 				t.Errorf("%s has no row in the table of access.go", method)
 			}
 		}
 	}
-	for method := range r.calls.access {
+	for method := range r.interceptor.access {
 		if !served[method] {
 			t.Errorf("%s has a row and is gone", method)
 		}
@@ -87,7 +87,7 @@ func TestEveryCallHasARole(t *testing.T) {
 
 // A key that is limited to edge types is held to them by the names of fields: whoever adds
 // a field with "type" in its name looks here whether it names an edge type.
-func TestTheFieldsThatNameEdgeTypes(t *testing.T) {
+func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	got := map[string]bool{}
 	seen := map[protoreflect.FullName]bool{}
 	var walk func(m protoreflect.MessageDescriptor)
@@ -125,8 +125,8 @@ func TestTheFieldsThatNameEdgeTypes(t *testing.T) {
 	}
 }
 
-func TestCallsNeedTheirRole(t *testing.T) {
-	r := newRig(t, nil)
+func TestGRPCEnforcesRoles(t *testing.T) {
+	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
 	edge := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: 2}}
 	follow := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1}, Type: "follow", Dst: &pb.Vertex{Type: "user", Id: 2}}
@@ -150,16 +150,16 @@ func TestCallsNeedTheirRole(t *testing.T) {
 		}
 		return err
 	}
-	const ok, no, who = codes.OK, codes.PermissionDenied, codes.Unauthenticated
+	const ok, denied, anonymous = codes.OK, codes.PermissionDenied, codes.Unauthenticated
 	for _, c := range []struct {
 		what                                 string
 		call                                 func(context.Context) error
 		read, write, admin, likes, none, bad codes.Code
 	}{
-		{"read", has, ok, ok, ok, ok, who, who},
-		{"write", add(edge), no, ok, ok, ok, who, who},
-		{"write another type", add(follow), no, ok, ok, no, who, who},
-		{"export", export, no, no, ok, no, who, who},
+		{"read", has, ok, ok, ok, ok, anonymous, anonymous},
+		{"write", add(edge), denied, ok, ok, ok, anonymous, anonymous},
+		{"write another type", add(follow), denied, ok, ok, denied, anonymous, anonymous},
+		{"export", export, denied, denied, ok, denied, anonymous, anonymous},
 	} {
 		for secret, want := range map[string]codes.Code{
 			k.read: c.read, k.write: c.write, k.admin: c.admin, k.likes: c.likes, "": c.none, k.read + "x": c.bad,
@@ -179,8 +179,8 @@ func TestCallsNeedTheirRole(t *testing.T) {
 	}
 }
 
-func TestHTTPNeedsItsRole(t *testing.T) {
-	r := newRig(t, nil)
+func TestHTTPEnforcesRoles(t *testing.T) {
+	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
 	get := func(path, secret string) int {
 		req, err := http.NewRequestWithContext(testCtx(t), http.MethodGet, "http://"+r.HTTPAddr()+path, nil)
@@ -216,8 +216,8 @@ func TestHTTPNeedsItsRole(t *testing.T) {
 }
 
 // A stream ends with its key, whatever began before.
-func TestARevokedKeyEndsItsStreams(t *testing.T) {
-	r := newRig(t, nil)
+func TestRevokingKeyEndsItsStreams(t *testing.T) {
+	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
 	ctx := withKey(testCtx(t), k.write)
 	stream, err := r.graph.StreamMutations(ctx)
@@ -246,11 +246,11 @@ func TestARevokedKeyEndsItsStreams(t *testing.T) {
 }
 
 // Without keys the own machine may do everything; a proxy on it asks for others.
-func TestWhoComesByAProxyIsNotLocal(t *testing.T) {
-	r := newRig(t, nil)
+func TestProxiedRequestsAreNotLocal(t *testing.T) {
+	r := newTestEnv(t, nil)
 	for _, name := range []string{"X-Forwarded-For", "Forwarded", "Via", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		for _, path := range []string{"/v1/schema", "/metrics", "/console/"} {
-			if got := ask(t, r.Server, "GET", path, "", name, "for=10.0.0.1"); got.code != 401 {
+			if got := doHTTP(t, r.Server, "GET", path, "", name, "for=10.0.0.1"); got.code != 401 {
 				t.Errorf("%s with %s: %d", path, name, got.code)
 			}
 		}

@@ -20,57 +20,57 @@ const (
 	maxLongest         = 100
 )
 
-// ownActivity is liana.v1.Activity of this node alone, as other nodes ask for it.
-type ownActivity struct {
+// localActivity is liana.v1.Activity of this node alone, as other nodes ask for it.
+type localActivity struct {
 	pb.UnimplementedActivityServer
-	s       *Server
-	started time.Time
-	rec     *activity.Recorder
+	s        *Server
+	started  time.Time
+	recorder *activity.Recorder
 }
 
 // Activity is what other nodes ask of this one.
 func (s *Server) Activity() pb.ActivityServer { return s.activity }
 
-func (o *ownActivity) attached() (*Attachment, error) {
-	if a := o.s.calls.attached.Load(); a != nil {
+func (o *localActivity) attached() (*Attachment, error) {
+	if a := o.s.interceptor.attached.Load(); a != nil {
 		return a, nil
 	}
-	return nil, errNotReady
+	return nil, ErrNotReady
 }
 
 // record hands what was done to the recorder, at whole tens of seconds: so the points of nodes
 // have the same times.
-func (o *ownActivity) record() {
+func (o *localActivity) record() {
 	for {
 		now := time.Now()
 		select {
-		case <-o.s.calls.stopping.Done():
+		case <-o.s.interceptor.stopping.Done():
 			return
 		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
 		}
 		now = time.Now()
-		o.rec.Record(o.s.calls.metrics.moment(now))
+		o.recorder.Record(o.s.interceptor.metrics.sample(now))
 		if a, err := o.attached(); err == nil {
-			o.rec.RecordSlots(now, func(tell func(int, uint64, uint64)) {
-				a.Backend.SlotActivity(func(s graph.Slot, reads, writes uint64) { tell(int(s), reads, writes) })
+			o.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
+				a.Backend.SlotActivity(func(s graph.Slot, reads, writes uint64) { emit(int(s), reads, writes) })
 			})
 		}
 	}
 }
 
-// minutes is the time that a request asks for.
-func minutes(asked uint32, unset, most int) (int, error) {
+// decodeMinutes is the time that a request asks for.
+func decodeMinutes(requested uint32, defaultValue, limit int) (int, error) {
 	switch {
-	case asked == 0:
-		return unset, nil
-	case int(asked) > most:
-		return 0, invalid("minutes", fmt.Sprintf("1 to %d, or 0 for %d", most, unset), "%d", asked)
+	case requested == 0:
+		return defaultValue, nil
+	case int(requested) > limit:
+		return 0, invalidField("minutes", fmt.Sprintf("1 to %d, or 0 for %d", limit, defaultValue), "%d", requested)
 	}
-	return int(asked), nil
+	return int(requested), nil
 }
 
-func (o *ownActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
-	n, err := minutes(req.GetMinutes(), defaultMinutes, maxMinutes)
+func (o *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
+	n, err := decodeMinutes(req.GetMinutes(), defaultMinutes, maxMinutes)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (o *ownActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest)
 	}
 	node := &pb.NodeActivity{
 		Node: a.Node.NodeID, Version: a.Node.Version, Started: o.started.Unix(), Ready: o.s.Readiness() == nil, MemoryBytes: memoryBytes(),
-		Points: o.rec.Points(n * int(time.Minute/activity.SampleInterval)), Methods: o.rec.Methods(),
+		Points: o.recorder.Points(n * int(time.Minute/activity.SampleInterval)), Methods: o.recorder.Methods(),
 	}
 	if a.Disk != nil {
 		node.DiskFreeBytes, _ = a.Disk.State()
@@ -91,18 +91,18 @@ func (o *ownActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest)
 	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
 }
 
-func (o *ownActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
-	n, err := minutes(req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
+func (o *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
+	n, err := decodeMinutes(req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
 	}
-	return o.rec.HeatMap(time.Now(), n), nil
+	return o.recorder.HeatMap(time.Now(), n), nil
 }
 
-func (o *ownActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
+func (o *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
 	n := int(cmp.Or(req.GetLimit(), defaultLongest))
 	if n > maxLongest {
-		return nil, invalid("limit", fmt.Sprintf("1 to %d, or 0 for %d", maxLongest, defaultLongest), "%d", n)
+		return nil, invalidField("limit", fmt.Sprintf("1 to %d, or 0 for %d", maxLongest, defaultLongest), "%d", n)
 	}
 	a, err := o.attached()
 	if err != nil {
@@ -116,25 +116,25 @@ func (o *ownActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest)
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
 			Vertex: &pb.Vertex{Type: s.VertexTypeName(l.List.Vertex.Type), Id: l.List.Vertex.ID},
-			Type:   def.Name, Direction: direction(l.List.Dir), Count: l.Count,
+			Type:   def.Name, Direction: encodeDirection(l.List.Dir), Count: l.Count,
 		})
 	}
 	return out, nil
 }
 
-func direction(d graph.Direction) pb.Direction {
+func encodeDirection(d graph.Direction) pb.Direction {
 	if d == graph.In {
 		return pb.Direction_IN
 	}
 	return pb.Direction_OUT
 }
 
-func (o *ownActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
+func (o *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
 	a, err := o.attached()
 	if err != nil {
 		return nil, err
 	}
-	l, _, err := decodeList(names{a.Backend.Schema()}, req)
+	l, _, err := decodeList(schemaCodec{a.Backend.Schema()}, req)
 	if err != nil {
 		return nil, err
 	}

@@ -18,22 +18,22 @@ import (
 // activityService is liana.v1.Activity of all nodes: what each tells of itself, put together.
 type activityService struct {
 	pb.UnimplementedActivityServer
-	*calls
-	own *ownActivity
+	*interceptor
+	local *localActivity
 }
 
 // gather takes this node's answer first, then those of the others. An error is this node's: most
 // are mistakes in the request, which the others would find too.
-func gather[Req, R any](ctx context.Context, s *activityService, req Req, own func(*ownActivity, context.Context, Req) (R, error),
-	other func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), take func(R),
-) (unanswered []string, err error) {
-	r, err := own(s.own, ctx, req)
+func gather[Req, R any](ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
+	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),
+) (unreachable []string, err error) {
+	r, err := local(s.local, ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	take(r)
-	return backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return other(c, ctx, req) },
-		func(_ string, r R) { take(r) }), nil
+	merge(r)
+	return backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
+		func(_ string, r R) { merge(r) }), nil
 }
 
 func (s *activityService) others() map[string]pb.ActivityClient {
@@ -46,7 +46,7 @@ func (s *activityService) others() map[string]pb.ActivityClient {
 func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
 	out := &pb.GetActivityResponse{}
 	var err error
-	out.UnreachableNodes, err = gather(ctx, s, req, (*ownActivity).GetActivity, pb.ActivityClient.GetActivity, func(r *pb.GetActivityResponse) {
+	out.UnreachableNodes, err = gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity, func(r *pb.GetActivityResponse) {
 		out.Nodes = append(out.Nodes, r.GetNodes()...)
 	})
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
@@ -55,7 +55,7 @@ func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRe
 
 func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
 	var out *pb.GetHeatMapResponse
-	unanswered, err := gather(ctx, s, req, (*ownActivity).GetHeatMap, pb.ActivityClient.GetHeatMap, func(r *pb.GetHeatMapResponse) {
+	unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap, func(r *pb.GetHeatMapResponse) {
 		if out == nil {
 			out = activity.NewHeatMap(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
 		}
@@ -64,7 +64,7 @@ func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequ
 	if err != nil {
 		return nil, err
 	}
-	out.UnreachableNodes = unanswered
+	out.UnreachableNodes = unreachable
 	return out, nil
 }
 
@@ -76,7 +76,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		direction  pb.Direction
 	}
 	longest := map[key]*pb.LongList{} // replicas know the same ones
-	unanswered, err := gather(ctx, s, req, (*ownActivity).ListLongest, pb.ActivityClient.ListLongest, func(r *pb.ListLongestResponse) {
+	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest, func(r *pb.ListLongestResponse) {
 		for _, l := range r.GetLists() {
 			k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
 			if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
@@ -87,7 +87,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListLongestResponse{UnreachableNodes: unanswered}
+	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
 	for _, l := range longest { // any order: sorted below
 		out.Lists = append(out.Lists, l)
 	}
@@ -101,7 +101,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 
 // GetListShape is answered by any node with a replica of the list.
 func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
-	out, err := s.own.GetListShape(ctx, req)
+	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}

@@ -13,43 +13,45 @@ import (
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
-// other is a node that answers as this one does.
-type other struct {
+// mirrorPeer is a node that answers as this one does.
+type mirrorPeer struct {
 	pb.ActivityClient
-	own *ownActivity
+	local *localActivity
 }
 
-func (o other) GetActivity(ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
-	r, err := o.own.GetActivity(ctx, req)
+func (o mirrorPeer) GetActivity(ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
+	r, err := o.local.GetActivity(ctx, req)
 	if err == nil {
 		r.Nodes[0].Node = "b"
 	}
 	return r, err
 }
 
-func (o other) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest, _ ...grpc.CallOption) (*pb.GetHeatMapResponse, error) {
-	return o.own.GetHeatMap(ctx, req)
+func (o mirrorPeer) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest, _ ...grpc.CallOption) (*pb.GetHeatMapResponse, error) {
+	return o.local.GetHeatMap(ctx, req)
 }
 
-func (o other) ListLongest(ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption) (*pb.ListLongestResponse, error) {
-	return o.own.ListLongest(ctx, req)
+func (o mirrorPeer) ListLongest(ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption) (*pb.ListLongestResponse, error) {
+	return o.local.ListLongest(ctx, req)
 }
 
-func (o other) GetListShape(context.Context, *pb.GetListShapeRequest, ...grpc.CallOption) (*pb.GetListShapeResponse, error) {
+func (o mirrorPeer) GetListShape(context.Context, *pb.GetListShapeRequest, ...grpc.CallOption) (*pb.GetListShapeResponse, error) {
 	return &pb.GetListShapeResponse{Count: 55}, nil
 }
 
-// silent is a node that does not answer.
-type silent struct{ pb.ActivityClient }
+// unreachablePeer is a node that does not answer.
+type unreachablePeer struct{ pb.ActivityClient }
 
-func (silent) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
+func (unreachablePeer) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
 	return nil, status.Error(codes.Unavailable, "gone")
 }
 
-func TestActivityIsThatOfAllNodes(t *testing.T) {
-	r := newRig(t, nil)
-	a := *r.calls.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"b": other{own: r.activity}} }
+func TestActivityMergesAllNodes(t *testing.T) {
+	r := newTestEnv(t, nil)
+	a := *r.interceptor.attached.Load()
+	a.ActivityPeers = func() map[string]pb.ActivityClient {
+		return map[string]pb.ActivityClient{"b": mirrorPeer{local: r.activity}}
+	}
 	r.Attach(a)
 	for range 3 {
 		if _, err := r.graph.HasEdge(testCtx(t), hasRequest); err != nil {
@@ -57,15 +59,15 @@ func TestActivityIsThatOfAllNodes(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	r.activity.rec.Record(r.calls.metrics.moment(now.Add(activity.SampleInterval)))
-	r.activity.rec.RecordSlots(now, func(tell func(int, uint64, uint64)) { tell(100, 7, 3) })
+	r.activity.recorder.Record(r.interceptor.metrics.sample(now.Add(activity.SampleInterval)))
+	r.activity.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	c := pb.NewActivityClient(r.conn)
 
-	busy, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
-	if err != nil || len(busy.GetNodes()) != 2 || busy.GetNodes()[0].GetNode() != "b" {
-		t.Fatalf("activity: %v, %v", busy, err)
+	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
+	if err != nil || len(resp.GetNodes()) != 2 || resp.GetNodes()[0].GetNode() != "b" {
+		t.Fatalf("activity: %v, %v", resp, err)
 	}
-	node := busy.GetNodes()[1]
+	node := resp.GetNodes()[1]
 	last := node.GetPoints()[len(node.GetPoints())-1]
 	if last.GetReads().GetRate() == 0 || last.GetReads().GetP99() == 0 || last.GetWrites().GetRate() != 0 {
 		t.Errorf("last point: %v", last)
@@ -96,15 +98,15 @@ func TestActivityIsThatOfAllNodes(t *testing.T) {
 	}
 }
 
-func TestSilentNodesAndMistakesAreTold(t *testing.T) {
-	r := newRig(t, nil)
-	a := *r.calls.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": silent{}} }
+func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
+	r := newTestEnv(t, nil)
+	a := *r.interceptor.attached.Load()
+	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": unreachablePeer{}} }
 	r.Attach(a)
 	c := pb.NewActivityClient(r.conn)
-	busy, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
-	if err != nil || len(busy.GetNodes()) != 1 || len(busy.GetUnreachableNodes()) != 1 {
-		t.Errorf("activity: %v, %v", busy, err)
+	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
+	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetUnreachableNodes()) != 1 {
+		t.Errorf("activity: %v, %v", resp, err)
 	}
 	_, long := c.GetActivity(testCtx(t), &pb.GetActivityRequest{Minutes: 61})
 	_, heat := c.GetHeatMap(testCtx(t), &pb.GetHeatMapRequest{Minutes: 361})

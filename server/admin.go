@@ -16,7 +16,7 @@ import (
 // adminService is liana.v1.Admin.
 type adminService struct {
 	pb.UnimplementedAdminServer
-	*calls
+	*interceptor
 	// scans bounds the checks and exports that run at once: each reads all data.
 	scans chan struct{}
 }
@@ -38,11 +38,11 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	if c == nil {
 		return nil, backend.ErrNoCluster
 	}
-	now, changed, err := c.PutSchema(ctx, next)
+	current, changed, err := c.PutSchema(ctx, next)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.PutSchemaResponse{Version: now.Version, Changed: changed}, nil
+	return &pb.PutSchemaResponse{Version: current.Version, Changed: changed}, nil
 }
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
@@ -53,7 +53,7 @@ func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*
 	for _, st := range s.domain().Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
 			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
-			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: firstLine(st.Fault),
+			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: FirstLine(st.Fault),
 			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
 		})
 	}
@@ -71,12 +71,12 @@ func encodeBackfills(s *graph.Schema, all []graph.Backfill) (out []*pb.Backfill)
 	return out
 }
 
-func (s *adminService) beginScan() (end func(), err error) {
+func (s *adminService) startScan() (end func(), err error) {
 	select {
 	case s.scans <- struct{}{}:
 		return func() { <-s.scans }, nil
 	default:
-		return nil, errTooManyScans
+		return nil, ErrTooManyScans
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 			return c.Check(ctx, req.GetRepair(), progress)
 		}
 	}
-	end, err := s.beginScan()
+	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
@@ -112,15 +112,15 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	return stream.Send(&pb.CheckResponse{
 		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists,
 		Counters: report.Counters, Skipped: report.Skipped,
-		Findings: tellFindings(report.Findings), Faults: report.Faults, Done: true,
-		Repaired: tellFindings(report.Mended), RepairedFaults: report.MendedFaults,
+		Findings: encodeFindings(report.Findings), Faults: report.Faults, Done: true,
+		Repaired: encodeFindings(report.Mended), RepairedFaults: report.MendedFaults,
 	})
 }
 
-func tellFindings(all []string) []string {
+func encodeFindings(all []string) []string {
 	out := slices.Clone(all[:min(len(all), maxFindings)])
 	for i := range out {
-		out[i] = cut(out[i], 1024)
+		out[i] = Truncate(out[i], 1024)
 	}
 	return out
 }

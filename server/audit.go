@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// audit writes down who made the calls that are for admins, with what, and how they ended.
-type audit struct {
+// auditLog writes down who made the calls that are for admins, with what, and how they ended.
+type auditLog struct {
 	log  *slog.Logger
 	file *os.File // nil: the log of the process
 	// strangers are told of in the log of the process, not each of them.
@@ -27,66 +27,66 @@ type audit struct {
 	refused throttle
 }
 
-func openAudit(path string, log *slog.Logger) (*audit, error) {
+func openAuditLog(path string, log *slog.Logger) (*auditLog, error) {
 	if path == "" {
-		return &audit{log: log}, nil
+		return &auditLog{log: log}, nil
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("audit_file: %w", err)
 	}
-	return &audit{log: slog.New(slog.NewJSONHandler(f, nil)), file: f}, nil
+	return &auditLog{log: slog.New(slog.NewJSONHandler(f, nil)), file: f}, nil
 }
 
-func (a *audit) close() {
+func (a *auditLog) close() {
 	if a.file != nil {
 		_ = a.file.Close() // each line went to the file as it was written
 	}
 }
 
-// witness writes a call down. req is what it was asked with, nil where it did not come so far.
-func (c *calls) witness(ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error) {
-	if !ours(method) {
+// auditCall writes a call down. req is what it was asked with, nil where it did not come so far.
+func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error) {
+	if !isLianaMethod(method) {
 		return
 	}
 	code := status.Code(err)
 	switch {
 	case caller == nil && code == codes.Unauthenticated:
-		c.stranger(method, peerAddr(ctx), status.Convert(err).Message())
-	case caller != nil && c.need(method) == auth.Admin:
-		c.audit.write(method, caller, peerAddr(ctx), func() string { return gist(req) }, start, code)
+		c.logAuthFailure(method, peerAddr(ctx), status.Convert(err).Message())
+	case caller != nil && c.requiredRole(method) == auth.Admin:
+		c.audit.write(method, caller, peerAddr(ctx), func() string { return summarizeRequest(req) }, start, code)
 	}
 }
 
-// stranger notes that somebody was refused whom nobody knows.
-func (c *calls) stranger(method, from, reason string) {
+// logAuthFailure notes that somebody was refused whom nobody knows.
+func (c *interceptor) logAuthFailure(method, from, reason string) {
 	if n, ok := c.audit.strangers.allow(); ok {
 		c.log.Warn("call refused: nobody knows who makes it", "method", method, "peer", from, "reason", reason, "not_logged", n)
 	}
 }
 
 // write makes the line of one call for admins.
-func (a *audit) write(method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code) {
-	var more []any
+func (a *auditLog) write(method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code) {
+	var attrs []any
 	if code == codes.PermissionDenied {
 		n, ok := a.refused.allow()
 		if !ok {
 			return
 		}
 		if n > 0 {
-			more = []any{"not_logged", n}
+			attrs = []any{"not_logged", n}
 		}
 	}
 	a.log.Info("admin call", append([]any{"method", method, "caller", caller.String(), "peer", from,
-		"request", auth.Redact(request()), "code", code.String(), "took", time.Since(start).Round(time.Millisecond).String()}, more...)...)
+		"request", auth.Redact(request()), "code", code.String(), "took", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
 }
 
-// maxGist bounds what is told of a text in a request.
-const maxGist = 64
+// maxLoggedString bounds what is told of a text in a request.
+const maxLoggedString = 64
 
-// gist is a request in a line: its own fields that are numbers and short texts. A field that
+// summarizeRequest is a request in a line: its own fields that are numbers and short texts. A field that
 // is marked debug_redact in its .proto file is a secret.
-func gist(req any) string {
+func summarizeRequest(req any) string {
 	m, ok := req.(proto.Message)
 	if !ok {
 		return ""
@@ -102,12 +102,12 @@ func gist(req any) string {
 			parts = append(parts, string(f.Name())+"=(secret)")
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
 			for j := range min(r.Get(f).List().Len(), 8) {
-				parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), cut(r.Get(f).List().Get(j).String(), maxGist)))
+				parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
 			}
 		case f.IsList(), f.IsMap(), f.Message() != nil, f.Kind() == protoreflect.BytesKind:
 			parts = append(parts, string(f.Name())+"=(…)")
 		case f.Kind() == protoreflect.StringKind:
-			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), cut(r.Get(f).String(), maxGist)))
+			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), Truncate(r.Get(f).String(), maxLoggedString)))
 		default:
 			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), r.Get(f)))
 		}

@@ -15,9 +15,9 @@ import (
 )
 
 // Every call for admins leaves a line, whatever became of it, and no line has a secret.
-func TestCallsForAdminsAreWrittenDown(t *testing.T) {
+func TestAdminCallsAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
-	r := newRig(t, func(c *Config) { c.AuditFile = path })
+	r := newTestEnv(t, func(c *Config) { c.AuditFile = path })
 	k := newKeyring(t, r.Server)
 	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.read), &pb.PutSchemaRequest{Yaml: "x"}); status.Code(err) != codes.PermissionDenied {
 		t.Fatal(err)
@@ -77,19 +77,19 @@ func TestCallsForAdminsAreWrittenDown(t *testing.T) {
 }
 
 // Profiles are for admins too; and who may not have them cannot fill the disk with asking.
-func TestProfilesAndRefusalsAreWrittenDown(t *testing.T) {
+func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
-	r := newRig(t, func(c *Config) { c.AuditFile = path })
+	r := newTestEnv(t, func(c *Config) { c.AuditFile = path })
 	k := newKeyring(t, r.Server)
-	const asked = 100
-	began := time.Now()
-	for range asked {
-		if got := ask(t, r.Server, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer "+k.read); got.code != 403 {
+	const requested = 100
+	start := time.Now()
+	for range requested {
+		if got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer "+k.read); got.code != 403 {
 			t.Fatal(got.code)
 		}
 	}
-	seconds := int(time.Since(began)/time.Second) + 2
-	if got := ask(t, r.Server, "GET", "/debug/pprof/cmdline?x=1", "", "Authorization", "Bearer "+k.admin); got.code != 200 {
+	seconds := int(time.Since(start)/time.Second) + 2
+	if got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline?x=1", "", "Authorization", "Bearer "+k.admin); got.code != 200 {
 		t.Fatal(got.code)
 	}
 	var text string
@@ -102,6 +102,6 @@ func TestProfilesAndRefusalsAreWrittenDown(t *testing.T) {
 		t.Error(text)
 	}
 	if n := strings.Count(text, "PermissionDenied"); n == 0 || n > linesPerSecond*seconds {
-		t.Errorf("%d lines of %d refusals in %d s", n, asked, seconds)
+		t.Errorf("%d lines of %d refusals in %d s", n, requested, seconds)
 	}
 }

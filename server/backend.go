@@ -55,7 +55,7 @@ type Vertices interface {
 // Walker answers questions that take many lists.
 type Walker interface {
 	// Traverse calls tell from one goroutine, in order of depth.
-	Traverse(ctx context.Context, opts graph.ReadOptions, q graph.TraverseQuery, tell func([]graph.Reached) error) (graph.TraverseEnd, error)
+	Traverse(ctx context.Context, opts graph.ReadOptions, q graph.TraverseQuery, emit func([]graph.Reached) error) (graph.TraverseEnd, error)
 	Combine(ctx context.Context, opts graph.ReadOptions, q graph.SetQuery) (graph.SetPage, error)
 	// IntersectMany answers for each of q's lists, in their order.
 	IntersectMany(ctx context.Context, opts graph.ReadOptions, q graph.ManyQuery) ([]graph.ManyResult, string, error)
@@ -64,7 +64,7 @@ type Walker interface {
 // Watcher tells changes.
 type Watcher interface {
 	// Watch calls tell from one goroutine until ctx ends, or tell fails.
-	Watch(ctx context.Context, q graph.WatchQuery, tell func(graph.Watched) error) error
+	Watch(ctx context.Context, q graph.WatchQuery, emit func(graph.Watched) error) error
 }
 
 // Counters reads and writes counters.
@@ -95,7 +95,7 @@ type LocalBackend interface {
 // Busy tells what the replicas of this node are busy with.
 type Busy interface {
 	// SlotActivity tells of each slot the reads and changes since the start.
-	SlotActivity(tell func(slot graph.Slot, reads, writes uint64))
+	SlotActivity(emit func(slot graph.Slot, reads, writes uint64))
 	// LongestLists are the n longest that were opened since the start.
 	LongestLists(n int) []graph.ListCount
 	// ListShape tells how a list lies in pages; shard.ErrNotLeader: it is not on this node.

@@ -10,10 +10,10 @@ import (
 // backupService is liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	*calls
+	*interceptor
 }
 
-func (c *calls) backup() (backend.Backup, error) {
+func (c *interceptor) backup() (backend.Backup, error) {
 	if b := c.attached.Load().Backup; b != nil {
 		return b, nil
 	}

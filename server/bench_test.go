@@ -23,7 +23,7 @@ func benchClient(b *testing.B) (*Server, pb.GraphClient) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s.Attach(Attachment{Backend: newFake()})
+	s.Attach(Attachment{Backend: newFakeBackend()})
 	conn, err := grpc.NewClient(s.GRPCAddr(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		b.Fatal(err)
@@ -89,7 +89,7 @@ func hasEdges100(b *testing.B, secret string, keys ...auth.Key) {
 	if len(keys) > 0 {
 		text, err := auth.Encode(keys)
 		if err == nil {
-			err = s.Guard().UpdateKeys(1, text)
+			err = s.Authenticator().UpdateKeys(1, text)
 		}
 		if err != nil {
 			b.Fatal(err)

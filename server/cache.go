@@ -10,7 +10,7 @@ import (
 // cacheService is liana.v1.Cache.
 type cacheService struct {
 	pb.UnimplementedCacheServer
-	*calls
+	*interceptor
 }
 
 func (s *cacheService) cache() (backend.Cache, error) {
@@ -22,24 +22,24 @@ func (s *cacheService) cache() (backend.Cache, error) {
 
 // The numbers of keys that can be asked for.
 const (
-	defaultHot  = 20
-	defaultWarm = 1000
-	maxHot      = 4096
+	defaultHotKeys  = 20
+	defaultWarmKeys = 1000
+	maxHotKeys      = 4096
 )
 
-// keys is the number of keys that a request asks for.
-func keys(field string, asked uint32, unset int) (int, error) {
+// decodeKeyCount is the number of keys that a request asks for.
+func decodeKeyCount(field string, requested uint32, defaultValue int) (int, error) {
 	switch {
-	case asked == 0:
-		return unset, nil
-	case asked > maxHot:
-		return 0, invalid(field, "0 to 4096", "%d", asked)
+	case requested == 0:
+		return defaultValue, nil
+	case requested > maxHotKeys:
+		return 0, invalidField(field, "0 to 4096", "%d", requested)
 	}
-	return int(asked), nil
+	return int(requested), nil
 }
 
 func (s *cacheService) ListHotKeys(ctx context.Context, req *pb.ListHotKeysRequest) (*pb.ListHotKeysResponse, error) {
-	n, err := keys("limit", req.GetLimit(), defaultHot)
+	n, err := decodeKeyCount("limit", req.GetLimit(), defaultHotKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (s *cacheService) ListHotKeys(ctx context.Context, req *pb.ListHotKeysReque
 }
 
 func (s *cacheService) WarmCache(ctx context.Context, req *pb.WarmCacheRequest) (*pb.WarmCacheResponse, error) {
-	n, err := keys("top", req.GetTop(), defaultWarm)
+	n, err := decodeKeyCount("top", req.GetTop(), defaultWarmKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (s *cacheService) GetCacheStats(ctx context.Context, _ *pb.GetCacheStatsReq
 }
 
 func (s *cacheService) DropCached(ctx context.Context, req *pb.DropCachedRequest) (*pb.DropCachedResponse, error) {
-	v, err := names{s.domain().Schema()}.vertex("vertex", req.GetVertex())
+	v, err := schemaCodec{s.domain().Schema()}.decodeVertex("vertex", req.GetVertex())
 	if err == nil {
 		err = checkID("vertex.id", v.ID)
 	}

@@ -18,26 +18,26 @@ import (
 // changeService is liana.v1.Changes.
 type changeService struct {
 	pb.UnimplementedChangesServer
-	*calls
+	*interceptor
 }
 
-// errSlowWatcher: a watcher did not take a message in time.
-var errSlowWatcher = errors.New("the watcher does not read")
+// ErrSlowWatcher: a watcher did not take a message in time.
+var ErrSlowWatcher = errors.New("the watcher does not read")
 
 // Bounds of one message of a watch. A change is far smaller than what is left to 4 MiB.
 const (
-	watchBytes   = 1 << 20
-	watchChanges = 10_000
+	watchMessageBytes   = 1 << 20
+	watchMessageChanges = 10_000
 )
 
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	g := s.domain()
-	n := names{g.Schema()}
-	q, err := n.watch(req)
+	n := schemaCodec{g.Schema()}
+	q, err := n.decodeWatch(req)
 	if err != nil {
 		return err
 	}
-	q.Form = func(c *graph.Change) (any, error) { return names{g.Schema()}.form(c) }
+	q.Form = func(c *graph.Change) (any, error) { return schemaCodec{g.Schema()}.marshalChange(c) }
 	ctx := stream.Context()
 	token := q.Token
 	err = g.Watch(ctx, q, func(w graph.Watched) error {
@@ -51,14 +51,14 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}
-	if errors.Is(err, errNotRead) {
-		err = errSlowWatcher
+	if errors.Is(err, ErrSlowConsumer) {
+		err = ErrSlowWatcher
 	}
-	return annotate(err, watchFacts(err, token)...)
+	return WithMetadata(err, watchErrorMetadata(err, token)...)
 }
 
-// watchFacts are what a client needs to know of the end of a watch.
-func watchFacts(err error, token string) (pairs []string) {
+// watchErrorMetadata are what a client needs to know of the end of a watch.
+func watchErrorMetadata(err error, token string) (pairs []string) {
 	if token != "" {
 		pairs = append(pairs, "resume_token", token)
 	}
@@ -69,47 +69,47 @@ func watchFacts(err error, token string) (pairs []string) {
 	return pairs
 }
 
-// watch is a request as the domain's query.
-func (n names) watch(req *pb.WatchRequest) (graph.WatchQuery, error) {
+// decodeWatch is a request as the domain's query.
+func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (graph.WatchQuery, error) {
 	q := graph.WatchQuery{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
-		return q, invalid("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
+		return q, invalidField("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
 	}
 	switch req.GetStart() {
 	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:
 	case pb.WatchStart_OLDEST:
 		q.Start = graph.WatchOldest
 	default:
-		return q, invalid("start", "NOW, OLDEST", "unknown number %d", req.GetStart())
+		return q, invalidField("start", "NOW, OLDEST", "unknown number %d", req.GetStart())
 	}
 	var err error
-	q.Filter, err = n.changeFilter(req)
+	q.Filter, err = n.decodeChangeFilter(req)
 	return q, err
 }
 
-func (n names) changeFilter(req *pb.WatchRequest) (f graph.ChangeFilter, err error) {
+func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f graph.ChangeFilter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
-			return f, invalid(index("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown number %d", k)
+			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown number %d", k)
 		}
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
 	for i, name := range req.GetEdgeTypes() {
-		def, err := n.edgeType(index("edge_types", i), name)
+		def, err := n.decodeEdgeType(elementPath("edge_types", i), name)
 		if err != nil {
 			return f, err
 		}
 		f.EdgeTypes = append(f.EdgeTypes, def.ID)
 	}
 	for i, name := range req.GetVertexTypes() {
-		v, err := n.vertex("", &pb.Vertex{Type: name})
+		v, err := n.decodeVertex("", &pb.Vertex{Type: name})
 		if err != nil {
-			return f, paths{".type", index("vertex_types", i)}.rename(err)
+			return f, fieldMap{".type", elementPath("vertex_types", i)}.rename(err)
 		}
 		f.VertexTypes = append(f.VertexTypes, v.Type)
 	}
 	if req.GetVertex() != nil {
-		v, err := n.vertex("vertex", req.GetVertex())
+		v, err := n.decodeVertex("vertex", req.GetVertex())
 		if err != nil {
 			return f, err
 		}
@@ -121,21 +121,21 @@ func (n names) changeFilter(req *pb.WatchRequest) (f graph.ChangeFilter, err err
 	return f, nil
 }
 
-// formedChange is a change as all watches send it: the bytes that it takes of a WatchResponse.
-type formedChange []byte
+// encodedChange is a change as all watches send it: the bytes that it takes of a WatchResponse.
+type encodedChange []byte
 
 // changesField is the number of WatchResponse.changes.
 const changesField = 1
 
-func (n names) form(c *graph.Change) (any, error) {
-	out, err := n.change(c)
+func (n schemaCodec) marshalChange(c *graph.Change) (any, error) {
+	out, err := n.encodeChange(c)
 	if err != nil {
 		return nil, err
 	}
 	size := proto.Size(out)
 	b := protowire.AppendTag(make([]byte, 0, size+protowire.SizeTag(changesField)+protowire.SizeVarint(uint64(size))), changesField, protowire.BytesType)
 	b, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(b, uint64(size)), out)
-	return formedChange(b), err
+	return encodedChange(b), err
 }
 
 // sendChanges sends a part of a watch in as many messages as it takes. The token comes with
@@ -144,12 +144,12 @@ func (n names) form(c *graph.Change) (any, error) {
 func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w graph.Watched) error {
 	for {
 		size, n := 0, 0
-		for ; n < len(w.Forms) && n < watchChanges && size <= watchBytes; n++ {
-			size += len(w.Forms[n].(formedChange))
+		for ; n < len(w.Forms) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
+			size += len(w.Forms[n].(encodedChange))
 		}
 		changes := make([]byte, 0, size)
 		for _, f := range w.Forms[:n] {
-			changes = append(changes, f.(formedChange)...)
+			changes = append(changes, f.(encodedChange)...)
 		}
 		w.Forms = w.Forms[n:]
 		m := new(pb.WatchResponse)
@@ -164,7 +164,7 @@ func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w graph.Wa
 	}
 }
 
-func (n names) change(c *graph.Change) (*pb.Change, error) {
+func (n schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := n.Covers(c); err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func (n names) change(c *graph.Change) (*pb.Change, error) {
 	return out, nil
 }
 
-func (n names) encodeCounter(c graph.CounterRef) *pb.CounterRef {
+func (n schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
 	if c.Key != "" {
 		// The Redis-protocol port takes keys that are no text, and a message with one cannot be
 		// sent: it would end every watch that comes to it.

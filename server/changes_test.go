@@ -18,8 +18,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fill adds n likes with properties of nearly 1 KiB, in batches as large as a message may be.
-func fill(t *testing.T, r *rig, src uint64, n int) {
+// addLargeLikes adds n likes with properties of nearly 1 KiB, in batches as large as a message may be.
+func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	t.Helper()
 	props := map[string]string{"p": strings.Repeat("x", 1000)}
 	for from := 0; from < n; from += 3000 {
@@ -33,8 +33,8 @@ func fill(t *testing.T, r *rig, src uint64, n int) {
 	}
 }
 
-// watched reads changes until there are n, and returns the last token.
-func watched(t *testing.T, stream grpc.ServerStreamingClient[pb.WatchResponse], n int) (token string) {
+// receiveChanges reads changes until there are n, and returns the last token.
+func receiveChanges(t *testing.T, stream grpc.ServerStreamingClient[pb.WatchResponse], n int) (token string) {
 	t.Helper()
 	for n > 0 {
 		m, err := stream.Recv()
@@ -58,16 +58,16 @@ func longCtx(t *testing.T) context.Context {
 
 // CASES 36: a client with gRPC's default limits takes every message of a watch, however
 // large the batches were; the token comes with the last part of one.
-func TestCase36WatchMessagesFitADefaultClient(t *testing.T) {
+func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), longCtx(t)
 	c := pb.NewChangesClient(r.conn)
-	fill(t, r, 7, 6000)
+	addLargeLikes(t, r, 7, 6000)
 	stream, err := c.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST})
 	if err != nil {
 		t.Fatal(err)
 	}
-	token := watched(t, stream, 6000)
-	fill(t, r, 8, 10)
+	token := receiveChanges(t, stream, 6000)
+	addLargeLikes(t, r, 8, 10)
 	again, err := c.Watch(ctx, &pb.WatchRequest{ResumeToken: token})
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestCase36WatchMessagesFitADefaultClient(t *testing.T) {
 }
 
 // CASES 37: idle watches do not hold up a stop; each ends with a place to go on from.
-func TestCase37WatchesEndWithAResumePoint(t *testing.T) {
+func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	c := pb.NewChangesClient(r.conn)
 	streams := make([]grpc.ServerStreamingClient[pb.WatchResponse], 100)
@@ -101,10 +101,10 @@ func TestCase37WatchesEndWithAResumePoint(t *testing.T) {
 			t.Fatalf("first message: %v, %v", m, err)
 		}
 	}
-	begun := time.Now()
+	start := time.Now()
 	stop(t, r.Server)
-	if took := time.Since(begun); took > soon {
-		t.Errorf("the stop took %v", took)
+	if elapsed := time.Since(start); elapsed > promptLimit {
+		t.Errorf("the stop took %v", elapsed)
 	}
 	for i, s := range streams {
 		_, err := s.Recv()
@@ -116,7 +116,7 @@ func TestCase37WatchesEndWithAResumePoint(t *testing.T) {
 
 // CASES 38: a watcher that stops reading is cut with a place to go on from; a hundred others
 // have everything meanwhile, and writes go on. The long form is a test of lianabench.
-func TestCase38AStalledWatcherIsCut(t *testing.T) {
+func TestStalledWatcherIsDisconnected(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) { cfg.Limits.MaxCallTime = 10 * time.Second }), longCtx(t)
 	const healthy, rounds, changes = 100, 3, 300 // each round fills the window of a stream
 	stalled, err := pb.NewChangesClient(dial(t, r.Server)).Watch(ctx, &pb.WatchRequest{HeartbeatMs: 100})
@@ -150,10 +150,10 @@ func TestCase38AStalledWatcherIsCut(t *testing.T) {
 				}
 			})
 		}
-		fill(t, r, uint64(7+round), changes)
+		addLargeLikes(t, r, uint64(7+round), changes)
 		wg.Wait()
 	}
-	for r.calls.streams.Load() > healthy {
+	for r.interceptor.streams.Load() > healthy {
 		if ctx.Err() != nil {
 			t.Fatal("the stalled watcher was not cut")
 		}
@@ -175,21 +175,21 @@ func TestCase38AStalledWatcherIsCut(t *testing.T) {
 	if n >= rounds*changes {
 		t.Fatalf("it took all %d changes", n)
 	}
-	watched(t, rest, rounds*changes-n)
+	receiveChanges(t, rest, rounds*changes-n)
 }
 
-// outdated is a node that has not heard of the schema of its shards yet.
-type outdated struct {
+// staleSchemaBackend is a node that has not heard of the schema of its shards yet.
+type staleSchemaBackend struct {
 	*graph.Graph
 	known atomic.Pointer[graph.Schema]
 }
 
-func (o *outdated) Schema() *graph.Schema { return o.known.Load() }
+func (o *staleSchemaBackend) Schema() *graph.Schema { return o.known.Load() }
 
 // A change of a type that a node does not know yet has neither its name nor its end: the watch
 // ends, and its token goes on there once the node knows.
-func TestAWatchDoesNotTellWhatItCannotName(t *testing.T) {
-	b, ctx := &outdated{Graph: openGraph(t)}, testCtx(t)
+func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
+	b, ctx := &staleSchemaBackend{Graph: openGraph(t)}, testCtx(t)
 	b.known.Store(b.Graph.Schema())
 	r := serveBackend(t, b, nil)
 	if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)}); err != nil {
@@ -227,8 +227,8 @@ func TestAWatchDoesNotTellWhatItCannotName(t *testing.T) {
 	}
 }
 
-func TestBadWatchesNameTheirField(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+func TestInvalidWatchReportsField(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	c := pb.NewChangesClient(r.conn)
 	for field, req := range map[string]*pb.WatchRequest{
 		"heartbeat_ms":    {HeartbeatMs: 99},
@@ -257,9 +257,9 @@ func TestBadWatchesNameTheirField(t *testing.T) {
 }
 
 // A key that is no text, as the Redis-protocol port takes it, must not end every watch.
-func TestWatchSendsKeysThatAreNoText(t *testing.T) {
+func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 	for _, key := range []string{"\xff\x00", "plain", "\u00e9"} {
-		ref := names{graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
+		ref := schemaCodec{graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
 		if _, err := proto.Marshal(ref); err != nil {
 			t.Errorf("key %q: %v", key, err)
 		}

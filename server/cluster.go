@@ -15,7 +15,7 @@ import (
 // clusterService is liana.v1.Cluster.
 type clusterService struct {
 	pb.UnimplementedClusterServer
-	*calls
+	*interceptor
 }
 
 func (s *clusterService) cluster() (backend.Cluster, error) {
@@ -35,10 +35,10 @@ func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest
 	return overview, nil
 }
 
-// named makes a change that concerns one node.
-func (s *clusterService) named(ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error) error {
+// updateNode makes a change that concerns one node.
+func (s *clusterService) updateNode(ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error) error {
 	if node == "" {
-		return invalid("node", "the id of a node of the cluster", "is empty")
+		return invalidField("node", "the id of a node of the cluster", "is empty")
 	}
 	c, err := s.cluster()
 	if err != nil {
@@ -48,15 +48,15 @@ func (s *clusterService) named(ctx context.Context, node string, change func(bac
 }
 
 func (s *clusterService) DrainNode(ctx context.Context, req *pb.DrainNodeRequest) (*pb.DrainNodeResponse, error) {
-	return &pb.DrainNodeResponse{}, s.named(ctx, req.GetNode(), backend.Cluster.Drain)
+	return &pb.DrainNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Drain)
 }
 
 func (s *clusterService) ActivateNode(ctx context.Context, req *pb.ActivateNodeRequest) (*pb.ActivateNodeResponse, error) {
-	return &pb.ActivateNodeResponse{}, s.named(ctx, req.GetNode(), backend.Cluster.Activate)
+	return &pb.ActivateNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Activate)
 }
 
 func (s *clusterService) RemoveNode(ctx context.Context, req *pb.RemoveNodeRequest) (*pb.RemoveNodeResponse, error) {
-	return &pb.RemoveNodeResponse{}, s.named(ctx, req.GetNode(), backend.Cluster.Remove)
+	return &pb.RemoveNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Remove)
 }
 
 func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse]) error {
@@ -83,7 +83,7 @@ func (s *clusterService) Rebalance(req *pb.RebalanceRequest, stream grpc.ServerS
 func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicationRequest) (*pb.SetReplicationResponse, error) {
 	n := req.GetReplicas()
 	if n == 0 || n > 7 || n%2 == 0 {
-		return nil, invalid("replicas", "1, 3, 5 or 7", "%d", n)
+		return nil, invalidField("replicas", "1, 3, 5 or 7", "%d", n)
 	}
 	c, err := s.cluster()
 	if err != nil {

@@ -49,8 +49,8 @@ type AuthConfig struct {
 	AdminKeyFile string `yaml:"admin_key_file"`
 }
 
-// guard returns who decides about callers.
-func (c Config) guard() (*auth.Authenticator, error) {
+// newAuthenticator returns who decides about callers.
+func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	g := auth.NewAuthenticator(c.Insecure)
 	if c.Auth.AdminKeyFile == "" {
 		return g, nil
@@ -129,11 +129,11 @@ type HTTPConfig struct {
 	Hosts string `yaml:"hosts"`
 }
 
-func (h HTTPConfig) origins() []string { return words(h.CORSOrigins) }
-func (h HTTPConfig) hosts() []string   { return words(h.Hosts) }
+func (h HTTPConfig) origins() []string { return splitList(h.CORSOrigins) }
+func (h HTTPConfig) hosts() []string   { return splitList(h.Hosts) }
 
-// words are the parts of a list with commas between.
-func words(list string) []string {
+// splitList are the parts of a list with commas between.
+func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
@@ -186,7 +186,7 @@ func Defaults() Config {
 
 // Validate names every field that is wrong, by its YAML name.
 func (c Config) Validate() error {
-	return errors.Join(c.validateAddrs(), c.validateTimes(), c.Tracing.Validate(), c.TLS.validate(), c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
+	return errors.Join(c.validateAddrs(), c.validateDurations(), c.Tracing.Validate(), c.TLS.validate(), c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
 }
 
 func (c Config) validateAddrs() error {
@@ -214,9 +214,9 @@ func (c Config) validateAddrs() error {
 func splitAddr(addr string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
-		var bad *net.AddrError
-		if errors.As(err, &bad) {
-			return "", 0, errors.New(bad.Err)
+		var invalidErr *net.AddrError
+		if errors.As(err, &invalidErr) {
+			return "", 0, errors.New(invalidErr.Err)
 		}
 		return "", 0, err
 	}
@@ -241,7 +241,7 @@ const (
 	maxStopTimeout  = 10 * time.Minute
 )
 
-func (c Config) validateTimes() error {
+func (c Config) validateDurations() error {
 	var errs []error
 	if c.StopTimeout < 100*time.Millisecond || c.StopTimeout > maxStopTimeout {
 		errs = append(errs, fmt.Errorf("stop_timeout: %v (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestDefaultsAreValidAndStayOnThisMachine(t *testing.T) {
+func TestDefaultsAreValidAndUseLoopback(t *testing.T) {
 	c := Defaults()
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)

@@ -12,18 +12,18 @@ import (
 // counterService is liana.v1.Counters.
 type counterService struct {
 	pb.UnimplementedCountersServer
-	*calls
+	*interceptor
 }
 
 // Where the fields of the domain's arguments lie in a request for one counter.
 var (
-	incrementPaths = paths{"increments[0]", "increment", "expire_at", "increment.expire_at"}
-	counterPaths   = paths{"token", "consistency.token", "counters[0]", "counter"}
+	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
+	counterFields   = fieldMap{"token", "consistency.token", "counters[0]", "counter"}
 )
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
 	g := s.domain()
-	inc, err := decodeIncrement(names{g.Schema()}, "increment", req.GetIncrement())
+	inc, err := decodeIncrement(schemaCodec{g.Schema()}, "increment", req.GetIncrement())
 	if err != nil {
 		return nil, err
 	}
@@ -32,25 +32,25 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 		err = results[0].Err
 	}
 	if errors.Is(err, graph.ErrOverflow) {
-		return nil, annotate(err, "field", "increment.delta", "limit", "a sum of -9223372036854775808 to 9223372036854775807")
+		return nil, WithMetadata(err, "field", "increment.delta", "limit", "a sum of -9223372036854775808 to 9223372036854775807")
 	}
 	if err != nil {
-		return nil, incrementPaths.rename(err)
+		return nil, incrementFields.rename(err)
 	}
 	return &pb.IncrByResponse{Value: results[0].Value, Changed: results[0].Changed, Token: token}, nil
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
 	g := s.domain()
-	n := names{g.Schema()}
+	n := schemaCodec{g.Schema()}
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
-		return nil, batchSize("increments", len(req.GetIncrements()))
+		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	incs := make([]graph.Increment, len(req.GetIncrements()))
 	for i, p := range req.GetIncrements() {
 		var err error
 		if incs[i], err = decodeIncrement(n, "increment", p); err != nil {
-			_, err = decodeIncrement(n, index("increments", i), p) // again, to name the field
+			_, err = decodeIncrement(n, elementPath("increments", i), p) // again, to name the field
 			return nil, err
 		}
 	}
@@ -70,8 +70,8 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	return resp, nil
 }
 
-func decodeIncrement(n names, field string, p *pb.Increment) (graph.Increment, error) {
-	ref, err := n.writable(field+".counter", p.GetCounter())
+func decodeIncrement(n schemaCodec, field string, p *pb.Increment) (graph.Increment, error) {
+	ref, err := n.decodeWritableCounter(field+".counter", p.GetCounter())
 	if err != nil {
 		return graph.Increment{}, err
 	}
@@ -91,7 +91,7 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	asked, refs, err := decodeGet(names{g.Schema()}, req)
+	requested, refs, err := decodeGet(schemaCodec{g.Schema()}, req)
 	if err != nil {
 		return nil, err
 	}
@@ -100,32 +100,32 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	}
 	values, token, err := g.GetCounters(ctx, opts, refs)
 	if err != nil {
-		return nil, counterPaths.rename(err)
+		return nil, counterFields.rename(err)
 	}
-	return &pb.GetCounterResponse{Counters: encodeCounters(asked, values), Token: token}, nil
+	return &pb.GetCounterResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
 // decodeGet names the counters that a Get asks for: a key, or the given metrics
 // of a vertex, or all of them.
-func decodeGet(n names, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
+func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
 	if len(wanted) > graph.MaxBatch {
-		return nil, nil, batchSize("metrics", len(wanted))
+		return nil, nil, batchSizeError("metrics", len(wanted))
 	}
 	if ref.GetKey() != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, nil, invalid("metrics", "with a vertex", "a key has no metrics")
+			return nil, nil, invalidField("metrics", "with a vertex", "a key has no metrics")
 		}
-		r, err := n.counter("counter", ref)
+		r, err := n.decodeCounter("counter", ref)
 		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
 	}
-	v, err := n.vertex("counter.vertex", ref.GetVertex())
+	v, err := n.decodeVertex("counter.vertex", ref.GetVertex())
 	if err != nil {
 		return nil, nil, err
 	}
 	if ref.GetMetric() != "" {
-		if _, err := n.metric("counter.metric", v.Type, ref.GetMetric()); err != nil {
+		if _, err := n.decodeMetric("counter.metric", v.Type, ref.GetMetric()); err != nil {
 			return nil, nil, err
 		}
 		wanted = append([]string{ref.GetMetric()}, wanted...)
@@ -135,17 +135,17 @@ func decodeGet(n names, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.Co
 			wanted = append(wanted, m.Name)
 		}
 	}
-	asked := make([]*pb.CounterRef, len(wanted))
+	requested := make([]*pb.CounterRef, len(wanted))
 	refs := make([]graph.CounterRef, len(wanted))
 	for i, name := range wanted {
-		m, err := n.metric(index("metrics", i), v.Type, name)
+		m, err := n.decodeMetric(elementPath("metrics", i), v.Type, name)
 		if err != nil {
 			return nil, nil, err
 		}
-		asked[i] = &pb.CounterRef{Vertex: ref.GetVertex(), Metric: name}
+		requested[i] = &pb.CounterRef{Vertex: ref.GetVertex(), Metric: name}
 		refs[i] = graph.CounterRef{Vertex: v, Metric: m}
 	}
-	return asked, refs, nil
+	return requested, refs, nil
 }
 
 // maxKeyBytes bounds the keys of a BatchGet together: the answer repeats them and
@@ -154,64 +154,64 @@ const maxKeyBytes = 3 << 20
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
 	g := s.domain()
-	n := names{g.Schema()}
+	n := schemaCodec{g.Schema()}
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	asked := req.GetCounters()
-	if len(asked) == 0 || len(asked) > graph.MaxBatch {
-		return nil, batchSize("counters", len(asked))
+	requested := req.GetCounters()
+	if len(requested) == 0 || len(requested) > graph.MaxBatch {
+		return nil, batchSizeError("counters", len(requested))
 	}
-	refs := make([]graph.CounterRef, len(asked))
+	refs := make([]graph.CounterRef, len(requested))
 	keys := 0
-	for i, ref := range asked {
-		if refs[i], err = n.counter("counter", ref); err != nil {
-			return nil, paths{"counter", index("counters", i)}.rename(err)
+	for i, ref := range requested {
+		if refs[i], err = n.decodeCounter("counter", ref); err != nil {
+			return nil, fieldMap{"counter", elementPath("counters", i)}.rename(err)
 		}
 		keys += len(ref.GetKey())
 	}
 	if keys > maxKeyBytes {
-		return nil, invalid("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
+		return nil, invalidField("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
 	}
 	values, token, err := g.GetCounters(ctx, opts, refs)
 	if err != nil {
-		return nil, readPaths.rename(err)
+		return nil, readFields.rename(err)
 	}
-	return &pb.BatchGetCountersResponse{Counters: encodeCounters(asked, values), Token: token}, nil
+	return &pb.BatchGetCountersResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
 // encodeCounters answers under the names that were asked for.
-func encodeCounters(asked []*pb.CounterRef, values []graph.CounterValue) []*pb.Counter {
+func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*pb.Counter {
 	out := make([]*pb.Counter, len(values))
 	for i, v := range values {
-		out[i] = &pb.Counter{Counter: asked[i], Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}
+		out[i] = &pb.Counter{Counter: requested[i], Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}
 	}
 	return out
 }
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
 	g := s.domain()
-	ref, err := names{g.Schema()}.writable("counter", req.GetCounter())
+	ref, err := schemaCodec{g.Schema()}.decodeWritableCounter("counter", req.GetCounter())
 	if err != nil {
 		return nil, err
 	}
 	token, err := g.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt())
 	if err != nil {
-		return nil, counterPaths.rename(err)
+		return nil, counterFields.rename(err)
 	}
 	return &pb.SetCounterResponse{Token: token}, nil
 }
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
 	g := s.domain()
-	ref, err := names{g.Schema()}.writable("counter", req.GetCounter())
+	ref, err := schemaCodec{g.Schema()}.decodeWritableCounter("counter", req.GetCounter())
 	if err != nil {
 		return nil, err
 	}
 	changed, token, err := g.DeleteCounter(ctx, ref)
 	if err != nil {
-		return nil, counterPaths.rename(err)
+		return nil, counterFields.rename(err)
 	}
 	return &pb.DeleteCounterResponse{Changed: changed, Token: token}, nil
 }

@@ -15,7 +15,7 @@ func decodeWait(w pb.Wait) (graph.Wait, error) {
 	case pb.Wait_FORWARD:
 		return graph.WaitForward, nil
 	}
-	return 0, invalid("wait", "BOTH, FORWARD", "unknown number %d", w)
+	return 0, invalidField("wait", "BOTH, FORWARD", "unknown number %d", w)
 }
 
 func decodeDirection(field string, d pb.Direction) (graph.Direction, error) {
@@ -25,7 +25,7 @@ func decodeDirection(field string, d pb.Direction) (graph.Direction, error) {
 	case pb.Direction_IN:
 		return graph.In, nil
 	}
-	return 0, invalid(field, "OUT, IN", "unknown number %d", d)
+	return 0, invalidField(field, "OUT, IN", "unknown number %d", d)
 }
 
 func decodeOrder(o pb.Order) (graph.Order, error) {
@@ -39,7 +39,7 @@ func decodeOrder(o pb.Order) (graph.Order, error) {
 	case pb.Order_ID_DESCENDING:
 		return graph.IDDescending, nil
 	}
-	return 0, invalid("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING", "unknown number %d", o)
+	return 0, invalidField("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING", "unknown number %d", o)
 }
 
 func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
@@ -51,7 +51,7 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 	case pb.MutationOp_UPDATE:
 		return graph.OpUpdate, nil
 	}
-	return 0, invalid(field, "ADD, DELETE, UPDATE", "number %d", op)
+	return 0, invalidField(field, "ADD, DELETE, UPDATE", "number %d", op)
 }
 
 func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
@@ -64,13 +64,13 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	case pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
 		if opts.Token == "" {
-			return opts, invalid("consistency.token", "a token of an earlier answer", "AT_LEAST_AS_FRESH needs one")
+			return opts, invalidField("consistency.token", "a token of an earlier answer", "AT_LEAST_AS_FRESH needs one")
 		}
 		opts.Level = graph.AtLeastAsFresh
 	case pb.ReadLevel_LINEARIZABLE:
 		opts.Level = graph.Linearizable
 	default:
-		return opts, invalid("consistency.level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
+		return opts, invalidField("consistency.level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
 			"unknown number %d", c.GetLevel())
 	}
 	return opts, nil

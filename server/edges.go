@@ -11,16 +11,16 @@ import (
 // graphService is liana.v1.Graph.
 type graphService struct {
 	pb.UnimplementedGraphServer
-	*calls
+	*interceptor
 }
 
 // Where the fields of the domain's only mutation lie in a request.
 var (
-	edgePaths = paths{
+	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0]", "edge",
 		"properties", "edge.properties",
 	}
-	endPaths = paths{
+	endpointFields = fieldMap{
 		"mutations[0].src_id", "src.id", "mutations[0].dst_id", "dst.id", "mutations[0].type", "type",
 	}
 )
@@ -43,26 +43,26 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 
 func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, wait pb.Wait) (bool, string, error) {
 	g := s.domain()
-	def, src, dst, err := names{g.Schema()}.ends("edge.", e.GetType(), e.GetSrc(), e.GetDst())
+	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
 	if err != nil {
 		return false, "", err
 	}
 	props, err := graph.EncodeProps(e.GetProperties())
 	if err != nil {
-		return false, "", edgePaths.rename(err)
+		return false, "", edgeFields.rename(err)
 	}
 	m := graph.Mutation{Op: op, Type: def.ID, Src: src, Dst: dst, Time: e.GetTime(), Props: props}
-	return s.mutateOne(ctx, g, m, wait, edgePaths)
+	return s.mutateOne(ctx, g, m, wait, edgeFields)
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
 	g := s.domain()
-	def, src, dst, err := names{g.Schema()}.ends("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
 	m := graph.Mutation{Op: graph.OpDelete, Type: def.ID, Src: src, Dst: dst}
-	changed, token, err := s.mutateOne(ctx, g, m, req.GetWait(), endPaths)
+	changed, token, err := s.mutateOne(ctx, g, m, req.GetWait(), endpointFields)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 
 // mutateOne applies one mutation. An edge that is durable without its inverse
 // is an error that carries what the answer would have said.
-func (s *graphService) mutateOne(ctx context.Context, g Writer, m graph.Mutation, wait pb.Wait, p paths) (bool, string, error) {
+func (s *graphService) mutateOne(ctx context.Context, g Writer, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
 		return false, "", err
@@ -81,12 +81,12 @@ func (s *graphService) mutateOne(ctx context.Context, g Writer, m graph.Mutation
 		return false, "", p.rename(err)
 	}
 	r := results[0]
-	s.metrics.mutated([]pb.Outcome{encodeOutcome(r.Outcome)})
+	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
 	switch {
 	case r.Outcome == graph.Missing:
 		return false, "", graph.ErrNoEdge
 	case r.Outcome == graph.InversePending:
-		return false, "", annotate(pending(r.Err), "changed", strconv.FormatBool(r.Changed), "token", token)
+		return false, "", WithMetadata(pending(r.Err), "changed", strconv.FormatBool(r.Changed), "token", token)
 	case r.Err != nil:
 		return false, "", p.rename(r.Err)
 	}
@@ -109,29 +109,29 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: b.token}, nil
 }
 
-// answer is what became of a batch.
-type answer struct {
+// batchResult is what became of a batch.
+type batchResult struct {
 	outcomes []pb.Outcome
 	errors   []*pb.MutationError
 	token    string
 }
 
 // mutateBatch applies a batch. An error refuses it as a whole.
-func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait) (answer, error) {
+func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait) (batchResult, error) {
 	g := s.domain()
 	w, err := decodeWait(wait)
 	if err != nil {
-		return answer{}, err
+		return batchResult{}, err
 	}
-	ms, err := decodeMutations(names{g.Schema()}, batch)
+	ms, err := decodeMutations(schemaCodec{g.Schema()}, batch)
 	if err != nil {
-		return answer{}, err
+		return batchResult{}, err
 	}
 	results, token, err := g.Mutate(ctx, ms, w)
 	if err != nil {
-		return answer{}, err
+		return batchResult{}, err
 	}
-	a := answer{outcomes: make([]pb.Outcome, len(results)), token: token}
+	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token}
 	for i, r := range results {
 		a.outcomes[i] = encodeOutcome(r.Outcome)
 		if r.Err == nil {
@@ -140,36 +140,36 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		v := s.table.judge(r.Err)
 		s.report(ctx, v, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.reason, Message: v.message, Retryable: v.retry > 0,
+			Index: uint32(i), Reason: v.reason, Message: v.message, Retryable: v.retryAfter > 0,
 		})
 	}
-	s.metrics.mutated(a.outcomes)
+	s.metrics.CountOutcomes(a.outcomes)
 	return a, nil
 }
 
-func decodeMutations(n names, batch []*pb.Mutation) ([]graph.Mutation, error) {
+func decodeMutations(n schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
-		return nil, batchSize("mutations", len(batch))
+		return nil, batchSizeError("mutations", len(batch))
 	}
 	ms := make([]graph.Mutation, len(batch))
 	for i, m := range batch {
 		op, err := decodeOp("op", m.GetOp())
 		if err != nil {
-			return nil, below(index("mutations", i), err)
+			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		def, err := n.edgeType("type", m.GetType())
+		def, err := n.decodeEdgeType("type", m.GetType())
 		if err != nil {
-			return nil, below(index("mutations", i), err)
+			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		if op == graph.OpDelete && m.GetTime() != 0 {
-			return nil, invalid(index("mutations", i)+".time", "0 with DELETE", "a DELETE removes the edge whatever its time; omit the time")
+			return nil, invalidField(elementPath("mutations", i)+".time", "0 with DELETE", "a DELETE removes the edge whatever its time; omit the time")
 		}
 		if op == graph.OpDelete && len(m.GetProperties()) > 0 {
-			return nil, invalid(index("mutations", i)+".properties", "none with DELETE", "a DELETE removes the whole edge; use UPDATE to remove properties")
+			return nil, invalidField(elementPath("mutations", i)+".properties", "none with DELETE", "a DELETE removes the whole edge; use UPDATE to remove properties")
 		}
 		props, err := graph.EncodeProps(m.GetProperties())
 		if err != nil {
-			return nil, below(index("mutations", i), err)
+			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: m.GetSrcId(), Dst: m.GetDstId(), Time: m.GetTime(), Props: props}
 	}

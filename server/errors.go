@@ -28,11 +28,11 @@ const errorDomain = "liana.dev"
 
 // Errors of the door itself.
 var (
-	errNotReady     = errors.New("the server is starting")
-	errStopping     = errors.New("the server is stopping")
-	errTooManyCalls = errors.New("too many calls in flight")
-	errNotRead      = errors.New("the client does not read its stream")
-	errTooManyScans = errors.New("another check or export is running")
+	ErrNotReady     = errors.New("the server is starting")
+	ErrStopping     = errors.New("the server is stopping")
+	ErrTooManyCalls = errors.New("too many calls in flight")
+	ErrSlowConsumer = errors.New("the client does not read its stream")
+	ErrTooManyScans = errors.New("another check or export is running")
 	errPanic        = errors.New("panic")
 )
 
@@ -44,19 +44,19 @@ const reasonInternal = "INTERNAL"
 
 // rule says what an error becomes.
 type rule struct {
-	is     error
+	target error
 	code   codes.Code
 	reason string
-	// retry > 0: the same request may succeed later, not before that time.
-	retry time.Duration
-	// detail: the error's whole text is for the client. Without it the client gets
+	// retryAfter > 0: the same request may succeed later, not before that time.
+	retryAfter time.Duration
+	// fullText: the error's whole text is for the client. Without it the client gets
 	// the text of is alone; what it wraps may name files and keys.
-	detail bool
-	// long: its text tells what to do, and is cut at maxAdvice only.
-	long bool
-	// resp is how the error begins on the Redis-protocol port. Empty: ERR, or TRYAGAIN where
+	fullText bool
+	// longText: its text tells what to do, and is cut at maxLongMessageLen only.
+	longText bool
+	// respPrefix is how the error begins on the Redis-protocol port. Empty: ERR, or TRYAGAIN where
 	// repeating helps.
-	resp string
+	respPrefix string
 }
 
 // rules is the one table from errors to codes. The first rule that fits counts:
@@ -66,77 +66,77 @@ type rule struct {
 func rules() []rule {
 	const soon, later = 50 * time.Millisecond, time.Second
 	return []rule{
-		{is: graph.ErrInverseLate, code: codes.Aborted, reason: "INVERSE_PENDING", detail: true},
-		{is: kv.ErrOutcomeUnknown, code: codes.Unknown, reason: "OUTCOME_UNKNOWN", resp: resp.UnknownOutcome},
+		{target: graph.ErrInverseLate, code: codes.Aborted, reason: "INVERSE_PENDING", fullText: true},
+		{target: kv.ErrOutcomeUnknown, code: codes.Unknown, reason: "OUTCOME_UNKNOWN", respPrefix: resp.UnknownOutcome},
 
-		{is: graph.ErrNoEdge, code: codes.NotFound, reason: "EDGE_NOT_FOUND", detail: true},
-		{is: graph.ErrOverflow, code: codes.OutOfRange, reason: "OVERFLOW", detail: true},
-		{is: graph.ErrDerived, code: codes.FailedPrecondition, reason: "DERIVED_METRIC", detail: true},
-		{is: graph.ErrRequestIDReused, code: codes.FailedPrecondition, reason: "REQUEST_ID_REUSED", detail: true},
-		{is: graph.ErrIDTooOld, code: codes.FailedPrecondition, reason: "REQUEST_ID_TOO_OLD", detail: true},
-		{is: graph.ErrOldTimeline, code: codes.FailedPrecondition, reason: "OLD_TIMELINE", detail: true},
-		{is: graph.ErrSchema, code: codes.InvalidArgument, reason: "INVALID_SCHEMA", detail: true},
-		{is: graph.ErrDedupeFull, code: codes.ResourceExhausted, reason: "DEDUPE_FULL", retry: later, detail: true},
-		{is: graph.ErrDiskFull, code: codes.ResourceExhausted, reason: "DISK_FULL", retry: 10 * time.Second, detail: true, resp: "MISCONF"},
-		{is: graph.ErrOldProgram, code: codes.Unavailable, reason: "UPGRADE_REQUIRED", retry: later, detail: true},
-		{is: graph.ErrNoSplit, code: codes.FailedPrecondition, reason: "SPLIT_REJECTED", detail: true},
-		{is: graph.ErrDeleting, code: codes.FailedPrecondition, reason: "VERTEX_DELETING", detail: true},
-		{is: graph.ErrHidden, code: codes.FailedPrecondition, reason: "VERTEX_HIDDEN", detail: true},
-		{is: graph.ErrTooManyJobs, code: codes.ResourceExhausted, reason: "TOO_MANY_JOBS", retry: later, detail: true},
-		{is: graph.ErrNoBackup, code: codes.Unavailable, reason: "BACKUP_UNAVAILABLE", retry: later, detail: true},
-		{is: graph.ErrRestore, code: codes.FailedPrecondition, reason: "RESTORE_REJECTED", detail: true, long: true},
-		{is: graph.ErrNotFrozen, code: codes.FailedPrecondition, reason: "BACKUP_SNAPSHOT_EXPIRED"},
-		{is: graph.ErrBacklogged, code: codes.Unavailable, reason: "BACKLOGGED", retry: later, detail: true},
-		{is: graph.ErrReplicaBehind, code: codes.Unavailable, reason: "REPLICA_BEHIND", retry: later, detail: true},
-		{is: graph.ErrTrimmed, code: codes.OutOfRange, reason: "CHANGES_TRIMMED", detail: true},
-		{is: graph.ErrTooFresh, code: codes.Unavailable, reason: "TOKEN_NOT_REACHED", retry: soon, detail: true},
-		{is: graph.ErrUnreachable, code: codes.Unavailable, reason: "UNREACHABLE", retry: soon},
-		{is: graph.ErrCut, code: codes.Unavailable, reason: "CONNECTION_LOST", retry: soon, resp: resp.UnknownOutcome},
-		{is: edgelist.ErrPropsTooLarge, code: codes.InvalidArgument, reason: reasonInvalid},
-		{is: edgelist.ErrFull, code: codes.ResourceExhausted, reason: "LIST_FULL"},
+		{target: graph.ErrNoEdge, code: codes.NotFound, reason: "EDGE_NOT_FOUND", fullText: true},
+		{target: graph.ErrOverflow, code: codes.OutOfRange, reason: "OVERFLOW", fullText: true},
+		{target: graph.ErrDerived, code: codes.FailedPrecondition, reason: "DERIVED_METRIC", fullText: true},
+		{target: graph.ErrRequestIDReused, code: codes.FailedPrecondition, reason: "REQUEST_ID_REUSED", fullText: true},
+		{target: graph.ErrIDTooOld, code: codes.FailedPrecondition, reason: "REQUEST_ID_TOO_OLD", fullText: true},
+		{target: graph.ErrOldTimeline, code: codes.FailedPrecondition, reason: "OLD_TIMELINE", fullText: true},
+		{target: graph.ErrSchema, code: codes.InvalidArgument, reason: "INVALID_SCHEMA", fullText: true},
+		{target: graph.ErrDedupeFull, code: codes.ResourceExhausted, reason: "DEDUPE_FULL", retryAfter: later, fullText: true},
+		{target: graph.ErrDiskFull, code: codes.ResourceExhausted, reason: "DISK_FULL", retryAfter: 10 * time.Second, fullText: true, respPrefix: "MISCONF"},
+		{target: graph.ErrOldProgram, code: codes.Unavailable, reason: "UPGRADE_REQUIRED", retryAfter: later, fullText: true},
+		{target: graph.ErrNoSplit, code: codes.FailedPrecondition, reason: "SPLIT_REJECTED", fullText: true},
+		{target: graph.ErrDeleting, code: codes.FailedPrecondition, reason: "VERTEX_DELETING", fullText: true},
+		{target: graph.ErrHidden, code: codes.FailedPrecondition, reason: "VERTEX_HIDDEN", fullText: true},
+		{target: graph.ErrTooManyJobs, code: codes.ResourceExhausted, reason: "TOO_MANY_JOBS", retryAfter: later, fullText: true},
+		{target: graph.ErrNoBackup, code: codes.Unavailable, reason: "BACKUP_UNAVAILABLE", retryAfter: later, fullText: true},
+		{target: graph.ErrRestore, code: codes.FailedPrecondition, reason: "RESTORE_REJECTED", fullText: true, longText: true},
+		{target: graph.ErrNotFrozen, code: codes.FailedPrecondition, reason: "BACKUP_SNAPSHOT_EXPIRED"},
+		{target: graph.ErrBacklogged, code: codes.Unavailable, reason: "BACKLOGGED", retryAfter: later, fullText: true},
+		{target: graph.ErrReplicaBehind, code: codes.Unavailable, reason: "REPLICA_BEHIND", retryAfter: later, fullText: true},
+		{target: graph.ErrTrimmed, code: codes.OutOfRange, reason: "CHANGES_TRIMMED", fullText: true},
+		{target: graph.ErrTooFresh, code: codes.Unavailable, reason: "TOKEN_NOT_REACHED", retryAfter: soon, fullText: true},
+		{target: graph.ErrUnreachable, code: codes.Unavailable, reason: "UNREACHABLE", retryAfter: soon},
+		{target: graph.ErrCut, code: codes.Unavailable, reason: "CONNECTION_LOST", retryAfter: soon, respPrefix: resp.UnknownOutcome},
+		{target: edgelist.ErrPropsTooLarge, code: codes.InvalidArgument, reason: reasonInvalid},
+		{target: edgelist.ErrFull, code: codes.ResourceExhausted, reason: "LIST_FULL"},
 
-		{is: kv.ErrNotLeader, code: codes.Unavailable, reason: "NO_LEADER", retry: soon},
-		{is: shard.ErrBusy, code: codes.ResourceExhausted, reason: "BUSY", retry: later},
-		{is: admission.ErrOverloaded, code: codes.ResourceExhausted, reason: "OVERLOADED", retry: later},
-		{is: shard.ErrTooLarge, code: codes.InvalidArgument, reason: "COMMAND_TOO_LARGE"},
-		{is: kv.ErrStopped, code: codes.Unavailable, reason: "STOPPING", retry: later},
-		{is: kv.ErrReplicaFailed, code: codes.Unavailable, reason: "SHARD_FAILED", retry: later},
-		{is: shard.ErrLogLost, code: codes.DataLoss, reason: "LOG_LOST"},
+		{target: kv.ErrNotLeader, code: codes.Unavailable, reason: "NO_LEADER", retryAfter: soon},
+		{target: shard.ErrBusy, code: codes.ResourceExhausted, reason: "BUSY", retryAfter: later},
+		{target: admission.ErrOverloaded, code: codes.ResourceExhausted, reason: "OVERLOADED", retryAfter: later},
+		{target: shard.ErrTooLarge, code: codes.InvalidArgument, reason: "COMMAND_TOO_LARGE"},
+		{target: kv.ErrStopped, code: codes.Unavailable, reason: "STOPPING", retryAfter: later},
+		{target: kv.ErrReplicaFailed, code: codes.Unavailable, reason: "SHARD_FAILED", retryAfter: later},
+		{target: shard.ErrLogLost, code: codes.DataLoss, reason: "LOG_LOST"},
 
-		{is: backend.ErrOperationRejected, code: codes.FailedPrecondition, reason: "CLUSTER_OPERATION_REJECTED", detail: true, long: true},
-		{is: backend.ErrBootstrapping, code: codes.Unavailable, reason: "BOOTSTRAPPING", retry: later, detail: true},
-		{is: backend.ErrNoCluster, code: codes.Unimplemented, reason: "NO_CLUSTER"},
-		{is: backend.ErrCacheUnavailable, code: codes.Unavailable, reason: "CACHE_UNAVAILABLE", retry: later, detail: true},
-		{is: backend.ErrCacheDisabled, code: codes.FailedPrecondition, reason: "CACHE_DISABLED", detail: true},
+		{target: backend.ErrOperationRejected, code: codes.FailedPrecondition, reason: "CLUSTER_OPERATION_REJECTED", fullText: true, longText: true},
+		{target: backend.ErrBootstrapping, code: codes.Unavailable, reason: "BOOTSTRAPPING", retryAfter: later, fullText: true},
+		{target: backend.ErrNoCluster, code: codes.Unimplemented, reason: "NO_CLUSTER"},
+		{target: backend.ErrCacheUnavailable, code: codes.Unavailable, reason: "CACHE_UNAVAILABLE", retryAfter: later, fullText: true},
+		{target: backend.ErrCacheDisabled, code: codes.FailedPrecondition, reason: "CACHE_DISABLED", fullText: true},
 
-		{is: auth.ErrMissingKey, code: codes.Unauthenticated, reason: "API_KEY_MISSING", detail: true, resp: "NOAUTH"},
-		{is: auth.ErrNotLocal, code: codes.Unauthenticated, reason: "API_KEYS_NOT_CONFIGURED", detail: true, resp: "NOAUTH"},
-		{is: auth.ErrInvalidKey, code: codes.Unauthenticated, reason: "API_KEY_INVALID", resp: "WRONGPASS"},
-		{is: auth.ErrForbidden, code: codes.PermissionDenied, reason: "FORBIDDEN", detail: true, resp: "NOPERM"},
-		{is: auth.ErrRateLimited, code: codes.ResourceExhausted, reason: "RATE_LIMITED", retry: later, detail: true},
-		{is: errNotReady, code: codes.Unavailable, reason: "NOT_READY", retry: soon, resp: "LOADING"},
-		{is: errStopping, code: codes.Unavailable, reason: "STOPPING", retry: later},
-		{is: errTooManyCalls, code: codes.ResourceExhausted, reason: "TOO_MANY_CALLS", retry: soon, detail: true},
-		{is: graph.ErrTooManyReads, code: codes.ResourceExhausted, reason: "TOO_MANY_CALLS", retry: soon, detail: true},
-		{is: errNotRead, code: codes.DeadlineExceeded, reason: "SLOW_CONSUMER", detail: true},
-		{is: errSlowWatcher, code: codes.Aborted, reason: "SLOW_WATCHER"},
-		{is: errTooManyScans, code: codes.ResourceExhausted, reason: "TOO_MANY_SCANS", retry: 10 * time.Second},
+		{target: auth.ErrMissingKey, code: codes.Unauthenticated, reason: "API_KEY_MISSING", fullText: true, respPrefix: "NOAUTH"},
+		{target: auth.ErrNotLocal, code: codes.Unauthenticated, reason: "API_KEYS_NOT_CONFIGURED", fullText: true, respPrefix: "NOAUTH"},
+		{target: auth.ErrInvalidKey, code: codes.Unauthenticated, reason: "API_KEY_INVALID", respPrefix: "WRONGPASS"},
+		{target: auth.ErrForbidden, code: codes.PermissionDenied, reason: "FORBIDDEN", fullText: true, respPrefix: "NOPERM"},
+		{target: auth.ErrRateLimited, code: codes.ResourceExhausted, reason: "RATE_LIMITED", retryAfter: later, fullText: true},
+		{target: ErrNotReady, code: codes.Unavailable, reason: "NOT_READY", retryAfter: soon, respPrefix: "LOADING"},
+		{target: ErrStopping, code: codes.Unavailable, reason: "STOPPING", retryAfter: later},
+		{target: ErrTooManyCalls, code: codes.ResourceExhausted, reason: "TOO_MANY_CALLS", retryAfter: soon, fullText: true},
+		{target: graph.ErrTooManyReads, code: codes.ResourceExhausted, reason: "TOO_MANY_CALLS", retryAfter: soon, fullText: true},
+		{target: ErrSlowConsumer, code: codes.DeadlineExceeded, reason: "SLOW_CONSUMER", fullText: true},
+		{target: ErrSlowWatcher, code: codes.Aborted, reason: "SLOW_WATCHER"},
+		{target: ErrTooManyScans, code: codes.ResourceExhausted, reason: "TOO_MANY_SCANS", retryAfter: 10 * time.Second},
 
-		{is: kv.ErrCorruption, code: codes.DataLoss, reason: "CORRUPTION"},
-		{is: edgelist.ErrCorrupt, code: codes.DataLoss, reason: "CORRUPTION"},
-		{is: kv.ErrClosed, code: codes.Unavailable, reason: "STOPPING", retry: later},
+		{target: kv.ErrCorruption, code: codes.DataLoss, reason: "CORRUPTION"},
+		{target: edgelist.ErrCorrupt, code: codes.DataLoss, reason: "CORRUPTION"},
+		{target: kv.ErrClosed, code: codes.Unavailable, reason: "STOPPING", retryAfter: later},
 
-		{is: context.DeadlineExceeded, code: codes.DeadlineExceeded, reason: "DEADLINE_EXCEEDED", resp: "TIMEOUT"},
-		{is: context.Canceled, code: codes.Canceled, reason: "CANCELED", resp: "TIMEOUT"},
+		{target: context.DeadlineExceeded, code: codes.DeadlineExceeded, reason: "DEADLINE_EXCEEDED", respPrefix: "TIMEOUT"},
+		{target: context.Canceled, code: codes.Canceled, reason: "CANCELED", respPrefix: "TIMEOUT"},
 	}
 }
 
-// maxErrorText bounds a message: 10,000 of them, with the rest of an answer, stay
+// maxMessageLen bounds a message: 10,000 of them, with the rest of an answer, stay
 // under what a default client takes.
-const maxErrorText = 256
+const maxMessageLen = 256
 
-// maxAdvice bounds a message with steps to take. There is one an answer.
-const maxAdvice = 1024
+// maxLongMessageLen bounds a message with steps to take. There is one an answer.
+const maxLongMessageLen = 1024
 
 // verdict is an error as a client sees it.
 type verdict struct {
@@ -151,36 +151,36 @@ type table []rule
 // judge finds what err becomes.
 func (t table) judge(err error) verdict {
 	var v verdict
-	var bad *graph.InvalidError
+	var invalidErr *graph.InvalidError
 	switch {
-	case errors.As(err, &bad):
-		v = verdict{rule: rule{code: codes.InvalidArgument, reason: reasonInvalid}, message: bad.Error(),
-			meta: map[string]string{"field": bad.Field, "limit": bad.Limit}}
+	case errors.As(err, &invalidErr):
+		v = verdict{rule: rule{code: codes.InvalidArgument, reason: reasonInvalid}, message: invalidErr.Error(),
+			meta: map[string]string{"field": invalidErr.Field, "limit": invalidErr.Limit}}
 	default:
 		v = t.find(err)
 	}
-	var extra *annotated
+	var extra *metadataError
 	if errors.As(err, &extra) {
 		if v.meta == nil {
 			v.meta = map[string]string{}
 		}
 		maps.Copy(v.meta, extra.meta)
 	}
-	most := maxErrorText
-	if v.long {
-		most = maxAdvice
+	limit := maxMessageLen
+	if v.longText {
+		limit = maxLongMessageLen
 	}
-	v.message = cut(v.message, most)
+	v.message = Truncate(v.message, limit)
 	return v
 }
 
 func (t table) find(err error) verdict {
 	for _, r := range t {
-		if !errors.Is(err, r.is) {
+		if !errors.Is(err, r.target) {
 			continue
 		}
-		message := r.is.Error()
-		if r.detail {
+		message := r.target.Error()
+		if r.fullText {
 			message = err.Error()
 		}
 		return verdict{rule: r, message: message}
@@ -195,14 +195,14 @@ func (v verdict) serious() bool {
 
 // status is v on the wire.
 func (v verdict) status() error {
-	meta := map[string]string{"retryable": strconv.FormatBool(v.retry > 0)}
+	meta := map[string]string{"retryable": strconv.FormatBool(v.retryAfter > 0)}
 	maps.Copy(meta, v.meta)
 	info := &errdetails.ErrorInfo{Reason: v.reason, Domain: errorDomain, Metadata: meta}
 	st := status.New(v.code, v.message)
 	var err error
 	var full *status.Status
-	if v.retry > 0 {
-		full, err = st.WithDetails(info, &errdetails.RetryInfo{RetryDelay: durationpb.New(v.retry)})
+	if v.retryAfter > 0 {
+		full, err = st.WithDetails(info, &errdetails.RetryInfo{RetryDelay: durationpb.New(v.retryAfter)})
 	} else {
 		full, err = st.WithDetails(info)
 	}
@@ -212,8 +212,8 @@ func (v verdict) status() error {
 	return full.Err()
 }
 
-// cut shortens text to at most n bytes, at a character's edge.
-func cut(text string, n int) string {
+// Truncate shortens text to at most n bytes, at a character's edge.
+func Truncate(text string, n int) string {
 	if len(text) <= n {
 		return text
 	}
@@ -225,23 +225,23 @@ func cut(text string, n int) string {
 	return text[:end] + mark
 }
 
-// annotated is an error with facts for its ErrorInfo.
-type annotated struct {
+// metadataError is an error with facts for its ErrorInfo.
+type metadataError struct {
 	error
 	meta map[string]string
 }
 
-func (a *annotated) Unwrap() error { return a.error }
+func (a *metadataError) Unwrap() error { return a.error }
 
-func annotate(err error, keysAndValues ...string) error {
+func WithMetadata(err error, keysAndValues ...string) error {
 	meta := make(map[string]string, len(keysAndValues)/2)
 	for i := 0; i+1 < len(keysAndValues); i += 2 {
 		meta[keysAndValues[i]] = keysAndValues[i+1]
 	}
-	return &annotated{error: err, meta: meta}
+	return &metadataError{error: err, meta: meta}
 }
 
-// invalid is a mistake in a request, found while decoding it.
-func invalid(field, limit, format string, args ...any) error {
+// invalidField is a mistake in a request, found while decoding it.
+func invalidField(field, limit, format string, args ...any) error {
 	return &graph.InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
 }

@@ -22,9 +22,9 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// errorRows says for each exported error of the packages below what a client
+// expectedErrors says for each exported error of the packages below what a client
 // gets.
-var errorRows = map[string]struct {
+var expectedErrors = map[string]struct {
 	err       error
 	code      codes.Code
 	reason    string
@@ -82,7 +82,7 @@ var errorRows = map[string]struct {
 	"kv/shard.ErrLogLost":        {shard.ErrLogLost, codes.DataLoss, "LOG_LOST", false},
 }
 
-func TestEveryExportedErrorHasItsRow(t *testing.T) {
+func TestEveryExportedErrorIsClassified(t *testing.T) {
 	found := map[string]bool{}
 	for _, pkg := range []string{"graph", "edgelist", "kv", "kv/shard"} {
 		for _, name := range exportedErrors(t, filepath.Join("..", filepath.FromSlash(pkg))) {
@@ -90,11 +90,11 @@ func TestEveryExportedErrorHasItsRow(t *testing.T) {
 		}
 	}
 	for name := range found {
-		if _, ok := errorRows[name]; !ok {
+		if _, ok := expectedErrors[name]; !ok {
 			t.Errorf("%s has no row: say in errors.go what it becomes, explain its reason in docs/api.md, and add the row here", name)
 		}
 	}
-	for name := range errorRows {
+	for name := range expectedErrors {
 		if !found[name] {
 			t.Errorf("%s is gone: take its row and its rule away", name)
 		}
@@ -137,13 +137,13 @@ func exportedErrors(t *testing.T, dir string) []string {
 	return names
 }
 
-func TestErrorsBecomeTheirStatus(t *testing.T) {
+func TestClassify(t *testing.T) {
 	const secret = "/var/lib/liana/state/000012.sst"
-	for name, row := range errorRows {
+	for name, row := range expectedErrors {
 		for _, err := range []error{row.err, fmt.Errorf("shard 3: user:42: %w", row.err)} {
 			v := table(rules()).judge(err)
-			if v.code != row.code || v.reason != row.reason || (v.retry > 0) != row.retryable {
-				t.Errorf("%s: %v %s retryable=%v, want %v %s %v", name, v.code, v.reason, v.retry > 0, row.code, row.reason, row.retryable)
+			if v.code != row.code || v.reason != row.reason || (v.retryAfter > 0) != row.retryable {
+				t.Errorf("%s: %v %s retryable=%v, want %v %s %v", name, v.code, v.reason, v.retryAfter > 0, row.code, row.reason, row.retryable)
 			}
 			if v.message == "" {
 				t.Errorf("%s: no message", name)
@@ -159,7 +159,7 @@ func TestErrorsBecomeTheirStatus(t *testing.T) {
 }
 
 // What is known about a write's outcome counts, not the cause that it wraps.
-func TestTheOutcomeComesBeforeItsCause(t *testing.T) {
+func TestWriteOutcomeTakesPrecedenceOverCause(t *testing.T) {
 	cases := []struct {
 		err    error
 		code   codes.Code
@@ -182,9 +182,9 @@ func TestTheOutcomeComesBeforeItsCause(t *testing.T) {
 }
 
 func TestMessagesAreBounded(t *testing.T) {
-	err := invalid("f", "l", "%s", strings.Repeat("é", 1000))
+	err := invalidField("f", "l", "%s", strings.Repeat("é", 1000))
 	v := table(rules()).judge(err)
-	if len(v.message) > maxErrorText || !utf8.ValidString(v.message) {
+	if len(v.message) > maxMessageLen || !utf8.ValidString(v.message) {
 		t.Errorf("%d bytes, valid: %v", len(v.message), utf8.ValidString(v.message))
 	}
 	if st := status.Convert(v.status()); len(st.Details()) != 1 {

@@ -19,8 +19,8 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// fake is a Backend in a map: enough of the domain to see what a request became.
-type fake struct {
+// fakeBackend is a Backend in a map: enough of the domain to see what a request became.
+type fakeBackend struct {
 	schema *graph.Schema
 
 	mu       sync.Mutex
@@ -42,26 +42,26 @@ type edgeKey struct {
 	src, dst uint64
 }
 
-func newFake() *fake {
-	return &fake{
+func newFakeBackend() *fakeBackend {
+	return &fakeBackend{
 		schema: graph.DefaultSchema(), edges: map[edgeKey]graph.Mutation{},
 		counters: map[graph.CounterRef]graph.CounterValue{},
 	}
 }
 
 // hook sets a field of the fake while calls may be running.
-func (f *fake) hook(set func(*fake)) {
+func (f *fakeBackend) hook(set func(*fakeBackend)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	set(f)
 }
 
-func (f *fake) token() string {
+func (f *fakeBackend) token() string {
 	f.calls++
 	return "token-" + strconv.Itoa(f.calls)
 }
 
-func (f *fake) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, string, error) {
+func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, string, error) {
 	f.mu.Lock()
 	hook := f.onMutate
 	f.mu.Unlock()
@@ -87,13 +87,13 @@ func (f *fake) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([
 	return res, f.token(), nil
 }
 
-func (f *fake) mutate(m graph.Mutation) graph.MutationResult {
+func (f *fakeBackend) mutate(m graph.Mutation) graph.MutationResult {
 	k := edgeKey{m.Type, m.Src, m.Dst}
-	_, there := f.edges[k]
+	_, exists := f.edges[k]
 	switch {
-	case m.Op == graph.OpUpdate && !there:
+	case m.Op == graph.OpUpdate && !exists:
 		return graph.MutationResult{Outcome: graph.Missing}
-	case there == (m.Op == graph.OpAdd):
+	case exists == (m.Op == graph.OpAdd):
 		return graph.MutationResult{Outcome: graph.Unchanged}
 	}
 	if m.Op == graph.OpDelete {
@@ -104,7 +104,7 @@ func (f *fake) mutate(m graph.Mutation) graph.MutationResult {
 	return graph.MutationResult{Outcome: graph.Changed, Changed: true}
 }
 
-func (f *fake) read(ctx context.Context, opts graph.ReadOptions) error {
+func (f *fakeBackend) read(ctx context.Context, opts graph.ReadOptions) error {
 	f.mu.Lock()
 	hook := f.onRead
 	f.mu.Unlock()
@@ -117,7 +117,7 @@ func (f *fake) read(ctx context.Context, opts graph.ReadOptions) error {
 	return hook(ctx)
 }
 
-func (f *fake) HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
+func (f *fakeBackend) HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
 	if err := f.read(ctx, opts); err != nil {
 		return "", err
 	}
@@ -132,7 +132,7 @@ func (f *fake) HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.Edg
 	return f.token(), nil
 }
 
-func (f *fake) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
+func (f *fakeBackend) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
 	if err := f.read(ctx, opts); err != nil {
 		return edgelist.Edge{}, "", err
 	}
@@ -145,7 +145,7 @@ func (f *fake) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.Edge
 	return edgelist.Edge{Peer: dst, Time: m.Time, Props: m.Props}, f.token(), nil
 }
 
-func (f *fake) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
+func (f *fakeBackend) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
 	var out []edgelist.Edge
 	for k, m := range f.edges {
 		owner, peer := k.src, k.dst
@@ -160,7 +160,7 @@ func (f *fake) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
 	return out
 }
 
-func (f *fake) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
+func (f *fakeBackend) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
 	if err := f.read(ctx, opts); err != nil {
 		return "", err
 	}
@@ -175,7 +175,7 @@ func (f *fake) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []g
 	return f.token(), nil
 }
 
-func (f *fake) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	if err := f.read(ctx, opts); err != nil {
 		return graph.ListPage{}, err
 	}
@@ -202,7 +202,7 @@ func (f *fake) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.Li
 	return page, nil
 }
 
-func (f *fake) IncrBy(_ context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
+func (f *fakeBackend) IncrBy(_ context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
 	if len(requestID) > graph.MaxRequestID {
 		return nil, "", &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
 	}
@@ -226,7 +226,7 @@ func (f *fake) IncrBy(_ context.Context, incs []graph.Increment, requestID strin
 	return res, f.token(), nil
 }
 
-func (f *fake) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+func (f *fakeBackend) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	if err := f.read(ctx, opts); err != nil {
 		return nil, "", err
 	}
@@ -239,7 +239,7 @@ func (f *fake) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []g
 	return out, f.token(), nil
 }
 
-func (f *fake) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
+func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
 	if len(ref.Key) > graph.MaxCounterKey {
 		return "", &graph.InvalidError{Field: "counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
 	}
@@ -249,15 +249,15 @@ func (f *fake) SetCounter(_ context.Context, ref graph.CounterRef, value, expire
 	return f.token(), nil
 }
 
-func (f *fake) DeleteCounter(_ context.Context, ref graph.CounterRef) (bool, string, error) {
+func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef) (bool, string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, there := f.counters[ref]
+	_, exists := f.counters[ref]
 	delete(f.counters, ref)
-	return there, f.token(), nil
+	return exists, f.token(), nil
 }
 
-func (f *fake) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.onEdit != nil {
@@ -276,27 +276,27 @@ func (f *fake) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.
 	return out, nil
 }
 
-func (f *fake) Timeline() uint64 { return 7 }
+func (f *fakeBackend) Timeline() uint64 { return 7 }
 
-func (f *fake) Schema() *graph.Schema { return f.schema }
+func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
-func (f *fake) Status() []graph.ShardStatus {
+func (f *fakeBackend) Status() []graph.ShardStatus {
 	return []graph.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.LogReach{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
 }
 
-func (f *fake) ReplicaHealth() []graph.ReplicaHealth {
+func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.replicas
 }
 
-func (f *fake) Ready() error {
+func (f *fakeBackend) Ready() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.notReady
 }
 
-func (f *fake) Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
+func (f *fakeBackend) Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
 	f.mu.Lock()
 	hook := f.onCheck
 	f.mu.Unlock()
@@ -307,41 +307,41 @@ func (f *fake) Check(ctx context.Context, progress func(graph.CheckProgress)) (g
 	return graph.CheckReport{Lists: 2, Edges: 6}, nil
 }
 
-// fakeState is what a fake has to export.
-type fakeState struct {
+// fakeExporter is what a fake has to export.
+type fakeExporter struct {
 	backend.Backup // not called
-	*fake
+	*fakeBackend
 }
 
-func (f fakeState) Export(_ context.Context, q graph.ExportQuery, do func(graph.Exported, float64) error) error {
+func (f fakeExporter) Export(_ context.Context, q graph.ExportQuery, visit func(graph.Exported, float64) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := graph.Exported{Done: true}
 	if q.Counters {
 		out.Counters = slices.Collect(maps.Values(f.counters))
-		return do(out, 1)
+		return visit(out, 1)
 	}
 	for k, m := range f.edges {
 		if q.Edges == 0 || q.Edges == k.t {
 			out.Edges = append(out.Edges, graph.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
 		}
 	}
-	return do(out, 1)
+	return visit(out, 1)
 }
 
-func (f *fake) SlotActivity(tell func(slot graph.Slot, reads, writes uint64)) { tell(100, 7, 3) }
+func (f *fakeBackend) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) { emit(100, 7, 3) }
 
-func (f *fake) LongestLists(n int) []graph.ListCount {
+func (f *fakeBackend) LongestLists(n int) []graph.ListCount {
 	return []graph.ListCount{{List: f.longest(), Count: 1234}}[:min(n, 1)]
 }
 
 // longest is the list of the note that the fake calls its longest.
-func (f *fake) longest() graph.ListKey {
+func (f *fakeBackend) longest() graph.ListKey {
 	def, _ := f.schema.EdgeType("like")
 	return graph.ListKey{Vertex: graph.Vertex{Type: def.To, ID: 7}, Type: def.ID, Dir: graph.In}
 }
 
-func (f *fake) ListShape(_ context.Context, l graph.ListKey) (edgelist.Shape, error) {
+func (f *fakeBackend) ListShape(_ context.Context, l graph.ListKey) (edgelist.Shape, error) {
 	if l != f.longest() {
 		return edgelist.Shape{}, fmt.Errorf("planted: %w", kv.ErrNotLeader)
 	}
@@ -350,4 +350,4 @@ func (f *fake) ListShape(_ context.Context, l graph.ListKey) (edgelist.Shape, er
 	return s, nil
 }
 
-var errPlanted = errors.New("planted: /var/lib/liana/secret")
+var errInjected = errors.New("planted: /var/lib/liana/secret")

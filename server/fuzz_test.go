@@ -18,29 +18,29 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// door is the services without a network: a request goes in as bytes.
-type door struct {
-	calls *calls
+// directCaller is the services without a network: a request goes in as bytes.
+type directCaller struct {
+	calls *interceptor
 	descs map[*grpc.ServiceDesc]any
 }
 
-func newDoor() *door {
+func newDirectCaller() *directCaller {
 	cfg := testConfig()
 	cfg.Insecure = true // these calls come from nowhere
-	c := newCalls(cfg, slog.New(slog.DiscardHandler), newCallMetrics(prometheus.NewRegistry()))
-	c.attached.Store(&Attachment{Backend: newFake()})
-	return &door{calls: c, descs: map[*grpc.ServiceDesc]any{
-		&pb.Graph_ServiceDesc: &graphService{calls: c}, &pb.Counters_ServiceDesc: &counterService{calls: c},
+	c := newInterceptor(cfg, slog.New(slog.DiscardHandler), newCallMetrics(prometheus.NewRegistry()))
+	c.attached.Store(&Attachment{Backend: newFakeBackend()})
+	return &directCaller{calls: c, descs: map[*grpc.ServiceDesc]any{
+		&pb.Graph_ServiceDesc: &graphService{interceptor: c}, &pb.Counters_ServiceDesc: &counterService{interceptor: c},
 	}}
 }
 
 // send calls method with the request that fill makes, as a connection would.
-func (d *door) send(desc *grpc.ServiceDesc, m grpc.MethodDesc, fill func(proto.Message) error) error {
+func (d *directCaller) send(desc *grpc.ServiceDesc, m grpc.MethodDesc, fill func(proto.Message) error) error {
 	_, err := m.Handler(d.descs[desc], context.Background(), func(req any) error { return fill(req.(proto.Message)) }, d.calls.unary)
 	return err
 }
 
-func checkAnswer(t *testing.T, method string, err error) {
+func wantClientErrorOrOK(t *testing.T, method string, err error) {
 	t.Helper()
 	switch code := status.Code(err); code {
 	case codes.OK, codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition:
@@ -65,7 +65,7 @@ func FuzzRequests(f *testing.F) {
 		}
 		f.Add(uint8(i), b)
 	}
-	d := newDoor()
+	d := newDirectCaller()
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
 		for desc := range d.descs {
 			m := desc.Methods[int(which)%len(desc.Methods)]
@@ -75,15 +75,15 @@ func FuzzRequests(f *testing.F) {
 				}
 				return nil
 			})
-			checkAnswer(t, m.MethodName, err)
+			wantClientErrorOrOK(t, m.MethodName, err)
 		}
 	})
 }
 
 // Requests that are well formed and wrong in every field at random: the fuzzer
 // seldom gets past the names.
-func TestRandomRequestsAreAnsweredOrRefusedClearly(t *testing.T) {
-	d := newDoor()
+func TestRandomRequestsCauseNoServerErrors(t *testing.T) {
+	d := newDirectCaller()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -94,7 +94,7 @@ func TestRandomRequestsAreAnsweredOrRefusedClearly(t *testing.T) {
 				randomMessage(r, req.ProtoReflect(), 0)
 				return nil
 			})
-			checkAnswer(t, m.MethodName, err)
+			wantClientErrorOrOK(t, m.MethodName, err)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func openGraph(t *testing.T) *graph.Graph {
 
 // CASES 40: times that a client cannot mean are refused, whatever unit it
 // thinks in, and the rest is stored as it is.
-func TestTimesAreRefusedOrKept(t *testing.T) {
+func TestEdgeTimeValidation(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	now := time.Now()
 	for i, at := range []int64{-1, -1 << 63, 1<<63 - 1, now.AddDate(10, 0, 0).UnixMicro(), now.Add(6 * time.Minute).UnixMicro(), now.UnixNano()} {
@@ -109,7 +109,7 @@ func TestPageTokensAreChecked(t *testing.T) {
 		_, err := other.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: user(1), Type: "follow", PageToken: token})
 		return err
 	}
-	for name, ask := range map[string]func() error{
+	for name, call := range map[string]func() error{
 		"cut": func() error {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = token[:len(token)-1] })
 			return err
@@ -146,7 +146,7 @@ func TestPageTokensAreChecked(t *testing.T) {
 			if name == "as a read token" {
 				field = "consistency.token"
 			}
-			wantError(t, ask(), codes.InvalidArgument, "INVALID_FIELD", field)
+			wantError(t, call(), codes.InvalidArgument, "INVALID_FIELD", field)
 		})
 	}
 	for i := range uint64(10) {
@@ -161,7 +161,7 @@ func TestPageTokensAreChecked(t *testing.T) {
 }
 
 // The whole API on the whole domain, read back at each level.
-func TestTheServicesServeTheGraph(t *testing.T) {
+func TestServicesWithRealGraph(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	stream, err := r.graph.StreamMutations(ctx)
 	if err != nil {

@@ -35,12 +35,12 @@ func (a *Attachment) pollHealth(ctx context.Context) health.Report {
 
 // recentHealth evaluates the present state of this node and the last poll of the others.
 func (s *Server) recentHealth() health.Report {
-	a := s.calls.attached.Load()
+	a := s.interceptor.attached.Load()
 	switch {
-	case s.calls.stopping.Err() != nil:
-		return health.Evaluate(health.Node{NotServing: errStopping}, nil)
+	case s.interceptor.stopping.Err() != nil:
+		return health.Evaluate(health.Node{NotServing: ErrStopping}, nil)
 	case a == nil:
-		return health.Evaluate(health.Node{NotServing: errNotReady}, nil)
+		return health.Evaluate(health.Node{NotServing: ErrNotReady}, nil)
 	case a.Cluster == nil:
 		return health.Evaluate(a.NodeHealth(), nil)
 	}
@@ -72,9 +72,9 @@ func addHealth(overview *pb.GetClusterResponse, report health.Report) {
 
 // health emits every series even if it is zero, so that alerts need not handle absent series.
 func (e emitter) health(r health.Report) {
-	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", flag(r.NotReady == nil))
+	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", boolToFloat(r.NotReady == nil))
 	for _, s := range health.States() {
-		e.gauge("liana_health_state", "1 for the state of the cluster as this node sees it.", flag(s == r.State()), "state", s.String())
+		e.gauge("liana_health_state", "1 for the state of the cluster as this node sees it.", boolToFloat(s == r.State()), "state", s.String())
 	}
 	for _, c := range health.Conditions() {
 		e.gauge("liana_health_problems", "Problems that this node observes.", float64(r.Count(c)), "condition", string(c))

@@ -16,13 +16,13 @@ import (
 )
 
 func TestLocalProblemsAppearInEveryView(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	a := *r.calls.attached.Load()
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	a := *r.interceptor.attached.Load()
 	a.Disk = diskspace.NewMonitor(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
 	defer a.Disk.Close()
 	a.Sinks = func() []health.Sink { return []health.Sink{{Stalled: time.Hour, Err: errors.New("redis.internal")}} }
 	r.Attach(a)
-	r.fake.hook(func(f *fake) { f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}} })
+	r.fake.hook(func(f *fakeBackend) { f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}} })
 
 	st, err := r.admin.GetStatus(ctx, &pb.GetStatusRequest{})
 	if err != nil || st.GetHealth().GetState() != "unhealthy" || st.GetShards()[0].GetHealth() != "unhealthy" {

@@ -25,25 +25,25 @@ import (
 
 // newHTTP serves the API as JSON, and what machines and people look at: health,
 // metrics, profiles.
-func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Gateway) *http.Server {
+func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.Server {
 	// What probes and scrapers ask for is there under any name of the server.
 	root := http.NewServeMux()
 	root.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	root.HandleFunc("GET /readyz", s.readyz)
-	root.Handle("GET /metrics", s.needs(auth.Read, promhttp.HandlerFor(reg, promhttp.HandlerOpts{})))
+	root.Handle("GET /metrics", s.requireRole(auth.Read, promhttp.HandlerFor(reg, promhttp.HandlerOpts{})))
 
 	mux := http.NewServeMux()
-	door.Mount(mux)
+	gateway.Mount(mux)
 	// Profiles are of the memory, too, and taking them costs time.
 	for path, page := range map[string]http.HandlerFunc{ // any order
 		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
-		mux.Handle("/debug/pprof/"+path, door.CheckOrigin(s.needs(auth.Admin, page)))
+		mux.Handle("/debug/pprof/"+path, gateway.CheckOrigin(s.requireRole(auth.Admin, page)))
 	}
-	mux.HandleFunc("GET /{$}", front)
-	root.Handle("/", door.CheckHost(mux))
+	mux.HandleFunc("GET /{$}", serveIndex)
+	root.Handle("/", gateway.CheckHost(mux))
 	return &http.Server{
-		Handler:           prompt(min(bodyTime, s.cfg.Limits.MaxCallTime/2), s.limitUnauthenticated(door.Handler(root))),
+		Handler:           withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.MaxCallTime/2), s.limitUnauthenticated(gateway.Handler(root))),
 		ConnContext:       withConn,
 		HTTP2:             &http.HTTP2Config{MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer},
 		ReadHeaderTimeout: 5 * time.Second,
@@ -53,12 +53,12 @@ func (s *Server) newHTTP(reg *prometheus.Registry, door *web.Gateway) *http.Serv
 	}
 }
 
-// bodyTime is how long a body may take that nobody has asked for: net/http waits for it before
+// unreadBodyTimeout is how long a body may take that nobody has asked for: net/http waits for it before
 // it sends an answer. That then has the rest of max_call_time to go out.
-const bodyTime = 10 * time.Second
+const unreadBodyTimeout = 10 * time.Second
 
-// prompt gives the body of a request its time. Who reads a body sets another.
-func prompt(d time.Duration, next http.Handler) http.Handler {
+// withBodyDeadline gives the body of a request its time. Who reads a body sets another.
+func withBodyDeadline(d time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(d)) // a connection without has none
@@ -67,68 +67,70 @@ func prompt(d time.Duration, next http.Handler) http.Handler {
 	})
 }
 
-// identify returns the sender of a request.
-func (s *Server) identify(r *http.Request) (*auth.Caller, error) {
-	if s.calls.attached.Load() == nil {
-		return nil, errNotReady // nor are the keys known
+// authenticate returns the sender of a request.
+func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
+	if s.interceptor.attached.Load() == nil {
+		return nil, ErrNotReady // nor are the keys known
 	}
-	return s.calls.guard.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
-		near, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-		far, err := netip.ParseAddrPort(r.RemoteAddr)
-		return err == nil && auth.IsLocal(net.TCPAddrFromAddrPort(far), near) && !forwarded(r.Header)
+	return s.interceptor.authenticator.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
+		localAddr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+		remoteAddr, err := netip.ParseAddrPort(r.RemoteAddr)
+		return err == nil && auth.IsLocal(net.TCPAddrFromAddrPort(remoteAddr), localAddr) && !isForwarded(r.Header)
 	})
 }
 
-// callerOf is like identify, but logs a failed authentication.
-func (s *Server) callerOf(r *http.Request) (*auth.Caller, error) {
-	caller, err := s.identify(r)
-	if err != nil && !errors.Is(err, errNotReady) {
-		s.calls.stranger(pathOf(r), r.RemoteAddr, err.Error())
+// authenticateAndLog is like identify, but logs a failed authentication.
+func (s *Server) authenticateAndLog(r *http.Request) (*auth.Caller, error) {
+	caller, err := s.authenticate(r)
+	if err != nil && !errors.Is(err, ErrNotReady) {
+		s.interceptor.logAuthFailure(requestName(r), r.RemoteAddr, err.Error())
 	}
 	return caller, err
 }
 
-// pathOf names a request in logs. What follows the path may be anything.
-func pathOf(r *http.Request) string { return r.Method + " " + cut(r.URL.Path, maxGist) }
+// requestName names a request in logs. What follows the path may be anything.
+func requestName(r *http.Request) string {
+	return r.Method + " " + Truncate(r.URL.Path, maxLoggedString)
+}
 
-// known is nil for a request whose sender somebody knows, else a status.
-func (s *Server) known(r *http.Request) error {
-	if _, err := s.callerOf(r); err != nil {
-		return s.calls.table.judge(err).status()
+// authenticationStatus is nil for a request whose sender somebody knows, else a status.
+func (s *Server) authenticationStatus(r *http.Request) error {
+	if _, err := s.authenticateAndLog(r); err != nil {
+		return s.interceptor.table.judge(err).status()
 	}
 	return nil
 }
 
-// holdBody counts bytes of the bodies of requests, which are read whole before anything else sees them.
-func (s *Server) holdBody(n int) error {
+// reserveBodyBytes counts bytes of the bodies of requests, which are read whole before anything else sees them.
+func (s *Server) reserveBodyBytes(n int) error {
 	limit := s.cfg.Limits.MaxCallBytes
-	if held := s.bodies.Add(int64(n)); n <= 0 || held <= int64(limit) {
+	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
 		return nil
 	}
-	return s.calls.table.judge(fmt.Errorf("%w (allowed: %d bytes of bodies)", errTooManyCalls, limit)).status()
+	return s.interceptor.table.judge(fmt.Errorf("%w (allowed: %d bytes of bodies)", ErrTooManyCalls, limit)).status()
 }
 
-// needs lets those through to next who have a role. What takes an admin is written down.
-func (s *Server) needs(role auth.Role, next http.Handler) http.Handler {
+// requireRole lets those through to next who have a role. What takes an admin is written down.
+func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start, code := time.Now(), codes.OK
-		caller, err := s.callerOf(r)
+		caller, err := s.authenticateAndLog(r)
 		if caller != nil && role == auth.Admin {
 			defer func() {
-				s.calls.audit.write(pathOf(r), caller, r.RemoteAddr, func() string { return cut(r.URL.RawQuery, maxGist) }, start, code)
+				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr, func() string { return Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
 			}()
 		}
 		if err == nil {
 			err = caller.CheckRole(role)
 		}
 		if err == nil {
-			err = permit(caller, nil)
+			err = authorizeRequest(caller, nil)
 		}
 		if err == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
-		v := s.calls.table.judge(err)
+		v := s.interceptor.table.judge(err)
 		code = v.code
 		status := http.StatusForbidden
 		switch code {
@@ -144,30 +146,30 @@ func (s *Server) needs(role auth.Role, next http.Handler) http.Handler {
 	})
 }
 
-func (s *Server) newDoor() (*web.Gateway, error) {
+func (s *Server) newGateway() (*web.Gateway, error) {
 	host, _, err := splitAddr(s.cfg.HTTPAddr)
 	if err != nil {
 		return nil, err
 	}
-	pages := console.New(s.local, func(err error) { s.log.Error("console", "error", err) })
+	pages := console.New(s.inproc, func(err error) { s.log.Error("console", "error", err) })
 	return web.New(web.Config{
-		Console: s.needs(auth.Read, pages.Handler()), // a browser asks its user for the key
-		Conn:    s.local, Authenticate: s.known, ReserveBytes: s.holdBody, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.MaxCallTime,
+		Console: s.requireRole(auth.Read, pages.Handler()), // a browser asks its user for the key
+		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.MaxCallTime,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})
 }
 
-// readyBody is the answer of /readyz.
-type readyBody struct {
+// readyzResponse is the answer of /readyz.
+type readyzResponse struct {
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason,omitempty"`
 	// Health and Conditions describe the whole cluster. The details require an API key.
 	Health     string             `json:"health"`
 	Conditions []health.Condition `json:"conditions,omitempty"`
-	Shards     []readyShard       `json:"shards"`
+	Shards     []readyzShard      `json:"shards"`
 }
 
-type readyShard struct {
+type readyzShard struct {
 	ID            uint32 `json:"id"`
 	State         string `json:"state"`
 	Leader        bool   `json:"leader"`
@@ -175,25 +177,25 @@ type readyShard struct {
 	Position      uint64 `json:"position"`
 	OutboxPending uint64 `json:"outbox_pending"`
 	Fault         string `json:"fault,omitempty"`
-	Sick          string `json:"disk_slow,omitempty"` // of the disk under it
+	DiskSlow      string `json:"disk_slow,omitempty"` // of the disk under it
 }
 
 func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 	report := s.recentHealth()
-	body := readyBody{Ready: true, Health: report.State().String(), Shards: []readyShard{}}
+	body := readyzResponse{Ready: true, Health: report.State().String(), Shards: []readyzShard{}}
 	for _, p := range report.Problems {
 		if !slices.Contains(body.Conditions, p.Condition) {
 			body.Conditions = append(body.Conditions, p.Condition)
 		}
 	}
 	if err := report.NotReady; err != nil {
-		body.Ready, body.Reason = false, firstLine(err.Error())
+		body.Ready, body.Reason = false, FirstLine(err.Error())
 	}
-	if a := s.calls.attached.Load(); a != nil {
+	if a := s.interceptor.attached.Load(); a != nil {
 		for _, st := range a.Backend.Status() {
-			body.Shards = append(body.Shards, readyShard{
+			body.Shards = append(body.Shards, readyzShard{
 				ID: st.ID, State: st.State, Leader: st.Leader, Applied: st.Applied, Position: st.Position,
-				OutboxPending: st.OutboxPending, Fault: firstLine(st.Fault), Sick: st.Raft.DiskProblem,
+				OutboxPending: st.OutboxPending, Fault: FirstLine(st.Fault), DiskSlow: st.Raft.DiskProblem,
 			})
 		}
 	}
@@ -204,11 +206,11 @@ func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(body) // the client is gone
 }
 
-// firstLine is what of a fault is for the outside: a bug's has a stack behind it,
+// FirstLine is what of a fault is for the outside: a bug's has a stack behind it,
 // which is in the log.
-func firstLine(text string) string {
+func FirstLine(text string) string {
 	line, _, _ := strings.Cut(text, "\n")
-	return cut(line, maxErrorText)
+	return Truncate(line, maxMessageLen)
 }
 
 const indexPage = `<!doctype html>
@@ -228,7 +230,7 @@ const indexPage = `<!doctype html>
 </html>
 `
 
-func front(w http.ResponseWriter, _ *http.Request) {
+func serveIndex(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	fmt.Fprint(w, indexPage)
 }

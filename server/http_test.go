@@ -30,8 +30,8 @@ func get(t *testing.T, s *Server, path string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-func TestTheHTTPPortAnswers(t *testing.T) {
-	r := newRig(t, nil)
+func TestHTTPOperationalEndpoints(t *testing.T) {
+	r := newTestEnv(t, nil)
 	for path, want := range map[string]string{
 		"/": "Liana", "/healthz": "ok", "/readyz": `"ready":true`, "/debug/pprof/": "goroutine", "/debug/pprof/cmdline": "test",
 	} {
@@ -43,7 +43,7 @@ func TestTheHTTPPortAnswers(t *testing.T) {
 		t.Errorf("/nothing: %d", code)
 	}
 	_, body := get(t, r.Server, "/readyz")
-	var ready readyBody
+	var ready readyzResponse
 	if err := json.Unmarshal([]byte(body), &ready); err != nil || len(ready.Shards) != 2 || !ready.Shards[0].Leader {
 		t.Errorf("/readyz: %s, %v", body, err)
 	}
@@ -51,16 +51,16 @@ func TestTheHTTPPortAnswers(t *testing.T) {
 
 // The names are an interface: dashboards and alerts use them. A change of the
 // golden file belongs into the release notes.
-func TestMetricNamesAreFrozen(t *testing.T) {
+func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	cfg := testConfig()
 	s, err := Listen(cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stop(t, s)
-	guard := diskspace.NewMonitor(t.TempDir(), 1, slog.New(slog.DiscardHandler))
-	defer guard.Close()
-	s.Attach(Attachment{Backend: newFake(), Node: Node{Version: "v"}, Disk: guard,
+	monitor := diskspace.NewMonitor(t.TempDir(), 1, slog.New(slog.DiscardHandler))
+	defer monitor.Close()
+	s.Attach(Attachment{Backend: newFakeBackend(), Node: Node{Version: "v"}, Disk: monitor,
 		Stores: []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})
 	conn := dial(t, s)
 	if _, err := pb.NewGraphClient(conn).HasEdge(testCtx(t), hasRequest); err != nil {

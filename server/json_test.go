@@ -17,15 +17,15 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// said is an answer of the HTTP port.
-type said struct {
+// httpResponse is an answer of the HTTP port.
+type httpResponse struct {
 	code   int
 	header http.Header
 	text   string
 }
 
 // field finds a value of a JSON answer by the names on the way to it.
-func (s said) field(path ...any) any {
+func (s httpResponse) field(path ...any) any {
 	var v any
 	if json.Unmarshal([]byte(s.text), &v) != nil {
 		return nil
@@ -47,8 +47,8 @@ func (s said) field(path ...any) any {
 	return v
 }
 
-// ask sends one request; headers are pairs of name and value, and Host is one.
-func ask(t *testing.T, s *Server, method, path, body string, headers ...string) said {
+// doHTTP sends one request; headers are pairs of name and value, and Host is one.
+func doHTTP(t *testing.T, s *Server, method, path, body string, headers ...string) httpResponse {
 	t.Helper()
 	req, err := http.NewRequestWithContext(testCtx(t), method, "http://"+s.HTTPAddr()+path, strings.NewReader(body))
 	if err != nil {
@@ -73,11 +73,11 @@ func ask(t *testing.T, s *Server, method, path, body string, headers ...string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	return said{resp.StatusCode, resp.Header, string(b)}
+	return httpResponse{resp.StatusCode, resp.Header, string(b)}
 }
 
-// wantRefusal checks an error of the HTTP port: google.rpc.Status with our reason.
-func wantRefusal(t *testing.T, s said, code int, reason, field string) {
+// wantHTTPError checks an error of the HTTP port: google.rpc.Status with our reason.
+func wantHTTPError(t *testing.T, s httpResponse, code int, reason, field string) {
 	t.Helper()
 	if s.code != code || s.field("details", 0, "reason") != reason || s.field("details", 0, "domain") != "liana.dev" {
 		t.Errorf("%d %s; want %d, %s", s.code, s.text, code, reason)
@@ -91,8 +91,8 @@ const likeJSON = `{"edge": {"src": {"type": "user", "id": "42"}, "type": "like",
 
 const edgePath = "/v1/vertices/user/42/edges/like/note/7"
 
-func TestCallsByJSONMeanWhatTheyDoByGRPC(t *testing.T) {
-	r := newRig(t, nil)
+func TestJSONRoutes(t *testing.T) {
+	r := newTestEnv(t, nil)
 	for _, step := range []struct {
 		method, path, body string
 		want               string // in the answer
@@ -130,28 +130,28 @@ func TestCallsByJSONMeanWhatTheyDoByGRPC(t *testing.T) {
 		{"GET", "/v1/status", "", `"version":"test"`},
 		{"GET", "/v1/edges:export?type=like", "", `{"result":{"edges":[`},
 	} {
-		got := ask(t, r.Server, step.method, step.path, step.body)
+		got := doHTTP(t, r.Server, step.method, step.path, step.body)
 		if got.code != 200 || !strings.Contains(got.text, step.want) || !strings.HasSuffix(got.text, "\n") {
 			t.Errorf("%s %s: %d %s\nwant %s in it", step.method, step.path, got.code, got.text, step.want)
 		}
 	}
 }
 
-func TestTheTokenOfAnAnswerIsTakenInJSON(t *testing.T) {
-	r := newRig(t, nil)
-	token, _ := ask(t, r.Server, "POST", "/v1/edges", likeJSON).field("token").(string)
+func TestJSONAcceptsConsistencyToken(t *testing.T) {
+	r := newTestEnv(t, nil)
+	token, _ := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON).field("token").(string)
 	if token == "" {
 		t.Fatal("a write gives no token")
 	}
-	if got := ask(t, r.Server, "GET", edgePath+":exists?consistency.token="+token, ""); got.code != 200 {
+	if got := doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token="+token, ""); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath+":exists?consistency.token=bad", ""), 400, "INVALID_FIELD", "consistency.token")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token=bad", ""), 400, "INVALID_FIELD", "consistency.token")
 }
 
 // Who gets an enum's name wrong is told the right ones.
-func TestJSONTellsTheNamesOfEnums(t *testing.T) {
-	r := newRig(t, nil)
+func TestJSONErrorListsEnumValues(t *testing.T) {
+	r := newTestEnv(t, nil)
 	for _, c := range []struct{ method, path, body, field, limit string }{
 		{"GET", "/v1/vertices/note/7/edges/like?direction=in", "", "direction", "OUT, IN"},
 		{"GET", "/v1/vertices/note/7/edges/like?consistency.level=NONE", "", "level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE"},
@@ -159,8 +159,8 @@ func TestJSONTellsTheNamesOfEnums(t *testing.T) {
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, "wait", "BOTH, FORWARD"},
 		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "add"}]}`, "op", "ADD, DELETE, UPDATE"},
 	} {
-		got := ask(t, r.Server, c.method, c.path, c.body)
-		wantRefusal(t, got, 400, "INVALID_FIELD", c.field)
+		got := doHTTP(t, r.Server, c.method, c.path, c.body)
+		wantHTTPError(t, got, 400, "INVALID_FIELD", c.field)
 		message, _ := got.field("message").(string)
 		if got.field("details", 0, "metadata", "limit") != c.limit || !strings.HasSuffix(message, "(allowed: "+c.limit+")") {
 			t.Errorf("%s: %s; want %s", c.path, got.text, c.limit)
@@ -168,8 +168,8 @@ func TestJSONTellsTheNamesOfEnums(t *testing.T) {
 	}
 }
 
-func TestMistakesInJSONAreNamed(t *testing.T) {
-	r := newRig(t, nil)
+func TestInvalidJSONReportsField(t *testing.T) {
+	r := newTestEnv(t, nil)
 	for _, c := range []struct {
 		method, path, body string
 		code               int
@@ -210,9 +210,9 @@ func TestMistakesInJSONAreNamed(t *testing.T) {
 		{"DELETE", "/v1/edges", "", 405, "ROUTE_NOT_FOUND", ""},
 		{"GET", "/v1/cluster", "", 501, "NO_CLUSTER", ""},
 	} {
-		got := ask(t, r.Server, c.method, c.path, c.body)
+		got := doHTTP(t, r.Server, c.method, c.path, c.body)
 		t.Logf("%s %s %s: %s", c.method, c.path, c.body, strings.TrimSpace(got.text))
-		wantRefusal(t, got, c.code, c.reason, c.field)
+		wantHTTPError(t, got, c.code, c.reason, c.field)
 	}
 	if len(r.fake.edges) != 0 {
 		t.Errorf("edges %v, want none", r.fake.edges)
@@ -220,21 +220,21 @@ func TestMistakesInJSONAreNamed(t *testing.T) {
 }
 
 func TestNestedJSONIsBounded(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestEnv(t, nil)
 	deep := strings.Repeat(`{"edge":`, 10_000) + "{}" + strings.Repeat("}", 10_000)
-	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", deep), 400, "INVALID_FIELD", "edge")
+	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", deep), 400, "INVALID_FIELD", "edge")
 	deep = `{"edge":` + strings.Repeat(`[`, 100_000)
-	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", deep), 400, "INVALID_FIELD", "")
+	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", deep), 400, "INVALID_FIELD", "")
 }
 
 // A page of another origin can post a form or plain text without asking.
-func TestNoPageCanPostUnasked(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.HTTP.CORSOrigins = "https://app.example.com, http://localhost:3000" })
+func TestCrossSiteRequestsAreRejected(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "https://app.example.com, http://localhost:3000" })
 	for _, kind := range []string{"text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "", "text/plain; application/json", "application/jsonx"} {
-		wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415, "INVALID_BODY", "")
+		wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415, "INVALID_BODY", "")
 	}
-	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "INVALID_BODY", "")
-	if got := ask(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type", "application/x-www-form-urlencoded"); got.code != 415 {
+	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "INVALID_BODY", "")
+	if got := doHTTP(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type", "application/x-www-form-urlencoded"); got.code != 415 {
 		t.Errorf("an overridden method: %d", got.code)
 	}
 	for _, headers := range [][]string{
@@ -242,9 +242,9 @@ func TestNoPageCanPostUnasked(t *testing.T) {
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "no-cors"}, {"Sec-Fetch-Site", "same-site"},
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "iframe"},
 	} {
-		wantRefusal(t, ask(t, r.Server, "GET", "/v1/status", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
-		wantRefusal(t, ask(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
-		wantRefusal(t, ask(t, r.Server, "OPTIONS", "/v1/edges", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/status", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantHTTPError(t, doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantHTTPError(t, doHTTP(t, r.Server, "OPTIONS", "/v1/edges", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
 	}
 	if len(r.fake.edges) != 0 {
 		t.Errorf("edges %v, want none", r.fake.edges)
@@ -253,70 +253,70 @@ func TestNoPageCanPostUnasked(t *testing.T) {
 		{"Origin", "http://" + r.HTTPAddr()}, {"Sec-Fetch-Site", "same-origin"}, {"Sec-Fetch-Site", "none"},
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "document"}, {"Content-Type", "application/json; charset=utf-8"},
 	} {
-		if got := ask(t, r.Server, "GET", "/v1/status", "", headers...); got.code != 200 || got.header.Get("Access-Control-Allow-Origin") != "" {
+		if got := doHTTP(t, r.Server, "GET", "/v1/status", "", headers...); got.code != 200 || got.header.Get("Access-Control-Allow-Origin") != "" {
 			t.Errorf("%v: %d %s", headers, got.code, got.text)
 		}
 	}
 }
 
-func TestOriginsOfTheConfigurationMayCall(t *testing.T) {
+func TestConfiguredOriginsAreAllowed(t *testing.T) {
 	const app = "https://app.example.com"
-	r := newRig(t, func(c *Config) { c.HTTP.CORSOrigins = "http://localhost:3000," + app })
-	asked := ask(t, r.Server, "OPTIONS", "/v1/edges", "", "Origin", app, "Access-Control-Request-Method", "PATCH", "Access-Control-Request-Headers", "content-type")
+	r := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "http://localhost:3000," + app })
+	requested := doHTTP(t, r.Server, "OPTIONS", "/v1/edges", "", "Origin", app, "Access-Control-Request-Method", "PATCH", "Access-Control-Request-Headers", "content-type")
 	for name, want := range map[string]string{
 		"Access-Control-Allow-Origin": app, "Access-Control-Allow-Methods": "PATCH",
 		"Access-Control-Allow-Headers": "Authorization, Content-Type", "Access-Control-Max-Age": "600", "Vary": "Origin",
 	} {
-		if asked.code != 204 || !strings.Contains(asked.header.Get(name), want) {
-			t.Errorf("preflight: %d, %s %q, want %q", asked.code, name, asked.header.Get(name), want)
+		if requested.code != 204 || !strings.Contains(requested.header.Get(name), want) {
+			t.Errorf("preflight: %d, %s %q, want %q", requested.code, name, requested.header.Get(name), want)
 		}
 	}
 	for _, path := range []string{"/v1/status", "/v1/nothing", "/openapi.json"} {
-		got := ask(t, r.Server, "GET", path, "", "Origin", app)
+		got := doHTTP(t, r.Server, "GET", path, "", "Origin", app)
 		if got.header.Get("Access-Control-Allow-Origin") != app || got.header.Get("Access-Control-Allow-Credentials") != "" {
 			t.Errorf("%s: %v", path, got.header)
 		}
 	}
-	open := newRig(t, func(c *Config) { c.HTTP.CORSOrigins = "*" })
-	if got := ask(t, open.Server, "GET", "/v1/status", "", "Origin", "https://any.example.org"); got.header.Get("Access-Control-Allow-Origin") != "https://any.example.org" {
+	open := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "*" })
+	if got := doHTTP(t, open.Server, "GET", "/v1/status", "", "Origin", "https://any.example.org"); got.header.Get("Access-Control-Allow-Origin") != "https://any.example.org" {
 		t.Errorf("%v", got.header)
 	}
 }
 
-func TestOtherNamesOfTheServerAreRefused(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.HTTP.Hosts = "liana.internal" })
+func TestUnknownHostIsRejected(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.HTTP.Hosts = "liana.internal" })
 	for _, path := range []string{"/v1/status", "/docs", "/openapi.json", "/debug/pprof/", "/"} {
 		for _, host := range []string{"evil.example.com", "evil.example.com:7401", "localhost.evil.example.com", "127.0.0.1.evil.example.com"} {
-			wantRefusal(t, ask(t, r.Server, "GET", path, "", "Host", host), 421, "HOST_NOT_ALLOWED", "")
+			wantHTTPError(t, doHTTP(t, r.Server, "GET", path, "", "Host", host), 421, "HOST_NOT_ALLOWED", "")
 		}
 		for _, host := range []string{"localhost", "localhost:9", "127.0.0.1", "[::1]:7401", "[::1]", "10.1.2.3:80", "Liana.Internal:7401"} {
-			if got := ask(t, r.Server, "GET", path, "", "Host", host); got.code != 200 {
+			if got := doHTTP(t, r.Server, "GET", path, "", "Host", host); got.code != 200 {
 				t.Errorf("%s as %s: %d", path, host, got.code)
 			}
 		}
 	}
 	for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
-		if got := ask(t, r.Server, "GET", path, "", "Host", "pod-7.liana:7401"); got.code != 200 {
+		if got := doHTTP(t, r.Server, "GET", path, "", "Host", "pod-7.liana:7401"); got.code != 200 {
 			t.Errorf("%s: %d", path, got.code)
 		}
 	}
 }
 
-func TestErrorsOfCallsComeAsStatuses(t *testing.T) {
-	r := newRig(t, nil)
-	r.fake.hook(func(f *fake) {
+func TestJSONErrorsUseRPCStatus(t *testing.T) {
+	r := newTestEnv(t, nil)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
 			return nil, graph.ErrBacklogged
 		}
 	})
-	got := ask(t, r.Server, "POST", "/v1/edges", likeJSON)
-	wantRefusal(t, got, 503, "BACKLOGGED", "")
+	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
+	wantHTTPError(t, got, 503, "BACKLOGGED", "")
 	if got.header.Get("Retry-After") != "1" || got.field("code") != 14.0 || got.field("details", 1, "retry_delay") != "1s" {
 		t.Errorf("%v %s", got.header, got.text)
 	}
-	r.fake.hook(func(f *fake) { f.onMutate = nil; f.onRead = func(context.Context) error { panic("oh") } })
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 500, "INTERNAL", "")
-	if n := r.calls.inFlight.Load() + r.calls.bytes.Load(); n != 0 {
+	r.fake.hook(func(f *fakeBackend) { f.onMutate = nil; f.onRead = func(context.Context) error { panic("oh") } })
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 500, "INTERNAL", "")
+	if n := r.interceptor.inFlight.Load() + r.interceptor.requestBytes.Load(); n != 0 {
 		t.Errorf("%d calls and bytes are still counted", n)
 	}
 	if _, body := get(t, r.Server, "/metrics"); !strings.Contains(body, `liana_grpc_calls_total{code="Internal",method="liana.v1.Graph/GetEdge"} 1`) {
@@ -324,44 +324,44 @@ func TestErrorsOfCallsComeAsStatuses(t *testing.T) {
 	}
 }
 
-func TestLimitsHoldForJSON(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCalls, c.Limits.MaxMessageBytes = 1, 64<<10 })
+func TestLimitsApplyToJSON(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCalls, c.Limits.MaxMessageBytes = 1, 64<<10 })
 	large := `{"edge": {"type": "` + strings.Repeat("x", 64<<10) + `"}}`
-	wantRefusal(t, ask(t, r.Server, "POST", "/v1/edges", large), 413, "BODY_TOO_LARGE", "")
-	if got := ask(t, r.Server, "GET", "/v1/status", "", "X-Long", strings.Repeat("x", 32<<10)); got.code != 431 {
+	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", large), 413, "BODY_TOO_LARGE", "")
+	if got := doHTTP(t, r.Server, "GET", "/v1/status", "", "X-Long", strings.Repeat("x", 32<<10)); got.code != 431 {
 		t.Errorf("a long header: %d", got.code)
 	}
 
-	began, release := make(chan struct{}), make(chan struct{})
-	r.fake.hook(func(f *fake) {
-		f.onRead = func(context.Context) error { close(began); <-release; return nil }
+	start, release := make(chan struct{}), make(chan struct{})
+	r.fake.hook(func(f *fakeBackend) {
+		f.onRead = func(context.Context) error { close(start); <-release; return nil }
 	})
-	first := make(chan said, 1)
-	go func() { first <- ask(t, r.Server, "GET", edgePath, "") }()
-	<-began
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 429, "TOO_MANY_CALLS", "")
+	first := make(chan httpResponse, 1)
+	go func() { first <- doHTTP(t, r.Server, "GET", edgePath, "") }()
+	<-start
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 429, "TOO_MANY_CALLS", "")
 	close(release)
-	wantRefusal(t, <-first, 404, "EDGE_NOT_FOUND", "")
+	wantHTTPError(t, <-first, 404, "EDGE_NOT_FOUND", "")
 }
 
-func TestDeadlinesHoldForJSON(t *testing.T) {
-	waits := func(f *fake) { f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() } }
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 100 * time.Millisecond })
+func TestDeadlinesApplyToJSON(t *testing.T) {
+	waits := func(f *fakeBackend) { f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() } }
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 100 * time.Millisecond })
 	r.fake.hook(waits)
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, ""), 504, "DEADLINE_EXCEEDED", "")
-	r = newRig(t, nil)
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 504, "DEADLINE_EXCEEDED", "")
+	r = newTestEnv(t, nil)
 	r.fake.hook(waits)
-	began := time.Now()
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "20m"), 504, "DEADLINE_EXCEEDED", "")
-	if took := time.Since(began); took > soon {
-		t.Errorf("a call with a deadline of 20 ms took %v", took)
+	start := time.Now()
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "20m"), 504, "DEADLINE_EXCEEDED", "")
+	if elapsed := time.Since(start); elapsed > promptLimit {
+		t.Errorf("a call with a deadline of 20 ms took %v", elapsed)
 	}
-	wantRefusal(t, ask(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "soon"), 400, "INVALID_FIELD", "")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "soon"), 400, "INVALID_FIELD", "")
 }
 
 // A client that sends half a body does not hold its connection for ever.
-func TestASlowBodyIsCut(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
+func TestSlowBodyTimesOut(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -375,13 +375,13 @@ func TestASlowBodyIsCut(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	b, _ := io.ReadAll(resp.Body)
-	wantRefusal(t, said{resp.StatusCode, resp.Header, string(b)}, 408, "BODY_TIMEOUT", "")
+	wantHTTPError(t, httpResponse{resp.StatusCode, resp.Header, string(b)}, 408, "BODY_TIMEOUT", "")
 }
 
 // Bodies are read whole before their calls are counted: a thousand clients that send all but the
 // end of theirs take no more than the requests in flight may.
 func TestHalfSentBodiesAreBounded(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes })
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -389,22 +389,22 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 	defer conn.Close()
 	const part = minMessageBytes - 10
 	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
-	waitFor(t, "what came of the body is counted", func() bool { return r.bodies.Load() == part })
-	got := ask(t, r.Server, "POST", "/v1/edges", likeJSON)
-	wantRefusal(t, got, 429, "TOO_MANY_CALLS", "")
+	waitFor(t, "what came of the body is counted", func() bool { return r.httpBodyBytes.Load() == part })
+	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
+	wantHTTPError(t, got, 429, "TOO_MANY_CALLS", "")
 	if got.header.Get("Retry-After") == "" {
 		t.Errorf("%v: it does not say when to come again", got.header)
 	}
 	_ = conn.Close()
-	waitFor(t, "the body is forgotten", func() bool { return r.bodies.Load() == 0 })
-	if got := ask(t, r.Server, "POST", "/v1/edges", likeJSON); got.code != 200 {
+	waitFor(t, "the body is forgotten", func() bool { return r.httpBodyBytes.Load() == 0 })
+	if got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}
 }
 
 // Nobody asks for the body of these, but net/http waits for it before it answers.
-func TestABodyThatNeverComesHoldsNoAnswer(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
+func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
 	for _, c := range []struct {
 		request string
 		code    int
@@ -430,8 +430,8 @@ func TestABodyThatNeverComesHoldsNoAnswer(t *testing.T) {
 }
 
 // One connection serves one call after the other, also past the deadline of a body.
-func TestAConnectionIsKept(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 2 * time.Second })
+func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 2 * time.Second })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -454,13 +454,13 @@ func TestAConnectionIsKept(t *testing.T) {
 	}
 }
 
-func TestAnExportIsManyLines(t *testing.T) {
-	r := newRig(t, nil)
-	const edges = 2*exportRows + 1
+func TestJSONExportIsNewlineDelimited(t *testing.T) {
+	r := newTestEnv(t, nil)
+	const edges = 2*exportMessageRows + 1
 	for i := range uint64(edges) {
 		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
 	}
-	got := ask(t, r.Server, "GET", "/v1/edges:export", "")
+	got := doHTTP(t, r.Server, "GET", "/v1/edges:export", "")
 	lines, n := strings.Split(strings.TrimSpace(got.text), "\n"), 0
 	for _, l := range lines {
 		var msg struct {
@@ -474,26 +474,26 @@ func TestAnExportIsManyLines(t *testing.T) {
 	if n != edges || len(lines) < 3 || got.header.Get("Content-Type") != "application/x-ndjson" {
 		t.Errorf("%d edges in %d lines of %s, want %d", n, len(lines), got.header.Get("Content-Type"), edges)
 	}
-	wantRefusal(t, ask(t, r.Server, "GET", "/v1/edges:export?type=lik", ""), 400, "INVALID_FIELD", "type")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/edges:export?type=lik", ""), 400, "INVALID_FIELD", "type")
 }
 
-func TestWhenTheServerStopsJSONIsAnswered(t *testing.T) {
-	r := newRig(t, nil)
-	began, release := make(chan struct{}), make(chan struct{})
-	r.fake.hook(func(f *fake) {
-		f.onRead = func(context.Context) error { close(began); <-release; return nil }
+func TestStopWaitsForJSONCalls(t *testing.T) {
+	r := newTestEnv(t, nil)
+	start, release := make(chan struct{}), make(chan struct{})
+	r.fake.hook(func(f *fakeBackend) {
+		f.onRead = func(context.Context) error { close(start); <-release; return nil }
 	})
-	answer := make(chan said, 1)
-	go func() { answer <- ask(t, r.Server, "GET", edgePath+":exists", "") }()
-	<-began
+	response := make(chan httpResponse, 1)
+	go func() { response <- doHTTP(t, r.Server, "GET", edgePath+":exists", "") }()
+	<-start
 	stopped := make(chan error, 1)
 	go func() { stopped <- r.Stop(testCtx(t)) }()
-	for ask(t, r.Server, "GET", "/v1/status", "").code == 200 {
+	for doHTTP(t, r.Server, "GET", "/v1/status", "").code == 200 {
 	}
-	wantRefusal(t, ask(t, r.Server, "GET", "/v1/status", ""), 503, "STOPPING", "")
-	wantRefusal(t, ask(t, r.Server, "GET", "/v1/edges:export", ""), 503, "STOPPING", "")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/status", ""), 503, "STOPPING", "")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/edges:export", ""), 503, "STOPPING", "")
 	close(release)
-	if got := <-answer; got.code != 200 {
+	if got := <-response; got.code != 200 {
 		t.Errorf("a call under way: %d %s", got.code, got.text)
 	}
 	if err := <-stopped; err != nil {
@@ -501,11 +501,11 @@ func TestWhenTheServerStopsJSONIsAnswered(t *testing.T) {
 	}
 }
 
-func TestAStopThatCannotWaitEndsJSONCalls(t *testing.T) {
-	r := newRig(t, nil)
-	began := make(chan struct{})
-	r.fake.hook(func(f *fake) {
-		f.onRead = func(ctx context.Context) error { close(began); <-ctx.Done(); return ctx.Err() }
+func TestStopTimeoutCancelsJSONCalls(t *testing.T) {
+	r := newTestEnv(t, nil)
+	start := make(chan struct{})
+	r.fake.hook(func(f *fakeBackend) {
+		f.onRead = func(ctx context.Context) error { close(start); <-ctx.Done(); return ctx.Err() }
 	})
 	ended := make(chan struct{})
 	go func() {
@@ -515,7 +515,7 @@ func TestAStopThatCannotWaitEndsJSONCalls(t *testing.T) {
 			resp.Body.Close()
 		}
 	}()
-	<-began
+	<-start
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(ctx); err == nil || !strings.Contains(err.Error(), "1 calls") {
@@ -525,9 +525,9 @@ func TestAStopThatCannotWaitEndsJSONCalls(t *testing.T) {
 }
 
 // A client of an export that goes away ends it.
-func TestAnExportEndsWithItsClient(t *testing.T) {
-	r := newRig(t, nil)
-	for i := range uint64(40 * exportRows) {
+func TestExportEndsWhenClientDisconnects(t *testing.T) {
+	r := newTestEnv(t, nil)
+	for i := range uint64(40 * exportMessageRows) {
 		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
 	}
 	conn, err := net.Dial("tcp", r.HTTPAddr())
@@ -540,7 +540,7 @@ func TestAnExportEndsWithItsClient(t *testing.T) {
 	}
 	conn.Close()
 	deadline := time.Now().Add(time.Minute)
-	for r.calls.streams.Load() > 0 {
+	for r.interceptor.streams.Load() > 0 {
 		if time.Now().After(deadline) {
 			t.Fatal("the export goes on")
 		}
@@ -548,13 +548,13 @@ func TestAnExportEndsWithItsClient(t *testing.T) {
 	}
 }
 
-func TestTheDocumentAndItsPage(t *testing.T) {
-	r := newRig(t, nil)
-	doc := ask(t, r.Server, "GET", "/openapi.json", "")
+func TestOpenAPIDocumentAndDocsPage(t *testing.T) {
+	r := newTestEnv(t, nil)
+	doc := doHTTP(t, r.Server, "GET", "/openapi.json", "")
 	if doc.field("paths", "/v1/edges", "post") == nil || !bytes.Contains([]byte(doc.header.Get("Content-Type")), []byte("application/json")) {
 		t.Errorf("%d %.300s", doc.code, doc.text)
 	}
-	if got := ask(t, r.Server, "GET", "/docs", ""); got.code != 200 || !strings.Contains(got.header.Get("Content-Security-Policy"), "default-src 'none'") {
+	if got := doHTTP(t, r.Server, "GET", "/docs", ""); got.code != 200 || !strings.Contains(got.header.Get("Content-Security-Policy"), "default-src 'none'") {
 		t.Errorf("%d %v", got.code, got.header)
 	}
 	if _, err := r.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
@@ -563,22 +563,22 @@ func TestTheDocumentAndItsPage(t *testing.T) {
 }
 
 // A client that asks for pages and does not read them is cut.
-func TestWhoDoesNotReadAPageIsCut(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 500 * time.Millisecond })
+func TestStalledHTTPClientIsDisconnected(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 500 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	const asked = 1000
+	const requested = 1000
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		_, _ = io.WriteString(conn, strings.Repeat("GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n", asked))
+		_, _ = io.WriteString(conn, strings.Repeat("GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n", requested))
 	}()
 	time.Sleep(3 * time.Second)
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
-	if n, _ := io.Copy(io.Discard, conn); n > asked*100_000 {
+	if n, _ := io.Copy(io.Discard, conn); n > requested*100_000 {
 		t.Errorf("%d bytes waited for it", n)
 	}
 	_ = conn.Close()

@@ -12,19 +12,19 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// keyService is liana.v1.Auth.
-type keyService struct {
+// authService is liana.v1.Auth.
+type authService struct {
 	pb.UnimplementedAuthServer
-	*calls
+	*interceptor
 }
 
-func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
+func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
 	role, err := auth.ParseRole(req.GetRole())
 	if err != nil {
-		return nil, invalid("role", "read, write or admin", "%.64q", req.GetRole())
+		return nil, invalidField("role", "read, write or admin", "%.64q", req.GetRole())
 	}
 	for i, t := range req.GetEdgeTypes() {
-		if _, err := (names{s.domain().Schema()}).edgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
+		if _, err := (schemaCodec{s.domain().Schema()}).decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
 			return nil, err
 		}
 	}
@@ -34,22 +34,22 @@ func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
-			return nil, invalid("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
+			return nil, invalidField("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
-			return nil, invalid("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
+			return nil, invalidField("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
 		}
 	}
-	err = s.edit(ctx, func(keys []auth.Key) ([]auth.Key, error) {
+	err = s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
-			return nil, invalid("id", "an unused id", "key %s already exists", key.ID)
+			return nil, invalidField("id", "an unused id", "key %s already exists", key.ID)
 		}
 		if len(keys) == 0 && role != auth.Admin {
-			return nil, invalid("role", "admin for the first key", "%v: from the first key on every call needs one, and only an admin can make others", role)
+			return nil, invalidField("role", "admin for the first key", "%v: from the first key on every call needs one, and only an admin can make others", role)
 		}
 		keys = append(slices.Clone(keys), key)
 		if _, err := auth.Encode(keys); err != nil {
-			return nil, invalid("name", "see the message", "%v", err)
+			return nil, invalidField("name", "see the message", "%v", err)
 		}
 		return keys, nil
 	})
@@ -59,7 +59,7 @@ func (s *keyService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*
 	return &pb.CreateKeyResponse{Key: encodeKey(key), Secret: secret}, nil
 }
 
-func (s *keyService) edit(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
+func (s *authService) editKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
 	c := s.attached.Load().Cluster
 	if c == nil {
 		return backend.ErrNoCluster
@@ -73,22 +73,22 @@ func encodeKey(k auth.Key) *pb.ApiKey {
 	}
 }
 
-func (s *keyService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
+func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
 	out := &pb.ListKeysResponse{}
-	for _, k := range s.guard.Keys() {
+	for _, k := range s.authenticator.Keys() {
 		out.Keys = append(out.Keys, encodeKey(k))
 	}
 	return out, nil
 }
 
-func (s *keyService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*pb.RevokeKeyResponse, error) {
-	return &pb.RevokeKeyResponse{}, s.edit(ctx, func(keys []auth.Key) ([]auth.Key, error) {
+func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*pb.RevokeKeyResponse, error) {
+	return &pb.RevokeKeyResponse{}, s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
 		if len(rest) == len(keys) {
-			return nil, invalid("id", "the id of a key, as ListKeys tells it", "%.64q is none", auth.Redact(req.GetId()))
+			return nil, invalidField("id", "the id of a key, as ListKeys tells it", "%.64q is none", auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
-			return nil, invalid("id", "not the last key with the role admin", "%s: nobody could make or revoke keys any more; make another first", req.GetId())
+			return nil, invalidField("id", "not the last key with the role admin", "%s: nobody could make or revoke keys any more; make another first", req.GetId())
 		}
 		return rest, nil
 	})

@@ -69,12 +69,12 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		}
 	}
 	reg.MustRegister(m.total, m.seconds, m.panics, m.respSeconds, m.batchSeconds, outcomes)
-	m.add(otherMethods)
+	m.addMethod(otherMethods)
 	return m
 }
 
-// add makes the series of a method, named "/package.Service/Method".
-func (m *callMetrics) add(fullMethod string) {
+// addMethod makes the series of a method, named "/package.Service/Method".
+func (m *callMetrics) addMethod(fullMethod string) {
 	name := strings.TrimPrefix(fullMethod, "/")
 	mm := &methodMetrics{seconds: m.seconds.WithLabelValues(name)}
 	for c := range mm.byCode {
@@ -84,7 +84,7 @@ func (m *callMetrics) add(fullMethod string) {
 	m.names = append(m.names, fullMethod)
 }
 
-func (m *callMetrics) observe(fullMethod string, code codes.Code, took time.Duration) {
+func (m *callMetrics) observe(fullMethod string, code codes.Code, elapsed time.Duration) {
 	mm, ok := m.methods[fullMethod]
 	if !ok {
 		mm = m.methods[otherMethods]
@@ -92,11 +92,11 @@ func (m *callMetrics) observe(fullMethod string, code codes.Code, took time.Dura
 	if int(code) < len(mm.byCode) {
 		mm.byCode[code].Inc()
 	}
-	mm.seconds.Observe(took.Seconds())
+	mm.seconds.Observe(elapsed.Seconds())
 }
 
-// mutated counts outcomes, all at once: a batch has up to 10,000.
-func (m *callMetrics) mutated(outcomes []pb.Outcome) {
+// CountOutcomes counts outcomes, all at once: a batch has up to 10,000.
+func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
 	var n [outcomeCount]int
 	for _, o := range outcomes {
 		n[o]++
@@ -108,9 +108,9 @@ func (m *callMetrics) mutated(outcomes []pb.Outcome) {
 	}
 }
 
-// nodeMetrics reads the figures of shards, engines and the disk when they are
+// nodeCollector reads the figures of shards, engines and the disk when they are
 // asked for.
-type nodeMetrics struct {
+type nodeCollector struct {
 	server *Server
 }
 
@@ -122,52 +122,52 @@ func newRegistry() *prometheus.Registry {
 }
 
 // Describe sends nothing: which shards and engines there are is not known yet.
-func (nodeMetrics) Describe(chan<- *prometheus.Desc) {}
+func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (n nodeMetrics) Collect(ch chan<- prometheus.Metric) {
+func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	s := n.server
-	one := emitter{ch: ch}
-	one.health(s.recentHealth())
-	one.gauge("liana_grpc_calls_in_flight", "Calls being handled.", float64(s.calls.inFlight.Load()))
-	one.gauge("liana_grpc_request_bytes_in_flight", "Bytes of the requests being handled.", float64(s.calls.bytes.Load()))
-	one.gauge("liana_grpc_streams_open", "Open streams.", float64(s.calls.streams.Load()))
-	one.resp(s.resp.Stats())
-	a := s.calls.attached.Load()
+	emit := emitter{ch: ch}
+	emit.health(s.recentHealth())
+	emit.gauge("liana_grpc_calls_in_flight", "Calls being handled.", float64(s.interceptor.inFlight.Load()))
+	emit.gauge("liana_grpc_request_bytes_in_flight", "Bytes of the requests being handled.", float64(s.interceptor.requestBytes.Load()))
+	emit.gauge("liana_grpc_streams_open", "Open streams.", float64(s.interceptor.streams.Load()))
+	emit.resp(s.resp.Stats())
+	a := s.interceptor.attached.Load()
 	if a == nil {
 		return
 	}
-	one.gauge("liana_build_info", "Always 1.", 1, "version", a.Node.Version)
+	emit.gauge("liana_build_info", "Always 1.", 1, "version", a.Node.Version)
 	if a.Disk != nil {
 		free, level := a.Disk.State()
-		one.gauge("liana_disk_free_bytes", "Free space under the data directory.", float64(free))
-		one.gauge("liana_disk_writes_rejected", "1 while writes are refused for lack of space, 2 deletes too.", float64(level))
+		emit.gauge("liana_disk_free_bytes", "Free space under the data directory.", float64(free))
+		emit.gauge("liana_disk_writes_rejected", "1 while writes are refused for lack of space, 2 deletes too.", float64(level))
 	}
 	for _, st := range a.Backend.Status() {
-		one.shard(st)
+		emit.shard(st)
 	}
 	if a.Cluster != nil {
-		one.scrub(a.Cluster.Scrubbed())
+		emit.scrub(a.Cluster.Scrubbed())
 	}
 	if a.Admission != nil {
 		small, batch := a.Admission.AdmissionStats()
-		one.admission("small", small)
-		one.admission("batch", batch)
+		emit.admission("small", small)
+		emit.admission("batch", batch)
 	}
 	if a.Cache != nil {
 		for _, f := range a.Cache.Figures() {
-			one.cache(f)
+			emit.cache(f)
 		}
 	}
 	for _, m := range a.Metrics {
 		m.Collect(ch)
 	}
 	for _, st := range a.Stores {
-		one.store(st.Name, st.Stats())
+		emit.store(st.Name, st.Stats())
 	}
 }
 
-func flag(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

@@ -22,17 +22,17 @@ const (
 
 // maxCalls returns the number of calls in flight beyond which a call of method is rejected.
 // Writes leave an eighth of the limit to reads and operators.
-func (c *calls) maxCalls(method string) int {
-	if c.need(method) == auth.Write {
+func (c *interceptor) maxCalls(method string) int {
+	if c.requiredRole(method) == auth.Write {
 		return c.limits.MaxCalls - c.limits.MaxCalls/8
 	}
 	return c.limits.MaxCalls
 }
 
-// paceRejection delays the response to a write that err rejects because of load, if such
+// PaceRejection delays the response to a write that err rejects because of load, if such
 // rejections are frequent. It clears req, which may be nil, to free its memory during the delay.
-func (c *calls) paceRejection(ctx context.Context, err error, req any, size int64) {
-	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, errTooManyCalls) {
+func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
+	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, ErrTooManyCalls) {
 		return
 	}
 	if m, ok := req.(proto.Message); ok {
@@ -47,12 +47,12 @@ func (c *calls) paceRejection(ctx context.Context, err error, req any, size int6
 // pacedRESPBackend paces the rejected writes of the Redis-protocol port.
 type pacedRESPBackend struct {
 	resp.Backend
-	calls *calls
+	interceptor *interceptor
 }
 
 func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	results, err := b.Backend.EditCounters(ctx, es)
-	b.calls.paceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
+	b.interceptor.PaceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
 	return results, err
 }
 

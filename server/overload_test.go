@@ -21,8 +21,8 @@ import (
 )
 
 func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	r.fake.hook(func(f *fake) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
 			return nil, admission.ErrOverloaded
 		}
@@ -43,8 +43,8 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 		t.Errorf("metadata %v", info.Metadata)
 	}
 
-	got := ask(t, r.Server, "POST", "/v1/edges", likeJSON)
-	wantRefusal(t, got, 429, "OVERLOADED", "")
+	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
+	wantHTTPError(t, got, 429, "OVERLOADED", "")
 	if got.header.Get("Retry-After") != "1" || got.field("details", 1, "retry_delay") != "1s" {
 		t.Errorf("no RetryInfo: %v %s", got.header, got.text)
 	}
@@ -65,7 +65,7 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 	metrics := newCallMetrics(newRegistry())
 	synctest.Test(t, func(t *testing.T) {
-		c := newCalls(Defaults(), slog.New(slog.DiscardHandler), metrics)
+		c := newInterceptor(Defaults(), slog.New(slog.DiscardHandler), metrics)
 		c.attached.Store(&Attachment{})
 		ctx := context.WithValue(t.Context(), callerKey{}, (*auth.Caller)(nil))
 		info := &grpc.UnaryServerInfo{FullMethod: pb.Graph_MutateEdges_FullMethodName}
@@ -82,7 +82,7 @@ func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 		if n := len(responses); n == 0 || n > writers/2 {
 			t.Errorf("%d of %d rejections were immediate, want only the first ones", n, writers)
 		}
-		if calls, bytes := c.inFlight.Load(), c.bytes.Load(); calls != 0 || bytes != 0 {
+		if calls, bytes := c.inFlight.Load(), c.requestBytes.Load(); calls != 0 || bytes != 0 {
 			t.Errorf("delayed rejections hold %d calls and %d bytes", calls, bytes)
 		}
 		start := time.Now()
@@ -90,16 +90,16 @@ func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 		for range writers {
 			wantError(t, <-responses, codes.ResourceExhausted, "OVERLOADED", "")
 		}
-		if took := time.Since(start); took != 0 {
-			t.Errorf("delayed rejections held up the shutdown for %v", took)
+		if elapsed := time.Since(start); elapsed != 0 {
+			t.Errorf("delayed rejections held up the shutdown for %v", elapsed)
 		}
 	})
 }
 
 func TestWritesLeaveRoomForPointReads(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxCalls = 8 }), testCtx(t)
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxCalls = 8 }), testCtx(t)
 	release, settled := make(chan struct{}), make(chan struct{}, 16)
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
 			settled <- struct{}{}
 			<-release
@@ -116,7 +116,7 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 		})
 		<-settled // The write is blocked or was rejected.
 	}
-	r.calls.bytes.Add(int64(r.cfg.Limits.MaxCallBytes))
+	r.interceptor.requestBytes.Add(int64(r.cfg.Limits.MaxCallBytes))
 	if _, err := r.graph.HasEdge(ctx, hasRequest); err != nil {
 		t.Errorf("point read while writes exhaust the limits: %v", err)
 	}
@@ -137,10 +137,10 @@ func (limit shedAbove) Shed(_ context.Context, items int) error {
 }
 
 func TestBatchesAreShedBeforeTheyAreDecoded(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	a := *r.calls.attached.Load()
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	a := *r.interceptor.attached.Load()
 	a.Admission = shedAbove(2)
-	r.calls.attached.Store(&a)
+	r.interceptor.attached.Store(&a)
 
 	// The handlers would reject these empty items as invalid.
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{}, {}, {}}})

@@ -11,9 +11,9 @@ import (
 
 // Where the fields of the domain's arguments lie in a request.
 var (
-	readPaths = paths{"token", "consistency.token"}
-	// onePaths is for a request for one edge.
-	onePaths = paths{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
+	readFields = fieldMap{"token", "consistency.token"}
+	// edgeReadFields is for a request for one edge.
+	edgeReadFields = fieldMap{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
 )
 
 func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
@@ -22,14 +22,14 @@ func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := names{g.Schema()}.ends("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
 	var exists [1]bool
 	token, err := g.HasEdges(ctx, opts, def.ID, []uint64{src}, []uint64{dst}, exists[:])
 	if err != nil {
-		return nil, onePaths.rename(err)
+		return nil, edgeReadFields.rename(err)
 	}
 	return &pb.HasEdgeResponse{Exists: exists[0], Token: token}, nil
 }
@@ -40,21 +40,21 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	def, err := names{g.Schema()}.edgeType("type", req.GetType())
+	def, err := schemaCodec{g.Schema()}.decodeEdgeType("type", req.GetType())
 	if err != nil {
 		return nil, err
 	}
 	srcs, dsts := req.GetSrcIds(), req.GetDstIds()
 	if len(dsts) == 0 || len(dsts) > graph.MaxBatch {
-		return nil, batchSize("dst_ids", len(dsts))
+		return nil, batchSizeError("dst_ids", len(dsts))
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return nil, invalid("src_ids", "1, or as many as dst_ids", "%d ids", len(srcs))
+		return nil, invalidField("src_ids", "1, or as many as dst_ids", "%d ids", len(srcs))
 	}
 	exists := make([]bool, len(dsts))
 	token, err := g.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
 	if err != nil {
-		return nil, readPaths.rename(err)
+		return nil, readFields.rename(err)
 	}
 	return &pb.HasEdgesResponse{Exists: exists, Token: token}, nil
 }
@@ -65,13 +65,13 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := names{g.Schema()}.ends("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
 	e, token, err := g.GetEdge(ctx, opts, def.ID, src, dst)
 	if err != nil {
-		return nil, onePaths.rename(err)
+		return nil, edgeReadFields.rename(err)
 	}
 	props, err := graph.DecodeProps(e.Props)
 	if err != nil {
@@ -91,14 +91,14 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	list, _, err := decodeList(names{g.Schema()}, req)
+	list, _, err := decodeList(schemaCodec{g.Schema()}, req)
 	if err != nil {
 		return nil, err
 	}
 	var counts [1]uint64
 	token, err := g.CountEdges(ctx, opts, []graph.ListKey{list}, decodeWindow(req.GetWindow()), counts[:])
 	if err != nil {
-		return nil, readPaths.rename(err)
+		return nil, readFields.rename(err)
 	}
 	return &pb.CountEdgesResponse{Count: counts[0], Token: token}, nil
 }
@@ -110,8 +110,8 @@ type listRequest interface {
 	GetDirection() pb.Direction
 }
 
-func decodeList(n names, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, error) {
-	def, err := n.edgeType("type", req.GetType())
+func decodeList(n schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, error) {
+	def, err := n.decodeEdgeType("type", req.GetType())
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
@@ -119,11 +119,11 @@ func decodeList(n names, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, er
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
-	v, err := n.vertex("vertex", req.GetVertex())
+	v, err := n.decodeVertex("vertex", req.GetVertex())
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
-	list, err := n.list("vertex", v, def, dir)
+	list, err := n.listKey("vertex", v, def, dir)
 	return list, def, err
 }
 
@@ -134,13 +134,13 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 		return nil, err
 	}
 	var lists []graph.ListKey
-	switch ofOne := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
-	case ofOne && len(req.GetVertices()) > 0:
-		err = invalid("vertices", "vertices, or vertex_type and vertex_ids", "there are both")
-	case ofOne:
-		lists, err = decodeListsOf(names{g.Schema()}, req.GetVertexType(), req.GetVertexIds(), req.GetLists())
+	switch byID := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
+	case byID && len(req.GetVertices()) > 0:
+		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids", "there are both")
+	case byID:
+		lists, err = decodeListsByID(schemaCodec{g.Schema()}, req.GetVertexType(), req.GetVertexIds(), req.GetLists())
 	default:
-		lists, err = decodeLists(names{g.Schema()}, req.GetVertices(), req.GetLists())
+		lists, err = decodeLists(schemaCodec{g.Schema()}, req.GetVertices(), req.GetLists())
 	}
 	if err != nil {
 		return nil, err
@@ -148,30 +148,30 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	counts := make([]uint64, len(lists))
 	token, err := g.CountEdges(ctx, opts, lists, decodeWindow(req.GetWindow()), counts)
 	if err != nil {
-		return nil, readPaths.rename(err)
+		return nil, readFields.rename(err)
 	}
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
 // decodeLists is vertices x kinds, by vertex.
-func decodeLists(n names, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
+func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
 	defs, dirs, err := decodeKinds(n, "vertices", len(vertices), kinds)
 	if err != nil {
 		return nil, err
 	}
 	lists := make([]graph.ListKey, 0, len(vertices)*len(kinds))
 	for i, pv := range vertices {
-		v, err := n.vertex("vertex", pv)
+		v, err := n.decodeVertex("vertex", pv)
 		if err == nil {
 			err = checkID("vertex.id", v.ID) // the domain does not say which vertex it was
 		}
 		if err != nil {
-			return nil, paths{"vertex", index("vertices", i)}.rename(err)
+			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 		}
 		for j := range kinds {
-			list, err := n.list("vertex", v, defs[j], dirs[j])
+			list, err := n.listKey("vertex", v, defs[j], dirs[j])
 			if err != nil {
-				return nil, paths{"vertex", index("vertices", i)}.rename(err)
+				return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 			}
 			lists = append(lists, list)
 		}
@@ -180,48 +180,48 @@ func decodeLists(n names, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.
 }
 
 // decodeKinds are the kinds of the lists that are asked for of so many vertices.
-func decodeKinds(n names, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
+func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
-		return nil, nil, batchSize("lists", len(kinds))
+		return nil, nil, batchSizeError("lists", len(kinds))
 	}
 	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
-		return nil, nil, invalid(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
+		return nil, nil, invalidField(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
 			"%d vertices x %d lists", vertices, len(kinds))
 	}
 	defs := make([]*graph.EdgeTypeDef, len(kinds))
 	dirs := make([]graph.Direction, len(kinds))
 	for j, k := range kinds {
 		var err error
-		if defs[j], err = n.edgeType(index("lists", j)+".type", k.GetType()); err != nil {
+		if defs[j], err = n.decodeEdgeType(elementPath("lists", j)+".type", k.GetType()); err != nil {
 			return nil, nil, err
 		}
-		if dirs[j], err = decodeDirection(index("lists", j)+".direction", k.GetDirection()); err != nil {
+		if dirs[j], err = decodeDirection(elementPath("lists", j)+".direction", k.GetDirection()); err != nil {
 			return nil, nil, err
 		}
 	}
 	return defs, dirs, nil
 }
 
-// decodeListsOf is decodeLists for vertices of one type.
-func decodeListsOf(n names, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
+// decodeListsByID is decodeLists for vertices of one type.
+func decodeListsByID(n schemaCodec, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
 	defs, dirs, err := decodeKinds(n, "vertex_ids", len(ids), kinds)
 	if err != nil {
 		return nil, err
 	}
-	v, err := n.vertex("vertex", &pb.Vertex{Type: vertexType})
-	of := make([]graph.ListKey, len(kinds))
+	v, err := n.decodeVertex("vertex", &pb.Vertex{Type: vertexType})
+	templates := make([]graph.ListKey, len(kinds))
 	for j := 0; err == nil && j < len(kinds); j++ {
-		of[j], err = n.list("vertex", v, defs[j], dirs[j])
+		templates[j], err = n.listKey("vertex", v, defs[j], dirs[j])
 	}
 	if err != nil {
-		return nil, paths{"vertex.type", "vertex_type"}.rename(err)
+		return nil, fieldMap{"vertex.type", "vertex_type"}.rename(err)
 	}
 	lists := make([]graph.ListKey, 0, len(ids)*len(kinds))
 	for i, id := range ids {
 		if checkID("", id) != nil { // a path is made only where it is told
-			return nil, checkID(index("vertex_ids", i), id)
+			return nil, checkID(elementPath("vertex_ids", i), id)
 		}
-		for _, l := range of {
+		for _, l := range templates {
 			l.Vertex.ID = id
 			lists = append(lists, l)
 		}
@@ -235,7 +235,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	n := names{g.Schema()}
+	n := schemaCodec{g.Schema()}
 	list, def, err := decodeList(n, req)
 	if err != nil {
 		return nil, err
@@ -253,7 +253,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		Skip: req.GetSkip(), Window: decodeWindow(req.GetWindow()),
 	})
 	if err != nil {
-		return nil, readPaths.rename(err)
+		return nil, readFields.rename(err)
 	}
 	edges, err := n.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
 	if err != nil {
@@ -269,18 +269,18 @@ const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 
 // pageSize is the number of edges to ask for: fewer than the client wants where
 // long names would make the page too large.
-func pageSize(asked int32, overhead int) (int, error) {
-	if asked == 0 {
-		asked = graph.DefaultPageSize
+func pageSize(requested int32, overhead int) (int, error) {
+	if requested == 0 {
+		requested = graph.DefaultPageSize
 	}
-	if asked < 0 || asked > graph.MaxPageSize {
-		return 0, invalid("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d", asked)
+	if requested < 0 || requested > graph.MaxPageSize {
+		return 0, invalidField("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d", requested)
 	}
-	return min(int(asked), maxPageOverhead/overhead), nil
+	return min(int(requested), maxPageOverhead/overhead), nil
 }
 
 // edgeOverhead is the most bytes that an edge without properties takes on the wire.
-func (n names) edgeOverhead(def *graph.EdgeTypeDef) int {
+func (n schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
 	// An edge has its own tag and length, those of five strings and messages (two
 	// bytes each: all are under 128), three numbers of at most 1+10.
 	return 4 + 5*2 + 3*11 + len(def.Name) + len(n.VertexTypeName(def.From)) + len(n.VertexTypeName(def.To))
@@ -288,7 +288,7 @@ func (n names) edgeOverhead(def *graph.EdgeTypeDef) int {
 
 // encodePage makes the messages of a page of owner's list. They share what all
 // of them have.
-func (n names) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
+func (n schemaCodec) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
 	peerType := n.VertexTypeName(def.To)
 	if dir == graph.In {
 		peerType = n.VertexTypeName(def.From)

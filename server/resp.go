@@ -16,10 +16,10 @@ import (
 // the one table.
 func (s *Server) listenRESP() (*resp.Server, error) {
 	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
-		Backend: s.respBackend, FormatError: s.calls.respError, Authenticator: s.calls.guard, TLS: s.certs.ServerConfig(),
-		OnAuthFailure: func(from net.Addr) { s.calls.stranger("AUTH", from.String(), auth.ErrInvalidKey.Error()) },
-		TraceBatch:    s.calls.followRESP, Audit: s.calls.witnessRESP,
-		Version: s.release, Log: s.log,
+		Backend: s.respBackend, FormatError: s.interceptor.formatRESPError, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
+		OnAuthFailure: func(from net.Addr) { s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error()) },
+		TraceBatch:    s.interceptor.traceRESPBatch, Audit: s.interceptor.auditRESPCommand,
+		Version: s.version, Log: s.log,
 	})
 	if err != nil {
 		return nil, bindError("resp_addr", err)
@@ -27,23 +27,23 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 	return p, nil
 }
 
-// followRESP notes the steps of a batch of commands, as follow does for a call.
-func (c *calls) followRESP(ctx context.Context, began time.Time, first string, from net.Addr) (context.Context, func(int)) {
+// traceRESPBatch notes the steps of a batch of commands, as follow does for a call.
+func (c *interceptor) traceRESPBatch(ctx context.Context, start time.Time, first string, from net.Addr) (context.Context, func(int)) {
 	span := func() {}
 	if c.tracer != nil {
 		ctx, span = c.tracer.Start(ctx, "resp "+first)
 	}
-	ctx, way := c.follow(ctx, began)
+	ctx, trace := c.startTrace(ctx, start)
 	return ctx, func(commands int) {
 		span()
-		took := time.Since(began)
-		c.metrics.respSeconds.Observe(took.Seconds())
-		c.logSlow("resp "+first, from.String, took, way, "commands", commands)
+		elapsed := time.Since(start)
+		c.metrics.respSeconds.Observe(elapsed.Seconds())
+		c.logSlow("resp "+first, from.String, elapsed, trace, "commands", commands)
 	}
 }
 
-// witnessRESP writes a command down, as witness does a call. text is the error that answered it.
-func (c *calls) witnessRESP(caller *auth.Caller, from net.Addr, command, request, text string) {
+// auditRESPCommand writes a command down, as witness does a call. text is the error that answered it.
+func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, command, request, text string) {
 	code := codes.OK
 	switch {
 	case strings.HasPrefix(text, "NOPERM "):
@@ -51,33 +51,33 @@ func (c *calls) witnessRESP(caller *auth.Caller, from net.Addr, command, request
 	case text != "":
 		code = codes.InvalidArgument
 	}
-	c.audit.write("resp "+command, caller, from.String(), func() string { return cut(request, maxGist) }, time.Now(), code)
+	c.audit.write("resp "+command, caller, from.String(), func() string { return Truncate(request, maxLoggedString) }, time.Now(), code)
 }
 
 func (s *Server) respBackend() resp.Backend {
-	if a := s.calls.attached.Load(); a != nil {
-		return pacedRESPBackend{a.Backend, s.calls}
+	if a := s.interceptor.attached.Load(); a != nil {
+		return pacedRESPBackend{a.Backend, s.interceptor}
 	}
 	return nil
 }
 
-// release is the version of the program, empty while the node starts.
-func (s *Server) release() string {
-	if a := s.calls.attached.Load(); a != nil {
+// version is the version of the program, empty while the node starts.
+func (s *Server) version() string {
+	if a := s.interceptor.attached.Load(); a != nil {
 		return a.Node.Version
 	}
 	return ""
 }
 
-// respError is an error on the Redis-protocol port: a prefix that says what a client may
+// formatRESPError is an error on the Redis-protocol port: a prefix that says what a client may
 // do, and the text. Clients repeat by themselves what begins with TRYAGAIN or LOADING: such
 // an error says that nothing was changed (RULES B5).
-func (c *calls) respError(err error) string {
+func (c *interceptor) formatRESPError(err error) string {
 	v := c.table.judge(err)
-	prefix := v.resp
+	prefix := v.respPrefix
 	switch {
 	case prefix != "":
-	case v.retry > 0:
+	case v.retryAfter > 0:
 		prefix = "TRYAGAIN"
 	default:
 		prefix = "ERR"

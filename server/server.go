@@ -32,24 +32,24 @@ import (
 // NOT_SERVING and calls get UNAVAILABLE until Attach gives it one, so that who
 // watches sees a starting server and not a dead one.
 type Server struct {
-	cfg    Config
-	log    *slog.Logger
-	certs  *auth.Certificates // nil: no TLS
-	calls  *calls
-	health *health.Server
-	grpc   *grpc.Server
-	local  *local // the services, for the HTTP door
-	http   *http.Server
-	bodies atomic.Int64 // bytes of bodies that the HTTP door has in hand
+	cfg           Config
+	log           *slog.Logger
+	certs         *auth.Certificates // nil: no TLS
+	interceptor   *interceptor
+	health        *health.Server
+	grpc          *grpc.Server
+	inproc        *Conn // the services, for the HTTP door
+	http          *http.Server
+	httpBodyBytes atomic.Int64 // bytes of bodies that the HTTP door has in hand
 
 	grpcListener, httpListener *connlimit.Listener
 	resp                       *resp.Server
-	activity                   *ownActivity
+	activity                   *localActivity
 	tracer                     *tracing.Tracer // nil: nobody traces
 
-	ready  chan struct{} // closed when the server is ready for the first time
-	failed chan error
-	owned  sync.WaitGroup // the serving goroutines and the watch of readiness
+	ready      chan struct{} // closed when the server is ready for the first time
+	failed     chan error
+	background sync.WaitGroup // the serving goroutines and the watch of readiness
 }
 
 // Listen binds the addresses of cfg and begins to answer. Nothing is bound when
@@ -62,22 +62,22 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	guard, err := cfg.guard()
+	authenticator, err := cfg.newAuthenticator()
 	if err != nil {
 		return nil, err
 	}
-	witness, err := openAudit(cfg.AuditFile, log)
+	audit, err := openAuditLog(cfg.AuditFile, log)
 	if err != nil {
 		return nil, err
 	}
-	s, err := bind(cfg, certs, guard, witness, log)
+	s, err := bind(cfg, certs, authenticator, audit, log)
 	if err != nil {
-		witness.close()
+		audit.close()
 	}
 	return s, err
 }
 
-func bind(cfg Config, certs *auth.Certificates, guard *auth.Authenticator, witness *audit, log *slog.Logger) (*Server, error) {
+func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticator, audit *auditLog, log *slog.Logger) (*Server, error) {
 	grpcListener, err := listen("grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, err
@@ -88,13 +88,13 @@ func bind(cfg Config, certs *auth.Certificates, guard *auth.Authenticator, witne
 	}
 	reg := newRegistry()
 	s := &Server{
-		cfg: cfg, log: log, certs: certs, calls: newCalls(cfg, log, newCallMetrics(reg)), health: health.NewServer(),
+		cfg: cfg, log: log, certs: certs, interceptor: newInterceptor(cfg, log, newCallMetrics(reg)), health: health.NewServer(),
 		grpcListener: grpcListener, httpListener: httpListener,
 		ready: make(chan struct{}), failed: make(chan error, 3),
 	}
-	s.calls.audit, s.calls.guard = witness, guard
-	s.local = newLocal(s.calls)
-	door, err := s.newDoor()
+	s.interceptor.audit, s.interceptor.authenticator = audit, authenticator
+	s.inproc = newLocal(s.interceptor)
+	gateway, err := s.newGateway()
 	if err == nil {
 		s.tracer, err = tracing.Open(cfg.Tracing, log)
 	}
@@ -105,23 +105,23 @@ func bind(cfg Config, certs *auth.Certificates, guard *auth.Authenticator, witne
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
 	if s.tracer != nil {
-		s.calls.tracer = s.tracer
+		s.interceptor.tracer = s.tracer
 	}
-	reg.MustRegister(nodeMetrics{s})
-	s.activity = &ownActivity{s: s, started: time.Now()}
+	reg.MustRegister(nodeCollector{s})
+	s.activity = &localActivity{s: s, started: time.Now()}
 	s.grpc = s.newGRPC()
-	s.activity.rec = activity.New(s.calls.metrics.moment(time.Now()))
-	s.http = s.newHTTP(reg, door)
+	s.activity.recorder = activity.New(s.interceptor.metrics.sample(time.Now()))
+	s.http = s.newHTTP(reg, gateway)
 	s.serve()
 	return s, nil
 }
 
-func listen(field, addr string, most int) (*connlimit.Listener, error) {
+func listen(field, addr string, limit int) (*connlimit.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, bindError(field, err)
 	}
-	return connlimit.NewListener(l, connlimit.ForClients(most)), nil
+	return connlimit.NewListener(l, connlimit.ForClients(limit)), nil
 }
 
 func bindError(field string, err error) error {
@@ -135,8 +135,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		creds = credentials.NewTLS(s.certs.ServerConfig("h2"))
 	}
 	options := []grpc.ServerOption{
-		grpc.Creds(reception{creds}),
-		grpc.InTapHandle(s.calls.knock),
+		grpc.Creds(preAuthCredentials{creds}),
+		grpc.InTapHandle(s.interceptor.checkHeaders),
 		grpc.MaxRecvMsgSize(l.MaxMessageBytes),
 		grpc.MaxConcurrentStreams(l.MaxConnectionCalls),
 		grpc.InitialWindowSize(callWindow), grpc.InitialConnWindowSize(connWindow),
@@ -144,8 +144,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.ConnectionTimeout(10 * time.Second),
 		grpc.WaitForHandlers(true),
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.UnaryInterceptor(s.calls.unary),
-		grpc.StreamInterceptor(s.calls.stream),
+		grpc.UnaryInterceptor(s.interceptor.unary),
+		grpc.StreamInterceptor(s.interceptor.stream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: maxIdle, Time: time.Minute, Timeout: 20 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 	}
@@ -153,12 +153,12 @@ func (s *Server) newGRPC() *grpc.Server {
 		options = append(options, s.tracer.ServerOption())
 	}
 	g := grpc.NewServer(options...)
-	s.register(registrars{sheddingRegistrar{g, s.calls}, s.local})
+	s.register(multiRegistrar{sheddingRegistrar{g, s.interceptor}, s.inproc})
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
 	for name, info := range g.GetServiceInfo() {
 		for _, m := range info.Methods {
-			s.calls.metrics.add("/" + name + "/" + m.Name)
+			s.interceptor.metrics.addMethod("/" + name + "/" + m.Name)
 		}
 	}
 	s.setHealth(false)
@@ -167,35 +167,35 @@ func (s *Server) newGRPC() *grpc.Server {
 
 // register adds the services to r.
 func (s *Server) register(r grpc.ServiceRegistrar) {
-	pb.RegisterGraphServer(r, &graphService{calls: s.calls})
-	pb.RegisterCountersServer(r, &counterService{calls: s.calls})
-	pb.RegisterChangesServer(r, &changeService{calls: s.calls})
-	pb.RegisterAdminServer(r, &adminService{calls: s.calls, scans: make(chan struct{}, maxScans)})
-	pb.RegisterClusterServer(r, &clusterService{calls: s.calls})
-	pb.RegisterCacheServer(r, &cacheService{calls: s.calls})
-	pb.RegisterAuthServer(r, &keyService{calls: s.calls})
-	pb.RegisterActivityServer(r, &activityService{calls: s.calls, own: s.activity})
-	pb.RegisterBackupServer(r, &backupService{calls: s.calls})
+	pb.RegisterGraphServer(r, &graphService{interceptor: s.interceptor})
+	pb.RegisterCountersServer(r, &counterService{interceptor: s.interceptor})
+	pb.RegisterChangesServer(r, &changeService{interceptor: s.interceptor})
+	pb.RegisterAdminServer(r, &adminService{interceptor: s.interceptor, scans: make(chan struct{}, maxScans)})
+	pb.RegisterClusterServer(r, &clusterService{interceptor: s.interceptor})
+	pb.RegisterCacheServer(r, &cacheService{interceptor: s.interceptor})
+	pb.RegisterAuthServer(r, &authService{interceptor: s.interceptor})
+	pb.RegisterActivityServer(r, &activityService{interceptor: s.interceptor, local: s.activity})
+	pb.RegisterBackupServer(r, &backupService{interceptor: s.interceptor})
 }
 
 func (s *Server) serve() {
-	s.owned.Go(func() {
+	s.background.Go(func() {
 		if err := s.grpc.Serve(s.grpcListener); err != nil {
 			s.failed <- fmt.Errorf("grpc: %w", err)
 		}
 	})
-	s.owned.Go(func() {
+	s.background.Go(func() {
 		if err := s.serveHTTP(); !errors.Is(err, http.ErrServerClosed) {
 			s.failed <- fmt.Errorf("http: %w", err)
 		}
 	})
-	s.owned.Go(func() {
+	s.background.Go(func() {
 		if err := s.resp.Serve(); err != nil {
 			s.failed <- err
 		}
 	})
-	s.owned.Go(s.watchReadiness)
-	s.owned.Go(s.activity.record)
+	s.background.Go(s.watchReadiness)
+	s.background.Go(s.activity.record)
 }
 
 func (s *Server) serveHTTP() error {
@@ -207,10 +207,10 @@ func (s *Server) serveHTTP() error {
 }
 
 // Attach gives the server what it serves. It is called once.
-func (s *Server) Attach(a Attachment) { s.calls.attached.Store(&a) }
+func (s *Server) Attach(a Attachment) { s.interceptor.attached.Store(&a) }
 
-// Guard knows the API keys, once somebody tells it of them.
-func (s *Server) Guard() *auth.Authenticator { return s.calls.guard }
+// Authenticator knows the API keys, once somebody tells it of them.
+func (s *Server) Authenticator() *auth.Authenticator { return s.interceptor.authenticator }
 
 // GRPCAddr and HTTPAddr are the addresses that were bound.
 func (s *Server) GRPCAddr() string { return s.grpcListener.Addr().String() }
@@ -225,7 +225,7 @@ func (s *Server) RESPAddr() string { return s.resp.Addr() }
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
 // Tracer makes spans of the steps of calls; nil: nobody traces.
-func (s *Server) Tracer() calltrace.Tracer { return s.calls.tracer }
+func (s *Server) Tracer() calltrace.Tracer { return s.interceptor.tracer }
 
 // Failed tells of a port that can no longer be served.
 func (s *Server) Failed() <-chan error { return s.failed }
@@ -259,7 +259,7 @@ func (s *Server) watchReadiness() {
 	serving, first := false, true
 	for {
 		select {
-		case <-s.calls.stopping.Done():
+		case <-s.interceptor.stopping.Done():
 			return
 		case <-tick.C:
 		}
@@ -277,7 +277,7 @@ func (s *Server) watchReadiness() {
 		case serving:
 			s.log.Info("ready again")
 		default:
-			s.log.Warn("not ready", "reason", firstLine(err.Error()))
+			s.log.Warn("not ready", "reason", FirstLine(err.Error()))
 		}
 	}
 }
@@ -300,13 +300,13 @@ func (s *Server) setHealth(serving bool) {
 // when no call is running any more.
 func (s *Server) Stop(ctx context.Context) error {
 	s.health.Shutdown()
-	s.calls.stop()
+	s.interceptor.stop()
 	graceful := make(chan struct{})
 	go func() {
-		var doors sync.WaitGroup
-		doors.Go(s.stopGRPC)
-		doors.Go(s.local.close)
-		doors.Wait()
+		var servers sync.WaitGroup
+		servers.Go(s.stopGRPC)
+		servers.Go(s.inproc.Close)
+		servers.Wait()
 		close(graceful)
 	}()
 	redis := make(chan error, 1)
@@ -315,7 +315,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	select {
 	case <-graceful:
 	case <-ctx.Done():
-		err = fmt.Errorf("stopped with %d calls and %d streams unanswered", s.calls.inFlight.Load(), s.calls.streams.Load()+s.calls.others.Load())
+		err = fmt.Errorf("stopped with %d calls and %d streams unanswered", s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
 		s.grpc.Stop()
 		_ = s.http.Close() // ends the contexts of what came in there
 		<-graceful
@@ -325,9 +325,9 @@ func (s *Server) Stop(ctx context.Context) error {
 	if s.tracer != nil {
 		s.tracer.Close()
 	}
-	s.calls.waiters.Wait()
-	s.owned.Wait()
-	s.calls.audit.close()
+	s.interceptor.streamIO.Wait()
+	s.background.Wait()
+	s.interceptor.audit.close()
 	return err
 }
 

@@ -24,10 +24,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a server on a fake, with clients.
-type rig struct {
+// testEnv is a server on a fake, with clients.
+type testEnv struct {
 	*Server
-	fake     *fake
+	fake     *fakeBackend
 	conn     *grpc.ClientConn
 	graph    pb.GraphClient
 	counters pb.CountersClient
@@ -40,17 +40,17 @@ func testConfig() Config {
 	return cfg
 }
 
-// newRig serves a fake until the end of the test.
-func newRig(t *testing.T, change func(*Config)) *rig {
+// newTestEnv serves a fake until the end of the test.
+func newTestEnv(t *testing.T, change func(*Config)) *testEnv {
 	t.Helper()
-	f := newFake()
+	f := newFakeBackend()
 	r := serveBackend(t, f, change)
 	r.fake = f
 	return r
 }
 
 // serveBackend serves b until the end of the test.
-func serveBackend(t *testing.T, b Backend, change func(*Config)) *rig {
+func serveBackend(t *testing.T, b Backend, change func(*Config)) *testEnv {
 	t.Helper()
 	cfg := testConfig()
 	if change != nil {
@@ -61,15 +61,15 @@ func serveBackend(t *testing.T, b Backend, change func(*Config)) *rig {
 		t.Fatal(err)
 	}
 	a := Attachment{Backend: b, Node: Node{Version: "test", ClusterID: "c", NodeID: "n"}}
-	if f, is := b.(*fake); is {
-		a.Backup = fakeState{fake: f}
+	if f, is := b.(*fakeBackend); is {
+		a.Backup = fakeExporter{fakeBackend: f}
 	}
 	s.Attach(a)
-	r := &rig{Server: s}
+	r := &testEnv{Server: s}
 	r.conn = dial(t, s)
 	r.graph, r.counters, r.admin = pb.NewGraphClient(r.conn), pb.NewCountersClient(r.conn), pb.NewAdminClient(r.conn)
 	t.Cleanup(func() {
-		if s.calls.stopping.Err() == nil {
+		if s.interceptor.stopping.Err() == nil {
 			stop(t, s)
 		}
 	})
@@ -92,7 +92,7 @@ func dial(t *testing.T, s *Server, options ...grpc.DialOption) *grpc.ClientConn 
 }
 
 // Who has connected and says nothing does not hold up a stop.
-func TestASilentConnectionDoesNotHoldUpAStop(t *testing.T) {
+func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	r := serveBackend(t, openGraph(t), nil)
 	silent, err := net.Dial("tcp", r.GRPCAddr())
 	if err != nil {
@@ -100,10 +100,10 @@ func TestASilentConnectionDoesNotHoldUpAStop(t *testing.T) {
 	}
 	defer silent.Close()
 	time.Sleep(20 * time.Millisecond) // it is accepted
-	begun := time.Now()
+	start := time.Now()
 	stop(t, r.Server)
-	if took := time.Since(begun); took > 5*time.Second { // gRPC gives a handshake 10 s
-		t.Errorf("the stop took %v", took)
+	if elapsed := time.Since(start); elapsed > 5*time.Second { // gRPC gives a handshake 10 s
+		t.Errorf("the stop took %v", elapsed)
 	}
 }
 
@@ -125,8 +125,8 @@ func (w testWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// soon is for what has nothing to wait for: it is less than calls and streams may take.
-const soon = 15 * time.Second
+// promptLimit is for what has nothing to wait for: it is less than calls and streams may take.
+const promptLimit = 15 * time.Second
 
 func testCtx(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -162,7 +162,7 @@ func wantError(t *testing.T, err error, code codes.Code, reason, field string) *
 }
 
 func TestEdgesRoundTrip(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	e := like(1, 2)
 	e.Properties = map[string]string{"client": "web", "": ""}
 	_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
@@ -203,7 +203,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 }
 
 func TestReadsSeeBothDirections(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	for _, e := range []*pb.Edge{like(1, 10), like(1, 11), like(2, 10)} {
 		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil {
 			t.Fatal(err)
@@ -248,14 +248,14 @@ func TestReadsSeeBothDirections(t *testing.T) {
 }
 
 func TestCountersRoundTrip(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	views := &pb.CounterRef{Vertex: note(1), Metric: "views"}
-	most := int64(5)
-	incr, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &most, ExpireAt: 99}})
+	limit := int64(5)
+	incr, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit, ExpireAt: 99}})
 	if err != nil || incr.Value != 5 || !incr.Changed || incr.Token == "" {
 		t.Fatalf("incr: %v, %v", incr, err)
 	}
-	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 1, Max: &most}})
+	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 1, Max: &limit}})
 	if err != nil || incr.Value != 5 || incr.Changed {
 		t.Fatalf("past its cap: %v, %v", incr, err)
 	}
@@ -295,7 +295,7 @@ func TestCountersRoundTrip(t *testing.T) {
 }
 
 func TestAdmin(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	schema, err := r.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 	if err != nil || !strings.Contains(schema.Yaml, "name: like") || schema.Version == 0 {
 		t.Fatalf("schema: %v, %v", schema, err)

@@ -18,35 +18,35 @@ type setRequest interface {
 }
 
 // combine answers a setRequest. kind is the type of the members.
-func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setRequest) (page graph.SetPage, kind string, err error) {
+func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setRequest) (page graph.SetPage, memberType string, err error) {
 	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return page, "", err
 	}
-	n := names{g.Schema()}
+	n := schemaCodec{g.Schema()}
 	q := graph.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
-	if q.A, kind, err = n.side("a", req.GetA()); err != nil {
+	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
 		return page, "", err
 	}
-	if q.B, _, err = n.side("b", req.GetB()); err != nil {
+	if q.B, _, err = n.decodeSetSide("b", req.GetB()); err != nil {
 		return page, "", err
 	}
 	page, err = g.Combine(ctx, opts, q)
-	return page, kind, readPaths.rename(err)
+	return page, memberType, readFields.rename(err)
 }
 
-// side is an edge list as one side of a set query, and the type of its members.
-func (n names) side(field string, l *pb.EdgeList) (graph.SetSide, string, error) {
+// decodeSetSide is an edge list as one side of a set query, and the type of its members.
+func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (graph.SetSide, string, error) {
 	list, def, err := decodeList(n, l)
 	if err != nil {
-		return graph.SetSide{}, "", below(field, err)
+		return graph.SetSide{}, "", prefixField(field, err)
 	}
 	return graph.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, n.memberType(def, list.Dir), nil
 }
 
 // memberType is the type of the vertices at the other ends of lists.
-func (n names) memberType(def *graph.EdgeTypeDef, dir graph.Direction) string {
+func (n schemaCodec) memberType(def *graph.EdgeTypeDef, dir graph.Direction) string {
 	if dir == graph.In {
 		return n.VertexTypeName(def.From)
 	}
@@ -73,7 +73,7 @@ func encodeMembers(ms []graph.SetMember) []*pb.SetMember {
 }
 
 func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) (*pb.IntersectResponse, error) {
-	page, kind, err := s.combine(ctx, graph.Intersect, req)
+	page, memberType, err := s.combine(ctx, graph.Intersect, req)
 	if err != nil {
 		return nil, err
 	}
@@ -82,24 +82,24 @@ func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) 
 		by = pb.SetSide_B
 	}
 	return &pb.IntersectResponse{
-		Members: encodeMembers(page.Members), Type: kind, OrderedBy: by, NextPageToken: page.Next, Token: page.Token,
+		Members: encodeMembers(page.Members), Type: memberType, OrderedBy: by, NextPageToken: page.Next, Token: page.Token,
 	}, nil
 }
 
 func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest) (*pb.DifferenceResponse, error) {
-	page, kind, err := s.combine(ctx, graph.Difference, req)
+	page, memberType, err := s.combine(ctx, graph.Difference, req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.DifferenceResponse{Members: encodeMembers(page.Members), Type: kind, NextPageToken: page.Next, Token: page.Token}, nil
+	return &pb.DifferenceResponse{Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token}, nil
 }
 
 func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.UnionResponse, error) {
-	page, kind, err := s.combine(ctx, graph.Union, req)
+	page, memberType, err := s.combine(ctx, graph.Union, req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UnionResponse{Members: encodeMembers(page.Members), Type: kind, NextPageToken: page.Next, Token: page.Token}, nil
+	return &pb.UnionResponse{Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token}, nil
 }
 
 func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {
@@ -108,30 +108,30 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	if err != nil {
 		return nil, err
 	}
-	n := names{g.Schema()}
-	q, kind, err := n.many(req)
+	n := schemaCodec{g.Schema()}
+	q, memberType, err := n.decodeIntersectMany(req)
 	if err != nil {
 		return nil, err
 	}
 	results, token, err := g.IntersectMany(ctx, opts, q)
 	if err != nil {
-		return nil, paths{"token", "consistency.token", "b", "vertices"}.rename(err)
+		return nil, fieldMap{"token", "consistency.token", "b", "vertices"}.rename(err)
 	}
-	resp := &pb.IntersectManyResponse{Type: kind, Token: token}
+	resp := &pb.IntersectManyResponse{Type: memberType, Token: token}
 	for _, r := range results {
 		resp.Results = append(resp.Results, &pb.IntersectManyResult{Members: encodeMembers(r.Members), More: r.More})
 	}
 	return resp, nil
 }
 
-func (n names) many(req *pb.IntersectManyRequest) (q graph.ManyQuery, kind string, err error) {
+func (n schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q graph.ManyQuery, memberType string, err error) {
 	q = graph.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
-	if q.A, kind, err = n.side("a", req.GetA()); err != nil {
+	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
 		return q, "", err
 	}
 	if k := len(req.GetVertices()); k == 0 || k > graph.MaxManyLists {
-		return q, "", invalid("vertices", "1 to 1000", "%d vertices", k)
+		return q, "", invalidField("vertices", "1 to 1000", "%d vertices", k)
 	}
 	q.Lists, err = decodeLists(n, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
-	return q, kind, paths{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
+	return q, memberType, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
 }

@@ -31,7 +31,7 @@ const batchItemsField = 1
 // decoding is most of the cost of a rejection. An interceptor would run too late for that.
 type sheddingRegistrar struct {
 	grpc.ServiceRegistrar
-	calls *calls
+	interceptor *interceptor
 }
 
 func (r sheddingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
@@ -48,7 +48,7 @@ func (r sheddingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 
 func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
-		control := r.queueing()
+		control := r.congestedAdmission()
 		if control == nil {
 			return next(srv, ctx, decode, interceptor)
 		}
@@ -59,8 +59,8 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 		}
 		encoded := raw.ProtoReflect().GetUnknown()
 		if err := control.Shed(ctx, countBatchItems(encoded)); err != nil {
-			r.calls.paceRejection(ctx, err, &raw, int64(len(encoded)))
-			return nil, r.calls.leave(ctx, method, start, err)
+			r.interceptor.PaceRejection(ctx, err, &raw, int64(len(encoded)))
+			return nil, r.interceptor.finishCall(ctx, method, start, err)
 		}
 		return next(srv, ctx, func(req any) error {
 			if err := proto.Unmarshal(encoded, req.(proto.Message)); err != nil {
@@ -71,9 +71,9 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 	}
 }
 
-// queueing returns the admission control if batches are waiting for it, and nil otherwise.
-func (r sheddingRegistrar) queueing() Admission {
-	if a := r.calls.attached.Load(); a != nil && a.Admission != nil {
+// congestedAdmission returns the admission control if batches are waiting for it, and nil otherwise.
+func (r sheddingRegistrar) congestedAdmission() Admission {
+	if a := r.interceptor.attached.Load(); a != nil && a.Admission != nil {
 		if _, batch := a.Admission.AdmissionStats(); batch.Queued > 0 {
 			return a.Admission
 		}

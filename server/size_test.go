@@ -16,8 +16,8 @@ import (
 // clientLimit is what a gRPC client takes in one message by default.
 const clientLimit = 4 << 20
 
-// longNames is a schema with the longest names that there can be.
-func longNames(t *testing.T) *graph.Schema {
+// longNameSchema is a schema with the longest names that there can be.
+func longNameSchema(t *testing.T) *graph.Schema {
 	t.Helper()
 	name := func(c string) string { return strings.Repeat(c, 63) }
 	s, err := graph.ParseSchema(fmt.Appendf(nil, `
@@ -35,7 +35,7 @@ edges:
 
 // CASES 36: the largest pages that there can be pass a default client, whatever
 // their edges are made of.
-func TestTheLargestPagesPassADefaultClient(t *testing.T) {
+func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 	many := map[string]string{} // as many pairs as fit: the worst ratio on the wire
 	for i := range 200 {
 		many[fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26)] = ""
@@ -50,8 +50,8 @@ func TestTheLargestPagesPassADefaultClient(t *testing.T) {
 		{"many pairs", many, 1300},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, ctx := newRig(t, nil), testCtx(t)
-			r.fake.schema = longNames(t)
+			r, ctx := newTestEnv(t, nil), testCtx(t)
+			r.fake.schema = longNameSchema(t)
 			encoded, err := graph.EncodeProps(c.props)
 			if err != nil {
 				t.Fatal(err)
@@ -88,8 +88,8 @@ func TestTheLargestPagesPassADefaultClient(t *testing.T) {
 	}
 }
 
-func TestThePageSizeIsClampedByLongNamesOnly(t *testing.T) {
-	short, long := names{graph.DefaultSchema()}, names{longNames(t)}
+func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
+	short, long := schemaCodec{graph.DefaultSchema()}, schemaCodec{longNameSchema(t)}
 	def, _ := short.EdgeType("like")
 	if n, err := pageSize(graph.MaxPageSize, short.edgeOverhead(def)); err != nil || n != graph.MaxPageSize {
 		t.Errorf("default schema: %d, %v", n, err)
@@ -107,14 +107,14 @@ func TestThePageSizeIsClampedByLongNamesOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	one := proto.Size(&pb.ListEdgesResponse{Edges: edges})
-	if over := long.edgeOverhead(longDef); over < one {
-		t.Errorf("an edge takes %d bytes on the wire, counted with %d", one, over)
+	emit := proto.Size(&pb.ListEdgesResponse{Edges: edges})
+	if over := long.edgeOverhead(longDef); over < emit {
+		t.Errorf("an edge takes %d bytes on the wire, counted with %d", emit, over)
 	}
 }
 
-func TestTheLargestAnswersOfBatchesPassADefaultClient(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxMessageBytes = 16 << 20 }), testCtx(t)
+func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes = 16 << 20 }), testCtx(t)
 	key := strings.Repeat("k", 500)
 	refs := make([]*pb.CounterRef, graph.MaxBatch)
 	incs := make([]*pb.Increment, graph.MaxBatch)
@@ -130,7 +130,7 @@ func TestTheLargestAnswersOfBatchesPassADefaultClient(t *testing.T) {
 	}
 	worst := &pb.MutateEdgesResponse{}
 	for i := range graph.MaxBatch {
-		v := table(rules()).judge(invalid("f", "", "%s", strings.Repeat("x", 4096)))
+		v := table(rules()).judge(invalidField("f", "", "%s", strings.Repeat("x", 4096)))
 		worst.Outcomes = append(worst.Outcomes, pb.Outcome_FAILED)
 		worst.Errors = append(worst.Errors, &pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.message})
 	}
@@ -142,7 +142,7 @@ func TestTheLargestAnswersOfBatchesPassADefaultClient(t *testing.T) {
 	}
 }
 
-func TestTheLargestAnswerAboutManyListsPassesADefaultClient(t *testing.T) {
+func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	ms := make([]*pb.Mutation, 0, 2*graph.MaxManyMembers)
 	for i := range uint64(graph.MaxManyMembers) {
@@ -153,7 +153,7 @@ func TestTheLargestAnswerAboutManyListsPassesADefaultClient(t *testing.T) {
 	if resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms}); err != nil || len(resp.Errors) > 0 {
 		t.Fatal(err, resp.GetErrors())
 	}
-	req := &pb.IntersectManyRequest{A: list(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
+	req := &pb.IntersectManyRequest{A: edgeList(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
 		Limit: graph.MaxManyMembers, MaxEdges: graph.MaxSetEdges}
 	for range graph.MaxManyLists {
 		req.Vertices = append(req.Vertices, note(7))

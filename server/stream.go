@@ -14,8 +14,8 @@ import (
 
 type (
 	mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.StreamMutationsResponse]
-	// received is what one Recv returned.
-	received struct {
+	// receivedBatch is what one Recv returned.
+	receivedBatch struct {
 		req  *pb.StreamMutationsRequest
 		err  error
 		size int64 // held
@@ -29,15 +29,15 @@ type (
 // must not overtake it. The client goes on with a new stream after the last
 // sequence that was answered.
 func (s *graphService) StreamMutations(stream mutationStream) error {
-	next, done := make(chan received), make(chan struct{})
+	next, done := make(chan receivedBatch), make(chan struct{})
 	defer close(done)
-	s.waiters.Go(func() {
+	s.streamIO.Go(func() {
 		for {
 			r := s.receive(stream)
 			select {
 			case next <- r:
 			case <-done:
-				s.bytes.Add(-r.size)
+				s.requestBytes.Add(-r.size)
 				return
 			}
 			if r.err != nil {
@@ -48,52 +48,52 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 	for {
 		select {
 		case <-s.stopping.Done():
-			return errStopping
+			return ErrStopping
 		default:
 		}
 		r := <-next // a stop ends Recv
 		if errors.Is(r.err, io.EOF) {
 			return nil
 		}
-		if err := s.answer(stream, r); err != nil {
-			s.paceRejection(stream.Context(), err, nil, r.size)
+		if err := s.handleReceived(stream, r); err != nil {
+			s.PaceRejection(stream.Context(), err, nil, r.size)
 			return err
 		}
 	}
 }
 
-func (s *graphService) answer(stream mutationStream, r received) error {
-	defer s.bytes.Add(-r.size)
+func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) error {
+	defer s.requestBytes.Add(-r.size)
 	if r.err != nil {
 		return r.err
 	}
-	return s.answerBatch(stream, r.req)
+	return s.applyAndRespond(stream, r.req)
 }
 
 // receive waits for a batch, and refuses it when too much is being handled.
-func (s *graphService) receive(stream mutationStream) (r received) {
+func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 	if r.req, r.err = stream.Recv(); r.err != nil {
 		return r
 	}
-	if r.size, r.err = s.hold(r.req); r.err != nil {
-		r.err = ofBatch(r.req, r.err)
+	if r.size, r.err = s.ReserveBytes(r.req); r.err != nil {
+		r.err = withSequence(r.req, r.err)
 	}
 	return r
 }
 
-// ofBatch tells which batch an error refuses.
-func ofBatch(req *pb.StreamMutationsRequest, err error) error {
-	return annotate(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
+// withSequence tells which batch an error refuses.
+func withSequence(req *pb.StreamMutationsRequest, err error) error {
+	return WithMetadata(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
 }
 
-func (s *graphService) answerBatch(stream mutationStream, req *pb.StreamMutationsRequest) error {
+func (s *graphService) applyAndRespond(stream mutationStream, req *pb.StreamMutationsRequest) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), s.limits.MaxCallTime)
 	defer cancel()
 	start := time.Now()
 	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
 	s.metrics.batchSeconds.Observe(time.Since(start).Seconds())
 	if err != nil {
-		return ofBatch(req, err)
+		return withSequence(req, err)
 	}
 	return stream.Send(&pb.StreamMutationsResponse{
 		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: a.token,

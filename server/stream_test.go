@@ -31,11 +31,11 @@ func sendBatch(t *testing.T, s pb.Graph_StreamMutationsClient, sequence uint64, 
 	}
 }
 
-func TestAStreamIsAppliedAndAnsweredInOrder(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+func TestStreamAppliesBatchesInOrder(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	var last atomic.Uint64
 	var running atomic.Int32
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(_ context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
 			if running.Add(1) != 1 {
 				t.Error("two batches of a stream run at once")
@@ -75,10 +75,10 @@ func TestAStreamIsAppliedAndAnsweredInOrder(t *testing.T) {
 
 // A client that does not stop sending is held back by flow control: the server
 // has one batch in work, one read and what fits the window.
-func TestAStreamHoldsItsClientBack(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+func TestStreamAppliesBackpressure(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release, started := make(chan struct{}), make(chan struct{}, 1000)
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(_ context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
 			started <- struct{}{}
 			<-release
@@ -116,8 +116,8 @@ func TestAStreamHoldsItsClientBack(t *testing.T) {
 	wg.Wait()
 }
 
-func TestABatchThatIsRefusedEndsItsStream(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+func TestRejectedBatchEndsStream(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	stream, err := r.graph.StreamMutations(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -139,17 +139,17 @@ func TestABatchThatIsRefusedEndsItsStream(t *testing.T) {
 }
 
 // CASES 37: idle streams, long ones and writes in flight, then a stop.
-func TestAStopAnswersCallsAndEndsStreams(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	release, inside := make(chan struct{}), make(chan struct{}, 100)
-	r.fake.hook(func(f *fake) {
+func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	release, entered := make(chan struct{}), make(chan struct{}, 100)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(_ context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
-			inside <- struct{}{}
+			entered <- struct{}{}
 			<-release
 			return []graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, nil
 		}
 		f.onCheck = func(ctx context.Context, _ func(graph.CheckProgress)) (graph.CheckReport, error) {
-			inside <- struct{}{}
+			entered <- struct{}{}
 			<-ctx.Done()
 			return graph.CheckReport{}, ctx.Err()
 		}
@@ -192,12 +192,12 @@ func TestAStopAnswersCallsAndEndsStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 22 {
-		<-inside
+		<-entered
 	}
-	waitFor(t, "all streams", func() bool { return r.calls.streams.Load() == 52 && r.calls.others.Load() == 2 })
+	waitFor(t, "all streams", func() bool { return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2 })
 
 	stopped := make(chan error, 1)
-	began := time.Now()
+	start := time.Now()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -231,17 +231,17 @@ func TestAStopAnswersCallsAndEndsStreams(t *testing.T) {
 	if err := <-stopped; err != nil {
 		t.Errorf("stop: %v", err)
 	}
-	if took := time.Since(began); took > soon {
-		t.Errorf("took %v", took)
+	if elapsed := time.Since(start); elapsed > promptLimit {
+		t.Errorf("took %v", elapsed)
 	}
 	if _, err := r.graph.HasEdge(ctx, hasRequest); status.Code(err) != codes.Unavailable {
 		t.Errorf("after the stop: %v", err)
 	}
 }
 
-func TestAStopEndsWithItsContext(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	r.fake.hook(func(f *fake) {
+func TestStopTimeoutCancelsCalls(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	})
 	var wg sync.WaitGroup
@@ -250,7 +250,7 @@ func TestAStopEndsWithItsContext(t *testing.T) {
 			t.Error("answered")
 		}
 	})
-	waitFor(t, "the call", func() bool { return r.calls.inFlight.Load() == 1 })
+	waitFor(t, "the call", func() bool { return r.interceptor.inFlight.Load() == 1 })
 	short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(short); err == nil {

@@ -7,9 +7,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// reachedVertices bounds the vertices of one message of a traversal: with the longest
+// traverseMessageVertices bounds the vertices of one message of a traversal: with the longest
 // names it stays well under 4 MiB.
-const reachedVertices = 2000
+const traverseMessageVertices = 2000
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {
 	g := s.domain()
@@ -17,15 +17,15 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
-	n := names{g.Schema()}
-	q, err := n.traversal(req)
+	n := schemaCodec{g.Schema()}
+	q, err := n.decodeTraversal(req)
 	if err != nil {
 		return err
 	}
 	end, err := g.Traverse(stream.Context(), opts, q, func(rs []graph.Reached) error {
 		for len(rs) > 0 {
-			k := min(len(rs), reachedVertices)
-			if err := stream.Send(&pb.TraverseResponse{Vertices: n.reached(rs[:k])}); err != nil {
+			k := min(len(rs), traverseMessageVertices)
+			if err := stream.Send(&pb.TraverseResponse{Vertices: n.encodeReached(rs[:k])}); err != nil {
 				return err
 			}
 			rs = rs[k:]
@@ -33,39 +33,39 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 		return nil
 	})
 	if err != nil {
-		return readPaths.rename(err)
+		return readFields.rename(err)
 	}
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
 }
 
-func (n names) traversal(req *pb.TraverseRequest) (graph.TraverseQuery, error) {
+func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (graph.TraverseQuery, error) {
 	q := graph.TraverseQuery{Depth: int(req.GetDepth()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
 	var err error
-	if q.Start, err = n.vertex("start", req.GetStart()); err != nil {
+	if q.Start, err = n.decodeVertex("start", req.GetStart()); err != nil {
 		return q, err
 	}
 	if k := len(req.GetSteps()); k > graph.MaxDepth {
-		return q, invalid("steps", "1 to 16", "%d steps", k)
+		return q, invalidField("steps", "1 to 16", "%d steps", k)
 	}
 	for i, st := range req.GetSteps() {
 		step := graph.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
-		def, err := n.edgeType(index("steps", i)+".type", st.GetType())
+		def, err := n.decodeEdgeType(elementPath("steps", i)+".type", st.GetType())
 		if err != nil {
 			return q, err
 		}
 		step.Type = def.ID
-		if step.Dir, err = decodeDirection(index("steps", i)+".direction", st.GetDirection()); err != nil {
+		if step.Dir, err = decodeDirection(elementPath("steps", i)+".direction", st.GetDirection()); err != nil {
 			return q, err
 		}
 		if step.Order, err = decodeOrder(st.GetOrder()); err != nil {
-			return q, below(index("steps", i), err)
+			return q, prefixField(elementPath("steps", i), err)
 		}
 		q.Steps = append(q.Steps, step)
 	}
 	return q, nil
 }
 
-func (n names) reached(rs []graph.Reached) []*pb.ReachedVertex {
+func (n schemaCodec) encodeReached(rs []graph.Reached) []*pb.ReachedVertex {
 	out := make([]*pb.ReachedVertex, len(rs))
 	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {

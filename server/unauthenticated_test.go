@@ -36,7 +36,7 @@ func dialTCP(t *testing.T, addr string) net.Conn {
 
 func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 	const limit = 8
-	r := newRig(t, func(c *Config) { c.Limits.MaxConnections, c.RESP.MaxConnections = limit, limit })
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxConnections, c.RESP.MaxConnections = limit, limit })
 	k := newKeyring(t, r.Server)
 	flood := func(t *testing.T, addr string) {
 		for range 2 * limit {
@@ -123,7 +123,7 @@ func (c *stalledClient) call(path string, request proto.Message) bool {
 }
 
 func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	for method, request := range map[string]proto.Message{
 		healthpb.Health_Check_FullMethodName: &healthpb.HealthCheckRequest{},
@@ -136,8 +136,8 @@ func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
 		for held < 100 && c.call(method, request) {
 			held++
 		}
-		if held != guestCalls {
-			t.Errorf("%s: the server holds %d responses, want %d", method, held, guestCalls)
+		if held != maxPreAuthCalls {
+			t.Errorf("%s: the server holds %d responses, want %d", method, held, maxPreAuthCalls)
 		}
 		c.frame(3, 0, 1, []byte{0, 0, 0, 8}) // RST_STREAM
 		if !c.call(method, request) {
@@ -148,7 +148,7 @@ func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
 }
 
 func TestRejectedCallsWithDeadlinesDoNotAccumulate(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	ctx, cancel := context.WithTimeout(t.Context(), 1000*time.Hour)
 	defer cancel()
@@ -171,7 +171,7 @@ func TestRejectedCallsWithDeadlinesDoNotAccumulate(t *testing.T) {
 }
 
 func TestUnreadResponsesAreLimitedAcrossConnections(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	secure := httptest.NewUnstartedServer(r.http.Handler) // HTTP/2 needs a certificate.
 	secure.Listener = connlimit.NewListener(secure.Listener, connlimit.ForClients(100))
@@ -190,7 +190,7 @@ func TestUnreadResponsesAreLimitedAcrossConnections(t *testing.T) {
 			c := newStalledClient(connect())
 			defer c.Close()
 			clients = append(clients, c)
-			for range guestCalls - 1 {
+			for range maxPreAuthCalls - 1 {
 				if !c.call(path, request) {
 					t.Fatalf("%s: a new connection was not served", path)
 				}

@@ -27,8 +27,8 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
 	g := s.domain()
-	n := names{g.Schema()}
-	x, err := n.vertex("vertex", v)
+	n := schemaCodec{g.Schema()}
+	x, err := n.decodeVertex("vertex", v)
 	if err != nil {
 		return nil, err
 	}
@@ -36,11 +36,11 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	if err != nil {
 		return nil, err
 	}
-	return n.vertexJob(job), nil
+	return n.encodeVertexJob(job), nil
 }
 
-// maxJobsShown bounds the vertices of an answer: with the longest names it stays under 4 MiB.
-const maxJobsShown = 10_000
+// maxListedJobs bounds the vertices of an answer: with the longest names it stays under 4 MiB.
+const maxListedJobs = 10_000
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
 	g := s.domain()
@@ -48,28 +48,28 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	n := names{g.Schema()}
+	n := schemaCodec{g.Schema()}
 	resp := &pb.ListJobsResponse{}
-	left := map[graph.Backfill]float64{} // by name, the share of all slots that is not counted
+	remaining := map[graph.Backfill]float64{} // by name, the share of all slots that is not counted
 	for _, shard := range all {
-		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxJobsShown-len(resp.Vertices))] {
-			resp.Vertices = append(resp.Vertices, n.vertexJob(j))
+		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {
+			resp.Vertices = append(resp.Vertices, n.encodeVertexJob(j))
 		}
 		for _, b := range shard.Backfills {
-			left[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.Share
+			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.Share
 		}
 	}
-	order := slices.SortedFunc(maps.Keys(left), func(a, b graph.Backfill) int {
+	order := slices.SortedFunc(maps.Keys(remaining), func(a, b graph.Backfill) int {
 		return int(a.Vertex)<<16 + int(a.Metric) - int(b.Vertex)<<16 - int(b.Metric)
 	})
 	for _, b := range order {
-		b.Done = 1 - left[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
+		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
 		resp.Backfills = append(resp.Backfills, encodeBackfills(n.Schema, []graph.Backfill{b})...)
 	}
 	return resp, nil
 }
 
-func (n names) vertexJob(j graph.VertexJob) *pb.VertexJob {
+func (n schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
 		Vertex: &pb.Vertex{Type: n.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
 		State:  encodeVertexState(j.State), StartTime: j.Began, Total: j.Total, Done: j.Done,

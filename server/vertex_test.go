@@ -11,12 +11,12 @@ import (
 )
 
 // Vertices are hidden, restored and deleted over the wire; the states are told.
-func TestVerticesOverTheWire(t *testing.T) {
+func TestVertexJobs(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
-	follows(t, r)
-	become := func(v *pb.Vertex, want pb.VertexState) *pb.VertexJob {
+	addSocialGraph(t, r)
+	waitForState := func(v *pb.Vertex, want pb.VertexState) *pb.VertexJob {
 		t.Helper()
-		for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+		for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 			j, err := r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v})
 			if err != nil {
 				t.Fatal(err)
@@ -24,7 +24,7 @@ func TestVerticesOverTheWire(t *testing.T) {
 			if j.State == want {
 				return j
 			}
-			if time.Since(begun) > time.Minute {
+			if time.Since(start) > time.Minute {
 				t.Fatalf("%v, want %v", j, want)
 			}
 		}
@@ -39,17 +39,17 @@ func TestVerticesOverTheWire(t *testing.T) {
 	if j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)}); err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != 5 {
 		t.Fatalf("hide: %v, %v", j, err)
 	}
-	become(note(5), pb.VertexState_VERTEX_HIDDEN)
+	waitForState(note(5), pb.VertexState_VERTEX_HIDDEN)
 	likes(0)
 	if _, err := r.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: note(5)}); err != nil {
 		t.Fatal(err)
 	}
-	become(note(5), pb.VertexState_VERTEX_ACTIVE)
+	waitForState(note(5), pb.VertexState_VERTEX_ACTIVE)
 	likes(4)
 	if _, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: user(2)}); err != nil {
 		t.Fatal(err)
 	}
-	become(user(2), pb.VertexState_VERTEX_ACTIVE)
+	waitForState(user(2), pb.VertexState_VERTEX_ACTIVE)
 	likes(3)
 	if all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{}); err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
 		t.Errorf("jobs: %v, %v", all, err)

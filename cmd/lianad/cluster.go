@@ -51,7 +51,7 @@ func listenPeers(cfg config, srv *server.Server, log *slog.Logger) (*ports, erro
 	if err != nil {
 		log.Warn("no port for other nodes: this one stays alone (choose another with --peer-addr)", "error", err)
 	}
-	return &ports{peer: p, tls: secure, grpc: srv.GRPCAddr(), guard: srv.Guard(), activity: srv.Activity(), tracer: srv.Tracer()}, nil
+	return &ports{peer: p, tls: secure, grpc: srv.GRPCAddr(), guard: srv.Authenticator(), activity: srv.Activity(), tracer: srv.Tracer()}, nil
 }
 
 // peerAddr is the address of the peer port, or "off".

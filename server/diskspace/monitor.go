@@ -29,20 +29,20 @@ type Monitor struct {
 	free    func() (uint64, error) // bytes left on the file system
 	log     *slog.Logger
 
-	level atomic.Int32
-	last  atomic.Uint64
-	lowAt atomic.Pointer[time.Time] // when the level last left OK
+	level    atomic.Int32
+	lastFree atomic.Uint64
+	lowSince atomic.Pointer[time.Time] // when the level last left OK
 
 	stop    chan struct{}
 	watcher sync.WaitGroup
 }
 
-// diskInterval is the time between two looks. What can be written between them
+// pollInterval is the time between two looks. What can be written between them
 // must fit into half the reserve.
-const diskInterval = time.Second
+const pollInterval = time.Second
 
-// A disk returns to a better level only with reserve/diskHysteresis bytes to spare.
-const diskHysteresis = 16
+// A disk returns to a better level only with reserve/hysteresisDivisor bytes to spare.
+const hysteresisDivisor = 16
 
 // NewMonitor watches the file system of path until Close. A reserve of 0 admits
 // everything.
@@ -52,25 +52,25 @@ func NewMonitor(path string, reserve uint64, log *slog.Logger) *Monitor {
 
 // NewMonitorFunc is NewMonitor with a function that returns the free bytes.
 func NewMonitorFunc(free func() (uint64, error), reserve uint64, log *slog.Logger) *Monitor {
-	return newMonitor(free, reserve, diskInterval, log)
+	return newMonitor(free, reserve, pollInterval, log)
 }
 
 func newMonitor(free func() (uint64, error), reserve uint64, interval time.Duration, log *slog.Logger) *Monitor {
-	g := &Monitor{reserve: reserve, free: free, log: log, stop: make(chan struct{})}
-	g.look()
-	g.watcher.Go(func() {
+	m := &Monitor{reserve: reserve, free: free, log: log, stop: make(chan struct{})}
+	m.poll()
+	m.watcher.Go(func() {
 		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		for {
 			select {
 			case <-tick.C:
-				g.look()
-			case <-g.stop:
+				m.poll()
+			case <-m.stop:
 				return
 			}
 		}
 	})
-	return g
+	return m
 }
 
 func freeBytes(path string) (uint64, error) {
@@ -81,92 +81,92 @@ func freeBytes(path string) (uint64, error) {
 	return uint64(st.Bavail) * uint64(st.Bsize), nil
 }
 
-// look measures and sets the level. A file system that does not answer leaves
+// poll measures and sets the level. A file system that does not answer leaves
 // it as it is.
-func (g *Monitor) look() {
-	free, err := g.free()
+func (m *Monitor) poll() {
+	free, err := m.free()
 	if err != nil {
-		g.log.Warn("disk: cannot read the free space", "error", err)
+		m.log.Warn("disk: cannot read the free space", "error", err)
 		return
 	}
-	g.last.Store(free)
-	before := Level(g.level.Load())
-	after := diskLevel(free, g.reserve, before)
+	m.lastFree.Store(free)
+	before := Level(m.level.Load())
+	after := nextLevel(free, m.reserve, before)
 	if after == before {
 		return
 	}
 	if before == OK {
 		now := time.Now()
-		g.lowAt.Store(&now)
+		m.lowSince.Store(&now)
 	}
-	g.level.Store(int32(after))
+	m.level.Store(int32(after))
 	if after > before {
-		g.log.Error("disk: space is below the reserve, writes are refused", "free_bytes", free, "reserve_bytes", g.reserve,
+		m.log.Error("disk: space is below the reserve, writes are refused", "free_bytes", free, "reserve_bytes", m.reserve,
 			"deletes_refused", after == Exhausted)
 	} else {
-		g.log.Info("disk: space is back", "free_bytes", free, "reserve_bytes", g.reserve, "writes_refused", after != OK)
+		m.log.Info("disk: space is back", "free_bytes", free, "reserve_bytes", m.reserve, "writes_refused", after != OK)
 	}
 }
 
-// diskLevel asks for a sixteenth more than the reserve to leave a level, so that
+// nextLevel asks for a sixteenth more than the reserve to leave a level, so that
 // it does not flap.
-func diskLevel(free, reserve uint64, before Level) Level {
-	needs := func(level Level, bytes uint64) bool {
+func nextLevel(free, reserve uint64, before Level) Level {
+	isBelow := func(level Level, bytes uint64) bool {
 		if before >= level {
-			bytes += reserve / diskHysteresis
+			bytes += reserve / hysteresisDivisor
 		}
 		return free < bytes
 	}
 	switch {
 	case reserve == 0:
 		return OK
-	case needs(Exhausted, reserve/2):
+	case isBelow(Exhausted, reserve/2):
 		return Exhausted
-	case needs(Low, reserve):
+	case isBelow(Low, reserve):
 		return Low
 	}
 	return OK
 }
 
 // Admit is nil where a write (or a delete) may go on, else graph.ErrDiskFull.
-func (g *Monitor) Admit(del bool) error {
-	level := Level(g.level.Load())
-	if level == OK || (level == Low && del) {
+func (m *Monitor) Admit(isDelete bool) error {
+	level := Level(m.level.Load())
+	if level == OK || (level == Low && isDelete) {
 		return nil
 	}
-	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, g.last.Load(), g.reserve)
+	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, m.lastFree.Load(), m.reserve)
 }
 
 // BecameLowWithin reports whether the free space fell below the reserve less than d ago and is
 // still above half of it.
-func (g *Monitor) BecameLowWithin(d time.Duration) bool {
-	return Level(g.level.Load()) == Low && time.Since(*g.lowAt.Load()) < d
+func (m *Monitor) BecameLowWithin(d time.Duration) bool {
+	return Level(m.level.Load()) == Low && time.Since(*m.lowSince.Load()) < d
 }
 
 // Shortfall returns how many more bytes must be free before writes are admitted again, or 0 if
 // they are admitted. It measures again, so it reflects space that was just freed.
-func (g *Monitor) Shortfall() uint64 {
-	free, level := g.State()
+func (m *Monitor) Shortfall() uint64 {
+	free, level := m.State()
 	if level == OK {
 		return 0
 	}
-	if now, err := g.free(); err == nil {
+	if now, err := m.free(); err == nil {
 		free = now
 	}
-	need := g.reserve + g.reserve/diskHysteresis
+	need := m.reserve + m.reserve/hysteresisDivisor
 	return need - min(free, need)
 }
 
 // Reserve returns the free space in bytes below which writes are rejected.
-func (g *Monitor) Reserve() uint64 { return g.reserve }
+func (m *Monitor) Reserve() uint64 { return m.reserve }
 
 // State is the free space as last seen, and what it permits.
-func (g *Monitor) State() (free uint64, level Level) {
-	return g.last.Load(), Level(g.level.Load())
+func (m *Monitor) State() (free uint64, level Level) {
+	return m.lastFree.Load(), Level(m.level.Load())
 }
 
 // Close ends the watch. It is called once.
-func (g *Monitor) Close() {
-	close(g.stop)
-	g.watcher.Wait()
+func (m *Monitor) Close() {
+	close(m.stop)
+	m.watcher.Wait()
 }

@@ -29,16 +29,16 @@ func TestDiskLevels(t *testing.T) {
 		{0, OK, Exhausted},
 	}
 	for _, c := range cases {
-		if got := diskLevel(c.free, reserve, c.before); got != c.want {
+		if got := nextLevel(c.free, reserve, c.before); got != c.want {
 			t.Errorf("%d bytes free, at level %d: %d, want %d", c.free, c.before, got, c.want)
 		}
 	}
-	if got := diskLevel(0, 0, OK); got != OK {
+	if got := nextLevel(0, 0, OK); got != OK {
 		t.Errorf("no reserve: %d", got)
 	}
 }
 
-func TestTheDiskGuardRefusesWritesAndRecoversByItself(t *testing.T) {
+func TestMonitorRejectsWritesUntilSpaceIsFreed(t *testing.T) {
 	var free atomic.Uint64
 	var broken atomic.Bool
 	free.Store(10_000)
@@ -49,31 +49,31 @@ func TestTheDiskGuardRefusesWritesAndRecoversByItself(t *testing.T) {
 		return free.Load(), nil
 	}, 1000, time.Millisecond, slog.New(slog.DiscardHandler))
 	defer g.Close()
-	refuses := func(del bool) bool {
-		err := g.Admit(del)
+	rejects := func(isDelete bool) bool {
+		err := g.Admit(isDelete)
 		if err != nil && !errors.Is(err, graph.ErrDiskFull) {
 			t.Fatalf("error %v", err)
 		}
 		return err != nil
 	}
-	if refuses(false) || refuses(true) {
+	if rejects(false) || rejects(true) {
 		t.Fatal("refused with room")
 	}
 	free.Store(999)
-	waitFor(t, "writes to be refused", func() bool { return refuses(false) })
-	if refuses(true) {
+	waitFor(t, "writes to be refused", func() bool { return rejects(false) })
+	if rejects(true) {
 		t.Error("a delete is refused above half the reserve")
 	}
 	free.Store(499)
-	waitFor(t, "deletes to be refused", func() bool { return refuses(true) })
+	waitFor(t, "deletes to be refused", func() bool { return rejects(true) })
 	broken.Store(true)
 	time.Sleep(10 * time.Millisecond)
-	if !refuses(true) {
+	if !rejects(true) {
 		t.Error("a file system that does not answer counts as room")
 	}
 	broken.Store(false)
 	free.Store(10_000)
-	waitFor(t, "writes to go on", func() bool { return !refuses(false) })
+	waitFor(t, "writes to go on", func() bool { return !rejects(false) })
 }
 
 func TestFreeBytesReadsTheFileSystem(t *testing.T) {

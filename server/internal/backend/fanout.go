@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// askTime bounds the wait for another node.
-const askTime = 2 * time.Second
+// fanOutTimeout bounds the wait for another node.
+const fanOutTimeout = 2 * time.Second
 
 // FanOut asks all nodes at once and returns the ids of those that did not answer in time. take
 // is called by one goroutine at a time.
-func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), take func(node string, r R)) (unanswered []string) {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), merge func(node string, r R)) (unreachable []string) {
+	ctx, cancel := context.WithTimeout(ctx, fanOutTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -23,13 +23,13 @@ func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				unanswered = append(unanswered, id)
+				unreachable = append(unreachable, id)
 				return
 			}
-			take(id, r)
+			merge(id, r)
 		})
 	}
 	wg.Wait()
-	slices.Sort(unanswered)
-	return unanswered
+	slices.Sort(unreachable)
+	return unreachable
 }

@@ -16,8 +16,8 @@ import (
 
 // gRPC keeps the half of a request for as long as its sender likes, and asks nobody: a stranger
 // must not make it keep a thousand of 4 MB.
-func TestAStrangerSendsLittle(t *testing.T) {
-	r := newRig(t, nil)
+func TestPreAuthByteLimit(t *testing.T) {
+	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
 	ctx := testCtx(t)
 	large := &healthpb.HealthCheckRequest{Service: strings.Repeat("x", 3<<20)}
@@ -47,12 +47,12 @@ func TestAStrangerSendsLittle(t *testing.T) {
 	}
 }
 
-func TestAStrangerHasFewCalls(t *testing.T) {
-	r := newRig(t, nil)
+func TestPreAuthCallLimit(t *testing.T) {
+	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
 	ctx := testCtx(t)
 	conn := dial(t, r.Server)
-	ask := func() error {
+	call := func() error {
 		s, err := reflectionpb.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
 		if err != nil {
 			t.Fatal(err)
@@ -61,23 +61,23 @@ func TestAStrangerHasFewCalls(t *testing.T) {
 		_, err = s.Recv()
 		return err
 	}
-	for i := range guestCalls {
-		if err := ask(); err != nil {
+	for i := range maxPreAuthCalls {
+		if err := call(); err != nil {
 			t.Fatalf("call %d: %v", i, err)
 		}
 	}
-	wantError(t, ask(), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	wantError(t, call(), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
 	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
 		t.Fatal(err)
 	}
-	if err := ask(); err != nil {
+	if err := call(); err != nil {
 		t.Errorf("on a connection with a key: %v", err)
 	}
 }
 
 // Probes come one after the other for as long as the server lives, or for all services at once.
-func TestAProbeMayGoOn(t *testing.T) {
-	r := newRig(t, nil)
+func TestHealthProbesStayWithinPreAuthLimits(t *testing.T) {
+	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	ctx := testCtx(t)
 	// A fixed window ends pings of the client, which let the server forget what was sent.

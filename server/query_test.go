@@ -11,9 +11,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// follows has users 2 to 9 followed by user 1, the even ones back, and note 5 liked by 1, 2,
+// addSocialGraph has users 2 to 9 followed by user 1, the even ones back, and note 5 liked by 1, 2,
 // 3 and 20.
-func follows(t *testing.T, r *rig) {
+func addSocialGraph(t *testing.T, r *testEnv) {
 	t.Helper()
 	ctx := testCtx(t)
 	add := func(src *pb.Vertex, kind string, dst *pb.Vertex, at int64) {
@@ -33,25 +33,25 @@ func follows(t *testing.T, r *rig) {
 	}
 }
 
-func list(v *pb.Vertex, kind string, d pb.Direction) *pb.EdgeList {
+func edgeList(v *pb.Vertex, kind string, d pb.Direction) *pb.EdgeList {
 	return &pb.EdgeList{Vertex: v, Type: kind, Direction: d}
 }
 
-func ids(ms []*pb.SetMember) (out []uint64) {
+func memberIDs(ms []*pb.SetMember) (out []uint64) {
 	for _, m := range ms {
 		out = append(out, m.Id)
 	}
 	return out
 }
 
-func TestSetsOverTheWire(t *testing.T) {
+func TestSetOperations(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
-	follows(t, r)
-	following, followers := list(user(1), "follow", pb.Direction_OUT), list(user(1), "follow", pb.Direction_IN)
-	likers := list(note(5), "like", pb.Direction_IN)
+	addSocialGraph(t, r)
+	following, followers := edgeList(user(1), "follow", pb.Direction_OUT), edgeList(user(1), "follow", pb.Direction_IN)
+	likers := edgeList(note(5), "like", pb.Direction_IN)
 
 	both, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: following, B: likers})
-	if err != nil || fmt.Sprint(ids(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Type != "user" || both.NextPageToken != "" || both.Token == "" {
+	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Type != "user" || both.NextPageToken != "" || both.Token == "" {
 		t.Errorf("intersect: %v, %v", both, err)
 	} else if m := both.Members[0]; m.GetATime() != 3 || m.GetBTime() != 202 {
 		t.Errorf("times: %v", m)
@@ -67,7 +67,7 @@ func TestSetsOverTheWire(t *testing.T) {
 				t.Errorf("times: %v", m)
 			}
 		}
-		got = append(got, ids(page.Members)...)
+		got = append(got, memberIDs(page.Members)...)
 		if token = page.NextPageToken; token == "" {
 			break
 		}
@@ -76,20 +76,20 @@ func TestSetsOverTheWire(t *testing.T) {
 		t.Errorf("difference: %v", got)
 	}
 	union, err := r.graph.Union(ctx, &pb.UnionRequest{A: likers, B: followers})
-	if err != nil || fmt.Sprint(ids(union.Members)) != "[1 2 3 4 6 8 20]" {
+	if err != nil || fmt.Sprint(memberIDs(union.Members)) != "[1 2 3 4 6 8 20]" {
 		t.Errorf("union: %v, %v", union, err)
 	}
 	many, err := r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
 		A: following, Vertices: []*pb.Vertex{note(4), note(5)}, Type: "like", Direction: pb.Direction_IN, Limit: 1,
 	})
-	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 || fmt.Sprint(ids(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
+	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 || fmt.Sprint(memberIDs(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
 		t.Errorf("many: %v, %v", many, err)
 	}
 }
 
-func TestTraverseOverTheWire(t *testing.T) {
+func TestTraverse(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
-	follows(t, r)
+	addSocialGraph(t, r)
 	walk := func(req *pb.TraverseRequest) (got []*pb.ReachedVertex, end *pb.TraverseEnd, err error) {
 		stream, err := r.graph.Traverse(ctx, req)
 		if err != nil {
@@ -133,24 +133,24 @@ func TestTraverseOverTheWire(t *testing.T) {
 		_, _, err := walk(req)
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
-	ask := func(a, b *pb.EdgeList) error {
+	call := func(a, b *pb.EdgeList) error {
 		_, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: a, B: b})
 		return err
 	}
-	good := list(user(1), "follow", pb.Direction_OUT)
+	good := edgeList(user(1), "follow", pb.Direction_OUT)
 	for field, err := range map[string]error{
-		"a.type":        ask(nil, good),
-		"b.type":        ask(good, list(user(1), "like", pb.Direction_OUT)),
-		"b.vertex.type": ask(good, list(note(1), "follow", pb.Direction_OUT)),
-		"b.vertex.id":   ask(good, list(user(0), "follow", pb.Direction_OUT)),
-		"a.direction":   ask(list(user(1), "follow", 9), good),
+		"a.type":        call(nil, good),
+		"b.type":        call(good, edgeList(user(1), "like", pb.Direction_OUT)),
+		"b.vertex.type": call(good, edgeList(note(1), "follow", pb.Direction_OUT)),
+		"b.vertex.id":   call(good, edgeList(user(0), "follow", pb.Direction_OUT)),
+		"a.direction":   call(edgeList(user(1), "follow", 9), good),
 	} {
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
-	strange := &pb.Consistency{Token: "x"}
-	_, err = r.graph.Intersect(ctx, &pb.IntersectRequest{A: good, B: good, Consistency: strange})
+	invalidToken := &pb.Consistency{Token: "x"}
+	_, err = r.graph.Intersect(ctx, &pb.IntersectRequest{A: good, B: good, Consistency: invalidToken})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
-	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "follow", Vertices: []*pb.Vertex{user(2)}, Consistency: strange})
+	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "follow", Vertices: []*pb.Vertex{user(2)}, Consistency: invalidToken})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
 	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "like", Direction: pb.Direction_IN, Vertices: []*pb.Vertex{note(1), user(1)}})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "vertices[1].type")

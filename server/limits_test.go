@@ -26,14 +26,14 @@ func bigBatch(src uint64) []*pb.Mutation {
 	return ms
 }
 
-// oneBigBatch lets the requests of one big batch in at once, and not of two. Those of
+// newEnvWithRoomForOneBatch lets the requests of one big batch in at once, and not of two. Those of
 // source 1 wait for release.
-func oneBigBatch(t *testing.T) (r *rig, release chan struct{}) {
-	r = newRig(t, func(c *Config) {
+func newEnvWithRoomForOneBatch(t *testing.T) (r *testEnv, release chan struct{}) {
+	r = newTestEnv(t, func(c *Config) {
 		c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes
 	})
 	release = make(chan struct{})
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
 			switch ms[0].Src {
 			case 1:
@@ -50,8 +50,8 @@ func oneBigBatch(t *testing.T) (r *rig, release chan struct{}) {
 	return r, release
 }
 
-func TestRequestBytesPastTheLimitAreRefused(t *testing.T) {
-	r, release := oneBigBatch(t)
+func TestRequestByteLimit(t *testing.T) {
+	r, release := newEnvWithRoomForOneBatch(t)
 	ctx := testCtx(t)
 	big := func(src uint64) error {
 		_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(src)})
@@ -63,7 +63,7 @@ func TestRequestBytesPastTheLimitAreRefused(t *testing.T) {
 			t.Errorf("a call within the limit: %v", err)
 		}
 	})
-	waitFor(t, "the first call", func() bool { return r.calls.bytes.Load() > minMessageBytes/2 })
+	waitFor(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	info := wantError(t, big(2), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
 	if info.Metadata["retryable"] != "true" {
 		t.Errorf("metadata %v", info.Metadata)
@@ -90,11 +90,11 @@ func TestRequestBytesPastTheLimitAreRefused(t *testing.T) {
 	if err := big(2); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
-	waitFor(t, "nothing in flight", func() bool { return r.calls.bytes.Load() == 0 })
+	waitFor(t, "nothing in flight", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
-func TestRequestBytesOfStreamsCount(t *testing.T) {
-	r, release := oneBigBatch(t)
+func TestRequestByteLimitIncludesStreams(t *testing.T) {
+	r, release := newEnvWithRoomForOneBatch(t)
 	ctx := testCtx(t)
 	open := func(src uint64) pb.Graph_StreamMutationsClient {
 		stream, err := r.graph.StreamMutations(ctx)
@@ -107,22 +107,22 @@ func TestRequestBytesOfStreamsCount(t *testing.T) {
 		return stream
 	}
 	stream := open(1)
-	waitFor(t, "the batch", func() bool { return r.calls.bytes.Load() > minMessageBytes/2 })
+	waitFor(t, "the batch", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(2)})
 	wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", "")
 	close(release)
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "nothing in flight", func() bool { return r.calls.bytes.Load() == 0 })
+	waitFor(t, "nothing in flight", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 	_, err = open(13).Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	waitFor(t, "nothing in flight after a panic", func() bool { return r.calls.bytes.Load() == 0 })
+	waitFor(t, "nothing in flight after a panic", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
-// unread opens an export that is larger than what a client's window takes, and reads
+// openStalledExport opens an export that is larger than what a client's window takes, and reads
 // one message of it.
-func unread(t *testing.T, r *rig) pb.Admin_ExportEdgesClient {
+func openStalledExport(t *testing.T, r *testEnv) pb.Admin_ExportEdgesClient {
 	t.Helper()
 	stream, err := r.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{})
 	if err == nil {
@@ -134,18 +134,18 @@ func unread(t *testing.T, r *rig) pb.Admin_ExportEdgesClient {
 	return stream
 }
 
-func manyEdges(f *fake) {
+func addManyEdges(f *fakeBackend) {
 	for i := range uint64(50_000) {
 		f.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1 << 60})
 	}
 }
 
-// TestAStreamThatIsNotReadEnds: clients that do not read would hold all the checks
+// TestSlowConsumerIsDisconnected: clients that do not read would hold all the checks
 // and exports that there may be.
-func TestAStreamThatIsNotReadEnds(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Limits.MaxCallTime = time.Second })
-	manyEdges(r.fake)
-	first, second := unread(t, r), unread(t, r)
+func TestSlowConsumerIsDisconnected(t *testing.T) {
+	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = time.Second })
+	addManyEdges(r.fake)
+	first, second := openStalledExport(t, r), openStalledExport(t, r)
 	waitFor(t, "a check that may begin", func() bool {
 		check, err := r.admin.Check(testCtx(t), &pb.CheckRequest{})
 		if err == nil {
@@ -162,17 +162,17 @@ func TestAStreamThatIsNotReadEnds(t *testing.T) {
 	}
 }
 
-func TestAStopDoesNotWaitForWhoDoesNotRead(t *testing.T) {
-	r := newRig(t, nil)
-	manyEdges(r.fake)
-	stream := unread(t, r)
-	began := time.Now()
+func TestStopDoesNotWaitForSlowConsumer(t *testing.T) {
+	r := newTestEnv(t, nil)
+	addManyEdges(r.fake)
+	stream := openStalledExport(t, r)
+	start := time.Now()
 	stopped := make(chan struct{})
 	go func() {
 		stop(t, r.Server)
 		close(stopped)
 	}()
-	<-r.calls.stopping.Done()
+	<-r.interceptor.stopping.Done()
 	time.Sleep(300 * time.Millisecond)
 	var err error
 	for err == nil { // gRPC keeps the connection until its client has read the end
@@ -180,7 +180,7 @@ func TestAStopDoesNotWaitForWhoDoesNotRead(t *testing.T) {
 	}
 	wantError(t, err, codes.Unavailable, "STOPPING", "")
 	<-stopped
-	if took := time.Since(began); took > soon {
-		t.Errorf("took %v", took)
+	if elapsed := time.Since(start); elapsed > promptLimit {
+		t.Errorf("took %v", elapsed)
 	}
 }

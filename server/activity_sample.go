@@ -41,32 +41,32 @@ func kindOf(fullMethod string) activity.Kind {
 	return activity.Other
 }
 
-// failures are the codes that are the server's fault, or its load's.
-var failures = []codes.Code{
+// serverErrorCodes are the codes that are the server's fault, or its load's.
+var serverErrorCodes = []codes.Code{
 	codes.Unknown, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.Unavailable, codes.DataLoss,
 }
 
-// moment reads the metrics of calls.
-func (m *callMetrics) moment(now time.Time) activity.Sample {
-	out := activity.Sample{At: now, CPU: processorTime()}
+// sample reads the metrics of calls.
+func (m *callMetrics) sample(now time.Time) activity.Sample {
+	out := activity.Sample{At: now, CPU: processCPUTime()}
 	for _, name := range m.names {
 		mm := m.methods[name]
-		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Kind: kindOf(name), Calls: timed(mm.seconds)}
+		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Kind: kindOf(name), Calls: readCallStats(mm.seconds)}
 		if name == pb.Graph_StreamMutations_FullMethodName {
-			method.Calls = timed(m.batchSeconds) // its calls last as long as their clients like
+			method.Calls = readCallStats(m.batchSeconds) // its calls last as long as their clients like
 		}
-		for _, c := range failures {
-			method.Calls.Failed += uint64(read(mm.byCode[c]).GetCounter().GetValue())
+		for _, c := range serverErrorCodes {
+			method.Calls.Failed += uint64(readMetric(mm.byCode[c]).GetCounter().GetValue())
 		}
 		out.Methods = append(out.Methods, method)
 	}
-	out.RESP = timed(m.respSeconds)
+	out.RESP = readCallStats(m.respSeconds)
 	return out
 }
 
-// timed are the calls of a histogram, whose buckets are those of activity.
-func timed(h prometheus.Observer) (c activity.CallStats) {
-	d := read(h.(prometheus.Metric)).GetHistogram()
+// readCallStats are the calls of a histogram, whose buckets are those of activity.
+func readCallStats(h prometheus.Observer) (c activity.CallStats) {
+	d := readMetric(h.(prometheus.Metric)).GetHistogram()
 	c.Count = d.GetSampleCount()
 	below := uint64(0)
 	for i, b := range d.GetBucket() {
@@ -77,14 +77,14 @@ func timed(h prometheus.Observer) (c activity.CallStats) {
 	return c
 }
 
-func read(m prometheus.Metric) *dto.Metric {
+func readMetric(m prometheus.Metric) *dto.Metric {
 	out := new(dto.Metric)
 	_ = m.Write(out) // fails for none of these
 	return out
 }
 
-// processorTime is what the process has used.
-func processorTime() time.Duration {
+// processCPUTime is what the process has used.
+func processCPUTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0

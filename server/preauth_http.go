@@ -33,7 +33,7 @@ func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if _, err := s.identify(r); err == nil {
+		if _, err := s.authenticate(r); err == nil {
 			conn.MarkAuthenticated()
 			next.ServeHTTP(w, r)
 			return

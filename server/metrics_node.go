@@ -36,9 +36,9 @@ func (e emitter) send(kind prometheus.ValueType, name, help string, v float64, l
 
 func (e emitter) shard(st graph.ShardStatus) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
-	e.gauge("liana_shard_leader", "1 where this node leads the shard.", flag(st.Leader), "shard", id)
-	e.gauge("liana_shard_failed", "1 where the shard has failed on this node.", flag(st.Fault != ""), "shard", id)
-	e.gauge("liana_shard_disk_slow", "1 where the disk under the shard is sick: slow, or a call to it hangs.", flag(st.Raft.DiskProblem != ""), "shard", id)
+	e.gauge("liana_shard_leader", "1 where this node leads the shard.", boolToFloat(st.Leader), "shard", id)
+	e.gauge("liana_shard_failed", "1 where the shard has failed on this node.", boolToFloat(st.Fault != ""), "shard", id)
+	e.gauge("liana_shard_disk_slow", "1 where the disk under the shard is sick: slow, or a call to it hangs.", boolToFloat(st.Raft.DiskProblem != ""), "shard", id)
 	e.counter("liana_shard_slow_disk_leader_transfers_total", "Leaderships handed over because the disk is sick.", float64(st.Raft.SlowDiskTransfers), "shard", id)
 	e.counter("liana_shard_snapshots_applied_total", "States taken over from other replicas since the start.", float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It rises with every election.", float64(st.Raft.Term), "shard", id)
@@ -49,7 +49,7 @@ func (e emitter) shard(st graph.ShardStatus) {
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
 	e.counter("liana_shard_commands_total", "Writes that the replica brought into the log as leader.", float64(st.Raft.Commands), "shard", id)
 	e.counter("liana_shard_commands_rejected_total", "Writes refused because too many waited.", float64(st.Raft.Rejected), "shard", id)
-	e.commits(id, st.Raft.Latency)
+	e.commitLatency(id, st.Raft.Latency)
 	e.gauge("liana_change_log_entries", "Changes that the shard's log has.", float64(st.Log.Entries), "shard", id)
 	e.gauge("liana_change_log_bytes", "What they take, uncompressed.", float64(st.Log.Bytes), "shard", id)
 	if !st.Log.Since.IsZero() {
@@ -59,14 +59,14 @@ func (e emitter) shard(st graph.ShardStatus) {
 	e.gauge("liana_shard_outbox_pending", "Changes that other shards have not taken yet.", float64(st.OutboxPending), "shard", id)
 }
 
-// commits sends the times of a shard's log entries.
-func (e emitter) commits(shardID string, t shard.LatencyHistogram) {
-	upto := map[float64]uint64{}
+// commitLatency sends the times of a shard's log entries.
+func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
+	cumulative := map[float64]uint64{}
 	for i, bound := range shard.LatencyBounds() {
-		upto[bound.Seconds()] = t.Cumulative[i]
+		cumulative[bound.Seconds()] = t.Cumulative[i]
 	}
 	desc := prometheus.NewDesc("liana_shard_commit_seconds", "Time of the leader's log entries, from their proposal until they are applied.", []string{"shard"}, nil)
-	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), upto, shardID)
+	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
 }
 
 // scrub tells of the checks in the background, on the node that has made one.

@@ -11,15 +11,15 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// mistake is a request that is refused, and the field that is named.
-type mistake struct {
+// invalidRequest is a request that is refused, and the field that is named.
+type invalidRequest struct {
 	name  string
 	err   error
 	field string
 }
 
-// makeMistakes sends every kind of wrong request.
-func makeMistakes(t *testing.T, r *rig) []mistake {
+// sendInvalidRequests sends every kind of wrong request.
+func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 	ctx := testCtx(t)
 	edge := func(change func(*pb.Edge)) error {
 		e := like(1, 2)
@@ -74,7 +74,7 @@ func makeMistakes(t *testing.T, r *rig) []mistake {
 	_, noIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{})
 	_, badIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, {Counter: &pb.CounterRef{Vertex: note(1), Metric: "x"}}}})
 
-	return []mistake{
+	return []invalidRequest{
 		{"no edge", noEdge, "edge.type"},
 		{"unknown edge type", edge(func(e *pb.Edge) { e.Type = "liked" }), "edge.type"},
 		{"src of the wrong type", edge(func(e *pb.Edge) { e.Src = note(1) }), "edge.src.type"},
@@ -138,12 +138,12 @@ func makeMistakes(t *testing.T, r *rig) []mistake {
 	}
 }
 
-func TestMistakesNameTheirField(t *testing.T) {
-	f := newFake()
+func TestInvalidRequestsReportField(t *testing.T) {
+	f := newFakeBackend()
 	for name, b := range map[string]Backend{"fake": f, "graph": openGraph(t)} {
 		t.Run(name, func(t *testing.T) {
 			r := serveBackend(t, b, nil)
-			for _, c := range makeMistakes(t, r) {
+			for _, c := range sendInvalidRequests(t, r) {
 				t.Run(c.name, func(t *testing.T) {
 					info := wantError(t, c.err, codes.InvalidArgument, "INVALID_FIELD", c.field)
 					if info.Metadata["limit"] == "" || info.Metadata["retryable"] != "false" {
@@ -162,8 +162,8 @@ func TestMistakesNameTheirField(t *testing.T) {
 	}
 }
 
-func TestWritesOfDerivedMetricsNameTheirField(t *testing.T) {
-	for name, b := range map[string]Backend{"fake": newFake(), "graph": openGraph(t)} {
+func TestDerivedMetricWritesReportField(t *testing.T) {
+	for name, b := range map[string]Backend{"fake": newFakeBackend(), "graph": openGraph(t)} {
 		t.Run(name, func(t *testing.T) {
 			r, ctx := serveBackend(t, b, nil), testCtx(t)
 			derived := &pb.CounterRef{Vertex: user(1), Metric: "likes_received"}
@@ -172,7 +172,7 @@ func TestWritesOfDerivedMetricsNameTheirField(t *testing.T) {
 			_, batch := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, inc}})
 			_, set := r.counters.Set(ctx, &pb.SetCounterRequest{Counter: derived, Value: 1})
 			_, del := r.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: derived})
-			for _, c := range []mistake{
+			for _, c := range []invalidRequest{
 				{"incr", incr, "increment.counter.metric"},
 				{"batch", batch, "increments[1].counter.metric"},
 				{"set", set, "counter.metric"},

@@ -33,15 +33,15 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestAPanicEndsTheCallAndNothingElse(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	r.fake.hook(func(f *fake) { f.onRead = func(context.Context) error { panic("planted") } })
+func TestPanicFailsOnlyItsCall(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { panic("planted") } })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	if strings.Contains(err.Error(), "planted") || !strings.Contains(err.Error(), "reference") {
 		t.Errorf("the client reads %q", err)
 	}
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
 		f.onCheck = func(context.Context, func(graph.CheckProgress)) (graph.CheckReport, error) { panic("planted") }
 	})
@@ -51,7 +51,7 @@ func TestAPanicEndsTheCallAndNothingElse(t *testing.T) {
 	}
 	_, err = check.Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	r.fake.hook(func(f *fake) { f.onCheck = nil })
+	r.fake.hook(func(f *fakeBackend) { f.onCheck = nil })
 	if _, err = r.graph.HasEdge(ctx, hasRequest); err != nil {
 		t.Errorf("after the panics: %v", err)
 	}
@@ -63,9 +63,9 @@ func TestAPanicEndsTheCallAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestAnUnknownErrorTellsAClientNothing(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	r.fake.hook(func(f *fake) { f.onRead = func(context.Context) error { return errPlanted } })
+func TestUnknownErrorIsHiddenFromClient(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { return errInjected } })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	if strings.Contains(err.Error(), "secret") {
@@ -73,10 +73,10 @@ func TestAnUnknownErrorTellsAClientNothing(t *testing.T) {
 	}
 }
 
-func TestCallsPastTheLimitAreRefused(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxCalls = 2 }), testCtx(t)
+func TestConcurrentCallLimit(t *testing.T) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxCalls = 2 }), testCtx(t)
 	release := make(chan struct{})
-	r.fake.hook(func(f *fake) { f.onRead = func(context.Context) error { <-release; return nil } })
+	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { <-release; return nil } })
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
@@ -85,7 +85,7 @@ func TestCallsPastTheLimitAreRefused(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "two calls", func() bool { return r.calls.inFlight.Load() == 2 })
+	waitFor(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	if info := wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", ""); info.Metadata["retryable"] != "true" {
 		t.Errorf("metadata %v", info.Metadata)
@@ -101,8 +101,8 @@ func TestCallsPastTheLimitAreRefused(t *testing.T) {
 	}
 }
 
-func TestStreamsPastTheLimitAreRefused(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxStreams = 1 }), testCtx(t)
+func TestConcurrentStreamLimit(t *testing.T) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxStreams = 1 }), testCtx(t)
 	first, err := r.graph.StreamMutations(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -123,8 +123,8 @@ func TestStreamsPastTheLimitAreRefused(t *testing.T) {
 }
 
 // Who watches the health needs no key, and keeps nobody out.
-func TestHealthWatchesCountApart(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxStreams, c.Limits.MaxConnections = 1, 2 }), testCtx(t)
+func TestHealthWatchesHaveSeparateLimit(t *testing.T) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxStreams, c.Limits.MaxConnections = 1, 2 }), testCtx(t)
 	watch := func() error {
 		w, err := healthpb.NewHealthClient(r.conn).Watch(ctx, &healthpb.HealthCheckRequest{})
 		if err == nil {
@@ -148,10 +148,10 @@ func TestHealthWatchesCountApart(t *testing.T) {
 	}
 }
 
-func TestChecksPastTheLimitAreRefused(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
+func TestConcurrentScanLimit(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release := make(chan struct{})
-	r.fake.hook(func(f *fake) {
+	r.fake.hook(func(f *fakeBackend) {
 		f.onCheck = func(_ context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
 			progress(graph.CheckProgress{})
 			<-release
@@ -173,8 +173,8 @@ func TestChecksPastTheLimitAreRefused(t *testing.T) {
 }
 
 func TestEveryCallHasADeadline(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxCallTime = 30 * time.Millisecond }), testCtx(t)
-	r.fake.hook(func(f *fake) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 30 * time.Millisecond }), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		f.onMutate = func(ctx context.Context, _ []graph.Mutation) ([]graph.MutationResult, error) {
 			<-ctx.Done()
@@ -196,9 +196,9 @@ func TestEveryCallHasADeadline(t *testing.T) {
 	}
 }
 
-func TestAnEdgeWithoutItsInverseSaysWhatIsDurable(t *testing.T) {
-	r, ctx := newRig(t, nil), testCtx(t)
-	r.fake.hook(func(f *fake) {
+func TestInversePendingReportsForwardResult(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
 			err := fmt.Errorf("shard 2: %w: %w", graph.ErrInverseLate, context.DeadlineExceeded)
 			return []graph.MutationResult{{Outcome: graph.InversePending, Changed: true, Err: err}}, nil
@@ -215,7 +215,7 @@ func TestAnEdgeWithoutItsInverseSaysWhatIsDurable(t *testing.T) {
 	}
 }
 
-func TestAStartingServerIsAliveAndNotServing(t *testing.T) {
+func TestStartingServerIsLiveButNotReady(t *testing.T) {
 	s, err := Listen(testConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -242,7 +242,7 @@ func TestAStartingServerIsAliveAndNotServing(t *testing.T) {
 		t.Errorf("/readyz %d %s", code, body)
 	}
 
-	f := newFake()
+	f := newFakeBackend()
 	f.notReady = errors.New("shard 2 has no leader")
 	s.Attach(Attachment{Backend: f})
 	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"planted"`) {
@@ -253,21 +253,21 @@ func TestAStartingServerIsAliveAndNotServing(t *testing.T) {
 		t.Error("ready without a leader")
 	case <-time.After(3 * readyInterval):
 	}
-	f.hook(func(f *fake) { f.notReady = nil })
+	f.hook(func(f *fakeBackend) { f.notReady = nil })
 	<-s.Ready()
 	for _, service := range []string{"", "liana.v1.Graph", "liana.v1.Counters", "liana.v1.Admin"} {
 		if got := serving(service); got != healthpb.HealthCheckResponse_SERVING {
 			t.Errorf("health of %q: %v", service, got)
 		}
 	}
-	f.hook(func(f *fake) { f.notReady = errors.New("shard 1 has no leader") })
+	f.hook(func(f *fakeBackend) { f.notReady = errors.New("shard 1 has no leader") })
 	waitFor(t, "NOT_SERVING", func() bool { return serving("liana.v1.Graph") == healthpb.HealthCheckResponse_NOT_SERVING })
 	if code, _ := get(t, s, "/healthz"); code != 200 {
 		t.Errorf("/healthz %d", code)
 	}
 }
 
-func TestABusyPortIsNamedAndNothingStaysBound(t *testing.T) {
+func TestListenFailureReleasesOtherPorts(t *testing.T) {
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -286,8 +286,8 @@ func TestABusyPortIsNamedAndNothingStaysBound(t *testing.T) {
 	again.Close()
 }
 
-func TestAnOversizedMessageIsRefusedWhole(t *testing.T) {
-	r, ctx := newRig(t, func(c *Config) { c.Limits.MaxMessageBytes = minMessageBytes }), testCtx(t)
+func TestOversizedMessageIsRejected(t *testing.T) {
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes = minMessageBytes }), testCtx(t)
 	ms := make([]*pb.Mutation, 5000)
 	for i := range ms {
 		ms[i] = &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: uint64(i + 1)}
@@ -304,7 +304,7 @@ func TestAnOversizedMessageIsRefusedWhole(t *testing.T) {
 	}
 }
 
-func TestTheLogOfFaultsIsThrottled(t *testing.T) {
+func TestAuditLogCountsSuppressedDenials(t *testing.T) {
 	var th throttle
 	allowed := 0
 	for range 1000 {
@@ -323,12 +323,12 @@ func TestTheLogOfFaultsIsThrottled(t *testing.T) {
 
 // gRPC resets the stream at the client's deadline, which hides the outcome of a write.
 func TestHandlerDeadlinePrecedesClientDeadline(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestEnv(t, nil)
 	deadlines := make(chan time.Time, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	info := &grpc.UnaryServerInfo{FullMethod: healthpb.Health_Check_FullMethodName}
-	_, err := r.calls.unary(ctx, nil, info, func(ctx context.Context, _ any) (any, error) {
+	_, err := r.interceptor.unary(ctx, nil, info, func(ctx context.Context, _ any) (any, error) {
 		deadline, _ := ctx.Deadline()
 		deadlines <- deadline
 		return nil, nil

@@ -1,0 +1,161 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+
+	"github.com/lianadb/liana/server/internal/connlimit"
+)
+
+// Limits of an unauthenticated gRPC connection, which may use health and reflection.
+const (
+	// maxPreAuthCalls limits its open calls.
+	maxPreAuthCalls = 16
+	// maxPreAuthBytes limits the requests of its open calls together.
+	maxPreAuthBytes = 32 << 10
+	// preAuthCallCost is reserved for the metadata and the goroutine of a call.
+	preAuthCallCost = 24 << 10
+	// reflectionCost is reserved for a reflection call, whose responses are large and many.
+	reflectionCost = 1 << 20
+)
+
+// preAuthConn is a connection of the gRPC port, above TLS. Until the client authenticates, it tracks
+// the open calls by their HTTP/2 frames. The gRPC API cannot do that: it reports that a call has
+// ended when the handler returns, but keeps the response until the client reads it.
+type preAuthConn struct {
+	net.Conn
+	limited *connlimit.Conn
+	in, out frameScanner // owned by the reading and the writing goroutine
+
+	mu           sync.Mutex
+	newest       uint32                 // stream of the last HEADERS frame received
+	open         map[uint32]preAuthCall // by stream
+	requestBytes int                    // of all open calls
+}
+
+// preAuthCall holds the bytes that are reserved for an open call.
+type preAuthCall struct{ cost, requestBytes int }
+
+func (c *preAuthConn) Read(b []byte) (int, error) {
+	if c.limited.Authenticated() {
+		return c.Conn.Read(b)
+	}
+	// Without read-ahead, the call that gRPC passes to guest is that of the newest HEADERS frame.
+	n, err := c.Conn.Read(b[:min(len(b), c.in.remaining())])
+	c.in.scan(b[:n], c.onReceive)
+	return n, err
+}
+
+func (c *preAuthConn) Write(b []byte) (int, error) {
+	if !c.limited.Authenticated() {
+		c.out.scan(b, c.onSend)
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *preAuthConn) onReceive(h frameHeader) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch call, open := c.open[h.stream()]; {
+	case h.kind() == frameHeaders:
+		c.newest = h.stream()
+	case h.kind() == frameRSTStream:
+		c.endLocked(h.stream())
+	case h.kind() == frameData && open:
+		n := frameHeaderLen + h.length()
+		if c.requestBytes += n; c.requestBytes > maxPreAuthBytes {
+			_ = c.limited.Close()
+		}
+		call.requestBytes += n
+		c.open[h.stream()] = call
+		c.limited.Reserve(n)
+	}
+}
+
+func (c *preAuthConn) onSend(h frameHeader) {
+	if h.endsResponse() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.endLocked(h.stream())
+	}
+}
+
+func (c *preAuthConn) endLocked(stream uint32) {
+	call := c.open[stream]
+	delete(c.open, stream)
+	c.requestBytes -= call.requestBytes
+	c.limited.Release(call.cost + call.requestBytes)
+}
+
+// admitCall admits a call without a key whose headers have just arrived.
+func (c *preAuthConn) admitCall(method string) error {
+	if c.limited.Authenticated() {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.open) >= maxPreAuthCalls {
+		return fmt.Errorf("%w (allowed: %d on a connection without a key)", ErrTooManyCalls, maxPreAuthCalls)
+	}
+	call := preAuthCall{cost: preAuthCallCost}
+	if strings.Contains(method, "grpc.reflection.") {
+		call.cost = reflectionCost
+	}
+	c.open[c.newest] = call
+	c.limited.Reserve(call.cost)
+	return nil
+}
+
+// earlyRejections counts the calls that were rejected by their headers and still hold memory.
+// gRPC does not cancel the context of such a call, so its timer lives until a deadline that the
+// client chose, even after the connection is closed.
+type earlyRejections struct{ live atomic.Int64 }
+
+// maxEarlyRejections is small because each context also keeps the buffers of its connection.
+const maxEarlyRejections = 256
+
+// allow reports whether the call of ctx may be rejected by its headers, and counts it if so.
+func (r *earlyRejections) allow(ctx context.Context) bool {
+	if _, ok := ctx.Deadline(); !ok {
+		return true
+	}
+	if r.live.Add(1) > maxEarlyRejections {
+		r.live.Add(-1)
+		return false
+	}
+	context.AfterFunc(ctx, func() { r.live.Add(-1) })
+	return true
+}
+
+// preAuthCredentials makes a visitor of each connection, and tells their calls.
+type preAuthCredentials struct {
+	credentials.TransportCredentials
+}
+
+func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	secured, info, err := r.TransportCredentials.ServerHandshake(conn)
+	if err != nil {
+		return nil, nil, err
+	}
+	c := &preAuthConn{Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen}, open: map[uint32]preAuthCall{}}
+	return c, connInfo{info, c}, nil
+}
+
+// connInfo is what the calls of a connection know of it.
+type connInfo struct {
+	credentials.AuthInfo
+	conn *preAuthConn
+}
+
+// connFromContext returns on which connection of the gRPC port a call has come.
+func connFromContext(ctx context.Context) *preAuthConn {
+	p, _ := peer.FromContext(ctx)
+	return p.AuthInfo.(connInfo).conn
+}
