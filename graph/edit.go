@@ -191,15 +191,11 @@ func (g *Graph) checkEdits(es []CounterEdit) (removing bool, err error) {
 }
 
 // EditCounters is Graph.EditCounters over the cluster. Edits of one counter keep their order. The
-// answer of each edit tells whether it was refused, or has an unknown outcome. While a node runs a
-// program that does not know edits, they are made where increments do the same.
+// answer of each edit tells whether it was refused, or has an unknown outcome.
 func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
 	g := r.cfg.Local
 	if _, err := g.checkEdits(es); err != nil {
 		return nil, err
-	}
-	if g.cfg.Edits != nil && !g.cfg.Edits() {
-		return r.editByIncrements(ctx, es)
 	}
 	if !r.alone() {
 		return r.spreadEdits(ctx, es)
@@ -263,35 +259,4 @@ func (r *Router) spreadEdits(ctx context.Context, es []CounterEdit) ([]EditResul
 		}
 	}
 	return results, nil
-}
-
-// editByIncrements makes edits that only add, without conditions, and refuses others.
-func (r *Router) editByIncrements(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
-	ins := make([]Increment, len(es))
-	for i := range es {
-		e := &es[i]
-		if e.Kind != counter.Add || e.If != 0 {
-			return nil, ErrOldProgram
-		}
-		ins[i] = Increment{Counter: e.Counter, Delta: e.Value}
-	}
-	res, text, err := r.IncrBy(ctx, ins, "")
-	if err != nil {
-		return nil, err
-	}
-	t, err := ParseToken(text)
-	if err != nil {
-		return nil, err
-	}
-	out := make([]EditResult, len(es))
-	for i := range res {
-		out[i] = EditResult{EditResult: counter.EditResult{Value: res[i].Value, Outcome: counter.Applied, Changed: res[i].Changed}, Err: res[i].Err}
-		if !res[i].Changed {
-			out[i].Outcome = counter.Capped
-		}
-		if t != nil {
-			out[i].Pos, out[i].Timeline = t.position(ins[i].Counter.Slot()), t.Timeline
-		}
-	}
-	return out, nil
 }

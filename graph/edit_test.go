@@ -148,29 +148,6 @@ func TestEditsAreChanges(t *testing.T) {
 	}
 }
 
-func TestEditsWaitForTheClusterToKnowThem(t *testing.T) {
-	w := newWorld(t, true, nil)
-	known := false
-	w.g.cfg.Edits = func() bool { return known }
-	r := NewRouter(RouterConfig{Local: w.g, Self: "a", Replicas: func(uint32) []string { return []string{"a"} }})
-	add := CounterEdit{Counter: CounterRef{Key: "k"}, Kind: counter.Add, Value: 2}
-	put := CounterEdit{Counter: CounterRef{Key: "k"}, Kind: counter.Put, Value: 9}
-	res, err := r.EditCounters(context.Background(), []CounterEdit{add, add})
-	must(t, err)
-	if res[1].Value != 4 || !res[1].Changed || res[1].Outcome != counter.Applied || res[1].Pos == 0 {
-		t.Errorf("increments meanwhile: %+v", res)
-	}
-	if _, err := r.EditCounters(context.Background(), []CounterEdit{add, put}); !errors.Is(err, ErrOldProgram) {
-		t.Errorf("other edits meanwhile: %v", err)
-	}
-	known = true
-	res, err = r.EditCounters(context.Background(), []CounterEdit{add, put})
-	must(t, err)
-	if res[0].Value != 6 || res[1].Value != 9 {
-		t.Errorf("edits: %+v", res)
-	}
-}
-
 func TestSession(t *testing.T) {
 	const timeline = 7
 	s := NewSession(timeline)

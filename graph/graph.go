@@ -99,8 +99,6 @@ type Config struct {
 	// Retain is how much of its change log each shard keeps that this node leads. The zero
 	// value means 1,048,576 changes and 256 MiB.
 	Retain Retention
-	// Retains reports whether every node of the cluster knows such bounds. nil: so it is.
-	Retains func() bool
 	// MaxBacklogBytes and MaxBacklogAge are how far a shard may be behind before
 	// writes whose inverse it keeps are refused. Defaults 64 MiB and 5 s.
 	MaxBacklogBytes int
@@ -113,12 +111,8 @@ type Config struct {
 	// JobEdges is how many edges a second, at most, the jobs on vertices of a node pass.
 	// Default 5,000.
 	JobEdges int
-	// Jobs, where set, may refuse to begin jobs on vertices, with ErrOldProgram.
-	Jobs func() error
 	// Admit, where set, may refuse writes, e.g. with ErrDiskFull.
-	Admit func(deleting bool) error
-	// Edits reports whether every node of the cluster knows edits of counters. nil: so it is.
-	Edits  func() bool
+	Admit  func(deleting bool) error
 	Logger *slog.Logger
 	Now    func() time.Time // default time.Now
 }

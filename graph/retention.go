@@ -222,7 +222,7 @@ func (m *Machine) loadRetained(written uint64) error {
 // putRetention gives a shard that this node leads the bounds of its configuration.
 func (g *Graph) putRetention(mb *member) {
 	s := mb.group.Load()
-	if s == nil || !mb.machine.leads.Load() || g.cfg.Retains != nil && !g.cfg.Retains() {
+	if s == nil || !mb.machine.leads.Load() {
 		return
 	}
 	v, err := mb.machine.acquire()

@@ -19,11 +19,6 @@ func (g *Graph) VertexJob(ctx context.Context, op VertexOp, v Vertex) (VertexJob
 	if op == VertexLook {
 		return g.vertexState(ctx, v)
 	}
-	if g.cfg.Jobs != nil {
-		if err := g.cfg.Jobs(); err != nil {
-			return VertexJob{}, err
-		}
-	}
 	if err := g.admitted(ctx, op == VertexDelete); err != nil {
 		return VertexJob{}, err
 	}

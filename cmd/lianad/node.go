@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
@@ -182,9 +181,8 @@ func (n *node) openGraph(schema *graph.Schema) (err error) {
 		Replicas: n.cluster.replicas(n.here, id.Shards), Remote: n.cluster.member,
 		CacheBytes: s.PageCacheBytes, Lists: s.Lists.options(), Retain: s.retention(),
 		MaxBacklogBytes: s.MaxBacklogBytes, MaxBacklogAge: s.MaxBacklogAge, FreshWait: s.FreshWait, JobEdges: s.JobEdges,
-		Admit: n.admitToDisk, Edits: func() bool { return n.cluster.reached(catalog.EditLevel) }, Jobs: n.cluster.jobs,
-		Retains: func() bool { return n.cluster.reached(catalog.RetentionLevel) },
-		Logger:  n.log, Now: n.host.now(),
+		Admit:  n.admitToDisk,
+		Logger: n.log, Now: n.host.now(),
 	})
 	if err != nil || schema == nil {
 		return err
