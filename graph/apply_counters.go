@@ -34,18 +34,18 @@ func (c *CounterRef) Slot() Slot {
 	return SlotOf(c.Vertex)
 }
 
-// ref places the counter in the store.
-func (c *CounterRef) ref() counter.Ref { return c.refIn(nil) }
+// CounterRowRef places the counter in the store.
+func CounterRowRef(c *CounterRef) counter.Ref { return AppendCounterRowRef(c, nil) }
 
 // refOf is ref, good until the next one: the apply goroutine makes one for each counter that
 // it touches.
 func (m *Machine) refOf(c *CounterRef) counter.Ref {
-	r := c.refIn(m.rowKey[:0])
+	r := AppendCounterRowRef(c, m.rowKey[:0])
 	m.rowKey = r.Row
 	return r
 }
 
-func (c *CounterRef) refIn(b []byte) counter.Ref {
+func AppendCounterRowRef(c *CounterRef, b []byte) counter.Ref {
 	row := appendCounterKey(b, c)
 	r := counter.Ref{Slot: binary.BigEndian.Uint16(row[len(b):]), Row: row} // a row's key begins with its slot
 	if c.Key == "" {
@@ -117,7 +117,7 @@ func (m *Machine) applySetCounter(body []byte) (setResult, error) {
 		return setResult{}, nil
 	}
 	out, err := m.counters.Set(counter.Assignment{
-		Ref: c.ref(), Value: value, Schema: bounds, ExpireAt: expireAt,
+		Ref: CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt,
 	}, m.clock())
 	if err == nil && out == counter.Applied {
 		m.changed.add(c)
@@ -137,7 +137,7 @@ func (m *Machine) applyRemoveCounter(body []byte) (removeResult, error) {
 	if _, known := m.metricBounds(&c); !known || !m.owns(c.Slot()) {
 		return removeResult{refused: true}, nil
 	}
-	existed, err := m.counters.Delete(c.ref(), m.clock())
+	existed, err := m.counters.Delete(CounterRowRef(&c), m.clock())
 	if err == nil && existed {
 		m.changed.add(c)
 	}
@@ -147,7 +147,7 @@ func (m *Machine) applyRemoveCounter(body []byte) (removeResult, error) {
 // applyDerived adds to a derived counter of this shard.
 func (m *Machine) applyDerived(rec *record) error {
 	c := CounterRef{Vertex: rec.list.Vertex, Metric: rec.metric}
-	if _, err := m.counters.ApplyDerived(c.ref(), rec.value); err != nil {
+	if _, err := m.counters.ApplyDerived(CounterRowRef(&c), rec.value); err != nil {
 		return fmt.Errorf("derived counter %v metric %d: %w", c.Vertex, c.Metric, err)
 	}
 	m.changed.add(c)

@@ -253,7 +253,7 @@ func (d *derivedSums) add(c CounterRef, delta int64) {
 // counters that are derived from it. Lists are read as the operations before
 // this one in the entry left them (RULES C4).
 func (m *Machine) derive(l ListKey, peer uint64, grown int64) error {
-	for _, d := range m.schema.sumsOf[l.Type] {
+	for _, d := range m.schema.DerivedBySum(l.Type) {
 		if m.totals.of(d.Over).n[In] == 0 || !m.backfills.counts(d, l.Vertex) {
 			continue // nothing here has an owner: spares a read of each list's
 		}
@@ -263,7 +263,7 @@ func (m *Machine) derive(l ListKey, peer uint64, grown int64) error {
 			}
 		}
 	}
-	for _, d := range m.schema.sumsOver[l.Type] {
+	for _, d := range m.schema.DerivedByOver(l.Type) {
 		if m.totals.of(d.Sum).n[In] == 0 || !m.backfills.counts(d, l.Vertex) {
 			continue
 		}

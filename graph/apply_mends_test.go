@@ -257,7 +257,7 @@ func TestAmendmentsCountOnce(t *testing.T) {
 	other := amendment{name: "mend:2", counter: author, delta: -1}
 	m.mustApply(t, 1, a.encode(), a.encode(), other.encode())
 	m.mustApply(t, 2, a.encode())
-	got, err := m.counters.Get(author.ref(), 2)
+	got, err := m.counters.Get(CounterRowRef(&author), 2)
 	must(t, err)
 	if got.Value != 2 {
 		t.Errorf("the counter is %d, want 2", got.Value)

@@ -32,7 +32,7 @@ func (w *world) freeze(name uint64, fit func(map[uint32]Frozen) error) (states m
 		states = map[uint32]Frozen{}
 		began := time.Now()
 		must(w.t, w.g.Rest(ctx, name, maxRest))
-		for _, c := range *w.g.owners.Load() {
+		for _, c := range w.g.Owners() {
 			f, err := w.g.Freeze(ctx, FrozenName{name, c.Shard})
 			must(w.t, err)
 			states[c.Shard] = f
@@ -55,7 +55,7 @@ func (w *world) export(name uint64, q ExportQuery) (all Exported) {
 	ctx := context.Background()
 	// Shards that were just split may not have heard of each other yet; edges do not need that.
 	w.freeze(name, func(map[uint32]Frozen) error { return nil })
-	for _, c := range *w.g.owners.Load() {
+	for _, c := range w.g.Owners() {
 		for part := (Exported{}); !part.Done; {
 			var err error
 			part, err = w.g.ReadExport(ctx, FrozenName{name, c.Shard}, q, part.Next)
@@ -73,7 +73,7 @@ func (w *world) save(name uint64) []savedShard {
 	ctx := context.Background()
 	states := w.freeze(name, CheckCut)
 	var out []savedShard
-	for _, c := range *w.g.owners.Load() {
+	for _, c := range w.g.Owners() {
 		s := savedShard{ArchivedShard: ArchivedShard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
 			b, err := w.g.ReadFrozen(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})

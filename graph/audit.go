@@ -21,7 +21,7 @@ type EdgeName struct {
 	Hidden   bool // it is not to be seen, and lies in lists of its own
 }
 
-func (n EdgeName) internal() edgeName { return edgeName{n.Type, n.Src, n.Dst, n.Hidden} }
+func internalEdgeName(n EdgeName) edgeName { return edgeName{n.Type, n.Src, n.Dst, n.Hidden} }
 
 // EdgeEnd is one end of an edge. Content is a hash of all that the ends must agree on;
 // 0: the edge is not there.
@@ -108,7 +108,7 @@ func (g *Graph) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uin
 	}
 	var out []EdgeEnd
 	err := g.eachEnd(ctx, id, func(def *EdgeTypeDef, l ListKey, e *edgelist.Edge) error {
-		name, source := def.nameOf(l, e.Peer)
+		name, source := nameOfEdge(def, l, e.Peer)
 		h := name.hash(seed)
 		if wanted[h%checkBuckets] && len(out) < MaxFoundEnds {
 			out = append(out, EdgeEnd{EdgeName{name.kind, name.src, name.dst, name.hidden}, source, contentHash(h, e, name.hidden)})
@@ -170,13 +170,13 @@ func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 		return nil, err
 	}
 	defer v.release()
-	streams, err := v.streamEnds()
+	streams, err := readStreamEnds(v)
 	if err != nil {
 		return nil, err
 	}
 	out.Given, out.Received = streams.given, streams.received
 	for i := range ends {
-		if err := v.lookAt(&ends[i], slots[i], seed, &out.Ends[i]); err != nil {
+		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Ends[i]); err != nil {
 			return nil, err
 		}
 		out.Ends[i].After = mb.machine.last[slots[i]].Load()
@@ -184,7 +184,7 @@ func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 	return out, nil
 }
 
-func (v *view) lookAt(e *EdgeEnd, slot Slot, seed uint64, seen *SeenEnd) error {
+func lookAtEnd(v *view, e *EdgeEnd, slot Slot, seed uint64, seen *SeenEnd) error {
 	if v.own == nil || v.schema == nil || slot < v.own.First || slot > v.own.Last {
 		seen.Away = true
 		return nil
@@ -201,7 +201,7 @@ func (v *view) lookAt(e *EdgeEnd, slot Slot, seed uint64, seen *SeenEnd) error {
 	if err != nil || !ok {
 		return err
 	}
-	seen.Content = contentHash(e.internal().hash(seed), &found, e.Hidden)
+	seen.Content = contentHash(internalEdgeName(e.EdgeName).hash(seed), &found, e.Hidden)
 	return nil
 }
 

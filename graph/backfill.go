@@ -57,7 +57,7 @@ type derivedName struct {
 	metric Metric
 }
 
-func (d *Derived) name() derivedName { return derivedName{d.Vertex, d.Metric} }
+func DerivedNameOf(d *Derived) derivedName { return derivedName{d.Vertex, d.Metric} }
 
 // backfill is a derived counter that does not count all vertices of the shard yet.
 type backfill struct {
@@ -73,7 +73,7 @@ type backfills []backfill
 // counts reports whether the sum of a vertex is part of a derived counter.
 func (b backfills) counts(d *Derived, v Vertex) bool {
 	for i := range b {
-		if b[i].derivedName == d.name() {
+		if b[i].derivedName == DerivedNameOf(d) {
 			return placeOf(v).compare(b[i].upTo) <= 0
 		}
 	}
@@ -130,7 +130,7 @@ func (s *Schema) Backfills(old *Schema) bool {
 
 // addedTo returns the derived counters that s has and old, which may be nil, has not.
 func (s *Schema) addedTo(old *Schema) (added []*Derived) {
-	for _, d := range s.derived {
+	for _, d := range s.DerivedCounters() {
 		if old == nil || !slices.ContainsFunc(old.derived, func(o *Derived) bool { return *o == *d }) {
 			added = append(added, d)
 		}
@@ -138,9 +138,9 @@ func (s *Schema) addedTo(old *Schema) (added []*Derived) {
 	return added
 }
 
-func (s *Schema) derivedCounter(n derivedName) *Derived {
-	for _, d := range s.derived {
-		if d.name() == n {
+func FindDerivedCounter(s *Schema, n derivedName) *Derived {
+	for _, d := range s.DerivedCounters() {
+		if DerivedNameOf(d) == n {
 			return d
 		}
 	}
@@ -153,7 +153,7 @@ func (m *Machine) beginBackfills(old *Schema) {
 	next := slices.Clone(m.backfills)
 	for _, d := range m.schema.addedTo(old) {
 		if m.own != nil && m.totals.of(d.Over).n[In] > 0 && m.totals.of(d.Sum).n[In] > 0 {
-			next = append(next, backfill{derivedName: d.name()})
+			next = append(next, backfill{derivedName: DerivedNameOf(d)})
 		}
 	}
 	slices.SortFunc(next, func(a, b backfill) int {
@@ -200,7 +200,7 @@ func (m *Machine) applyBackfill(body []byte) error {
 		to = end // the rest was split off since
 	}
 	if to.compare(s.from) > 0 {
-		d := m.schema.derivedCounter(s.derivedName)
+		d := FindDerivedCounter(m.schema, s.derivedName)
 		owned, err := m.ownedBetween(d, s.from, to)
 		if err != nil {
 			return err
@@ -339,7 +339,7 @@ func (v *view) nextBackfill(maxOwned, maxWalked int) (s backfillStep, ok bool, e
 	}
 	f := v.backfills[0]
 	s = backfillStep{f.derivedName, f.upTo, afterSlot(v.own.Last)}
-	def, known := v.schema.EdgeTypeByID(v.schema.derivedCounter(f.derivedName).Over)
+	def, known := v.schema.EdgeTypeByID(FindDerivedCounter(v.schema, f.derivedName).Over)
 	if !known {
 		return s, false, nil
 	}

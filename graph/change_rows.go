@@ -162,8 +162,8 @@ func (r *Router) ChangeRows(ctx context.Context, want ChangesWant) (rows ChangeR
 	}
 }
 
-// Facts returns the changes of the rows past a position, each edge once, and of splits.
-func (r *ChangeRows) Facts(s *Schema, past uint64) ([]Change, error) {
+// ForwardChanges returns the changes of the rows past a position, each edge once, and of splits.
+func ForwardChanges(r *ChangeRows, s *Schema, past uint64) ([]Change, error) {
 	all, err := decodeRows(r.Rows, past)
 	out := all[:0]
 	for i := range all {

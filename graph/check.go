@@ -86,7 +86,7 @@ func openStored(store kv.Store, shards int) (*Graph, error) {
 		cfg:   Config{Shards: shards, Replicas: ids, Store: store, Lists: edgelist.DefaultOptions()},
 		cache: newPageCache(64 << 20),
 	}
-	g.owners.Store(&founding)
+	g.Metadata = NewMetadata(0, founding, nil, time.Now)
 	if err := g.openReplicas(func(_ uint32, err error) error { return err }); err != nil {
 		g.closeMachines()
 		return nil, err
@@ -182,7 +182,7 @@ func (c *checker) proveDerived(ctx context.Context) error {
 			return nil, err
 		}
 		defer v.release()
-		return v.findDerived(ctx, want)
+		return findDerived(ctx, v, want)
 	})
 	if err == nil && !settled {
 		c.report.Skipped++
@@ -479,7 +479,7 @@ func (c *checker) compare(ctx context.Context, def *EdgeTypeDef, l ListKey, e *e
 	if err != nil || what == "" {
 		return err
 	}
-	name, _ := def.nameOf(l, e.Peer)
+	name, _ := nameOfEdge(def, l, e.Peer)
 	return c.doubt(ctx, doubt{edge: name, list: l, peer: e.Peer, other: other, what: what})
 }
 
@@ -493,7 +493,7 @@ func (c *checker) sumDerived(ctx context.Context, v *view, r *storedRow) error {
 	if c.derived == nil {
 		return nil
 	}
-	err := v.derivedOf(ctx, r, c.derived.add)
+	err := derivedOf(ctx, v, r, c.derived.add)
 	if errors.Is(err, edgelist.ErrCorrupt) {
 		c.derived = nil
 		return nil

@@ -176,7 +176,7 @@ func (g *Graph) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint6
 	}
 	defer v.release()
 	sums := newDerivedBuckets(seed)
-	return sums.sums, v.eachDerived(ctx, sums.add)
+	return sums.sums, eachDerived(ctx, v, sums.add)
 }
 
 // FindDerived returns what this node's replica of a shard knows of derived counters, of
@@ -187,13 +187,13 @@ func (g *Graph) FindDerived(ctx context.Context, want DerivedWant) (*DerivedPart
 		return nil, err
 	}
 	defer v.release()
-	return v.findDerived(ctx, want)
+	return findDerived(ctx, v, want)
 }
 
-func (v *view) findDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
+func findDerived(ctx context.Context, v *view, want DerivedWant) (*DerivedParts, error) {
 	out := &DerivedParts{}
 	var err error
-	if out.Received, err = v.received(); err != nil {
+	if out.Received, err = readReceived(v); err != nil {
 		return nil, err
 	}
 	f := derivedFinder{want: want, v: v, wanted: make([]bool, checkBuckets), at: map[derivedRef]int{}}
@@ -208,7 +208,7 @@ func (v *view) findDerived(ctx context.Context, want DerivedWant) (*DerivedParts
 			return out, err
 		}
 	}
-	if err := v.eachDerived(ctx, f.add); err != nil {
+	if err := eachDerived(ctx, v, f.add); err != nil {
 		return nil, err
 	}
 	if out.Late = f.full; !out.Late {
@@ -251,7 +251,7 @@ func (f *derivedFinder) add(p DerivedPart) {
 
 // takeBack takes away what was sent to other shards past what they had received.
 func (f *derivedFinder) takeBack() (late bool, err error) {
-	trimmed, err := f.v.streamRows(localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.trimmed, err })
+	trimmed, err := streamRows(f.v, localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.trimmed, err })
 	if err != nil {
 		return false, err
 	}
@@ -315,22 +315,22 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 
 // eachDerived calls do with what the lists and counters of the view's shard say of
 // derived counters, each by itself.
-func (v *view) eachDerived(ctx context.Context, do func(DerivedPart)) error {
+func eachDerived(ctx context.Context, v *view, do func(DerivedPart)) error {
 	if v.schema == nil || v.own == nil {
 		return nil
 	}
-	return v.scan(ctx, func(r *storedRow) error { return v.derivedOf(ctx, r, do) })
+	return v.scan(ctx, func(r *storedRow) error { return derivedOf(ctx, v, r, do) })
 }
 
 // derivedOf tells what a row says of derived counters.
-func (v *view) derivedOf(ctx context.Context, r *storedRow, do func(DerivedPart)) error {
+func derivedOf(ctx context.Context, v *view, r *storedRow, do func(DerivedPart)) error {
 	switch {
 	case r.kind == familyCounter && r.owner.Type <= maxTypeID:
 		row, err := counter.ParseRow(r.value)
 		if err != nil {
 			return nil // the check of the row tells
 		}
-		for _, d := range v.schema.derived {
+		for _, d := range v.schema.DerivedCounters() {
 			if d.Vertex != r.owner.Type {
 				continue
 			}
@@ -339,8 +339,8 @@ func (v *view) derivedOf(ctx context.Context, r *storedRow, do func(DerivedPart)
 			}
 		}
 	case r.kind == familyList && r.list.Dir == In:
-		for _, d := range v.schema.sumsOver[r.list.Type] {
-			if err := v.partsOf(ctx, r.list, d, do); err != nil {
+		for _, d := range v.schema.DerivedByOver(r.list.Type) {
+			if err := derivedPartsOf(ctx, v, r.list, d, do); err != nil {
 				return err
 			}
 		}
@@ -348,8 +348,8 @@ func (v *view) derivedOf(ctx context.Context, r *storedRow, do func(DerivedPart)
 	return nil
 }
 
-// partsOf tells what the vertex of a list of owners gives to each of these.
-func (v *view) partsOf(ctx context.Context, owners ListKey, d *Derived, do func(DerivedPart)) error {
+// derivedPartsOf tells what the vertex of a list of owners gives to each of these.
+func derivedPartsOf(ctx context.Context, v *view, owners ListKey, d *Derived, do func(DerivedPart)) error {
 	if !v.backfills.counts(d, owners.Vertex) {
 		return nil
 	}

@@ -73,7 +73,7 @@ func (m *Mends) damaged(shard uint32) {
 func (g *Graph) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
 	m := &r.Mends
 	for _, l := range m.Lists {
-		if _, err := g.askShard(ctx, g.owners.Load().of(SlotOf(l.Vertex)).Shard, encodeEmpty(l)); err != nil {
+		if _, err := g.askShard(ctx, g.Owners().of(SlotOf(l.Vertex)).Shard, encodeEmpty(l)); err != nil {
 			return done, fmt.Errorf("list %v: %w", l, err)
 		}
 		done++
@@ -91,7 +91,7 @@ func (g *Graph) Mend(ctx context.Context, r *CheckReport) (done int, err error) 
 		a := amendment{
 			name: fmt.Sprintf("mend:%v:%d:%d", f.Owner, f.Metric, f.Sum-f.Value), counter: CounterRef{Vertex: f.Owner, Metric: f.Metric}, delta: f.Sum - f.Value,
 		}
-		if err := g.amend(ctx, g.owners.Load().of(SlotOf(f.Owner)).Shard, &a); err != nil {
+		if err := g.amend(ctx, g.Owners().of(SlotOf(f.Owner)).Shard, &a); err != nil {
 			return done, err
 		}
 		done++
@@ -121,7 +121,7 @@ func (g *Graph) mendEdges(ctx context.Context, edges []EdgeName) (done int, err 
 		if !ok {
 			continue
 		}
-		id := g.owners.Load().of(SlotOf(def.fact(e.Src).Vertex)).Shard
+		id := g.Owners().of(SlotOf(def.fact(e.Src).Vertex)).Shard
 		byShard[id] = append(byShard[id], e)
 	}
 	for id, all := range byShard { // any order: each tells for itself

@@ -80,7 +80,7 @@ func (c *checker) look(ctx context.Context, doubts []doubt) (*moment, error) {
 
 func (now *moment) evaluate(s *sight) (err error) {
 	for _, v := range s.views {
-		if now.streams[v.m.cfg.ID], err = v.streamEnds(); err != nil {
+		if now.streams[v.m.cfg.ID], err = readStreamEnds(v); err != nil {
 			return err
 		}
 	}
@@ -160,15 +160,15 @@ func passed(then, now map[uint32]streamEnds, from, to uint32) bool {
 	return now[to].received[from] >= then[from].given[to] && now[from].given[to] >= then[to].received[from]
 }
 
-// streamEnds reads how far the shard's streams have come.
-func (v *view) streamEnds() (streamEnds, error) {
+// readStreamEnds reads how far the shard's streams have come.
+func readStreamEnds(v *view) (streamEnds, error) {
 	id := v.m.cfg.ID
 	ends := streamEnds{}
 	var err error
-	if ends.received, err = v.received(); err != nil {
+	if ends.received, err = readReceived(v); err != nil {
 		return ends, err
 	}
-	if ends.given, err = v.streamRows(localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.last, err }); err != nil { // what is trimmed was given
+	if ends.given, err = streamRows(v, localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.last, err }); err != nil { // what is trimmed was given
 		return ends, fmt.Errorf("shard %d: outgoing streams: %w", id, err)
 	}
 	for to := range ends.given { // any order: each is read for itself
@@ -187,16 +187,16 @@ func (v *view) streamEnds() (streamEnds, error) {
 	return ends, nil
 }
 
-// received reads how far the shard has received from others.
-func (v *view) received() (map[uint32]uint64, error) {
-	cursors, err := v.streamRows(localStreamIn, func(s *stream, row []byte) (uint64, error) { err := s.decodeIn(row); return s.cursor, err })
+// readReceived reads how far the shard has received from others.
+func readReceived(v *view) (map[uint32]uint64, error) {
+	cursors, err := streamRows(v, localStreamIn, func(s *stream, row []byte) (uint64, error) { err := s.decodeIn(row); return s.cursor, err })
 	if err != nil {
 		err = fmt.Errorf("shard %d: incoming streams: %w", v.m.cfg.ID, err)
 	}
 	return cursors, err
 }
 
-func (v *view) streamRows(family byte, read func(*stream, []byte) (uint64, error)) (map[uint32]uint64, error) {
+func streamRows(v *view, family byte, read func(*stream, []byte) (uint64, error)) (map[uint32]uint64, error) {
 	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, v.m.cfg.ID, family)))
 	if err != nil {
 		return nil, err

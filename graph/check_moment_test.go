@@ -66,7 +66,7 @@ func digestOf(t testing.TB, m *Machine) Digest {
 	v, err := m.acquire()
 	must(t, err)
 	defer v.release()
-	d, err := v.digest(context.Background())
+	d, err := computeDigest(context.Background(), v)
 	must(t, err)
 	return d
 }

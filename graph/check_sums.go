@@ -42,7 +42,7 @@ func checkSeed() uint64 { return rand.Uint64() }
 
 // add counts the edge e of list l.
 func (s *endSums) add(def *EdgeTypeDef, l ListKey, e *edgelist.Edge) {
-	name, source := def.nameOf(l, e.Peer)
+	name, source := nameOfEdge(def, l, e.Peer)
 	if def.Symmetric && name.src == name.dst {
 		return // its two ends are one entry
 	}
@@ -87,13 +87,13 @@ func (s *endSums) differ() bool {
 
 // suspects reports whether the ends of the edge of list l to peer may differ.
 func (s *endSums) suspects(def *EdgeTypeDef, l ListKey, peer uint64) bool {
-	name, _ := def.nameOf(l, peer)
+	name, _ := nameOfEdge(def, l, peer)
 	return s.sums[name.hash(s.seed)%checkBuckets] != 0
 }
 
-// nameOf names the edge of list l to peer, and says whether l is at its source. A
+// nameOfEdge names the edge of list l to peer, and says whether l is at its source. A
 // symmetric edge has its source at the smaller id.
-func (d *EdgeTypeDef) nameOf(l ListKey, peer uint64) (name edgeName, source bool) {
+func nameOfEdge(d *EdgeTypeDef, l ListKey, peer uint64) (name edgeName, source bool) {
 	source = l.Dir == Out || l.Dir == hidden
 	if d.Symmetric {
 		source = l.Vertex.ID <= peer

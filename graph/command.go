@@ -189,7 +189,7 @@ func decodeDelivery(kind byte, b []byte) (*delivery, error) {
 	return v, d.Finish()
 }
 
-func encodeClaims(o owners) []byte { return append([]byte{cmdClaims}, o.encode()...) }
+func encodeClaims(o owners) []byte { return append([]byte{cmdClaims}, encodeOwners(o)...) }
 
 // split gives the slots of a shard from at on to a new one.
 type split struct {

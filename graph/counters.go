@@ -88,7 +88,7 @@ func (g *Graph) splitIncrements(ins []Increment, ordinals []uint32, requestID st
 	return parts
 }
 
-func (g *Graph) checkIncrements(ins []Increment, requestID string) error {
+func (g *Metadata) checkIncrements(ins []Increment, requestID string) error {
 	if err := checkBatch("increments", len(ins)); err != nil {
 		return err
 	}
@@ -99,8 +99,8 @@ func (g *Graph) checkIncrements(ins []Increment, requestID string) error {
 	for i := range ins {
 		in := &ins[i]
 		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
-		if g.checkCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
-			return g.checkCounter(s, field("counter"), &in.Counter, true)
+		if checkCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
+			return checkCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
 			return invalid(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
@@ -151,7 +151,7 @@ func (g *Graph) GetCounters(ctx context.Context, ro ReadOptions, refs []CounterR
 	s := g.Schema()
 	out := make([]CounterValue, len(refs))
 	for i := range refs {
-		if err := g.checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
+		if err := checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
 			return nil, "", err
 		}
 		if out[i], err = r.counter(ctx, refs[i]); err != nil {
@@ -189,7 +189,7 @@ func (r *reading) counter(ctx context.Context, c CounterRef) (CounterValue, erro
 // counter reads a counter as the view shows it at its log time.
 func (v *view) counter(c *CounterRef) (CounterValue, error) {
 	out := CounterValue{Counter: *c}
-	ref := c.ref()
+	ref := CounterRowRef(c)
 	b, err := v.counterRow(ref.Row)
 	if errors.Is(err, kv.ErrNotFound) {
 		return out, nil
@@ -208,7 +208,7 @@ func (v *view) counter(c *CounterRef) (CounterValue, error) {
 
 // SetCounter gives a counter a value and an expiry (µs; 0: none).
 func (g *Graph) SetCounter(ctx context.Context, c CounterRef, value, expireAt int64) (string, error) {
-	if err := g.checkCounter(g.Schema(), "counter", &c, true); err != nil {
+	if err := checkCounter(g.Schema(), "counter", &c, true); err != nil {
 		return "", err
 	}
 	if expireAt < 0 || expireAt > 0 && expireAt <= g.now() {
@@ -230,7 +230,7 @@ func (g *Graph) SetCounter(ctx context.Context, c CounterRef, value, expireAt in
 
 // DeleteCounter removes a counter, and tells whether it was there.
 func (g *Graph) DeleteCounter(ctx context.Context, c CounterRef) (bool, string, error) {
-	if err := g.checkCounter(g.Schema(), "counter", &c, true); err != nil {
+	if err := checkCounter(g.Schema(), "counter", &c, true); err != nil {
 		return false, "", err
 	}
 	id, res, err := g.counterCommand(ctx, &c, true, encodeRemoveCounter(&c))

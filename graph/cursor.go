@@ -96,16 +96,16 @@ func parseCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 
 // PageStart checks a query for a page, fills in what it leaves out, and returns where its
 // page begins; nil: at the beginning of the list.
-func (g *Graph) PageStart(q *ListQuery) (*PageCursor, error) {
+func (g *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	var err error
-	if q.List, err = resolveList(g.Schema(), q.List); err != nil {
+	if q.List, err = g.Schema().Resolve(q.List); err != nil {
 		return nil, err
 	}
 	if err := checkQuery(q); err != nil {
 		return nil, err
 	}
-	return parseCursor(g.cfg.PageKey, q)
+	return parseCursor(g.PageKey(), q)
 }
 
 // PageToken is the token of the page of q that begins at c.
-func (g *Graph) PageToken(q *ListQuery, c PageCursor) string { return c.encode(g.cfg.PageKey, q) }
+func (g *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.encode(g.PageKey(), q) }

@@ -170,7 +170,7 @@ func checkDelivery(cmd []byte) error {
 func (r deliverResult) encode() []byte {
 	b := wire.AppendBytes(binary.AppendUvarint(nil, r.cursor), r.refused)
 	if r.owners != nil {
-		b = append(b, r.owners.encode()...)
+		b = append(b, encodeOwners(r.owners)...)
 	}
 	return b
 }

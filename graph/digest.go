@@ -119,7 +119,7 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 		moved := mb.machine.moved.wait()
 		if v := mb.machine.sealed.take(name); v != nil {
 			defer v.release()
-			d, err := v.digest(ctx)
+			d, err := computeDigest(ctx, v)
 			return d, errors.Join(err, v.still())
 		}
 		select {
@@ -132,7 +132,7 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 	}
 }
 
-func (v *view) digest(ctx context.Context) (Digest, error) {
+func computeDigest(ctx context.Context, v *view) (Digest, error) {
 	id := v.m.cfg.ID
 	at, err := shard.ReadApplied(v.snap, id)
 	if err != nil {

@@ -168,7 +168,7 @@ func (g *Graph) splitEdits(es []CounterEdit) []part {
 }
 
 // checkEdits checks the edits of a call. removing: none of them needs space.
-func (g *Graph) checkEdits(es []CounterEdit) (removing bool, err error) {
+func (g *Metadata) checkEdits(es []CounterEdit) (removing bool, err error) {
 	if err := checkBatch("edits", len(es)); err != nil {
 		return false, err
 	}
@@ -176,8 +176,8 @@ func (g *Graph) checkEdits(es []CounterEdit) (removing bool, err error) {
 	removing = true
 	for i := range es {
 		e := &es[i]
-		if g.checkCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
-			return false, g.checkCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
+		if checkCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
+			return false, checkCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 			return false, invalid(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
@@ -193,8 +193,7 @@ func (g *Graph) checkEdits(es []CounterEdit) (removing bool, err error) {
 // EditCounters is Graph.EditCounters over the cluster. Edits of one counter keep their order. The
 // answer of each edit tells whether it was refused, or has an unknown outcome.
 func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
-	g := r.cfg.Local
-	if _, err := g.checkEdits(es); err != nil {
+	if _, err := r.meta.checkEdits(es); err != nil {
 		return nil, err
 	}
 	if !r.alone() {
@@ -205,7 +204,7 @@ func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResu
 		return nil, err
 	}
 	defer permit.Release()
-	results, err := g.EditCounters(ctx, es)
+	results, err := r.cfg.Local.EditCounters(ctx, es)
 	permit.Release() // Retries acquire their own.
 	if again(err, toWrite) {
 		return r.spreadEdits(ctx, es)
@@ -232,7 +231,7 @@ func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResu
 // spreadEdits makes edits by the nodes that lead their shards.
 func (r *Router) spreadEdits(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
 	results := make([]EditResult, len(es))
-	shardOf := func(i int) uint32 { return r.cfg.Local.shardOf(es[i].Counter.Slot()) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(es[i].Counter.Slot()) }
 	_, left, err := r.batch(ctx, len(es), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		res, err := svc.EditCounters(ctx, pickOf(es, pick))
 		if err != nil && !again(err, toWrite) && len(pick) == len(es) {

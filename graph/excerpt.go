@@ -113,9 +113,9 @@ func (v *view) excerpt(w *ExcerptWant, e *Excerpt) (err error) {
 	}
 	switch w.Kind {
 	case ExcerptNewest:
-		err = e.newest(list, w.Edges)
+		err = fillNewest(e, list, w.Edges)
 	case ExcerptPeers:
-		err = e.peers(list, w)
+		err = fillPeers(e, list, w)
 	default:
 		return invalid("wants.kind", "a kind of excerpts", "%d", w.Kind)
 	}
@@ -130,7 +130,7 @@ func (v *view) metrics(x Vertex) ([]CounterValue, error) {
 	}
 	ref := CounterRef{Vertex: x, Metric: defs[0].ID}
 	var row counter.Row
-	b, err := v.counterRow(ref.ref().Row)
+	b, err := v.counterRow(CounterRowRef(&ref).Row)
 	if err == nil {
 		row, err = counter.ParseRow(b)
 		err = v.m.faultOfCounter(err, &ref)
@@ -141,7 +141,7 @@ func (v *view) metrics(x Vertex) ([]CounterValue, error) {
 	out := make([]CounterValue, len(defs))
 	for i, d := range defs {
 		ref.Metric = d.ID
-		c := row.Get(ref.ref().Field, v.now)
+		c := row.Get(CounterRowRef(&ref).Field, v.now)
 		out[i] = CounterValue{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt}
 	}
 	return out, nil
@@ -152,7 +152,7 @@ func (m *Machine) faultOfCounter(err error, c *CounterRef) error {
 	if err == nil {
 		return nil
 	}
-	return m.failed(fmt.Errorf("shard %d: %v: %w", m.cfg.ID, c.ref(), err))
+	return m.failed(fmt.Errorf("shard %d: %v: %w", m.cfg.ID, CounterRowRef(c), err))
 }
 
 // counts are the lengths of all lists of a vertex.
@@ -179,7 +179,7 @@ func (v *view) counts(x Vertex) (out []ListCount, err error) {
 	return out, nil
 }
 
-func (e *Excerpt) newest(l *edgelist.List, n int) error {
+func fillNewest(e *Excerpt, l *edgelist.List, n int) error {
 	e.Total = l.Count()
 	e.Edges = make([]edgelist.Edge, 0, min(uint64(n), e.Total))
 	it := l.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true})
@@ -191,7 +191,7 @@ func (e *Excerpt) newest(l *edgelist.List, n int) error {
 	return it.Err()
 }
 
-func (e *Excerpt) peers(l *edgelist.List, w *ExcerptWant) error {
+func fillPeers(e *Excerpt, l *edgelist.List, w *ExcerptWant) error {
 	if w.Span == 0 {
 		*e = Excerpt{}
 		return nil

@@ -28,7 +28,8 @@ const (
 // feeds are the feeds of all shards: who follows changes on one node shares the reading of
 // them. A feed runs as long as somebody uses it.
 type feeds struct {
-	graph *Graph
+	ctx   context.Context // canceled when the node shuts down
+	graph *Metadata
 	read  func(context.Context, ChangesWant) (ChangeRows, error)
 
 	mu     sync.Mutex
@@ -36,8 +37,8 @@ type feeds struct {
 	births map[uint32]*Birth // nil: of a shard that was not split off
 }
 
-func newFeeds(g *Graph, read func(context.Context, ChangesWant) (ChangeRows, error)) *feeds {
-	return &feeds{graph: g, read: read, of: map[uint32]*feed{}, births: map[uint32]*Birth{}}
+func newFeeds(ctx context.Context, g *Metadata, read func(context.Context, ChangesWant) (ChangeRows, error)) *feeds {
+	return &feeds{ctx: ctx, graph: g, read: read, of: map[uint32]*feed{}, births: map[uint32]*Birth{}}
 }
 
 // feed keeps the newest changes of a shard.
@@ -47,6 +48,7 @@ type feed struct {
 	users int // guarded by feeds.mu
 	stop  context.CancelFunc
 
+	done  sync.WaitGroup
 	moved notifier
 	mu    sync.Mutex
 	begun bool
@@ -98,20 +100,25 @@ func (fs *feeds) join(id uint32) (f *feed, leave func()) {
 	defer fs.mu.Unlock()
 	f = fs.of[id]
 	if f == nil {
-		ctx, cancel := context.WithCancel(fs.graph.life)
+		ctx, cancel := context.WithCancel(fs.ctx)
 		f = &feed{feeds: fs, shard: id, stop: cancel}
 		fs.of[id] = f
 		if ctx.Err() == nil {
-			fs.graph.done.Go(func() { f.run(ctx) })
+			f.done.Go(func() { f.run(ctx) })
 		}
 	}
 	f.users++
 	return f, sync.OnceFunc(func() {
 		fs.mu.Lock()
-		defer fs.mu.Unlock()
-		if f.users--; f.users == 0 {
-			f.stop()
+		f.users--
+		last := f.users == 0
+		if last {
 			delete(fs.of, id)
+		}
+		fs.mu.Unlock()
+		if last {
+			f.stop()
+			f.done.Wait()
 		}
 	})
 }
@@ -215,7 +222,7 @@ func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
 		case <-moved:
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-f.feeds.graph.life.Done():
+		case <-f.feeds.ctx.Done():
 			return nil, kv.ErrClosed
 		}
 	}
@@ -226,7 +233,7 @@ func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
 func (f *feed) look(past uint64) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.err != nil && !again(f.err, toReadHere) && !errors.Is(f.err, context.Canceled) {
+	if f.err != nil && !CanRetryRead(f.err) && !errors.Is(f.err, context.Canceled) {
 		return nil, false, f.err
 	}
 	if !f.begun || past >= f.head {

@@ -82,7 +82,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	}
 	line("row of hidden edges", w.buf)
 	line("totals hidden", totals{{t: 1, n: [4]uint64{4, 5, 6, 7}}}.encode())
-	line("owners", foundingOwners(3).encode())
+	line("owners", encodeOwners(foundingOwners(3)))
 	line("cmd recover", RecoverCommand())
 	line("cmd retain", encodeRetain(Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := retained{Retention{5, 600, time.Second}, 70, []logMark{{pos: 3, at: 1000, written: 7}, {pos: 300, at: 1001, written: 60}}}
@@ -293,7 +293,7 @@ func FuzzDecoders(f *testing.F) {
 	}
 	inc := sampleIncrements()
 	d := delivery{from: 1, rows: [][]byte{w.buf}}
-	for _, seed := range [][]byte{w.buf, inc.encode(), d.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), encodeInit(1, DefaultSchema(), 4), foundingOwners(5).encode()} {
+	for _, seed := range [][]byte{w.buf, inc.encode(), d.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), encodeInit(1, DefaultSchema(), 4), encodeOwners(foundingOwners(5))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

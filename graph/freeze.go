@@ -184,7 +184,7 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 	case !g.rest.holds(name.Backup):
 		return Frozen{}, fmt.Errorf("shard %d: %w", name.Shard, errNotResting)
 	}
-	f, out, err := v.freeze()
+	f, out, err := freezeView(v)
 	if err == nil {
 		// Who led all the time has had no other state put in the place of this one.
 		err = mb.confirm(ctx)
@@ -203,7 +203,7 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 	return out, nil
 }
 
-func (v *view) freeze() (*frozen, Frozen, error) {
+func freezeView(v *view) (*frozen, Frozen, error) {
 	f := &frozen{schema: v.schema, now: v.now}
 	for _, span := range partsOf(v.m.cfg.ID, v.own).Spans() {
 		it, err := v.snap.NewIter(span)

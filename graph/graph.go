@@ -19,24 +19,21 @@ import (
 // node does not lead, or has no replica of, fails with shard.ErrNotLeader: see
 // Router. All methods may be called concurrently.
 type Graph struct {
-	cfg    Config
-	cache  *pageCache
-	schema atomic.Pointer[Schema]
+	cfg   Config
+	cache *pageCache
+	*Metadata
 	// members are this node's replicas by shard; nil where it has none. starting
 	// guards changes to them.
 	members [MaxShards]atomic.Pointer[member]
 	// broken are replicas that are here and cannot run, and why.
 	broken   [MaxShards]atomic.Pointer[error]
 	starting sync.Mutex
-	owners   atomic.Pointer[owners] // of the slots, as far as this node knows
 
 	birthsMu sync.Mutex
 	births   []birth       // replicas that a split has made here, not started yet
 	tending  chan struct{} // of capacity 1: there is something to tend
 
 	activity  Activity
-	feeds     *feeds
-	timeline  atomic.Uint64
 	rest      recess       // of deliveries and writes
 	frozen    freezer      // states that are kept for backups
 	lastStamp atomic.Int64 // last time given to an edge that came without one
@@ -57,10 +54,10 @@ type member struct {
 }
 
 // Timeline is the number that all tokens of the cluster carry. A restore begins another one.
-func (g *Graph) Timeline() uint64 { return g.timeline.Load() }
+func (g *Metadata) Timeline() uint64 { return g.timeline.Load() }
 
 // enter takes note of the timeline of a shard, here or elsewhere.
-func (g *Graph) enter(timeline uint64) {
+func (g *Metadata) enter(timeline uint64) {
 	for now := g.timeline.Load(); timeline != now && newTimeline(timeline, now); now = g.timeline.Load() {
 		if g.timeline.CompareAndSwap(now, timeline) {
 			return
@@ -175,15 +172,13 @@ func Open(cfg Config) (*Graph, error) {
 		return nil, err
 	}
 	g := &Graph{cfg: cfg, cache: newPageCache(cfg.CacheBytes), tending: make(chan struct{}, 1)}
-	g.feeds = newFeeds(g, g.ChangeRows)
 	g.frozen.of = map[FrozenName]*frozen{}
-	g.timeline.Store(cfg.Timeline)
 	g.life, g.stop = context.WithCancel(context.Background())
 	founding := foundingOwners(cfg.Shards)
 	if len(cfg.Owners) > 0 {
 		founding = cfg.Owners
 	}
-	g.owners.Store(&founding)
+	g.Metadata = NewMetadata(cfg.Timeline, founding, cfg.PageKey, cfg.Now)
 	if err := g.openReplicas(g.setAside); err != nil {
 		g.stop()
 		g.closeMachines()
@@ -254,7 +249,7 @@ func (g *Graph) resolveSchema() error {
 	default:
 		want = DefaultSchema()
 	}
-	g.schema.Store(want)
+	g.Adopt(want)
 	return nil
 }
 
@@ -276,7 +271,7 @@ func (g *Graph) tend(ctx context.Context) {
 			g.putRetention(mb)
 		}
 		if all && !g.ready.Swap(true) {
-			g.cfg.Logger.Info("shards serve", "shards", len(g.replicas()), "schema_version", g.schema.Load().Version)
+			g.cfg.Logger.Info("shards serve", "shards", len(g.replicas()), "schema_version", g.Schema().Version)
 		}
 		select {
 		case <-ctx.Done():
@@ -302,18 +297,18 @@ func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
 		g.Adopt(v.schema)
 	}
 	v.release()
-	if version >= g.schema.Load().Version {
+	if version >= g.Schema().Version {
 		leader, _ := s.Leader()
 		return leader != "" && (leader != g.cfg.Node.ID() || mb.machine.leads.Load())
 	}
-	_, err = s.Propose(ctx, encodeInit(g.cfg.Timeline, g.schema.Load(), g.cfg.Shards))
+	_, err = s.Propose(ctx, encodeInit(g.cfg.Timeline, g.Schema(), g.cfg.Shards))
 	return err == nil
 }
 
 // Adopt puts a schema into force, of the cluster or of a shard, where it is newer than the
 // one that is. The shards that this node leads get it soon.
-func (g *Graph) Adopt(s *Schema) {
-	for old := g.schema.Load(); s.Version > old.Version; old = g.schema.Load() {
+func (g *Metadata) Adopt(s *Schema) {
+	for old := g.schema.Load(); old == nil || s.Version > old.Version; old = g.schema.Load() {
 		if g.schema.CompareAndSwap(old, s) {
 			return
 		}
@@ -364,9 +359,15 @@ func (g *Graph) closeMachines() {
 }
 
 // Schema returns the schema in force.
-func (g *Graph) Schema() *Schema { return g.schema.Load() }
+func (g *Metadata) Schema() *Schema { return g.schema.Load() }
 
-func (g *Graph) now() int64 { return g.cfg.Now().UnixMicro() }
+func (g *Metadata) now() int64 { return g.clock().UnixMicro() }
+
+// Meta returns the cluster metadata that the store keeps up to date.
+func (g *Graph) Meta() *Metadata { return g.Metadata }
+
+// Context returns a context that is canceled when Close begins.
+func (g *Graph) Context() context.Context { return g.life }
 
 // member returns this node's replica of a shard.
 func (g *Graph) member(id uint32) (*member, error) {

@@ -60,11 +60,11 @@ func (m *Machine) applyMark(body []byte) (markResult, error) {
 	if err != nil {
 		return markResult{}, err
 	}
-	if _, known := m.schema.vertexByID[c.vertex.Type]; !known || !m.owns(SlotOf(c.vertex)) {
+	if !m.schema.HasVertexType(c.vertex.Type) || !m.owns(SlotOf(c.vertex)) {
 		return markResult{foreign: true}, nil
 	}
 	old := m.marks.of[c.vertex]
-	next, refused := old.state.after(c.op)
+	next, refused := nextVertexState(old.state, c.op)
 	switch {
 	case refused != nil:
 		return markResult{job: old.describe(c.vertex), refused: fmt.Errorf("%s %d: %w", m.schema.VertexTypeName(c.vertex.Type), c.vertex.ID, refused)}, nil
@@ -91,8 +91,8 @@ func (m *Machine) applyMark(body []byte) (markResult, error) {
 	return markResult{job: mk.describe(c.vertex)}, nil
 }
 
-// after is the state that an operation leads to from s.
-func (s VertexState) after(op VertexOp) (VertexState, error) {
+// nextVertexState is the state that an operation leads to from s.
+func nextVertexState(s VertexState, op VertexOp) (VertexState, error) {
 	switch {
 	case op == VertexDelete:
 		return VertexDeleting, nil
@@ -114,7 +114,7 @@ func (m *Machine) removeMetrics(v Vertex) error {
 			continue
 		}
 		c := CounterRef{Vertex: v, Metric: def.ID}
-		existed, err := m.counters.Delete(c.ref(), m.clock())
+		existed, err := m.counters.Delete(CounterRowRef(&c), m.clock())
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}

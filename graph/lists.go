@@ -70,7 +70,7 @@ func (g *Graph) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead,
 		if err := ctx.Err(); err != nil {
 			return "", err
 		}
-		l, err := resolveList(s, reads[i].List)
+		l, err := s.Resolve(reads[i].List)
 		if err != nil {
 			return "", err
 		}
@@ -78,7 +78,7 @@ func (g *Graph) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead,
 		if err != nil {
 			return "", err
 		}
-		if err := runs[i].read(ctx, list, &reads[i], left); err != nil {
+		if err := readRun(ctx, &runs[i], list, &reads[i], left); err != nil {
 			return "", r.faultOf(err, l)
 		}
 		left -= len(runs[i].Peers)
@@ -113,8 +113,8 @@ func checkOrder(o Order, w Window) error {
 	return checkWindow(w)
 }
 
-// read fills the run with at most most edges of a list.
-func (run *ListRun) read(ctx context.Context, list *edgelist.List, q *ListRead, most int) error {
+// readRun fills the run with at most most edges of a list.
+func readRun(ctx context.Context, run *ListRun, list *edgelist.List, q *ListRead, most int) error {
 	run.Done = true
 	if q.Window.Since == q.Window.Until {
 		return nil // no time lies in it
@@ -149,7 +149,7 @@ func (g *Graph) FindPeers(ctx context.Context, ro ReadOptions, lists []ListKey, 
 	if err := checkLookups(lists, peers); err != nil {
 		return "", err
 	}
-	return g.eachList(ctx, ro, lists, func(i int, list *edgelist.List) error { return found[i].find(ctx, list, peers) })
+	return g.eachList(ctx, ro, lists, func(i int, list *edgelist.List) error { return findPeers(ctx, &found[i], list, peers) })
 }
 
 func checkLookups(lists []ListKey, peers []uint64) error {
@@ -165,7 +165,7 @@ func checkLookups(lists []ListKey, peers []uint64) error {
 	return nil
 }
 
-func (f *FoundPeers) find(ctx context.Context, list *edgelist.List, peers []uint64) error {
+func findPeers(ctx context.Context, f *FoundPeers, list *edgelist.List, peers []uint64) error {
 	if list.Count() == 0 {
 		return ctx.Err()
 	}
@@ -190,7 +190,7 @@ func (r *Router) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead
 	if err := checkReads(reads); err != nil {
 		return "", err
 	}
-	shardOf := func(i int) uint32 { return r.cfg.Local.shardOf(SlotOf(reads[i].List.Vertex)) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(reads[i].List.Vertex)) }
 	token, left, err := r.batch(ctx, len(reads), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		got := make([]ListRun, len(pick))
 		token, err := svc.ReadLists(ctx, ro, pickOf(reads, pick), got)
@@ -218,7 +218,7 @@ func (r *Router) FindPeers(ctx context.Context, ro ReadOptions, lists []ListKey,
 	if err := checkLookups(lists, peers); err != nil {
 		return "", err
 	}
-	shardOf := func(i int) uint32 { return r.cfg.Local.shardOf(SlotOf(lists[i].Vertex)) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(lists[i].Vertex)) }
 	token, left, err := r.batch(ctx, len(lists), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		got := make([]FoundPeers, len(pick))
 		token, err := svc.FindPeers(ctx, ro, pickOf(lists, pick), peers, got)

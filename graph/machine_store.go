@@ -93,7 +93,7 @@ func (m *Machine) cutLocal(b kv.Batch) error {
 		return err
 	}
 	if m.ownersNew {
-		if err := b.Set(appendLocal(nil, m.cfg.ID, localOwners), m.owners.encode()); err != nil {
+		if err := b.Set(appendLocal(nil, m.cfg.ID, localOwners), encodeOwners(m.owners)); err != nil {
 			return err
 		}
 	}

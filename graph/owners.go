@@ -105,7 +105,7 @@ func (o owners) older(claims []Claim) bool {
 	return false
 }
 
-func (o owners) encode() []byte {
+func encodeOwners(o owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
 		b = binary.AppendUvarint(b, uint64(c.First))
@@ -151,15 +151,15 @@ func checkClaims(claims []Claim) error {
 }
 
 // shardOf returns the shard that owns a slot, as far as this node knows.
-func (g *Graph) shardOf(s Slot) uint32 { return g.owners.Load().of(s).Shard }
+func (g *Metadata) shardOf(s Slot) uint32 { return g.owners.Load().of(s).Shard }
 
 // learn is Learn for what a shard's state says.
-func (g *Graph) learn(o owners) {
+func (g *Metadata) learn(o owners) {
 	_ = g.Learn(o) // claims of a state are sound
 }
 
 // Learn tells this node who owns slots. Older claims than it knows change nothing.
-func (g *Graph) Learn(claims []Claim) error {
+func (g *Metadata) Learn(claims []Claim) error {
 	if err := checkClaims(claims); err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 		if !reflect.DeepEqual(got, now) {
 			t.Fatalf("merged in another order: %v, want %v", got, now)
 		}
-		back, err := decodeOwners(now.encode())
+		back, err := decodeOwners(encodeOwners(now))
 		must(t, err)
 		if !slices.Equal(back, now) {
 			t.Fatalf("decoded: %v, want %v", back, now)

@@ -68,7 +68,7 @@ func (g *Graph) Led() []Claim {
 func (r *Router) LastChanges(ctx context.Context, slots []Slot, tell func(s Slot, timeline, pos uint64)) error {
 	of := map[uint32][]Slot{}
 	for _, s := range slots {
-		id := r.cfg.Local.shardOf(s)
+		id := r.meta.shardOf(s)
 		of[id] = append(of[id], s)
 	}
 	var mu sync.Mutex
@@ -106,7 +106,7 @@ func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []Slot, tel
 			return err
 		}
 		for _, s := range slots {
-			if r.cfg.Local.shardOf(s) != id {
+			if r.meta.shardOf(s) != id {
 				return r.LastChanges(ctx, slots, tell)
 			}
 		}
@@ -123,7 +123,7 @@ func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slot
 		return err
 	})
 	if err == nil {
-		r.cfg.Local.enter(timeline)
+		r.meta.enter(timeline)
 	}
 	return timeline, err
 }
@@ -133,7 +133,7 @@ func (r *Router) Excerpts(ctx context.Context, wants []ExcerptWant, got []Excerp
 	if err := checkExcerpts(wants); err != nil {
 		return err
 	}
-	shardOf := func(i int) uint32 { return r.cfg.Local.shardOf(SlotOf(wants[i].List.Vertex)) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(wants[i].List.Vertex)) }
 	_, _, err := r.batch(ctx, len(wants), toReadLeader, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		found := make([]Excerpt, len(pick))
 		err := svc.Excerpts(ctx, pickOf(wants, pick), found)

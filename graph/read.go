@@ -50,7 +50,7 @@ func (g *Graph) newReading(ro ReadOptions, page string) (*reading, error) {
 
 // onTimeline refuses what belongs to another timeline than the present one. One that this
 // node has not heard of yet is worth another attempt.
-func (g *Graph) onTimeline(t uint64) error {
+func (g *Metadata) onTimeline(t uint64) error {
 	switch now := g.Timeline(); {
 	case t == now:
 		return nil
@@ -396,7 +396,7 @@ func (g *Graph) eachList(ctx context.Context, ro ReadOptions, lists []ListKey, d
 	defer r.close()
 	s := g.Schema()
 	for i, l := range lists {
-		if l, err = resolveList(s, l); err != nil {
+		if l, err = s.Resolve(l); err != nil {
 			return "", err
 		}
 		list, err := r.list(ctx, l)
@@ -442,7 +442,7 @@ func (g *Graph) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (Lis
 			first = page.Token
 		}
 		last := page.Edges[len(page.Edges)-1]
-		page.Next = PageCursor{Time: last.Time, ID: last.Peer, Token: first}.encode(g.cfg.PageKey, &q)
+		page.Next = g.PageToken(&q, PageCursor{Time: last.Time, ID: last.Peer, Token: first})
 	}
 	return page, nil
 }

@@ -213,7 +213,7 @@ func (g *Graph) DestroyReplica(id uint32, replica string) error {
 func (g *Graph) partsOf(id uint32) kv.SpanSet {
 	o, err := readOwners(g.cfg.Store, id)
 	if err != nil {
-		o = *g.owners.Load()
+		o = g.Owners()
 	}
 	own := o.own(id)
 	if own != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -14,9 +15,10 @@ import (
 
 // Times of a restore.
 const (
-	restoreLookEvery = 200 * time.Millisecond // between looks whether there is one
-	restoreStepTime  = 30 * time.Second       // for a step of a shard, at most
-	restoreAtOnce    = 16                     // shards that are asked at once
+	restoreLookEvery  = 200 * time.Millisecond // between looks whether there is one
+	restoreStepTime   = 30 * time.Second       // for a step of a shard, at most
+	restoreRetryDelay = 100 * time.Millisecond
+	restoreAtOnce     = 16 // shards that are asked at once
 )
 
 // ErrRestore: a restore cannot be begun, or not go on. What the cluster has stays.
@@ -163,7 +165,7 @@ func (g *Graph) stepRestore(ctx context.Context, s *RestoreShard, c *restoreComm
 			}
 			return nil
 		}
-		if pauseFor(ctx, attemptLast) != nil {
+		if pauseFor(ctx, restoreRetryDelay) != nil {
 			return fmt.Errorf("shard %d: %w", s.Shard, err)
 		}
 	}
@@ -177,13 +179,13 @@ func (g *Graph) LookAtRestore(ctx context.Context, id uint64) ([]RestoreShard, e
 // restoreAll has all shards make a step.
 func (g *Graph) restoreAll(ctx context.Context, c *restoreCommand) ([]RestoreShard, error) {
 	for {
-		all := g.owners.Load()
-		shards := make([]RestoreShard, len(*all))
-		for i := range *all {
-			shards[i].Claim = (*all)[i]
+		all := g.Owners()
+		shards := make([]RestoreShard, len(all))
+		for i := range all {
+			shards[i].Claim = all[i]
 		}
 		err := eachShard(shards, func(s *RestoreShard) error { return g.stepRestore(ctx, s, c) })
-		if err != nil || g.owners.Load() == all {
+		if err != nil || slices.Equal(g.Owners(), all) {
 			return shards, err
 		}
 	}

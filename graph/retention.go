@@ -61,8 +61,8 @@ func step(bound, least uint64) uint64 {
 	return max(bound/marksWithin, least)
 }
 
-// markAge is the longest time between a change and the mark behind it, in µs.
-func (b *Retention) markAge() int64 {
+// markInterval is the longest time between a change and the mark behind it, in µs.
+func markInterval(b *Retention) int64 {
 	return int64(min(step(uint64(b.Age.Microseconds()), uint64(leastAge.Microseconds())), math.MaxInt64))
 }
 
@@ -78,7 +78,7 @@ func (r *retained) beyond(m logMark, pos uint64, now int64) bool {
 func (r *retained) pass(pos uint64, now int64) (changed bool) {
 	last, b := r.marks[len(r.marks)-1], &r.bounds
 	if pos > last.pos && (pos-last.pos >= step(b.Entries, leastEntries) || r.written-last.written >= step(b.Bytes, leastBytes) ||
-		now-last.at >= b.markAge()) {
+		now-last.at >= markInterval(b)) {
 		r.marks, changed = append(r.marks, logMark{pos, now, r.written}), true
 	}
 	for len(r.marks) > 1 && r.beyond(r.marks[1], pos, now) {
@@ -97,7 +97,7 @@ func (r *retained) due(pos uint64) int64 {
 		at = r.marks[1].at + r.bounds.Age.Microseconds()
 	}
 	if last := r.marks[len(r.marks)-1]; pos > last.pos {
-		at = min(at, last.at+r.bounds.markAge())
+		at = min(at, last.at+markInterval(&r.bounds))
 	}
 	return at
 }

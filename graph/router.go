@@ -75,9 +75,28 @@ func (e *MovedError) Error() string {
 // Unwrap makes it a shard.ErrNotLeader.
 func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 
+// Local is the store of this node. It may have no replicas.
+type Local interface {
+	Service
+	// Meta returns the cluster metadata, which the router shares with the store.
+	Meta() *Metadata
+	// Context returns a context that is canceled when the store closes.
+	Context() context.Context
+	// leads reports whether this node leads the shard.
+	leads(shard uint32) bool
+	// follows reports whether a local replica is fresh enough for MinimizeLatency reads.
+	follows(shard uint32) bool
+	// leaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
+	leaderOf(shard uint32) string
+	// marked reports whether a local replica has a vertex that is hidden or has a running job.
+	marked() bool
+	// seenState returns the state of a vertex in the local replica, which may be stale.
+	seenState(v Vertex) VertexState
+}
+
 // RouterConfig configures a Router.
 type RouterConfig struct {
-	Local *Graph
+	Local Local
 	Self  string // id of this node
 	// Replicas returns the nodes that should have a replica of a shard.
 	Replicas func(shard uint32) []string
@@ -99,6 +118,7 @@ const LeaderTimeout = 2500 * time.Millisecond
 // nothing was changed (RULES B5). All methods may be called concurrently.
 type Router struct {
 	cfg     RouterConfig
+	meta    *Metadata
 	leaders [MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
 	feeds   *feeds
 	plain   [MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
@@ -106,15 +126,13 @@ type Router struct {
 	admission routerAdmission
 }
 
-var _ Service = (*Graph)(nil)
-
 // NewRouter returns a router.
 func NewRouter(cfg RouterConfig) *Router {
 	if cfg.Patience == 0 {
 		cfg.Patience = LeaderTimeout
 	}
-	r := &Router{cfg: cfg, admission: newRouterAdmission()}
-	r.feeds = newFeeds(cfg.Local, r.ChangeRows)
+	r := &Router{cfg: cfg, meta: cfg.Local.Meta(), admission: newRouterAdmission()}
+	r.feeds = newFeeds(cfg.Local.Context(), r.meta, r.ChangeRows)
 	return r
 }
 
@@ -142,9 +160,8 @@ func purposeOf(ro ReadOptions) purpose {
 
 // alone reports whether this node leads all shards: then nothing is routed.
 func (r *Router) alone() bool {
-	g := r.cfg.Local
-	for _, c := range *g.owners.Load() {
-		if !g.leads(c.Shard) {
+	for _, c := range r.meta.Owners() {
+		if !r.cfg.Local.leads(c.Shard) {
 			return false
 		}
 	}
@@ -154,14 +171,13 @@ func (r *Router) alone() bool {
 // choose returns the node to ask for a shard. Only the first attempt of a read may
 // be answered by a replica that follows.
 func (r *Router) choose(id uint32, attempt int, p purpose) string {
-	g := r.cfg.Local
-	if g.leads(id) || attempt == 0 && p == toReadHere && g.follows(id) {
+	if r.cfg.Local.leads(id) || attempt == 0 && p == toReadHere && r.cfg.Local.follows(id) {
 		return r.cfg.Self
 	}
 	if l := r.leaders[id].Load(); l != nil {
 		return *l
 	}
-	if l := g.leaderOf(id); l != "" && l != r.cfg.Self {
+	if l := r.cfg.Local.leaderOf(id); l != "" && l != r.cfg.Self {
 		return l
 	}
 	nodes := r.cfg.Replicas(id)
@@ -198,20 +214,29 @@ func (r *Router) learn(id uint32, node string, err error) {
 func (r *Router) heed(err error) {
 	var moved *MovedError
 	if errors.As(err, &moved) && len(moved.Claims) > 0 {
-		_ = r.cfg.Local.Learn(moved.Claims) // of another version of the program, at worst
+		_ = r.meta.Learn(moved.Claims) // of another version of the program, at worst
 	}
 }
 
 // again reports whether a call that ended with err may be made anew: it is certain
 // that it changed nothing, or it was a read.
 func again(err error, p purpose) bool {
-	if err == nil {
-		return false
+	if p == toWrite {
+		return CanRetryWrite(err)
 	}
-	if elsewhere(err) || errors.Is(err, ErrUnreachable) {
-		return true
-	}
-	return p != toWrite && (errors.Is(err, ErrCut) || errors.Is(err, ErrTooFresh) || errors.Is(err, ErrReplicaBehind))
+	return CanRetryRead(err)
+}
+
+// CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
+// succeed on another node.
+func CanRetryWrite(err error) bool {
+	return err != nil && (elsewhere(err) || errors.Is(err, ErrUnreachable))
+}
+
+// CanRetryRead reports whether a read that failed with err may succeed on another node.
+func CanRetryRead(err error) bool {
+	return err != nil && (CanRetryWrite(err) || errors.Is(err, ErrCut) ||
+		errors.Is(err, ErrTooFresh) || errors.Is(err, ErrReplicaBehind))
 }
 
 // pause waits before the next attempt and reports whether there is time for one. The first attempt
@@ -272,7 +297,7 @@ func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(contex
 	defer permit.Release()
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
-		id := r.cfg.Local.shardOf(slot)
+		id := r.meta.shardOf(slot)
 		node := r.choose(id, attempt, p)
 		s, err := r.service(node)
 		if err == nil {
@@ -361,7 +386,7 @@ func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int
 		}
 		slices.Sort(left) // mutations of one source keep their order
 	}
-	token, bad := mergeTokens(r.cfg.Local.Timeline(), tokens)
+	token, bad := mergeTokens(r.meta.Timeline(), tokens)
 	if errors.Is(bad, ErrOldTimeline) {
 		// The caller's token is not at fault, and a part of a write may have been applied.
 		bad = ErrTooFresh
@@ -437,3 +462,6 @@ func pickOf[T any](items []T, pick []int) []T {
 	}
 	return out
 }
+
+// Meta returns the cluster metadata of this node.
+func (r *Router) Meta() *Metadata { return r.meta }

@@ -32,7 +32,7 @@ func edgesFromOneSource(edgeType EdgeType, n int) []Mutation {
 
 func TestEveryWriteNeedsAdmission(t *testing.T) {
 	for _, r := range []*Router{newWorld(t, true, nil).router(), newTown(t).routers[0]} {
-		like, _ := r.cfg.Local.Schema().EdgeTypeByID(1)
+		like, _ := r.Meta().Schema().EdgeTypeByID(1)
 		ctx, key := noTimeToQueue{t.Context()}, CounterRef{Key: "k"}
 		errs := map[string]error{}
 
@@ -98,8 +98,8 @@ func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
 
 // Validation precedes admission, so its cost is part of every rejection.
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
-	g := &Graph{cfg: Config{Now: time.Now}}
-	g.schema.Store(DefaultSchema())
+	g := NewMetadata(0, nil, nil, time.Now)
+	g.Adopt(DefaultSchema())
 	ms, ins := edgesFromOneSource(1, 1000), make([]Increment, 1000)
 	for i := range ins {
 		ins[i].Counter.Key = "k"

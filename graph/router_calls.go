@@ -10,9 +10,8 @@ import (
 // Mutate is Graph.Mutate over the cluster. A mutation whose shard finds no leader
 // in time has the outcome Failed. If its connection breaks, the outcome is Unknown.
 func (r *Router) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
-	g := r.cfg.Local
-	s := g.Schema()
-	if err := g.normalizeAll(s, ms); err != nil {
+	s := r.meta.Schema()
+	if err := r.meta.normalizeAll(s, ms); err != nil {
 		return nil, "", err
 	}
 	// The check for hidden vertices may call other nodes, which is too costly for a rejected write.
@@ -42,9 +41,9 @@ func (r *Router) mutateRest(ctx context.Context, ms []Mutation, wait Wait, refus
 		rest, places = append(rest, ms[i]), append(places, i)
 	}
 	if len(rest) == 0 {
-		return results, (&Token{Timeline: r.cfg.Local.Timeline()}).Encode(), nil
+		return results, (&Token{Timeline: r.meta.Timeline()}).Encode(), nil
 	}
-	done, token, err := r.mutate(ctx, r.cfg.Local.Schema(), rest, wait)
+	done, token, err := r.mutate(ctx, r.meta.Schema(), rest, wait)
 	if err != nil {
 		return nil, "", err
 	}
@@ -56,11 +55,10 @@ func (r *Router) mutateRest(ctx context.Context, ms []Mutation, wait Wait, refus
 
 // mutate spreads mutations over the nodes that lead their sources' shards.
 func (r *Router) mutate(ctx context.Context, s *Schema, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
-	g := r.cfg.Local
 	results := make([]MutationResult, len(ms))
 	shardOf := func(i int) uint32 {
 		def, _ := s.EdgeTypeByID(ms[i].Type)
-		return g.shardOf(SlotOf(def.fact(ms[i].Src).Vertex))
+		return r.meta.shardOf(SlotOf(def.fact(ms[i].Src).Vertex))
 	}
 	token, left, err := r.batch(ctx, len(ms), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		res, token, err := svc.Mutate(ctx, pickOf(ms, pick), wait)
@@ -105,16 +103,15 @@ func refuse(err error, results []MutationResult, pick []int) error {
 
 // HasEdges is Graph.HasEdges over the cluster.
 func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
-	g := r.cfg.Local
 	if r.alone() {
 		inner, step := r.enter(ctx, r.cfg.Self)
-		token, err := g.HasEdges(inner, ro, t, srcs, dsts, exists)
+		token, err := r.cfg.Local.HasEdges(inner, ro, t, srcs, dsts, exists)
 		step.End()
 		if !again(err, toReadLeader) {
 			return token, err
 		}
 	}
-	def, ok := g.Schema().EdgeTypeByID(t)
+	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
 		return "", invalid("type", "an edge type of the schema", "edge type %d", t)
 	}
@@ -132,7 +129,7 @@ func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs,
 		if def.Symmetric {
 			id = min(id, dsts[i])
 		}
-		return g.shardOf(SlotOf(def.fact(id).Vertex))
+		return r.meta.shardOf(SlotOf(def.fact(id).Vertex))
 	}
 	token, _, err := r.batch(ctx, len(dsts), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		from := make([]uint64, len(pick))
@@ -151,8 +148,7 @@ func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs,
 
 // GetEdge is Graph.GetEdge over the cluster.
 func (r *Router) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, dst uint64) (e edgelist.Edge, token string, err error) {
-	g := r.cfg.Local
-	def, ok := g.Schema().EdgeTypeByID(t)
+	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
 		return e, "", invalid("type", "an edge type of the schema", "edge type %d", t)
 	}
@@ -175,15 +171,14 @@ func (r *Router) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey
 	if err := checkWindow(w); err != nil {
 		return "", err
 	}
-	g := r.cfg.Local
-	s, resolved := g.Schema(), make([]ListKey, len(lists))
+	s, resolved := r.meta.Schema(), make([]ListKey, len(lists))
 	for i, l := range lists {
 		var err error
-		if resolved[i], err = resolveList(s, l); err != nil {
+		if resolved[i], err = s.Resolve(l); err != nil {
 			return "", err
 		}
 	}
-	shardOf := func(i int) uint32 { return g.shardOf(SlotOf(resolved[i].Vertex)) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(resolved[i].Vertex)) }
 	token, _, err := r.batch(ctx, len(lists), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		found := make([]uint64, len(pick))
 		token, err := svc.CountEdges(ctx, ro, pickOf(lists, pick), w, found)
@@ -197,7 +192,7 @@ func (r *Router) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey
 
 // ListEdges is Graph.ListEdges over the cluster.
 func (r *Router) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (page ListPage, err error) {
-	l, err := resolveList(r.cfg.Local.Schema(), q.List)
+	l, err := r.meta.Schema().Resolve(q.List)
 	if err != nil {
 		return page, err
 	}
@@ -214,15 +209,14 @@ func (r *Router) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (pa
 // IncrBy is Graph.IncrBy over the cluster. With a requestID an increment with an
 // unknown outcome is made again: it counts once (RULES B5).
 func (r *Router) IncrBy(ctx context.Context, ins []Increment, requestID string) ([]IncrResult, string, error) {
-	g := r.cfg.Local
-	if err := g.checkIncrements(ins, requestID); err != nil {
+	if err := r.meta.checkIncrements(ins, requestID); err != nil {
 		return nil, "", err
 	}
 	repeat := func(err error) bool {
 		return again(err, toWrite) || requestID != "" && unknown(err)
 	}
 	results, doubts := make([]IncrResult, len(ins)), make([]error, len(ins))
-	shardOf := func(i int) uint32 { return g.shardOf(ins[i].Counter.Slot()) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(ins[i].Counter.Slot()) }
 	token, left, err := r.batch(ctx, len(ins), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		ordinals := make([]uint32, len(pick))
 		for j, i := range pick {
@@ -273,15 +267,14 @@ func (r *Router) GetCounters(ctx context.Context, ro ReadOptions, refs []Counter
 	if err := checkBatch("counters", len(refs)); err != nil {
 		return nil, "", err
 	}
-	g := r.cfg.Local
-	s := g.Schema()
+	s := r.meta.Schema()
 	for i := range refs {
-		if err := g.checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
+		if err := checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
 			return nil, "", err
 		}
 	}
 	out := make([]CounterValue, len(refs))
-	shardOf := func(i int) uint32 { return g.shardOf(refs[i].Slot()) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(refs[i].Slot()) }
 	token, _, err := r.batch(ctx, len(refs), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		found, token, err := svc.GetCounters(ctx, ro, pickOf(refs, pick))
 		if err != nil {

@@ -139,7 +139,7 @@ func compareTown(t *testing.T, r *Router, m model, ms []Mutation, ro ReadOptions
 	ctx := context.Background()
 	var lists []ListKey
 	for _, mu := range ms {
-		def, _ := r.cfg.Local.Schema().EdgeTypeByID(mu.Type)
+		def, _ := r.Meta().Schema().EdgeTypeByID(mu.Type)
 		lists = append(lists, def.fact(mu.Src), def.inverse(mu.Dst))
 		exists := make([]bool, 1)
 		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)

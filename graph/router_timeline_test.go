@@ -31,7 +31,7 @@ func keyLedBy(tn *town, node int) CounterRef {
 func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	tn := newTownAfterRestore(t)
 	r, key := tn.routers[0], keyLedBy(tn, 1)
-	r.leaders[r.cfg.Local.shardOf(key.Slot())].Store(&r.cfg.Self)
+	r.leaders[r.Meta().shardOf(key.Slot())].Store(&r.cfg.Self)
 	results, token, err := r.IncrBy(t.Context(), []Increment{{Counter: key, Delta: 1}}, "")
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)

@@ -11,7 +11,7 @@ import (
 
 // VertexJob is Graph.VertexJob over the cluster.
 func (r *Router) VertexJob(ctx context.Context, op VertexOp, v Vertex) (job VertexJob, err error) {
-	if err := checkVertex(r.cfg.Local.Schema(), op, v); err != nil {
+	if err := checkVertex(r.meta.Schema(), op, v); err != nil {
 		return job, err
 	}
 	p := toWrite
@@ -27,10 +27,10 @@ func (r *Router) VertexJob(ctx context.Context, op VertexOp, v Vertex) (job Vert
 
 // Jobs returns the jobs at work in all shards of the cluster that have any.
 func (r *Router) Jobs(ctx context.Context) (all []ShardJobs, err error) {
-	for _, c := range *r.cfg.Local.owners.Load() {
+	for _, c := range r.meta.Owners() {
 		var jobs ShardJobs
 		err = r.one(ctx, c.First, toReadLeader, func(ctx context.Context, s Service) error {
-			jobs, err = s.ShardJobs(ctx, r.cfg.Local.shardOf(c.First))
+			jobs, err = s.ShardJobs(ctx, r.meta.shardOf(c.First))
 			return err
 		})
 		if err != nil {
@@ -99,20 +99,20 @@ const (
 // that a replica here shows as hidden or being deleted. far are those of shards without one; in most graphs
 // nothing is hidden, and then a shard is asked once a second.
 func (r *Router) suspects(s *Schema, ms []Mutation) (shown, far []Vertex) {
-	g, now := r.cfg.Local, time.Now()
-	marked := g.marked()
+	now := time.Now()
+	marked := r.cfg.Local.marked()
 	seen, asks := map[Vertex]bool{}, map[uint32]bool{}
 	for i := range ms {
 		if ms[i].Op != OpAdd {
 			continue
 		}
 		v := r.destination(s, &ms[i])
-		id := g.shardOf(SlotOf(v))
-		here := g.leads(id) || g.follows(id)
+		id := r.meta.shardOf(SlotOf(v))
+		here := r.cfg.Local.leads(id) || r.cfg.Local.follows(id)
 		switch {
 		case here && !marked || seen[v]:
 		case here:
-			if state := g.seenState(v); state == VertexDeleting || state.hides() {
+			if state := r.cfg.Local.seenState(v); state == VertexDeleting || state.hides() {
 				shown = append(shown, v)
 			}
 			seen[v] = true
@@ -153,7 +153,7 @@ func (r *Router) look(ctx context.Context, vs []Vertex, into map[Vertex]VertexSt
 	answered, _ := r.vertexStates(short, vs, into)
 	for i, v := range vs {
 		if !answered[i] && ctx.Err() == nil {
-			r.plain[r.cfg.Local.shardOf(SlotOf(v))].Store(time.Now().Add(plainTime).UnixNano())
+			r.plain[r.meta.shardOf(SlotOf(v))].Store(time.Now().Add(plainTime).UnixNano())
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []Vertex, into map[Vertex]
 		return answered, nil
 	}
 	states := make([]VertexState, len(vs))
-	shardOf := func(i int) uint32 { return r.cfg.Local.shardOf(SlotOf(vs[i])) }
+	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(vs[i])) }
 	_, left, err := r.batch(ctx, len(vs), toReadLeader, shardOf, func(ctx context.Context, s Service, pick []int) (string, []int, error) {
 		got := make([]VertexState, len(pick))
 		plain, err := s.VertexStates(ctx, pickOf(vs, pick), got)

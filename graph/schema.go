@@ -92,6 +92,18 @@ func (s *Schema) VertexTypeName(t VertexType) string {
 // VertexTypes returns all vertex types by id.
 func (s *Schema) VertexTypes() []*VertexTypeDef { return s.vertices }
 
+// HasVertexType reports whether the schema declares the vertex type.
+func (s *Schema) HasVertexType(t VertexType) bool { return s.vertexByID[t] != nil }
+
+// DerivedCounters returns all derived counters. The caller must not modify them.
+func (s *Schema) DerivedCounters() []*Derived { return s.derived }
+
+// DerivedBySum returns the derived counters whose Sum is t.
+func (s *Schema) DerivedBySum(t EdgeType) []*Derived { return s.sumsOf[t] }
+
+// DerivedByOver returns the derived counters whose Over is t.
+func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.sumsOver[t] }
+
 // Dense reports whether the ids of a vertex type are said to be dense.
 func (s *Schema) Dense(t VertexType) bool {
 	d, ok := s.vertexByID[t]

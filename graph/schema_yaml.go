@@ -108,7 +108,7 @@ func (s *Schema) Extends(old *Schema) error {
 		}
 	}
 	for _, d := range old.derived {
-		if n := s.derivedCounter(d.name()); n == nil || *n != *d {
+		if n := FindDerivedCounter(s, DerivedNameOf(d)); n == nil || *n != *d {
 			return fmt.Errorf("%w: a derived metric may not be removed or turned", ErrSchema)
 		}
 	}

@@ -66,16 +66,11 @@ type SetPage struct {
 func (r *Router) Combine(ctx context.Context, ro ReadOptions, q SetQuery) (SetPage, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
-	return r.cfg.Local.combine(ctx, lists, ro, q)
+	return Combine(ctx, r.meta, lists, ro, q)
 }
 
-// Combine is Router.Combine over the shards of this node.
-func (g *Graph) Combine(ctx context.Context, ro ReadOptions, q SetQuery) (SetPage, error) {
-	return g.combine(ctx, g, ro, q)
-}
-
-func (g *Graph) combine(ctx context.Context, of lister, ro ReadOptions, q SetQuery) (SetPage, error) {
-	from, err := g.setStart(&q)
+func Combine(ctx context.Context, g *Metadata, of lister, ro ReadOptions, q SetQuery) (SetPage, error) {
+	from, err := setStart(g, &q)
 	if err != nil {
 		return SetPage{}, err
 	}
@@ -107,7 +102,7 @@ func (g *Graph) combine(ctx context.Context, of lister, ro ReadOptions, q SetQue
 
 // combination is a page of a set in the making.
 type combination struct {
-	graph  *Graph
+	graph  *Metadata
 	of     lister
 	ro     ReadOptions
 	q      SetQuery
@@ -132,7 +127,7 @@ func (c *combination) end(more bool) (SetPage, error) {
 		if first == "" {
 			first = c.page.Token
 		}
-		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.encode(g.cfg.PageKey, &c.q)
+		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.encode(g.PageKey(), &c.q)
 	}
 	return c.page, nil
 }
@@ -229,7 +224,7 @@ func (c *combination) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	}
 	times := make(map[uint64]int64, len(found[0].At))
 	for i, at := range found[0].At {
-		if t := found[0].Times[i]; s.Window.has(t) {
+		if t := found[0].Times[i]; inWindow(s.Window, t) {
 			times[sorted[at]] = t
 		}
 	}
@@ -237,8 +232,8 @@ func (c *combination) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	return times, nil
 }
 
-// has reports whether a time lies in the window.
-func (w Window) has(t int64) bool {
+// inWindow reports whether a time lies in the window.
+func inWindow(w Window, t int64) bool {
 	return t >= w.Since && (t < w.Until || w.Until == AllTime().Until)
 }
 
@@ -291,13 +286,13 @@ func (c *combination) add(m SetMember) {
 // checkSides checks the lists of a set query and resolves them.
 func checkSides(s *Schema, q *SetQuery) error {
 	var err error
-	if q.A.List, err = resolveList(s, q.A.List); err != nil {
+	if q.A.List, err = s.Resolve(q.A.List); err != nil {
 		return below("a", err)
 	}
-	if q.B.List, err = resolveList(s, q.B.List); err != nil {
+	if q.B.List, err = s.Resolve(q.B.List); err != nil {
 		return below("b", err)
 	}
-	a, b := s.peerType(q.A.List.Type, q.A.List.Dir), s.peerType(q.B.List.Type, q.B.List.Dir)
+	a, b := peerTypeOf(s, q.A.List.Type, q.A.List.Dir), peerTypeOf(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
 		return invalid("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
 	}

@@ -71,9 +71,9 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 
 // setStart checks a query, fills in what it leaves out, and returns where its page begins;
 // nil: at the beginning.
-func (g *Graph) setStart(q *SetQuery) (*setCursor, error) {
+func setStart(g *Metadata, q *SetQuery) (*setCursor, error) {
 	if err := checkSet(g.Schema(), q); err != nil {
 		return nil, err
 	}
-	return parseSetCursor(g.cfg.PageKey, q)
+	return parseSetCursor(g.PageKey(), q)
 }

@@ -45,15 +45,10 @@ type ManyResult struct {
 func (r *Router) IntersectMany(ctx context.Context, ro ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
-	return r.cfg.Local.intersectMany(ctx, lists, ro, q)
+	return IntersectMany(ctx, r.meta, lists, ro, q)
 }
 
-// IntersectMany is Router.IntersectMany over the shards of this node.
-func (g *Graph) IntersectMany(ctx context.Context, ro ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
-	return g.intersectMany(ctx, g, ro, q)
-}
-
-func (g *Graph) intersectMany(ctx context.Context, of lister, ro ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
+func IntersectMany(ctx context.Context, g *Metadata, of lister, ro ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
 	if err := checkMany(g.Schema(), &q); err != nil {
 		return nil, "", err
 	}
@@ -92,7 +87,7 @@ func checkMany(s *Schema, q *ManyQuery) error {
 
 // many is a ManyQuery under way.
 type many struct {
-	graph   *Graph
+	graph   *Metadata
 	of      lister
 	ro      ReadOptions
 	q       ManyQuery
@@ -147,7 +142,7 @@ func (m *many) byLists(ctx context.Context, pick []int) error {
 		}
 		m.tokens = append(m.tokens, token)
 		for i, at := range found[0].At {
-			if t := found[0].Times[i]; m.q.A.Window.has(t) {
+			if t := found[0].Times[i]; inWindow(m.q.A.Window, t) {
 				times[peers[at]] = t
 			}
 		}
@@ -251,7 +246,7 @@ func (m *many) lookForA(ctx context.Context, pick []int, lists []ListKey, run Li
 		times := make(map[int]int64, len(found[i].At)) // by place in the run
 		var places []int
 		for k, at := range found[i].At {
-			if t := found[i].Times[k]; m.q.Window.has(t) {
+			if t := found[i].Times[k]; inWindow(m.q.Window, t) {
 				times[order[at]] = t
 				places = append(places, order[at])
 			}

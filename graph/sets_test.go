@@ -167,7 +167,7 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 	}
 	// A token of another query, or of a listing, is none of this one.
 	q := SetQuery{Op: Intersect, A: a, B: a}
-	key := wd.nodes[0].g.cfg.PageKey
+	key := wd.nodes[0].g.PageKey()
 	token := setCursor{ID: 7}.encode(key, &q)
 	q.PageToken = token
 	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err != nil {

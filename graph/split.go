@@ -272,10 +272,10 @@ func (m *Machine) childRows(id uint32, o owners) []kv.Row {
 	rows := []kv.Row{
 		{Key: own(localMeta), Value: encodeMeta(m.timeline, m.pos, m.pos, &log)},
 		{Key: own(localSchema), Value: m.schema.encode()},
-		{Key: own(localOwners), Value: o.encode()},
+		{Key: own(localOwners), Value: encodeOwners(o)},
 		{Key: own(localTotals), Value: m.totals.encode()},
 		{Key: own(localFamily), Value: f.encode()},
-		{Key: own(localBirth), Value: Birth{Parent: m.cfg.ID, Base: m.pos}.encode()},
+		{Key: own(localBirth), Value: encodeBirth(Birth{Parent: m.cfg.ID, Base: m.pos})},
 	}
 	if m.recoveries > 0 {
 		rows = append(rows, kv.Row{Key: own(localRecoveries), Value: encodeRecoveries(m.recoveries)})
@@ -434,7 +434,7 @@ type Birth struct {
 
 const birthVersion = 1
 
-func (b Birth) encode() []byte {
+func encodeBirth(b Birth) []byte {
 	out := binary.AppendUvarint([]byte{birthVersion}, uint64(b.Parent))
 	return binary.AppendUvarint(out, b.Base)
 }

@@ -220,7 +220,7 @@ func (g *Graph) claimsHere(but uint32) []Claim {
 
 // putClaims tells a shard that this node leads who owns slots, where it does not know.
 func (g *Graph) putClaims(mb *member) {
-	r, o := mb.machine.routes.Load(), *g.owners.Load()
+	r, o := mb.machine.routes.Load(), g.Owners()
 	if r == nil || !mb.machine.leads.Load() || !r.older(o) {
 		return
 	}

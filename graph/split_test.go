@@ -39,7 +39,7 @@ func (w *world) halve(rng *rand.Rand, child uint32) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for {
-		o := *w.g.owners.Load()
+		o := w.g.Owners()
 		c := o[rng.Intn(len(o))]
 		if c.First == c.Last {
 			continue
@@ -150,7 +150,7 @@ func splitStep(r *Router, rng *rand.Rand, m model, writer int, types []EdgeType,
 	// Both ends, under the token of the write.
 	for i := range ms {
 		_, there := m[modelKey{ms[i].Type, ms[i].Src, ms[i].Dst}]
-		def, _ := r.cfg.Local.Schema().EdgeTypeByID(ms[i].Type)
+		def, _ := r.Meta().Schema().EdgeTypeByID(ms[i].Type)
 		var has [1]bool
 		if _, err := r.HasEdges(context.Background(), ReadOptions{Level: ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
 			return fmt.Errorf("step %d: has: %w", step, err)

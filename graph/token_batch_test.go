@@ -37,20 +37,20 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 			return len(runs[1].Peers) == 1, err
 		},
 		"Intersect": func(ro ReadOptions) (bool, error) {
-			page, err := w.g.Combine(ctx, ro, SetQuery{Op: Intersect, A: side(lists[0]), B: side(lists[1])})
+			page, err := w.router().Combine(ctx, ro, SetQuery{Op: Intersect, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1, err
 		},
 		"Union": func(ro ReadOptions) (bool, error) {
-			page, err := w.g.Combine(ctx, ro, SetQuery{Op: Union, A: side(lists[0]), B: side(lists[1])})
+			page, err := w.router().Combine(ctx, ro, SetQuery{Op: Union, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1 && page.Members[0].InB, err
 		},
 		"IntersectMany": func(ro ReadOptions) (bool, error) {
 			follows := ListKey{Vertex: Vertex{1, author}, Type: w.edgeType("follow")}
-			res, _, err := w.g.IntersectMany(ctx, ro, ManyQuery{A: side(follows), Lists: lists, Window: AllTime()})
+			res, _, err := w.router().IntersectMany(ctx, ro, ManyQuery{A: side(follows), Lists: lists, Window: AllTime()})
 			return err == nil && len(res[1].Members) == 1, err
 		},
 		"Traverse": func(ro ReadOptions) (bool, error) {
-			end, err := w.g.Traverse(ctx, ro, TraverseQuery{Start: Vertex{1, author}, Steps: []Step{
+			end, err := w.router().Traverse(ctx, ro, TraverseQuery{Start: Vertex{1, author}, Steps: []Step{
 				{Type: w.edgeType("published"), Window: AllTime()}, {Type: 1, Dir: In, Window: AllTime()},
 			}}, func([]Reached) error { return nil })
 			return end.Edges == 4, err

@@ -81,18 +81,13 @@ type TraverseEnd struct {
 func (r *Router) Traverse(ctx context.Context, ro ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
-	return r.cfg.Local.traverse(ctx, lists, ro, q, func(rs []Reached) error {
+	return Traverse(ctx, r.meta, lists, ro, q, func(rs []Reached) error {
 		lists.yield() // A client that reads slowly must not hold a slot.
 		return tell(rs)
 	})
 }
 
-// Traverse is Router.Traverse over the shards of this node.
-func (g *Graph) Traverse(ctx context.Context, ro ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
-	return g.traverse(ctx, g, ro, q, tell)
-}
-
-func (g *Graph) traverse(ctx context.Context, of lister, ro ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
+func Traverse(ctx context.Context, g *Metadata, of lister, ro ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
 	schema := g.Schema()
 	if err := checkTraverse(schema, &q); err != nil {
 		return TraverseEnd{}, err
@@ -129,7 +124,7 @@ func checkTraverse(s *Schema, q *TraverseQuery) error {
 	at := q.Start
 	for i := range q.Depth {
 		st := &q.Steps[min(i, len(q.Steps)-1)]
-		if _, err := resolveList(s, ListKey{at, st.Type, st.Dir}); err != nil {
+		if _, err := s.Resolve(ListKey{at, st.Type, st.Dir}); err != nil {
 			return underStep(i, len(q.Steps), err)
 		}
 		if err := checkLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
@@ -138,7 +133,7 @@ func checkTraverse(s *Schema, q *TraverseQuery) error {
 		if err := checkOrder(st.Order, st.Window); err != nil {
 			return underStep(i, len(q.Steps), err)
 		}
-		at.Type = s.peerType(st.Type, st.Dir)
+		at.Type = peerTypeOf(s, st.Type, st.Dir)
 	}
 	return nil
 }
@@ -171,8 +166,8 @@ func underStep(i, steps int, err error) error {
 	return &InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), bad.Field), Limit: bad.Limit, Msg: bad.Msg}
 }
 
-// peerType is the type of the vertices at the other end of lists.
-func (s *Schema) peerType(t EdgeType, d Direction) VertexType {
+// peerTypeOf is the type of the vertices at the other end of lists.
+func peerTypeOf(s *Schema, t EdgeType, d Direction) VertexType {
 	def, _ := s.EdgeTypeByID(t)
 	if d == In {
 		return def.From
@@ -212,7 +207,7 @@ type strand struct {
 func (w *walk) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
 	from := w.at
-	w.at = w.schema.peerType(step.Type, step.Dir)
+	w.at = peerTypeOf(w.schema, step.Type, step.Dir)
 	queue := make([]strand, len(w.ends))
 	for i, id := range w.ends {
 		queue[i] = strand{id: id, left: step.Limit}

@@ -82,7 +82,7 @@ func (wd *wander) vertex(name string, id uint64) Vertex {
 
 // list is a list of the model in an order and a window.
 func (wd *wander) list(l ListKey, o Order, w Window) []edgelist.Edge {
-	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !w.has(e.Time) })
+	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !inWindow(w, e.Time) })
 	if o >= IDAscending {
 		slices.SortFunc(es, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
 	}
@@ -108,7 +108,7 @@ func (wd *wander) reach(q TraverseQuery) (depths map[Vertex]int, cut int) {
 				cut++
 			}
 			for _, e := range es {
-				y := Vertex{s.peerType(st.Type, st.Dir), e.Peer}
+				y := Vertex{peerTypeOf(s, st.Type, st.Dir), e.Peer}
 				if _, ok := depths[y]; !ok {
 					depths[y] = d
 					next = append(next, y)
@@ -245,7 +245,7 @@ func TestAHopIsOneRound(t *testing.T) {
 		of := &rounds{lister: w.g}
 		q := TraverseQuery{Start: Vertex{user, c.start}, Steps: []Step{{Type: follow, Window: AllTime()}, {Type: like, Window: AllTime()}}}
 		reached := 0
-		end, err := w.g.traverse(context.Background(), of, ReadOptions{}, q, func(rs []Reached) error { reached += len(rs); return nil })
+		end, err := Traverse(context.Background(), w.g.Metadata, of, ReadOptions{}, q, func(rs []Reached) error { reached += len(rs); return nil })
 		must(t, err)
 		if reached != friends+c.likes || len(end.Cuts) > 0 || end.Edges != friends*(1+c.likes) {
 			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Cuts)

@@ -13,9 +13,8 @@ import (
 
 func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, owners := &Graph{}, foundingOwners(1)
-		g.owners.Store(&owners)
-		g.schema.Store(DefaultSchema())
+		g := &Graph{Metadata: NewMetadata(0, foundingOwners(1), nil, time.Now)}
+		g.Adopt(DefaultSchema())
 		r := NewRouter(RouterConfig{
 			Local: g, Self: "gateway",
 			Replicas: func(uint32) []string { return []string{"dead"} },

@@ -25,15 +25,15 @@ func checkTime(field string, t, now int64) error {
 }
 
 // normalizeAll checks the mutations of a call.
-func (g *Graph) normalizeAll(s *Schema, ms []Mutation) error {
+func (g *Metadata) normalizeAll(s *Schema, ms []Mutation) error {
 	if err := checkBatch("mutations", len(ms)); err != nil {
 		return err
 	}
 	now := g.now()
 	for i := range ms {
 		// Formatting field paths costs far more than the checks, so it is done only for an error.
-		if g.normalize(s, func(name string) string { return name }, &ms[i], now) != nil {
-			return g.normalize(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
+		if normalize(s, func(name string) string { return name }, &ms[i], now) != nil {
+			return normalize(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
 		}
 	}
 	return nil
@@ -41,7 +41,7 @@ func (g *Graph) normalizeAll(s *Schema, ms []Mutation) error {
 
 // normalize checks a mutation and turns an edge of a symmetric type so that its
 // fact lies at the smaller id. field is the path of the mutation in the request.
-func (g *Graph) normalize(s *Schema, field func(string) string, m *Mutation, now int64) error {
+func normalize(s *Schema, field func(string) string, m *Mutation, now int64) error {
 	def, ok := s.EdgeTypeByID(m.Type)
 	if !ok {
 		return invalid(field("type"), "an edge type of the schema", "edge type %d", m.Type)
@@ -118,10 +118,6 @@ func checkBatch(field string, n int) error {
 	return nil
 }
 
-// Resolve checks a list key, and turns both directions of a symmetric type into its one
-// list.
-func (s *Schema) Resolve(l ListKey) (ListKey, error) { return resolveList(s, l) }
-
 // Fact returns the list in which the edge of two vertices is a fact, and the peer in it.
 func (d *EdgeTypeDef) Fact(src, dst uint64) (ListKey, uint64) {
 	if d.Symmetric && src > dst {
@@ -130,9 +126,9 @@ func (d *EdgeTypeDef) Fact(src, dst uint64) (ListKey, uint64) {
 	return d.fact(src), dst
 }
 
-// resolveList checks a list key, and turns both directions of a symmetric
+// Resolve checks a list key, and turns both directions of a symmetric
 // type into its one list.
-func resolveList(s *Schema, l ListKey) (ListKey, error) {
+func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 	def, ok := s.EdgeTypeByID(l.Type)
 	if !ok {
 		return l, invalid("type", "an edge type of the schema", "edge type %d", l.Type)
@@ -164,7 +160,7 @@ func checkWindow(w Window) error {
 	return nil
 }
 
-func (g *Graph) checkCounter(s *Schema, field string, c *CounterRef, write bool) error {
+func checkCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
 			return invalid(field+".key", fmt.Sprintf("1 to %d bytes, and no vertex beside it", MaxCounterKey), "%d bytes", len(c.Key))

@@ -170,19 +170,6 @@ func (g *Graph) ShardJobs(_ context.Context, id uint32) (ShardJobs, error) {
 	return out, nil
 }
 
-// Jobs returns the jobs of the shards that this node leads.
-func (g *Graph) Jobs(ctx context.Context) (all []ShardJobs, err error) {
-	for _, c := range *g.owners.Load() {
-		jobs, err := g.ShardJobs(ctx, c.Shard)
-		if err != nil {
-			return nil, err
-		}
-		jobs.Share = c.share()
-		all = append(all, jobs)
-	}
-	return all, nil
-}
-
 // share is the part of all slots that is claimed.
 func (c *Claim) share() float64 { return float64(int(c.Last)-int(c.First)+1) / NumSlots }
 

@@ -29,6 +29,15 @@ type WatchQuery struct {
 	Form func(*Change) (any, error)
 }
 
+// Timeline returns the timeline of the resume token, or false if the query has no valid token.
+func (q *WatchQuery) Timeline() (uint64, bool) {
+	t, err := parseWatchToken(q.Token)
+	if err != nil || t == nil {
+		return 0, false
+	}
+	return t.Timeline, true
+}
+
 // DefaultHeartbeat is the longest silence of a watch.
 const DefaultHeartbeat = 5 * time.Second
 
@@ -59,15 +68,10 @@ func (w *Watched) size() int { return len(w.Changes) + len(w.Forms) }
 // A watch keeps at most one batch of each shard that tell has not taken: a slow one falls
 // behind and reads the log, until that is trimmed.
 func (r *Router) Watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
-	if t, err := parseWatchToken(q.Token); err == nil && t != nil {
-		r.catchUp(ctx, r.cfg.Local.onTimeline(t.Timeline))
+	if timeline, ok := q.Timeline(); ok {
+		r.catchUp(ctx, r.meta.onTimeline(timeline))
 	}
 	return r.feeds.watch(ctx, q, tell)
-}
-
-// Watch is Router.Watch over the shards of this node.
-func (g *Graph) Watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
-	return g.feeds.watch(ctx, q, tell)
 }
 
 func (fs *feeds) watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
@@ -106,7 +110,7 @@ func (fs *feeds) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error)
 		}
 		// Each place is followed for itself. A watch gives one for each shard, and this node may
 		// not know the latest splits; more of them somebody has made up.
-		if most := 2*len(*fs.graph.owners.Load()) + 64; len(t.Places) > most {
+		if most := 2*len(fs.graph.Owners()) + 64; len(t.Places) > most {
 			return nil, invalid("resume_token", "as an earlier watch gave it", "%d places", len(t.Places))
 		}
 		return t.Places, nil
@@ -131,7 +135,7 @@ var errOwnersMoved = fmt.Errorf("slots are moving: %w", ErrUnreachable)
 // ends asks all shards how far their logs are, or where they begin.
 func (fs *feeds) ends(ctx context.Context, start WatchStart) ([]watchPlace, error) {
 	var places []watchPlace
-	for _, c := range *fs.graph.owners.Load() {
+	for _, c := range fs.graph.Owners() {
 		rows, err := fs.read(ctx, ChangesWant{Shard: c.Shard, Past: ChangesNow})
 		if err != nil {
 			return nil, err
@@ -354,7 +358,7 @@ func (s *strandOf) use(id uint32) {
 // does: the owner of the slots, or what that was split off from since.
 func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
-		c := s.feeds.graph.owners.Load().of(s.at.First)
+		c := s.feeds.graph.Owners().of(s.at.First)
 		if c.Last < s.at.Last { // several own it by now
 			rest := watchPlace{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
 			if err := s.hand(ctx, Watched{}, []watchPlace{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {

@@ -268,7 +268,7 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		if err := w.g.Watch(ctx, WatchQuery{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
+		if err := w.router().Watch(ctx, WatchQuery{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	})
@@ -308,7 +308,7 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	token := ""
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	err := w.g.Watch(ctx, WatchQuery{}, func(x Watched) error { token = x.Token; return errors.New("enough") })
+	err := w.router().Watch(ctx, WatchQuery{}, func(x Watched) error { token = x.Token; return errors.New("enough") })
 	if err == nil || token == "" {
 		t.Fatal(err)
 	}
@@ -326,14 +326,14 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	})
 	b, err := w.g.ChangeBounds(0)
 	must(t, err)
-	err = w.g.Watch(ctx, WatchQuery{Token: token}, func(Watched) error { return nil })
+	err = w.router().Watch(ctx, WatchQuery{Token: token}, func(Watched) error { return nil })
 	var trimmed *TrimmedError
 	if !errors.As(err, &trimmed) || !errors.Is(err, ErrTrimmed) || trimmed.Oldest != b.Floor {
 		t.Errorf("%v, the log begins past %d", err, b.Floor)
 	}
 	// Another timeline, and what is no token.
 	other := watchToken{Timeline: 1, Places: []watchPlace{{0, NumSlots - 1, 0}}}
-	if err := w.g.Watch(ctx, WatchQuery{Token: other.encode()}, nil); !errors.Is(err, ErrOldTimeline) {
+	if err := w.router().Watch(ctx, WatchQuery{Token: other.encode()}, nil); !errors.Is(err, ErrOldTimeline) {
 		t.Error(err)
 	}
 	var bad *InvalidError
@@ -341,10 +341,10 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	for s := range Slot(NumSlots) {
 		slots.Places = append(slots.Places, watchPlace{s, s, 1 << 40})
 	}
-	if err := w.g.Watch(ctx, WatchQuery{Token: slots.encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.router().Watch(ctx, WatchQuery{Token: slots.encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
 		t.Errorf("a token with a place for each slot: %v", err)
 	}
-	if err := w.g.Watch(ctx, WatchQuery{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.router().Watch(ctx, WatchQuery{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
 		t.Error(err)
 	}
 }
@@ -360,14 +360,14 @@ func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
 	go1 := make(chan struct{})
 	stalled, healthy := newReplay(t), newReplay(t)
 	wg.Go(func() {
-		_ = w.g.Watch(ctx, WatchQuery{Start: WatchOldest}, func(x Watched) error {
+		_ = w.router().Watch(ctx, WatchQuery{Start: WatchOldest}, func(x Watched) error {
 			if len(x.Changes) > 0 {
 				<-go1
 			}
 			return stalled.take(x)
 		})
 	})
-	wg.Go(func() { _ = w.g.Watch(ctx, WatchQuery{Start: WatchOldest}, healthy.take) })
+	wg.Go(func() { _ = w.router().Watch(ctx, WatchQuery{Start: WatchOldest}, healthy.take) })
 	like := w.edgeType("like")
 	m := model{}
 	for i := range 20 {
@@ -416,7 +416,7 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 		w.mutate(ms...)
 	}
 	var once sync.Once
-	fs := newFeeds(w.g, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
+	fs := newFeeds(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
 		if want.Past != ChangesNow {
 			once.Do(func() { must(t, w.g.Split(ctx, 0, 1, half)) })
 		}
@@ -442,7 +442,7 @@ func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	w.add(w.edgeType("like"), 1, 2, 3)
 	var late sync.Once
-	fs := newFeeds(w.g, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
+	fs := newFeeds(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
 		rows, err := w.g.ChangeRows(ctx, want)
 		if want.Past == 0 {
 			late.Do(func() { rows.Rows, rows.Through = nil, 0 })

@@ -175,7 +175,7 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 		a = arrivals{routes, from}
 		g.arrivals[name] = a
 	}
-	return mb.machine.received(a.from) && !routes.older(*g.owners.Load())
+	return mb.machine.received(a.from) && !routes.older(g.Owners())
 }
 
 // await is outboxEnds with a timeout and with backoff after a failure.
@@ -203,7 +203,7 @@ func (g *Graph) outboxEnds(ctx context.Context, own uint32, slot Slot) (from []s
 			heard[s] = true
 		}
 	}
-	for _, c := range *g.owners.Load() {
+	for _, c := range g.Owners() {
 		if c.Shard == own {
 			hear(&c)
 			continue

@@ -180,7 +180,7 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 
 // staleSchemaBackend is a node that has not heard of the schema of its shards yet.
 type staleSchemaBackend struct {
-	*graph.Graph
+	routedStore
 	known atomic.Pointer[graph.Schema]
 }
 
@@ -189,8 +189,8 @@ func (o *staleSchemaBackend) Schema() *graph.Schema { return o.known.Load() }
 // A change of a type that a node does not know yet has neither its name nor its end: the watch
 // ends, and its token goes on there once the node knows.
 func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
-	b, ctx := &staleSchemaBackend{Graph: openGraph(t)}, testCtx(t)
-	b.known.Store(b.Graph.Schema())
+	b, ctx := &staleSchemaBackend{routedStore: openGraph(t)}, testCtx(t)
+	b.known.Store(b.routedStore.Schema())
 	r := serveBackend(t, b, nil)
 	if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)}); err != nil {
 		t.Fatal(err)
@@ -209,7 +209,7 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 		}
 	}
 	token := wantError(t, err, codes.Unavailable, "TOKEN_NOT_REACHED", "").Metadata["resume_token"]
-	b.known.Store(b.Graph.Schema())
+	b.known.Store(b.routedStore.Schema())
 	if stream, err = c.Watch(ctx, &pb.WatchRequest{ResumeToken: token}); err != nil {
 		t.Fatal(err)
 	}

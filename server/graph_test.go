@@ -15,7 +15,7 @@ import (
 )
 
 // openGraph is the real domain, on engines in memory.
-func openGraph(t *testing.T) *graph.Graph {
+func openGraph(t *testing.T) routedStore {
 	t.Helper()
 	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
@@ -34,8 +34,18 @@ func openGraph(t *testing.T) *graph.Graph {
 		_ = log.Close()
 		_ = state.Close()
 	})
-	return g
+	replicas := func(uint32) []string { return nil }
+	return routedStore{graph.NewRouter(graph.RouterConfig{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
 }
+
+// routedStore has the methods of a router, and those of its store that the router lacks.
+type routedStore struct {
+	*graph.Router
+	localStore
+}
+
+// localStore embeds the store one level deeper, so that the router's methods take precedence.
+type localStore struct{ *graph.Graph }
 
 // CASES 40: times that a client cannot mean are refused, whatever unit it
 // thinks in, and the rest is stored as it is.

@@ -179,7 +179,7 @@ func (w *worker) write(ctx context.Context) error {
 			continue
 		}
 		schema := w.cfg.Source.Schema()
-		changes, err := rows.Facts(schema, past)
+		changes, err := graph.ForwardChanges(&rows, schema, past)
 		if err != nil {
 			return err
 		}

@@ -133,7 +133,7 @@ func facts(t *testing.T, g *graph.Graph, id uint32) (out []string) {
 		if rows.Through <= past {
 			return out
 		}
-		changes, err := rows.Facts(g.Schema(), past)
+		changes, err := graph.ForwardChanges(&rows, g.Schema(), past)
 		if err != nil {
 			t.Fatal(err)
 		}
