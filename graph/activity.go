@@ -82,9 +82,9 @@ func (t *longest) add(l ListKey, n uint64) {
 // SlotActivity tells of each slot how often this node was asked to read something in it,
 // and how many changes its replicas have applied, whoever leads them.
 func (g *Graph) SlotActivity(tell func(slot Slot, reads, writes uint64)) {
-	for i := range g.activity.slots {
-		s := &g.activity.slots[i]
-		tell(Slot(i), s.reads.Load(), s.writes.Load())
+	for s := range Slot(NumSlots) {
+		reads, writes := g.activity.Slot(s)
+		tell(s, reads, writes)
 	}
 }
 
@@ -92,7 +92,7 @@ func (g *Graph) SlotActivity(tell func(slot Slot, reads, writes uint64)) {
 // replicas that were read or changed since it started.
 func (g *Graph) LongestLists(n int) []ListCount {
 	var out []ListCount
-	for l := range g.activity.longest.candidates() { // any order: sorted below
+	for l := range g.activity.LongLists() { // any order: sorted below
 		if count, ok := g.lengthHere(l); ok && count > 0 {
 			out = append(out, ListCount{l, count})
 		}
@@ -110,7 +110,7 @@ func (g *Graph) lengthHere(l ListKey) (uint64, bool) {
 	if mb == nil {
 		return 0, false
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return 0, false
 	}
@@ -130,3 +130,28 @@ func (g *Graph) ListShape(ctx context.Context, l ListKey) (shape edgelist.Shape,
 	})
 	return shape, err
 }
+
+// AddRead counts a read of a slot.
+func (a *Activity) AddRead(s Slot) { a.slots[s].reads.Add(1) }
+
+// AddWrite counts a change of a slot.
+func (a *Activity) AddWrite(s Slot) { a.slots[s].writes.Add(1) }
+
+// Slot returns the numbers of reads and changes of a slot.
+func (a *Activity) Slot(s Slot) (reads, writes uint64) {
+	return a.slots[s].reads.Load(), a.slots[s].writes.Load()
+}
+
+// ListWritten records the new length of a list and the number of bytes that were deleted from it.
+func (a *Activity) ListWritten(l ListKey, length, deletedBytes uint64) {
+	a.longest.note(l, length)
+	if deletedBytes > 0 {
+		a.deleted.Add(deletedBytes)
+	}
+}
+
+// DeletedBytes returns the sum of the deleted bytes that ListWritten has recorded.
+func (a *Activity) DeletedBytes() uint64 { return a.deleted.Load() }
+
+// LongLists returns the candidates for the longest lists. The caller must not modify the map.
+func (a *Activity) LongLists() map[ListKey]uint64 { return a.longest.candidates() }

@@ -85,7 +85,7 @@ func (m *Machine) mutate(mu *Mutation, res *mutateResult) (Outcome, error) {
 	out, err := m.changeFact(fact{def, mu.Src, mu.Dst}, mu)
 	if to != m.cfg.ID && err == nil {
 		if s, ok := (*m.streams.Load())[to]; ok {
-			res.wait(to, s.last)
+			res.wait(to, s.Last)
 		}
 	}
 	return out, err

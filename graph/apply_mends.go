@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -176,7 +175,7 @@ func (m *Machine) fit(rec *record) error {
 
 // misfit tells of a record that did not fit the list that it was for.
 func (m *Machine) misfit(rec *record, key ListKey) {
-	m.misfits.Add(1)
+	m.views.Mismatches.Add(1)
 	if m.cfg.Misfit != nil {
 		m.cfg.Misfit(fmt.Errorf("shard %d: list %v, peer %d: record %d of kind %d did not fit, and the list was made to",
 			m.cfg.ID, key, rec.peer, rec.pos, rec.kind))
@@ -205,7 +204,7 @@ func (m *Machine) applyEmpty(body []byte) (deliverResult, error) {
 		return deliverResult{cursor: m.pos, owners: m.owners}, err
 	}
 	o := &openList{key: l, emptied: true}
-	if o.wasTree, err = m.notedTree(l); err != nil {
+	if o.wasTree, err = HasTreeRow(m.cfg.Store, m.cfg.ID, l); err != nil {
 		return deliverResult{}, err
 	}
 	if o.w, err = m.scratch.OpenWriter(noPages{}, &m.cfg.Lists); err != nil {
@@ -245,11 +244,7 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 // mirrors. Where other replicas have the list, this one stops, and is made anew of them. Where
 // none has, the next repair fills it from the facts, which know what is left out now.
 func (m *Machine) unlessSpared(l ListKey, err error) error {
-	if err == nil || !l.mirrors() || m.cfg.Damaged == nil || !shard.IsCorrupt(markDamage(err)) {
-		return err
-	}
-	if m.cfg.Damaged(markDamage(err)) {
-		m.stopped.Store(true)
+	if err == nil || !l.mirrors() || !m.views.Tolerate(err) {
 		return err
 	}
 	delete(m.lists, l) // half of a change may be in it

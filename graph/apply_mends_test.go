@@ -226,7 +226,7 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 			}
 			s.apply(s.machines[0], true, mutateCommand(c.next))
 			s.send(0, 1)
-			v, err := s.machines[1].acquire()
+			v, err := s.machines[1].views.Acquire()
 			must(t, err)
 			defer v.release()
 			list, err := v.list(in)
@@ -334,7 +334,7 @@ func TestAMisfitLeavesReplicasEqual(t *testing.T) {
 				cutNow(t, m, uint64(i+2))
 			}
 		}
-		if got := m.misfits.Load() > 0; got != warm {
+		if got := m.views.Mismatches.Load() > 0; got != warm {
 			t.Errorf("warm %v: a misfit was met: %v", warm, got)
 		}
 		digests = append(digests, digestOf(t, m))

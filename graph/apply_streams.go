@@ -2,7 +2,6 @@ package graph
 
 import (
 	"maps"
-	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -14,23 +13,25 @@ import (
 // All streams of a shard share one epoch, restore.epoch.
 //
 // Invariant: trimmed <= acknowledged by the peer <= last.
+type Stream struct {
+	Peer uint32
+
+	// The outgoing direction.
+	Trimmed     uint64 // rows up to this position are deleted
+	Last        uint64 // position of the last record, or Reach if that is higher
+	Reach       uint64 // the peer's cursor must reach this position even if no record has it
+	Predecessor predecessor
+
+	// The incoming direction.
+	HasCursor bool   // the cursor was set by a delivery or inherited in a split
+	Cursor    uint64 // all records up to this position are applied
+}
+
 type stream struct {
-	peer uint32
-
-	// Outgoing.
-	trimmed  uint64 // rows up to here are deleted
-	last     uint64 // of the last record given, or reach
-	reach    uint64 // the peer has to come so far, whether or not records lead there
-	pred     predecessor
-	outDirty bool
-	renewed  bool      // rows of it went to another stream, or came from one
-	open     rowWriter // records of the entry being applied
-
-	// Incoming.
-	inOpen    bool   // something was delivered, or is inherited
-	cursor    uint64 // up to here everything is applied
-	inDirty   bool
-	delivered atomic.Uint64 // cursor as published, for readers
+	Stream
+	outDirty, inDirty bool
+	renewed           bool
+	open              rowWriter
 }
 
 // predecessor is the stream that a child's stream goes on from: of shard, up to base.
@@ -47,7 +48,7 @@ func (m *Machine) stream(peer uint32) *stream {
 	if s, ok := old[peer]; ok {
 		return s
 	}
-	s := &stream{peer: peer}
+	s := &stream{Stream: Stream{Peer: peer}}
 	all := maps.Clone(old)
 	all[peer] = s
 	m.streams.Store(&all)
@@ -57,14 +58,14 @@ func (m *Machine) stream(peer uint32) *stream {
 // outStream returns the stream to peer, and notes that it is used.
 func (m *Machine) outStream(peer uint32) *stream {
 	s := m.stream(peer)
-	if s.last == 0 {
+	if s.Last == 0 {
 		s.outDirty = true
 	}
 	return s
 }
 
 func (s *stream) send(rec *record) {
-	s.last = rec.pos
+	s.Last = rec.pos
 	s.open.add(rec)
 }
 
@@ -85,39 +86,39 @@ func (m *Machine) applyDeliver(kind byte, body []byte) (deliverResult, error) {
 	s := m.stream(v.from)
 	switch {
 	case v.epoch != m.restore.epoch:
-		return deliverResult{cursor: s.cursor, refused: "another epoch"}, nil
-	case !s.inOpen && !m.follows(v.pred):
-		return deliverResult{cursor: s.cursor, refused: "records of its predecessor are missing"}, nil
-	case v.after > s.cursor:
-		return deliverResult{cursor: s.cursor, refused: "records are missing before it"}, nil
+		return deliverResult{cursor: s.Cursor, refused: "another epoch"}, nil
+	case !s.HasCursor && !m.follows(v.pred):
+		return deliverResult{cursor: s.Cursor, refused: "records of its predecessor are missing"}, nil
+	case v.after > s.Cursor:
+		return deliverResult{cursor: s.Cursor, refused: "records are missing before it"}, nil
 	case v.version > m.schema.Version:
-		return deliverResult{cursor: s.cursor, refused: "a newer schema"}, nil
+		return deliverResult{cursor: s.Cursor, refused: "a newer schema"}, nil
 	}
-	if moved, err := m.foreign(v, s.cursor); err != nil || moved {
-		return deliverResult{cursor: s.cursor, refused: "a slot is not owned", owners: m.owners}, err
+	if moved, err := m.foreign(v, s.Cursor); err != nil || moved {
+		return deliverResult{cursor: s.Cursor, refused: "a slot is not owned", owners: m.owners}, err
 	}
-	if !s.inOpen {
-		s.inOpen, s.inDirty = true, true
+	if !s.HasCursor {
+		s.HasCursor, s.inDirty = true, true
 	}
 	for _, row := range v.rows {
 		r := readRow(row)
 		for r.next() {
-			if r.rec.pos <= s.cursor {
+			if r.rec.pos <= s.Cursor {
 				continue
 			}
 			if err := m.receive(&r.rec); err != nil {
 				return deliverResult{}, err
 			}
-			s.cursor, s.inDirty = r.rec.pos, true
+			s.Cursor, s.inDirty = r.rec.pos, true
 		}
 		if err := r.err(); err != nil {
 			return deliverResult{}, err
 		}
 	}
-	if v.upTo > s.cursor {
-		s.cursor, s.inDirty = v.upTo, true
+	if v.upTo > s.Cursor {
+		s.Cursor, s.inDirty = v.upTo, true
 	}
-	return deliverResult{cursor: s.cursor}, nil
+	return deliverResult{cursor: s.Cursor}, nil
 }
 
 // follows reports whether everything of a predecessor is applied here.
@@ -126,7 +127,7 @@ func (m *Machine) follows(p predecessor) bool {
 		return true
 	}
 	s, ok := (*m.streams.Load())[p.shard]
-	return ok && s.cursor >= p.base
+	return ok && s.Cursor >= p.base
 }
 
 // foreign reports whether the delivery holds a record past the cursor for a slot of
@@ -164,10 +165,10 @@ func (m *Machine) applyTrim(body []byte) error {
 		return err
 	}
 	s := m.stream(t.to)
-	if t.epoch != m.restore.epoch || t.pos <= s.trimmed || t.pos > s.last {
+	if t.epoch != m.restore.epoch || t.pos <= s.Trimmed || t.pos > s.Last {
 		return nil
 	}
-	s.trimmed, s.outDirty = t.pos, true
+	s.Trimmed, s.outDirty = t.pos, true
 	m.trims = append(m.trims, t)
 	return nil
 }

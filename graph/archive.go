@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,8 +71,9 @@ type settling struct {
 	of  *Archive
 	now int64
 
-	mu sync.Mutex // held while the machine is called
-	m  *Machine
+	mu     sync.Mutex // held while the machine is called
+	m      *Machine
+	outbox *outbox
 }
 
 // settleStall is how long nothing may happen before the streams do not fit together.
@@ -94,10 +96,11 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if s.m.schema == nil || s.m.own == nil {
+		if v := s.m.Views().Peek(); v.schema == nil || v.own == nil {
 			return kv.Corruptionf("backup: shard %d has no schema, or no slots", id)
 		}
-		s.m.outbox.peers = s
+		s.outbox = newOutbox(s.m.Views(), s)
+		s.m.SetOutboxListener(s.outbox)
 	}
 	for _, s := range a.shards { // once all are open
 		s.lead(true)
@@ -123,13 +126,8 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 // delivered reports whether all outboxes are empty as far as a look at each can tell.
 func (a *Archive) delivered() bool {
 	for _, s := range a.shards {
-		for _, snd := range s.m.outbox.all() {
-			snd.mu.Lock()
-			done := snd.acked >= max(snd.given, snd.reach)
-			snd.mu.Unlock()
-			if !done {
-				return false
-			}
+		if !s.outbox.applied(math.MaxUint64) {
+			return false
 		}
 	}
 	return true
@@ -137,8 +135,8 @@ func (a *Archive) delivered() bool {
 
 func (a *Archive) fault() error {
 	for _, s := range a.shards {
-		if f := s.m.fault.Load(); f != nil {
-			return *f
+		if f := s.m.Views().Fault(); f != nil {
+			return f
 		}
 	}
 	return nil
@@ -171,7 +169,7 @@ func (s *settling) apply(cmd []byte) (any, error) {
 	b := s.of.store.NewBatch()
 	defer b.Close()
 	if err := errors.Join(s.m.WriteBatch(b), b.Commit(kv.NoSync)); err != nil {
-		return nil, s.m.failed(err)
+		return nil, s.m.Views().Fail(err)
 	}
 	s.m.Publish(n)
 	return res[0], nil

@@ -161,11 +161,11 @@ func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 	}
 	highest := uint64(0)
 	for i, slot := range slots {
-		out.Ends[i].Before = mb.machine.last[slot].Load()
+		out.Ends[i].Before = mb.views.LastChange(slot)
 		highest = max(highest, out.Ends[i].Before)
 	}
 	// A change is told before the view that shows it is out.
-	v, err := mb.machine.acquireAt(ctx, g.cfg.FreshWait, freshness{pos: highest})
+	v, err := mb.views.AcquireAt(ctx, g.cfg.FreshWait, freshness{pos: highest})
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Ends[i]); err != nil {
 			return nil, err
 		}
-		out.Ends[i].After = mb.machine.last[slots[i]].Load()
+		out.Ends[i].After = mb.views.LastChange(slots[i])
 	}
 	return out, nil
 }

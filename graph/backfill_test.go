@@ -39,7 +39,7 @@ func (m model) received(user uint64, sum EdgeType) (n int64) {
 // step makes the next step of a shard's backfill, if it has one.
 func (s *shards) step(m *Machine, cut bool, owned, walked int) bool {
 	s.t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(s.t, err)
 	defer v.release()
 	step, ok, err := v.nextBackfill(owned, walked)
@@ -140,7 +140,7 @@ func TestBackfillStepsAreMadeOnce(t *testing.T) {
 	}
 	m := s.machines[0]
 	s.apply(m, true, encodeInit(77, withFavorites(t), 1))
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	first, ok, err := v.nextBackfill(2, 100)
@@ -193,7 +193,7 @@ func TestBackfillStepsSeeWhatIsNotCut(t *testing.T) {
 	s.mutate(add(2, 1, 1), true)
 	m := s.machines[0]
 	s.apply(m, true, encodeInit(77, withFavorites(t), 1))
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	all, _, err := v.nextBackfill(100, 100)
@@ -288,7 +288,7 @@ func under(g *Graph) (left float64) {
 		}
 	}
 	for _, mb := range g.replicas() {
-		if v, err := mb.machine.acquire(); err == nil {
+		if v, err := mb.views.Acquire(); err == nil {
 			if v.schema.Version < 2 {
 				left++
 			}

@@ -56,7 +56,7 @@ func (s *sender) countStored() error {
 
 // stored tells of rows in the store, some at a time.
 func (s *sender) stored(after, upTo uint64, at time.Time) ([]unackedRow, error) {
-	v, err := s.o.m.acquire()
+	v, err := s.o.views.Acquire()
 	if err != nil {
 		return nil, err
 	}

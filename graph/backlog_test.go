@@ -42,13 +42,15 @@ func TestRuleB2_ABacklogIsKnownToWhoTakesOver(t *testing.T) {
 		t.Fatalf("with %d bytes owed: %v", owed(), err)
 	}
 	want, rows := owed(), g.Status()[0].OutboxPending
-	m := g.members[from].Load().machine
+	m := g.members[from].Load()
+	streams, err := readStreams(g.cfg.Store, from)
+	must(t, err)
 	for what, do := range map[string]func(){
 		"a new leader": func() {
-			m.outbox.lead(false)
-			m.outbox.lead(true)
+			m.outbox.Stop()
+			m.outbox.Start(0, []*Stream{streams[1]})
 		},
-		"a stream that a split has touched": func() { m.outbox.renew(m.stream(1), m.routes.Load().n) },
+		"a stream that a split has touched": func() { m.outbox.renew(streams[1], m.views.Routes().n) },
 	} {
 		do()
 		eventually(t, what+" knows what is owed", func() bool { return owed() == want && g.Status()[0].OutboxPending == rows })

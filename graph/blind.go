@@ -62,7 +62,7 @@ func (m *Machine) mayAddBlind(rec *record) bool {
 		again := slices.ContainsFunc(o.unread, func(e edgelist.Edge) bool { return e.Peer == rec.peer })
 		return o.w == nil && !again && m.blind.allows(&rec.list)
 	}
-	return !m.cache.holds(makePageKey(&rec.list, edgelist.PageID{}), m.cutBegun.Load()) && m.blind.allows(&rec.list)
+	return !m.cache.holds(makePageKey(&rec.list, edgelist.PageID{}), m.views.Generation()) && m.blind.allows(&rec.list)
 }
 
 // addBlind gives the list of rec its edge.
@@ -148,14 +148,9 @@ func (m *Machine) loadTrees() error {
 	return it.Error()
 }
 
-// isTree reports whether the shard's rows say that l is a tree.
-func (v *view) isTree(l ListKey) (bool, error) { return v.m.treeIn(v.snap, l) }
-
-// notedTree is isTree for the apply goroutine.
-func (m *Machine) notedTree(l ListKey) (bool, error) { return m.treeIn(m.cfg.Store, l) }
-
-func (m *Machine) treeIn(rows rowGetter, l ListKey) (bool, error) {
-	_, err := rows.Get(nil, appendHeadKey(appendLocal(nil, m.cfg.ID, localTree), l))
+// HasTreeRow reports whether the shard has recorded that the list is in tree form.
+func HasTreeRow(rows rowGetter, shard uint32, l ListKey) (bool, error) {
+	_, err := rows.Get(nil, appendHeadKey(appendLocal(nil, shard, localTree), l))
 	if errors.Is(err, kv.ErrNotFound) {
 		return false, nil
 	}

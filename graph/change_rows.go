@@ -72,7 +72,7 @@ func (g *Graph) ChangeRows(ctx context.Context, want ChangesWant) (ChangeRows, e
 		return out, nil
 	}
 	if out.Rows, out.Through, err = v.changeRows(ctx, want.Past); errors.Is(err, kv.ErrCorruption) {
-		err = v.m.failed(err)
+		err = v.Publisher().Fail(err)
 	}
 	return out, errors.Join(err, v.still())
 }
@@ -82,7 +82,7 @@ func (g *Graph) viewPast(ctx context.Context, mb *member, want ChangesWant) (*vi
 	timeout := time.NewTimer(want.Wait)
 	defer timeout.Stop()
 	for {
-		moved := mb.machine.moved.wait()
+		moved := mb.views.Changed()
 		if !g.leads(want.Shard) && !g.follows(want.Shard) {
 			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.StaleReads, kv.ErrNotLeader))
 		}
@@ -106,7 +106,7 @@ func (g *Graph) viewPast(ctx context.Context, mb *member, want ChangesWant) (*vi
 }
 
 func (v *view) changeRows(ctx context.Context, past uint64) (rows [][]byte, through uint64, err error) {
-	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.m.cfg.ID, past+1), Upper: changeKey(nil, v.m.cfg.ID, v.position+1)})
+	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
 	if err != nil {
 		return nil, past, err
 	}

@@ -98,7 +98,7 @@ func (g *Graph) ReadChanges(ctx context.Context, id uint32, past uint64, limit i
 		err = fmt.Errorf("shard %d: changes past %d: %w", id, through, err)
 	}
 	if errors.Is(err, kv.ErrCorruption) {
-		err = v.m.failed(err)
+		err = v.Publisher().Fail(err)
 	}
 	return through, err
 }
@@ -107,7 +107,7 @@ func (v *view) readChanges(ctx context.Context, past uint64, limit int, tell fun
 	if past >= v.position {
 		return past, nil
 	}
-	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.m.cfg.ID, past+1), Upper: changeKey(nil, v.m.cfg.ID, v.position+1)})
+	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
 	if err != nil {
 		return past, err
 	}

@@ -173,8 +173,8 @@ func (c *checker) proveDerived(ctx context.Context) error {
 	var ids []uint32
 	at := map[uint32]*member{}
 	for _, mb := range c.members {
-		ids = append(ids, mb.machine.cfg.ID)
-		at[mb.machine.cfg.ID] = mb
+		ids = append(ids, mb.id)
+		at[mb.id] = mb
 	}
 	wrong, settled, err := ProveDerived(ctx, ids, c.derived.seed, suspects, func(want DerivedWant) (*DerivedParts, error) {
 		v, err := at[want.Shard].settled()
@@ -314,9 +314,9 @@ func (c *checker) compareTotals(v *view) {
 	for _, want := range v.totals {
 		if got := c.found.of(want.t); *got != want {
 			c.fault("shard %d: %d OUT and %d IN edges of type %d, counted %d and %d; hidden %d and %d, counted %d and %d",
-				v.m.cfg.ID, want.n[Out], want.n[In], want.t, got.n[Out], got.n[In], want.n[hidden], want.n[hiddenIn], got.n[hidden], got.n[hiddenIn])
-			if !slices.Contains(c.report.Mends.Damaged, v.m.cfg.ID) { // else not all were counted
-				c.report.Mends.Totals = append(c.report.Mends.Totals, totalsFault(v.m.cfg.ID, &want, got))
+				v.Shard, want.n[Out], want.n[In], want.t, got.n[Out], got.n[In], want.n[hidden], want.n[hiddenIn], got.n[hidden], got.n[hiddenIn])
+			if !slices.Contains(c.report.Mends.Damaged, v.Shard) { // else not all were counted
+				c.report.Mends.Totals = append(c.report.Mends.Totals, totalsFault(v.Shard, &want, got))
 			}
 		}
 	}
@@ -411,7 +411,7 @@ func (c *checker) list(ctx context.Context, v *view, r *storedRow) error {
 		} else {
 			c.fault("list %v: %v; it holds facts: where no other replica is sound, stop the node and see `lianad recover lists`", r.list, err)
 		}
-		c.report.Mends.damaged(v.m.cfg.ID)
+		c.report.Mends.damaged(v.Shard)
 		return nil
 	}
 	return err
@@ -428,7 +428,7 @@ func (c *checker) proveList(ctx context.Context, v *view, r *storedRow) error {
 		return err
 	}
 	if r.list.Dir == In {
-		marked, err := v.isTree(r.list)
+		marked, err := HasTreeRow(v.snap, v.Shard, r.list)
 		if err != nil {
 			return err
 		}

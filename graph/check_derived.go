@@ -251,7 +251,7 @@ func (f *derivedFinder) add(p DerivedPart) {
 
 // takeBack takes away what was sent to other shards past what they had received.
 func (f *derivedFinder) takeBack() (late bool, err error) {
-	trimmed, err := streamRows(f.v, localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.trimmed, err })
+	trimmed, err := streamRows(f.v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.Trimmed, err })
 	if err != nil {
 		return false, err
 	}

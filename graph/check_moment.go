@@ -80,7 +80,7 @@ func (c *checker) look(ctx context.Context, doubts []doubt) (*moment, error) {
 
 func (now *moment) evaluate(s *sight) (err error) {
 	for _, v := range s.views {
-		if now.streams[v.m.cfg.ID], err = readStreamEnds(v); err != nil {
+		if now.streams[v.Shard], err = readStreamEnds(v); err != nil {
 			return err
 		}
 	}
@@ -101,8 +101,8 @@ func (now *moment) evaluate(s *sight) (err error) {
 // endsOf returns where the ends of a doubt stand now.
 func (s *sight) endsOf(d *doubt) (e ends) {
 	for _, x := range [2]Vertex{d.list.Vertex, d.other.Vertex} {
-		m := s.of(x).m
-		e.shards, e.last = append(e.shards, m.cfg.ID), append(e.last, m.last[SlotOf(x)].Load())
+		m := s.of(x).Publisher()
+		e.shards, e.last = append(e.shards, m.Shard()), append(e.last, m.LastChange(SlotOf(x)))
 	}
 	return e
 }
@@ -110,7 +110,7 @@ func (s *sight) endsOf(d *doubt) (e ends) {
 // reach reports whether the views show the changes up to the positions given.
 func (s *sight) reach(positions map[uint32]uint64) bool {
 	for _, v := range s.views {
-		if v.position < positions[v.m.cfg.ID] {
+		if v.position < positions[v.Shard] {
 			return false
 		}
 	}
@@ -162,13 +162,13 @@ func passed(then, now map[uint32]streamEnds, from, to uint32) bool {
 
 // readStreamEnds reads how far the shard's streams have come.
 func readStreamEnds(v *view) (streamEnds, error) {
-	id := v.m.cfg.ID
+	id := v.Shard
 	ends := streamEnds{}
 	var err error
 	if ends.received, err = readReceived(v); err != nil {
 		return ends, err
 	}
-	if ends.given, err = streamRows(v, localStreamOut, func(s *stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.last, err }); err != nil { // what is trimmed was given
+	if ends.given, err = streamRows(v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.Last, err }); err != nil { // what is trimmed was given
 		return ends, fmt.Errorf("shard %d: outgoing streams: %w", id, err)
 	}
 	for to := range ends.given { // any order: each is read for itself
@@ -189,15 +189,15 @@ func readStreamEnds(v *view) (streamEnds, error) {
 
 // readReceived reads how far the shard has received from others.
 func readReceived(v *view) (map[uint32]uint64, error) {
-	cursors, err := streamRows(v, localStreamIn, func(s *stream, row []byte) (uint64, error) { err := s.decodeIn(row); return s.cursor, err })
+	cursors, err := streamRows(v, localStreamIn, func(s *Stream, row []byte) (uint64, error) { err := s.decodeIn(row); return s.Cursor, err })
 	if err != nil {
-		err = fmt.Errorf("shard %d: incoming streams: %w", v.m.cfg.ID, err)
+		err = fmt.Errorf("shard %d: incoming streams: %w", v.Shard, err)
 	}
 	return cursors, err
 }
 
-func streamRows(v *view, family byte, read func(*stream, []byte) (uint64, error)) (map[uint32]uint64, error) {
-	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, v.m.cfg.ID, family)))
+func streamRows(v *view, family byte, read func(*Stream, []byte) (uint64, error)) (map[uint32]uint64, error) {
+	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, v.Shard, family)))
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func streamRows(v *view, family byte, read func(*stream, []byte) (uint64, error)
 		if err != nil {
 			return nil, err
 		}
-		pos, err := read(&stream{}, value)
+		pos, err := read(&Stream{}, value)
 		if err != nil {
 			return nil, err
 		}

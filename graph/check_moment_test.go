@@ -15,7 +15,7 @@ func follower(t *testing.T, machines ...*Machine) *Graph {
 	t.Helper()
 	g := &Graph{cfg: Config{Shards: len(machines)}}
 	for i, m := range machines {
-		g.members[i].Store(&member{machine: m})
+		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: newOutbox(m.Views(), nil)})
 	}
 	return g
 }
@@ -54,7 +54,7 @@ func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
 	must(t, b.Delete(appendHeadKey(nil, ListKey{Vertex: Vertex{2, dst}, Type: 1, Dir: In})))
 	must(t, b.Commit(kv.NoSync))
 	must(t, b.Close())
-	must(t, receiver.publishView())
+	must(t, receiver.RenewView())
 	if r := checkOf(t, follower(t, sender, receiver)); r.Faults == 0 {
 		t.Error("a lost inverse was not found")
 	}
@@ -63,7 +63,7 @@ func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
 // digestOf hashes what a machine says now.
 func digestOf(t testing.TB, m *Machine) Digest {
 	t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	d, err := computeDigest(context.Background(), v)
@@ -115,7 +115,7 @@ func TestDigestTellsEdgesApart(t *testing.T) {
 		mu.Op, mu.Type, mu.Src = OpAdd, 1, 1
 		m := newTestMachine(t, 0, 1)
 		m.mustApply(t, 1, mutateCommand(mu))
-		v, err := m.acquire()
+		v, err := m.views.Acquire()
 		must(t, err)
 		d := &digester{v: v, hash: xxhash.New()}
 		must(t, d.list(context.Background(), ListKey{Vertex: Vertex{1, 1}, Type: 1, Dir: Out}))
@@ -143,10 +143,10 @@ func TestDigestLeavesTheFormOut(t *testing.T) {
 		digests = append(digests, d)
 	}
 	in := ListKey{Vertex: Vertex{2, 2}, Type: 1, Dir: In}
-	v, err := tree.acquire()
+	v, err := tree.views.Acquire()
 	must(t, err)
 	defer v.release()
-	if marked, err := v.isTree(in); err != nil || !marked {
+	if marked, err := HasTreeRow(v.snap, v.Shard, in); err != nil || !marked {
 		t.Fatalf("the list is no tree: %v", err)
 	}
 	if digests[0] != digests[1] {

@@ -132,8 +132,13 @@ func (c *checker) loadPending() error {
 // undelivered calls do with the records of all outboxes that their receivers do not have.
 func (c *checker) undelivered(do func(*record)) error {
 	for _, from := range c.members {
-		for to := range *from.machine.streams.Load() {
-			if err := c.readStream(from.machine, to, do); err != nil {
+		v := from.views.Peek() // The store is offline, so the view stays open.
+		streams, err := readStreams(v.snap, from.id)
+		if err != nil {
+			return err
+		}
+		for to := range streams {
+			if err := c.readStream(v, to, do); err != nil {
 				return err
 			}
 		}
@@ -143,21 +148,18 @@ func (c *checker) undelivered(do func(*record)) error {
 
 // received is how far a shard has come on the stream of another.
 func (c *checker) received(to, from uint32) uint64 {
-	at := slices.IndexFunc(c.members, func(mb *member) bool { return mb.machine.cfg.ID == to })
+	at := slices.IndexFunc(c.members, func(mb *member) bool { return mb.id == to })
 	if at < 0 { // it is on another node, and all of the outbox counts
 		return 0
 	}
-	if in, ok := (*c.members[at].machine.streams.Load())[from]; ok {
-		return in.cursor
-	}
-	return 0
+	return c.members[at].views.Received(from)
 }
 
 // readStream is undelivered for the outbox of one shard to another.
-func (c *checker) readStream(m *Machine, to uint32, do func(*record)) error {
-	cursor := c.received(to, m.cfg.ID)
-	it, err := m.cfg.Store.NewIter(kv.Span{
-		Lower: outboxKey(nil, m.cfg.ID, to, cursor+1), Upper: binary.BigEndian.AppendUint32(appendLocal(nil, m.cfg.ID, localOutbox), to+1),
+func (c *checker) readStream(v *view, to uint32, do func(*record)) error {
+	cursor := c.received(to, v.Shard)
+	it, err := v.snap.NewIter(kv.Span{
+		Lower: outboxKey(nil, v.Shard, to, cursor+1), Upper: binary.BigEndian.AppendUint32(appendLocal(nil, v.Shard, localOutbox), to+1),
 	})
 	if err != nil {
 		return err

@@ -175,14 +175,14 @@ func (r *reading) counter(ctx context.Context, c CounterRef) (CounterValue, erro
 		if err != nil || val.ExpireAt == 0 || val.ExpireAt > r.g.now() || tries == 2 {
 			return val, err
 		}
-		s, err := r.g.running(v.m.cfg.ID)
+		s, err := r.g.running(v.Shard)
 		if err != nil {
 			return CounterValue{}, err
 		}
 		if err := s.Tick(ctx); err != nil {
 			return CounterValue{}, err
 		}
-		r.drop(v.m.cfg.ID)
+		r.drop(v.Shard)
 	}
 }
 
@@ -195,11 +195,11 @@ func (v *view) counter(c *CounterRef) (CounterValue, error) {
 		return out, nil
 	}
 	if err != nil {
-		return out, fmt.Errorf("shard %d: %v: %w", v.m.cfg.ID, ref, err)
+		return out, fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err)
 	}
 	row, err := counter.ParseRow(b)
 	if err != nil {
-		return out, v.m.failed(fmt.Errorf("shard %d: %v: %w", v.m.cfg.ID, ref, err))
+		return out, v.views.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
 	}
 	got := row.Get(ref.Field, v.now)
 	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt

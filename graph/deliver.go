@@ -124,10 +124,10 @@ func (g *Graph) knows(to uint32, cmd []byte) error {
 		return err
 	}
 	mb, err := g.member(to)
-	if err != nil || !mb.machine.leads.Load() { // who leads knows better
+	if err != nil || !mb.views.IsLeader() { // who leads knows better
 		return err
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return err
 	}

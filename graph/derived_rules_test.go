@@ -33,7 +33,7 @@ func TestRule26b_ASumSeesWhatWasAddedUnread(t *testing.T) {
 	m := s.machines[1]
 	for i := range 10 {
 		s.apply(m, true, mutateCommand(s.like(OpAdd, at(1, half, NumSlots-1, i+1), note)))
-		m.forgetPages() // so that the next one is blind again
+		m.views.Invalidate() // so that the next one is blind again
 	}
 	for i := range 5 {
 		s.apply(m, false, mutateCommand(s.like(OpAdd, at(1, half, NumSlots-1, i+11), note)))

@@ -116,8 +116,8 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 	late := time.NewTimer(sealWait)
 	defer late.Stop()
 	for {
-		moved := mb.machine.moved.wait()
-		if v := mb.machine.sealed.take(name); v != nil {
+		moved := mb.views.Changed()
+		if v := mb.views.Checkpoint.take(name); v != nil {
 			defer v.release()
 			d, err := computeDigest(ctx, v)
 			return d, errors.Join(err, v.still())
@@ -133,7 +133,7 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 }
 
 func computeDigest(ctx context.Context, v *view) (Digest, error) {
-	id := v.m.cfg.ID
+	id := v.Shard
 	at, err := shard.ReadApplied(v.snap, id)
 	if err != nil {
 		return Digest{}, err

@@ -133,7 +133,7 @@ func (v *view) metrics(x Vertex) ([]CounterValue, error) {
 	b, err := v.counterRow(CounterRowRef(&ref).Row)
 	if err == nil {
 		row, err = counter.ParseRow(b)
-		err = v.m.faultOfCounter(err, &ref)
+		err = v.views.counterError(err, &ref)
 	}
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return nil, err
@@ -148,11 +148,11 @@ func (v *view) metrics(x Vertex) ([]CounterValue, error) {
 }
 
 // faultOfCounter marks the damage of a row that was read.
-func (m *Machine) faultOfCounter(err error, c *CounterRef) error {
+func (p *Publisher) counterError(err error, c *CounterRef) error {
 	if err == nil {
 		return nil
 	}
-	return m.failed(fmt.Errorf("shard %d: %v: %w", m.cfg.ID, CounterRowRef(c), err))
+	return p.Fail(fmt.Errorf("shard %d: %v: %w", p.shard, CounterRowRef(c), err))
 }
 
 // counts are the lengths of all lists of a vertex.

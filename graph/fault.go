@@ -8,10 +8,10 @@ import (
 )
 
 // failed remembers the first fault, for health and readers.
-func (m *Machine) failed(err error) error {
+func (p *Publisher) Fail(err error) error {
 	err = markDamage(err)
-	if m.fault.CompareAndSwap(nil, &err) && m.cfg.Damaged != nil && m.cfg.Damaged(err) {
-		m.stopped.Store(true)
+	if p.fault.CompareAndSwap(nil, &err) && p.onCorrupt != nil && p.onCorrupt(err) {
+		p.stopped.Store(true)
 	}
 	return err
 }
@@ -26,24 +26,45 @@ func (f *listFault) Error() string { return fmt.Sprintf("list %v: %v", f.list, f
 func (f *listFault) Unwrap() error { return f.err }
 
 // healed forgets the fault that reads of a list have met.
-func (m *Machine) healed(l ListKey) {
-	fault, of := m.fault.Load(), (*listFault)(nil)
+func (p *Publisher) ClearListFault(l ListKey) {
+	fault, of := p.fault.Load(), (*listFault)(nil)
 	if fault != nil && errors.As(*fault, &of) && of.list == l {
-		m.fault.CompareAndSwap(fault, nil)
+		p.fault.CompareAndSwap(fault, nil)
 	}
 }
 
 // faultOf adds the list to an error of a read, and marks corruption as such.
-func (m *Machine) faultOf(err error, l ListKey) error {
+func (p *Publisher) listError(err error, l ListKey) error {
 	if err == nil {
 		return nil
 	}
-	err = markDamage(fmt.Errorf("shard %d: %w", m.cfg.ID, &listFault{l, err}))
+	err = markDamage(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	if err = m.failed(err); m.stopped.Load() {
+	if err = p.Fail(err); p.stopped.Load() {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // another replica answers
 	}
 	return err
+}
+
+// Fault returns the first error that was passed to Fail, or nil.
+func (p *Publisher) Fault() error {
+	if err := p.fault.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Tolerate reports whether err is corruption that the replica must live with, because the shard
+// has no quorum without it. Otherwise corruption stops the replica.
+func (p *Publisher) Tolerate(err error) bool {
+	if err = markDamage(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
+		return false
+	}
+	if p.onCorrupt(err) {
+		p.stopped.Store(true)
+		return false
+	}
+	return true
 }

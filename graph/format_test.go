@@ -60,7 +60,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("cmd split", split{5, 700}.encode())
 	f := family{founder: 1, first: 2, last: 3, base: totals{{t: 1, n: [4]uint64{4, 5}}}}
 	line("family", f.encode())
-	line("stream out", encodeOut(1, &stream{trimmed: 2, reach: 3, pred: predecessor{4, 5}}))
+	line("stream out", encodeOut(1, &Stream{Trimmed: 2, Reach: 3, Predecessor: predecessor{4, 5}}))
 	line("cmd trim", trim{to: 1, epoch: 2, pos: 3}.encode())
 	inc := sampleIncrements()
 	line("cmd increment", inc.encode())

@@ -205,20 +205,20 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 
 func freezeView(v *view) (*frozen, Frozen, error) {
 	f := &frozen{schema: v.schema, now: v.now}
-	for _, span := range partsOf(v.m.cfg.ID, v.own).Spans() {
+	for _, span := range partsOf(v.Shard, v.own).Spans() {
 		it, err := v.snap.NewIter(span)
 		if err != nil {
 			return f, Frozen{}, err
 		}
 		f.spans = append(f.spans, it)
 	}
-	streams, err := readStreams(v.snap, v.m.cfg.ID)
+	streams, err := readStreams(v.snap, v.Shard)
 	out := Frozen{
 		Owners: v.owners, Position: v.position, Time: v.now, Schema: v.schema.Version, Timeline: v.timeline, Counting: len(v.backfills) > 0,
 		Given: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
 	}
 	for id, s := range streams {
-		out.Given[id], out.Trimmed[id], out.Received[id] = s.last, s.trimmed, s.cursor
+		out.Given[id], out.Trimmed[id], out.Received[id] = s.Last, s.Trimmed, s.Cursor
 	}
 	return f, out, err
 }

@@ -49,7 +49,10 @@ const MaxShards = NumSlots
 // member is one shard: its Raft group and its state machine.
 type member struct {
 	group   atomic.Pointer[shard.Shard] // nil until it has started
+	id      uint32
 	machine *Machine
+	views   *Publisher
+	outbox  *outbox
 	joins   bool // it began empty, or with a split, since this process runs
 }
 
@@ -190,7 +193,7 @@ func Open(cfg Config) (*Graph, error) {
 		return nil, err
 	}
 	for _, mb := range g.replicas() {
-		if err := g.setAside(mb.machine.cfg.ID, g.startGroup(mb, false)); err != nil {
+		if err := g.setAside(mb.id, g.startGroup(mb, false)); err != nil {
 			g.Close()
 			return nil, err
 		}
@@ -225,9 +228,9 @@ func (g *Graph) replicas() []*member {
 func (g *Graph) resolveSchema() error {
 	var stored *Schema
 	for _, mb := range g.replicas() {
-		if s := mb.machine.schema; s != nil {
-			if t := mb.machine.timeline; t != g.cfg.Timeline && !newTimeline(t, g.cfg.Timeline) {
-				return fmt.Errorf("graph: shard %d belongs to another timeline; the data directory is put together from several", mb.machine.cfg.ID)
+		if s := mb.views.Peek().schema; s != nil {
+			if t := mb.views.Peek().timeline; t != g.cfg.Timeline && !newTimeline(t, g.cfg.Timeline) {
+				return fmt.Errorf("graph: shard %d belongs to another timeline; the data directory is put together from several", mb.id)
 			}
 			if stored == nil || s.Version > stored.Version {
 				stored = s
@@ -287,7 +290,7 @@ func (g *Graph) tend(ctx context.Context) {
 // reports whether the replica serves.
 func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
 	s := mb.group.Load()
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if s == nil || err != nil {
 		return false
 	}
@@ -299,7 +302,7 @@ func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
 	v.release()
 	if version >= g.Schema().Version {
 		leader, _ := s.Leader()
-		return leader != "" && (leader != g.cfg.Node.ID() || mb.machine.leads.Load())
+		return leader != "" && (leader != g.cfg.Node.ID() || mb.views.IsLeader())
 	}
 	_, err = s.Propose(ctx, encodeInit(g.cfg.Timeline, g.Schema(), g.cfg.Shards))
 	return err == nil
@@ -328,7 +331,7 @@ func (g *Graph) expire(ctx context.Context) {
 		}
 		now := g.now()
 		for _, mb := range g.replicas() {
-			v, err := mb.machine.acquire()
+			v, err := mb.views.Acquire()
 			if err != nil {
 				continue
 			}
@@ -392,7 +395,7 @@ func (g *Graph) follows(id uint32) bool {
 		return false
 	}
 	leader, age := s.Leader()
-	v := mb.machine.view.Load()
+	v := mb.views.Peek()
 	return leader != "" && age <= g.cfg.StaleReads && v != nil && v.schema != nil
 }
 
@@ -444,7 +447,7 @@ func (g *Graph) Group(id uint32) (*shard.Shard, error) {
 func (mb *member) running() (*shard.Shard, error) {
 	s := mb.group.Load()
 	if s == nil {
-		return nil, fmt.Errorf("shard %d is starting: %w", mb.machine.cfg.ID, kv.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d is starting: %w", mb.id, kv.ErrNotLeader)
 	}
 	return s, nil
 }
@@ -456,6 +459,9 @@ type CacheStats struct {
 }
 
 // CacheStats returns them.
-func (g *Graph) CacheStats() CacheStats {
-	return CacheStats{Bytes: g.cache.bytes(), Hits: g.cache.hits.Load(), Misses: g.cache.miss.Load()}
+func (g *Graph) CacheStats() CacheStats { return g.cache.Stats() }
+
+// Stats returns the size and the hit counts of the cache.
+func (c *pageCache) Stats() CacheStats {
+	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.miss.Load()}
 }

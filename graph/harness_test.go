@@ -135,8 +135,8 @@ func (w *world) check() CheckReport {
 	r, err := w.g.Check(context.Background(), nil)
 	must(w.t, err)
 	for _, mb := range w.g.replicas() {
-		if n := mb.machine.misfits.Load(); n > 0 {
-			w.t.Fatalf("shard %d: %d records did not fit", mb.machine.cfg.ID, n)
+		if n := mb.views.Mismatches.Load(); n > 0 {
+			w.t.Fatalf("shard %d: %d records did not fit", mb.id, n)
 		}
 	}
 	if r.Faults > 0 || r.Skipped > 0 {
@@ -253,6 +253,10 @@ func likesOfNote(id uint64) ListKey { return ListKey{Vertex: Vertex{2, id}, Type
 // setDelivering stops or resumes the delivery of inverse edges. No write may be in progress.
 func (w *world) setDelivering(on bool) {
 	for _, mb := range w.g.replicas() {
-		mb.machine.outbox.lead(on)
+		if on {
+			mb.machine.SetLeader(true)
+		} else {
+			mb.outbox.Stop()
+		}
 	}
 }

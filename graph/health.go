@@ -23,7 +23,7 @@ func (g *Graph) ReplicaHealth() []ReplicaHealth {
 		if mb := g.members[id].Load(); mb != nil {
 			state, err := mb.state()
 			out = append(out, ReplicaHealth{
-				Shard: uint32(id), NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: mb.machine.outbox.stuck(),
+				Shard: uint32(id), NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: mb.outbox.stuck(),
 			})
 		} else if err := g.broken[id].Load(); err != nil {
 			out = append(out, ReplicaHealth{Shard: uint32(id), NotServing: *err, Failed: true})

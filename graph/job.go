@@ -333,7 +333,7 @@ func (m *Machine) applyEnd(body []byte) error {
 // went to, as this shard's log knows: by what is trimmed.
 func (m *Machine) acked(pos uint64) bool {
 	for _, s := range *m.streams.Load() { // any order: all count
-		if s.last > 0 && s.trimmed < min(pos, s.last) {
+		if s.Last > 0 && s.Trimmed < min(pos, s.Last) {
 			return false
 		}
 	}
@@ -380,7 +380,7 @@ func (m *Machine) applyGiven(body []byte) (deliverResult, error) {
 	}
 	r := deliverResult{owners: m.owners}
 	if s, ok := (*m.streams.Load())[m.owners.of(slot).Shard]; ok {
-		r.cursor = s.last
+		r.cursor = s.Last
 	}
 	return r, nil
 }

@@ -133,7 +133,7 @@ func (s *lots) put(mu Mutation, cut bool) Outcome {
 // step makes a step of a job of a machine, or tries to end it.
 func (s *lots) stepJob(m *Machine, n int, edges uint64, cut bool) {
 	s.t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(s.t, err)
 	defer v.release()
 	if len(v.jobs) == 0 {
@@ -169,7 +169,7 @@ func (s *lots) allCame(m *Machine, v Vertex) bool {
 			continue
 		}
 		res := s.apply(other, false, encodeGiven(SlotOf(v)))[0].(deliverResult)
-		if res.owners.of(SlotOf(v)).Shard != m.cfg.ID || res.cursor > m.stream(id).cursor || m.owners.older(res.owners) {
+		if res.owners.of(SlotOf(v)).Shard != m.cfg.ID || res.cursor > m.stream(id).Cursor || m.owners.older(res.owners) {
 			return false
 		}
 	}
@@ -366,7 +366,7 @@ func (s *lots) steps(id uint32) {
 	s.t.Helper()
 	m := s.machines[id]
 	for range 100 {
-		v, err := m.acquire()
+		v, err := m.views.Acquire()
 		must(s.t, err)
 		open := len(v.jobs) > 0 && !v.jobs[0].through
 		v.release()
@@ -414,10 +414,10 @@ func TestRule28_AnEdgeThatComesBehindADeletion(t *testing.T) {
 // outboxRowsTo are the rows past what the receiver has.
 func (m *Machine) outboxRowsTo(t *testing.T, to uint32) [][]byte {
 	t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
-	rows, _, err := v.outboxRows(to, m.stream(to).last, 1<<62, deliveryBytes)
+	rows, _, err := v.outboxRows(to, m.stream(to).Last, 1<<62, deliveryBytes)
 	must(t, err)
 	return rows
 }

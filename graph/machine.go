@@ -73,23 +73,11 @@ type Machine struct {
 	sealing  uint64 // the view of the next cut is kept under this name
 
 	// For readers.
-	view     atomic.Pointer[view]
-	cutBegun atomic.Uint64
-	last     *[NumSlots]atomic.Uint64 // position of each slot's last change
-	moved    notifier                 // a view was published
-	routes   atomic.Pointer[routes]   // nil before the first init command
-	fault    atomic.Pointer[error]
-	stopped  atomic.Bool // the shard was, for the fault
-	misfits  atomic.Uint64
-	sealed   sealed
-	closed   atomic.Bool
 
-	withheld atomic.Uint32 // reads of slots from here on wait
-	leads    atomic.Bool   // as the last Lead said
-	outbox   *outbox
-	reads    lonelyCounter // by this replica
-	blind    blind
-	scratch  edgelist.Scratch
+	views   *Publisher
+	outbox  OutboxListener
+	blind   blind
+	scratch edgelist.Scratch
 
 	// What the last Cut wrote, for the cache.
 	keys    []pageKey
@@ -177,29 +165,17 @@ func openMachine(cfg MachineConfig, cache *pageCache) (*Machine, error) {
 		lists: map[ListKey]*openList{}, blind: newBlind(), treesNoted: map[string]bool{},
 		changes: rowWriter{withPrev: true},
 		derived: derivedSums{sums: map[CounterRef]int64{}},
-		last:    new([NumSlots]atomic.Uint64),
+		views:   NewPublisher(cfg.ID, cache, cfg.Activity, cfg.Damaged),
 	}
 	m.streams.Store(&map[uint32]*stream{})
-	m.withheld.Store(noSlot)
-	m.forgetPages()
 	if err := m.load(); err != nil {
 		return nil, fmt.Errorf("shard %d: %w", cfg.ID, markDamage(err))
 	}
-	m.outbox = newOutbox(m)
-	return m, m.publishView()
+	return m, m.RenewView()
 }
 
-// Close releases the view. Readers still at work keep theirs.
-func (m *Machine) Close() {
-	m.outbox.close()
-	m.closed.Store(true)
-	m.dropView()
-	m.sealed.drop()
-	m.moved.wake()
-}
-
-func (m *Machine) dropView() {
-	if v := m.view.Swap(nil); v != nil {
+func (p *Publisher) dropView() {
+	if v := p.view.Swap(nil); v != nil {
 		v.release()
 	}
 }
@@ -211,12 +187,12 @@ func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	for i, cmd := range e.Commands {
 		res, err := m.command(cmd)
 		if err != nil {
-			return nil, m.failed(fmt.Errorf("shard %d: entry %d, command %d: %w", m.cfg.ID, e.Index, i, err))
+			return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d, command %d: %w", m.cfg.ID, e.Index, i, err))
 		}
 		results[i] = res
 	}
 	if err := m.endEntry(); err != nil {
-		return nil, m.failed(fmt.Errorf("shard %d: entry %d: %w", m.cfg.ID, e.Index, err))
+		return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d: %w", m.cfg.ID, e.Index, err))
 	}
 	return results, nil
 }
@@ -334,7 +310,7 @@ func (m *Machine) endEntry() error {
 			continue
 		}
 		m.rows = append(m.rows, row{
-			key: outboxKey(nil, m.cfg.ID, s.peer, s.open.pos), value: bytes.Clone(s.open.buf), last: s.open.pos, to: s,
+			key: outboxKey(nil, m.cfg.ID, s.Peer, s.open.pos), value: bytes.Clone(s.open.buf), last: s.open.pos, to: s,
 		})
 		s.open.reset()
 	}
@@ -345,7 +321,7 @@ func (m *Machine) endEntry() error {
 // next gives a change of slot its position.
 func (m *Machine) next(slot Slot) uint64 {
 	m.pos++
-	m.cfg.Activity.slots[slot].writes.Add(1)
+	m.cfg.Activity.AddWrite(slot)
 	if n := len(m.touched); n > 0 && m.touched[n-1].Slot == slot {
 		m.touched[n-1].Pos = m.pos
 	} else {
@@ -377,22 +353,12 @@ func (m *Machine) open(l ListKey) (*openList, error) {
 	return o, nil
 }
 
-func (m *Machine) openWriter(l ListKey) (*edgelist.Writer, error) {
-	w, err := m.scratch.OpenWriter(&pageSource{
-		key: l, cache: m.cache, read: m.cfg.Store, cut: m.cutBegun.Load(), begun: &m.cutBegun,
-	}, &m.cfg.Lists)
-	if err != nil {
-		return nil, fmt.Errorf("list %v: %w", l, err)
-	}
-	return w, nil
-}
-
 // WriteBatch implements shard.Machine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	// From here on, what a reader fetched under the last cut may be out of date.
-	m.cutBegun.Add(1)
+	m.views.BeginWrite()
 	if err := m.cutAll(b); err != nil {
-		return m.failed(fmt.Errorf("shard %d: cut: %w", m.cfg.ID, err))
+		return m.views.Fail(fmt.Errorf("shard %d: cut: %w", m.cfg.ID, err))
 	}
 	return nil
 }
@@ -442,10 +408,7 @@ func (m *Machine) flushList(b kv.Batch, o *openList) error {
 	if err := o.w.Flush(&listSink{m: m, b: b, key: o.key}); err != nil {
 		return err
 	}
-	m.cfg.Activity.longest.note(o.key, o.w.Count())
-	if n := o.w.DeletedBytes(); n > 0 {
-		m.cfg.Activity.deleted.Add(n)
-	}
+	m.cfg.Activity.ListWritten(o.key, o.w.Count(), o.w.DeletedBytes())
 	return m.noteForm(b, o)
 }
 
@@ -457,7 +420,7 @@ func compareLists(a, b *ListKey) int {
 
 // Publish implements shard.Machine.
 func (m *Machine) Publish(uint64) {
-	cut := m.cutBegun.Load()
+	cut := m.views.Generation()
 	for i, k := range m.keys {
 		m.cache.replace(k, m.written[i], cut)
 	}
@@ -473,21 +436,22 @@ func (m *Machine) Publish(uint64) {
 		err = m.reload()
 	}
 	if err == nil {
-		err = m.publishView()
+		err = m.RenewView()
 	}
 	if err != nil {
 		// Readers keep the view before this one; the shard is told at its next cut.
-		_ = m.failed(fmt.Errorf("shard %d: after a cut: %w", m.cfg.ID, err))
+		_ = m.views.Fail(fmt.Errorf("shard %d: after a cut: %w", m.cfg.ID, err))
 	}
 	for _, o := range m.lists { // any order: each for itself
 		if o.emptied {
-			m.healed(o.key)
+			m.views.ClearListFault(o.key)
 		}
 	}
-	for _, s := range *m.streams.Load() { // any order: each is stored for itself
-		s.delivered.Store(s.cursor)
+	for _, r := range m.rows {
+		if r.to != nil && !r.to.renewed && m.outbox != nil {
+			m.outbox.published(&r.to.Stream, r.last, r.value)
+		}
 	}
-	m.outbox.published(m.rows)
 	m.renewStreams()
 	clear(m.lists)
 	clear(m.written)
@@ -497,13 +461,13 @@ func (m *Machine) Publish(uint64) {
 	m.keys, m.written, m.stale = m.keys[:0], m.written[:0], m.stale[:0]
 	m.schemaNew, m.ownersNew, m.backfillsNew = false, false, false
 	m.shown = shown{able: err == nil, number: m.shown.number, pos: m.pos, at: m.entry.Now}
-	m.moved.wake()
+	m.views.Notify()
 }
 
 // Parts implements shard.Machine.
 func (m *Machine) Parts() kv.SpanSet {
 	var own *Claim
-	if v := m.view.Load(); v != nil {
+	if v := m.views.Peek(); v != nil {
 		own = v.own
 	}
 	return partsOf(m.cfg.ID, own)
@@ -511,14 +475,14 @@ func (m *Machine) Parts() kv.SpanSet {
 
 // forgetPages makes the node's cache know nothing of the shard: what readers fetched
 // before, or still fetch, may be of another state.
-func (m *Machine) forgetPages() { m.cutBegun.Store(m.cache.epoch()) }
+func (p *Publisher) Invalidate() { p.generation.Store(p.cache.epoch()) }
 
 // BeforeReplace implements shard.Viewer: no view of before is to be trusted from now on (view.still).
-func (m *Machine) BeforeReplace() { m.forgetPages() }
+func (m *Machine) BeforeReplace() { m.views.Invalidate() }
 
 // Restore implements shard.Machine.
 func (m *Machine) Restore() error {
-	m.forgetPages()
+	m.views.Invalidate()
 	m.schema, m.totals, m.pos, m.changeFloor, m.floorCut = nil, totals{}, 0, 0, 0
 	m.recoveries, m.recovered = 0, false
 	m.retained, m.retainedNew = retained{}, false
@@ -526,17 +490,108 @@ func (m *Machine) Restore() error {
 	m.owners, m.own, m.counters, m.family, m.birth, m.child, m.ceded, m.rewrites = nil, nil, nil, nil, nil, nil, false, nil
 	clear(m.treesNoted)
 	m.blind = newBlind()
+	for from := range uint32(MaxShards) {
+		m.views.SetReceived(from, 0)
+	}
 	m.streams.Store(&map[uint32]*stream{})
 	clear(m.lists)
 	m.rows, m.trims, m.touched, m.schemaNew, m.ownersNew = nil, nil, nil, false, false
 	if err := m.load(); err != nil {
-		return m.failed(fmt.Errorf("shard %d: %w", m.cfg.ID, err))
+		return m.views.Fail(fmt.Errorf("shard %d: %w", m.cfg.ID, err))
 	}
 	return nil
 }
 
-// SetLeader implements shard.Machine.
+// OutboxListener is notified of the outbox rows that have to be delivered. Its methods are called
+// between entries and must not keep the streams.
+type OutboxListener interface {
+	// Start is called with all streams when the replica becomes the leader.
+	Start(epoch uint64, streams []*Stream)
+	// Stop is called when the replica stops leading or its streams are discarded.
+	Stop()
+	// published is called for each new row of a stream, after readers can see it.
+	published(s *Stream, last uint64, row []byte)
+	// renew is called after a split has moved rows to or from a stream.
+	renew(s *Stream, routesVersion uint64)
+}
+
+// SetOutboxListener sets the listener. It must be called before the first entry is applied.
+func (m *Machine) SetOutboxListener(l OutboxListener) { m.outbox = l }
+
+// Views returns the publisher through which the state is read.
+func (m *Machine) Views() *Publisher { return m.views }
+
+// Close stops the outbox listener and closes the publisher.
+func (m *Machine) Close() {
+	m.setSending(false)
+	m.views.Close()
+}
+
+// SetLeader implements statemachine.Machine.
 func (m *Machine) SetLeader(leading bool) {
-	m.leads.Store(leading)
-	m.outbox.lead(leading)
+	m.views.SetLeader(leading)
+	m.setSending(leading)
+}
+
+func (m *Machine) setSending(on bool) {
+	if m.outbox == nil {
+		return
+	}
+	m.outbox.Stop()
+	if on {
+		var streams []*Stream
+		for _, s := range m.sortedStreams() {
+			streams = append(streams, &s.Stream)
+		}
+		m.outbox.Start(m.restore.epoch, streams)
+	}
+}
+
+func (m *Machine) reload() error {
+	m.setSending(false)
+	if err := m.Restore(); err != nil {
+		return err
+	}
+	m.setSending(m.views.IsLeader())
+	return nil
+}
+
+// RenewView publishes a view on a new snapshot. Everything applied must have been written.
+func (m *Machine) RenewView() error {
+	snap, err := m.cfg.Store.NewSnapshot()
+	if err != nil {
+		return err
+	}
+	if m.cfg.Entered != nil && m.schema != nil {
+		m.cfg.Entered(m.timeline)
+	}
+	m.views.Publish(m.newView(), snap, m.sealing)
+	m.sealing = 0
+	if !m.ownersTold && m.owners != nil {
+		m.ownersTold = true
+		m.views.SetRoutes(m.owners)
+		if m.cfg.Learn != nil {
+			m.cfg.Learn(m.owners)
+		}
+	}
+	for _, s := range *m.streams.Load() { // any order: the cursors are independent
+		m.views.SetReceived(s.Peer, s.Cursor)
+	}
+	return nil
+}
+
+func (m *Machine) loadStreams() error {
+	stored, err := readStreams(m.cfg.Store, m.cfg.ID)
+	for peer, s := range stored { // any order: the streams are independent
+		m.stream(peer).Stream = *s
+	}
+	return err
+}
+
+func (m *Machine) openWriter(l ListKey) (*edgelist.Writer, error) {
+	w, err := m.scratch.OpenWriter(m.views.Pages(m.cfg.Store, l), &m.cfg.Lists)
+	if err != nil {
+		return nil, fmt.Errorf("list %v: %w", l, err)
+	}
+	return w, nil
 }

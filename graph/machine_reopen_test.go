@@ -102,8 +102,8 @@ func replicatedState(m *Machine) string {
 	fmt.Fprintf(&b, "totals %x\nfamily %v\nbirth %v\nretained %v\nowners %v\n", m.totals.encode(), m.family, m.birth, m.retained, m.owners)
 	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.backfills, m.marks.of, m.marks.jobs, m.restore.encode())
 	for _, s := range m.sortedStreams() {
-		if s.last > 0 || s.cursor > 0 || s.inOpen {
-			fmt.Fprintln(&b, "stream", s.peer, "out", s.trimmed, s.last, s.reach, s.pred, "in", s.inOpen, s.cursor)
+		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
+			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
 		}
 	}
 	return b.String()
@@ -156,7 +156,7 @@ func (r *reopenTest) steps(n int) {
 
 // randomCommand returns a command for m, or nil if the kind it drew is not applicable now.
 func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
-	rng, s, view := r.rng, r.running, m.view.Load()
+	rng, s, view := r.rng, r.running, m.views.Peek()
 	vertex := Vertex{VertexType(1 + rng.Intn(2)), uint64(1 + rng.Intn(12))}
 	ref := CounterRef{Key: fmt.Sprint("key", rng.Intn(4))}
 	if rng.Intn(2) == 0 {

@@ -143,13 +143,13 @@ func (m *Machine) cutChangeFloor(b kv.Batch) error {
 func (m *Machine) cutStream(b kv.Batch, s *stream) error {
 	if s.outDirty {
 		s.outDirty = false
-		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.peer), encodeOut(m.restore.epoch, s)); err != nil {
+		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.Peer), encodeOut(m.restore.epoch, &s.Stream)); err != nil {
 			return err
 		}
 	}
 	if s.inDirty {
 		s.inDirty = false
-		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.peer), encodeStream(m.restore.epoch, s.cursor))
+		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.Peer), encodeStream(m.restore.epoch, s.Cursor))
 	}
 	return nil
 }
@@ -160,36 +160,35 @@ func encodeStream(epoch, pos uint64) []byte {
 }
 
 // encodeOut writes what no split has touched as it always was.
-func encodeOut(epoch uint64, s *stream) []byte {
-	if s.reach == 0 && s.pred == (predecessor{}) {
-		return encodeStream(epoch, s.trimmed)
+func encodeOut(epoch uint64, s *Stream) []byte {
+	if s.Reach == 0 && s.Predecessor == (predecessor{}) {
+		return encodeStream(epoch, s.Trimmed)
 	}
 	b := append(make([]byte, 0, outSize), outVersion)
-	for _, v := range []uint64{epoch, s.trimmed, s.reach} {
+	for _, v := range []uint64{epoch, s.Trimmed, s.Reach} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, s.pred.shard), s.pred.base)
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, s.Predecessor.shard), s.Predecessor.base)
 }
 
-func (s *stream) decodeOut(b []byte) (err error) {
+func (s *Stream) decodeOut(b []byte) (err error) {
 	if len(b) == streamSize {
-		_, s.trimmed, err = decodeStream(b)
-		s.last = s.trimmed
+		_, s.Trimmed, err = decodeStream(b)
+		s.Last = s.Trimmed
 		return err
 	}
 	if len(b) != outSize || b[0] != outVersion {
 		return kv.Corruptionf("row of an outgoing stream: %d bytes", len(b))
 	}
-	s.trimmed, s.reach = binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
-	s.pred = predecessor{binary.BigEndian.Uint32(b[25:]), binary.BigEndian.Uint64(b[29:])}
-	s.last = max(s.trimmed, s.reach)
+	s.Trimmed, s.Reach = binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
+	s.Predecessor = predecessor{binary.BigEndian.Uint32(b[25:]), binary.BigEndian.Uint64(b[29:])}
+	s.Last = max(s.Trimmed, s.Reach)
 	return nil
 }
 
-func (s *stream) decodeIn(b []byte) (err error) {
-	_, s.cursor, err = decodeStream(b)
-	s.inOpen = true
-	s.delivered.Store(s.cursor)
+func (s *Stream) decodeIn(b []byte) (err error) {
+	_, s.Cursor, err = decodeStream(b)
+	s.HasCursor = true
 	return err
 }
 
@@ -328,25 +327,17 @@ func (m *Machine) setOwners(o owners) error {
 			}
 		}
 		for s := own.First; m.own == nil && s <= own.Last; s++ {
-			m.last[s].Store(m.pos)
+			m.views.SetLastChange(s, m.pos)
 		}
 	}
 	m.owners, m.own, m.ownersTold = o, own, false
 	return nil
 }
 
-func (m *Machine) loadStreams() error {
-	all, err := readStreams(m.cfg.Store, m.cfg.ID)
-	if err == nil {
-		m.streams.Store(&all)
-	}
-	return err
-}
-
 // readStreams returns the streams of a shard by peer.
-func readStreams(r kv.Reader, id uint32) (map[uint32]*stream, error) {
-	all := map[uint32]*stream{}
-	load := func(family byte, set func(s *stream, row []byte) error) error {
+func readStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
+	all := map[uint32]*Stream{}
+	load := func(family byte, set func(s *Stream, row []byte) error) error {
 		it, err := r.NewIter(kv.PrefixSpan(appendLocal(nil, id, family)))
 		if err != nil {
 			return err
@@ -360,7 +351,7 @@ func readStreams(r kv.Reader, id uint32) (map[uint32]*stream, error) {
 			k := it.Key()
 			peer := binary.BigEndian.Uint32(k[len(k)-4:])
 			if all[peer] == nil {
-				all[peer] = &stream{peer: peer}
+				all[peer] = &Stream{Peer: peer}
 			}
 			if err := set(all[peer], v); err != nil {
 				return err
@@ -368,17 +359,17 @@ func readStreams(r kv.Reader, id uint32) (map[uint32]*stream, error) {
 		}
 		return it.Error()
 	}
-	if err := load(localStreamIn, (*stream).decodeIn); err != nil {
+	if err := load(localStreamIn, (*Stream).decodeIn); err != nil {
 		return nil, fmt.Errorf("incoming streams: %w", err)
 	}
-	if err := load(localStreamOut, (*stream).decodeOut); err != nil {
+	if err := load(localStreamOut, (*Stream).decodeOut); err != nil {
 		return nil, fmt.Errorf("outgoing streams: %w", err)
 	}
 	return all, readOutboxEnds(r, id, all)
 }
 
 // readOutboxEnds finds the last position given on each outgoing stream.
-func readOutboxEnds(r kv.Reader, own uint32, streams map[uint32]*stream) error {
+func readOutboxEnds(r kv.Reader, own uint32, streams map[uint32]*Stream) error {
 	for id, s := range streams { // any order: each is read for itself
 		it, err := r.NewIter(kv.Span{Lower: outboxKey(nil, own, id, 0), Upper: outboxKey(nil, own, id+1, 0)})
 		if err != nil {
@@ -386,7 +377,7 @@ func readOutboxEnds(r kv.Reader, own uint32, streams map[uint32]*stream) error {
 		}
 		if it.Last() {
 			k := it.Key()
-			s.last = max(s.last, binary.BigEndian.Uint64(k[len(k)-8:]))
+			s.Last = max(s.Last, binary.BigEndian.Uint64(k[len(k)-8:]))
 		}
 		err = errors.Join(it.Error(), it.Close())
 		if err != nil {
@@ -403,6 +394,6 @@ func (m *Machine) sortedStreams() []*stream {
 	for _, s := range all {
 		out = append(out, s)
 	}
-	slices.SortFunc(out, func(a, b *stream) int { return cmp.Compare(a.peer, b.peer) })
+	slices.SortFunc(out, func(a, b *stream) int { return cmp.Compare(a.Peer, b.Peer) })
 	return out
 }

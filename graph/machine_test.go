@@ -68,7 +68,7 @@ func (m *Machine) mustApply(t testing.TB, at int64, cmds ...[]byte) []any {
 // as their edges, all but lists as bytes. The form of a list, and which lists are trees, is left out.
 func contents(t testing.TB, m *Machine) string {
 	t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	var b bytes.Buffer
@@ -128,7 +128,7 @@ func TestForeignCommandsStopTheShard(t *testing.T) {
 			t.Errorf("command %x: %v, want corruption", cmd, err)
 		}
 	}
-	if m.fault.Load() == nil {
+	if m.views.Fault() == nil {
 		t.Error("the fault is not remembered")
 	}
 }
@@ -145,7 +145,7 @@ func neighbours() (src, dst uint64) {
 // outboxTo returns the rows of the outbox to a shard.
 func outboxTo(t *testing.T, m *Machine, to uint32) [][]byte {
 	t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	rows, _, err := v.outboxRows(to, 0, 1<<62, deliveryBytes)
@@ -169,9 +169,9 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 	a.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 2, Src: src, Dst: src + 1, Time: 1}))
 	a.mustApply(t, 2, append(cmds, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
 	st := (*a.streams.Load())[1]
-	s := &sender{o: &outbox{m: a}, to: 1, scanTo: st.last, given: st.last}
+	s := &sender{o: &outbox{views: a.views}, to: 1, scanTo: st.Last, given: st.Last}
 	sent, parts, size := uint64(0), 0, 0
-	for ; sent < st.last; parts++ {
+	for ; sent < st.Last; parts++ {
 		rows, last, _, version, err := s.take(sent)
 		must(t, err)
 		cmd := (&delivery{after: sent, version: version, rows: rows}).encode()
@@ -185,10 +185,10 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 		}
 		sent, size = last, size+len(cmd)
 	}
-	if size < shard.MaxCommandBytes || sent != st.last {
-		t.Errorf("%d bytes in %d parts, up to %d of %d", size, parts, sent, st.last)
+	if size < shard.MaxCommandBytes || sent != st.Last {
+		t.Errorf("%d bytes in %d parts, up to %d of %d", size, parts, sent, st.Last)
 	}
-	v, err := b.acquire()
+	v, err := b.views.Acquire()
 	must(t, err)
 	defer v.release()
 	if got, err := v.counts(Vertex{2, dst}); err != nil || got[0].List.Type != 1 || got[0].Count != 1 {
@@ -263,7 +263,7 @@ func TestRuleB1DeliveriesApplyOnceAndInOrder(t *testing.T) {
 	if r := b.mustApply(t, 11, d.encode())[0].(deliverResult); r.refused == "" {
 		t.Error("a delivery of another epoch was taken")
 	}
-	v, err := b.acquire()
+	v, err := b.views.Acquire()
 	must(t, err)
 	defer v.release()
 	list, err := v.list(ListKey{Vertex: Vertex{2, dst}, Type: 1, Dir: In})
@@ -336,7 +336,7 @@ func TestRuleC4DerivedCountersSeeEarlierOperationsOfTheEntry(t *testing.T) {
 	want := []int64{0, 1, 2, 1, 0, 0, 2}
 	ref := CounterRef{Vertex: author, Metric: 1}
 	value := func(m *Machine) int64 {
-		v, err := m.acquire()
+		v, err := m.views.Acquire()
 		must(t, err)
 		defer v.release()
 		c, err := v.counter(&ref)
@@ -372,7 +372,7 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 		}
 		m.mustApply(t, int64(round+1), mutateCommand(ms...))
 	}
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, 0, localChange)))

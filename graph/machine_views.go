@@ -43,40 +43,30 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	if !s.able || m.counters == nil || m.counters.CacheFull() || max(m.pos-s.pos, uint64(m.counters.PendingRows())) >= shownChanges || m.entry.Now-s.at >= shownTime.Microseconds() {
 		return false
 	}
-	last := m.view.Load()
-	if last == nil || !last.snap.share() { // closed
+	if m.views.Peek() == nil { // closed
 		return false
 	}
 	s.number++
-	v := m.newView(last.snap)
+	v := m.newView()
 	v.shown, v.number = m.counters.PublishOverlay(s.number), s.number
 	m.tellTouched()
-	m.enter(v)
-	m.moved.wake()
+	m.views.PublishOverlay(v)
+	m.views.Notify()
 	return true
 }
 
 // tellTouched tells readers how far the changed slots have come.
 func (m *Machine) tellTouched() {
 	for _, t := range m.touched {
-		m.last[t.Slot].Store(t.Pos)
+		m.views.SetLastChange(t.Slot, t.Pos)
 	}
 	m.touched = m.touched[:0]
 }
 
-func (m *Machine) publishView() error {
-	snap, err := m.cfg.Store.NewSnapshot()
-	if err != nil {
-		return err
-	}
-	m.enter(m.newView(newSnapshot(snap)))
-	return nil
-}
-
 // newView returns the state as it is now, where a snapshot shows what the store has of it.
-func (m *Machine) newView(snap *snapshot) *view {
+func (m *Machine) newView() *view {
 	v := &view{
-		m: m, snap: snap, cut: m.cutBegun.Load(), position: m.pos, totals: slices.Clone(m.totals),
+		position: m.pos, totals: slices.Clone(m.totals),
 		now: m.entry.Now, elapsed: m.entry.Elapsed, schema: m.schema, timeline: m.timeline,
 		changeFloor: m.changeFloor, retained: m.retained, owners: m.owners, own: m.own, shut: m.restore.shut(), restore: m.restore.id, family: m.family, birth: m.birth, backfills: m.backfills, nextExpiry: counter.Never, nextForget: counter.Never,
 	}
@@ -84,40 +74,5 @@ func (m *Machine) newView(snap *snapshot) *view {
 		v.marked, v.jobs = len(m.marks.of), m.marks.runningJobs()
 		v.nextExpiry, v.nextForget = m.counters.NextExpiry(), m.counters.NextDedupeExpiry()
 	}
-	v.refs.Store(1)
 	return v
-}
-
-// enter has readers see a view from now on.
-func (m *Machine) enter(v *view) {
-	if m.cfg.Entered != nil && m.schema != nil {
-		m.cfg.Entered(m.timeline)
-	}
-	if m.sealing != 0 {
-		v.refs.Add(1)
-		m.sealed.keep(m.sealing, v)
-		m.sealing = 0
-	}
-	if old := m.view.Swap(v); old != nil {
-		old.release()
-	}
-	if m.closed.Load() { // a call that was left behind when the replica was stopped
-		m.dropView()
-	}
-	if !m.ownersTold && m.owners != nil {
-		m.ownersTold = true
-		m.tellOwners()
-	}
-}
-
-// tellOwners makes newer claims known to the node, and to writes that wait for inverses.
-func (m *Machine) tellOwners() {
-	n := uint64(1)
-	if old := m.routes.Load(); old != nil {
-		n = old.n + 1
-	}
-	m.routes.Store(&routes{m.owners, n})
-	if m.cfg.Learn != nil {
-		m.cfg.Learn(m.owners)
-	}
 }

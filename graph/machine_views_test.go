@@ -45,7 +45,7 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 		} else {
 			shown++
 		}
-		v, err := m.acquire()
+		v, err := m.views.Acquire()
 		must(t, err)
 		if views = append(views, held{v, maps.Clone(values)}); len(views) > 50 {
 			i := rng.Intn(len(views))
@@ -88,7 +88,7 @@ func TestWhatIsNotCutIsFoundEverywhere(t *testing.T) {
 			_, _, err := w.g.IncrBy(ctx, []Increment{{Counter: c, Delta: 1}}, "")
 			must(t, err)
 			count++
-			v, err := w.g.members[0].Load().machine.acquire()
+			v, err := w.g.members[0].Load().views.Acquire()
 			must(t, err)
 			shown := v.shown != nil
 			v.release()

@@ -280,8 +280,9 @@ func (g *Graph) settle(ctx context.Context, from, to uint32) error {
 	if snd == nil {
 		return nil
 	}
-	snd.mu.Lock()
-	given := snd.given
-	snd.mu.Unlock()
-	return snd.await(ctx, given, math.MaxUint64)
+	streams, err := readStreams(g.cfg.Store, from)
+	if err != nil {
+		return err
+	}
+	return snd.await(ctx, streams[to].Last, math.MaxUint64)
 }

@@ -17,11 +17,12 @@ import (
 // of their positions, some batches at once, and after any failure again from
 // what the receiver says it has (RULES B1).
 type outbox struct {
-	m *Machine
+	views *Publisher
 
 	mu      sync.Mutex
 	senders map[uint32]*sender
 	peers   peers
+	epoch   uint64
 	ctx     context.Context    // of the senders
 	stop    context.CancelFunc // not nil while leading
 	done    sync.WaitGroup
@@ -55,13 +56,26 @@ const (
 	resendLast     = 500 * time.Millisecond // up to this
 )
 
-func newOutbox(m *Machine) *outbox {
-	return &outbox{m: m, senders: map[uint32]*sender{}}
+// newOutbox returns an outbox that reads rows through views. It sends nothing before Start.
+func newOutbox(views *Publisher, p peers) *outbox {
+	return &outbox{views: views, peers: p, senders: map[uint32]*sender{}}
 }
 
-// lead starts or stops sending. It is called between entries, so the streams of
-// the machine stand still.
-func (o *outbox) lead(leading bool) {
+// Start starts a sender for every stream that has ever had a record. The outbox must be stopped.
+func (o *outbox) Start(epoch uint64, streams []*Stream) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.epoch = epoch
+	o.ctx, o.stop = context.WithCancel(context.Background())
+	for _, s := range streams {
+		if s.Last > 0 {
+			o.start(o.ctx, s.Peer, s)
+		}
+	}
+}
+
+// Stop stops all senders and waits for them.
+func (o *outbox) Stop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.stop != nil {
@@ -70,25 +84,29 @@ func (o *outbox) lead(leading bool) {
 		o.done.Wait()
 	}
 	clear(o.senders)
-	if !leading || o.peers == nil {
+}
+
+// published queues a new row of a stream. The row ends at position last.
+func (o *outbox) published(s *Stream, last uint64, row []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.stop == nil {
 		return
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	o.ctx, o.stop = ctx, cancel
-	for id, s := range *o.m.streams.Load() {
-		if s.last > 0 {
-			o.start(ctx, id, s)
-		}
+	snd, ok := o.senders[s.Peer]
+	if !ok {
+		snd = o.start(o.ctx, s.Peer, s)
 	}
+	snd.push(last, row)
 }
 
 // start begins to send a stream from what is trimmed: where the receiver has
 // more, its first answer says so. o.mu is held.
-func (o *outbox) start(ctx context.Context, to uint32, s *stream) *sender {
+func (o *outbox) start(ctx context.Context, to uint32, s *Stream) *sender {
 	snd := &sender{
-		o: o, to: to, epoch: o.m.restore.epoch,
-		acked: s.trimmed, trimmed: s.trimmed, scanTo: s.last, given: s.last, reach: s.reach, pred: s.pred,
-		uncounted: s.last > s.trimmed, wake: make(chan struct{}, 1),
+		o: o, to: to, epoch: o.epoch,
+		acked: s.Trimmed, trimmed: s.Trimmed, scanTo: s.Last, given: s.Last, reach: s.Reach, pred: s.Predecessor,
+		uncounted: s.Last > s.Trimmed, wake: make(chan struct{}, 1),
 	}
 	snd.progress.restart()
 	o.senders[to] = snd
@@ -96,37 +114,17 @@ func (o *outbox) start(ctx context.Context, to uint32, s *stream) *sender {
 	return snd
 }
 
-func (o *outbox) close() { o.lead(false) }
-
-// published takes the outbox rows of a cut that readers can see now.
-func (o *outbox) published(rows []row) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.stop == nil {
-		return
-	}
-	for i := range rows {
-		if s := rows[i].to; s != nil && !s.renewed {
-			snd, ok := o.senders[s.peer]
-			if !ok {
-				snd = o.start(o.ctx, s.peer, s)
-			}
-			snd.push(rows[i].last, rows[i].value)
-		}
-	}
-}
-
 // renew has a sender begin anew with what the store holds of its stream, after rows
 // came to it or went to another one.
-func (o *outbox) renew(s *stream, routing uint64) {
+func (o *outbox) renew(s *Stream, routing uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.stop == nil {
 		return
 	}
-	snd, ok := o.senders[s.peer]
+	snd, ok := o.senders[s.Peer]
 	if !ok {
-		snd = o.start(o.ctx, s.peer, s)
+		snd = o.start(o.ctx, s.Peer, s)
 	}
 	snd.renew(s, routing)
 }
@@ -238,11 +236,11 @@ func (s *sender) owe(last uint64, size int, now time.Time) {
 }
 
 // renew: see outbox.renew. Those who wait have to look where their records are.
-func (s *sender) renew(st *stream, routing uint64) {
+func (s *sender) renew(st *Stream, routing uint64) {
 	s.mu.Lock()
 	s.queue, s.memory = nil, 0
-	s.extend(st.last)
-	s.scanTo, s.reach, s.renewed, s.routing = st.last, st.reach, st.last, routing
+	s.extend(st.Last)
+	s.scanTo, s.reach, s.renewed, s.routing = st.Last, st.Reach, st.Last, routing
 	s.uncounted = true
 	for _, w := range s.waiters {
 		w.moved, w.index = true, -1
@@ -330,7 +328,7 @@ func (s *sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint6
 		if err != nil {
 			return sent, out, err
 		}
-		d := delivery{from: s.o.m.cfg.ID, epoch: s.epoch, after: sent, version: version, rows: rows}
+		d := delivery{from: s.o.views.Shard(), epoch: s.epoch, after: sent, version: version, rows: rows}
 		if len(rows) == 0 {
 			if sent >= reach && !s.shouldProbe(sent) {
 				break
@@ -368,7 +366,7 @@ func (s *sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, 
 		s.memory -= size
 	}
 	s.mu.Unlock()
-	v, err := s.o.m.acquire()
+	v, err := s.o.views.Acquire()
 	if err != nil {
 		return nil, 0, 0, 0, err
 	}
@@ -397,7 +395,7 @@ func partOf(row []byte, after uint64, most int) (part []byte, last uint64, err e
 
 // outboxRows reads rows of the outbox to a shard after a position, up to a size, but one at least.
 func (v *view) outboxRows(to uint32, after, upTo uint64, most int) (rows [][]byte, last uint64, err error) {
-	id := v.m.cfg.ID
+	id := v.Shard
 	it, err := v.snap.NewIter(kv.Span{Lower: outboxKey(nil, id, to, after+1), Upper: outboxKey(nil, id, to, upTo+1)})
 	if err != nil {
 		return nil, 0, err
@@ -433,7 +431,7 @@ func (s *sender) answered(ctx context.Context, f flying) error {
 	s.ack(r.cursor)
 	s.heed(r.owners)
 	if r.refused != "" {
-		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.m.cfg.ID, s.to, r.refused)
+		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.views.Shard(), s.to, r.refused)
 	}
 	if time.Since(s.trimTime) > trimEvery {
 		s.trim()
@@ -448,9 +446,9 @@ func (s *sender) heed(o owners) {
 		return
 	}
 	s.o.peers.learn(o)
-	if now := s.o.m.routes.Load(); now != nil && now.older(o) {
+	if now := s.o.views.Routes(); now != nil && now.older(o) {
 		// A refused one is made good by the next answer.
-		_ = s.o.peers.propose(s.o.m.cfg.ID, encodeClaims(o))
+		_ = s.o.peers.propose(s.o.views.Shard(), encodeClaims(o))
 	}
 }
 
@@ -484,7 +482,7 @@ func (s *sender) trim() {
 	if acked <= s.trimmed {
 		return
 	}
-	if err := s.o.peers.propose(s.o.m.cfg.ID, trim{to: s.to, epoch: s.epoch, pos: acked}.encode()); err == nil {
+	if err := s.o.peers.propose(s.o.views.Shard(), trim{to: s.to, epoch: s.epoch, pos: acked}.encode()); err == nil {
 		s.trimmed = acked
 	}
 }
@@ -538,7 +536,7 @@ func (s *sender) lostUnless(acked bool) error {
 	if acked {
 		return nil
 	}
-	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.m.cfg.ID, s.to, ErrInverseLate)
+	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.views.Shard(), s.to, ErrInverseLate)
 }
 
 // end ends all waits for good.

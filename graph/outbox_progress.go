@@ -106,7 +106,7 @@ func (o *outbox) stuck() (worst *StuckOutbox) {
 func (c *checker) checkOutboxes(ctx context.Context) error {
 	start := time.Now()
 	for _, mb := range c.members {
-		for _, s := range mb.machine.outbox.sortedSenders() {
+		for _, s := range mb.outbox.sortedSenders() {
 			waiting, stuck := s.status(start)
 			for ; waiting && stuck == nil; waiting, stuck = s.status(start) {
 				if err := pauseFor(ctx, settlePause); err != nil {
@@ -115,7 +115,7 @@ func (c *checker) checkOutboxes(ctx context.Context) error {
 				c.tell(0)
 			}
 			if stuck != nil {
-				c.fault("shard %d: %v", mb.machine.cfg.ID, stuck)
+				c.fault("shard %d: %v", mb.id, stuck)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -8,21 +9,32 @@ import (
 	"time"
 )
 
-// idleSender gives m a sender to shard 1 that the test drives by hand.
-func idleSender(m *Machine) *sender {
-	s := &sender{o: m.outbox, to: 1}
-	m.outbox.senders[1] = s
-	return s
+// scriptedPeers responds to each delivery with the result for its destination shard.
+type scriptedPeers func(to uint32) deliverResult
+
+func (p scriptedPeers) deliver(_ context.Context, to uint32, _ []byte) (onTheWay, bool, error) {
+	return arrived{p(to)}, false, nil
+}
+func (scriptedPeers) propose(uint32, []byte) error { return nil }
+func (scriptedPeers) learn(owners)                 {}
+
+// startOutbox starts the outbox of shard 0 with the given streams.
+func startOutbox(t *testing.T, g *Graph, p scriptedPeers, streams ...*Stream) *outbox {
+	mb := g.members[0].Load()
+	mb.outbox = newOutbox(mb.views, p)
+	mb.outbox.Start(0, streams)
+	t.Cleanup(mb.outbox.Stop)
+	return mb.outbox
 }
 
 func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Machine{}
-		m.outbox = newOutbox(m)
-		s := idleSender(m)
+		o := newOutbox(&Publisher{}, nil)
+		s := &sender{o: o, to: 1}
+		o.senders[1] = s
 		expect := func(when string, stuck, noLeader bool) {
 			t.Helper()
-			if got := m.outbox.stuck(); (got != nil) != stuck || stuck && got.NoLeader != noLeader {
+			if got := o.stuck(); (got != nil) != stuck || stuck && got.NoLeader != noLeader {
 				t.Errorf("%s: got %v, want stuck %v, no leader %v", when, got, stuck, noLeader)
 			}
 		}
@@ -52,14 +64,15 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newTestMachine(t, 0, 2)
 			defer m.Close()
-			s := idleSender(m)
-			s.push(1, nil)
-			s.note(errors.New("another epoch"))
-			if recovers {
-				time.AfterFunc(outboxStuckAfter/2, func() { s.ack(1) })
-			}
-			r := checkOf(t, follower(t, m))
-			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: another epoch")
+			g, start := follower(t, m), time.Now()
+			startOutbox(t, g, func(uint32) deliverResult {
+				if recovers && time.Since(start) >= 5*time.Second {
+					return deliverResult{cursor: 1}
+				}
+				return deliverResult{refused: "another epoch"}
+			}, &Stream{Peer: 1, Last: 1, Reach: 1})
+			r := checkOf(t, g)
+			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 refused: another epoch")
 			if found == recovers || (r.Faults == 0) != recovers {
 				t.Errorf("recovers %v: %d faults: %q", recovers, r.Faults, r.Findings)
 			}

@@ -22,14 +22,14 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 		if s >= NumSlots {
 			return 0, invalid("slots", "slots", "%d", s)
 		}
-		if err := mb.machine.atHand(ctx, s); err != nil {
+		if err := mb.views.WaitReadable(ctx, s); err != nil {
 			return 0, err
 		}
 	}
 	if err := mb.confirm(ctx); err != nil {
 		return 0, g.moved(id, err)
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return 0, fmt.Errorf("shard %d: %w", id, err)
 	}
@@ -38,7 +38,7 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 		if !v.serves(s) {
 			return 0, v.disowned(s, g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, s, kv.ErrNotLeader)))
 		}
-		at[i] = mb.machine.last[s].Load()
+		at[i] = mb.views.LastChange(s)
 	}
 	return v.timeline, nil
 }
@@ -47,10 +47,10 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 func (g *Graph) Led() []Claim {
 	var out []Claim
 	for _, mb := range g.replicas() {
-		if !mb.machine.leads.Load() {
+		if !mb.views.IsLeader() {
 			continue
 		}
-		v, err := mb.machine.acquire()
+		v, err := mb.views.Acquire()
 		if err != nil {
 			continue
 		}

@@ -79,8 +79,8 @@ func (r *reading) at(ctx context.Context, slot Slot) (*view, error) {
 			if v.timeline != r.out.Timeline {
 				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, ErrTooFresh)
 			}
-			r.g.activity.slots[slot].reads.Add(1)
-			v.m.reads.Add(1)
+			r.g.activity.AddRead(slot)
+			v.Publisher().Reads.Add(1)
 			r.out.see(slot, r.g.lastChange(id, slot))
 			return v, nil
 		}
@@ -101,7 +101,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 	if s := mb.group.Load(); s != nil && s.Fault() != nil {
 		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, s.Fault())
 	}
-	if err := mb.machine.atHand(ctx, slot); err != nil {
+	if err := mb.views.WaitReadable(ctx, slot); err != nil {
 		return nil, err
 	}
 	v, fresh := r.view(id), r.needs(mb, slot)
@@ -118,7 +118,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot Slot) (*view, error) {
 	// A view that was acquired for another slot may predate the deliveries that this slot needs.
 	if v == nil || v.position < fresh.pos || len(fresh.incoming) > 0 {
 		r.drop(id)
-		if v, err = mb.machine.acquireAt(ctx, mb.freshWait(r.g.cfg.FreshWait), fresh); err != nil {
+		if v, err = mb.views.AcquireAt(ctx, mb.freshWait(r.g.cfg.FreshWait), fresh); err != nil {
 			return nil, err
 		}
 		r.views = append(r.views, v)
@@ -140,7 +140,7 @@ func (r *reading) outboxEnds(ctx context.Context, id uint32, slot Slot) ([]strea
 // admit refuses a read that the replica must not answer now. It is asked before the view
 // is taken, whoever has sent the read here: a router knows only that nobody else is left.
 func (r *reading) admit(ctx context.Context, mb *member) error {
-	id := mb.machine.cfg.ID
+	id := mb.id
 	switch {
 	case r.level == Linearizable:
 		return mb.confirm(ctx)
@@ -160,7 +160,7 @@ func (r *reading) admit(ctx context.Context, mb *member) error {
 // view returns the view of a shard that was taken, or nil.
 func (r *reading) view(id uint32) *view {
 	for _, v := range r.views {
-		if v.m.cfg.ID == id {
+		if v.Shard == id {
 			return v
 		}
 	}
@@ -169,7 +169,7 @@ func (r *reading) view(id uint32) *view {
 
 func (r *reading) drop(id uint32) {
 	r.views = slices.DeleteFunc(r.views, func(v *view) bool {
-		if v.m.cfg.ID == id {
+		if v.Shard == id {
 			r.gone = errors.Join(r.gone, v.still())
 			v.release()
 			return true
@@ -224,7 +224,7 @@ func (r *reading) needs(mb *member, slot Slot) (f freshness) {
 			if p.Dst != slot {
 				continue
 			}
-			if p.Src == mb.machine.cfg.ID {
+			if p.Src == mb.id {
 				f.pos = max(f.pos, p.Pos)
 				continue
 			}

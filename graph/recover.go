@@ -52,7 +52,7 @@ func (m *Machine) leap() {
 	for _, c := range m.owners {
 		if c.Shard != m.cfg.ID {
 			s := m.outStream(c.Shard)
-			s.last, s.reach, s.outDirty, s.renewed = m.pos, m.pos, true, true
+			s.Last, s.Reach, s.outDirty, s.renewed = m.pos, m.pos, true, true
 		}
 	}
 }
@@ -85,10 +85,10 @@ func (m *Machine) applySkip(body []byte) (deliverResult, error) {
 		return deliverResult{}, err
 	}
 	s := m.stream(k.from)
-	if m.recoveries > 0 && m.restore.epoch == k.epoch && s.cursor == k.cursor && k.to > k.cursor {
-		s.cursor, s.inOpen, s.inDirty = k.to, true, true
+	if m.recoveries > 0 && m.restore.epoch == k.epoch && s.Cursor == k.cursor && k.to > k.cursor {
+		s.Cursor, s.HasCursor, s.inDirty = k.to, true, true
 	}
-	return deliverResult{cursor: s.cursor}, nil
+	return deliverResult{cursor: s.Cursor}, nil
 }
 
 // cutRecoveries writes how often the shard was recovered: version [1] | count [8].
@@ -122,12 +122,11 @@ func (m *Machine) loadRecoveries() error {
 // after each recovery of its receiver. The response reveals whether the receiver lost records.
 // A recovery shows as a jump by recoveryGap in the stream that comes from the receiver.
 func (s *sender) shouldProbe(sent uint64) bool {
-	in := (*s.o.m.streams.Load())[s.to]
-	if in == nil || sent == 0 {
+	if sent == 0 {
 		return false
 	}
 	before := s.probed
-	s.probed = in.delivered.Load() / recoveryGap
+	s.probed = s.o.views.Received(s.to) / recoveryGap
 	return s.probed > before
 }
 
@@ -140,7 +139,7 @@ func (s *sender) broken(ctx context.Context, cursor uint64) error {
 	if cursor >= s.trimmed {
 		return fmt.Errorf("shard %d has lost records that it had acknowledged; they are sent again", s.to)
 	}
-	k := skip{from: s.o.m.cfg.ID, epoch: s.epoch, cursor: cursor, to: s.trimmed}
+	k := skip{from: s.o.views.Shard(), epoch: s.epoch, cursor: cursor, to: s.trimmed}
 	p, _, err := s.o.peers.deliver(ctx, s.to, k.encode())
 	if err != nil {
 		return err

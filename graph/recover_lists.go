@@ -142,7 +142,7 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 	}
 	err := w.c.undelivered(keep)
 	for _, mb := range w.c.members {
-		err = errors.Join(err, logs.ForEachUnapplied(mb.machine.cfg.ID, func(cmd []byte) error {
+		err = errors.Join(err, logs.ForEachUnapplied(mb.id, func(cmd []byte) error {
 			if len(cmd) == 0 || cmd[0] != cmdDeliver && cmd[0] != cmdConvey {
 				return nil
 			}
@@ -169,7 +169,7 @@ func (m *Machine) arriving(cmd []byte, do func(*record)) error {
 		return nil
 	}
 	for _, row := range d.rows {
-		err = errors.Join(err, recordsPast(s.cursor, row, func(rec *record) {
+		err = errors.Join(err, recordsPast(s.Cursor, row, func(rec *record) {
 			if m.owns(SlotOf(rec.list.Vertex)) {
 				do(rec)
 			}
@@ -209,7 +209,7 @@ func (w *witnesses) lists() ([]LostList, error) {
 			}
 			v := w.c.views.of(l.Vertex)
 			def, _ := v.schema.EdgeTypeByID(l.Type)
-			lost := LostList{Shard: v.m.cfg.ID, Name: fmt.Sprintf("%s:%d %s", v.schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), key: l}
+			lost := LostList{Shard: v.Shard, Name: fmt.Sprintf("%s:%d %s", v.schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), key: l}
 			if l.Dir == hidden {
 				lost.Name += " (hidden)"
 			}
@@ -273,7 +273,10 @@ func (w *witnesses) bits(def *EdgeTypeDef, l ListKey, dst uint64) (bits byte) {
 	return byDest
 }
 
-func (w *witnesses) markOf(v Vertex) mark { return w.c.views.of(v).m.marks.of[v] }
+func (w *witnesses) markOf(v Vertex) mark {
+	mk, _ := w.c.views.of(v).mark(v) // Opening the state machine has verified all marks.
+	return mk
+}
 
 // WriteRows writes what is stored of lost lists: a line a row, its key and value in hexadecimal
 // digits.
@@ -315,7 +318,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 		if err != nil {
 			return err
 		}
-		err = m.recoverLists(b, lists)
+		err = recoverShardLists(m, store, b, lists)
 		m.Close()
 		if err != nil {
 			return fmt.Errorf("shard %d: %w", id, err)
@@ -324,8 +327,8 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 	return b.Commit(kv.Sync)
 }
 
-func (m *Machine) recoverLists(b kv.Batch, lists []LostList) error {
-	at, err := shard.ReadApplied(m.cfg.Store, m.cfg.ID)
+func recoverShardLists(m *Machine, store kv.Store, b kv.Batch, lists []LostList) error {
+	at, err := shard.ReadApplied(store, m.Views().Shard())
 	if err != nil {
 		return err
 	}
@@ -333,17 +336,25 @@ func (m *Machine) recoverLists(b kv.Batch, lists []LostList) error {
 		return err
 	}
 	for i := range lists {
-		o := &openList{key: lists[i].key, emptied: true}
-		if o.w, err = m.scratch.OpenWriter(noPages{}, &m.cfg.Lists); err != nil {
+		if err := m.ReplaceList(lists[i].key, lists[i].Edges); err != nil {
 			return err
 		}
-		for _, e := range lists[i].Edges {
-			if _, err := o.w.Insert(e); err != nil {
-				return err
-			}
-		}
-		o.w.SetVersion(m.pos)
-		m.lists[o.key] = o
 	}
 	return m.WriteBatch(b)
+}
+
+// ReplaceList replaces the content of a list outside the log. It is for offline recovery only.
+func (m *Machine) ReplaceList(l ListKey, edges []edgelist.Edge) (err error) {
+	o := &openList{key: l, emptied: true}
+	if o.w, err = m.scratch.OpenWriter(noPages{}, &m.cfg.Lists); err != nil {
+		return err
+	}
+	for _, e := range edges {
+		if _, err := o.w.Insert(e); err != nil {
+			return err
+		}
+	}
+	o.w.SetVersion(m.pos)
+	m.lists[l] = o
+	return nil
 }

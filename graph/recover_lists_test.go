@@ -91,7 +91,7 @@ func (s *shards) start(l *laggard) {
 		cutNow(s.t, m, e.Index)
 	}
 	for k := range s.acked {
-		s.acked[k] = s.machines[k[0]].stream(k[1]).trimmed
+		s.acked[k] = s.machines[k[0]].stream(k[1]).Trimmed
 	}
 }
 

@@ -218,8 +218,8 @@ func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
 	s.put(s.like(OpAdd, x, n), true)
 	s.settle()
 	in := s.machines[1].stream(0)
-	in.cursor, in.inDirty = in.cursor+5, true // of records that are lost
-	s.acked[[2]uint32{0, 1}] = in.cursor
+	in.Cursor, in.inDirty = in.Cursor+5, true // of records that are lost
+	s.acked[[2]uint32{0, 1}] = in.Cursor
 	s.apply(s.machines[0], true, RecoverCommand())
 	near := at(2, 0, half-1, 1)
 	s.put(s.like(OpAdd, x, near), true)

@@ -34,11 +34,11 @@ func (g *Graph) openMember(id uint32, joins bool) error {
 	if id >= MaxShards {
 		return fmt.Errorf("graph: shard %d: numbers are below %d", id, MaxShards)
 	}
-	mb := &member{joins: joins}
+	mb := &member{id: id, joins: joins}
 	var err error
 	mb.machine, err = openMachine(MachineConfig{
 		ID: id, Founding: g.cfg.Shards, Store: g.cfg.Store, Lists: g.cfg.Lists, Retain: g.cfg.Retain.Entries,
-		Learn: g.learn, Born: func(child uint32) { g.born(birth{child, mb.machine.leads.Load()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
+		Learn: g.learn, Born: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
 		Damaged: func(err error) bool { return g.damaged(mb, err) },
 		Misfit:  func(err error) { g.cfg.Logger.Warn("both ends of an edge differed", "error", err) },
 		Entered: g.enter,
@@ -46,13 +46,15 @@ func (g *Graph) openMember(id uint32, joins bool) error {
 	if err != nil {
 		return err
 	}
-	mb.machine.outbox.peers = g
+	mb.views = mb.machine.Views()
+	mb.outbox = newOutbox(mb.views, g)
+	mb.machine.SetOutboxListener(mb.outbox)
 	g.members[id].Store(mb)
 	return nil
 }
 
 func (g *Graph) startGroup(mb *member, join bool) error {
-	s, err := g.cfg.Node.StartShard(shard.Config{ID: mb.machine.cfg.ID, Machine: mb.machine, Join: join})
+	s, err := g.cfg.Node.StartShard(shard.Config{ID: mb.id, Machine: mb.machine, Join: join})
 	if err != nil {
 		return fmt.Errorf("graph: %w", err)
 	}
@@ -130,7 +132,7 @@ func (g *Graph) Damaged(span kv.Span, err error) {
 	for _, mb := range g.replicas() {
 		for _, own := range mb.machine.Parts().Spans() {
 			if own.Overlaps(span) {
-				_ = mb.machine.failed(fmt.Errorf("shard %d: %w", mb.machine.cfg.ID, err))
+				_ = mb.views.Fail(fmt.Errorf("shard %d: %w", mb.id, err))
 				break
 			}
 		}
@@ -165,7 +167,7 @@ func (g *Graph) HandOver() {
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, mb := range g.replicas() {
-		if s := mb.group.Load(); s != nil && mb.machine.leads.Load() {
+		if s := mb.group.Load(); s != nil && mb.views.IsLeader() {
 			wg.Go(func() { _ = s.TransferLeadership(ctx, "") }) // else it is tried again as the shard closes
 		}
 	}
@@ -252,8 +254,8 @@ const (
 
 // state says what the replica does, and why it does not serve.
 func (mb *member) state() (string, error) {
-	if err := mb.machine.fault.Load(); err != nil {
-		return stateFailed, *err
+	if err := mb.views.Fault(); err != nil {
+		return stateFailed, err
 	}
 	s := mb.group.Load()
 	if s == nil {
@@ -288,7 +290,7 @@ func (g *Graph) Ready() error {
 	}
 	for _, mb := range g.replicas() {
 		if _, err := mb.state(); err != nil {
-			return fmt.Errorf("shard %d: %w", mb.machine.cfg.ID, err)
+			return fmt.Errorf("shard %d: %w", mb.id, err)
 		}
 	}
 	return nil
@@ -326,7 +328,7 @@ func (g *Graph) Status() []ShardStatus {
 }
 
 func (mb *member) status() ShardStatus {
-	st := ShardStatus{ID: mb.machine.cfg.ID, Reads: mb.machine.reads.Load()}
+	st := ShardStatus{ID: mb.id, Reads: mb.views.Reads.Load()}
 	var err error
 	if st.State, err = mb.state(); st.State == stateFailed {
 		st.Fault = err.Error()
@@ -335,7 +337,7 @@ func (mb *member) status() ShardStatus {
 		st.Raft = s.Status()
 		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
 	}
-	if v, err := mb.machine.acquire(); err == nil {
+	if v, err := mb.views.Acquire(); err == nil {
 		st.Position, st.Log = v.position, v.logReach()
 		st.Backfills = v.progress()
 		if v.own != nil {
@@ -343,7 +345,7 @@ func (mb *member) status() ShardStatus {
 		}
 		v.release()
 	}
-	st.OutboxPending, st.Misfits = mb.machine.outbox.pending(), mb.machine.misfits.Load()
+	st.OutboxPending, st.Misfits = mb.outbox.pending(), mb.views.Mismatches.Load()
 	return st
 }
 

@@ -152,7 +152,7 @@ func (r *replica) apply(a *applied) {
 // shard see them.
 func countersOf(t *testing.T, m *Machine) []CounterValue {
 	t.Helper()
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
 	out := []CounterValue{}

@@ -499,15 +499,3 @@ func restsWhileShut(kind byte) bool {
 	}
 	return false
 }
-
-// reload takes over the state that a restore has put in the place of another. What the old
-// one had for other shards is not sent any more.
-func (m *Machine) reload() error {
-	leading := m.leads.Load()
-	m.outbox.lead(false)
-	if err := m.Restore(); err != nil {
-		return err
-	}
-	m.outbox.lead(leading)
-	return nil
-}

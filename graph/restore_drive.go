@@ -54,10 +54,10 @@ func (g *Graph) restoreOn(ctx context.Context) {
 // restoring returns the restore that this node has to end.
 func (g *Graph) restoring() (id uint64, ok bool) {
 	mb := g.members[g.shardOf(0)].Load()
-	if mb == nil || !mb.machine.leads.Load() {
+	if mb == nil || !mb.views.IsLeader() {
 		return 0, false
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return 0, false
 	}

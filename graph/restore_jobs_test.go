@@ -36,7 +36,7 @@ func TestAStateTransferTakesJobsAlong(t *testing.T) {
 	cutNow(t, to, 1)
 	replaceStore(t, to.cfg.Store, s.store)
 	must(t, to.Restore())
-	must(t, to.publishView())
+	must(t, to.RenewView())
 	if !maps.Equal(to.marks.of, m.marks.of) || len(to.marks.jobs) != 2 || !slices.Equal(to.backfills, m.backfills) || len(to.backfills) != 1 {
 		t.Fatalf("marks %+v, backfills %+v; want %+v, %+v", to.marks.of, to.backfills, m.marks.of, m.backfills)
 	}

@@ -155,7 +155,7 @@ func (w *world) settleJobs() {
 	for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		jobs := 0
 		for _, mb := range w.g.replicas() {
-			v, err := mb.machine.acquire()
+			v, err := mb.views.Acquire()
 			must(w.t, err)
 			jobs += len(v.jobs)
 			v.release()

@@ -222,10 +222,10 @@ func (m *Machine) loadRetained(written uint64) error {
 // putRetention gives a shard that this node leads the bounds of its configuration.
 func (g *Graph) putRetention(mb *member) {
 	s := mb.group.Load()
-	if s == nil || !mb.machine.leads.Load() {
+	if s == nil || !mb.views.IsLeader() {
 		return
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return
 	}

@@ -11,7 +11,7 @@ func (g *Graph) Space() Space { return Space{g} }
 // DeletedBytes estimates the uncompressed size of the data that the node's replicas have deleted
 // since the process started. The storage engine cannot estimate this, because the deletion of an
 // edge is usually a merge operand and not a tombstone.
-func (s Space) DeletedBytes() uint64 { return s.g.activity.deleted.Load() }
+func (s Space) DeletedBytes() uint64 { return s.g.activity.DeletedBytes() }
 
 // RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
 // replicas share the store, so the snapshot of one idle replica would otherwise keep everything
@@ -20,7 +20,7 @@ func (s Space) RenewSnapshots() {
 	for _, mb := range s.g.replicas() {
 		if group := mb.group.Load(); group != nil {
 			// After an error the replica keeps its view, which is still correct.
-			_ = group.Flush(func() { _ = mb.machine.publishView() })
+			_ = group.Flush(func() { _ = mb.machine.RenewView() })
 		}
 	}
 }
@@ -28,7 +28,7 @@ func (s Space) RenewSnapshots() {
 // ChangeLogBytes returns the uncompressed size of the change logs of the node's replicas.
 func (s Space) ChangeLogBytes() (bytes uint64) {
 	for _, mb := range s.g.replicas() {
-		if v := mb.machine.view.Load(); v != nil {
+		if v := mb.views.Peek(); v != nil {
 			bytes += v.logReach().Bytes
 		}
 	}
@@ -43,8 +43,8 @@ const minChangeLogBytes = 1 << 20
 // that this node leads. It returns the number of proposals and does not wait for them.
 func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 	for _, mb := range s.g.replicas() {
-		group, v := mb.group.Load(), mb.machine.view.Load()
-		if group == nil || v == nil || !mb.machine.leads.Load() {
+		group, v := mb.group.Load(), mb.views.Peek()
+		if group == nil || v == nil || !mb.views.IsLeader() {
 			continue
 		}
 		// The lower limit applies once: putRetention restores the configured one.

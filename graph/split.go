@@ -114,7 +114,7 @@ func (m *Machine) takeClaims(claims owners, recovered bool) error {
 	delete(heirs, m.cfg.ID) // what it owes itself is done
 	for _, parent := range slices.Sorted(maps.Keys(heirs)) {
 		for _, heir := range heirs[parent] {
-			if m.stream(heir).last > 0 {
+			if m.stream(heir).Last > 0 {
 				return nil // claims that do not belong together: a shard is born with all of its slots
 			}
 		}
@@ -155,13 +155,13 @@ func (m *Machine) heirs(next owners) map[uint32][]uint32 {
 // acknowledged later is not the heir's; so the heir's stream is complete from its
 // beginning to reach, under the same numbers.
 func (m *Machine) handOn(from *stream, heirs []uint32, next owners) error {
-	if from.last == 0 {
+	if from.Last == 0 {
 		return nil
 	}
-	from.reach, from.outDirty, from.renewed = from.last, true, true
+	from.Reach, from.outDirty, from.renewed = from.Last, true, true
 	for _, id := range heirs {
 		s := m.stream(id)
-		s.last, s.reach, s.pred = from.last, from.last, from.pred
+		s.Last, s.Reach, s.Predecessor = from.Last, from.Last, from.Predecessor
 		s.outDirty, s.renewed = true, true
 	}
 	if err := m.divideStored(from, next); err != nil {
@@ -186,8 +186,8 @@ func (m *Machine) handOn(from *stream, heirs []uint32, next owners) error {
 // divideStored divides the rows of a stream that are in the store.
 func (m *Machine) divideStored(from *stream, next owners) error {
 	it, err := m.cfg.Store.NewIter(kv.Span{
-		Lower: outboxKey(nil, m.cfg.ID, from.peer, from.trimmed+1),
-		Upper: binary.BigEndian.AppendUint32(appendLocal(nil, m.cfg.ID, localOutbox), from.peer+1),
+		Lower: outboxKey(nil, m.cfg.ID, from.Peer, from.Trimmed+1),
+		Upper: binary.BigEndian.AppendUint32(appendLocal(nil, m.cfg.ID, localOutbox), from.Peer+1),
 	})
 	if err != nil {
 		return err
@@ -291,12 +291,12 @@ func (m *Machine) childRows(id uint32, o owners) []kv.Row {
 		rows = append(rows, kv.Row{Key: own(localBackfills), Value: m.backfills.encode()})
 	}
 	for _, s := range m.sortedStreams() {
-		if s.last > 0 {
-			out := stream{reach: s.last, pred: predecessor{m.cfg.ID, s.last}}
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.peer), Value: encodeOut(m.restore.epoch, &out)})
+		if s.Last > 0 {
+			out := Stream{Reach: s.Last, Predecessor: predecessor{m.cfg.ID, s.Last}}
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.Peer), Value: encodeOut(m.restore.epoch, &out)})
 		}
-		if s.inOpen {
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.peer), Value: encodeStream(m.restore.epoch, s.cursor)})
+		if s.HasCursor {
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.Peer), Value: encodeStream(m.restore.epoch, s.Cursor)})
 		}
 	}
 	return rows
@@ -502,9 +502,9 @@ type routes struct {
 // that wait find the new routes first.
 func (m *Machine) renewStreams() {
 	for _, s := range m.sortedStreams() {
-		if s.renewed {
-			m.outbox.renew(s, m.routes.Load().n)
-			s.renewed = false
+		if s.renewed && m.outbox != nil {
+			m.outbox.renew(&s.Stream, m.views.Routes().n)
 		}
+		s.renewed = false
 	}
 }

@@ -28,15 +28,15 @@ func (g *Graph) Split(ctx context.Context, id, child uint32, at Slot) error {
 	}
 	// From the proposal on, followers may have a leader of the child that acknowledges
 	// writes, before this node has applied the split: its own reads of these slots wait.
-	mb.machine.withhold(at)
+	mb.views.BlockReadsFrom(at)
 	p, err := s.ProposeAsync(split{child, at}.encode(), shard.System)
 	if err != nil {
-		mb.machine.withhold(noSlot)
+		mb.views.BlockReadsFrom(noSlot)
 		return g.moved(id, err)
 	}
 	g.done.Go(func() {
 		<-p.Done()
-		mb.machine.withhold(noSlot)
+		mb.views.BlockReadsFrom(noSlot)
 	})
 	res, err := p.Wait(ctx)
 	if err != nil {
@@ -93,24 +93,24 @@ const splitBytes = 64 << 20
 const noSlot = NumSlots
 
 // withhold makes reads of slots from at on wait. It ends with noSlot.
-func (m *Machine) withhold(at Slot) {
-	m.withheld.Store(uint32(at))
+func (p *Publisher) BlockReadsFrom(at Slot) {
+	p.withheld.Store(uint32(at))
 	if at == noSlot {
-		m.moved.wake()
+		p.moved.wake()
 	}
 }
 
 // atHand waits until reads of a slot are not withheld.
-func (m *Machine) atHand(ctx context.Context, slot Slot) error {
-	for uint32(slot) >= m.withheld.Load() {
-		moved := m.moved.wait()
-		if uint32(slot) < m.withheld.Load() {
+func (p *Publisher) WaitReadable(ctx context.Context, slot Slot) error {
+	for uint32(slot) >= p.withheld.Load() {
+		moved := p.moved.wait()
+		if uint32(slot) < p.withheld.Load() {
 			break
 		}
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return fmt.Errorf("shard %d: waiting for its split: %w", m.cfg.ID, ctx.Err())
+			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
 		}
 	}
 	return nil
@@ -205,10 +205,10 @@ func (g *Graph) hasten(ctx context.Context, child uint32) {
 func (g *Graph) claimsHere(but uint32) []Claim {
 	var out []Claim
 	for _, mb := range g.replicas() {
-		if mb.machine.cfg.ID == but {
+		if mb.id == but {
 			continue
 		}
-		if v, err := mb.machine.acquire(); err == nil {
+		if v, err := mb.views.Acquire(); err == nil {
 			if v.own != nil {
 				out = append(out, *v.own)
 			}
@@ -220,8 +220,8 @@ func (g *Graph) claimsHere(but uint32) []Claim {
 
 // putClaims tells a shard that this node leads who owns slots, where it does not know.
 func (g *Graph) putClaims(mb *member) {
-	r, o := mb.machine.routes.Load(), g.Owners()
-	if r == nil || !mb.machine.leads.Load() || !r.older(o) {
+	r, o := mb.views.Routes(), g.Owners()
+	if r == nil || !mb.views.IsLeader() || !r.older(o) {
 		return
 	}
 	if s := mb.group.Load(); s != nil {

@@ -88,7 +88,7 @@ func (s *shards) restart(id uint32) {
 	s.open(id)
 	for k := range s.acked {
 		if k[0] == id {
-			s.acked[k] = s.machines[id].stream(k[1]).trimmed
+			s.acked[k] = s.machines[id].stream(k[1]).Trimmed
 		}
 	}
 }
@@ -126,28 +126,28 @@ func (s *shards) next(from, to uint32, n int) *delivery {
 	s.t.Helper()
 	m := s.machines[from]
 	st, ok := (*m.streams.Load())[to]
-	if !ok || st.last == 0 {
+	if !ok || st.Last == 0 {
 		return nil
 	}
-	v, err := m.acquire()
+	v, err := m.views.Acquire()
 	must(s.t, err)
 	defer v.release()
 	acked := s.acked[[2]uint32{from, to}]
-	rows, last, err := v.outboxRows(to, acked, st.last, deliveryBytes)
+	rows, last, err := v.outboxRows(to, acked, st.Last, deliveryBytes)
 	must(s.t, err)
 	d := &delivery{from: from, epoch: m.restore.epoch, after: acked, version: m.schema.Version, rows: rows}
 	if len(rows) > n {
 		d.rows = rows[:n]
 	}
 	if len(rows) == 0 {
-		if acked >= st.reach {
+		if acked >= st.Reach {
 			return nil
 		}
-		d.upTo = st.reach
+		d.upTo = st.Reach
 	}
 	_ = last
-	if acked < st.pred.base {
-		d.pred = st.pred
+	if acked < st.Predecessor.base {
+		d.pred = st.Predecessor
 	}
 	return d
 }
@@ -259,7 +259,7 @@ func (s *shards) view(l ListKey) *view {
 	s.t.Helper()
 	for _, m := range s.machines {
 		if m.owns(SlotOf(l.Vertex)) {
-			return m.view.Load()
+			return m.views.Peek()
 		}
 	}
 	s.t.Fatalf("nobody owns %v", l)

@@ -396,8 +396,7 @@ func TestRule41_ATokenOfTheParentIsGoodAtTheChild(t *testing.T) {
 // A write that waits for its inverse while the receiver is split looks where its records
 // are now, and does not take for an acknowledgement what the old receiver says later.
 func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
-	s := newShards(t, 2)
-	snd := &sender{o: s.machines[0].outbox, to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
+	snd := &sender{o: newOutbox(&Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)
@@ -407,7 +406,7 @@ func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
 		waiting = len(snd.waiters)
 		snd.mu.Unlock()
 	}
-	snd.renew(&stream{peer: 1, last: 5, reach: 5}, 2)
+	snd.renew(&Stream{Peer: 1, Last: 5, Reach: 5}, 2)
 	if err := <-waits; !errors.Is(err, errRerouted) {
 		t.Errorf("who waited: %v, want rerouted", err)
 	}

@@ -64,7 +64,7 @@ func (w *world) settled() {
 	for range 2 { // deliveries give rise to others once
 		for _, a := range w.g.replicas() {
 			for _, b := range w.g.replicas() {
-				must(w.t, w.g.settle(ctx, a.machine.cfg.ID, b.machine.cfg.ID))
+				must(w.t, w.g.settle(ctx, a.id, b.id))
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func splitUnderLoad(t *testing.T, seed int64) {
 		}
 		ids := []uint32{}
 		for _, mb := range w.g.replicas() {
-			ids = append(ids, mb.machine.cfg.ID)
+			ids = append(ids, mb.id)
 		}
 		slices.Sort(ids)
 		w.cfg.Replicas = ids

@@ -48,7 +48,7 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 
 func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &sender{o: &outbox{m: &Machine{}}, to: 1}
+		s := &sender{o: &outbox{views: &Publisher{}}, to: 1}
 		done := make(chan error, 1)
 		go func() { done <- s.await(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {

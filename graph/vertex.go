@@ -48,7 +48,7 @@ func (g *Graph) legible(id uint32, v Vertex) error {
 	if mb == nil {
 		return nil
 	}
-	w, err := mb.machine.acquire()
+	w, err := mb.views.Acquire()
 	if err != nil {
 		return g.moved(id, err)
 	}
@@ -102,7 +102,7 @@ func (g *Graph) VertexStates(ctx context.Context, vs []Vertex, states []VertexSt
 			states[i] = vertexElsewhere
 			continue
 		}
-		if shown := mb.machine.view.Load(); shown != nil && shown.marked == 0 {
+		if shown := mb.views.Peek(); shown != nil && shown.marked == 0 {
 			if !slices.Contains(plain, id) {
 				plain = append(plain, id)
 			}
@@ -138,7 +138,7 @@ func (v *view) mark(x Vertex) (mark, error) {
 	}
 	mk, err := decodeMark(row)
 	if err != nil {
-		err = v.m.failed(fmt.Errorf("shard %d: mark of vertex %v: %w", v.m.cfg.ID, x, err))
+		err = v.views.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
 	}
 	return mk, err
 }
@@ -179,7 +179,7 @@ func (g *Graph) seenState(v Vertex) VertexState {
 	if mb == nil {
 		return VertexPlain
 	}
-	w, err := mb.machine.acquire()
+	w, err := mb.views.Acquire()
 	if err != nil {
 		return VertexPlain
 	}
@@ -194,7 +194,7 @@ func (g *Graph) seenState(v Vertex) VertexState {
 // marked reports whether this node's replicas show any vertex that is not plain.
 func (g *Graph) marked() bool {
 	for _, mb := range g.replicas() {
-		if v := mb.machine.view.Load(); v != nil && v.marked > 0 {
+		if v := mb.views.Peek(); v != nil && v.marked > 0 {
 			return true
 		}
 	}

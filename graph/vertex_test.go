@@ -367,7 +367,7 @@ func TestJobsDoNotWaitForASilentShard(t *testing.T) {
 	mb := w.g.members[0].Load()
 	var jobs []runningJob
 	waitFor(t, "the end of all lists", func() bool {
-		v, err := mb.machine.acquire()
+		v, err := mb.views.Acquire()
 		must(t, err)
 		defer v.release()
 		jobs = v.jobs
@@ -425,12 +425,12 @@ func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 	after := before.merge([]Claim{{First: half, Last: half, Shard: 1, Gen: 1}, {First: half + 1, Last: NumSlots - 1, Shard: 2, Gen: 1}})
 	other.owners.Store(&after)
 	w.g.learn(after)
-	waitFor(t, "the shard to hear of the split", func() bool { return !mb.machine.routes.Load().older(after) })
+	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().older(after) })
 	look("shard 1 was split", true, 3)
 
 	_, _, err := w.g.Mutate(t.Context(), []Mutation{{Op: OpAdd, Type: 1, Src: at(1, 0, half-1, 1), Dst: at(2, half+1, NumSlots-1, 1)}}, WaitForward)
 	must(t, err)
-	waitFor(t, "a record on its way", func() bool { return !mb.machine.outbox.applied(math.MaxUint64) })
+	waitFor(t, "a record on its way", func() bool { return !mb.outbox.applied(math.MaxUint64) })
 	j.job, j.asked = 2, math.MaxUint64
 	look("an ask is on its way", false, 3)
 }

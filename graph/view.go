@@ -17,8 +17,9 @@ import (
 // end. The machine publishes one after each cut; readers hold it while they
 // read, and the last to let go closes its snapshot.
 type view struct {
-	m    *Machine
-	snap *snapshot
+	views *Publisher
+	Shard uint32
+	snap  *snapshot
 	// shown are the counters that the snapshot does not show as they are, under number; nil:
 	// none. All else is in it, but for the change log: see member.settled.
 	shown    *counter.Overlay
@@ -88,9 +89,9 @@ func acquired(refs *atomic.Int64) bool {
 
 // acquire returns the newest view. It is released after the read. shard.ErrStopped: the replica
 // was closed since its caller found it, as when it is moved away; another may answer.
-func (m *Machine) acquire() (*view, error) {
+func (p *Publisher) Acquire() (*view, error) {
 	for {
-		v := m.view.Load()
+		v := p.view.Load()
 		if v == nil {
 			return nil, kv.ErrStopped
 		}
@@ -101,8 +102,8 @@ func (m *Machine) acquire() (*view, error) {
 }
 
 // acquireAt returns a view at or past f, and waits for it up to the given time.
-func (m *Machine) acquireAt(ctx context.Context, patience time.Duration, f freshness) (*view, error) {
-	v, err := m.acquireIf(f)
+func (p *Publisher) AcquireAt(ctx context.Context, patience time.Duration, f freshness) (*view, error) {
+	v, err := p.acquireIf(f)
 	if v != nil || err != nil {
 		return v, err
 	}
@@ -111,29 +112,29 @@ func (m *Machine) acquireAt(ctx context.Context, patience time.Duration, f fresh
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
 	for {
-		moved := m.moved.wait()
-		if v, err := m.acquireIf(f); v != nil || err != nil {
+		moved := p.moved.wait()
+		if v, err := p.acquireIf(f); v != nil || err != nil {
 			return v, err
 		}
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", m.cfg.ID, f.pos, ctx.Err())
+			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.pos, ctx.Err())
 		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: position %d: %w", m.cfg.ID, f.pos, ErrTooFresh)
+			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.pos, ErrTooFresh)
 		}
 	}
 }
 
 // acquireIf returns the newest view if it is at or past f, else nil. Deliveries
 // are looked at first: they are told after the view that holds them is out.
-func (m *Machine) acquireIf(f freshness) (*view, error) {
-	if !m.received(f.incoming) {
+func (p *Publisher) acquireIf(f freshness) (*view, error) {
+	if !p.HasReceived(f.incoming) {
 		return nil, nil
 	}
-	v, err := m.acquire()
+	v, err := p.Acquire()
 	if err != nil {
-		return nil, fmt.Errorf("shard %d: %w", m.cfg.ID, err)
+		return nil, fmt.Errorf("shard %d: %w", p.shard, err)
 	}
 	if v.position < f.pos {
 		v.release()
@@ -142,21 +143,10 @@ func (m *Machine) acquireIf(f freshness) (*view, error) {
 	return v, nil
 }
 
-// received reports whether deliveries have come at least so far.
-func (m *Machine) received(want []streamPosition) bool {
-	for _, w := range want {
-		s, ok := (*m.streams.Load())[w.to]
-		if !ok || s.delivered.Load() < w.pos {
-			return false
-		}
-	}
-	return true
-}
-
 // settled is acquire for who reads counters or the change log in the view's snapshot: all that
 // it is to show is there.
 func (mb *member) settled() (v *view, err error) {
-	if v, err = mb.machine.acquire(); err != nil || v.shown == nil {
+	if v, err = mb.views.Acquire(); err != nil || v.shown == nil {
 		return v, err
 	}
 	v.release()
@@ -164,7 +154,7 @@ func (mb *member) settled() (v *view, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if failed := s.Flush(func() { v, err = mb.machine.acquire() }); failed != nil {
+	if failed := s.Flush(func() { v, err = mb.views.Acquire() }); failed != nil {
 		return nil, failed
 	}
 	return v, err
@@ -176,7 +166,7 @@ func (mb *member) serving() (*view, error) {
 	v, err := mb.settled()
 	if err == nil && v.shut {
 		v.release()
-		return nil, fmt.Errorf("shard %d is being restored: %w", mb.machine.cfg.ID, kv.ErrNotLeader)
+		return nil, fmt.Errorf("shard %d is being restored: %w", mb.id, kv.ErrNotLeader)
 	}
 	return v, err
 }
@@ -206,8 +196,8 @@ func (v *view) release() {
 // still fails where the state under the view was replaced while it was read: rows vanish from
 // snapshots then (RULES A6), and what was read means nothing.
 func (v *view) still() error {
-	if v.m.closed.Load() || !sameEpoch(v.cut, v.m.cutBegun.Load()) {
-		return fmt.Errorf("shard %d was sent the state of another replica meanwhile: %w", v.m.cfg.ID, ErrReplicaBehind)
+	if v.views.closed.Load() || !sameEpoch(v.cut, v.views.Generation()) {
+		return fmt.Errorf("shard %d was sent the state of another replica meanwhile: %w", v.Shard, ErrReplicaBehind)
 	}
 	return nil
 }
@@ -220,16 +210,16 @@ func (v *view) faultOf(err error, l ListKey) error {
 	if gone := v.still(); gone != nil {
 		return gone
 	}
-	return v.m.faultOf(err, l)
+	return v.views.listError(err, l)
 }
 
 // list opens an edge list as the view shows it.
 func (v *view) list(l ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&pageSource{key: l, cache: v.m.cache, read: v.snap, cut: v.cut, begun: &v.m.cutBegun})
+	list, err := edgelist.Open(&pageSource{key: l, cache: v.views.cache, read: v.snap, cut: v.cut, begun: &v.views.generation})
 	if err != nil {
 		return nil, v.faultOf(err, l)
 	}
-	v.m.cfg.Activity.longest.note(l, list.Count())
+	v.views.activity.longest.note(l, list.Count())
 	return list, nil
 }
 
@@ -276,3 +266,6 @@ func appendPageKey(b []byte, l ListKey, id edgelist.PageID) []byte {
 	b = append(b, byte(id.Order))
 	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
 }
+
+// Publisher returns the publisher of the view.
+func (v *view) Publisher() *Publisher { return v.views }

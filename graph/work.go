@@ -37,7 +37,7 @@ func (g *Graph) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		begun, edges, waits := time.Now(), 0, false
 		for _, mb := range g.replicas() {
-			mb.machine.sealed.expire()
+			mb.views.Checkpoint.expire()
 			n, more := w.workOn(ctx, mb)
 			edges, waits = edges+n, waits || more
 		}
@@ -82,10 +82,10 @@ type arrivals struct {
 // and whether there is more to come.
 func (g *worker) workOn(ctx context.Context, mb *member) (edges int, more bool) {
 	s := mb.group.Load()
-	if s == nil || !mb.machine.leads.Load() {
+	if s == nil || !mb.views.IsLeader() {
 		return 0, false
 	}
-	v, err := mb.machine.acquire()
+	v, err := mb.views.Acquire()
 	if err != nil {
 		return 0, false // closed
 	}
@@ -98,7 +98,7 @@ func (g *worker) workOn(ctx context.Context, mb *member) (edges int, more bool) 
 	}
 	back, ok, err := v.nextBackfill(backfillOwned, backfillWalked)
 	if err != nil {
-		g.cfg.Logger.Error("a derived counter is not counted on", "shard", mb.machine.cfg.ID, "error", err)
+		g.cfg.Logger.Error("a derived counter is not counted on", "shard", mb.id, "error", err)
 	} else if ok && proposeStep(ctx, s, back.encode()) {
 		edges = backfillOwned
 	}
@@ -133,7 +133,7 @@ func (g *worker) endJobs(ctx context.Context, mb *member, s *shard.Shard, jobs [
 			continue
 		}
 		if len(sent) == 0 {
-			for _, t := range mb.machine.outbox.trims() {
+			for _, t := range mb.outbox.trims() {
 				_, _ = s.ProposeAsync(t.encode(), shard.System)
 			}
 		}
@@ -149,7 +149,7 @@ func (g *worker) endJobs(ctx context.Context, mb *member, s *shard.Shard, jobs [
 		_, _ = p.Wait(ctx)
 	}
 	maps.DeleteFunc(g.arrivals, func(n jobName, _ arrivals) bool {
-		return n.shard == mb.machine.cfg.ID && !slices.ContainsFunc(jobs, func(j runningJob) bool { return j.job == n.job })
+		return n.shard == mb.id && !slices.ContainsFunc(jobs, func(j runningJob) bool { return j.job == n.job })
 	})
 	return passing
 }
@@ -162,10 +162,10 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 	if j.state != VertexDeleting {
 		return true // what comes later finds the mark, or needs none
 	}
-	name, routes := jobName{mb.machine.cfg.ID, j.job}, mb.machine.routes.Load()
+	name, routes := jobName{mb.id, j.job}, mb.views.Routes()
 	a := g.arrivals[name]
 	if a.routes != routes {
-		if !mb.machine.outbox.applied(j.asked) {
+		if !mb.outbox.applied(j.asked) {
 			return false
 		}
 		from, ok := g.await(ctx, name.shard, SlotOf(j.vertex))
@@ -175,7 +175,7 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 		a = arrivals{routes, from}
 		g.arrivals[name] = a
 	}
-	return mb.machine.received(a.from) && !routes.older(g.Owners())
+	return mb.views.HasReceived(a.from) && !routes.older(g.Owners())
 }
 
 // await is outboxEnds with a timeout and with backoff after a failure.
@@ -245,9 +245,9 @@ func (g *Graph) askShard(ctx context.Context, id uint32, cmd []byte) (deliverRes
 
 // owes reports whether much is on its way to or from a shard: jobs wait for it.
 func (g *Graph) owes(mb *member) bool {
-	own := mb.machine.cfg.ID
+	own := mb.id
 	for _, other := range g.replicas() {
-		for to, snd := range other.machine.outbox.all() {
+		for to, snd := range other.outbox.all() {
 			if other != mb && to != own {
 				continue
 			}

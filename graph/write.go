@@ -235,7 +235,7 @@ func (w *write) reroute(k [2]uint32, pos uint64, next map[[2]uint32]uint64) uint
 		next[k] = pos // its sender is gone as well, and says so
 		return math.MaxUint64
 	}
-	r := mb.machine.routes.Load()
+	r := mb.views.Routes()
 	for i := range w.results {
 		if w.from[i] != k[0] || w.to[i] != k[1] || w.results[i].Err != nil {
 			continue
@@ -256,7 +256,7 @@ func (g *Graph) awaitStream(ctx context.Context, from, to uint32, pos, routing u
 			return snd.await(ctx, pos, routing)
 		}
 		mb := g.members[from].Load()
-		if mb == nil || !mb.machine.leads.Load() || routing == 0 {
+		if mb == nil || !mb.views.IsLeader() || routing == 0 {
 			return fmt.Errorf("shard %d does not lead: %w", from, ErrInverseLate)
 		}
 		select { // the stream of an heir is about to begin
@@ -301,14 +301,14 @@ func (g *Graph) sender(from, to uint32) *sender {
 	if mb == nil {
 		return nil
 	}
-	return mb.machine.outbox.sender(uint32(to))
+	return mb.outbox.sender(uint32(to))
 }
 
 // leads reports whether this node leads a shard, so that it shows all that was
 // acknowledged.
 func (g *Graph) leads(id uint32) bool {
 	mb := g.members[id].Load()
-	return mb != nil && mb.machine.leads.Load()
+	return mb != nil && mb.views.IsLeader()
 }
 
 // disowned says why a shard refused what concerns a slot: it does not own the slot (any
@@ -319,7 +319,7 @@ func (g *Graph) disowned(id uint32, s Slot) error {
 	if mb == nil {
 		return err
 	}
-	v, closed := mb.machine.acquire()
+	v, closed := mb.views.Acquire()
 	if closed != nil {
 		return err
 	}
@@ -332,7 +332,7 @@ func (v *view) disowned(s Slot, err error) error {
 	if v.owners == nil || v.own.owns(s) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", &MovedError{Shard: v.m.cfg.ID, Claims: v.owners}, err)
+	return fmt.Errorf("%w: %w", &MovedError{Shard: v.Shard, Claims: v.owners}, err)
 }
 
 // lastChange is the position of the last change of a slot by a shard that is visible
@@ -342,5 +342,5 @@ func (g *Graph) lastChange(id uint32, s Slot) uint64 {
 	if mb == nil {
 		return 0
 	}
-	return mb.machine.last[s].Load()
+	return mb.views.LastChange(s)
 }

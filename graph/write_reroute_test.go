@@ -11,15 +11,22 @@ import (
 // acknowledged, but the edges have moved to the streams of the new shards.
 func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Machine{}
-		m.outbox = newOutbox(m)
+		m := newTestMachine(t, 0, 3)
+		defer m.Close()
 		after := foundingOwners(5)
-		m.routes.Store(&routes{after, 2})
+		m.views.SetRoutes(after)
 		w := &write{g: follower(t, m), schema: DefaultSchema(), waits: map[[2]uint32]uint64{}, results: make([]MutationResult, 2)}
+		o := startOutbox(t, w.g, func(to uint32) deliverResult {
+			if to < 3 {
+				return deliverResult{cursor: 9}
+			}
+			return deliverResult{refused: "the child is not ready"}
+		})
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
-			m.outbox.senders[parent] = &sender{o: m.outbox, renewed: 9, routing: 2, acked: 9}
-			m.outbox.senders[child] = &sender{o: m.outbox, renewed: 9, routing: 2}
+			o.renew(&Stream{Peer: parent, Last: 9, Reach: 9}, 2)
+			o.renew(&Stream{Peer: child, Last: 9, Reach: 9}, 2)
+			synctest.Wait()
 			dst := uint64(1)
 			for after.of(SlotOf(def.inverse(dst).Vertex)).Shard != child {
 				dst++

@@ -1,0 +1,162 @@
+package graph
+
+import (
+	"sync/atomic"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv"
+)
+
+// A Publisher hands the views of one replica from its state machine to readers. It also holds the
+// little mutable state that readers need besides a view. The methods that publish or set something
+// are called by the state machine only. All others are safe for concurrent use.
+type Publisher struct {
+	// Reads counts the reads that the replica has served.
+	Reads lonelyCounter
+	// Mismatches counts delivered records that did not match the inverse list that they were for.
+	Mismatches atomic.Uint64
+	// Checkpoint holds the view that a checksum command has pinned.
+	Checkpoint sealed
+
+	shard     uint32
+	cache     *pageCache
+	activity  *Activity
+	onCorrupt func(error) (stopped bool)
+
+	view       atomic.Pointer[view]
+	routes     atomic.Pointer[routes]
+	generation atomic.Uint64            // of the last batch that was started; it versions cached pages
+	last       [NumSlots]atomic.Uint64  // position of each slot's last change
+	received   [MaxShards]atomic.Uint64 // cursor of the stream from each shard
+	moved      notifier
+	withheld   atomic.Uint32 // first slot whose reads wait for a split
+	leads      atomic.Bool
+
+	fault   atomic.Pointer[error]
+	stopped atomic.Bool // the fault has stopped the replica
+	closed  atomic.Bool
+}
+
+// NewPublisher returns a publisher without a view. onCorrupt, if non-nil, is called with the first
+// fault and reports whether it stopped the replica. It must not block.
+func NewPublisher(shard uint32, cache *pageCache, activity *Activity, onCorrupt func(error) bool) *Publisher {
+	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
+	p.withheld.Store(noSlot)
+	p.Invalidate()
+	return p
+}
+
+// Shard returns the ID of the shard.
+func (p *Publisher) Shard() uint32 { return p.shard }
+
+// Peek returns the current view without acquiring it, or nil after Close. The caller must not read
+// from the view's snapshot.
+func (p *Publisher) Peek() *view { return p.view.Load() }
+
+// Changed returns a channel that the next call of Notify closes.
+func (p *Publisher) Changed() <-chan struct{} { return p.moved.wait() }
+
+// Notify wakes the readers that wait for a newer view.
+func (p *Publisher) Notify() { p.moved.wake() }
+
+// IsLeader reports whether the replica leads and has applied every acknowledged write.
+func (p *Publisher) IsLeader() bool { return p.leads.Load() }
+
+// SetLeader sets the result of IsLeader.
+func (p *Publisher) SetLeader(leader bool) { p.leads.Store(leader) }
+
+// LastChange returns the position of the last change of a slot. It may be ahead of the current view.
+func (p *Publisher) LastChange(s Slot) uint64 { return p.last[s].Load() }
+
+// SetLastChange sets the result of LastChange. It is called before the change is published.
+func (p *Publisher) SetLastChange(s Slot, pos uint64) { p.last[s].Store(pos) }
+
+// Received returns the position up to which the current view contains the deliveries of a shard.
+func (p *Publisher) Received(from uint32) uint64 {
+	if from >= MaxShards {
+		return 0
+	}
+	return p.received[from].Load()
+}
+
+// SetReceived sets the result of Received. It is called after the deliveries are published.
+func (p *Publisher) SetReceived(from uint32, cursor uint64) {
+	if from < MaxShards {
+		p.received[from].Store(cursor)
+	}
+}
+
+// HasReceived reports whether every listed stream has been applied up to its position.
+func (p *Publisher) HasReceived(want []streamPosition) bool {
+	for _, w := range want {
+		if p.Received(w.to) < w.pos {
+			return false
+		}
+	}
+	return true
+}
+
+// Routes returns the slot owners by which the shard addresses its outbox records, or nil before
+// the shard is initialized.
+func (p *Publisher) Routes() *routes { return p.routes.Load() }
+
+// SetRoutes publishes new slot owners under the next version number.
+func (p *Publisher) SetRoutes(o owners) {
+	next := &routes{o, 1}
+	if old := p.routes.Load(); old != nil {
+		next.n = old.n + 1
+	}
+	p.routes.Store(next)
+}
+
+// Generation returns the number of the last batch that was started.
+func (p *Publisher) Generation() uint64 { return p.generation.Load() }
+
+// BeginWrite starts the next generation. From then on, pages that are read through older views may
+// be out of date, so they do not enter the page cache.
+func (p *Publisher) BeginWrite() { p.generation.Add(1) }
+
+// Pages returns a source that reads the latest pages of a list from r through the page cache.
+func (p *Publisher) Pages(r kv.Reader, l ListKey) edgelist.Source {
+	return &pageSource{key: l, cache: p.cache, read: r, cut: p.Generation(), begun: &p.generation}
+}
+
+// Publish makes v the current view and takes ownership of snap. If checkpoint is not 0, the view is
+// also pinned under that ID.
+func (p *Publisher) Publish(v *view, snap kv.Snapshot, checkpoint uint64) {
+	v.snap = newSnapshot(snap)
+	p.install(v, checkpoint)
+}
+
+// PublishOverlay makes v the current view and lets it share the snapshot of the previous one. It
+// does nothing after Close.
+func (p *Publisher) PublishOverlay(v *view) {
+	if last := p.view.Load(); last != nil && last.snap.share() {
+		v.snap = last.snap
+		p.install(v, 0)
+	}
+}
+
+func (p *Publisher) install(v *view, checkpoint uint64) {
+	v.views, v.Shard, v.cut = p, p.shard, p.Generation()
+	v.refs.Store(1)
+	if checkpoint != 0 {
+		v.refs.Add(1)
+		p.Checkpoint.keep(checkpoint, v)
+	}
+	if old := p.view.Swap(v); old != nil {
+		old.release()
+	}
+	// A call that was blocked in the store can return after the replica was closed.
+	if p.closed.Load() {
+		p.dropView()
+	}
+}
+
+// Close releases the current view. Readers keep the views that they have acquired.
+func (p *Publisher) Close() {
+	p.closed.Store(true)
+	p.dropView()
+	p.Checkpoint.drop()
+	p.Notify()
+}
