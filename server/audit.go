@@ -6,8 +6,10 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -21,21 +23,27 @@ import (
 type auditLog struct {
 	log  *slog.Logger
 	file *os.File // nil: the log of the process
-	// strangers are told of in the log of the process, not each of them.
-	strangers throttle
-	// refused are the calls of those who are known and no admins: they cost them nothing.
-	refused throttle
+	// denials limits the records of denied calls, so that a client with a low-privilege key cannot
+	// fill the disk. The audit file bypasses the rate limit of the process log.
+	denials    *rate.Limiter
+	suppressed atomic.Int64 // denials since the last one that was recorded
+}
+
+const maxDenialsPerSecond = 10
+
+func newAuditLog(log *slog.Logger, file *os.File) *auditLog {
+	return &auditLog{log: log, file: file, denials: rate.NewLimiter(maxDenialsPerSecond, maxDenialsPerSecond)}
 }
 
 func openAuditLog(path string, log *slog.Logger) (*auditLog, error) {
 	if path == "" {
-		return &auditLog{log: log}, nil
+		return newAuditLog(log, nil), nil
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("audit_file: %w", err)
 	}
-	return &auditLog{log: slog.New(slog.NewJSONHandler(f, nil)), file: f}, nil
+	return newAuditLog(slog.New(slog.NewJSONHandler(f, nil)), f), nil
 }
 
 func (a *auditLog) close() {
@@ -60,25 +68,24 @@ func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth
 
 // logAuthFailure notes that somebody was refused whom nobody knows.
 func (c *interceptor) logAuthFailure(method, from, reason string) {
-	if n, ok := c.audit.strangers.allow(); ok {
-		c.log.Warn("call refused: nobody knows who makes it", "method", method, "peer", from, "reason", reason, "not_logged", n)
-	}
+	c.log.Warn("authentication failed", "method", method, "peer", from, "reason", reason)
 }
 
 // write makes the line of one call for admins.
 func (a *auditLog) write(method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code) {
 	var attrs []any
 	if code == codes.PermissionDenied {
-		n, ok := a.refused.allow()
-		if !ok {
+		if !a.denials.Allow() {
+			a.suppressed.Add(1)
 			return
 		}
-		if n > 0 {
-			attrs = []any{"not_logged", n}
+		if n := a.suppressed.Swap(0); n > 0 {
+			attrs = []any{"suppressed", n}
 		}
 	}
 	a.log.Info("admin call", append([]any{"method", method, "caller", caller.String(), "peer", from,
-		"request", auth.Redact(request()), "code", code.String(), "took", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
+		"request", auth.Redact(request()), "code", code.String(),
+		"duration", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
 }
 
 // maxLoggedString bounds what is told of a text in a request.

@@ -2,16 +2,19 @@ package server
 
 import (
 	"encoding/json"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 )
 
 // Every call for admins leaves a line, whatever became of it, and no line has a secret.
@@ -101,7 +104,32 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 	if !strings.Contains(text, `"method":"GET /debug/pprof/cmdline"`) || !strings.Contains(text, `"request":"x=1","code":"OK"`) {
 		t.Error(text)
 	}
-	if n := strings.Count(text, "PermissionDenied"); n == 0 || n > linesPerSecond*seconds {
+	if n := strings.Count(text, "PermissionDenied"); n == 0 || n > maxDenialsPerSecond*seconds {
 		t.Errorf("%d lines of %d refusals in %d s", n, requested, seconds)
 	}
+}
+
+func TestAuditLogCountsSuppressedDenials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		audit := newAuditLog(slog.New(slog.NewTextHandler(&out, nil)), nil)
+		caller, err := auth.NewAuthenticator(true).Authenticate("", func() bool { return true })
+		if err != nil {
+			t.Fatal(err)
+		}
+		deny := func() {
+			audit.write("method", caller, "peer", func() string { return "" }, time.Now(), codes.PermissionDenied)
+		}
+		for range 1000 {
+			deny()
+		}
+		if n := strings.Count(out.String(), "\n"); n != maxDenialsPerSecond {
+			t.Errorf("got %d records, want %d", n, maxDenialsPerSecond)
+		}
+		time.Sleep(time.Second)
+		deny()
+		if want := "suppressed=990\n"; !strings.HasSuffix(out.String(), want) {
+			t.Errorf("log = %s, want suffix %q", &out, want)
+		}
+	})
 }

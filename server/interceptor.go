@@ -51,8 +51,6 @@ type interceptor struct {
 	// take one. They end with their stream, a little after its handler.
 	streamIO sync.WaitGroup
 
-	slowLog, faultLog throttle
-
 	rejections      admission.Pacer
 	earlyRejections earlyRejections
 }
@@ -61,7 +59,7 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) *interceptor {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
 		limits: cfg.Limits, slowThreshold: cfg.SlowCall, log: log, metrics: m, table: rules(), stopping: ctx, stop: cancel,
-		authenticator: auth.NewAuthenticator(cfg.Insecure), access: access(), audit: &auditLog{log: log},
+		authenticator: auth.NewAuthenticator(cfg.Insecure), access: access(), audit: newAuditLog(log, nil),
 	}
 }
 
@@ -278,10 +276,15 @@ func (c *interceptor) logSlow(method string, from func() string, elapsed time.Du
 	if c.slowThreshold == 0 || elapsed < c.slowThreshold {
 		return
 	}
-	if n, ok := c.slowLog.allow(); ok {
-		c.log.Warn("slow call", append([]any{"method", method, "took", elapsed, "steps_ms", trace.String(), "peer", from(), "not_logged", n}, attrs...)...)
-	}
+	c.log.Warn("slow call", append([]any{
+		"method", method, "duration", elapsed, "steps_ms", lazyString(trace.String), "peer", lazyString(from),
+	}, attrs...)...)
 }
+
+// lazyString defers formatting a log value, because the handler drops most records under load.
+type lazyString func() string
+
+func (f lazyString) LogValue() slog.Value { return slog.StringValue(f()) }
 
 func (c *interceptor) status(ctx context.Context, method string, err error) error {
 	if st, ok := status.FromError(err); ok { // of grpc's own services
@@ -300,12 +303,8 @@ func (c *interceptor) report(ctx context.Context, v verdict, err error, args ...
 	if !v.serious() {
 		return ""
 	}
-	n, ok := c.faultLog.allow()
-	if !ok {
-		return ""
-	}
 	ref := fmt.Sprintf("%08x", rand.Uint32())
-	c.log.Error("call failed", append(args, "reason", v.reason, "error", err, "reference", ref, "peer", peerAddr(ctx), "not_logged", n)...)
+	c.log.Error("call failed", append(args, "reason", v.reason, "error", err, "reference", ref, "peer", peerAddr(ctx))...)
 	return ref
 }
 
@@ -314,33 +313,4 @@ func peerAddr(ctx context.Context) string {
 		return p.Addr.String()
 	}
 	return ""
-}
-
-// throttle lets a kind of log line through ten times a second, so that a storm
-// of failing calls does not become a storm of writes.
-type throttle struct {
-	mu      sync.Mutex
-	second  int64
-	used    int
-	skipped int
-}
-
-const linesPerSecond = 10
-
-// allow reports whether a line may be written, and how many were not since the
-// last one.
-func (t *throttle) allow() (skipped int, ok bool) {
-	now := time.Now().Unix()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if now != t.second {
-		t.second, t.used = now, 0
-	}
-	if t.used >= linesPerSecond {
-		t.skipped++
-		return 0, false
-	}
-	t.used++
-	skipped, t.skipped = t.skipped, 0
-	return skipped, true
 }

@@ -304,23 +304,6 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	}
 }
 
-func TestAuditLogCountsSuppressedDenials(t *testing.T) {
-	var th throttle
-	allowed := 0
-	for range 1000 {
-		if _, ok := th.allow(); ok {
-			allowed++
-		}
-	}
-	if allowed < linesPerSecond || allowed > 2*linesPerSecond { // the clock may strike in between
-		t.Errorf("%d lines", allowed)
-	}
-	th.second = 0
-	if skipped, ok := th.allow(); !ok || skipped != 1000-allowed {
-		t.Errorf("skipped %d, want %d", skipped, 1000-allowed)
-	}
-}
-
 // gRPC resets the stream at the client's deadline, which hides the outcome of a write.
 func TestHandlerDeadlinePrecedesClientDeadline(t *testing.T) {
 	r := newTestEnv(t, nil)
