@@ -13,6 +13,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // access is the one table of what a caller needs to make a call. A call without a row is
@@ -114,8 +115,8 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if !isLianaMethod(method) {
 		return nil, nil
 	}
-	if c.attached.Load() == nil {
-		return nil, ErrNotReady // nor are the keys known
+	if !c.serving.Load() {
+		return nil, rpcerr.ErrNotReady // nor are the keys known
 	}
 	secret := ""
 	if v := header["authorization"]; len(v) > 0 {

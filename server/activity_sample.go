@@ -11,9 +11,44 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/activity"
 )
+
+// recordActivity samples the metrics at multiples of activity.SampleInterval, so that the samples
+// of all nodes have the same timestamps.
+func (s *Server) recordActivity() {
+	for {
+		now := time.Now()
+		select {
+		case <-s.interceptor.stopping.Done():
+			return
+		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
+		}
+		now = time.Now()
+		s.recorder.Record(s.interceptor.metrics.sample(now))
+		if a := s.attached.Load(); a != nil {
+			s.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
+				a.Backend.SlotActivity(func(slot graph.Slot, reads, writes uint64) { emit(int(slot), reads, writes) })
+			})
+		}
+	}
+}
+
+func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
+	node := &pb.NodeActivity{
+		Node: a.Node.NodeID, Version: a.Node.Version, Started: s.started.Unix(),
+		Ready: s.Readiness() == nil, MemoryBytes: memoryBytes(),
+	}
+	if a.Disk != nil {
+		node.DiskFreeBytes, _ = a.Disk.State()
+	}
+	for _, st := range a.Stores {
+		node.DiskUsedBytes += uint64(st.Stats().DiskBytes)
+	}
+	return node
+}
 
 // writes are the methods whose calls change edges or counters.
 var writes = []string{

@@ -16,7 +16,7 @@ import (
 // mirrorPeer is a node that answers as this one does.
 type mirrorPeer struct {
 	pb.ActivityClient
-	local *localActivity
+	local pb.ActivityServer
 }
 
 func (o mirrorPeer) GetActivity(ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
@@ -48,9 +48,9 @@ func (unreachablePeer) GetActivity(ctx context.Context, _ *pb.GetActivityRequest
 
 func TestActivityMergesAllNodes(t *testing.T) {
 	r := newTestEnv(t, nil)
-	a := *r.interceptor.attached.Load()
+	a := *r.attached.Load()
 	a.ActivityPeers = func() map[string]pb.ActivityClient {
-		return map[string]pb.ActivityClient{"b": mirrorPeer{local: r.activity}}
+		return map[string]pb.ActivityClient{"b": mirrorPeer{local: r.Activity()}}
 	}
 	r.Attach(a)
 	for range 3 {
@@ -59,8 +59,8 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	r.activity.recorder.Record(r.interceptor.metrics.sample(now.Add(activity.SampleInterval)))
-	r.activity.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
+	r.recorder.Record(r.interceptor.metrics.sample(now.Add(activity.SampleInterval)))
+	r.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	c := pb.NewActivityClient(r.conn)
 
 	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
@@ -100,7 +100,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 
 func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 	r := newTestEnv(t, nil)
-	a := *r.interceptor.attached.Load()
+	a := *r.attached.Load()
 	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": unreachablePeer{}} }
 	r.Attach(a)
 	c := pb.NewActivityClient(r.conn)

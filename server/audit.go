@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // auditLog writes down who made the calls that are for admins, with what, and how they ended.
@@ -109,12 +110,12 @@ func summarizeRequest(req any) string {
 			parts = append(parts, string(f.Name())+"=(secret)")
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
 			for j := range min(r.Get(f).List().Len(), 8) {
-				parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
+				parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), rpcerr.Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
 			}
 		case f.IsList(), f.IsMap(), f.Message() != nil, f.Kind() == protoreflect.BytesKind:
 			parts = append(parts, string(f.Name())+"=(…)")
 		case f.Kind() == protoreflect.StringKind:
-			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), Truncate(r.Get(f).String(), maxLoggedString)))
+			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), rpcerr.Truncate(r.Get(f).String(), maxLoggedString)))
 		default:
 			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), r.Get(f)))
 		}

@@ -28,10 +28,17 @@ func newDirectCaller() *directCaller {
 	cfg := testConfig()
 	cfg.Insecure = true // these calls come from nowhere
 	c := newInterceptor(cfg, slog.New(slog.DiscardHandler), newCallMetrics(prometheus.NewRegistry()))
-	c.attached.Store(&Attachment{Backend: newFakeBackend()})
-	return &directCaller{calls: c, descs: map[*grpc.ServiceDesc]any{
-		&pb.Graph_ServiceDesc: &graphService{interceptor: c}, &pb.Counters_ServiceDesc: &counterService{interceptor: c},
-	}}
+	s := &Server{interceptor: c, log: c.log}
+	s.Attach(Attachment{Backend: newFakeBackend()})
+	d := &directCaller{calls: c, descs: map[*grpc.ServiceDesc]any{}}
+	s.services.Register(d)
+	return d
+}
+
+func (d *directCaller) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	if desc == &pb.Graph_ServiceDesc || desc == &pb.Counters_ServiceDesc {
+		d.descs[desc] = impl
+	}
 }
 
 // send calls method with the request that fill makes, as a connection would.

@@ -1,11 +1,9 @@
 package server
 
 import (
-	"context"
-
-	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // NodeHealth collects the facts that the health model needs about this node. It performs no I/O.
@@ -24,23 +22,14 @@ func (a *Attachment) NodeHealth() health.Node {
 	return n
 }
 
-// pollHealth polls all nodes and evaluates the result.
-func (a *Attachment) pollHealth(ctx context.Context) health.Report {
-	var cluster *health.Cluster
-	if a.Cluster != nil {
-		_, cluster = a.Cluster.Overview(ctx)
-	}
-	return health.Evaluate(a.NodeHealth(), cluster)
-}
-
 // recentHealth evaluates the present state of this node and the last poll of the others.
 func (s *Server) recentHealth() health.Report {
-	a := s.interceptor.attached.Load()
+	a := s.attached.Load()
 	switch {
 	case s.interceptor.stopping.Err() != nil:
-		return health.Evaluate(health.Node{NotServing: ErrStopping}, nil)
+		return health.Evaluate(health.Node{NotServing: rpcerr.ErrStopping}, nil)
 	case a == nil:
-		return health.Evaluate(health.Node{NotServing: ErrNotReady}, nil)
+		return health.Evaluate(health.Node{NotServing: rpcerr.ErrNotReady}, nil)
 	case a.Cluster == nil:
 		return health.Evaluate(a.NodeHealth(), nil)
 	}
@@ -49,26 +38,6 @@ func (s *Server) recentHealth() health.Report {
 
 // Readiness returns nil if load balancers should send requests to this node.
 func (s *Server) Readiness() error { return s.recentHealth().NotReady }
-
-// addHealth adds a report to an overview of the cluster.
-func addHealth(overview *pb.GetClusterResponse, report health.Report) {
-	overview.Health = report.Proto()
-	shards := map[string]map[uint32]bool{} // by node
-	for _, s := range overview.GetShards() {
-		for _, r := range s.GetReplicas() {
-			if shards[r.GetNode()] == nil {
-				shards[r.GetNode()] = map[uint32]bool{}
-			}
-			shards[r.GetNode()][s.GetId()] = true
-		}
-	}
-	for _, n := range overview.GetNodes() {
-		n.Health = health.Unknown.String()
-		if n.GetReachable() {
-			n.Health = report.NodeState(n.GetId(), shards[n.GetId()]).String()
-		}
-	}
-}
 
 // health emits every series even if it is zero, so that alerts need not handle absent series.
 func (e emitter) health(r health.Report) {

@@ -17,7 +17,7 @@ import (
 
 func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
-	a := *r.interceptor.attached.Load()
+	a := *r.attached.Load()
 	a.Disk = diskspace.NewMonitor(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
 	defer a.Disk.Close()
 	a.Sinks = func() []health.Sink { return []health.Sink{{Stalled: time.Hour, Err: errors.New("redis.internal")}} }

@@ -10,7 +10,6 @@ import (
 	"net/http/pprof"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +19,7 @@ import (
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/console"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 	"github.com/lianadb/liana/server/internal/web"
 )
 
@@ -69,8 +69,8 @@ func withBodyDeadline(d time.Duration, next http.Handler) http.Handler {
 
 // authenticate returns the sender of a request.
 func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
-	if s.interceptor.attached.Load() == nil {
-		return nil, ErrNotReady // nor are the keys known
+	if s.attached.Load() == nil {
+		return nil, rpcerr.ErrNotReady // nor are the keys known
 	}
 	return s.interceptor.authenticator.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
 		localAddr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
@@ -82,7 +82,7 @@ func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
 // authenticateAndLog is like identify, but logs a failed authentication.
 func (s *Server) authenticateAndLog(r *http.Request) (*auth.Caller, error) {
 	caller, err := s.authenticate(r)
-	if err != nil && !errors.Is(err, ErrNotReady) {
+	if err != nil && !errors.Is(err, rpcerr.ErrNotReady) {
 		s.interceptor.logAuthFailure(requestName(r), r.RemoteAddr, err.Error())
 	}
 	return caller, err
@@ -90,13 +90,13 @@ func (s *Server) authenticateAndLog(r *http.Request) (*auth.Caller, error) {
 
 // requestName names a request in logs. What follows the path may be anything.
 func requestName(r *http.Request) string {
-	return r.Method + " " + Truncate(r.URL.Path, maxLoggedString)
+	return r.Method + " " + rpcerr.Truncate(r.URL.Path, maxLoggedString)
 }
 
 // authenticationStatus is nil for a request whose sender somebody knows, else a status.
 func (s *Server) authenticationStatus(r *http.Request) error {
 	if _, err := s.authenticateAndLog(r); err != nil {
-		return s.interceptor.table.judge(err).status()
+		return rpcerr.Classify(err).Status()
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (s *Server) reserveBodyBytes(n int) error {
 	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
 		return nil
 	}
-	return s.interceptor.table.judge(fmt.Errorf("%w (allowed: %d bytes of bodies)", ErrTooManyCalls, limit)).status()
+	return rpcerr.Classify(fmt.Errorf("%w (allowed: %d bytes of bodies)", rpcerr.ErrTooManyCalls, limit)).Status()
 }
 
 // requireRole lets those through to next who have a role. What takes an admin is written down.
@@ -117,7 +117,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 		caller, err := s.authenticateAndLog(r)
 		if caller != nil && role == auth.Admin {
 			defer func() {
-				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr, func() string { return Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
+				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr, func() string { return rpcerr.Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
 			}()
 		}
 		if err == nil {
@@ -130,8 +130,8 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		v := s.interceptor.table.judge(err)
-		code = v.code
+		v := rpcerr.Classify(err)
+		code = v.Code
 		status := http.StatusForbidden
 		switch code {
 		case codes.Unauthenticated:
@@ -142,7 +142,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 		case codes.Unavailable:
 			status = http.StatusServiceUnavailable
 		}
-		http.Error(w, v.message, status)
+		http.Error(w, v.Message, status)
 	})
 }
 
@@ -189,13 +189,13 @@ func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 		}
 	}
 	if err := report.NotReady; err != nil {
-		body.Ready, body.Reason = false, FirstLine(err.Error())
+		body.Ready, body.Reason = false, rpcerr.FirstLine(err.Error())
 	}
-	if a := s.interceptor.attached.Load(); a != nil {
+	if a := s.attached.Load(); a != nil {
 		for _, st := range a.Backend.Status() {
 			body.Shards = append(body.Shards, readyzShard{
 				ID: st.ID, State: st.State, Leader: st.Leader, Applied: st.Applied, Position: st.Position,
-				OutboxPending: st.OutboxPending, Fault: FirstLine(st.Fault), DiskSlow: st.Raft.DiskProblem,
+				OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault), DiskSlow: st.Raft.DiskProblem,
 			})
 		}
 	}
@@ -204,13 +204,6 @@ func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(body) // the client is gone
-}
-
-// FirstLine is what of a fault is for the outside: a bug's has a stack behind it,
-// which is in the log.
-func FirstLine(text string) string {
-	line, _, _ := strings.Cut(text, "\n")
-	return Truncate(line, maxMessageLen)
 }
 
 const indexPage = `<!doctype html>

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // interceptor is what every call passes through: admission, who makes it, deadline, the guard
@@ -31,12 +31,11 @@ type interceptor struct {
 	tracer        calltrace.Tracer // nil: nobody traces
 	log           *slog.Logger
 	metrics       *callMetrics
-	table         table
 	authenticator *auth.Authenticator
 	access        map[string]auth.Role // by method
 	audit         *auditLog
-	// attached is what the calls are about; nil while the server starts.
-	attached atomic.Pointer[Attachment]
+	// serving is set once a backend is attached. Until then, calls do not reach their handlers.
+	serving atomic.Bool
 
 	inFlight      atomic.Int64
 	streams       atomic.Int64 // of Liana's own services
@@ -58,13 +57,10 @@ type interceptor struct {
 func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) *interceptor {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
-		limits: cfg.Limits, slowThreshold: cfg.SlowCall, log: log, metrics: m, table: rules(), stopping: ctx, stop: cancel,
+		limits: cfg.Limits, slowThreshold: cfg.SlowCall, log: log, metrics: m, stopping: ctx, stop: cancel,
 		authenticator: auth.NewAuthenticator(cfg.Insecure), access: access(), audit: newAuditLog(log, nil),
 	}
 }
-
-// domain is the backend; the interceptors let no call through before there is one.
-func (c *interceptor) domain() Backend { return c.attached.Load().Backend }
 
 // isLianaMethod reports whether a method is Liana's own: health and reflection need no key, and
 // answer while the server starts.
@@ -72,11 +68,11 @@ func isLianaMethod(method string) bool { return strings.HasPrefix(method, "/lian
 
 // checkCapacity admits a call that is counted in n, which must not pass limit.
 func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) error {
-	if isLianaMethod(method) && c.attached.Load() == nil {
-		return ErrNotReady
+	if isLianaMethod(method) && !c.serving.Load() {
+		return rpcerr.ErrNotReady
 	}
 	if n.Load() > int64(limit) {
-		return fmt.Errorf("%w (allowed: %d)", ErrTooManyCalls, limit)
+		return fmt.Errorf("%w (allowed: %d)", rpcerr.ErrTooManyCalls, limit)
 	}
 	return nil
 }
@@ -90,7 +86,7 @@ func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	callCtx := ctx // The timeout that is added below is canceled before the deferred function runs.
 	defer func() {
 		c.inFlight.Add(-1)
-		c.requestBytes.Add(-size)
+		c.ReleaseBytes(size)
 		if err != nil && c.requiredRole(info.FullMethod) == auth.Write {
 			c.PaceRejection(callCtx, err, req, size)
 		}
@@ -142,10 +138,13 @@ func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 		size = int64(proto.Size(m))
 	}
 	if c.requestBytes.Add(size) > int64(c.limits.MaxCallBytes) && size > smallRequestBytes {
-		err = fmt.Errorf("%w (allowed: %d bytes of requests)", ErrTooManyCalls, c.limits.MaxCallBytes)
+		err = fmt.Errorf("%w (allowed: %d bytes of requests)", rpcerr.ErrTooManyCalls, c.limits.MaxCallBytes)
 	}
 	return size, err
 }
+
+// ReleaseBytes undoes ReserveBytes.
+func (c *interceptor) ReleaseBytes(size int64) { c.requestBytes.Add(-size) }
 
 // streamCounter returns where the streams of a method are counted, and how many there may be.
 // Clients watch the health with each of their connections, and need no key for it: that must
@@ -181,12 +180,12 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	if info.IsClientStream {
 		// What is being handled when the server stops is answered: only the wait for
 		// the client's next message ends.
-		return handle(srv, &clientStream{ServerStream: ss, calls: c})
+		return handle(srv, &clientStream{ServerStream: ss, interceptor: c})
 	}
-	defer context.AfterFunc(c.stopping, func() { cancel(ErrStopping) })()
-	err = handle(srv, &serverStream{ServerStream: ss, ctx: ctx, calls: c})
-	if err != nil && context.Cause(ctx) == ErrStopping && !errors.Is(err, ErrStopping) {
-		return ErrStopping
+	defer context.AfterFunc(c.stopping, func() { cancel(rpcerr.ErrStopping) })()
+	err = handle(srv, &serverStream{ServerStream: ss, ctx: ctx, interceptor: c})
+	if err != nil && context.Cause(ctx) == rpcerr.ErrStopping && !errors.Is(err, rpcerr.ErrStopping) {
+		return rpcerr.ErrStopping
 	}
 	return err
 }
@@ -195,16 +194,16 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 // a check or an export holds meanwhile, others wait for.
 type serverStream struct {
 	grpc.ServerStream
-	ctx   context.Context
-	calls *interceptor
+	ctx         context.Context
+	interceptor *interceptor
 }
 
 func (s *serverStream) Context() context.Context { return s.ctx }
 
 func (s *serverStream) SendMsg(m any) error {
 	done := make(chan error, 1)
-	s.calls.streamIO.Go(func() { done <- s.ServerStream.SendMsg(m) })
-	limit := time.NewTimer(s.calls.limits.MaxCallTime)
+	s.interceptor.streamIO.Go(func() { done <- s.ServerStream.SendMsg(m) })
+	limit := time.NewTimer(s.interceptor.limits.MaxCallTime)
 	defer limit.Stop()
 	ended := s.ctx.Done()
 	for {
@@ -218,7 +217,7 @@ func (s *serverStream) SendMsg(m any) error {
 			if s.ctx.Err() != nil {
 				return context.Cause(s.ctx)
 			}
-			return fmt.Errorf("%w (allowed: %v for a message)", ErrSlowConsumer, s.calls.limits.MaxCallTime)
+			return fmt.Errorf("%w (allowed: %v for a message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.MaxCallTime)
 		}
 	}
 }
@@ -230,17 +229,17 @@ const finalSendTimeout = 100 * time.Millisecond
 // clientStream is a stream whose RecvMsg ends when the server stops.
 type clientStream struct {
 	grpc.ServerStream
-	calls *interceptor
+	interceptor *interceptor
 }
 
 func (s *clientStream) RecvMsg(m any) error {
 	done := make(chan error, 1)
-	s.calls.streamIO.Go(func() { done <- s.ServerStream.RecvMsg(m) })
+	s.interceptor.streamIO.Go(func() { done <- s.ServerStream.RecvMsg(m) })
 	select {
 	case err := <-done:
 		return err
-	case <-s.calls.stopping.Done():
-		return ErrStopping
+	case <-s.interceptor.stopping.Done():
+		return rpcerr.ErrStopping
 	}
 }
 
@@ -251,7 +250,7 @@ func (c *interceptor) panicToError(method string, panicked any, err error) error
 	}
 	c.metrics.panics.Inc()
 	c.log.Error("panic in a call", "method", method, "panic", panicked, "stack", string(debug.Stack()))
-	return errPanic
+	return errors.New("panic")
 }
 
 // finishCall counts a call and makes the status of its error.
@@ -290,22 +289,7 @@ func (c *interceptor) status(ctx context.Context, method string, err error) erro
 	if st, ok := status.FromError(err); ok { // of grpc's own services
 		return st.Err()
 	}
-	v := c.table.judge(err)
-	if ref := c.report(ctx, v, err, "method", method); ref != "" {
-		v.message += " (reference " + ref + " in the server's log)"
-	}
-	return v.status()
-}
-
-// report logs an error that an operator should read of, and returns the
-// reference under which it stands in the log.
-func (c *interceptor) report(ctx context.Context, v verdict, err error, args ...any) string {
-	if !v.serious() {
-		return ""
-	}
-	ref := fmt.Sprintf("%08x", rand.Uint32())
-	c.log.Error("call failed", append(args, "reason", v.reason, "error", err, "reference", ref, "peer", peerAddr(ctx))...)
-	return ref
+	return rpcerr.Report(ctx, c.log, err, "method", method).Status()
 }
 
 func peerAddr(ctx context.Context) string {

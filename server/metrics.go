@@ -108,6 +108,9 @@ func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
 	}
 }
 
+// ObserveStreamBatch implements api.Metrics.
+func (m *callMetrics) ObserveStreamBatch(d time.Duration) { m.batchSeconds.Observe(d.Seconds()) }
+
 // nodeCollector reads the figures of shards, engines and the disk when they are
 // asked for.
 type nodeCollector struct {
@@ -133,7 +136,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_grpc_request_bytes_in_flight", "Bytes of the requests being handled.", float64(s.interceptor.requestBytes.Load()))
 	emit.gauge("liana_grpc_streams_open", "Open streams.", float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
-	a := s.interceptor.attached.Load()
+	a := s.attached.Load()
 	if a == nil {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/resp"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 const (
@@ -32,7 +33,7 @@ func (c *interceptor) maxCalls(method string) int {
 // PaceRejection delays the response to a write that err rejects because of load, if such
 // rejections are frequent. It clears req, which may be nil, to free its memory during the delay.
 func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
-	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, ErrTooManyCalls) {
+	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, rpcerr.ErrTooManyCalls) {
 		return
 	}
 	if m, ok := req.(proto.Message); ok {

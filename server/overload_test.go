@@ -66,7 +66,7 @@ func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 	metrics := newCallMetrics(newRegistry())
 	synctest.Test(t, func(t *testing.T) {
 		c := newInterceptor(Defaults(), slog.New(slog.DiscardHandler), metrics)
-		c.attached.Store(&Attachment{})
+		c.serving.Store(true)
 		ctx := context.WithValue(t.Context(), callerKey{}, (*auth.Caller)(nil))
 		info := &grpc.UnaryServerInfo{FullMethod: pb.Graph_MutateEdges_FullMethodName}
 		reject := func(context.Context, any) (any, error) { return nil, admission.ErrOverloaded }
@@ -138,9 +138,9 @@ func (limit shedAbove) Shed(_ context.Context, items int) error {
 
 func TestBatchesAreShedBeforeTheyAreDecoded(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
-	a := *r.interceptor.attached.Load()
+	a := *r.attached.Load()
 	a.Admission = shedAbove(2)
-	r.interceptor.attached.Store(&a)
+	r.Attach(a)
 
 	// The handlers would reject these empty items as invalid.
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{}, {}, {}}})

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/lianadb/liana/server/internal/connlimit"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // Limits of an unauthenticated gRPC connection, which may use health and reflection.
@@ -102,7 +103,7 @@ func (c *preAuthConn) admitCall(method string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxPreAuthCalls {
-		return fmt.Errorf("%w (allowed: %d on a connection without a key)", ErrTooManyCalls, maxPreAuthCalls)
+		return fmt.Errorf("%w (allowed: %d on a connection without a key)", rpcerr.ErrTooManyCalls, maxPreAuthCalls)
 	}
 	call := preAuthCall{cost: preAuthCallCost}
 	if strings.Contains(method, "grpc.reflection.") {

@@ -10,13 +10,17 @@ import (
 
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/resp"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // listenRESP binds the Redis-protocol port. It serves what is attached, with the errors of
 // the one table.
 func (s *Server) listenRESP() (*resp.Server, error) {
 	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
-		Backend: s.respBackend, FormatError: s.interceptor.formatRESPError, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
+		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
+		FormatError: func(err error) string {
+			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
+		},
 		OnAuthFailure: func(from net.Addr) { s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error()) },
 		TraceBatch:    s.interceptor.traceRESPBatch, Audit: s.interceptor.auditRESPCommand,
 		Version: s.version, Log: s.log,
@@ -51,11 +55,11 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 	case text != "":
 		code = codes.InvalidArgument
 	}
-	c.audit.write("resp "+command, caller, from.String(), func() string { return Truncate(request, maxLoggedString) }, time.Now(), code)
+	c.audit.write("resp "+command, caller, from.String(), func() string { return rpcerr.Truncate(request, maxLoggedString) }, time.Now(), code)
 }
 
 func (s *Server) respBackend() resp.Backend {
-	if a := s.interceptor.attached.Load(); a != nil {
+	if a := s.attached.Load(); a != nil {
 		return pacedRESPBackend{a.Backend, s.interceptor}
 	}
 	return nil
@@ -63,29 +67,10 @@ func (s *Server) respBackend() resp.Backend {
 
 // version is the version of the program, empty while the node starts.
 func (s *Server) version() string {
-	if a := s.interceptor.attached.Load(); a != nil {
+	if a := s.attached.Load(); a != nil {
 		return a.Node.Version
 	}
 	return ""
-}
-
-// formatRESPError is an error on the Redis-protocol port: a prefix that says what a client may
-// do, and the text. Clients repeat by themselves what begins with TRYAGAIN or LOADING: such
-// an error says that nothing was changed (RULES B5).
-func (c *interceptor) formatRESPError(err error) string {
-	v := c.table.judge(err)
-	prefix := v.respPrefix
-	switch {
-	case prefix != "":
-	case v.retryAfter > 0:
-		prefix = "TRYAGAIN"
-	default:
-		prefix = "ERR"
-	}
-	if ref := c.report(context.Background(), v, err, "method", "resp"); ref != "" {
-		v.message += " (reference " + ref + " in the server's log)"
-	}
-	return prefix + " " + v.message
 }
 
 // resp sends the figures of the Redis-protocol port.

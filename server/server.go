@@ -23,8 +23,11 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/connlimit"
+	"github.com/lianadb/liana/server/internal/inproc"
 	"github.com/lianadb/liana/server/internal/resp"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 	"github.com/lianadb/liana/server/internal/tracing"
 )
 
@@ -38,13 +41,16 @@ type Server struct {
 	interceptor   *interceptor
 	health        *health.Server
 	grpc          *grpc.Server
-	inproc        *Conn // the services, for the HTTP door
+	inproc        *inproc.Conn // the services, for the HTTP door
 	http          *http.Server
 	httpBodyBytes atomic.Int64 // bytes of bodies that the HTTP door has in hand
 
 	grpcListener, httpListener *connlimit.Listener
 	resp                       *resp.Server
-	activity                   *localActivity
+	services                   api.Services
+	attached                   atomic.Pointer[Attachment] // nil until Attach
+	recorder                   *activity.Recorder
+	started                    time.Time
 	tracer                     *tracing.Tracer // nil: nobody traces
 
 	ready      chan struct{} // closed when the server is ready for the first time
@@ -90,10 +96,11 @@ func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticato
 	s := &Server{
 		cfg: cfg, log: log, certs: certs, interceptor: newInterceptor(cfg, log, newCallMetrics(reg)), health: health.NewServer(),
 		grpcListener: grpcListener, httpListener: httpListener,
-		ready: make(chan struct{}), failed: make(chan error, 3),
+		ready: make(chan struct{}), failed: make(chan error, 3), started: time.Now(),
 	}
 	s.interceptor.audit, s.interceptor.authenticator = audit, authenticator
-	s.inproc = newLocal(s.interceptor)
+	s.inproc = inproc.New(s.interceptor.unary, s.interceptor.stream, rpcerr.Classify(rpcerr.ErrStopping).Status())
+	s.services.Register(s.inproc)
 	gateway, err := s.newGateway()
 	if err == nil {
 		s.tracer, err = tracing.Open(cfg.Tracing, log)
@@ -108,9 +115,8 @@ func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticato
 		s.interceptor.tracer = s.tracer
 	}
 	reg.MustRegister(nodeCollector{s})
-	s.activity = &localActivity{s: s, started: time.Now()}
 	s.grpc = s.newGRPC()
-	s.activity.recorder = activity.New(s.interceptor.metrics.sample(time.Now()))
+	s.recorder = activity.New(s.interceptor.metrics.sample(time.Now()))
 	s.http = s.newHTTP(reg, gateway)
 	s.serve()
 	return s, nil
@@ -153,7 +159,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		options = append(options, s.tracer.ServerOption())
 	}
 	g := grpc.NewServer(options...)
-	s.register(multiRegistrar{sheddingRegistrar{g, s.interceptor}, s.inproc})
+	s.services.Register(sheddingRegistrar{g, s.interceptor, &s.attached})
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
 	for name, info := range g.GetServiceInfo() {
@@ -163,19 +169,6 @@ func (s *Server) newGRPC() *grpc.Server {
 	}
 	s.setHealth(false)
 	return g
-}
-
-// register adds the services to r.
-func (s *Server) register(r grpc.ServiceRegistrar) {
-	pb.RegisterGraphServer(r, &graphService{interceptor: s.interceptor})
-	pb.RegisterCountersServer(r, &counterService{interceptor: s.interceptor})
-	pb.RegisterChangesServer(r, &changeService{interceptor: s.interceptor})
-	pb.RegisterAdminServer(r, &adminService{interceptor: s.interceptor, scans: make(chan struct{}, maxScans)})
-	pb.RegisterClusterServer(r, &clusterService{interceptor: s.interceptor})
-	pb.RegisterCacheServer(r, &cacheService{interceptor: s.interceptor})
-	pb.RegisterAuthServer(r, &authService{interceptor: s.interceptor})
-	pb.RegisterActivityServer(r, &activityService{interceptor: s.interceptor, local: s.activity})
-	pb.RegisterBackupServer(r, &backupService{interceptor: s.interceptor})
 }
 
 func (s *Server) serve() {
@@ -195,7 +188,7 @@ func (s *Server) serve() {
 		}
 	})
 	s.background.Go(s.watchReadiness)
-	s.background.Go(s.activity.record)
+	s.background.Go(s.recordActivity)
 }
 
 func (s *Server) serveHTTP() error {
@@ -207,7 +200,24 @@ func (s *Server) serveHTTP() error {
 }
 
 // Attach gives the server what it serves. It is called once.
-func (s *Server) Attach(a Attachment) { s.interceptor.attached.Store(&a) }
+func (s *Server) Attach(a Attachment) {
+	c := s.interceptor
+	s.services.Attach(api.Dependencies{
+		Data: a.Backend, Local: a.Backend, Cluster: a.Cluster, Backup: a.Backup, Cache: a.Cache,
+		Node: api.Node{
+			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
+			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },
+		},
+		Streams:  api.StreamConfig{Limiter: c, BatchTimeout: c.limits.MaxCallTime, Stopping: c.stopping.Done(), Go: c.streamIO.Go},
+		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
+		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
+	})
+	c.serving.Store(true)
+	s.attached.Store(&a)
+}
+
+// Activity returns the Activity service for the peer port, which reports only on this node.
+func (s *Server) Activity() pb.ActivityServer { return s.services.LocalActivity() }
 
 // Authenticator knows the API keys, once somebody tells it of them.
 func (s *Server) Authenticator() *auth.Authenticator { return s.interceptor.authenticator }
@@ -277,7 +287,7 @@ func (s *Server) watchReadiness() {
 		case serving:
 			s.log.Info("ready again")
 		default:
-			s.log.Warn("not ready", "reason", FirstLine(err.Error()))
+			s.log.Warn("not ready", "reason", rpcerr.FirstLine(err.Error()))
 		}
 	}
 }

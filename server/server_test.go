@@ -22,6 +22,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// Limits that the handlers are expected to enforce.
+const (
+	maxScans          = 2
+	exportMessageRows = 1000
+	maxKeyBytes       = 3 << 20
+)
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // testEnv is a server on a fake, with clients.

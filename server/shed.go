@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -32,6 +33,7 @@ const batchItemsField = 1
 type sheddingRegistrar struct {
 	grpc.ServiceRegistrar
 	interceptor *interceptor
+	attached    *atomic.Pointer[Attachment]
 }
 
 func (r sheddingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
@@ -73,7 +75,7 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 
 // congestedAdmission returns the admission control if batches are waiting for it, and nil otherwise.
 func (r sheddingRegistrar) congestedAdmission() Admission {
-	if a := r.interceptor.attached.Load(); a != nil && a.Admission != nil {
+	if a := r.attached.Load(); a != nil && a.Admission != nil {
 		if _, batch := a.Admission.AdmissionStats(); batch.Queued > 0 {
 			return a.Admission
 		}

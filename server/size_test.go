@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // clientLimit is what a gRPC client takes in one message by default.
@@ -88,31 +88,6 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 	}
 }
 
-func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
-	short, long := schemaCodec{graph.DefaultSchema()}, schemaCodec{longNameSchema(t)}
-	def, _ := short.EdgeType("like")
-	if n, err := pageSize(graph.MaxPageSize, short.edgeOverhead(def)); err != nil || n != graph.MaxPageSize {
-		t.Errorf("default schema: %d, %v", n, err)
-	}
-	if n, err := pageSize(0, short.edgeOverhead(def)); err != nil || n != graph.DefaultPageSize {
-		t.Errorf("no size given: %d, %v", n, err)
-	}
-	longDef, _ := long.EdgeType(strings.Repeat("l", 63))
-	n, err := pageSize(graph.MaxPageSize, long.edgeOverhead(longDef))
-	if worst := n*long.edgeOverhead(longDef) + 3*graph.MaxPageBytes; err != nil || worst > clientLimit || n < 1000 {
-		t.Errorf("longest names: %d edges, up to %d bytes, %v", n, worst, err)
-	}
-	edges, err := long.encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: graph.MaxID}, longDef, graph.Out,
-		[]edgelist.Edge{{Peer: graph.MaxID, Time: -1}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	emit := proto.Size(&pb.ListEdgesResponse{Edges: edges})
-	if over := long.edgeOverhead(longDef); over < emit {
-		t.Errorf("an edge takes %d bytes on the wire, counted with %d", emit, over)
-	}
-}
-
 func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes = 16 << 20 }), testCtx(t)
 	key := strings.Repeat("k", 500)
@@ -130,9 +105,9 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 	}
 	worst := &pb.MutateEdgesResponse{}
 	for i := range graph.MaxBatch {
-		v := table(rules()).judge(invalidField("f", "", "%s", strings.Repeat("x", 4096)))
+		v := rpcerr.Classify(&graph.InvalidError{Field: "f", Limit: "", Msg: strings.Repeat("x", 4096)})
 		worst.Outcomes = append(worst.Outcomes, pb.Outcome_FAILED)
-		worst.Errors = append(worst.Errors, &pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.message})
+		worst.Errors = append(worst.Errors, &pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
 	}
 	if n := proto.Size(worst); n > clientLimit {
 		t.Errorf("a batch whose every mutation failed takes %d bytes", n)

@@ -64,12 +64,7 @@ func (p *ports) peerAddr() string {
 
 // domain is what answers clients' calls.
 type domain interface {
-	server.Writer
-	server.Reader
-	server.Walker
-	server.Vertices
-	server.Watcher
-	server.Counters
+	server.DataBackend
 }
 
 // backend is what the server serves.

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"unicode/utf8"
@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // exportMessageRows bounds the edges or counters of one message of an export: with the longest
@@ -17,7 +18,7 @@ const exportMessageRows = 1000
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
 	var q graph.ExportQuery
 	if req.GetType() != "" {
-		def, err := schemaCodec{s.domain().Schema()}.decodeEdgeType("type", req.GetType())
+		def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
 		if err != nil {
 			return err
 		}
@@ -41,17 +42,16 @@ func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.S
 // export calls do with each part, and the names of that moment: what is exported may be younger
 // than the call.
 func (s *adminService) export(stream grpc.ServerStream, q graph.ExportQuery, visit func(schemaCodec, graph.Exported, float64) error) error {
-	b, err := s.backup()
-	if err != nil {
-		return err
+	if s.backup == nil {
+		return backend.ErrNoCluster
 	}
 	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
 	defer end()
-	return b.Export(stream.Context(), q, func(part graph.Exported, done float64) error {
-		return visit(schemaCodec{s.domain().Schema()}, part, done)
+	return s.backup.Export(stream.Context(), q, func(part graph.Exported, done float64) error {
+		return visit(s.schema.codec(), part, done)
 	})
 }
 

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -6,6 +6,13 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
+
+// setQuerier answers questions that take many lists.
+type setQuerier interface {
+	Combine(ctx context.Context, opts graph.ReadOptions, q graph.SetQuery) (graph.SetPage, error)
+	// IntersectMany answers for each of q's lists, in their order.
+	IntersectMany(ctx context.Context, opts graph.ReadOptions, q graph.ManyQuery) ([]graph.ManyResult, string, error)
+}
 
 // setRequest is a request for a page of two lists combined.
 type setRequest interface {
@@ -19,12 +26,11 @@ type setRequest interface {
 
 // combine answers a setRequest. kind is the type of the members.
 func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setRequest) (page graph.SetPage, memberType string, err error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return page, "", err
 	}
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	q := graph.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
 	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
 		return page, "", err
@@ -32,7 +38,7 @@ func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setReque
 	if q.B, _, err = n.decodeSetSide("b", req.GetB()); err != nil {
 		return page, "", err
 	}
-	page, err = g.Combine(ctx, opts, q)
+	page, err = s.backend.Combine(ctx, opts, q)
 	return page, memberType, readFields.rename(err)
 }
 
@@ -103,17 +109,16 @@ func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.Uni
 }
 
 func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	q, memberType, err := n.decodeIntersectMany(req)
 	if err != nil {
 		return nil, err
 	}
-	results, token, err := g.IntersectMany(ctx, opts, q)
+	results, token, err := s.backend.IntersectMany(ctx, opts, q)
 	if err != nil {
 		return nil, fieldMap{"token", "consistency.token", "b", "vertices"}.rename(err)
 	}

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -10,76 +10,61 @@ import (
 // backupService is liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	*interceptor
-}
-
-func (c *interceptor) backup() (backend.Backup, error) {
-	if b := c.attached.Load().Backup; b != nil {
-		return b, nil
-	}
-	return nil, backend.ErrNoCluster
+	backup backend.Backup // may be nil
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return b.BeginBackup(ctx)
+	return s.backup.BeginBackup(ctx)
 }
 
 func (s *backupService) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return b.ReadBackup(ctx, req)
+	return s.backup.ReadBackup(ctx, req)
 }
 
 func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) (*pb.KeepBackupResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return &pb.KeepBackupResponse{}, b.KeepBackup(ctx, req)
+	return &pb.KeepBackupResponse{}, s.backup.KeepBackup(ctx, req)
 }
 
 func (s *backupService) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return b.BeginRestore(ctx, req)
+	return s.backup.BeginRestore(ctx, req)
 }
 
 func (s *backupService) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) (*pb.StageRestoreResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return &pb.StageRestoreResponse{}, b.StageRestore(ctx, req)
+	return &pb.StageRestoreResponse{}, s.backup.StageRestore(ctx, req)
 }
 
 func (s *backupService) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) (*pb.CommitRestoreResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return &pb.CommitRestoreResponse{}, b.CommitRestore(ctx, req)
+	return &pb.CommitRestoreResponse{}, s.backup.CommitRestore(ctx, req)
 }
 
 func (s *backupService) GetRestore(ctx context.Context, req *pb.GetRestoreRequest) (*pb.GetRestoreResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return b.GetRestore(ctx, req.GetRestore())
+	return s.backup.GetRestore(ctx, req.GetRestore())
 }
 
 func (s *backupService) DropRestore(ctx context.Context, req *pb.DropRestoreRequest) (*pb.DropRestoreResponse, error) {
-	b, err := s.backup()
-	if err != nil {
-		return nil, err
+	if s.backup == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return &pb.DropRestoreResponse{}, b.DropRestore(ctx, req.GetRestore())
+	return &pb.DropRestoreResponse{}, s.backup.DropRestore(ctx, req.GetRestore())
 }

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"cmp"
@@ -18,7 +18,7 @@ import (
 // activityService is liana.v1.Activity of all nodes: what each tells of itself, put together.
 type activityService struct {
 	pb.UnimplementedActivityServer
-	*interceptor
+	peers func() map[string]pb.ActivityClient // may be nil
 	local *localActivity
 }
 
@@ -32,13 +32,13 @@ func gather[Req, R any](ctx context.Context, s *activityService, req Req, local 
 		return nil, err
 	}
 	merge(r)
-	return backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
+	return backend.FanOut(ctx, s.otherNodes(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
 		func(_ string, r R) { merge(r) }), nil
 }
 
-func (s *activityService) others() map[string]pb.ActivityClient {
-	if others := s.attached.Load().ActivityPeers; others != nil {
-		return others()
+func (s *activityService) otherNodes() map[string]pb.ActivityClient {
+	if s.peers != nil {
+		return s.peers()
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShape
 	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}
-	backend.FanOut(ctx, s.others(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
+	backend.FanOut(ctx, s.otherNodes(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
 		return c.GetListShape(ctx, req)
 	},
 		func(_ string, r *pb.GetListShapeResponse) { out = r })

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -15,7 +15,9 @@ import (
 // authService is liana.v1.Auth.
 type authService struct {
 	pb.UnimplementedAuthServer
-	*interceptor
+	schema  schemaFunc
+	cluster backend.Cluster // may be nil
+	keys    func() []auth.Key
 }
 
 func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
@@ -24,7 +26,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 		return nil, invalidField("role", "read, write or admin", "%.64q", req.GetRole())
 	}
 	for i, t := range req.GetEdgeTypes() {
-		if _, err := (schemaCodec{s.domain().Schema()}).decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
+		if _, err := s.schema.codec().decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
 			return nil, err
 		}
 	}
@@ -60,11 +62,10 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 }
 
 func (s *authService) editKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
-	c := s.attached.Load().Cluster
-	if c == nil {
+	if s.cluster == nil {
 		return backend.ErrNoCluster
 	}
-	return c.EditKeys(ctx, edit)
+	return s.cluster.EditKeys(ctx, edit)
 }
 
 func encodeKey(k auth.Key) *pb.ApiKey {
@@ -75,7 +76,7 @@ func encodeKey(k auth.Key) *pb.ApiKey {
 
 func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
 	out := &pb.ListKeysResponse{}
-	for _, k := range s.authenticator.Keys() {
+	for _, k := range s.keys() {
 		out.Keys = append(out.Keys, encodeKey(k))
 	}
 	return out, nil

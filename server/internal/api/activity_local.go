@@ -1,15 +1,26 @@
-package server
+package api
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// listInspector tells what the replicas of this node are busy with.
+type listInspector interface {
+	// LongestLists are the n longest that were opened since the start.
+	LongestLists(n int) []graph.ListCount
+	// ListShape tells how a list lies in pages; shard.ErrNotLeader: it is not on this node.
+	ListShape(ctx context.Context, l graph.ListKey) (edgelist.Shape, error)
+}
 
 // The times that can be asked for, in minutes.
 const (
@@ -23,39 +34,22 @@ const (
 // localActivity is liana.v1.Activity of this node alone, as other nodes ask for it.
 type localActivity struct {
 	pb.UnimplementedActivityServer
-	s        *Server
-	started  time.Time
-	recorder *activity.Recorder
+	// deps is atomic because requests from peers bypass the interceptor and may precede Attach.
+	deps atomic.Pointer[activityDeps]
 }
 
-// Activity is what other nodes ask of this one.
-func (s *Server) Activity() pb.ActivityServer { return s.activity }
+type activityDeps struct {
+	schema   schemaFunc
+	lists    listInspector
+	recorder *activity.Recorder
+	usage    func() *pb.NodeActivity
+}
 
-func (o *localActivity) attached() (*Attachment, error) {
-	if a := o.s.interceptor.attached.Load(); a != nil {
+func (o *localActivity) attached() (*activityDeps, error) {
+	if a := o.deps.Load(); a != nil {
 		return a, nil
 	}
-	return nil, ErrNotReady
-}
-
-// record hands what was done to the recorder, at whole tens of seconds: so the points of nodes
-// have the same times.
-func (o *localActivity) record() {
-	for {
-		now := time.Now()
-		select {
-		case <-o.s.interceptor.stopping.Done():
-			return
-		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
-		}
-		now = time.Now()
-		o.recorder.Record(o.s.interceptor.metrics.sample(now))
-		if a, err := o.attached(); err == nil {
-			o.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
-				a.Backend.SlotActivity(func(s graph.Slot, reads, writes uint64) { emit(int(s), reads, writes) })
-			})
-		}
-	}
+	return nil, rpcerr.ErrNotReady
 }
 
 // decodeMinutes is the time that a request asks for.
@@ -78,16 +72,8 @@ func (o *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 	if err != nil {
 		return nil, err
 	}
-	node := &pb.NodeActivity{
-		Node: a.Node.NodeID, Version: a.Node.Version, Started: o.started.Unix(), Ready: o.s.Readiness() == nil, MemoryBytes: memoryBytes(),
-		Points: o.recorder.Points(n * int(time.Minute/activity.SampleInterval)), Methods: o.recorder.Methods(),
-	}
-	if a.Disk != nil {
-		node.DiskFreeBytes, _ = a.Disk.State()
-	}
-	for _, st := range a.Stores {
-		node.DiskUsedBytes += uint64(st.Stats().DiskBytes)
-	}
+	node := a.usage()
+	node.Points, node.Methods = a.recorder.Points(n*int(time.Minute/activity.SampleInterval)), a.recorder.Methods()
 	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
 }
 
@@ -96,7 +82,11 @@ func (o *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest)
 	if err != nil {
 		return nil, err
 	}
-	return o.recorder.HeatMap(time.Now(), n), nil
+	a, err := o.attached()
+	if err != nil {
+		return nil, err
+	}
+	return a.recorder.HeatMap(time.Now(), n), nil
 }
 
 func (o *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
@@ -108,8 +98,8 @@ func (o *localActivity) ListLongest(_ context.Context, req *pb.ListLongestReques
 	if err != nil {
 		return nil, err
 	}
-	out, s := &pb.ListLongestResponse{}, a.Backend.Schema()
-	for _, l := range a.Backend.LongestLists(n) {
+	out, s := &pb.ListLongestResponse{}, a.schema()
+	for _, l := range a.lists.LongestLists(n) {
 		def, ok := s.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // of a schema that this node has not heard of yet
@@ -134,11 +124,11 @@ func (o *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	if err != nil {
 		return nil, err
 	}
-	l, _, err := decodeList(schemaCodec{a.Backend.Schema()}, req)
+	l, _, err := decodeList(a.schema.codec(), req)
 	if err != nil {
 		return nil, err
 	}
-	shape, err := a.Backend.ListShape(ctx, l)
+	shape, err := a.lists.ListShape(ctx, l)
 	if err != nil {
 		return nil, err
 	}

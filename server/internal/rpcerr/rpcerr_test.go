@@ -1,4 +1,4 @@
-package server
+package rpcerr
 
 import (
 	"context"
@@ -85,7 +85,7 @@ var expectedErrors = map[string]struct {
 func TestEveryExportedErrorIsClassified(t *testing.T) {
 	found := map[string]bool{}
 	for _, pkg := range []string{"graph", "edgelist", "kv", "kv/shard"} {
-		for _, name := range exportedErrors(t, filepath.Join("..", filepath.FromSlash(pkg))) {
+		for _, name := range exportedErrors(t, filepath.Join("../../..", filepath.FromSlash(pkg))) {
 			found[pkg+"."+name] = true
 		}
 	}
@@ -141,19 +141,19 @@ func TestClassify(t *testing.T) {
 	const secret = "/var/lib/liana/state/000012.sst"
 	for name, row := range expectedErrors {
 		for _, err := range []error{row.err, fmt.Errorf("shard 3: user:42: %w", row.err)} {
-			v := table(rules()).judge(err)
-			if v.code != row.code || v.reason != row.reason || (v.retryAfter > 0) != row.retryable {
-				t.Errorf("%s: %v %s retryable=%v, want %v %s %v", name, v.code, v.reason, v.retryAfter > 0, row.code, row.reason, row.retryable)
+			v := Classify(err)
+			if v.Code != row.code || v.Reason != row.reason || (v.retryAfter > 0) != row.retryable {
+				t.Errorf("%s: %v %s retryable=%v, want %v %s %v", name, v.Code, v.Reason, v.retryAfter > 0, row.code, row.reason, row.retryable)
 			}
-			if v.message == "" {
+			if v.Message == "" {
 				t.Errorf("%s: no message", name)
 			}
 		}
 		if strings.HasPrefix(name, "graph.") {
 			continue // the domain's own texts name nothing of the machine
 		}
-		if v := table(rules()).judge(fmt.Errorf("%w: open %s", row.err, secret)); strings.Contains(v.message, secret) {
-			t.Errorf("%s tells a client %q", name, v.message)
+		if v := Classify(fmt.Errorf("%w: open %s", row.err, secret)); strings.Contains(v.Message, secret) {
+			t.Errorf("%s tells a client %q", name, v.Message)
 		}
 	}
 }
@@ -175,19 +175,19 @@ func TestWriteOutcomeTakesPrecedenceOverCause(t *testing.T) {
 		{errors.New("planted"), codes.Internal, "INTERNAL"},
 	}
 	for _, c := range cases {
-		if v := table(rules()).judge(c.err); v.code != c.code || v.reason != c.reason {
-			t.Errorf("%v: %v %s, want %v %s", c.err, v.code, v.reason, c.code, c.reason)
+		if v := Classify(c.err); v.Code != c.code || v.Reason != c.reason {
+			t.Errorf("%v: %v %s, want %v %s", c.err, v.Code, v.Reason, c.code, c.reason)
 		}
 	}
 }
 
 func TestMessagesAreBounded(t *testing.T) {
-	err := invalidField("f", "l", "%s", strings.Repeat("é", 1000))
-	v := table(rules()).judge(err)
-	if len(v.message) > maxMessageLen || !utf8.ValidString(v.message) {
-		t.Errorf("%d bytes, valid: %v", len(v.message), utf8.ValidString(v.message))
+	err := &graph.InvalidError{Field: "f", Limit: "l", Msg: strings.Repeat("é", 1000)}
+	v := Classify(err)
+	if len(v.Message) > maxMessageLen || !utf8.ValidString(v.Message) {
+		t.Errorf("%d bytes, valid: %v", len(v.Message), utf8.ValidString(v.Message))
 	}
-	if st := status.Convert(v.status()); len(st.Details()) != 1 {
+	if st := status.Convert(v.Status()); len(st.Details()) != 1 {
 		t.Errorf("details %v", st.Details())
 	}
 }

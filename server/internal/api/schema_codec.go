@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"errors"
@@ -7,7 +7,13 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// schemaFunc returns the current schema.
+type schemaFunc func() *graph.Schema
+
+func (f schemaFunc) codec() schemaCodec { return schemaCodec{f()} }
 
 // schemaCodec turns the names of requests into the schema's numbers. A name that the
 // schema does not have is an error that says which there are.
@@ -108,7 +114,7 @@ func (n schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (gr
 	}
 	if def, ok := n.MetricByID(r.Vertex.Type, r.Metric); ok && def.Derived {
 		field += ".metric"
-		return r, WithMetadata(fmt.Errorf("%s: %s: %w", field, def.Name, graph.ErrDerived), "field", field)
+		return r, rpcerr.WithMetadata(fmt.Errorf("%s: %s: %w", field, def.Name, graph.ErrDerived), "field", field)
 	}
 	return r, nil
 }
@@ -138,7 +144,7 @@ func unknownNameError(field, name, kind string, known []string) error {
 	if name == "" {
 		return invalidField(field, limit, "is missing")
 	}
-	return invalidField(field, limit, "no %s %q", kind, Truncate(name, 64))
+	return invalidField(field, limit, "no %s %q", kind, rpcerr.Truncate(name, 64))
 }
 
 // fieldMap renames the fields of the domain's errors, which speak of its own
@@ -188,3 +194,8 @@ func batchSizeError(field string, n int) error {
 
 // elementPath is the path of one element of a repeated field.
 func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+
+// invalidField is a mistake in a request, found while decoding it.
+func invalidField(field, limit, format string, args ...any) error {
+	return &graph.InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
+}

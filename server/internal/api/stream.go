@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -10,7 +10,28 @@ import (
 	"google.golang.org/grpc"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// StreamConfig holds the dependencies of StreamMutations. An interceptor sees a stream as a single
+// call, so the handler applies the limits to each batch itself.
+type StreamConfig struct {
+	Limiter      Limiter
+	BatchTimeout time.Duration
+	// Stopping is closed when the server starts to shut down.
+	Stopping <-chan struct{}
+	// Go starts a goroutine that may outlive its handler. Shutdown waits for it.
+	Go func(func())
+}
+
+// Limiter protects the server from overload.
+type Limiter interface {
+	// ReserveBytes charges req to the memory budget. The caller releases size even after an error.
+	ReserveBytes(req any) (size int64, err error)
+	ReleaseBytes(size int64)
+	// PaceRejection may delay the caller if err is caused by overload.
+	PaceRejection(ctx context.Context, err error, req any, size int64)
+}
 
 type (
 	mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.StreamMutationsResponse]
@@ -31,13 +52,13 @@ type (
 func (s *graphService) StreamMutations(stream mutationStream) error {
 	next, done := make(chan receivedBatch), make(chan struct{})
 	defer close(done)
-	s.streamIO.Go(func() {
+	s.streams.Go(func() {
 		for {
 			r := s.receive(stream)
 			select {
 			case next <- r:
 			case <-done:
-				s.requestBytes.Add(-r.size)
+				s.streams.Limiter.ReleaseBytes(r.size)
 				return
 			}
 			if r.err != nil {
@@ -47,8 +68,8 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 	})
 	for {
 		select {
-		case <-s.stopping.Done():
-			return ErrStopping
+		case <-s.streams.Stopping:
+			return rpcerr.ErrStopping
 		default:
 		}
 		r := <-next // a stop ends Recv
@@ -56,14 +77,14 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			return nil
 		}
 		if err := s.handleReceived(stream, r); err != nil {
-			s.PaceRejection(stream.Context(), err, nil, r.size)
+			s.streams.Limiter.PaceRejection(stream.Context(), err, nil, r.size)
 			return err
 		}
 	}
 }
 
 func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) error {
-	defer s.requestBytes.Add(-r.size)
+	defer s.streams.Limiter.ReleaseBytes(r.size)
 	if r.err != nil {
 		return r.err
 	}
@@ -75,7 +96,7 @@ func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 	if r.req, r.err = stream.Recv(); r.err != nil {
 		return r
 	}
-	if r.size, r.err = s.ReserveBytes(r.req); r.err != nil {
+	if r.size, r.err = s.streams.Limiter.ReserveBytes(r.req); r.err != nil {
 		r.err = withSequence(r.req, r.err)
 	}
 	return r
@@ -83,15 +104,15 @@ func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 
 // withSequence tells which batch an error refuses.
 func withSequence(req *pb.StreamMutationsRequest, err error) error {
-	return WithMetadata(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
+	return rpcerr.WithMetadata(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
 }
 
 func (s *graphService) applyAndRespond(stream mutationStream, req *pb.StreamMutationsRequest) error {
-	ctx, cancel := context.WithTimeout(stream.Context(), s.limits.MaxCallTime)
+	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
 	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
-	s.metrics.batchSeconds.Observe(time.Since(start).Seconds())
+	s.metrics.ObserveStreamBatch(time.Since(start))
 	if err != nil {
 		return withSequence(req, err)
 	}

@@ -1,7 +1,8 @@
-package server
+package rpcerr
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,7 +13,7 @@ import (
 )
 
 func TestEveryCallAndReasonIsDocumented(t *testing.T) {
-	b, err := os.ReadFile("../docs/api.md")
+	b, err := os.ReadFile("../../../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,12 +30,12 @@ func TestEveryCallAndReasonIsDocumented(t *testing.T) {
 			}
 		}
 	}
-	rows := append(rules(), rule{reason: reasonInvalid}, rule{reason: reasonInternal})
+	rows := append(slices.Clone(rules), rule{Reason: reasonInvalid}, rule{Reason: reasonInternal})
 	known := map[string]bool{}
 	for _, r := range rows {
-		known[r.reason] = true
-		if !strings.Contains(doc, "| `"+r.reason+"` |") {
-			t.Errorf("docs/api.md does not explain %s", r.reason)
+		known[r.Reason] = true
+		if !strings.Contains(doc, "| `"+r.Reason+"` |") {
+			t.Errorf("docs/api.md does not explain %s", r.Reason)
 		}
 	}
 	for _, reason := range web.Reasons() {

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -10,14 +10,8 @@ import (
 // cacheService is liana.v1.Cache.
 type cacheService struct {
 	pb.UnimplementedCacheServer
-	*interceptor
-}
-
-func (s *cacheService) cache() (backend.Cache, error) {
-	if c := s.attached.Load().Cache; c != nil {
-		return c, nil
-	}
-	return nil, backend.ErrCacheDisabled
+	schema schemaFunc
+	cache  backend.Cache // may be nil
 }
 
 // The numbers of keys that can be asked for.
@@ -43,11 +37,10 @@ func (s *cacheService) ListHotKeys(ctx context.Context, req *pb.ListHotKeysReque
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.cache()
-	if err != nil {
-		return nil, err
+	if s.cache == nil {
+		return nil, backend.ErrCacheDisabled
 	}
-	return c.HotKeys(ctx, n)
+	return s.cache.HotKeys(ctx, n)
 }
 
 func (s *cacheService) WarmCache(ctx context.Context, req *pb.WarmCacheRequest) (*pb.WarmCacheResponse, error) {
@@ -55,32 +48,29 @@ func (s *cacheService) WarmCache(ctx context.Context, req *pb.WarmCacheRequest) 
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.cache()
-	if err != nil {
-		return nil, err
+	if s.cache == nil {
+		return nil, backend.ErrCacheDisabled
 	}
-	return c.Warm(ctx, n)
+	return s.cache.Warm(ctx, n)
 }
 
 func (s *cacheService) GetCacheStats(ctx context.Context, _ *pb.GetCacheStatsRequest) (*pb.GetCacheStatsResponse, error) {
-	c, err := s.cache()
-	if err != nil {
-		return nil, err
+	if s.cache == nil {
+		return nil, backend.ErrCacheDisabled
 	}
-	return c.Stats(ctx)
+	return s.cache.Stats(ctx)
 }
 
 func (s *cacheService) DropCached(ctx context.Context, req *pb.DropCachedRequest) (*pb.DropCachedResponse, error) {
-	v, err := schemaCodec{s.domain().Schema()}.decodeVertex("vertex", req.GetVertex())
+	v, err := s.schema.codec().decodeVertex("vertex", req.GetVertex())
 	if err == nil {
 		err = checkID("vertex.id", v.ID)
 	}
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.cache()
-	if err != nil {
-		return nil, err
+	if s.cache == nil {
+		return nil, backend.ErrCacheDisabled
 	}
-	return c.Drop(ctx, v)
+	return s.cache.Drop(ctx, v)
 }

@@ -1,18 +1,31 @@
-package server
+package api
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// counterStore reads and writes counters.
+type counterStore interface {
+	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error)
+	// GetCounters answers refs one by one, in their order.
+	GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
+	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error)
+	DeleteCounter(ctx context.Context, ref graph.CounterRef) (changed bool, token string, err error)
+}
 
 // counterService is liana.v1.Counters.
 type counterService struct {
 	pb.UnimplementedCountersServer
-	*interceptor
+	schema  schemaFunc
+	backend counterStore
+	log     *slog.Logger
 }
 
 // Where the fields of the domain's arguments lie in a request for one counter.
@@ -22,17 +35,16 @@ var (
 )
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
-	g := s.domain()
-	inc, err := decodeIncrement(schemaCodec{g.Schema()}, "increment", req.GetIncrement())
+	inc, err := decodeIncrement(s.schema.codec(), "increment", req.GetIncrement())
 	if err != nil {
 		return nil, err
 	}
-	results, token, err := g.IncrBy(ctx, []graph.Increment{inc}, req.GetRequestId())
+	results, token, err := s.backend.IncrBy(ctx, []graph.Increment{inc}, req.GetRequestId())
 	if err == nil {
 		err = results[0].Err
 	}
 	if errors.Is(err, graph.ErrOverflow) {
-		return nil, WithMetadata(err, "field", "increment.delta", "limit", "a sum of -9223372036854775808 to 9223372036854775807")
+		return nil, rpcerr.WithMetadata(err, "field", "increment.delta", "limit", "a sum of -9223372036854775808 to 9223372036854775807")
 	}
 	if err != nil {
 		return nil, incrementFields.rename(err)
@@ -41,8 +53,7 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
-	g := s.domain()
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
@@ -54,7 +65,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 			return nil, err
 		}
 	}
-	results, token, err := g.IncrBy(ctx, incs, req.GetRequestId())
+	results, token, err := s.backend.IncrBy(ctx, incs, req.GetRequestId())
 	if err != nil {
 		return nil, err
 	}
@@ -62,9 +73,8 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {
-			v := s.table.judge(r.Err)
-			s.report(ctx, v, r.Err)
-			resp.Results[i].ErrorReason, resp.Results[i].ErrorMessage = v.reason, v.message
+			v := rpcerr.Report(ctx, s.log, r.Err)
+			resp.Results[i].ErrorReason, resp.Results[i].ErrorMessage = v.Reason, v.Message
 		}
 	}
 	return resp, nil
@@ -86,19 +96,18 @@ func decodeIncrement(n schemaCodec, field string, p *pb.Increment) (graph.Increm
 }
 
 func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*pb.GetCounterResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	requested, refs, err := decodeGet(schemaCodec{g.Schema()}, req)
+	requested, refs, err := decodeGet(s.schema.codec(), req)
 	if err != nil {
 		return nil, err
 	}
 	if len(refs) == 0 { // all metrics of a type that has none
 		return &pb.GetCounterResponse{}, nil
 	}
-	values, token, err := g.GetCounters(ctx, opts, refs)
+	values, token, err := s.backend.GetCounters(ctx, opts, refs)
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}
@@ -153,8 +162,7 @@ func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []gr
 const maxKeyBytes = 3 << 20
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
-	g := s.domain()
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
@@ -174,7 +182,7 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 	if keys > maxKeyBytes {
 		return nil, invalidField("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
 	}
-	values, token, err := g.GetCounters(ctx, opts, refs)
+	values, token, err := s.backend.GetCounters(ctx, opts, refs)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
@@ -191,12 +199,11 @@ func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*
 }
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
-	g := s.domain()
-	ref, err := schemaCodec{g.Schema()}.decodeWritableCounter("counter", req.GetCounter())
+	ref, err := s.schema.codec().decodeWritableCounter("counter", req.GetCounter())
 	if err != nil {
 		return nil, err
 	}
-	token, err := g.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt())
+	token, err := s.backend.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt())
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}
@@ -204,12 +211,11 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 }
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
-	g := s.domain()
-	ref, err := schemaCodec{g.Schema()}.decodeWritableCounter("counter", req.GetCounter())
+	ref, err := s.schema.codec().decodeWritableCounter("counter", req.GetCounter())
 	if err != nil {
 		return nil, err
 	}
-	changed, token, err := g.DeleteCounter(ctx, ref)
+	changed, token, err := s.backend.DeleteCounter(ctx, ref)
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -9,6 +9,18 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// edgeReader reads edges. Each answer comes with a token.
+type edgeReader interface {
+	// HasEdges fills exists, one for each of dsts. srcs holds one source for all, or
+	// one for each.
+	HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
+	// GetEdge fails with graph.ErrNoEdge where there is none.
+	GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
+	// CountEdges fills counts, one for each of lists.
+	CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
+	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
+}
+
 // Where the fields of the domain's arguments lie in a request.
 var (
 	readFields = fieldMap{"token", "consistency.token"}
@@ -17,17 +29,16 @@ var (
 )
 
 func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
 	var exists [1]bool
-	token, err := g.HasEdges(ctx, opts, def.ID, []uint64{src}, []uint64{dst}, exists[:])
+	token, err := s.backend.HasEdges(ctx, opts, def.ID, []uint64{src}, []uint64{dst}, exists[:])
 	if err != nil {
 		return nil, edgeReadFields.rename(err)
 	}
@@ -35,12 +46,11 @@ func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb
 }
 
 func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*pb.HasEdgesResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	def, err := schemaCodec{g.Schema()}.decodeEdgeType("type", req.GetType())
+	def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +62,7 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 		return nil, invalidField("src_ids", "1, or as many as dst_ids", "%d ids", len(srcs))
 	}
 	exists := make([]bool, len(dsts))
-	token, err := g.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
+	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
@@ -60,16 +70,15 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 }
 
 func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb.GetEdgeResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
-	e, token, err := g.GetEdge(ctx, opts, def.ID, src, dst)
+	e, token, err := s.backend.GetEdge(ctx, opts, def.ID, src, dst)
 	if err != nil {
 		return nil, edgeReadFields.rename(err)
 	}
@@ -86,17 +95,16 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb
 }
 
 func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest) (*pb.CountEdgesResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	list, _, err := decodeList(schemaCodec{g.Schema()}, req)
+	list, _, err := decodeList(s.schema.codec(), req)
 	if err != nil {
 		return nil, err
 	}
 	var counts [1]uint64
-	token, err := g.CountEdges(ctx, opts, []graph.ListKey{list}, decodeWindow(req.GetWindow()), counts[:])
+	token, err := s.backend.CountEdges(ctx, opts, []graph.ListKey{list}, decodeWindow(req.GetWindow()), counts[:])
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
@@ -128,7 +136,6 @@ func decodeList(n schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeD
 }
 
 func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBatchRequest) (*pb.CountEdgesBatchResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
@@ -138,15 +145,15 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	case byID && len(req.GetVertices()) > 0:
 		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids", "there are both")
 	case byID:
-		lists, err = decodeListsByID(schemaCodec{g.Schema()}, req.GetVertexType(), req.GetVertexIds(), req.GetLists())
+		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), req.GetVertexIds(), req.GetLists())
 	default:
-		lists, err = decodeLists(schemaCodec{g.Schema()}, req.GetVertices(), req.GetLists())
+		lists, err = decodeLists(s.schema.codec(), req.GetVertices(), req.GetLists())
 	}
 	if err != nil {
 		return nil, err
 	}
 	counts := make([]uint64, len(lists))
-	token, err := g.CountEdges(ctx, opts, lists, decodeWindow(req.GetWindow()), counts)
+	token, err := s.backend.CountEdges(ctx, opts, lists, decodeWindow(req.GetWindow()), counts)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
@@ -230,12 +237,11 @@ func decodeListsByID(n schemaCodec, vertexType string, ids []uint64, kinds []*pb
 }
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	list, def, err := decodeList(n, req)
 	if err != nil {
 		return nil, err
@@ -248,7 +254,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	page, err := g.ListEdges(ctx, opts, graph.ListQuery{
+	page, err := s.backend.ListEdges(ctx, opts, graph.ListQuery{
 		List: list, Order: order, PageSize: size, PageToken: req.GetPageToken(),
 		Skip: req.GetSkip(), Window: decodeWindow(req.GetWindow()),
 	})

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -8,6 +8,13 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
+
+// vertexJobRunner deletes, hides and restores vertices, by jobs in the background.
+type vertexJobRunner interface {
+	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
+	// Jobs are those at work, by shard.
+	Jobs(ctx context.Context) ([]graph.ShardJobs, error)
+}
 
 func (s *graphService) DeleteVertex(ctx context.Context, req *pb.DeleteVertexRequest) (*pb.VertexJob, error) {
 	return s.vertexJob(ctx, graph.VertexDelete, req.GetVertex())
@@ -26,13 +33,12 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 }
 
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
-	g := s.domain()
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	x, err := n.decodeVertex("vertex", v)
 	if err != nil {
 		return nil, err
 	}
-	job, err := g.VertexJob(ctx, op, x)
+	job, err := s.backend.VertexJob(ctx, op, x)
 	if err != nil {
 		return nil, err
 	}
@@ -43,12 +49,11 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 const maxListedJobs = 10_000
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
-	g := s.domain()
-	all, err := g.Jobs(ctx)
+	all, err := s.backend.Jobs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	resp := &pb.ListJobsResponse{}
 	remaining := map[graph.Backfill]float64{} // by name, the share of all slots that is not counted
 	for _, shard := range all {

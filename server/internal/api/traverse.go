@@ -1,28 +1,34 @@
-package server
+package api
 
 import (
+	"context"
+
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
+type traverser interface {
+	// Traverse calls tell from one goroutine, in order of depth.
+	Traverse(ctx context.Context, opts graph.ReadOptions, q graph.TraverseQuery, emit func([]graph.Reached) error) (graph.TraverseEnd, error)
+}
+
 // traverseMessageVertices bounds the vertices of one message of a traversal: with the longest
 // names it stays well under 4 MiB.
 const traverseMessageVertices = 2000
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {
-	g := s.domain()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return err
 	}
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	q, err := n.decodeTraversal(req)
 	if err != nil {
 		return err
 	}
-	end, err := g.Traverse(stream.Context(), opts, q, func(rs []graph.Reached) error {
+	end, err := s.backend.Traverse(stream.Context(), opts, q, func(rs []graph.Reached) error {
 		for len(rs) > 0 {
 			k := min(len(rs), traverseMessageVertices)
 			if err := stream.Send(&pb.TraverseResponse{Vertices: n.encodeReached(rs[:k])}); err != nil {

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -13,16 +13,21 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// changeWatcher tells changes.
+type changeWatcher interface {
+	// Watch calls tell from one goroutine until ctx ends, or tell fails.
+	Watch(ctx context.Context, q graph.WatchQuery, emit func(graph.Watched) error) error
+}
 
 // changeService is liana.v1.Changes.
 type changeService struct {
 	pb.UnimplementedChangesServer
-	*interceptor
+	schema  schemaFunc
+	backend changeWatcher
 }
-
-// ErrSlowWatcher: a watcher did not take a message in time.
-var ErrSlowWatcher = errors.New("the watcher does not read")
 
 // Bounds of one message of a watch. A change is far smaller than what is left to 4 MiB.
 const (
@@ -31,16 +36,15 @@ const (
 )
 
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
-	g := s.domain()
-	n := schemaCodec{g.Schema()}
+	n := s.schema.codec()
 	q, err := n.decodeWatch(req)
 	if err != nil {
 		return err
 	}
-	q.Form = func(c *graph.Change) (any, error) { return schemaCodec{g.Schema()}.marshalChange(c) }
+	q.Form = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
 	token := q.Token
-	err = g.Watch(ctx, q, func(w graph.Watched) error {
+	err = s.backend.Watch(ctx, q, func(w graph.Watched) error {
 		if err := sendChanges(stream, w); err != nil {
 			return err
 		}
@@ -51,10 +55,10 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}
-	if errors.Is(err, ErrSlowConsumer) {
-		err = ErrSlowWatcher
+	if errors.Is(err, rpcerr.ErrSlowConsumer) {
+		err = rpcerr.ErrSlowWatcher
 	}
-	return WithMetadata(err, watchErrorMetadata(err, token)...)
+	return rpcerr.WithMetadata(err, watchErrorMetadata(err, token)...)
 }
 
 // watchErrorMetadata are what a client needs to know of the end of a watch.

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -15,23 +15,16 @@ import (
 // clusterService is liana.v1.Cluster.
 type clusterService struct {
 	pb.UnimplementedClusterServer
-	*interceptor
-}
-
-func (s *clusterService) cluster() (backend.Cluster, error) {
-	if c := s.attached.Load().Cluster; c != nil {
-		return c, nil
-	}
-	return nil, backend.ErrNoCluster
+	cluster    backend.Cluster // may be nil
+	nodeHealth func() health.Node
 }
 
 func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest) (*pb.GetClusterResponse, error) {
-	c, err := s.cluster()
-	if err != nil {
-		return nil, err
+	if s.cluster == nil {
+		return nil, backend.ErrNoCluster
 	}
-	overview, polled := c.Overview(ctx)
-	addHealth(overview, health.Evaluate(s.attached.Load().NodeHealth(), polled))
+	overview, polled := s.cluster.Overview(ctx)
+	addHealth(overview, health.Evaluate(s.nodeHealth(), polled))
 	return overview, nil
 }
 
@@ -40,11 +33,10 @@ func (s *clusterService) updateNode(ctx context.Context, node string, change fun
 	if node == "" {
 		return invalidField("node", "the id of a node of the cluster", "is empty")
 	}
-	c, err := s.cluster()
-	if err != nil {
-		return err
+	if s.cluster == nil {
+		return backend.ErrNoCluster
 	}
-	return change(c, ctx, node)
+	return change(s.cluster, ctx, node)
 }
 
 func (s *clusterService) DrainNode(ctx context.Context, req *pb.DrainNodeRequest) (*pb.DrainNodeResponse, error) {
@@ -60,24 +52,22 @@ func (s *clusterService) RemoveNode(ctx context.Context, req *pb.RemoveNodeReque
 }
 
 func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse]) error {
-	c, err := s.cluster()
-	if err != nil {
-		return err
+	if s.cluster == nil {
+		return backend.ErrNoCluster
 	}
 	if at := req.GetAt(); at >= graph.NumSlots {
 		return &graph.InvalidError{
 			Field: "at", Limit: fmt.Sprintf("1 to %d, or 0 for the middle", graph.NumSlots-1), Msg: fmt.Sprint(at),
 		}
 	}
-	return c.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)
+	return s.cluster.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)
 }
 
 func (s *clusterService) Rebalance(req *pb.RebalanceRequest, stream grpc.ServerStreamingServer[pb.RebalanceResponse]) error {
-	c, err := s.cluster()
-	if err != nil {
-		return err
+	if s.cluster == nil {
+		return backend.ErrNoCluster
 	}
-	return c.Rebalance(stream.Context(), req.GetDryRun(), stream.Send)
+	return s.cluster.Rebalance(stream.Context(), req.GetDryRun(), stream.Send)
 }
 
 func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicationRequest) (*pb.SetReplicationResponse, error) {
@@ -85,9 +75,28 @@ func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicat
 	if n == 0 || n > 7 || n%2 == 0 {
 		return nil, invalidField("replicas", "1, 3, 5 or 7", "%d", n)
 	}
-	c, err := s.cluster()
-	if err != nil {
-		return nil, err
+	if s.cluster == nil {
+		return nil, backend.ErrNoCluster
 	}
-	return &pb.SetReplicationResponse{}, c.SetReplication(ctx, int(n))
+	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
+}
+
+// addHealth adds a report to an overview of the cluster.
+func addHealth(overview *pb.GetClusterResponse, report health.Report) {
+	overview.Health = report.Proto()
+	shards := map[string]map[uint32]bool{} // by node
+	for _, s := range overview.GetShards() {
+		for _, r := range s.GetReplicas() {
+			if shards[r.GetNode()] == nil {
+				shards[r.GetNode()] = map[uint32]bool{}
+			}
+			shards[r.GetNode()][s.GetId()] = true
+		}
+	}
+	for _, n := range overview.GetNodes() {
+		n.Health = health.Unknown.String()
+		if n.GetReachable() {
+			n.Health = report.NodeState(n.GetId(), shards[n.GetId()]).String()
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"cmp"
@@ -10,13 +10,25 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+type replicaInspector interface {
+	Status() []graph.ShardStatus
+	// Check proves the stored data; progress is called from one goroutine.
+	Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
+}
 
 // adminService is liana.v1.Admin.
 type adminService struct {
 	pb.UnimplementedAdminServer
-	*interceptor
+	schema  schemaFunc
+	backend replicaInspector
+	node    Node
+	cluster backend.Cluster // may be nil
+	backup  backend.Backup  // may be nil
 	// scans bounds the checks and exports that run at once: each reads all data.
 	scans chan struct{}
 }
@@ -25,7 +37,7 @@ type adminService struct {
 const maxScans = 2
 
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
-	schema := s.domain().Schema()
+	schema := s.schema()
 	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil
 }
 
@@ -34,11 +46,10 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	if err != nil {
 		return nil, err
 	}
-	c := s.attached.Load().Cluster
-	if c == nil {
+	if s.cluster == nil {
 		return nil, backend.ErrNoCluster
 	}
-	current, changed, err := c.PutSchema(ctx, next)
+	current, changed, err := s.cluster.PutSchema(ctx, next)
 	if err != nil {
 		return nil, err
 	}
@@ -46,14 +57,17 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 }
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
-	a := s.attached.Load()
-	node, report := a.Node, a.pollHealth(ctx)
-	resp := &pb.GetStatusResponse{Version: node.Version, ClusterId: node.ClusterID, NodeId: node.NodeID, Health: report.Proto()}
-	schema := s.domain().Schema()
-	for _, st := range s.domain().Status() {
+	var polled *health.Cluster
+	if s.cluster != nil {
+		_, polled = s.cluster.Overview(ctx)
+	}
+	report := health.Evaluate(s.node.Health(), polled)
+	resp := &pb.GetStatusResponse{Version: s.node.Version, ClusterId: s.node.ClusterID, NodeId: s.node.ID, Health: report.Proto()}
+	schema := s.schema()
+	for _, st := range s.backend.Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
 			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
-			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: FirstLine(st.Fault),
+			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault),
 			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
 		})
 	}
@@ -76,7 +90,7 @@ func (s *adminService) startScan() (end func(), err error) {
 	case s.scans <- struct{}{}:
 		return func() { <-s.scans }, nil
 	default:
-		return nil, ErrTooManyScans
+		return nil, rpcerr.ErrTooManyScans
 	}
 }
 
@@ -84,14 +98,13 @@ func (s *adminService) startScan() (end func(), err error) {
 const maxFindings = 1000
 
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {
-	check := s.domain().Check
+	check := s.backend.Check
 	if req.GetCluster() || req.GetRepair() {
-		c := s.attached.Load().Cluster
-		if c == nil {
+		if s.cluster == nil {
 			return backend.ErrNoCluster
 		}
 		check = func(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
-			return c.Check(ctx, req.GetRepair(), progress)
+			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}
 	}
 	end, err := s.startScan()
@@ -120,7 +133,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 func encodeFindings(all []string) []string {
 	out := slices.Clone(all[:min(len(all), maxFindings)])
 	for i := range out {
-		out[i] = Truncate(out[i], 1024)
+		out[i] = rpcerr.Truncate(out[i], 1024)
 	}
 	return out
 }

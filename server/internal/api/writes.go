@@ -1,17 +1,31 @@
-package server
+package api
 
 import (
 	"context"
+	"log/slog"
 	"strconv"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
+
+// edgeWriter changes edges.
+type edgeWriter interface {
+	// Mutate applies ms; those of one source vertex in their order. An error refuses
+	// the call as a whole: nothing was changed. What became of each mutation is in
+	// the results, which have the length of ms.
+	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error)
+}
 
 // graphService is liana.v1.Graph.
 type graphService struct {
 	pb.UnimplementedGraphServer
-	*interceptor
+	schema  schemaFunc
+	backend graphBackend
+	streams StreamConfig
+	metrics Metrics
+	log     *slog.Logger
 }
 
 // Where the fields of the domain's only mutation lie in a request.
@@ -42,8 +56,7 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 }
 
 func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, wait pb.Wait) (bool, string, error) {
-	g := s.domain()
-	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
+	def, src, dst, err := s.schema.codec().decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
 	if err != nil {
 		return false, "", err
 	}
@@ -52,17 +65,16 @@ func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, w
 		return false, "", edgeFields.rename(err)
 	}
 	m := graph.Mutation{Op: op, Type: def.ID, Src: src, Dst: dst, Time: e.GetTime(), Props: props}
-	return s.mutateOne(ctx, g, m, wait, edgeFields)
+	return s.mutateOne(ctx, m, wait, edgeFields)
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	g := s.domain()
-	def, src, dst, err := schemaCodec{g.Schema()}.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
 	if err != nil {
 		return nil, err
 	}
 	m := graph.Mutation{Op: graph.OpDelete, Type: def.ID, Src: src, Dst: dst}
-	changed, token, err := s.mutateOne(ctx, g, m, req.GetWait(), endpointFields)
+	changed, token, err := s.mutateOne(ctx, m, req.GetWait(), endpointFields)
 	if err != nil {
 		return nil, err
 	}
@@ -71,12 +83,12 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 
 // mutateOne applies one mutation. An edge that is durable without its inverse
 // is an error that carries what the answer would have said.
-func (s *graphService) mutateOne(ctx context.Context, g Writer, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
+func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
 		return false, "", err
 	}
-	results, token, err := g.Mutate(ctx, []graph.Mutation{m}, w)
+	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, w)
 	if err != nil {
 		return false, "", p.rename(err)
 	}
@@ -86,7 +98,7 @@ func (s *graphService) mutateOne(ctx context.Context, g Writer, m graph.Mutation
 	case r.Outcome == graph.Missing:
 		return false, "", graph.ErrNoEdge
 	case r.Outcome == graph.InversePending:
-		return false, "", WithMetadata(pending(r.Err), "changed", strconv.FormatBool(r.Changed), "token", token)
+		return false, "", rpcerr.WithMetadata(pending(r.Err), "changed", strconv.FormatBool(r.Changed), "token", token)
 	case r.Err != nil:
 		return false, "", p.rename(r.Err)
 	}
@@ -118,16 +130,15 @@ type batchResult struct {
 
 // mutateBatch applies a batch. An error refuses it as a whole.
 func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait) (batchResult, error) {
-	g := s.domain()
 	w, err := decodeWait(wait)
 	if err != nil {
 		return batchResult{}, err
 	}
-	ms, err := decodeMutations(schemaCodec{g.Schema()}, batch)
+	ms, err := decodeMutations(s.schema.codec(), batch)
 	if err != nil {
 		return batchResult{}, err
 	}
-	results, token, err := g.Mutate(ctx, ms, w)
+	results, token, err := s.backend.Mutate(ctx, ms, w)
 	if err != nil {
 		return batchResult{}, err
 	}
@@ -137,10 +148,9 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		if r.Err == nil {
 			continue
 		}
-		v := s.table.judge(r.Err)
-		s.report(ctx, v, r.Err)
+		v := rpcerr.Report(ctx, s.log, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.reason, Message: v.message, Retryable: v.retryAfter > 0,
+			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(),
 		})
 	}
 	s.metrics.CountOutcomes(a.outcomes)

@@ -1,4 +1,4 @@
-package server
+package inproc
 
 import (
 	"context"
@@ -16,7 +16,9 @@ import (
 // Conn is a connection to the services of this process that has no socket. The HTTP
 // door calls through it, and so meets the interceptors that every other call meets.
 type Conn struct {
-	calls         *interceptor
+	unary         grpc.UnaryServerInterceptor
+	stream        grpc.StreamServerInterceptor
+	errClosed     error
 	unaryMethods  map[string]unaryMethod
 	streamMethods map[string]streamMethod
 	// running is held for reading by each call, and for writing for ever once the
@@ -26,7 +28,7 @@ type Conn struct {
 
 type unaryMethod struct {
 	impl   any
-	handle func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error)
+	handle grpc.MethodHandler
 }
 
 type streamMethod struct {
@@ -35,8 +37,12 @@ type streamMethod struct {
 	info   *grpc.StreamServerInfo
 }
 
-func newLocal(c *interceptor) *Conn {
-	return &Conn{calls: c, unaryMethods: map[string]unaryMethod{}, streamMethods: map[string]streamMethod{}}
+// New returns a Conn that runs calls through the interceptors. After Close, calls fail with errClosed.
+func New(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor, errClosed error) *Conn {
+	return &Conn{
+		unary: unary, stream: stream, errClosed: errClosed,
+		unaryMethods: map[string]unaryMethod{}, streamMethods: map[string]streamMethod{},
+	}
 }
 
 // RegisterService makes a service reachable. It makes local a grpc.ServiceRegistrar.
@@ -52,24 +58,6 @@ func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	}
 }
 
-// multiRegistrar passes services on to several: all doors have the same ones.
-type multiRegistrar []grpc.ServiceRegistrar
-
-func (rs multiRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
-	for _, r := range rs {
-		r.RegisterService(desc, impl)
-	}
-}
-
-// begin admits a call; end is called when it has ended.
-func (c *Conn) begin(ctx context.Context, method string) (end func(), err error) {
-	// It fails where somebody waits to write: the server stops.
-	if !c.running.TryRLock() {
-		return nil, c.calls.status(ctx, method, ErrStopping)
-	}
-	return c.running.RUnlock, nil
-}
-
 // Close lets no call begin any more and returns when none is under way.
 func (c *Conn) Close() { c.running.Lock() }
 
@@ -79,12 +67,11 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	if !ok {
 		return status.Errorf(codes.Unimplemented, "unknown method %s", method)
 	}
-	end, err := c.begin(ctx, method)
-	if err != nil {
-		return err
+	if !c.running.TryRLock() {
+		return c.errClosed
 	}
-	defer end()
-	response, err := m.handle(m.impl, ctx, func(req any) error { return shallowCopy(req, args) }, c.calls.unary)
+	defer c.running.RUnlock()
+	response, err := m.handle(m.impl, ctx, func(req any) error { return shallowCopy(req, args) }, c.unary)
 	if err != nil {
 		return err
 	}
@@ -137,17 +124,16 @@ func (c *clientSide) SendMsg(m any) error {
 
 // CloseSend begins the call.
 func (c *clientSide) CloseSend() error {
-	end, err := c.conn.begin(c.ctx, c.info.FullMethod)
-	if err != nil {
-		c.err = err
+	if !c.conn.running.TryRLock() {
+		c.err = c.conn.errClosed
 		close(c.done)
 		return nil // told by Header and RecvMsg, as every error of a stream
 	}
-	c.conn.calls.streamIO.Go(func() {
-		defer end()
-		c.err = c.conn.calls.stream(c.impl, &serverSide{call: c}, c.info, c.handle)
+	go func() {
+		defer c.conn.running.RUnlock()
+		c.err = c.conn.stream(c.impl, &serverSide{call: c}, c.info, c.handle)
 		close(c.done)
-	})
+	}()
 	return nil
 }
 

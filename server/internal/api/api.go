@@ -1,0 +1,130 @@
+// Package api implements the handlers of the public gRPC services in proto/liana/v1.
+//
+// A handler decodes a request, which resolves schema names to numeric IDs, calls a backend, and
+// encodes the result. It returns plain Go errors. The interceptor in package server handles
+// authorization, deadlines and limits, and converts the errors with package rpcerr.
+//
+// Each file declares the backend interface that its handlers use. To add an RPC, declare it with a
+// policy option in the .proto file, write the handler, and extend the interface next to it.
+//
+// Every response must fit the 4 MiB default message limit of gRPC clients. Handlers derive their
+// item limits from worst-case sizes, so they never encode a response twice.
+package api
+
+import (
+	"log/slog"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/backend"
+)
+
+// DataBackend reads and writes data on any shard of the cluster. The string that its methods
+// return is a consistency token.
+type DataBackend interface {
+	graphBackend
+	counterStore
+	changeWatcher
+}
+
+type graphBackend interface {
+	edgeWriter
+	edgeReader
+	setQuerier
+	traverser
+	vertexJobRunner
+}
+
+// LocalBackend provides the schema and inspects the replicas on this node.
+type LocalBackend interface {
+	Schema() *graph.Schema
+	replicaInspector
+	listInspector
+}
+
+// Metrics records the measurements that only a handler can take.
+type Metrics interface {
+	CountOutcomes([]pb.Outcome)
+	ObserveStreamBatch(time.Duration)
+}
+
+// Node describes the local node.
+type Node struct {
+	ID, ClusterID, Version string
+	Health                 func() health.Node
+	// Usage returns a new message in which all fields except Points and Methods are set.
+	Usage func() *pb.NodeActivity
+}
+
+// Dependencies holds everything that the handlers use. Only Cluster, Backup, Cache and
+// ActivityPeers may be nil.
+type Dependencies struct {
+	Data          DataBackend
+	Local         LocalBackend
+	Cluster       backend.Cluster
+	Backup        backend.Backup
+	Cache         backend.Cache
+	Node          Node
+	Streams       StreamConfig
+	Recorder      *activity.Recorder
+	ActivityPeers func() map[string]pb.ActivityClient
+	Keys          func() []auth.Key
+	Metrics       Metrics
+	Log           *slog.Logger
+}
+
+// Services holds the public services. The zero value can be registered, which lets a node listen
+// while it opens its storage. The caller must reject all calls until Attach has returned.
+type Services struct {
+	graph         graphService
+	counters      counterService
+	changes       changeService
+	admin         adminService
+	cluster       clusterService
+	cache         cacheService
+	auth          authService
+	backup        backupService
+	activity      activityService
+	localActivity localActivity
+}
+
+// Register registers all services with r.
+func (s *Services) Register(r grpc.ServiceRegistrar) {
+	pb.RegisterGraphServer(r, &s.graph)
+	pb.RegisterCountersServer(r, &s.counters)
+	pb.RegisterChangesServer(r, &s.changes)
+	pb.RegisterAdminServer(r, &s.admin)
+	pb.RegisterClusterServer(r, &s.cluster)
+	pb.RegisterCacheServer(r, &s.cache)
+	pb.RegisterAuthServer(r, &s.auth)
+	pb.RegisterBackupServer(r, &s.backup)
+	pb.RegisterActivityServer(r, &s.activity)
+}
+
+// Attach gives each service its dependencies.
+func (s *Services) Attach(d Dependencies) {
+	schema := d.Local.Schema
+	s.graph = graphService{schema: schema, backend: d.Data, streams: d.Streams, metrics: d.Metrics, log: d.Log}
+	s.counters = counterService{schema: schema, backend: d.Data, log: d.Log}
+	s.changes = changeService{schema: schema, backend: d.Data}
+	s.admin = adminService{
+		schema: schema, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
+		scans: make(chan struct{}, maxScans),
+	}
+	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
+	s.cache = cacheService{schema: schema, cache: d.Cache}
+	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
+	s.backup = backupService{backup: d.Backup}
+	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
+	s.localActivity.deps.Store(&activityDeps{schema: schema, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
+}
+
+// LocalActivity returns an Activity service that reports only on this node. It is safe to use
+// before Attach.
+func (s *Services) LocalActivity() pb.ActivityServer { return &s.localActivity }

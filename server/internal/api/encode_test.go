@@ -1,0 +1,72 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// clientLimit is what a gRPC client takes in one message by default.
+const clientLimit = 4 << 20
+
+// longNameSchema is a schema with the longest names that there can be.
+func longNameSchema(t *testing.T) *graph.Schema {
+	t.Helper()
+	name := func(c string) string { return strings.Repeat(c, 63) }
+	s, err := graph.ParseSchema(fmt.Appendf(nil, `
+vertices:
+  - {name: %s, id: 1, metrics: [{name: %s, id: 1}]}
+  - {name: %s, id: 2}
+edges:
+  - {name: %s, id: 1, from: %s, to: %s}
+`, name("u"), name("m"), name("n"), name("l"), name("u"), name("n")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
+	short, long := schemaCodec{graph.DefaultSchema()}, schemaCodec{longNameSchema(t)}
+	def, _ := short.EdgeType("like")
+	if n, err := pageSize(graph.MaxPageSize, short.edgeOverhead(def)); err != nil || n != graph.MaxPageSize {
+		t.Errorf("default schema: %d, %v", n, err)
+	}
+	if n, err := pageSize(0, short.edgeOverhead(def)); err != nil || n != graph.DefaultPageSize {
+		t.Errorf("no size given: %d, %v", n, err)
+	}
+	longDef, _ := long.EdgeType(strings.Repeat("l", 63))
+	n, err := pageSize(graph.MaxPageSize, long.edgeOverhead(longDef))
+	if worst := n*long.edgeOverhead(longDef) + 3*graph.MaxPageBytes; err != nil || worst > clientLimit || n < 1000 {
+		t.Errorf("longest names: %d edges, up to %d bytes, %v", n, worst, err)
+	}
+	edges, err := long.encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: graph.MaxID}, longDef, graph.Out,
+		[]edgelist.Edge{{Peer: graph.MaxID, Time: -1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	emit := proto.Size(&pb.ListEdgesResponse{Edges: edges})
+	if over := long.edgeOverhead(longDef); over < emit {
+		t.Errorf("an edge takes %d bytes on the wire, counted with %d", emit, over)
+	}
+}
+
+// A key that is no text, as the Redis-protocol port takes it, must not end every watch.
+func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
+	for _, key := range []string{"\xff\x00", "plain", "\u00e9"} {
+		ref := schemaCodec{graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
+		if _, err := proto.Marshal(ref); err != nil {
+			t.Errorf("key %q: %v", key, err)
+		}
+		if utf8.ValidString(key) != (ref.Key == key) {
+			t.Errorf("key %q became %q", key, ref.Key)
+		}
+	}
+}

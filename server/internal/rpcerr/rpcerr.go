@@ -1,0 +1,278 @@
+package rpcerr
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/internal/resp"
+)
+
+// errorDomain marks the reasons as ours.
+const errorDomain = "liana.dev"
+
+// Errors of the door itself.
+var (
+	ErrNotReady     = errors.New("the server is starting")
+	ErrStopping     = errors.New("the server is stopping")
+	ErrTooManyCalls = errors.New("too many calls in flight")
+	ErrSlowConsumer = errors.New("the client does not read its stream")
+	ErrTooManyScans = errors.New("another check or export is running")
+	ErrSlowWatcher  = errors.New("the client did not read the watch stream in time")
+)
+
+// reasonInvalid is the reason of a mistake in a request (graph.InvalidError).
+const reasonInvalid = "INVALID_FIELD"
+
+// reasonInternal is the reason of an error that no rule names.
+const reasonInternal = "INTERNAL"
+
+// rule says what an error becomes.
+type rule struct {
+	target error
+	Code   codes.Code
+	Reason string
+	// retryAfter > 0: the same request may succeed later, not before that time.
+	retryAfter time.Duration
+	// fullText: the error's whole text is for the client. Without it the client gets
+	// the text of is alone; what it wraps may name files and keys.
+	fullText bool
+	// longText: its text tells what to do, and is cut at maxLongMessageLen only.
+	longText bool
+	// respPrefix is how the error begins on the Redis-protocol port. Empty: ERR, or TRYAGAIN where
+	// repeating helps.
+	respPrefix string
+}
+
+// rules is the one table from errors to codes. The first rule that fits counts:
+// what says most about the outcome of a write comes first, since errors wrap
+// their causes. An error without a rule is INTERNAL: no call should meet it.
+// docs/api.md explains the reasons.
+var rules = []rule{
+	{target: graph.ErrInverseLate, Code: codes.Aborted, Reason: "INVERSE_PENDING", fullText: true},
+	{target: kv.ErrOutcomeUnknown, Code: codes.Unknown, Reason: "OUTCOME_UNKNOWN", respPrefix: resp.UnknownOutcome},
+
+	{target: graph.ErrNoEdge, Code: codes.NotFound, Reason: "EDGE_NOT_FOUND", fullText: true},
+	{target: graph.ErrOverflow, Code: codes.OutOfRange, Reason: "OVERFLOW", fullText: true},
+	{target: graph.ErrDerived, Code: codes.FailedPrecondition, Reason: "DERIVED_METRIC", fullText: true},
+	{target: graph.ErrRequestIDReused, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_REUSED", fullText: true},
+	{target: graph.ErrIDTooOld, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_TOO_OLD", fullText: true},
+	{target: graph.ErrOldTimeline, Code: codes.FailedPrecondition, Reason: "OLD_TIMELINE", fullText: true},
+	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
+	{target: graph.ErrDedupeFull, Code: codes.ResourceExhausted, Reason: "DEDUPE_FULL", retryAfter: later, fullText: true},
+	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second, fullText: true, respPrefix: "MISCONF"},
+	{target: graph.ErrOldProgram, Code: codes.Unavailable, Reason: "UPGRADE_REQUIRED", retryAfter: later, fullText: true},
+	{target: graph.ErrNoSplit, Code: codes.FailedPrecondition, Reason: "SPLIT_REJECTED", fullText: true},
+	{target: graph.ErrDeleting, Code: codes.FailedPrecondition, Reason: "VERTEX_DELETING", fullText: true},
+	{target: graph.ErrHidden, Code: codes.FailedPrecondition, Reason: "VERTEX_HIDDEN", fullText: true},
+	{target: graph.ErrTooManyJobs, Code: codes.ResourceExhausted, Reason: "TOO_MANY_JOBS", retryAfter: later, fullText: true},
+	{target: graph.ErrNoBackup, Code: codes.Unavailable, Reason: "BACKUP_UNAVAILABLE", retryAfter: later, fullText: true},
+	{target: graph.ErrRestore, Code: codes.FailedPrecondition, Reason: "RESTORE_REJECTED", fullText: true, longText: true},
+	{target: graph.ErrNotFrozen, Code: codes.FailedPrecondition, Reason: "BACKUP_SNAPSHOT_EXPIRED"},
+	{target: graph.ErrBacklogged, Code: codes.Unavailable, Reason: "BACKLOGGED", retryAfter: later, fullText: true},
+	{target: graph.ErrReplicaBehind, Code: codes.Unavailable, Reason: "REPLICA_BEHIND", retryAfter: later, fullText: true},
+	{target: graph.ErrTrimmed, Code: codes.OutOfRange, Reason: "CHANGES_TRIMMED", fullText: true},
+	{target: graph.ErrTooFresh, Code: codes.Unavailable, Reason: "TOKEN_NOT_REACHED", retryAfter: soon, fullText: true},
+	{target: graph.ErrUnreachable, Code: codes.Unavailable, Reason: "UNREACHABLE", retryAfter: soon},
+	{target: graph.ErrCut, Code: codes.Unavailable, Reason: "CONNECTION_LOST", retryAfter: soon, respPrefix: resp.UnknownOutcome},
+	{target: edgelist.ErrPropsTooLarge, Code: codes.InvalidArgument, Reason: reasonInvalid},
+	{target: edgelist.ErrFull, Code: codes.ResourceExhausted, Reason: "LIST_FULL"},
+
+	{target: kv.ErrNotLeader, Code: codes.Unavailable, Reason: "NO_LEADER", retryAfter: soon},
+	{target: shard.ErrBusy, Code: codes.ResourceExhausted, Reason: "BUSY", retryAfter: later},
+	{target: admission.ErrOverloaded, Code: codes.ResourceExhausted, Reason: "OVERLOADED", retryAfter: later},
+	{target: shard.ErrTooLarge, Code: codes.InvalidArgument, Reason: "COMMAND_TOO_LARGE"},
+	{target: kv.ErrStopped, Code: codes.Unavailable, Reason: "STOPPING", retryAfter: later},
+	{target: kv.ErrReplicaFailed, Code: codes.Unavailable, Reason: "SHARD_FAILED", retryAfter: later},
+	{target: shard.ErrLogLost, Code: codes.DataLoss, Reason: "LOG_LOST"},
+
+	{target: backend.ErrOperationRejected, Code: codes.FailedPrecondition, Reason: "CLUSTER_OPERATION_REJECTED", fullText: true, longText: true},
+	{target: backend.ErrBootstrapping, Code: codes.Unavailable, Reason: "BOOTSTRAPPING", retryAfter: later, fullText: true},
+	{target: backend.ErrNoCluster, Code: codes.Unimplemented, Reason: "NO_CLUSTER"},
+	{target: backend.ErrCacheUnavailable, Code: codes.Unavailable, Reason: "CACHE_UNAVAILABLE", retryAfter: later, fullText: true},
+	{target: backend.ErrCacheDisabled, Code: codes.FailedPrecondition, Reason: "CACHE_DISABLED", fullText: true},
+
+	{target: auth.ErrMissingKey, Code: codes.Unauthenticated, Reason: "API_KEY_MISSING", fullText: true, respPrefix: "NOAUTH"},
+	{target: auth.ErrNotLocal, Code: codes.Unauthenticated, Reason: "API_KEYS_NOT_CONFIGURED", fullText: true, respPrefix: "NOAUTH"},
+	{target: auth.ErrInvalidKey, Code: codes.Unauthenticated, Reason: "API_KEY_INVALID", respPrefix: "WRONGPASS"},
+	{target: auth.ErrForbidden, Code: codes.PermissionDenied, Reason: "FORBIDDEN", fullText: true, respPrefix: "NOPERM"},
+	{target: auth.ErrRateLimited, Code: codes.ResourceExhausted, Reason: "RATE_LIMITED", retryAfter: later, fullText: true},
+	{target: ErrNotReady, Code: codes.Unavailable, Reason: "NOT_READY", retryAfter: soon, respPrefix: "LOADING"},
+	{target: ErrStopping, Code: codes.Unavailable, Reason: "STOPPING", retryAfter: later},
+	{target: ErrTooManyCalls, Code: codes.ResourceExhausted, Reason: "TOO_MANY_CALLS", retryAfter: soon, fullText: true},
+	{target: graph.ErrTooManyReads, Code: codes.ResourceExhausted, Reason: "TOO_MANY_CALLS", retryAfter: soon, fullText: true},
+	{target: ErrSlowConsumer, Code: codes.DeadlineExceeded, Reason: "SLOW_CONSUMER", fullText: true},
+	{target: ErrSlowWatcher, Code: codes.Aborted, Reason: "SLOW_WATCHER"},
+	{target: ErrTooManyScans, Code: codes.ResourceExhausted, Reason: "TOO_MANY_SCANS", retryAfter: 10 * time.Second},
+
+	{target: kv.ErrCorruption, Code: codes.DataLoss, Reason: "CORRUPTION"},
+	{target: edgelist.ErrCorrupt, Code: codes.DataLoss, Reason: "CORRUPTION"},
+	{target: kv.ErrClosed, Code: codes.Unavailable, Reason: "STOPPING", retryAfter: later},
+
+	{target: context.DeadlineExceeded, Code: codes.DeadlineExceeded, Reason: "DEADLINE_EXCEEDED", respPrefix: "TIMEOUT"},
+	{target: context.Canceled, Code: codes.Canceled, Reason: "CANCELED", respPrefix: "TIMEOUT"},
+}
+
+// Suggested retry delays.
+const (
+	soon  = 50 * time.Millisecond
+	later = time.Second
+)
+
+// maxMessageLen bounds a message: 10,000 of them, with the rest of an answer, stay
+// under what a default client takes.
+const maxMessageLen = 256
+
+// maxLongMessageLen bounds a message with steps to take. There is one an answer.
+const maxLongMessageLen = 1024
+
+// Error is an error as a client sees it.
+type Error struct {
+	rule
+	Message  string
+	metadata map[string]string
+}
+
+// judge finds what err becomes.
+func Classify(err error) Error {
+	var v Error
+	var invalidErr *graph.InvalidError
+	switch {
+	case errors.As(err, &invalidErr):
+		v = Error{rule: rule{Code: codes.InvalidArgument, Reason: reasonInvalid}, Message: invalidErr.Error(),
+			metadata: map[string]string{"field": invalidErr.Field, "limit": invalidErr.Limit}}
+	default:
+		v = matchRule(err)
+	}
+	var extra *metadataError
+	if errors.As(err, &extra) {
+		if v.metadata == nil {
+			v.metadata = map[string]string{}
+		}
+		maps.Copy(v.metadata, extra.meta)
+	}
+	limit := maxMessageLen
+	if v.longText {
+		limit = maxLongMessageLen
+	}
+	v.Message = Truncate(v.Message, limit)
+	return v
+}
+
+func matchRule(err error) Error {
+	for _, r := range rules {
+		if !errors.Is(err, r.target) {
+			continue
+		}
+		message := r.target.Error()
+		if r.fullText {
+			message = err.Error()
+		}
+		return Error{rule: r, Message: message}
+	}
+	return Error{rule: rule{Code: codes.Internal, Reason: reasonInternal}, Message: "internal error"}
+}
+
+// Report classifies err. If it indicates a bug or data loss, Report also logs it with attrs and
+// adds a reference to the message, which lets an operator find the details in the log.
+func Report(ctx context.Context, log *slog.Logger, err error, attrs ...any) Error {
+	v := Classify(err)
+	if v.Code != codes.Internal && v.Code != codes.DataLoss {
+		return v
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		attrs = append(attrs, "peer", p.Addr.String())
+	}
+	ref := fmt.Sprintf("%08x", rand.Uint32())
+	log.Error("call failed", append(attrs, "reason", v.Reason, "error", err, "reference", ref)...)
+	v.Message += " (reference " + ref + " in the server's log)"
+	return v
+}
+
+// Retryable reports whether the same request may succeed later.
+func (v Error) Retryable() bool { return v.retryAfter > 0 }
+
+// RESP formats the error for the Redis protocol. Redis clients automatically retry errors that
+// start with TRYAGAIN or LOADING, so those prefixes must imply that nothing was changed.
+func (v Error) RESP() string {
+	prefix := "ERR"
+	if v.Retryable() {
+		prefix = "TRYAGAIN"
+	}
+	return cmp.Or(v.respPrefix, prefix) + " " + v.Message
+}
+
+// Status is v on the wire.
+func (v Error) Status() error {
+	meta := map[string]string{"retryable": strconv.FormatBool(v.Retryable())}
+	maps.Copy(meta, v.metadata)
+	info := &errdetails.ErrorInfo{Reason: v.Reason, Domain: errorDomain, Metadata: meta}
+	st := status.New(v.Code, v.Message)
+	var err error
+	var full *status.Status
+	if v.Retryable() {
+		full, err = st.WithDetails(info, &errdetails.RetryInfo{RetryDelay: durationpb.New(v.retryAfter)})
+	} else {
+		full, err = st.WithDetails(info)
+	}
+	if err != nil { // strings that are not UTF-8
+		return st.Err()
+	}
+	return full.Err()
+}
+
+// Truncate shortens text to at most n bytes, at a character's edge.
+func Truncate(text string, n int) string {
+	if len(text) <= n {
+		return text
+	}
+	const mark = "..."
+	end := n - len(mark)
+	for end > 0 && text[end]&0xc0 == 0x80 {
+		end--
+	}
+	return text[:end] + mark
+}
+
+// metadataError is an error with facts for its ErrorInfo.
+type metadataError struct {
+	error
+	meta map[string]string
+}
+
+func (a *metadataError) Unwrap() error { return a.error }
+
+func WithMetadata(err error, keysAndValues ...string) error {
+	meta := make(map[string]string, len(keysAndValues)/2)
+	for i := 0; i+1 < len(keysAndValues); i += 2 {
+		meta[keysAndValues[i]] = keysAndValues[i+1]
+	}
+	return &metadataError{error: err, meta: meta}
+}
+
+// FirstLine is what of a fault is for the outside: a bug's has a stack behind it,
+// which is in the log.
+func FirstLine(text string) string {
+	line, _, _ := strings.Cut(text, "\n")
+	return Truncate(line, maxMessageLen)
+}
