@@ -107,7 +107,7 @@ test-race:
 
 .PHONY: test-system
 test-system: ## Run the whole-system test and the other long black-box tests (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad ./cmd/liana
+	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad ./cmd/liana/internal/commands
 
 .PHONY: test-long
 test-long: build ## Run the long tests, then each fuzz target for FUZZTIME

@@ -1,6 +1,5 @@
-// Command liana is the command-line client of Liana: every call of the API,
-// import and export of edges, and the check of a node or of a data directory.
-// DESIGN.md beside this file tells how it is built.
+// Command liana is the command-line client for Liana. It exposes the gRPC API as commands, and
+// also imports, exports, checks, backs up and restores data. Run "liana --help" for usage.
 package main
 
 import (
@@ -8,6 +7,8 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
 )
 
 // version is set by the linker (see the Makefile).
@@ -15,13 +16,7 @@ var version = "devel"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// After the first signal the command winds down by itself; a second one ends it at once.
+	// The first signal stops the command gracefully. A second signal kills the process.
 	context.AfterFunc(ctx, stop)
-	os.Exit(run(ctx, os.Args[1:], surroundings{
-		stdin:        os.Stdin,
-		stdout:       os.Stdout,
-		stderr:       os.Stderr,
-		checkOffline: checkDirectoryOffline,
-		openScratch:  openScratchStore,
-	}))
+	os.Exit(commands.Run(ctx, os.Args[1:], commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Version: version}))
 }

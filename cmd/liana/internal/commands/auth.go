@@ -1,0 +1,132 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+func (c *cli) authCommand() *cobra.Command {
+	list := &cobra.Command{
+		Use: "list", Short: "List the API keys, without their secrets",
+		Example: "  liana auth list", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest))
+			if err != nil {
+				return err
+			}
+			return c.out.message(answer, func(w io.Writer) { keysTable(w, answer.GetKeys()) })
+		},
+	}
+	revoke := &cobra.Command{
+		Use: "revoke ID", Short: "Refuse an API key from now on",
+		Long:    "Refuse an API key from now on, on every node and on connections that are open. The id is\nin \"liana auth list\", and the part of the key between its underscores; the whole key does as well.",
+		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id := cmp.Or(auth.KeyID(args[0]), args[0])
+			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.RevokeKey, &lianav1.RevokeKeyRequest{Id: id})
+			if err != nil {
+				return err
+			}
+			return c.out.message(answer, func(w io.Writer) { fmt.Fprintf(w, "%s is revoked\n", id) })
+		},
+	}
+	return group("auth", "Make, list and revoke API keys", c.createKeyCommand(), list, revoke)
+}
+
+func (c *cli) auth() (lianav1.AuthClient, error) {
+	conn, err := c.dial()
+	if err != nil {
+		return nil, err
+	}
+	return lianav1.NewAuthClient(conn), nil
+}
+
+func (c *cli) createKeyCommand() *cobra.Command {
+	req := &lianav1.CreateKeyRequest{}
+	cmd := &cobra.Command{
+		Use:   "create-key NAME",
+		Short: "Make an API key and show it, this once",
+		Long: `Make an API key and show it, this once: Liana keeps a hash of it only. NAME says who
+will use it.
+
+The key alone goes to standard output, so that it can be kept in a file. From the
+first key on every call needs one; the first must have the role admin.
+
+The key is printed before the cluster activates it, so a lost response cannot lock you
+out. If the command fails after printing, keep the output and follow its instructions.`,
+		Example: `  liana auth create-key ops --role admin > admin.key
+  liana auth create-key feed --role read
+  liana auth create-key importer --role write --edge-type like --rate 500`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Name = args[0]
+			return createKey(cmd.Context(), c, req)
+		},
+	}
+	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write or admin; each may do what the ones before it may")
+	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "limit the key to calls about these edge types")
+	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "calls a second that each node takes with the key (0: any number)")
+	return cmd
+}
+
+// keyOutcomeUnknown is printed if CreateKey may have succeeded. Its argument is the key id.
+const keyOutcomeUnknown = `key %s may be active. Keep the printed key; do not overwrite its file. To check, run:
+  liana auth list --key-file FILE
+with an admin key in FILE (the printed key, if it is the first). If the id is listed, the key
+works. Otherwise create another key, in a different file.
+`
+
+// createKey generates a secret, prints it, and only then registers its hash with the cluster.
+func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error {
+	if _, err := auth.ParseRole(req.Role); err != nil {
+		return usagef("--role: want read, write or admin, got %q", req.Role)
+	}
+	// Print nothing if the server is unreachable or the caller is not an admin.
+	if _, err := ask(ctx, c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest)); err != nil {
+		return err
+	}
+	key, secret := auth.GenerateKey(auth.Key{})
+	req.Id, req.SecretSha256 = key.ID, key.Hash
+	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
+		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate, Created: time.Now().UnixMicro(),
+	}}
+	if err := c.out.message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
+		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
+	}
+	_, err := ask(ctx, c, c.auth, lianav1.AuthClient.CreateKey, req)
+	switch status.Code(err) {
+	case codes.OK:
+		fmt.Fprintf(c.stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)
+	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
+		fmt.Fprintf(c.stderr, "key %s was not created; discard the printed key\n", key.ID)
+	default:
+		fmt.Fprintf(c.stderr, keyOutcomeUnknown, key.ID)
+	}
+	return err
+}
+
+func keysTable(w io.Writer, keys []*lianav1.ApiKey) {
+	fmt.Fprintln(w, "ID\tNAME\tROLE\tEDGE TYPES\tRATE\tCREATED")
+	for _, k := range keys {
+		types, rate := "all", "any"
+		if len(k.GetEdgeTypes()) > 0 {
+			types = strings.Join(k.GetEdgeTypes(), ",")
+		}
+		if k.GetRate() > 0 {
+			rate = strconv.Itoa(int(k.GetRate())) + "/s"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, timeText(k.GetCreated()))
+	}
+}

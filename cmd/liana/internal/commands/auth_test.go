@@ -1,0 +1,65 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// keyFake makes one key.
+type keyFake struct {
+	lianav1.UnimplementedAuthServer
+	created atomic.Pointer[lianav1.CreateKeyRequest]
+}
+
+func (*keyFake) ListKeys(context.Context, *lianav1.ListKeysRequest) (*lianav1.ListKeysResponse, error) {
+	return &lianav1.ListKeysResponse{}, nil
+}
+
+func (f *keyFake) CreateKey(_ context.Context, req *lianav1.CreateKeyRequest) (*lianav1.CreateKeyResponse, error) {
+	f.created.Store(req)
+	if req.GetName() == "lost" {
+		return nil, status.Error(codes.Unavailable, "connection reset")
+	}
+	return &lianav1.CreateKeyResponse{Key: &lianav1.ApiKey{Id: req.GetId()}}, nil
+}
+
+// full is a file on a disk without room.
+type full struct{}
+
+func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+// Once there is a first key, nobody gets in who does not have it.
+func TestAKeyThatCannotBeSavedIsNotCreated(t *testing.T) {
+	f, addr := startFake(t)
+	args := []string{"auth", "create-key", "ops", "--role", "admin", "--addr", addr}
+	var stderr bytes.Buffer
+	code := Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: full{}, Stderr: &stderr})
+	if code != exitFailed || f.keys.created.Load() != nil {
+		t.Errorf("exit code %d, created %v:\n%s", code, f.keys.created.Load(), &stderr)
+	}
+}
+
+func TestAKeyIsPrintedEvenIfTheResponseIsLost(t *testing.T) {
+	for _, name := range []string{"ops", "lost"} {
+		f, addr := startFake(t)
+		var stdout, stderr bytes.Buffer
+		code := Run(t.Context(), []string{"auth", "create-key", name, "--role", "admin", "--addr", addr},
+			Config{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr})
+		if sum := sha256.Sum256(bytes.TrimSuffix(stdout.Bytes(), []byte("\n"))); !bytes.Equal(sum[:], f.keys.created.Load().GetSecretSha256()) {
+			t.Errorf("%s: printed %q, which is not the key that was created", name, &stdout)
+		}
+		if lost := name == "lost"; (code != 0) != lost || strings.Contains(stderr.String(), "liana auth list --key-file") != lost {
+			t.Errorf("%s: exit code %d:\n%s", name, code, &stderr)
+		}
+	}
+}

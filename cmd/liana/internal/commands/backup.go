@@ -1,0 +1,336 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/kv/backup"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func (c *cli) backupCommand() *cobra.Command {
+	return group("backup", "Make, prove, list and prune backups of a cluster",
+		c.backupCreateCommand(), c.backupVerifyCommand(), c.backupListCommand(), c.backupPruneCommand())
+}
+
+func (c *cli) backups() (lianav1.BackupClient, error) {
+	conn, err := c.dial()
+	if err != nil {
+		return nil, err
+	}
+	return lianav1.NewBackupClient(conn), nil
+}
+
+// backupInfo is a backup as commands tell it.
+type backupInfo struct {
+	Name      string    `json:"name"`
+	Began     time.Time `json:"began"`
+	ClusterID string    `json:"cluster_id"`
+	Shards    int       `json:"shards"`
+	Rows      uint64    `json:"rows"`
+	Bytes     uint64    `json:"bytes"`  // of rows
+	Stored    int64     `json:"stored"` // bytes on disk, with blocks that others share
+	// Of create: what was written that was not there yet.
+	Added *int64 `json:"added,omitempty"`
+	// Of verify.
+	Lists    uint64 `json:"lists,omitempty"`
+	Edges    uint64 `json:"edges,omitempty"`
+	Counters uint64 `json:"counters,omitempty"`
+	Damage   string `json:"damage,omitempty"`
+}
+
+func infoOf(m *backup.Manifest) backupInfo {
+	i := backupInfo{Name: m.Name, Began: m.StartTime, ClusterID: m.ClusterID, Shards: len(m.Shards)}
+	i.Rows, i.Bytes, i.Stored = m.Size()
+	return i
+}
+
+func (c *cli) backupCreateCommand() *cobra.Command {
+	var rate int
+	var full bool
+	cmd := &cobra.Command{
+		Use:   "create DIR",
+		Short: "Back up the whole cluster into a directory, while it serves",
+		Long: `Back up the whole cluster into a directory of this machine, while it serves.
+
+The backup stands at one point of all shards: it has every write that was acknowledged
+before it began, and both ends of every edge. Only what is not in the directory yet, from
+earlier backups, is sent and written. A backup that is broken off leaves none behind.`,
+		Example: `  liana backup create /backup/liana
+  liana backup create /backup/liana --rate 20 -o json`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if rate < 0 {
+				return usagef("--rate: want 0 or more, got %d", rate)
+			}
+			dir, err := backup.Create(args[0])
+			if err != nil {
+				return err
+			}
+			defer dir.Close()
+			s := saving{c: c, dir: dir, rate: rate << 20, known: map[string]backup.Block{}, bar: c.newProgress("MiB")}
+			if !full {
+				s.learn()
+			}
+			m, err := s.run(cmd.Context())
+			s.bar.clear()
+			if err != nil {
+				return fmt.Errorf("no backup was made: %w", err)
+			}
+			info := infoOf(m)
+			info.Added = &s.added
+			return c.out.value(info, func(w io.Writer) {
+				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n", info.Name, info.Shards, info.Rows, sizeText(info.Stored), sizeText(s.added))
+			})
+		},
+	}
+	cmd.Flags().IntVar(&rate, "rate", 100, "read at most so many MiB a second; 0: as fast as it goes")
+	cmd.Flags().BoolVar(&full, "full", false, "read everything anew, and replace blocks that are damaged")
+	return cmd
+}
+
+// sizeText writes a number of bytes for people.
+func sizeText(n int64) string {
+	switch {
+	case n < 1<<20:
+		return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
+	case n < 1<<30:
+		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
+	}
+	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+}
+
+// saving is one run of `backup create`.
+type saving struct {
+	c     *cli
+	dir   *backup.Dir
+	rate  int // bytes a second; 0: no limit
+	bar   *progress
+	known map[string]backup.Block // of the backup before, by shard and the key that they follow
+
+	began time.Time
+	read  int   // bytes of rows
+	slots int   // of shards that are done
+	added int64 // bytes written
+}
+
+func blockPlace(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
+
+// learn looks which blocks there are. One backup that cannot be read costs only time.
+func (s *saving) learn() {
+	names, err := s.dir.Names()
+	if err != nil || len(names) == 0 {
+		return
+	}
+	m, err := s.dir.Load(names[len(names)-1])
+	if err != nil {
+		return
+	}
+	for _, sh := range m.Shards {
+		var after []byte
+		for _, b := range sh.Blocks {
+			if s.dir.Has(&b) {
+				s.known[blockPlace(sh.ID, after)] = b
+			}
+			after = b.LastKey
+		}
+	}
+}
+
+// keepEvery is the pause between calls that keep the state of the cluster for the backup.
+const keepEvery = 15 * time.Second
+
+func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
+	client, err := s.c.backups()
+	if err != nil {
+		return nil, err
+	}
+	s.began = time.Now()
+	m := &backup.Manifest{Name: backup.NameAt(s.began), StartTime: s.began.UTC()}
+	start, err := call(ctx, s.c, client.BeginBackup, &lianav1.BeginBackupRequest{})
+	if err != nil {
+		return nil, err
+	}
+	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
+	keeping, stop := context.WithCancel(ctx)
+	kept := make(chan struct{})
+	go func() {
+		defer close(kept)
+		for keeping.Err() == nil {
+			_, _ = call(keeping, s.c, client.KeepBackup, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
+			select {
+			case <-keeping.Done():
+			case <-time.After(keepEvery):
+			}
+		}
+	}()
+	defer func() {
+		stop()
+		<-kept
+		_, _ = call(context.WithoutCancel(ctx), s.c, client.KeepBackup, &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
+	}()
+	for _, sh := range start.GetShards() {
+		blocks, err := s.shard(ctx, client, start.GetBackup(), sh)
+		if err != nil {
+			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
+		}
+		m.Shards = append(m.Shards, backup.Shard{
+			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
+			Position: sh.GetPosition(), Time: sh.GetTime(), Blocks: blocks,
+		})
+		s.slots += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
+	}
+	return m, s.dir.Commit(m)
+}
+
+// readTries is how often a block is asked for.
+const readTries = 4
+
+func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
+	var after []byte
+	for {
+		known, has := s.known[blockPlace(sh.GetId(), after)]
+		req := &lianav1.ReadBackupRequest{Backup: name, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
+		if has {
+			req.KnownChecksum = known.Digest[:]
+		}
+		var res *lianav1.ReadBackupResponse
+		for try := 1; ; try++ {
+			res, err = call(ctx, s.c, client.ReadBackup, req)
+			if err == nil || try == readTries || ctx.Err() != nil || !retryable(err) {
+				break
+			}
+			pause(ctx, time.Duration(try)*200*time.Millisecond)
+		}
+		if err != nil || res.GetRows() == 0 {
+			return blocks, err
+		}
+		b := known
+		if len(res.GetContent()) > 0 {
+			if b, err = s.take(res); err != nil {
+				return nil, err
+			}
+		} else if !has || string(res.GetChecksum()) != string(known.Digest[:]) {
+			return nil, errors.New("the server left out a block that is not here")
+		}
+		blocks, after = append(blocks, b), b.LastKey
+		s.account(ctx, sh, int(res.GetBytes()), after)
+	}
+}
+
+// take stores a block that is not here yet.
+func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
+	content := res.GetContent()
+	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(res.GetRows()), Bytes: len(content), LastKey: res.GetLast()}
+	if string(b.Digest[:]) != string(res.GetChecksum()) {
+		return b, errors.New("a block was altered on its way")
+	}
+	stored, added, err := s.dir.Put(content)
+	if added {
+		s.added += stored
+	}
+	b.StoredBytes = stored
+	return b, err
+}
+
+// account shows progress, and rests where reading goes faster than it may.
+func (s *saving) account(ctx context.Context, sh *lianav1.BackupShard, n int, at []byte) {
+	s.read += n
+	done := s.slots
+	if slot := int(at[0])<<8 | int(at[1]); slot <= int(sh.GetLastSlot()) { // else the shard's own rows, behind its data
+		done += slot - int(sh.GetFirstSlot())
+	}
+	s.bar.update(uint64(s.read>>20), float64(done)/slotCount)
+	if s.rate > 0 {
+		pause(ctx, time.Duration(float64(s.read)/float64(s.rate)*float64(time.Second))-time.Since(s.began))
+	}
+}
+
+// slotCount is the number of slots of a cluster.
+const slotCount = 4096
+
+func pause(ctx context.Context, d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+func (c *cli) backupListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "list DIR",
+		Short:   "List the backups in a directory",
+		Example: `  liana backup list /backup/liana`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			dir, err := backup.Open(args[0], backup.ReadOnly)
+			if err != nil {
+				return err
+			}
+			defer dir.Close()
+			names, err := dir.Names()
+			if err != nil {
+				return err
+			}
+			infos := make([]backupInfo, 0, len(names))
+			for _, name := range names {
+				m, err := dir.Load(name)
+				if err != nil {
+					infos = append(infos, backupInfo{Name: name, Damage: err.Error()})
+					continue
+				}
+				infos = append(infos, infoOf(m))
+			}
+			return c.out.value(infos, func(w io.Writer) {
+				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE")
+				for _, i := range infos {
+					if i.Damage != "" {
+						fmt.Fprintf(w, "%s\tDAMAGED: %s\n", i.Name, i.Damage)
+						continue
+					}
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, sizeText(i.Stored))
+				}
+			})
+		},
+	}
+}
+
+func (c *cli) backupPruneCommand() *cobra.Command {
+	var keep int
+	cmd := &cobra.Command{
+		Use:   "prune DIR --keep N",
+		Short: "Remove all backups of a directory but the newest",
+		Long: `Remove all backups of a directory but the newest, and what no backup that stays
+needs. Any backup can go: none depends on another.`,
+		Example: `  liana backup prune /backup/liana --keep 14`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if keep < 1 {
+				return usagef("--keep: want 1 or more, got %d", keep)
+			}
+			dir, err := backup.Open(args[0], backup.ReadWrite)
+			if err != nil {
+				return err
+			}
+			defer dir.Close()
+			p, err := dir.Prune(keep)
+			if err != nil {
+				return err
+			}
+			return c.out.value(p, func(w io.Writer) {
+				fmt.Fprintf(w, "removed\t%d\nfreed\t%s\n", len(p.Backups), sizeText(p.Bytes))
+			})
+		},
+	}
+	cmd.Flags().IntVar(&keep, "keep", 0, "how many of the newest backups stay")
+	_ = cmd.MarkFlagRequired("keep")
+	return cmd
+}

@@ -1,0 +1,156 @@
+package commands
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// dump is all edges of a server, in an order that does not depend on its shards.
+func (s *realServer) dump() string {
+	s.t.Helper()
+	lines := strings.Split(s.do("export edges"), "\n")
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
+}
+
+// (CASES 24, 25) Three nodes are backed up under load; another cluster, of one node and other
+// shards, gets the last state, and is what the first one was.
+func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
+	testenv.Integration(t)
+	first := startReal(t, "--replication", "3")
+	for range 2 {
+		startReal(t, "--join", first.peer)
+	}
+	// The other cluster does not have this counter; it comes with the backup, counted.
+	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n            sum: favorite\n            over: published\n"
+	schema := filepath.Join(t.TempDir(), "schema.yaml")
+	text := strings.Replace(first.do("schema show"), "  metrics:\n", derived, 1)
+	if err := os.WriteFile(schema, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	first.do("schema put " + schema)
+	first.do("demo --likes 3000")
+	first.do("edge add user:5 published note:88888888")
+	first.do("edge add user:6 favorite note:88888888")
+	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
+
+	ctx, stop := context.WithCancel(context.Background())
+	var load sync.WaitGroup
+	load.Go(func() {
+		for ctx.Err() == nil {
+			liana("--addr", first.addr, "demo", "--likes", "3000", "--seed", "7")
+		}
+	})
+	for range 2 {
+		r := liana("--addr", first.addr, "backup", "create", dir)
+		r.expect(t, 0)
+		time.Sleep(20 * time.Millisecond)
+		liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
+	}
+	stop()
+	load.Wait()
+	last := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
+	again := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
+	if *again.Added*10 > last.Stored {
+		t.Errorf("a backup of what did not change has written %d bytes of %d", *again.Added, last.Stored)
+	}
+
+	to := startReal(t, "--shards", "3")
+	to.do("edge add user:1 like note:99999999")
+	liana("--addr", to.addr, "restore", dir, "--scratch", scratch).expect(t, exitUsage, "--yes")
+	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes").expect(t, 0)
+	if got, want := to.dump(), first.dump(); got != want {
+		t.Errorf("%d bytes were restored of %d", len(got), len(want))
+	}
+	if out := to.do("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
+		t.Errorf("favourites received: %s", out)
+	}
+	if out := to.do("check --cluster"); !strings.Contains(out, "clean") {
+		t.Errorf("check: %s", out)
+	}
+	liana("backup", "prune", dir, "--keep", "1").expect(t, 0)
+	liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
+	if left, err := os.ReadDir(scratch); err != nil || len(left) > 0 {
+		t.Errorf("left in the scratch directory: %v, %v", left, err)
+	}
+}
+
+func asInfo(t *testing.T, r result) (i backupInfo) {
+	t.Helper()
+	r.expect(t, 0)
+	if err := json.Unmarshal([]byte(r.stdout), &i); err != nil {
+		t.Fatal(err)
+	}
+	return i
+}
+
+// What a broken off import had written before a restore may be gone: it begins anew.
+func TestAnImportBeginsAnewAfterARestore(t *testing.T) {
+	s := startReal(t)
+	dir := filepath.Join(t.TempDir(), "backups")
+	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
+	args := importArgs(s.addr, write(t, "1,1\n1,2\nno number,3\n"))
+	liana(args...).expect(t, exitFailed, "stopped at a bad row")
+	liana(args...).expect(t, exitFailed, "going on behind line 2")
+	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", t.TempDir()).expect(t, 0)
+	liana(args...).expect(t, exitFailed, "restored from a backup since; starting from the beginning")
+	if got := s.dump(); !strings.Contains(got, "note:2") {
+		t.Errorf("edges after the import: %s", got)
+	}
+}
+
+// (CASES 24) A backup that breaks off is none, and one that is damaged is refused before the
+// cluster is touched.
+func TestBrokenBackupsChangeNothing(t *testing.T) {
+	s := startReal(t)
+	s.do("demo --likes 20000")
+	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
+	done := make(chan result, 1)
+	go func() { done <- liana("--addr", s.addr, "--timeout", "2s", "backup", "create", dir, "--rate", "1") }()
+	for begun := time.Now(); time.Since(begun) < 20*time.Second; time.Sleep(5 * time.Millisecond) {
+		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
+			break
+		}
+	}
+	s.kill()
+	(<-done).expect(t, exitFailed, "no backup was made")
+	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {
+		t.Errorf("backups after one that broke off: %s", r.stdout)
+	}
+	s.start()
+	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
+	s.do("edge add user:1 like note:99999999")
+	before := s.dump()
+	blocks, err := filepath.Glob(filepath.Join(dir, "blocks", "*", "*"))
+	if err != nil || len(blocks) == 0 {
+		t.Fatal(err)
+	}
+	good, err := os.ReadFile(blocks[len(blocks)/2])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for what, bad := range map[string][]byte{"cut": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...)} {
+		if err := os.WriteFile(blocks[len(blocks)/2], bad, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r := liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch)
+		r.expect(t, exitFailed, "nothing was changed")
+		if s.dump() != before {
+			t.Errorf("a backup with a block that was %s has changed the cluster", what)
+		}
+	}
+	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // replaces the block
+	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch).expect(t, 0)
+	if s.dump() != before {
+		t.Error("restored another state than was backed up")
+	}
+}

@@ -1,0 +1,223 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// TestRatingsSurviveRestoreAndCrashes takes MovieTweetings, or generated data of the same shape,
+// through import, backup, restore, further writes and kill -9 on three nodes. It then compares every
+// count and every list, in both directions and on every node, with a model.
+func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
+	testenv.Integration(t)
+	file := ratingsFile()
+	if file == "" {
+		t.Log("LIANA_RATINGS names no file; using generated data")
+		file = generatedRatings(t)
+	}
+	model := &likeModel{now: time.Now().Add(-time.Minute).UnixMicro()}
+	model.out, model.in = readRatings(t, file)
+	users, notes := slices.Sorted(maps.Keys(model.out)), slices.Sorted(maps.Keys(model.in))
+	nodes := startThreeNodes(t)
+
+	liana(importArgs(nodes[0].addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
+		"--progress-file", filepath.Join(t.TempDir(), "progress"))...).expect(t, 0)
+	backups := filepath.Join(t.TempDir(), "backups")
+	liana("--addr", nodes[1].addr, "backup", "create", backups).expect(t, 0)
+
+	// The restore must undo these writes, so the model does not get them.
+	const undoneUser, newUser = 1 << 40, 1<<40 + 1
+	model.out[undoneUser] = nil
+	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
+	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].peer))
+	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--scratch", t.TempDir()).expect(t, 0)
+
+	// All first writes have one source, so the nodes crash while the streams between shards have
+	// been used in one direction only.
+	for chunk := range slices.Chunk(notes[:2000], 500) {
+		for _, note := range chunk {
+			model.add(newUser, note)
+		}
+		model.send(t, nodes[0])
+	}
+	crashAll(t, nodes)
+
+	// Each node in turn misses some writes.
+	for n, node := range nodes {
+		node.kill()
+		for i := 2 + n; i < len(users); i += 20 {
+			model.delete(users[i], model.out[users[i]][0].peer)
+			model.add(users[i-1], notes[i%len(notes)])
+		}
+		model.send(t, nodes[(n+1)%len(nodes)])
+		if n < len(nodes)-1 {
+			node.start()
+		}
+	}
+	crashAll(t, nodes)
+
+	for _, node := range nodes {
+		g := lianav1.NewGraphClient(node.dial())
+		compareReplica(t, g, "user", lianav1.Direction_OUT, model.out)
+		compareReplica(t, g, "note", lianav1.Direction_IN, model.in)
+	}
+	if out := nodes[0].do("check --cluster"); !strings.Contains(out, "clean") {
+		t.Errorf("check: %s", out)
+	}
+}
+
+// likeModel has the expected lists, and the mutations that the cluster has not received yet.
+type likeModel struct {
+	out, in lists
+	now     int64 // time of the last added like, in microseconds
+	pending []*lianav1.Mutation
+}
+
+func (m *likeModel) add(user, note uint64) {
+	if slices.ContainsFunc(m.out[user], func(e entry) bool { return e.peer == note }) {
+		return
+	}
+	m.now++
+	insert := func(list []entry, peer uint64) []entry {
+		at := 0
+		for at < len(list) && list[at].time > m.now {
+			at++
+		}
+		return slices.Insert(list, at, entry{peer, m.now})
+	}
+	m.out[user], m.in[note] = insert(m.out[user], note), insert(m.in[note], user)
+	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: user, DstId: note, Time: m.now})
+}
+
+func (m *likeModel) delete(user, note uint64) {
+	m.out[user] = slices.DeleteFunc(m.out[user], func(e entry) bool { return e.peer == note })
+	m.in[note] = slices.DeleteFunc(m.in[note], func(e entry) bool { return e.peer == user })
+	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: "like", SrcId: user, DstId: note})
+}
+
+// send repeats the pending mutations until all of them are acknowledged.
+func (m *likeModel) send(t *testing.T, s *realServer) {
+	t.Helper()
+	g := lianav1.NewGraphClient(s.dial())
+	err := retryFor(time.Minute, func() error {
+		resp, err := g.MutateEdges(t.Context(), &lianav1.MutateEdgesRequest{Mutations: m.pending})
+		if failed := resp.GetErrors(); len(failed) > 0 {
+			return fmt.Errorf("%d of %d mutations failed, first: %v", len(failed), len(m.pending), failed[0])
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.pending = nil
+}
+
+// compareReplica compares counts and lists at the default read level, which a node serves from its
+// own replicas. A ready node has caught up, so only unavailability is retried.
+func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d lianav1.Direction, want lists) {
+	t.Helper()
+	work, ctx := errgroup.WithContext(t.Context())
+	work.SetLimit(16)
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(want)), 500) {
+		work.Go(func() (err error) {
+			_ = retryFor(time.Minute, func() error { // err has the result
+				err = compareCounts(ctx, g, vertexType, d, ids, want, math.MaxInt64)
+				for i := 0; err == nil && i < len(ids); i++ {
+					err = compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: ids[i]}, d, want[ids[i]])
+				}
+				if status.Code(err) == codes.Unavailable {
+					return err
+				}
+				return nil
+			})
+			return err
+		})
+	}
+	if err := work.Wait(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// startThreeNodes starts a cluster and waits until every shard has a leader and three voters.
+func startThreeNodes(t *testing.T) []*realServer {
+	t.Helper()
+	first := startReal(t, "--replication", "3")
+	nodes := []*realServer{first, startReal(t, "--join", first.peer), startReal(t, "--join", first.peer)}
+	client := lianav1.NewClusterClient(first.dial())
+	eventually(t, "every shard has three voters", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		resp, _ := client.GetCluster(ctx, &lianav1.GetClusterRequest{})
+		return len(resp.GetShards()) > 0 && !slices.ContainsFunc(resp.GetShards(), func(s *lianav1.ClusterShard) bool {
+			return s.GetLeader() == "" || s.GetMovingTo() != "" || len(s.GetReplicas()) != 3 ||
+				slices.ContainsFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return !r.GetVoter() })
+		})
+	})
+	return nodes
+}
+
+// crashAll kills all nodes and restarts them together, because none becomes ready without a quorum.
+func crashAll(t *testing.T, nodes []*realServer) {
+	t.Helper()
+	for _, node := range nodes {
+		node.kill()
+	}
+	var starts errgroup.Group
+	for _, node := range nodes {
+		starts.Go(node.listen)
+	}
+	if err := starts.Wait(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (s *realServer) dial() *grpc.ClientConn {
+	s.t.Helper()
+	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// retry is do for an idempotent command that may fail while leaders change.
+func (s *realServer) retry(line string) string {
+	s.t.Helper()
+	var r result
+	err := retryFor(time.Minute, func() error {
+		if r = liana(strings.Fields("--addr " + s.addr + " " + line)...); r.code != 0 {
+			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.code, r.stdout, r.stderr)
+		}
+		return nil
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return r.stdout
+}
+
+// retryFor calls f until it succeeds or the time is up, and returns its last error.
+func retryFor(limit time.Duration, f func() error) error {
+	for end := time.Now().Add(limit); ; time.Sleep(100 * time.Millisecond) {
+		if err := f(); err == nil || time.Now().After(end) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package commands
+
+import (
+	"bufio"
+	"encoding/csv"
+	"errors"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress/snappy"
+	"google.golang.org/protobuf/proto"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// layout says how the rows of an export look: as text, and as those of a Parquet file.
+type layout[Row proto.Message, Columns any] struct {
+	header  []string
+	record  func(Row) []string
+	columns func(Row) Columns
+}
+
+// parquetEdge is an edge in a Parquet file.
+type parquetEdge struct {
+	SrcType    string `parquet:"src_type,dict"`
+	SrcID      uint64 `parquet:"src_id"`
+	Type       string `parquet:"type,dict"`
+	DstType    string `parquet:"dst_type,dict"`
+	DstID      uint64 `parquet:"dst_id"`
+	Time       int64  `parquet:"time,timestamp(microsecond)"`
+	Properties string `parquet:"properties,optional,json"`
+}
+
+var edgeLayout = layout[*lianav1.Edge, parquetEdge]{
+	header: []string{"src", "type", "dst", "time", "properties"},
+	record: func(e *lianav1.Edge) []string {
+		return []string{vertexText(e.GetSrc()), e.GetType(), vertexText(e.GetDst()),
+			strconv.FormatInt(e.GetTime(), 10), propertiesText(e.GetProperties())}
+	},
+	columns: func(e *lianav1.Edge) parquetEdge {
+		return parquetEdge{
+			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
+			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: propertiesText(e.GetProperties()),
+		}
+	},
+}
+
+// parquetCounter is a counter in a Parquet file: of a vertex, or a key.
+type parquetCounter struct {
+	VertexType string     `parquet:"vertex_type,optional,dict"`
+	VertexID   uint64     `parquet:"vertex_id,optional"`
+	Metric     string     `parquet:"metric,optional,dict"`
+	Key        string     `parquet:"key,optional"`
+	BinaryKey  []byte     `parquet:"binary_key,optional"`
+	Value      int64      `parquet:"value"`
+	ExpireAt   *time.Time `parquet:"expire_at,optional,timestamp(microsecond)"`
+}
+
+var counterLayout = layout[*lianav1.ExportedCounter, parquetCounter]{
+	header: []string{"vertex", "metric", "key", "value", "expire_at"},
+	record: func(c *lianav1.ExportedCounter) []string {
+		out := []string{"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), ""}
+		if c.GetVertex() != nil {
+			out[0] = vertexText(c.GetVertex())
+		}
+		if c.GetExpireAt() != 0 {
+			out[4] = strconv.FormatInt(c.GetExpireAt(), 10)
+		}
+		return out
+	},
+	columns: func(c *lianav1.ExportedCounter) parquetCounter {
+		out := parquetCounter{
+			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
+			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(),
+		}
+		if c.GetExpireAt() != 0 {
+			at := time.UnixMicro(c.GetExpireAt()).UTC()
+			out.ExpireAt = &at
+		}
+		return out
+	},
+}
+
+// rowWriter writes the rows of an export. An error of write may show as late as in flush.
+type rowWriter[Row any] struct {
+	write func(Row) error
+	flush func() error
+}
+
+// flushAfter flushes, unless writing has failed already.
+func (w rowWriter[Row]) flushAfter(err error) error {
+	if err != nil {
+		return nil
+	}
+	return w.flush()
+}
+
+// parquetRows is how many rows are gathered in memory before they are written.
+const parquetRows = 100_000
+
+func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) rowWriter[Row] {
+	if format == "parquet" {
+		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)), parquet.MaxRowsPerRowGroup(parquetRows))
+		return rowWriter[Row]{flush: file.Close, write: func(r Row) error {
+			_, err := file.Write([]Columns{l.columns(r)})
+			return err
+		}}
+	}
+	buffered := bufio.NewWriterSize(w, 1<<16)
+	if format == "jsonl" {
+		return rowWriter[Row]{flush: buffered.Flush, write: func(r Row) error {
+			text, err := messageJSON(r)
+			if err == nil {
+				_, err = buffered.Write(append(text, '\n'))
+			}
+			return err
+		}}
+	}
+	table := csv.NewWriter(buffered)
+	_ = table.Write(l.header) // buffered; flush tells
+	return rowWriter[Row]{write: func(r Row) error { return table.Write(l.record(r)) }, flush: func() error {
+		table.Flush()
+		return errors.Join(table.Error(), buffered.Flush())
+	}}
+}

@@ -1,0 +1,42 @@
+package commands
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
+)
+
+// exitDegraded is the exit code of the status commands if requests succeed with reduced redundancy.
+const exitDegraded = 3
+
+const healthHelp = `The node at --addr polls all nodes and reports the health of the whole cluster.
+
+Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
+1 unhealthy, unknown or no response.`
+
+// healthState returns the state that a server sent. A missing state is unknown.
+func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
+
+// problemTable prints the problems, if there are any.
+func problemTable(w io.Writer, h *lianav1.Health) {
+	if len(h.GetProblems()) > 0 {
+		fmt.Fprintln(w, "\nPROBLEM\tNODE\tDETAILS")
+	}
+	for _, p := range h.GetProblems() {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", p.GetCondition(), shortNode(p.GetNode(), "-"), p.GetMessage())
+	}
+}
+
+// healthExit returns the error that sets the exit code of a status command.
+func healthExit(h *lianav1.Health) error {
+	switch h.GetState() {
+	case health.Healthy.String():
+		return nil
+	case health.Degraded.String():
+		return &exitError{code: exitDegraded}
+	}
+	return &exitError{code: exitFailed}
+}

@@ -1,0 +1,228 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
+	args := []string{command, "redis", "redis://" + s.addr, "--addr", addr}
+	if command == "import" {
+		args = append(args, "--progress-file", filepath.Join(t.TempDir(), "progress"))
+	}
+	return append(args, more...)
+}
+
+// Every kind of value, into a real server.
+func TestImportRedisKinds(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SADD likes:1 11 12 note:13", "SADD likes:2 11 x", "SADD likes:2:cache 5", "SADD likes:x 5", "LPUSH likes:3 1",
+		"ZADD likers:21 1378036800.5 1 1378036801 2", "ZADD {likers:22} 1378036802 3",
+		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1", "SETBIT reads:31 1000003 1",
+		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EX 5000", "SADD likes:9 91", "EXPIRE likes:9 1000")
+	real := startReal(t)
+	args := redisArgs(t, "import", s, real.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
+		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
+		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
+	r := liana(args...)
+	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is no integer of 64 bits`,
+		"warning: 1 rows: their key expires", "they have no time of their own")
+	if r.stdout != "read 20 = created 17 + already there 0 + rejected 3\n" || strings.Contains(r.stderr, sourcePassword) {
+		t.Errorf("got %s%s", r.stdout, r.stderr)
+	}
+	for line, want := range map[string]string{
+		"edge has user:1 like note:11 note:12 note:13 note:14": "note:14  no",
+		"edge get user:1 like note:21":                         "2013-09-01T12:00:00.5Z",
+		"edge get user:3 like note:22":                         "2013-09-01T12:00:02Z",
+		"edge get user:1 follow user:3":                        "2013-09-01T12:00:04Z",
+		"edge get user:1000003 like note:31":                   "1970-01-02T00:00:00Z",
+		"edge count note:31 like --in":                         "3",
+		"counter get note:7 views":                             "1000",
+		"counter get note:7 shares":                            "12",
+		"counter get --key quota:a:1":                          timeText(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
+	} {
+		if got := real.do(line); !strings.Contains(got, want) {
+			t.Errorf("%s: no %q in\n%s", line, want, got)
+		}
+	}
+	// Counters follow the source; increments on both sides are no difference.
+	s.run("INCRBY views:7 5", "DEL views:9", "DEL likes:3", "SREM likes:2 x")
+	real.do("counter incr note:7 views 5")
+	if out := must(t, args...); out != "read 17 = created 0 + already there 17 + rejected 0\n" {
+		t.Errorf("again: %s", out)
+	}
+	real.do("counter incr note:7 views 40")
+	must(t, args...)
+	if out := real.do("counter get note:7 views"); !strings.Contains(out, "1005") {
+		t.Errorf("got %s", out)
+	}
+}
+
+// Keys that are there from the beginning to the end all come, while the source grows by
+// many times, keys expire, and it restarts with another order of its keys.
+func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
+	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
+	n := scale(1_000_000)
+	var lines []string
+	for i := range n / 10 {
+		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2))
+	}
+	for i := range 100 {
+		lines = append(lines, fmt.Sprintf("SET views:%d %d PX %d", i+1, i, 1+i*5))
+	}
+	s.run(lines...)
+	s.addMembers("likes:999999999", n)
+	f, addr := startFake(t)
+	added := 1_000_000
+	f.fault(func(batch int) error {
+		lines = lines[:0]
+		for range min(n/20, 5000) {
+			added++
+			lines = append(lines, fmt.Sprintf("SADD likes:%d %d", added, added))
+		}
+		if batch < 20 {
+			s.run(lines...)
+		}
+		if batch == 15 {
+			s.kill()
+			s.start()
+		}
+		return nil
+	})
+	r := liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views")...)
+	r.expect(t, 0, "has restarted")
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range n / 10 {
+		if f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 1)}] == nil || f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 2)}] == nil {
+			t.Fatalf("likes:%d is missing\n%s%s", i+1, r.stdout, r.stderr)
+		}
+	}
+	for i := range n {
+		if f.edges[edgeKey{"like", 999999999, uint64(i + 1)}] == nil {
+			t.Fatalf("member %d of the long set is missing", i+1)
+		}
+	}
+	if slow := s.slow(); slow != nil {
+		t.Errorf("the Redis was held up: %v", slow)
+	}
+}
+
+func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t)
+	n := 6000
+	args := redisArgs(t, "import", nodes[1], "", "--batch", "100", "--set", "likes:{user}=user:like:note")
+	f, addr := startFake(t)
+	args[4] = addr
+	source, err := openTestCluster(nodes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer source.Close()
+	pipe := source.Pipeline()
+	for i := range n {
+		pipe.SAdd(t.Context(), fmt.Sprintf("likes:%d", i+1), i+1)
+	}
+	if _, err := pipe.Exec(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	// The first slots of each node go to the one before it, which has been read by then.
+	f.fault(func(batch int) error {
+		if batch == 25 || batch == 45 {
+			from := batch / 20
+			for slot := from * 16384 / 3; slot < from*16384/3+40; slot++ {
+				move(t, slot, nodes[from], nodes[from-1])
+			}
+		}
+		return nil
+	})
+	r := liana(args...)
+	r.expect(t, 0, "slots of the cluster have moved")
+	if f.size() != n {
+		t.Errorf("%d of %d edges\n%s%s", f.size(), n, r.stdout, r.stderr)
+	}
+}
+
+// An import that ends within a step of a long value takes up the rest of that step.
+func TestImportRedisGoesOnWithinAStep(t *testing.T) {
+	s := startRedis(t)
+	const n = 3000
+	s.addMembers("likes:1", n)
+	f, addr := startFake(t)
+	args := redisArgs(t, "import", s, addr, "--batch", "100", "--set", "likes:{user}=user:like:note")
+	for _, batches := range []int{3, 8, 14} {
+		f.fault(failAt(batches))
+		liana(args...).expect(t, exitFailed)
+	}
+	f.calm()
+	liana(args...).expect(t, 0, "going on behind member")
+	if edges, received := f.counts(); edges != n || received >= n {
+		t.Errorf("%d of %d edges, %d of them sent at last", edges, n, received)
+	}
+}
+
+// A Redis that restarts while the values of its last keys are read has another order in them.
+func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
+	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
+	const n = 20_000
+	s.addMembers("likes:1", n)
+	f, addr := startFake(t)
+	f.fault(func(batch int) error {
+		if batch == 15 {
+			s.kill()
+			s.start()
+		}
+		return nil
+	})
+	liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note")...).expect(t, 0, "has restarted")
+	if f.size() != n {
+		t.Errorf("%d of %d edges", f.size(), n)
+	}
+}
+
+func TestImportOfCountersAloneKnowsItsCluster(t *testing.T) {
+	s := startRedis(t)
+	s.run("SET views:1 x")
+	f, addr := startFake(t)
+	args := redisArgs(t, "import", s, addr, "--counter", "views:{note}=note:views")
+	liana(args...).expect(t, exitFailed)
+	f.cluster = "c2"
+	liana(args...).expect(t, exitFailed, "it belongs to another cluster")
+}
+
+// SCAN may tell a key twice, also in one batch.
+func TestCountersToldTwiceAreAddedOnce(t *testing.T) {
+	f, addr := startFake(t)
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	ref := &lianav1.CounterRef{Key: "quota:a"}
+	rows := []*counterRow{{ref: ref}, {ref: ref}, {ref: &lianav1.CounterRef{Key: "quota:b"}}}
+	read := func(_ context.Context, rows []*counterRow) error {
+		for _, row := range rows {
+			row.value = 7
+		}
+		return nil
+	}
+	all := &tally{batch: &batch{counters: rows}}
+	l := &loader{timeout: time.Minute, retryFor: time.Minute}
+	if err := (&counterLoader{client: lianav1.NewCountersClient(conn), read: read}).load(t.Context(), l, all); err != nil {
+		t.Fatal(err)
+	}
+	if got := f.counter(ref).Value; got != 7 || all.created != 2 || all.alreadyThere != 1 {
+		t.Errorf("got %d, %+v", got, all.settlement)
+	}
+}

@@ -1,0 +1,150 @@
+package commands
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// databases starts each kind of server, or passes over it where it is not installed.
+var databases = map[string]func(*testing.T) *databaseServer{"mysql": startMariaDB, "postgres": startPostgres}
+
+// account is whom an import reads as.
+func (s *databaseServer) account() string {
+	return map[string]string{"mysql": "app", "postgres": "root"}[s.scheme]
+}
+
+// tableArgs is the command line that reads the table likes.
+func tableArgs(s *databaseServer, command, liana string, more ...string) []string {
+	return append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
+		"--type", "like", "--from", "user", "--to", "note"}, more...)
+}
+
+// A table with everything that is known to go wrong: unsigned ids, zero dates, NULL,
+// moments under a server's time zone, character sets, duplicates.
+func TestImportTableCornerCases(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			s.exec("root", "shop", cornerCases[scheme]...)
+			f, addr := startFake(t)
+			progress := filepath.Join(t.TempDir(), "progress")
+			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name", "--progress-file", progress, "--policy", "skip")
+			r := liana(args...)
+			r.expect(t, exitPartial,
+				"row 1: src: id 18446744073709551615 is outside 1 to 18446744073709551614",
+				"created_at has no time zone: its times are taken as",
+				"row 10: dst: it is NULL", "row 11: src: id 0 is outside",
+				"created_at is NULL, zero or impossible: the edge has the time 1970-01-02T00:00:00Z")
+			if r.stdout != "read 12 = created 8 + already there 1 + rejected 3\n" {
+				t.Errorf("got %s%s", r.stdout, r.stderr)
+			}
+			if strings.Contains(r.stderr+r.stdout, sourcePassword) {
+				t.Error("the password is told")
+			}
+			check := func(src, dst uint64, at, name string) {
+				t.Helper()
+				e := f.edges[edgeKey{"like", src, dst}]
+				if e == nil || timeText(e.Time) != at || e.Properties["name"] != name {
+					t.Errorf("%d likes %d: got %v", src, dst, e)
+				}
+			}
+			const maxSigned = 1 << 63
+			check(18446744073709551614, maxSigned, "2020-06-30T18:30:00Z", "Zoë 🦎") // midnight at +05:30
+			check(maxSigned, 1, "1970-01-02T00:00:00Z", "")
+			check(3, 1, "1970-01-02T00:00:00Z", "")
+			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
+			check(6, 1, "2020-01-01T00:00:00Z", "first")
+			// The last row of a pair gives the time where it is told to.
+			liana(append(args, "--duplicates", "last")...).expect(t, exitPartial)
+			check(6, 1, "2021-01-01T00:00:00Z", "last")
+			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
+			// Another time zone, and rejected times.
+			r = liana(append(args, "--duplicates", "last", "--time-zone", "+00:00", "--no-time", "reject")...)
+			r.expect(t, exitPartial, "time: it is NULL")
+			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
+			// A moment that knows its time zone is exact under any.
+			must(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone", "+09:00", "--progress-file", progress)...)
+			check(4, 4, "2020-06-30T18:30:00Z", "")
+		})
+	}
+}
+
+// Both servers have +05:30 as their own time zone.
+var cornerCases = map[string][]string{
+	"mysql": {
+		`CREATE TABLE likes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, user_id BIGINT UNSIGNED, post_id BIGINT UNSIGNED,
+			created_at DATETIME(6) NULL, stamp TIMESTAMP NOT NULL DEFAULT '2020-07-01 00:00:00', name VARCHAR(20) CHARACTER SET utf8mb4)`,
+		`INSERT INTO likes (user_id, post_id, created_at, name) VALUES
+			(18446744073709551615, 1, '2020-07-01', ''), (18446744073709551614, 9223372036854775808, '2020-07-01', 'Zoë 🦎'),
+			(9223372036854775808, 1, '0000-00-00', NULL), (3, 1, NULL, '')`,
+		`ALTER TABLE likes MODIFY name VARCHAR(20) CHARACTER SET utf8mb4`,
+		`INSERT INTO likes (user_id, post_id, created_at, name) VALUES (4, 1, '2020-07-01 00:00:00.123456', CONVERT('é' USING latin1)),
+			(5, 1, '2020-07-01', NULL), (6, 1, '2020-01-01 05:30:00', 'first'), (6, 1, '2021-01-01 05:30:00', 'last'),
+			(7, 1, '2020-07-01', NULL), (8, NULL, '2020-07-01', NULL), (0, 1, '2020-07-01', NULL), (9, 1, '1969-01-01', NULL)`,
+	},
+	"postgres": {
+		`CREATE TABLE likes (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id NUMERIC(20), post_id NUMERIC(20),
+			created_at TIMESTAMP, stamp TIMESTAMPTZ NOT NULL DEFAULT '2020-07-01 00:00:00+05:30', name TEXT)`,
+		`INSERT INTO likes (user_id, post_id, created_at, name) VALUES
+			(18446744073709551615, 1, '2020-07-01', ''), (18446744073709551614, 9223372036854775808, '2020-07-01', 'Zoë 🦎'),
+			(9223372036854775808, 1, 'infinity', NULL), (3, 1, NULL, ''), (4, 1, '2020-07-01 00:00:00.123456', 'é'),
+			(5, 1, '2020-07-01', NULL), (6, 1, '2020-01-01 05:30:00', 'first'), (6, 1, '2021-01-01 05:30:00', 'last'),
+			(7, 1, '2020-07-01', NULL), (8, NULL, '2020-07-01', NULL), (0, 1, '2020-07-01', NULL), (9, 1, '1969-01-01', NULL)`,
+	},
+}
+
+// fill makes n likes: every user likes some notes, one second after the other.
+func (s *databaseServer) fill(n int) {
+	s.t.Helper()
+	table := map[string]string{
+		"mysql":    `CREATE TABLE likes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, user_id BIGINT UNSIGNED, post_id BIGINT UNSIGNED, created_at TIMESTAMP)`,
+		"postgres": `CREATE TABLE likes (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id BIGINT, post_id BIGINT, created_at TIMESTAMPTZ)`,
+	}[s.scheme]
+	numbers := map[string]string{"mysql": "seq_1_to_%d", "postgres": "generate_series(1, %d) seq"}[s.scheme]
+	moment := map[string]string{"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)"}[s.scheme]
+	s.exec("root", "shop", table,
+		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+numbers, moment, n),
+		"CREATE INDEX pairs ON likes (user_id, post_id)") // at last: millions of rows go in many times faster
+}
+
+func TestImportTableUnderWritesAndRestarts(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			n := scale(1_000_000)
+			s.fill(n)
+			f, addr := startFake(t)
+			progress := filepath.Join(t.TempDir(), "progress")
+			writes := 0
+			f.fault(func(batch int) error {
+				if batch%20 == 5 { // a row more, while rows are read
+					writes++
+					s.exec("root", "shop", fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) VALUES (%d, 9999999, '2020-01-01')", writes))
+				}
+				if batch == 13 {
+					s.stop()
+					s.start()
+				}
+				return nil
+			})
+			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at", "--batch", "500", "--progress-file", progress)
+			got := importJSON(t, 0, args...)
+			if got.Read != uint64(n+writes) || got.Created != got.Read || writes == 0 {
+				t.Errorf("got %+v of %d rows and %d added ones", got, n, writes)
+			}
+			if e := f.edges[edgeKey{"like", 1, 2}]; e == nil || e.Time != (1500000000+5003)*1e6 {
+				t.Errorf("got %v", e)
+			}
+			if _, err := os.Stat(progress); err == nil {
+				t.Error("the progress file is still there")
+			}
+		})
+	}
+}

@@ -1,0 +1,246 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// buildClient builds the command as users have it, without the race detector, so that its
+// memory can be measured.
+var buildClient = sync.OnceValues(func() (binary string, err error) {
+	if _, err := buildServer(); err != nil { // it makes the directory
+		return "", err
+	}
+	binary = filepath.Join(serverDir, "liana")
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "../..")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("building liana: %w\n%s", err, out)
+	}
+	return binary, nil
+})
+
+// maxImportMemory is the promise about imports of any size.
+const maxImportMemory = 300 << 20
+
+// migrated is how many rows a migration has: LIANA_ROWS, or a size that suits the run.
+func migrated(t *testing.T) int {
+	t.Helper()
+	text := os.Getenv("LIANA_ROWS")
+	if text == "" {
+		return scale(1_000_000)
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil {
+		t.Fatalf("LIANA_ROWS: %v", err)
+	}
+	return n
+}
+
+// importKilled runs an import that is killed twice on its way.
+func importKilled(t *testing.T, n int, args []string) {
+	t.Helper()
+	binary, err := buildClient()
+	if err != nil {
+		t.Fatal(err)
+	}
+	progress := filepath.Join(t.TempDir(), "progress")
+	began := time.Now()
+	for _, until := range []int{n / 6, n / 3, -1} {
+		all := append(slices.Clone(args), "--progress-file", progress)
+		if until >= 0 { // slow enough to be met on its way, also where there are few rows
+			all = append(all, "--rate", strconv.Itoa(n/5))
+		}
+		command := exec.Command(binary, all...)
+		var out bytes.Buffer
+		command.Stdout, command.Stderr = &out, &out
+		if err := command.Start(); err != nil {
+			t.Fatal(err)
+		}
+		done := make(chan error, 1)
+		go func() { done <- command.Wait() }()
+		for ended := false; until >= 0 && !ended; {
+			select {
+			case err := <-done:
+				t.Fatalf("it ended before it could be killed: %v\n%s", err, &out)
+			case <-time.After(10 * time.Millisecond):
+			}
+			var saved checkpoint
+			if text, err := os.ReadFile(progress); err == nil {
+				_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
+			}
+			if ended = int(saved.Counts.Read) >= until; ended {
+				_ = command.Process.Kill()
+			}
+		}
+		if err := <-done; until < 0 && err != nil {
+			t.Fatalf("%v\n%s", err, &out)
+		}
+		memory := command.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10
+		t.Logf("%d MB of memory at most: %s", memory>>20, &out)
+		if memory > maxImportMemory {
+			t.Errorf("%d MB of memory", memory>>20)
+		}
+	}
+	t.Logf("%.0f rows a second over all", float64(n)/time.Since(began).Seconds())
+}
+
+// application writes likes to a source and to Liana, and takes some back, until it is stopped.
+func application(t *testing.T, addr string, source func(add bool, user, note int) error) (stop func()) {
+	t.Helper()
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := lianav1.NewGraphClient(conn)
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for i := 1; ctx.Err() == nil; i++ {
+			// Every third like is one of those in the source, which is taken back.
+			user, note, add := i%5003+1, 1_000_000+i, i%3 != 0
+			if !add {
+				note = i%3 + 1
+			}
+			if err := source(add, user, note); err != nil {
+				t.Error(err)
+				return
+			}
+			src, dst := &lianav1.Vertex{Type: "user", Id: uint64(user)}, &lianav1.Vertex{Type: "note", Id: uint64(note)}
+			if add {
+				_, err = g.AddEdge(context.Background(), &lianav1.AddEdgeRequest{Edge: &lianav1.Edge{Src: src, Type: "like", Dst: dst}})
+			} else {
+				_, err = g.DeleteEdge(context.Background(), &lianav1.DeleteEdgeRequest{Src: src, Type: "like", Dst: dst})
+			}
+			if err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	}()
+	return func() { cancel(); <-done; _ = conn.Close() }
+}
+
+// migrate goes the way of docs/migration.md: write to both, import, verify.
+func migrate(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
+	t.Helper()
+	stop := application(t, addr, write)
+	importKilled(t, n, imports)
+	began := time.Now()
+	// While both sides are written: likes taken back in the moment of their import are
+	// there again; those are repaired.
+	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
+	t.Logf("verified under writes in %s: %+v", time.Since(began), v)
+	stop()
+	if v = verifyJSON(t, 0, append(verifies, "--full")...); v.Source != v.Liana || v.Source < uint64(n)/2 {
+		t.Errorf("got %+v", v)
+	}
+}
+
+// (CASES 42) A table moves while it is written, with ids, duplicates and times as they come.
+func TestMigrateMariaDB(t *testing.T) {
+	t.Parallel()
+	s := startMariaDB(t)
+	n := migrated(t)
+	s.fill(n)
+	db, err := s.open("root", "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	real := startReal(t)
+	write := func(add bool, user, note int) error {
+		statement := "INSERT INTO likes (user_id, post_id, created_at) VALUES (?, ?, NOW())"
+		if !add {
+			statement = "DELETE FROM likes WHERE user_id = ? AND post_id = ?"
+		}
+		_, err := db.Exec(statement, user, note)
+		return err
+	}
+	columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at", "--tolerance", "5s"}
+	migrate(t, n, write, real.addr, tableArgs(s, "import", real.addr, columns[:2]...), tableArgs(s, "verify", real.addr, columns...))
+}
+
+func TestMigrateRedis(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	n := migrated(t)
+	for from := 0; from < n; from += 10_000 {
+		var lines []string
+		for i := from; i < min(n, from+10_000); i++ {
+			lines = append(lines, fmt.Sprintf("SADD likes:%d %d", i+1, i%3+1))
+		}
+		s.run(lines...)
+	}
+	write := func(add bool, user, note int) error {
+		if add {
+			return s.SAdd(context.Background(), fmt.Sprintf("likes:%d", user), note).Err()
+		}
+		return s.SRem(context.Background(), fmt.Sprintf("likes:%d", user), note).Err()
+	}
+	s.migrate(n, write, "--set", "likes:{user}=user:like:note")
+}
+
+// (CASES 43) All likes of a note are in one set, or in one sorted set, however many there are.
+func TestMigrateLongValuesOfRedis(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	n := migrated(t)
+	for from := 0; from < n; from += 10_000 {
+		var set []any
+		var ranked []redis.Z
+		for i := from; i < min(n, from+10_000); i++ {
+			set = append(set, i+1)
+			if i < n*2/5 {
+				ranked = append(ranked, redis.Z{Score: float64(1_500_000_000 + i), Member: i + 1})
+			}
+		}
+		err := s.SAdd(t.Context(), "likers:1", set...).Err()
+		if err == nil && len(ranked) > 0 {
+			err = s.ZAdd(t.Context(), "ranked:2", ranked...).Err()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	write := func(add bool, user, note int) error {
+		switch key := fmt.Sprintf("likers:%d", note); {
+		case add:
+			return s.SAdd(context.Background(), key, user).Err()
+		case note == 2:
+			return s.ZRem(context.Background(), "ranked:2", user).Err()
+		default:
+			return s.SRem(context.Background(), key, user).Err()
+		}
+	}
+	s.migrate(n, write, "--set", "likers:{note}=user:like:note", "--zset", "ranked:{note}=user:like:note")
+}
+
+// migrate moves n likes to a new server. Nobody else who asks the Redis is to notice.
+func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
+	s.t.Helper()
+	real := startReal(s.t)
+	args := []string{"import", "redis", "redis://" + s.addr, "--addr", real.addr}
+	migrate(s.t, n, write, real.addr, append(args, keys...), redisArgs(s.t, "verify", s, real.addr, keys...))
+	if slow := s.slow(); slow != nil {
+		s.t.Errorf("the Redis was held up: %v", slow)
+	}
+}

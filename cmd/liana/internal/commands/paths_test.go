@@ -1,0 +1,43 @@
+package commands
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestURLsAreNotLocalPaths(t *testing.T) {
+	t.Chdir(t.TempDir())
+	_, addr := startFake(t)
+	for _, line := range []string{
+		"backup create URL", "backup list URL", "backup prune URL --keep 1", "backup verify URL",
+		"backup verify dir --scratch URL", "restore URL", "restore dir --scratch URL", "schema put URL",
+		"import edges URL", "import edges file --rejects URL", "import edges file --progress-file URL",
+		"import mysql mysql://host/db --password-file URL", "verify redis redis://host --repair --save-dir URL",
+		"export edges --output URL", "export counters --output URL", "watch --resume-file URL", "check --data-dir URL",
+		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
+	} {
+		r := liana(strings.Fields(strings.Replace(line, "URL", "s3://bucket/x", 1) + " --addr " + addr)...)
+		if r.code != exitUsage || !strings.Contains(r.stderr, "s3:// URLs are not supported") {
+			t.Errorf("%s: exit code %d: %s", line, r.code, r.stderr)
+		}
+	}
+	if left, err := os.ReadDir("."); err != nil || len(left) > 0 {
+		t.Errorf("files were created: %v, %v", left, err)
+	}
+}
+
+func TestFlagsWithoutEffectAreRejected(t *testing.T) {
+	_, addr := startFake(t)
+	const verify = "verify redis redis://127.0.0.1:1 --counter views:* "
+	for line, want := range map[string]string{
+		verify:                           "--full",
+		verify + "--full --samples 5":    "samples",
+		verify + "--full --dry-run":      "--repair",
+		verify + "--full --save-dir dir": "--repair",
+		"schema show --cert-key key.pem": "--cert",
+		"import edges - --progress-file p --type like --from user --to note": "standard input",
+	} {
+		liana(strings.Fields(line+" --addr "+addr)...).expect(t, exitUsage, want)
+	}
+}

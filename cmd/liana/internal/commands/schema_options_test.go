@@ -1,0 +1,211 @@
+package commands
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// allOptionsSchema uses every option that a schema has.
+const allOptionsSchema = `
+vertices:
+  - name: user
+    id: 1
+    ids: dense
+    metrics: [{name: likes_received, id: 1, derived: {sum: like, over: published}}]
+  - name: note
+    id: 2
+    ids: sparse
+    metrics: [{name: views, id: 1, min: 0, max: 100}]
+edges:
+  - {name: like, id: 1, from: user, to: note, inverse: liked_by}
+  - {name: published, id: 2, from: user, to: note}
+  - {name: follow, id: 3, from: user, to: user}
+  - {name: friend, id: 4, from: user, to: user, symmetric: true}
+`
+
+func startWithAllOptions(t *testing.T) *realServer {
+	t.Helper()
+	testenv.Integration(t)
+	return startReal(t, "--schema", write(t, allOptionsSchema))
+}
+
+// sortedEdges returns the exported edges in an order that does not depend on the shards.
+func (s *realServer) sortedEdges() string {
+	s.t.Helper()
+	return strings.Join(slices.Sorted(strings.Lines(s.do("export edges"))), "")
+}
+
+// wantOutput runs a command and checks its exit code and standard output.
+func wantOutput(t *testing.T, code int, want string, args ...string) {
+	t.Helper()
+	if r := liana(args...); r.code != code || !strings.Contains(r.stdout, want) {
+		t.Errorf("liana %s: exit code %d, want %d and %q in:\n%.1000s%s", strings.Join(args, " "), r.code, code, want, r.stdout, r.stderr)
+	}
+}
+
+func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
+	t.Parallel()
+	// Source, destination and time: either order, both orders with different times, and a loop.
+	rows := [][3]int{{2, 1, 100}, {3, 4, 200}, {6, 5, 300}, {5, 6, 400}, {7, 7, 500}, {3, 1, 600}, {3, 2, 700}}
+	for _, scheme := range []string{"mysql", "postgres", "redis"} {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := startWithAllOptions(t)
+			source := startPairSource(t, scheme, rows)
+			args := func(command, kind string, more ...string) []string {
+				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr}, more)
+			}
+			progress := filepath.Join(t.TempDir(), "progress")
+			wantOutput(t, exitPartial, "created 5 + already there 1 + rejected 1", args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
+			wantOutput(t, 0, "created 7", args("import", "follow", "--progress-file", progress)...)
+			before := s.sortedEdges()
+			verifyAll := func(want string) {
+				t.Helper()
+				for _, kind := range []string{"friend", "follow"} {
+					wantOutput(t, 0, "no difference", args("verify", kind)...)
+					wantOutput(t, 0, want, args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
+				}
+			}
+			verifyAll("no difference")
+			s.do("vertex hide user:2 --wait")
+			verifyAll("not compared: 2 edges")
+			s.do("vertex restore user:2 --wait")
+			if after := s.sortedEdges(); after != before {
+				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)
+			}
+
+			// Real differences are still found next to a hidden vertex.
+			s.do("vertex hide user:2 --wait")
+			s.do("edge add user:3 follow user:8")
+			s.do("edge add user:3 follow user:9")
+			wantOutput(t, exitFaults, "user:3 follow OUT", args("verify", "follow")...)
+			s.do("edge delete user:1 friend user:3")
+			s.do("edge add user:9 friend user:8")
+			wantOutput(t, 0, "2 repaired", args("verify", "friend", "--full", "--repair", "--save-dir", t.TempDir())...)
+		})
+	}
+}
+
+// startPairSource stores rows in a new server. The result returns the arguments that read
+// them as edges of a type from user to user.
+func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind string) []string {
+	if scheme == "redis" {
+		s := startRedis(t)
+		for _, r := range rows {
+			s.run(fmt.Sprintf("ZADD pairs:%d %d %d", r[0], r[2], r[1]))
+		}
+		return func(kind string) []string {
+			return []string{scheme, "redis://" + s.addr, "--zset", "pairs:{src}=user:" + kind + ":user"}
+		}
+	}
+	s := databases[scheme](t)
+	statements := []string{"CREATE TABLE pairs (a int, b int, made int, PRIMARY KEY (a, b))"}
+	for _, r := range rows {
+		statements = append(statements, fmt.Sprintf("INSERT INTO pairs VALUES (%d, %d, %d)", r[0], r[1], r[2]))
+	}
+	s.exec("root", "shop", statements...)
+	return func(kind string) []string {
+		return []string{scheme, s.url(s.account(), "shop"), "--table", "pairs", "--columns", "src=a,dst=b,time_s=made",
+			"--type", kind, "--from", "user", "--to", "user"}
+	}
+}
+
+func TestRepairCanBePreviewedAndUndone(t *testing.T) {
+	t.Parallel()
+	s, source, dir := startWithAllOptions(t), startRedis(t), t.TempDir()
+	source.run("ZADD likes:1 100 1 100 2")
+	s.do("edge add user:1 like note:1 --time 2013-01-01")
+	s.do(`edge add user:2 like note:1 --prop text=a,"b"`)
+	s.do("edge add user:9 friend user:8")
+	before := s.sortedEdges()
+	repair := func(more ...string) []string {
+		return append(redisArgs(t, "verify", source, s.addr, "--zset", "likes:{user}=user:like:note",
+			"--set", "friends:{src}=user:friend:user", "--full", "--repair"), more...)
+	}
+	wantOutput(t, exitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)
+	liana(repair("--save-dir", filepath.Join(dir, "absent"))...).expect(t, exitNotChecked, "--save-dir")
+	if files, _ := filepath.Glob(filepath.Join(dir, "*")); len(files) > 0 || s.sortedEdges() != before {
+		t.Fatalf("a dry run or a failed save changed something: %v\n%s", files, s.sortedEdges())
+	}
+	r := liana(repair("--save-dir", dir)...)
+	if r.code != 0 || !strings.Contains(r.stdout, "4 repaired") {
+		t.Fatalf("repair: %+v", r)
+	}
+	for line := range strings.Lines(r.stderr) {
+		if command, ok := strings.CutPrefix(line, "  liana "); ok {
+			s.do(strings.ReplaceAll(command, "'", ""))
+		}
+	}
+	s.do("edge delete user:1 like note:2")
+	if after := s.sortedEdges(); after != before {
+		t.Errorf("after importing the saved edges:\n%s\nwant:\n%s", after, before)
+	}
+}
+
+// The tools that need no source run on data with every schema option, first with a hidden
+// vertex and then with vertex jobs in progress.
+func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
+	t.Parallel()
+	s := startWithAllOptions(t)
+	const users, base = 4, 1_000_000 // above the ids of the demo
+	var rows strings.Builder
+	for user := 1; user <= users; user++ {
+		for peer := 1; peer <= 100; peer++ {
+			fmt.Fprintf(&rows, "%d,%d\n%d,%d\n", base+user, base+10+peer, base-peer, base+user)
+		}
+	}
+	file := write(t, rows.String())
+	ends := map[string]string{"like": "note", "published": "note", "follow": "user", "friend": "user"}
+	for kind, to := range ends {
+		s.do("import edges " + file + " --from user --type " + kind + " --to " + to)
+	}
+	s.do("counter set note:1 views 100")
+	s.do("vertex hide user:1000001 --wait")
+	s.do("vertex hide user:1000002 --wait")
+	s.do("demo --likes 100")
+
+	// An export holds the visible edges, each once, and can be imported.
+	copied := startWithAllOptions(t)
+	for kind, to := range ends {
+		name := write(t, s.do("export edges --type "+kind))
+		wantOutput(t, 0, "already there 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
+			"--type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
+	}
+	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {
+		t.Error("the imported export differs from the visible edges")
+	}
+	liana(importArgs(s.addr, write(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
+
+	// At one edge per second, these jobs outlast the test.
+	s.kill()
+	s.flags = append(s.flags, "--config", write(t, "storage: {job_edges_per_second: 1}\n"))
+	s.start()
+	s.do("vertex restore user:1000002")
+	s.do("vertex hide user:1000003")
+	s.do("vertex delete user:1000004")
+	backups := t.TempDir()
+	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check")
+	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check", "--repair")
+	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.addr, "export", "counters")
+	s.do("backup create " + backups)
+	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
+	for _, state := range []string{"restoring", "hiding", "deleting"} {
+		wantOutput(t, 0, state, "--addr", s.addr, "vertex", "jobs")
+	}
+
+	// A backup keeps hidden edges, and the jobs finish after a restore.
+	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes")
+	copied.do("vertex restore user:1000001 --wait")
+	eventually(t, "the vertex jobs finish", func() bool { return !strings.Contains(copied.do("vertex jobs"), "user:") })
+	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
+		if got := copied.do(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
+			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)
+		}
+	}
+	wantOutput(t, 0, "clean\n", "--addr", copied.addr, "check")
+}

@@ -1,0 +1,65 @@
+package commands
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/server/auth"
+)
+
+// Whoever puts a secret where something else belongs does not find it in the logs of a script.
+func TestMisplacedSecretsAreNotTold(t *testing.T) {
+	const password = "hunter2x"
+	_, key := auth.GenerateKey(auth.Key{})
+	keyed := strings.ToLower(key[strings.LastIndex(key, "_")+1:])
+	table := "--table likes --columns src=a,dst=b --type like --from user --to note"
+	for _, line := range []string{
+		"import mysql mysql://app:hunter2x@127.0.0.1:1/shop " + table,
+		"import mysql mysql://app@127.0.0.1:1/shop?password=hunter2x " + table,
+		"import mysql app:hunter2x@tcp(127.0.0.1:1)/shop " + table,
+		"import mysql mysql://app@127.0.0.1:1/shop --password=hunter2x " + table,
+		"import mysql mysql://app@127.0.0.1:1/shop --password hunter2x " + table,
+		"import mysql mysql://app@127.0.0.1:1/shop -phunter2x " + table,
+		"verify postgres postgres://app:hunter2x@127.0.0.1:1/shop " + table,
+		"import redis redis://:hunter2x@127.0.0.1:1 --set likes:{user}=user:like:note",
+		"verify redis rediss://app:hunter2x@127.0.0.1:1 --set likes:{user}=user:like:note",
+		"import redis://:hunter2x@127.0.0.1:1 --set likes:{user}=user:like:note",
+		"import edges postgres://app:hunter2x@127.0.0.1:1/shop",
+		"status --addr https://ops:hunter2x@127.0.0.1:1 --timeout 1s",
+		"status --key-file " + key,
+		"status " + key,
+		"auth revoke " + key + " --addr 127.0.0.1:1 --timeout 1s",
+	} {
+		r := liana(strings.Fields(line)...)
+		told := strings.ToLower(r.stdout + r.stderr)
+		if r.code == 0 || told == "" || strings.Contains(told, password) || strings.Contains(told, keyed) {
+			t.Errorf("%s: code %d\n%s%s", line, r.code, r.stdout, r.stderr)
+		}
+	}
+}
+
+// An unescaped delimiter in a password moves parts of it into the port, path, query or fragment.
+func TestPasswordsWithDelimitersAreNotEchoed(t *testing.T) {
+	const table = " --table likes --columns src=a,dst=b --type like --from user --to note"
+	for _, password := range []string{"12/s3cr", "12?s3cr", "12#s3cr", "/s3cr", "12/x@s3cr", "12 s3cr", "12%s3cr", `12"s3cr`} {
+		for _, line := range []string{
+			"import mysql mysql://localhost:PASSWORD@127.0.0.1:1/shop" + table,
+			"verify postgres postgres://localhost:PASSWORD@127.0.0.1:1/shop" + table,
+			"verify postgres postgres://127.0.0.1:1/shop;Password=PASSWORD" + table,
+			"import redis redis://:PASSWORD@127.0.0.1:1 --counter views:*",
+			"import redis://me@corp:PASSWORD@127.0.0.1:1",
+			"import app:PASSWORD@tcp(127.0.0.1:1)/shop",
+			"import postgres://127.0.0.1:1/shop?password=PASSWORD",
+			"status --addr ops:PASSWORD@127.0.0.1:1",
+		} {
+			args := strings.Fields(line)
+			for i := range args {
+				args[i] = strings.Replace(args[i], "PASSWORD", password, 1)
+			}
+			r := liana(args...)
+			if out := r.stdout + r.stderr; r.code == 0 || strings.Contains(out, "s3cr") || strings.Contains(out, ":12") {
+				t.Errorf("%q: exit code %d: %s", args, r.code, out)
+			}
+		}
+	}
+}

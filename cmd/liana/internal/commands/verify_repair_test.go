@@ -1,0 +1,138 @@
+package commands
+
+import (
+	"strings"
+	"testing"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("ZADD likers:1 100 5", "SADD likes:6 1 2", "SADD likes:007 1 2")
+	f, addr := startFake(t)
+	keys := []string{"--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note"}
+	must(t, redisArgs(t, "import", s, addr, keys...)...)
+	edge := func(src, dst uint64) *lianav1.Edge { return f.edges[edgeKey{"like", src, dst}] }
+	edge(5, 1).Time, edge(5, 1).Properties = 5e6, map[string]string{"device": "phone"}
+	delete(f.edges, edgeKey{"like", 6, 2})
+	f.put("like", 8, 1, 5e6, nil)
+	repair := redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)
+	if v := verifyJSON(t, 0, repair...); v.Repaired != 3 {
+		t.Errorf("got %+v", v)
+	}
+	if e := edge(5, 1); e.GetTime() != 100e6 || e.GetProperties()["device"] != "phone" {
+		t.Errorf("after another time: %v", e)
+	}
+	if e := edge(6, 2); timeText(e.GetTime()) != "1970-01-02T00:00:00Z" {
+		t.Errorf("missing, from a set: %v", e)
+	}
+	if edge(8, 1) != nil {
+		t.Error("an edge that the source never had is still there")
+	}
+
+	// Members of likes:007 were read, but are not found under the key likes:7.
+	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
+	v := verifyJSON(t, exitFaults, samples...)
+	if edge(7, 1) == nil || edge(7, 2) == nil || v.Shown[0].Source != "not found again" {
+		t.Errorf("edges of an id with leading zeros: %v %v, %+v", edge(7, 1), edge(7, 2), v)
+	}
+
+	// What the Redis does not answer is not gone.
+	s.run("DEL likes:6", "SET likes:6 x")
+	r := liana(repair...)
+	r.expect(t, exitNotChecked, "likes:6", "WRONGTYPE")
+	if edge(6, 1) == nil || edge(6, 2) == nil {
+		t.Error("edges were deleted since their key could not be read")
+	}
+}
+
+// A source that knows next to nothing of what Liana has is the wrong one.
+func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SADD likes:1 1")
+	f, addr := startFake(t)
+	for i := range uint64(maxSuspects + 1) {
+		f.put("like", i+2, 1, 5e6, nil)
+	}
+	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
+	r.expect(t, exitFaults, "nothing is repaired")
+	if got := f.size(); got != maxSuspects+1 {
+		t.Errorf("%d edges are left of %d", got, maxSuspects+1)
+	}
+}
+
+func TestRemedies(t *testing.T) {
+	id := edgeID{0, 1, 2}
+	v := &verification{kinds: []comparedType{{mapping: &mapping{Type: "like"}}}, had: map[edgeID]bool{}}
+	row := func() *sourceEdge {
+		return &sourceEdge{fact{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
+	}
+	own := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
+	if m := v.remedy(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
+		t.Errorf("other properties, no time in the source: %v", m)
+	}
+	if m := v.remedy(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
+		t.Errorf("missing: %v", m)
+	}
+	if m := v.remedy(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
+		t.Errorf("extra: %v", m)
+	}
+	if v.had[id] = true; v.remedy(id, nil, own) != nil {
+		t.Error("an edge that the source had is deleted")
+	}
+}
+
+func TestPasswordsInURLsAreRefused(t *testing.T) {
+	for _, url := range []string{"postgres://a:secret@h/d", "postgres://a@h/d?password=secret", "postgres://a@h/d?sslpassword=secret"} {
+		_, _, err := new(sourceFlags).address("postgres", url)
+		if err == nil || !strings.Contains(err.Error(), passwordVariable) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v", url, err)
+		}
+	}
+}
+
+// A row that an import rejects is no reason to delete the edge that the application has added.
+func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("ZADD likers:1 100 5 0 6 99999999999 7")
+	f, addr := startFake(t)
+	keys := []string{"--zset", "likers:{note}=user:like:note"}
+	for user := uint64(5); user <= 8; user++ {
+		f.put("like", user, 1, 100e6, nil)
+	}
+	v := verifyJSON(t, exitFaults, redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
+	for user := uint64(5); user <= 7; user++ {
+		if f.edges[edgeKey{"like", user, 1}] == nil {
+			t.Errorf("the like of user %d, which the Redis has, was deleted: %+v", user, v)
+		}
+	}
+	if f.edges[edgeKey{"like", 8, 1}] != nil {
+		t.Error("an edge that the source never had is still there")
+	}
+}
+
+// Edges of inactive vertices are neither added again nor counted toward the limit of a repair.
+func TestRepairSkipsInactiveVertices(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likers:1", maxSuspects+1)
+	s.run("SADD likers:2 1 2 3 4")
+	f, addr := startFake(t)
+	f.mu.Lock()
+	f.states = map[string]lianav1.VertexState{
+		"note:1": lianav1.VertexState_VERTEX_HIDDEN, "user:1": lianav1.VertexState_VERTEX_HIDING,
+		"user:2": lianav1.VertexState_VERTEX_RESTORING, "user:3": lianav1.VertexState_VERTEX_DELETING,
+	}
+	f.mu.Unlock()
+	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
+	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != maxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
+		t.Errorf("got %+v and %d edges", v, f.size())
+	}
+	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
+		t.Errorf("sampled: got %+v", v)
+	}
+}

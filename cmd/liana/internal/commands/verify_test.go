@@ -1,0 +1,162 @@
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// verifyJSON runs a comparison, checks its exit code and returns its verdict.
+func verifyJSON(t *testing.T, code int, args ...string) verdict {
+	t.Helper()
+	r := liana(append([]string{"-o", "json"}, args...)...)
+	r.expect(t, code)
+	var v verdict
+	if err := json.Unmarshal([]byte(r.stdout), &v); err != nil {
+		t.Fatalf("%v from %q; stderr %s", err, r.stdout, r.stderr)
+	}
+	slices.SortFunc(v.Shown, func(a, b difference) int { return strings.Compare(a.What, b.What) })
+	return v
+}
+
+func TestVerifyTableFindsEachDifference(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			const n = 6000
+			s.fill(n)
+			real := startReal(t)
+			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
+			verify := tableArgs(s, "verify", real.addr, columns...)
+			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // nothing is there
+			must(t, tableArgs(s, "import", real.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
+			if out := must(t, verify...); !strings.Contains(out, "no difference") || !strings.Contains(out, " 100 counts") {
+				t.Errorf("got %s", out)
+			}
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != n || v.Liana != n || v.Different != 0 {
+				t.Errorf("got %+v", v)
+			}
+			real.do("edge delete user:2 like note:1")
+			real.do("edge add user:3 like note:777")
+			real.do("edge update user:4 like note:1 --time 2013-01-01")
+			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
+			want := []difference{
+				{"missing", "user:2 like note:1", "2017-07-14T02:40:01Z", "-"},
+				{"extra", "user:3 like note:777", "-", ""},
+				{"time", "user:4 like note:1", "2017-07-14T02:40:03Z", "2013-01-01T00:00:00Z"},
+			}
+			if len(v.Shown) == 3 {
+				want[1].Liana = v.Shown[1].Liana // now
+			}
+			if v.Different != 3 || !slices.Equal(v.Shown, want) {
+				t.Errorf("got %+v", v)
+			}
+			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir", t.TempDir())...); v.Repaired != 3 || v.Different != 0 {
+				t.Errorf("got %+v", v)
+			}
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != n || v.Liana != n || v.Settled != 0 {
+				t.Errorf("got %+v", v)
+			}
+			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
+		})
+	}
+}
+
+func TestVerifyRedis(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	var lines []string
+	for i := range 1000 {
+		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2), fmt.Sprintf("SET views:%d %d", i+1, i))
+	}
+	s.run(lines...)
+	real := startReal(t, "--replication", "1") // no node has all shards
+	other := startReal(t, "--join", real.peer)
+	eventually(t, "no node has all shards", func() bool {
+		real.do("cluster rebalance")
+		partial := func(addr string) bool {
+			r := liana("status", "--addr", addr, "-o", "json")
+			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3
+		}
+		return partial(real.addr) && partial(other.addr)
+	})
+	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
+	must(t, redisArgs(t, "import", s, real.addr, keys...)...)
+	verify := redisArgs(t, "verify", s, real.addr, keys...)
+	if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != 2000 || v.Liana != 2000 || v.Counters != 1000 {
+		t.Errorf("got %+v", v)
+	}
+	if v := verifyJSON(t, 0, verify...); v.Source < 500 || v.Counts < 20 {
+		t.Errorf("got %+v", v)
+	}
+	if out := other.do("export counters"); strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
+		t.Errorf("%d lines of counters", strings.Count(out, "\n"))
+	}
+	real.do("edge delete user:2 like note:2")
+	real.do("edge add user:3 like note:777")
+	real.do("counter incr note:9 views")
+	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
+	if got := fmt.Sprint(v.Shown); v.Different != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 there -} {extra user:3 like note:777 - ") {
+		t.Errorf("got %+v", v)
+	}
+	r := liana(append(verify, "--full")...)
+	for _, want := range []string{"DIFFERENCE", "missing", "3 differences"} {
+		if !strings.Contains(r.stdout, want) {
+			t.Errorf("no %q in %s", want, r.stdout)
+		}
+	}
+}
+
+// Facts come back sorted, one an edge, whatever fits into memory at once.
+func TestFactsAreSorted(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 3))
+	for _, last := range []bool{false, true} {
+		s := &factSorter{dir: t.TempDir()}
+		defer s.close()
+		want := map[edgeID]int64{}
+		for i := range 3000 {
+			f := fact{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
+			if _, known := want[f.edgeID]; !known || last {
+				want[f.edgeID] = f.time
+			}
+			if err := s.add(f); err != nil {
+				t.Fatal(err)
+			}
+			if rng.IntN(500) == 0 {
+				if err := s.spill(); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		m, err := s.sorted(last)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var before fact
+		for f, err := m.next(); err == nil; f, err = m.next() {
+			if before.edgeID.compare(f.edgeID) > 0 || want[f.edgeID] != f.time {
+				t.Fatalf("%+v after %+v, want time %d", f, before, want[f.edgeID])
+			}
+			delete(want, f.edgeID)
+			before = f
+		}
+		if len(want) > 0 {
+			t.Errorf("%d edges are missing", len(want))
+		}
+	}
+}
+
+func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likers:1", maxNeighbors+1)
+	_, addr := startFake(t)
+	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
+	wantOutput(t, exitFaults, "not compared: 1 counts", verify...)
+}

@@ -1,0 +1,266 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// changeFake tells three changes, one by one, cut after the first as by a server that stops.
+type changeFake struct {
+	lianav1.UnimplementedChangesServer
+	asked []*lianav1.WatchRequest
+}
+
+func (f *changeFake) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	f.asked = append(f.asked, r)
+	at := len(r.ResumeToken) // one more letter a change
+	if err := s.Send(&lianav1.WatchResponse{ResumeToken: r.ResumeToken + strings.Repeat("x", 1-min(at, 1))}); err != nil {
+		return err
+	}
+	for at = max(at, 1); at < 4; at++ {
+		e := &lianav1.Edge{Src: &lianav1.Vertex{Type: "user", Id: uint64(at)}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: 7}, Time: 5}
+		c := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Position: uint64(at)}
+		if err := s.Send(&lianav1.WatchResponse{Changes: []*lianav1.Change{c}, ResumeToken: strings.Repeat("x", at+1)}); err != nil {
+			return err
+		}
+		if at == 1 {
+			return status.Error(codes.Unavailable, "the server is stopping")
+		}
+	}
+	return s.Send(&lianav1.WatchResponse{ResumeToken: "xxxx"})
+}
+
+func TestWatchPrintsLinesAndGoesOn(t *testing.T) {
+	fake, changes := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{}}, new(changeFake)
+	fake.changes = changes
+	fake.put("like", 90, 7, 1, nil)
+	fake.put("like", 91, 8, 1, nil)
+	addr := fake.serve(t)
+	file := filepath.Join(t.TempDir(), "token")
+	out := must(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7", "-o", "json", "--addr", addr)
+	var users []string
+	for line := range strings.Lines(out) {
+		var c struct {
+			Edge struct{ Src struct{ ID string } }
+		}
+		if err := json.Unmarshal([]byte(line), &c); err != nil {
+			t.Fatalf("%v: %s", err, line)
+		}
+		users = append(users, c.Edge.Src.ID)
+	}
+	if got := strings.Join(users, " "); got != "90 1 2 3" {
+		t.Errorf("printed %s:\n%s", got, out)
+	}
+	if token, err := os.ReadFile(file); err != nil || strings.TrimSpace(string(token)) != "xxxx" {
+		t.Errorf("the file has %q, %v", token, err)
+	}
+	n := len(changes.asked)
+	if last := changes.asked[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != 7 {
+		t.Errorf("%d requests, the last %v", n, last)
+	}
+	if out := must(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
+		t.Errorf("printed again: %s", out)
+	}
+	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
+	liana("watch", "--vertex", "7").expect(t, exitUsage, "--help")
+}
+
+// awayFake is away at first, and left tells for how many calls.
+type awayFake struct {
+	lianav1.UnimplementedChangesServer
+	left int
+}
+
+func (f *awayFake) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	if f.left--; f.left >= 0 {
+		return status.Error(codes.Unavailable, "the server is starting")
+	}
+	return errors.Join(s.Send(&lianav1.WatchResponse{ResumeToken: "x"}), s.Send(&lianav1.WatchResponse{ResumeToken: "x"}))
+}
+
+func TestWatchSaysOnceWhyItWaits(t *testing.T) {
+	fake := &fakeServer{changes: &awayFake{left: 3}}
+	r := liana("watch", "--until-idle", "--addr", fake.serve(t))
+	if n := strings.Count(r.stderr, "the server is starting; going on"); r.code != 0 || n != 1 {
+		t.Errorf("exit code %d, told %d times:\n%s", r.code, n, r.stderr)
+	}
+}
+
+func TestWatchShowsKeysAsText(t *testing.T) {
+	var out bytes.Buffer
+	c := &cli{stdout: &out}
+	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
+		out.Reset()
+		if err := c.printChange(&lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Split(out.String(), "\t")[1]; got != want {
+			t.Errorf("%q is shown as %s", key, got)
+		}
+	}
+}
+
+// indexer reads what a watch prints, and keeps it with the token behind it, as one transaction.
+// It dies after some lines, and what it was given since is lost.
+type indexer struct {
+	t     *testing.T
+	kept  map[string]bool
+	token string
+
+	lines  int // that it lives for
+	unread []byte
+	work   map[string]bool
+}
+
+func (x *indexer) Write(p []byte) (int, error) {
+	x.unread = append(x.unread, p...)
+	for {
+		line, rest, whole := bytes.Cut(x.unread, []byte{'\n'})
+		if !whole {
+			return len(p), nil
+		}
+		if x.lines--; x.lines < 0 {
+			return 0, syscall.EPIPE
+		}
+		x.unread = rest
+		if err := x.take(line); err != nil {
+			x.t.Error(err)
+		}
+	}
+}
+
+func (x *indexer) take(line []byte) error {
+	var c struct {
+		Token string `json:"resume_token"`
+		Kind  string
+		Edge  struct{ Src, Dst struct{ ID string } }
+	}
+	if err := json.Unmarshal(line, &c); err != nil {
+		return fmt.Errorf("%w: %s", err, line)
+	}
+	edge := c.Edge.Src.ID + " " + c.Edge.Dst.ID
+	switch {
+	case c.Token != "":
+		x.kept, x.token = maps.Clone(x.work), c.Token
+	case c.Kind == "EDGE_DELETED":
+		delete(x.work, edge)
+	default:
+		x.work[edge] = true
+	}
+	return nil
+}
+
+// follow has a watch go on with what is kept, for some lines.
+func (x *indexer) follow(addr string, lines int, more ...string) {
+	x.lines, x.unread, x.work = lines, nil, maps.Clone(x.kept)
+	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--tokens", "-o", "json"}, more...)
+	if x.token == "" {
+		args = append(args, "--snapshot")
+		x.work = map[string]bool{}
+	} else {
+		args = append(args, "--token", x.token)
+	}
+	Run(x.t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
+}
+
+// A search index is built from zero, and followed, while likes come and go and its reader
+// dies again and again: at the end it has exactly what there is.
+func TestAReaderThatDiesBuildsAnExactIndex(t *testing.T) {
+	s := startReal(t)
+	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	graph := lianav1.NewGraphClient(conn)
+	rng, want := rand.New(rand.NewSource(1)), map[string]bool{}
+	toggle := func(n int) {
+		req := new(lianav1.MutateEdgesRequest)
+		for range n {
+			src, dst := uint64(1+rng.Intn(100)), uint64(1+rng.Intn(50))
+			m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: src, DstId: dst}
+			edge := fmt.Sprint(src, " ", dst)
+			if want[edge] {
+				m.Op = lianav1.MutationOp_DELETE
+				delete(want, edge)
+			} else {
+				want[edge] = true
+			}
+			req.Mutations = append(req.Mutations, m)
+		}
+		if _, err := graph.MutateEdges(context.Background(), req); err != nil {
+			t.Error(err)
+		}
+	}
+	toggle(3000)
+	stop := make(chan struct{})
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+				toggle(20)
+			}
+		}
+	})
+	x := &indexer{t: t}
+	for n := range 15 { // the first of them die while they are told all edges
+		lines := 50 + 20*n
+		if n > 5 && x.token == "" {
+			lines = 3000
+		}
+		x.follow(s.addr, lines)
+	}
+	close(stop)
+	writing.Wait()
+	x.follow(s.addr, 1<<30, "--until-idle")
+	if !maps.Equal(x.kept, want) {
+		t.Errorf("the index has %d likes, there are %d", len(x.kept), len(want))
+	}
+}
+
+// A run that dies while it prints all edges leaves a file with which the next one prints them
+// again, and tells of those that are gone since.
+func TestABrokenSnapshotBeginsAgain(t *testing.T) {
+	s := startReal(t)
+	s.do("edge add user:1 like note:7")
+	s.do("edge add user:2 like note:7")
+	file := filepath.Join(t.TempDir(), "token")
+	x := &indexer{t: t, lines: 1, work: map[string]bool{}}
+	args := []string{"watch", "--addr", s.addr, "--snapshot", "--resume-file", file, "-o", "json", "--until-idle"}
+	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
+	if len(x.work) != 1 {
+		t.Fatalf("printed %v", x.work)
+	}
+	for edge := range x.work {
+		s.do("edge delete user:" + strings.Replace(edge, " ", " like note:", 1))
+	}
+	x.lines, x.unread = 1<<30, nil
+	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
+	if len(x.work) != 1 || x.work["1 7"] == x.work["2 7"] {
+		t.Errorf("the copy has %v", x.work)
+	}
+	if out := must(t, args...); out != "" {
+		t.Errorf("printed again: %s", out)
+	}
+}
