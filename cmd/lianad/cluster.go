@@ -73,12 +73,6 @@ type backend struct {
 	server.LocalBackend
 }
 
-// reached reports whether every node of the cluster knows what a feature level brought.
-func (m *membership) reached(level uint32) bool {
-	mp := m.board.Map()
-	return mp != nil && mp.Level >= level
-}
-
 // membership is this node's place in its cluster.
 type membership struct {
 	host   host
@@ -328,14 +322,6 @@ func (m *membership) recall() error {
 		return fmt.Errorf("ask %s for the map of the cluster: %w", strings.Join(seeds, ","), err)
 	}
 	return m.board.Apply(mp.Since(0))
-}
-
-// jobs refuses jobs on vertices while a node could not read their entries.
-func (m *membership) jobs() error {
-	if !m.reached(catalog.VertexLevel) {
-		return graph.ErrOldProgram
-	}
-	return nil
 }
 
 // firstSchema is what this node begins with where its data has none: the cluster's, or

@@ -278,14 +278,9 @@ func (l *load) end() {
 // under load: nothing acknowledged is lost, no call fails but for the moment, and what the
 // newer program brings is used only when all have it.
 func TestARollingUpgradeUnderLoad(t *testing.T) {
-	t.Setenv(atLevel, "1")
 	f := newTrio(t)
 	l := startLoad(f)
-	t.Setenv(atLevel, "")       // that of this program
-	hide := func(i int) error { // which entries of logs say that older programs cannot read
-		_, err := f.node(i).graph.HideVertex(testCtx(t), &pb.HideVertexRequest{Vertex: &pb.Vertex{Type: "user", Id: 1}})
-		return err
-	}
+	t.Setenv(atLevel, fmt.Sprint(catalog.CurrentLevel+1))
 	for i := range f.places {
 		before := l.done.Load()
 		waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
@@ -297,25 +292,21 @@ func TestARollingUpgradeUnderLoad(t *testing.T) {
 		if i == 2 {
 			break
 		}
-		if a.GetLevel() != 1 {
+		if a.GetLevel() != catalog.CurrentLevel {
 			t.Errorf("level %d with %d of 3 nodes upgraded", a.GetLevel(), i+1)
 		}
-		if reason, _ := reasonOf(hide(i)); reason != "UPGRADE_REQUIRED" {
-			t.Errorf("with %d of 3 nodes upgraded, hiding says %q", i+1, reason)
-		}
 	}
-	f.await("the level of this program", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.CurrentLevel })
-	until(t, f, rand.New(rand.NewSource(1)), func(context.Context, *daemon) error { return hide(0) })
+	f.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.CurrentLevel+1 })
 	l.end()
 
 	// There is no way back.
-	t.Setenv(atLevel, "1")
+	t.Setenv(atLevel, "")
 	old := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", f.places[0].peer)...)
-	old.wantEnd(exitFailed, "start it with the newer program")
+	old.wantEnd(exitFailed, "upgrade the node")
 	d := f.places[2].down()
 	d.signal(syscall.SIGTERM)
 	d.wantEnd(exitOK)
-	launch(t, startArgs(f.places[2].dir)...).wantEnd(exitFailed, "start the newer program")
+	launch(t, startArgs(f.places[2].dir)...).wantEnd(exitFailed, "upgrade the node")
 }
 
 // Two of three nodes are destroyed for good. What is left recovers offline and goes on

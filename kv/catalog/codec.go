@@ -5,13 +5,14 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // maxVersion bounds the versions in a document, so that none can run over.
 const maxVersion = 1<<62 - 1
 
 // maxGen bounds generations: each split halves a range of slots at best by one.
-const maxGen = NumSlots
+const maxGen = kv.NumSlots
 
 // encoder writes a document. Node ids are written in full where they come first and
 // by their number after that: a map of many shards names each node often.
@@ -28,8 +29,8 @@ func newEncoder(head ...byte) *encoder {
 func (e *encoder) byte(v byte)       { e.b = append(e.b, v) }
 func (e *encoder) uvarint(v uint64)  { e.b = binary.AppendUvarint(e.b, v) }
 func (e *encoder) uint64(v uint64)   { e.b = binary.BigEndian.AppendUint64(e.b, v) }
-func (e *encoder) bytes(v []byte)    { e.uvarint(uint64(len(v))); e.b = append(e.b, v...) }
-func (e *encoder) string(v string)   { e.uvarint(uint64(len(v))); e.b = append(e.b, v...) }
+func (e *encoder) bytes(v []byte)    { e.b = wire.AppendBytes(e.b, v) }
+func (e *encoder) string(v string)   { e.b = wire.AppendBytes(e.b, v) }
 func (e *encoder) replica(r Replica) { e.id(r.Node); e.number(r.Node, r.ID) }
 func (e *encoder) replicas(rs []Replica) {
 	e.uvarint(uint64(len(rs)))
@@ -137,36 +138,36 @@ const (
 	shardMoveNext = 8
 )
 
-// decoder reads what an encoder wrote. After the first field that does not fit it is
-// bad and yields zeros. Nothing that it yields shares memory with its bytes.
+// decoder accepts only the canonical encoding of a message. After the first error it returns zero
+// values. Decoded values do not alias the input.
 type decoder struct {
-	rest   []byte
-	format byte
-	ids    []string
-	met    map[string]bool
-	bad    bool
+	in   wire.Decoder
+	ids  []string // node IDs in order of first appearance
+	seen map[string]bool
 }
 
-// newDecoder reads the format, with which every document begins.
+// newDecoder reads and checks the format version that starts every message.
 func newDecoder(b []byte) *decoder {
-	d := &decoder{rest: b, met: make(map[string]bool)}
-	d.format = d.byte(formatVersion)
-	d.bad = d.bad || d.format == 0
+	d := &decoder{in: wire.Decoder{Rest: b}, seen: make(map[string]bool)}
+	if v := d.in.Byte(); v != formatVersion {
+		d.in.Failf("unsupported format version %d (this binary reads version %d)", v, formatVersion)
+	}
 	return d
 }
 
-// level reads a feature level. Format 1 has none: what wrote it is of the first.
-func (d *decoder) level() uint32 {
-	if d.format < formatLevels {
-		return FirstLevel
+// require records the problem as an error unless ok is true. It reports whether the input is valid
+// so far.
+func (d *decoder) require(ok bool, problem string) bool {
+	if !ok {
+		d.in.Failf("%s", problem)
 	}
-	return uint32(d.uvarint(MaxLevel))
+	return d.in.Err == nil
 }
 
-// end returns the error of a document that is bad or does not end here.
-func (d *decoder) end(what string, size int) error {
-	if d.bad || len(d.rest) != 0 {
-		return corruptf("%s of %d bytes: fields do not fit", what, size)
+// finish returns the first error, or an error if there is unread input.
+func (d *decoder) finish(name string) error {
+	if err := d.in.Finish(); err != nil {
+		return fmt.Errorf("catalog: decode %s: %w", name, err)
 	}
 	return nil
 }
@@ -175,45 +176,40 @@ func corruptf(format string, args ...any) error { return corrupt(fmt.Errorf(form
 
 func corrupt(err error) error { return kv.Corruptionf("catalog: %w", err) }
 
-func (d *decoder) take(n uint64) []byte {
-	if d.bad || n > uint64(len(d.rest)) {
-		d.bad = true
-		return nil
+func (d *decoder) take(n uint64) (b []byte) {
+	if d.require(n <= uint64(len(d.in.Rest)), "unexpected end of input") {
+		b, d.in.Rest = d.in.Rest[:n], d.in.Rest[n:]
 	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
 	return b
 }
 
-func (d *decoder) byte(most byte) byte {
-	b := d.take(1)
-	if d.bad || b[0] > most {
-		d.bad = true
-		return 0
+func (d *decoder) byte(limit byte) byte {
+	if v := d.in.Byte(); d.require(v <= limit, "value out of range") {
+		return v
 	}
-	return b[0]
+	return 0
 }
 
-// uvarint reads a number of at most limit in its shortest form.
 func (d *decoder) uvarint(limit uint64) uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if d.bad || n <= 0 || v > limit || n > 1 && d.rest[n-1] == 0 {
-		d.bad = true
-		return 0
+	start := d.in.Rest
+	v := d.in.Uvarint()
+	n := len(start) - len(d.in.Rest)
+	if d.require(v <= limit, "value out of range") && d.require(n == 1 || start[n-1] != 0, "overlong varint") {
+		return v
 	}
-	d.rest = d.rest[n:]
-	return v
+	return 0
 }
 
 func (d *decoder) uint64() uint64 {
-	b := d.take(8)
-	if d.bad {
-		return 0
+	if b := d.take(8); b != nil {
+		return binary.BigEndian.Uint64(b)
 	}
-	return binary.BigEndian.Uint64(b)
+	return 0
 }
 
-// bytes returns nil for no bytes.
+func (d *decoder) level() uint32 { return uint32(d.uvarint(MaxLevel)) }
+
+// bytes returns nil for an empty value.
 func (d *decoder) bytes(limit uint64) []byte {
 	return append([]byte(nil), d.take(d.uvarint(limit))...)
 }
@@ -226,11 +222,10 @@ func (d *decoder) id() string {
 		return d.ids[n-1]
 	}
 	id := d.string(MaxNodeID)
-	if d.bad || id == "" || d.met[id] {
-		d.bad = true
+	if !d.require(id != "" && !d.seen[id], "empty or repeated node ID") {
 		return ""
 	}
-	d.met[id] = true
+	d.seen[id] = true
 	d.ids = append(d.ids, id)
 	return id
 }
@@ -247,8 +242,7 @@ func (d *decoder) number(node string) string {
 		return ""
 	}
 	n := d.uint64()
-	if d.bad || node == "" {
-		d.bad = true
+	if !d.require(node != "", "replica ID without a node") {
 		return ""
 	}
 	return ReplicaID(node, n)
@@ -283,7 +277,7 @@ func (d *decoder) roles() (gateway, storage bool) {
 
 func (d *decoder) shard() Shard {
 	s := Shard{ID: d.shardID(), Changed: d.uvarint(maxVersion)}
-	s.First, s.Last = uint16(d.uvarint(NumSlots-1)), uint16(d.uvarint(NumSlots-1))
+	s.First, s.Last = uint16(d.uvarint(kv.NumSlots-1)), uint16(d.uvarint(kv.NumSlots-1))
 	s.Replicas = d.replicas()
 	has := d.byte(shardMoves | shardSplits | shardGen | shardMoveNext)
 	if has&shardMoves != 0 {
@@ -293,16 +287,15 @@ func (d *decoder) shard() Shard {
 			v.Next = d.id()
 		}
 		s.Moving = &v
-	} else if has&shardMoveNext != 0 {
-		d.bad = true
+	} else {
+		d.require(has&shardMoveNext == 0, "second move target without a move")
 	}
 	if has&shardSplits != 0 {
-		s.Splitting = &Split{At: uint16(d.uvarint(NumSlots - 1)), New: uint32(d.uvarint(NumSlots - 1))}
+		s.Splitting = &Split{At: uint16(d.uvarint(kv.NumSlots - 1)), New: uint32(d.uvarint(kv.NumSlots - 1))}
 	}
 	if has&shardGen != 0 {
-		if s.Gen = uint32(d.uvarint(maxGen)); s.Gen == 0 {
-			d.bad = true // it has one encoding
-		}
+		s.Gen = uint32(d.uvarint(maxGen))
+		d.require(s.Gen != 0, "generation 0 must be omitted")
 	}
 	return s
 }

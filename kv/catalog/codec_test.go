@@ -63,83 +63,18 @@ func withKeys() *Map {
 	return m
 }
 
-// goldenBytes reads a file of hex.Dump.
-func goldenBytes(t *testing.T, name string) []byte {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out []byte
-	for line := range strings.Lines(string(text)) {
-		fields, _, _ := strings.Cut(line[8:], "|")
-		b, err := hex.DecodeString(strings.Join(strings.Fields(fields), ""))
-		if err != nil {
-			t.Fatal(err)
+func TestOtherFormatVersionsAreRejected(t *testing.T) {
+	for _, version := range []byte{formatVersion - 1, formatVersion + 1} {
+		encodedMap, cmd := sample().Encode(), mustCommand(t, 1, CancelMove{})
+		encodedMap[0], cmd[0] = version, version
+		_, mapErr := DecodeMap(encodedMap)
+		_, _, cmdErr := DecodeCommand(cmd)
+		for _, err := range []error{mapErr, cmdErr} {
+			if err == nil || !strings.Contains(err.Error(), "unsupported format version") {
+				t.Errorf("version %d: got %v, want an unsupported format error", version, err)
+			}
 		}
-		out = append(out, b...)
 	}
-	return out
-}
-
-// What format 1 wrote is read: its nodes and its cluster are of the first level.
-func TestFormatOneIsRead(t *testing.T) {
-	want := sample()
-	want.Level = 1
-	for i := range want.Nodes {
-		want.Nodes[i].Level = 1
-	}
-	m, err := DecodeMap(goldenBytes(t, "map.v1"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustEqual(t, m, want)
-
-	d, err := DecodeDelta(goldenBytes(t, "delta.v1"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustEqual(t, d, want.Since(850))
-
-	edits := goldenEdits()
-	for i, rest := 0, goldenBytes(t, "commands.v1"); len(rest) > 0; i++ {
-		n := int(rest[0])
-		if i == 0 {
-			n += 256 // the first is longer than its one byte says
-		}
-		_, got, err := DecodeCommand(rest[1 : 1+n])
-		if err != nil {
-			t.Fatalf("%T: %v", edits[i], err)
-		}
-		switch e := edits[i].(type) {
-		case Initialize:
-			edits[i] = Initialize{Map: firstOf(want)}
-		case RegisterNode:
-			e.Level = 1
-			edits[i] = e
-		}
-		mustEqual(t, got, edits[i])
-		rest = rest[1+n:]
-	}
-
-	store := kv.NewMem(nil)
-	defer store.Close()
-	b := store.NewBatch()
-	defer b.Close()
-	for rest := goldenBytes(t, "rows.v1"); len(rest) > 0; {
-		key, more := rest[1:1+rest[0]], rest[1+rest[0]:]
-		if err := b.Set(key, more[1:1+more[0]]); err != nil {
-			t.Fatal(err)
-		}
-		rest = more[1+more[0]:]
-	}
-	if err := b.Commit(kv.Sync); err != nil {
-		t.Fatal(err)
-	}
-	if m, err = load(store); err != nil {
-		t.Fatal(err)
-	}
-	mustEqual(t, m, want)
 }
 
 // goldenEdits has one of each kind.
@@ -239,16 +174,16 @@ func TestCommandRefusesWhatCannotBeApplied(t *testing.T) {
 // One document has one encoding, so that equal maps have equal bytes.
 func TestOtherEncodingsAreRefused(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"a number of two bytes that needs one": {1, byte(kindSetReplication), 0, 0x85, 0x00},
-		"an id in full that was met before":    {1, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
-		"an id by a number not given yet":      {1, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 2},
-		"a flag that is neither 0 nor 1":       {1, byte(kindBeginMove), 0, 5, 2, 0, 1, 'a', 0},
+		"a number of two bytes that needs one": {formatVersion, byte(kindSetReplication), 0, 0x85, 0x00},
+		"an id in full that was met before":    {formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
+		"an id by a number not given yet":      {formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 2},
+		"a flag that is neither 0 nor 1":       {formatVersion, byte(kindBeginMove), 0, 5, 2, 0, 1, 'a', 0},
 	} {
 		if _, e, err := DecodeCommand(b); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: %+v, %v", name, e, err)
 		}
 	}
-	good := []byte{1, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
+	good := []byte{formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
 	if _, _, err := DecodeCommand(good); err != nil {
 		t.Error(err)
 	}
@@ -326,12 +261,8 @@ func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []
 			}
 			return
 		}
-		if len(b) > 0 && b[0] < formatVersion {
-			b = again // what is read of an older format is written in this one
-			again, err = decode(b)
-		}
-		if err != nil || !slices.Equal(again, b) {
-			t.Fatalf("%x\nbecomes %x, %v", b, again, err)
+		if !slices.Equal(again, b) {
+			t.Fatalf("re-encoded input = %x, want %x", again, b)
 		}
 	})
 }

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Errors of maps that come from elsewhere. They are wrapped; test with errors.Is.
@@ -16,11 +17,8 @@ var (
 	ErrGap = errors.New("map lacks what lies before the delta")
 )
 
-// Formats of documents: 2 has feature levels. Format 1 is read, and not written any more.
-const (
-	formatVersion = 2
-	formatLevels  = 2
-)
+// formatVersion is the first byte of every row, command and delta.
+const formatVersion = 2
 
 // Delta is what changed in a map since one of its versions. A whole map is what
 // changed since version 0. It is what followers of the catalog are sent: a cluster of
@@ -208,7 +206,7 @@ func (e *encoder) keys(m *Map) {
 
 func (d *decoder) keys(m *Map, base uint64) {
 	m.KeysVersion, m.Keys = d.uvarint(maxVersion), d.bytes(MaxKeys)
-	d.bad = d.bad || m.KeysVersion <= base
+	d.require(m.KeysVersion > base, "delta contains unchanged API keys")
 }
 
 func (d *decoder) head() Map {
@@ -225,9 +223,6 @@ func (d *decoder) head() Map {
 // kv.ErrCorruption. That its parts fit together is known once Advance has taken it.
 func DecodeDelta(b []byte) (Delta, error) {
 	d := newDecoder(b)
-	if d.bad {
-		return Delta{}, corruptf("map of %d bytes: unknown format", len(b))
-	}
 	out := Delta{Base: d.uvarint(maxVersion)}
 	out.Part = d.head()
 	if out.Part.SettingsVersion > out.Base {
@@ -235,19 +230,19 @@ func DecodeDelta(b []byte) (Delta, error) {
 	}
 	d.nodes(&out)
 	d.shards(&out)
-	if len(d.rest) > 0 && !d.bad {
+	if len(d.in.Rest) > 0 {
 		d.keys(&out.Part, out.Base)
 	}
-	return out, d.end("map", len(b))
+	return out, d.finish("map")
 }
 
 // nodes reads the nodes of a delta, strictly ascending and changed since its base.
 func (d *decoder) nodes(out *Delta) {
-	for n := d.uvarint(MaxNodes); n > 0 && !d.bad; n-- {
+	for n := d.uvarint(MaxNodes); n > 0 && d.in.Err == nil; n-- {
 		node := d.node()
-		if k := len(out.Part.Nodes); node.Changed <= out.Base || k > 0 && strings.Compare(out.Part.Nodes[k-1].ID, node.ID) >= 0 {
-			d.bad = true
-		}
+		k := len(out.Part.Nodes)
+		d.require(node.Changed > out.Base, "delta contains an unchanged node")
+		d.require(k == 0 || out.Part.Nodes[k-1].ID < node.ID, "nodes are out of order")
 		out.Part.Nodes = append(out.Part.Nodes, node)
 	}
 }
@@ -255,16 +250,16 @@ func (d *decoder) nodes(out *Delta) {
 // shards reads the shards of a delta: first perhaps the catalog's own group, then by
 // their slots.
 func (d *decoder) shards(out *Delta) {
-	for n := d.uvarint(NumSlots + 1); n > 0 && !d.bad; n-- {
+	for n := d.uvarint(kv.NumSlots + 1); n > 0 && d.in.Err == nil; n-- {
 		s := d.shard()
 		k := len(out.Part.Shards)
 		switch {
 		case s.Changed <= out.Base:
-			d.bad = true
+			d.in.Failf("delta contains an unchanged shard")
 		case s.ID == CatalogShard && k == 0 && out.Part.Catalog.Changed == 0:
 			out.Part.Catalog = s
 		case s.ID == CatalogShard, k > 0 && out.Part.Shards[k-1].First >= s.First:
-			d.bad = true
+			d.in.Failf("shards are out of order")
 		default:
 			out.Part.Shards = append(out.Part.Shards, s)
 		}

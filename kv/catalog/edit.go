@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Reasons why the catalog refuses an edit. They are wrapped with the words for
@@ -58,6 +60,18 @@ const (
 	kindSetKeys
 	kindFastForward
 )
+
+// EditName describes the kind of an edit for logs and error messages.
+func EditName(e Edit) string {
+	return [...]string{
+		kindFound: "initialize the cluster", kindFastForward: "fast-forward the map", kindRaiseLevel: "raise the feature level",
+		kindRegisterNode: "register the node", kindSetNodeState: "set the node state",
+		kindSetReplicas: "set the replicas", kindNameReplica: "record the replica ID",
+		kindBeginMove: "start the move", kindFinishMove: "finish the move", kindCancelMove: "cancel the move",
+		kindBeginSplit: "start the split", kindSplitShard: "finish the split",
+		kindSetSchema: "set the schema", kindSetKeys: "set the API keys", kindSetReplication: "set the replication factor",
+	}[e.kind()]
+}
 
 // Initialize founds the cluster: it is the first edit of a catalog, and the only one that
 // an unfounded catalog takes. Founding the same cluster again changes nothing, another
@@ -233,7 +247,7 @@ func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	}
 	edit.encode(e)
 	if _, _, err := DecodeCommand(e.b); err != nil || e.bad {
-		return nil, fmt.Errorf("%w: %T %+v holds what an edit cannot", ErrRejected, edit, edit)
+		return nil, fmt.Errorf("%w: cannot %s: a value is malformed or out of range: %+v", ErrRejected, EditName(edit), edit)
 	}
 	return e.b, nil
 }
@@ -243,16 +257,15 @@ func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 // proposing them: bytes that cannot be applied stop the catalog on every node.
 func DecodeCommand(b []byte) (expected uint64, edit Edit, err error) {
 	d := newDecoder(b)
-	if d.bad {
-		return 0, nil, corruptf("command of %d bytes: unknown format", len(b))
-	}
 	kind := editKind(d.byte(math.MaxUint8))
-	expected = d.uvarint(math.MaxUint64)
+	if expected = d.uvarint(math.MaxUint64); d.in.Err != nil {
+		return 0, nil, d.finish("command")
+	}
 	edit, err = d.edit(kind)
 	if err != nil {
 		return 0, nil, err
 	}
-	return expected, edit, d.end("command", len(b))
+	return expected, edit, d.finish("command")
 }
 
 func (d *decoder) edit(kind editKind) (Edit, error) {
@@ -282,7 +295,7 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		return c, nil
 	case kindBeginMove:
 		c := StartMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}
-		if len(d.rest) > 0 {
+		if len(d.in.Rest) > 0 {
 			c.Next = d.id()
 		}
 		return c, nil
@@ -297,9 +310,9 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 	case kindSetReplication:
 		return SetReplication{Replicas: int(d.uvarint(MaxReplication))}, nil
 	case kindSplitShard:
-		return FinishSplit{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
+		return FinishSplit{Shard: d.shardID(), At: uint16(d.uvarint(kv.NumSlots - 1)), New: d.shardID()}, nil
 	case kindBeginSplit:
-		return StartSplit{Shard: d.shardID(), At: uint16(d.uvarint(NumSlots - 1)), New: d.shardID()}, nil
+		return StartSplit{Shard: d.shardID(), At: uint16(d.uvarint(kv.NumSlots - 1)), New: d.shardID()}, nil
 	case kindRaiseLevel:
 		return RaiseLevel{Level: uint32(d.uvarint(MaxLevel))}, nil
 	}

@@ -49,7 +49,7 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 		{edit: RegisterNode{ID: "b", PeerAddr: "b:2", Storage: true, Level: 2}}, // a draining node keeps draining
 		{edit: RegisterNode{ID: "a", Gateway: true, Level: 2}, want: "holds copies of 4 shards", is: ErrRejected},
 		{edit: RegisterNode{ID: "e", Storage: true, Level: 2}, want: "empty data directory", is: ErrRemoved},
-		{edit: RegisterNode{ID: "f", Storage: true, Level: 1}, want: "start it with the newer program", is: ErrRejected},
+		{edit: RegisterNode{ID: "f", Storage: true, Level: 1}, want: "upgrade the node", is: ErrRejected},
 		{edit: RegisterNode{ID: "e e", Storage: true, Level: 2}, want: "letters, digits", is: ErrRejected},
 		{edit: SetNodeState{ID: "zz", State: Draining}, is: ErrNotFound},
 		{edit: SetNodeState{ID: "a", State: Removed}, want: "drain it with", is: ErrRejected},
@@ -86,8 +86,8 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 4}},
 		{edit: RaiseLevel{Level: 3}}, // d has 3; the removed e, with 1, does not count
 		{edit: RaiseLevel{Level: 1}, want: "="},
-		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}, want: "at level 3", is: ErrRejected},
-		{edit: RegisterNode{ID: "new", Storage: true, Level: 2}, want: "newer program", is: ErrRejected},
+		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}, want: "requires level 3", is: ErrRejected},
+		{edit: RegisterNode{ID: "new", Storage: true, Level: 2}, want: "upgrade the node", is: ErrRejected},
 		{edit: RegisterNode{ID: "new", Storage: true, Level: 3}},
 	})
 	if w.m.Level != 3 {

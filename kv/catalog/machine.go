@@ -186,8 +186,8 @@ func load(r kv.Reader) (*Map, error) {
 	}
 	d := newDecoder(head)
 	m := d.head()
-	if err := d.end("head", len(head)); err != nil {
-		return nil, corruptf("head of %d bytes: unknown form", len(head))
+	if err := d.finish("header row"); err != nil {
+		return nil, err
 	}
 	if m.Schema, err = loadSchema(r); err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func loadSchema(r kv.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: schema: %w", err)
 	}
-	if len(b) == 0 || b[0] == 0 || b[0] > formatVersion {
+	if len(b) == 0 || b[0] != formatVersion {
 		return nil, corruptf("schema of %d bytes: unknown form", len(b))
 	}
 	return append([]byte(nil), b[1:]...), nil
@@ -238,11 +238,11 @@ func (m *Map) loadRow(it kv.Iterator) error {
 	switch {
 	case strings.HasPrefix(key, rowNode):
 		n := d.node()
-		d.bad = d.bad || key != string(nodeKey(n.ID))
+		d.require(key == string(nodeKey(n.ID)), "node ID does not match the key")
 		m.Nodes = append(m.Nodes, n)
 	case strings.HasPrefix(key, rowShard):
 		s := d.shard()
-		d.bad = d.bad || key != string(shardKey(s.ID))
+		d.require(key == string(shardKey(s.ID)), "shard ID does not match the key")
 		if s.ID == CatalogShard {
 			m.Catalog = s
 		} else {
@@ -255,5 +255,5 @@ func (m *Map) loadRow(it kv.Iterator) error {
 	default:
 		return corruptf("row %x: unknown kind", key)
 	}
-	return d.end(fmt.Sprintf("row %x", key), len(b))
+	return d.finish(fmt.Sprintf("row %x", key))
 }

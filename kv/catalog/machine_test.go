@@ -152,7 +152,7 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 		}
 		return SetReplication{Replicas: rng.Intn(MaxReplication + 1)}
 	}
-	return FinishSplit{Shard: s.ID, At: uint16(rng.Intn(NumSlots)), New: uint32(rng.Intn(40))}
+	return FinishSplit{Shard: s.ID, At: uint16(rng.Intn(kv.NumSlots)), New: uint32(rng.Intn(40))}
 }
 
 func TestRandomEditsKeepTheMapSoundAndTheStoreEqual(t *testing.T) {
@@ -229,7 +229,7 @@ func TestACutHasTheChangedRowsOnly(t *testing.T) {
 func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	good := mustCommand(t, AnyVersion, SetReplication{Replicas: 1})
-	for _, bad := range [][]byte{{}, {2}, {1, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
+	for _, bad := range [][]byte{{}, {2}, {formatVersion, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
 		m := mustMachine(t, h.store)
 		if _, err := m.Apply(statemachine.Entry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%x: %v", bad, err)

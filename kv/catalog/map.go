@@ -5,10 +5,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-)
 
-// NumSlots is the number of hash slots that the shards of a map cover.
-const NumSlots = 4096
+	"github.com/lianadb/liana/kv"
+)
 
 // CatalogShard is the shard number of the catalog's own group.
 const CatalogShard = 0xFFFFFFFF
@@ -254,7 +253,7 @@ func (s *Shard) ReplicaIndex(node string) int {
 
 // SlotRange returns the slots of shard i of n of a cluster that is being founded.
 func SlotRange(i, n int) (first, last uint16) {
-	return uint16((i*NumSlots + n - 1) / n), uint16(((i+1)*NumSlots+n-1)/n - 1)
+	return uint16((i*kv.NumSlots + n - 1) / n), uint16(((i+1)*kv.NumSlots+n-1)/n - 1)
 }
 
 // ReplicaID is the id of the copy of a shard with a number, on a node.

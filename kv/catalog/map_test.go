@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/lianadb/liana/kv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -143,16 +145,16 @@ func TestLookups(t *testing.T) {
 // Shards of a founded cluster have the slots that a data directory of that many
 // shards gave them.
 func TestSlotRangesCoverAllSlots(t *testing.T) {
-	for n := 1; n <= NumSlots; n++ {
+	for n := 1; n <= kv.NumSlots; n++ {
 		next := 0
 		for i := range n {
 			first, last := SlotRange(i, n)
-			if int(first) != next || last < first || int(first)*n/NumSlots != i || int(last)*n/NumSlots != i {
+			if int(first) != next || last < first || int(first)*n/kv.NumSlots != i || int(last)*n/kv.NumSlots != i {
 				t.Fatalf("shard %d of %d: %d to %d", i, n, first, last)
 			}
 			next = int(last) + 1
 		}
-		if next != NumSlots {
+		if next != kv.NumSlots {
 			t.Fatalf("%d shards end at %d", n, next)
 		}
 	}

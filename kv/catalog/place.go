@@ -1,6 +1,10 @@
 package catalog
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/kv"
+)
 
 // Place lays out the shards of a cluster that is being founded over its nodes: shards
 // 0 to shards-1, each with replication copies, and the catalog's own copies. Of the
@@ -8,8 +12,8 @@ import "fmt"
 // shards get as many copies as there is an odd number of nodes. The first copy of each
 // shard founds its group.
 func Place(nodes []Node, shards, replication int) ([]Shard, []Replica, error) {
-	if shards < 1 || shards > NumSlots {
-		return nil, nil, fmt.Errorf("catalog: %d shards, may be 1 to %d", shards, NumSlots)
+	if shards < 1 || shards > kv.NumSlots {
+		return nil, nil, fmt.Errorf("catalog: %d shards, may be 1 to %d", shards, kv.NumSlots)
 	}
 	if err := validateReplication(replication); err != nil {
 		return nil, nil, fmt.Errorf("catalog: %w", err)

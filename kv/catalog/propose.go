@@ -3,6 +3,8 @@ package catalog
 import (
 	"fmt"
 	"slices"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // This file decides what each edit makes of the map, or why it is refused. It is part
@@ -55,8 +57,8 @@ func (c RegisterNode) propose(w *working) (change, error) {
 		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	if c.Level < w.m.Level {
-		return change{}, fmt.Errorf("%w: node %s reads what programs of level %d write, and this cluster is at level %d: "+
-			"start it with the newer program", ErrRejected, c.ID, c.Level, w.m.Level)
+		return change{}, fmt.Errorf("%w: node %s has feature level %d, but the cluster requires level %d: "+
+			"upgrade the node", ErrRejected, c.ID, c.Level, w.m.Level)
 	}
 	old := w.m.Node(c.ID)
 	if old == nil {
@@ -316,8 +318,8 @@ func (w *working) splittable(s *Shard, v Split) error {
 		return moves(s)
 	case s.ID == CatalogShard || v.New == CatalogShard:
 		return fmt.Errorf("%w: the catalog's own group has no slots", ErrRejected)
-	case w.shard(v.New) != nil || v.New >= NumSlots:
-		return fmt.Errorf("%w: there is a shard %d already, or it is past %d", ErrRejected, v.New, NumSlots-1)
+	case w.shard(v.New) != nil || v.New >= kv.NumSlots:
+		return fmt.Errorf("%w: there is a shard %d already, or it is past %d", ErrRejected, v.New, kv.NumSlots-1)
 	case v.At <= s.First || v.At > s.Last:
 		return fmt.Errorf("%w: shard %d has slots %d to %d and cannot be split at %d: both parts need one",
 			ErrRejected, s.ID, s.First, s.Last, v.At)

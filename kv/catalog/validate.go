@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Validate returns what is wrong with a map, nil for a sound one. An unfounded map,
@@ -55,7 +57,7 @@ func (m *Map) validateHead() error {
 		return fmt.Errorf("API keys of version %d in a map of version %d", m.KeysVersion, m.Version)
 	case len(m.Nodes) > MaxNodes:
 		return fmt.Errorf("%d nodes, may be %d at most, removed ones included", len(m.Nodes), MaxNodes)
-	case m.Level < FirstLevel || m.Level > m.LowestLevel():
+	case m.Level == 0 || m.Level > m.LowestLevel():
 		return fmt.Errorf("level %d, and the lowest of the nodes is %d", m.Level, m.LowestLevel())
 	case m.SettingsVersion == 0 || m.SettingsVersion > m.Version:
 		return fmt.Errorf("settings of version %d in a map of version %d", m.SettingsVersion, m.Version)
@@ -82,7 +84,7 @@ func (n *Node) validate(version uint64) error {
 		return fmt.Errorf("node %s is neither a gateway nor a storage node", n.ID)
 	case n.State < Active || n.State > Leaving:
 		return fmt.Errorf("node %s is in %v", n.ID, n.State)
-	case n.Level < FirstLevel || n.Level > MaxLevel:
+	case n.Level == 0 || n.Level > MaxLevel:
 		return fmt.Errorf("node %s is of level %d", n.ID, n.Level)
 	case n.Changed == 0 || n.Changed > version:
 		return fmt.Errorf("node %s is of version %d in a map of version %d", n.ID, n.Changed, version)
@@ -105,12 +107,12 @@ func (m *Map) validateShards() error {
 			return fmt.Errorf("shard %d is the catalog's own and may have no slots", s.ID)
 		case seen[s.ID]:
 			return fmt.Errorf("shard %d is there twice", s.ID)
-		case s.First > s.Last || s.Last >= NumSlots:
-			return fmt.Errorf("shard %d has slots %d to %d of %d", s.ID, s.First, s.Last, NumSlots)
+		case s.First > s.Last || s.Last >= kv.NumSlots:
+			return fmt.Errorf("shard %d has slots %d to %d of %d", s.ID, s.First, s.Last, kv.NumSlots)
 		case int(s.First) != next:
 			return fmt.Errorf("shard %d begins at slot %d, and the one before it ends at %d", s.ID, s.First, next-1)
 		}
-		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= NumSlots || s.Moving != nil) {
+		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= kv.NumSlots || s.Moving != nil) {
 			return fmt.Errorf("shard %d is to be split at %d into %d", s.ID, v.At, v.New)
 		}
 		if err := m.validateCopies(s); err != nil {
@@ -118,7 +120,7 @@ func (m *Map) validateShards() error {
 		}
 		seen[s.ID], next = true, int(s.Last)+1
 	}
-	if next != NumSlots {
+	if next != kv.NumSlots {
 		return fmt.Errorf("slots from %d on have no shard", next)
 	}
 	return nil

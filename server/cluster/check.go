@@ -34,9 +34,6 @@ const (
 // replicas of each shard are compared, then edges whose ends no node has both of. With
 // repair, what is wrong is put right and looked at again.
 func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
-	if repair && m.Map().Level < catalog.MendLevel {
-		return graph.CheckReport{}, fmt.Errorf("%w: some nodes run a program that cannot repair yet: upgrade them first", backend.ErrOperationRejected)
-	}
 	if repair {
 		if !m.repairing.TryLock() {
 			return graph.CheckReport{}, fmt.Errorf("%w: this node repairs the cluster already", backend.ErrOperationRejected)
@@ -201,7 +198,7 @@ func (c *clusterCheck) replicas(ctx context.Context) error {
 // that say something else than most are damaged.
 func (c *clusterCheck) compareReplicas(ctx context.Context, id uint32) error {
 	nodes := c.nodes[id]
-	if len(nodes) < 2 || c.mp.Level < catalog.MendLevel {
+	if len(nodes) < 2 {
 		return nil
 	}
 	if err := c.m.replicas.shards.Seal(ctx, id, c.seed|1); err != nil {

@@ -4,13 +4,12 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 
 // derived compares derived counters with sums over all shards, where no node has all.
 func (c *clusterCheck) derived(ctx context.Context) error {
-	if c.elsewhere == 0 || c.mp.Level < catalog.MendLevel {
+	if c.elsewhere == 0 {
 		return nil
 	}
 	suspects, err := c.suspects(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumDerived(ctx, id, c.seed) })

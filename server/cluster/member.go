@@ -375,8 +375,12 @@ func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 		return fmt.Errorf("%w from cluster %s: node %s does not come back under its id; with an empty data directory and --join it "+
 			"becomes a new one", catalog.ErrRemoved, mp.ClusterID, node)
 	}
+	if mp.Version > 0 && mp.Level < catalog.MinLevel {
+		return fmt.Errorf("cluster %s runs an incompatible earlier version (feature level %d, minimum %d): "+
+			"export its data with that version and import it into a new cluster", mp.ClusterID, mp.Level, catalog.MinLevel)
+	}
 	if level < mp.Level {
-		return fmt.Errorf("this program is of feature level %d and cluster %s is at %d, which it could not read: start the newer program",
+		return fmt.Errorf("this binary has feature level %d, but cluster %s requires level %d: upgrade the node",
 			level, mp.ClusterID, mp.Level)
 	}
 	return nil

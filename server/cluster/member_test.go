@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -152,5 +153,18 @@ func TestDeliveriesWaitForANodeThatIsSlow(t *testing.T) {
 				t.Errorf("%q, %v", answer, err)
 			}
 		})
+	}
+}
+
+func TestCheckMembershipComparesFeatureLevels(t *testing.T) {
+	for level, want := range map[uint32]string{
+		catalog.MinLevel - 1:     "incompatible earlier version",
+		catalog.CurrentLevel:     "<nil>",
+		catalog.CurrentLevel + 1: "upgrade the node",
+	} {
+		err := CheckMembership(&catalog.Map{Version: 1, Level: level}, "a", catalog.CurrentLevel)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("cluster at level %d: got %v, want %q", level, err, want)
+		}
 	}
 }

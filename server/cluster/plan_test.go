@@ -28,7 +28,7 @@ func mapOf(t *testing.T, n, replication int) *catalog.Map {
 		return out
 	}
 	for i := range n {
-		m.Nodes = append(m.Nodes, catalog.Node{ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: 2})
+		m.Nodes = append(m.Nodes, catalog.Node{ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: catalog.CurrentLevel})
 		s := catalog.Shard{ID: uint32(i), Replicas: copies(i)}
 		s.First, s.Last = catalog.SlotRange(i, n)
 		m.Shards = append(m.Shards, s)
@@ -101,7 +101,7 @@ func countTrue(m map[string]bool) (n int) {
 func TestNodesGivenUpDoNotCountAsMissed(t *testing.T) {
 	now, m := time.Now(), someMap(t, 8)
 	m.Nodes[0].State, m.Nodes[1].State = catalog.Leaving, catalog.Draining
-	m.Nodes = append(m.Nodes, catalog.Node{ID: "n99", Storage: true, State: catalog.Active, Level: 2, Changed: 1}) // holds nothing
+	m.Nodes = append(m.Nodes, catalog.Node{ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1}) // holds nothing
 	l := leaderOver(m, now, 0, 0, 1, 2, 3, 8)
 	sit := l.situation(m, nil, now)
 	for i, want := range []bool{true, true, true, true, false} {
@@ -182,13 +182,13 @@ func TestUpkeep(t *testing.T) {
 	}
 	m.Level = 1
 	m.Nodes[3].State = catalog.Leaving
-	if got := fmt.Sprint(upkeep(m)); got != "[{2}]" {
+	if got := fmt.Sprint(upkeep(m)); got != fmt.Sprintf("[{%d}]", catalog.CurrentLevel) {
 		t.Errorf("a node that still holds copies: %v", got)
 	}
 	for i := range m.Shards {
 		m.Shards[i].Replicas = m.Catalog.Replicas // n00, n01, n02
 	}
-	if got := fmt.Sprintf("%+v", upkeep(m)); got != "[{Level:2} {ID:n03 State:removed}]" {
+	if got := fmt.Sprintf("%+v", upkeep(m)); got != fmt.Sprintf("[{Level:%d} {ID:n03 State:removed}]", catalog.CurrentLevel) {
 		t.Errorf("%v", got)
 	}
 }
@@ -196,7 +196,7 @@ func TestUpkeep(t *testing.T) {
 // What an older program cannot read is not proposed before all nodes can.
 func TestEditsWaitForTheirLevel(t *testing.T) {
 	m := someMap(t, 3)
-	m.Level = catalog.SplitLevel - 1
+	m.Level = catalog.MinLevel - 1
 	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
 	err := mb.Edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "every node has to run the newer program first") {

@@ -39,7 +39,7 @@ func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
 	// Where others have the list, they are what the replica is made of: its shard cannot do
 	// with less than a majority.
 	c.report.Mends.Lists = slices.DeleteFunc(c.report.Mends.Lists, func(l graph.ListKey) bool {
-		return c.mp.Level < catalog.EmptyLevel || len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
+		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
 	})
 	done, err := c.m.replicas.shards.Mend(ctx, &c.report)
 	if err != nil || done == 0 && c.report.Skipped == 0 {

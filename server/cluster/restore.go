@@ -29,7 +29,11 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 	if err := m.Bootstrapped(); err != nil {
 		return nil, err
 	}
-	if have, need := m.Map().Level, max(req.GetLevel(), catalog.RestoreLevel); have < need {
+	if level := req.GetLevel(); level != 0 && level < catalog.MinLevel {
+		return nil, fmt.Errorf("%w: the backup was created by an incompatible earlier version (feature level %d, minimum %d)",
+			graph.ErrRestore, level, catalog.MinLevel)
+	}
+	if have, need := m.Map().Level, req.GetLevel(); have < need {
 		return nil, fmt.Errorf("%w: it needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
 			graph.ErrRestore, need, have)
 	}
