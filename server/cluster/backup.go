@@ -20,21 +20,21 @@ var _ backend.Backup = (*Member)(nil)
 
 // Times of the beginning of a backup.
 const (
-	freezeTries = 20 // while leaders change, or a split is under way
-	freezePause = 100 * time.Millisecond
-	// restTime is how long writes and deliveries rest at most, where nobody ends that.
-	restTime = time.Second
-	// A try in which they rested for long counts as slowTries, and they go on for restShare times
+	maxSnapshotAttempts = 20 // while leaders change, or a split is under way
+	snapshotRetryDelay  = 100 * time.Millisecond
+	// maxWritePause is how long writes and deliveries rest at most, where nobody ends that.
+	maxWritePause = time.Second
+	// A try in which they rested for long counts as slowAttemptWeight, and they go on for retryDelayFactor times
 	// as long before the next: one slow shard does not hold up all the others.
-	slowTries = 5
-	restShare = 10
+	slowAttemptWeight = 5
+	retryDelayFactor  = 10
 )
 
 var errNoLeader = errors.New("no leader")
 
 // BeginBackup implements server.Backup.
 func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
-	return m.fix(ctx, func(id uint32, f graph.Frozen) error {
+	return m.snapshot(ctx, func(id uint32, f graph.Frozen) error {
 		if f.Counting {
 			return fmt.Errorf("%w: shard %d is counting a derived counter that is new (liana status shows how far it is)", graph.ErrNoBackup, id)
 		}
@@ -42,46 +42,46 @@ func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, erro
 	})
 }
 
-// fix keeps a view of each shard, taken while writes and deliveries rest on all nodes:
+// snapshot keeps a view of each shard, taken while writes and deliveries rest on all nodes:
 // graph.CheckCut tells why, and whether they fit. fit may refuse one for good.
-func (m *Member) fix(ctx context.Context, fit func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
-	for try := 1; ; try++ {
-		name := rand.Uint64() // a view of the try before that comes late takes the place of none
-		began := time.Now()
-		res, err := m.freeze(ctx, name, fit)
-		took := time.Since(began)
+	for attempt := 1; ; attempt++ {
+		backupID := rand.Uint64() // a view of the try before that comes late takes the place of none
+		attemptStart := time.Now()
+		res, err := m.trySnapshot(ctx, backupID, validate)
+		elapsed := time.Since(attemptStart)
 		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or frozen.
-			if time.Since(start)+took > graph.LeaderTimeout {
+			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
 			}
-			sleep(ctx, freezePause)
+			sleep(ctx, snapshotRetryDelay)
 			continue
 		}
-		if took > restTime/4 {
-			try += slowTries - 1
+		if elapsed > maxWritePause/4 {
+			attempt += slowAttemptWeight - 1
 		}
 		if err == nil {
 			return res, nil
 		}
-		gone := ctx.Err() != nil
-		if gone || try >= freezeTries || errors.Is(err, graph.ErrNoBackup) {
-			m.keep(context.WithoutCancel(ctx), name, false)
-			if gone {
+		canceled := ctx.Err() != nil
+		if canceled || attempt >= maxSnapshotAttempts || errors.Is(err, graph.ErrNoBackup) {
+			m.retain(context.WithoutCancel(ctx), backupID, false)
+			if canceled {
 				return nil, err
 			}
 			return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
 		}
-		sleep(ctx, max(freezePause, restShare*took))
+		sleep(ctx, max(snapshotRetryDelay, retryDelayFactor*elapsed))
 		start = time.Now()
 	}
 }
 
-func (m *Member) freeze(ctx context.Context, name uint64, fit func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
 	mp := m.Map()
-	res := &pb.BeginBackupResponse{Backup: name, ClusterId: mp.ClusterID, Level: mp.Level}
+	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 	leaders := map[string]bool{}
-	seen := observe(m.ask(ctx, mp))
+	seen := raftGroups(m.poll(ctx, mp))
 	for _, s := range mp.Shards {
 		node := seen[s.ID].leader
 		if node == "" {
@@ -91,24 +91,24 @@ func (m *Member) freeze(ctx context.Context, name uint64, fit func(id uint32, f 
 		res.Shards = append(res.Shards, &pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
 	}
 	// Nobody's writes may go on at one leader while another's view is taken already.
-	began := time.Now()
-	defer m.rest(context.WithoutCancel(ctx), leaders, name, 0)
-	if err := m.rest(ctx, leaders, name, restTime); err != nil {
+	start := time.Now()
+	defer m.pauseWrites(context.WithoutCancel(ctx), leaders, backupID, 0)
+	if err := m.pauseWrites(ctx, leaders, backupID, maxWritePause); err != nil {
 		return nil, err
 	}
-	resting, cancel := context.WithTimeout(ctx, restTime)
+	pausedCtx, cancel := context.WithTimeout(ctx, maxWritePause)
 	defer cancel()
 	states := make([]graph.Frozen, len(res.Shards))
 	errs := make([]error, len(res.Shards))
 	var wg sync.WaitGroup
 	for i, s := range res.Shards {
 		wg.Go(func() {
-			k, err := m.keeper(s.Node)
+			source, err := m.keeper(s.Node)
 			if err == nil {
-				states[i], err = k.Freeze(resting, graph.FrozenName{Backup: name, Shard: s.Id})
+				states[i], err = source.Freeze(pausedCtx, graph.FrozenName{Backup: backupID, Shard: s.Id})
 			}
 			if err == nil {
-				err = fit(s.Id, states[i])
+				err = validate(s.Id, states[i])
 			}
 			errs[i], s.Position, s.Time = err, states[i].Position, states[i].Time
 		})
@@ -117,8 +117,8 @@ func (m *Member) freeze(ctx context.Context, name uint64, fit func(id uint32, f 
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	if took := time.Since(began); took > restTime {
-		return nil, fmt.Errorf("the views of all shards took %v, and writes rest for %v", took, restTime)
+	if elapsed := time.Since(start); elapsed > maxWritePause {
+		return nil, fmt.Errorf("the views of all shards took %v, and writes rest for %v", elapsed, maxWritePause)
 	}
 	cut := map[uint32]graph.Frozen{}
 	for i, s := range res.Shards {
@@ -135,14 +135,14 @@ func (m *Member) keeper(node string) (peer.BackupSource, error) {
 	return m.cfg.Pool.Client(node)
 }
 
-// keepers has nodes do something at once.
-func (m *Member) keepers(nodes map[string]bool, do func(peer.BackupSource) error) error {
+// forEachNode has nodes do something at once.
+func (m *Member) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) error) error {
 	errs := make(chan error, len(nodes))
 	for node := range nodes { // any order: at once
 		go func() {
-			k, err := m.keeper(node)
+			source, err := m.keeper(node)
 			if err == nil {
-				err = do(k)
+				err = fn(source)
 			}
 			errs <- err
 		}()
@@ -154,16 +154,16 @@ func (m *Member) keepers(nodes map[string]bool, do func(peer.BackupSource) error
 	return all
 }
 
-// rest has writes and deliveries rest at nodes for a backup, or go on.
-func (m *Member) rest(ctx context.Context, nodes map[string]bool, name uint64, d time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, restTime/2)
+// pauseWrites has writes and deliveries rest at nodes for a backup, or go on.
+func (m *Member) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, maxWritePause/2)
 	defer cancel()
-	return m.keepers(nodes, func(k peer.BackupSource) error { return k.Rest(ctx, name, d) })
+	return m.forEachNode(nodes, func(source peer.BackupSource) error { return source.Rest(ctx, backupID, d) })
 }
 
-// keep keeps the states of a backup, or lets them go: by themselves they go a minute later.
-func (m *Member) keep(ctx context.Context, name uint64, keep bool) {
-	ctx, cancel := context.WithTimeout(ctx, reportTime)
+// retain keeps the states of a backup, or lets them go: by themselves they go a minute later.
+func (m *Member) retain(ctx context.Context, backupID uint64, keep bool) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	nodes := map[string]bool{}
 	for _, n := range m.Map().Nodes {
@@ -171,24 +171,24 @@ func (m *Member) keep(ctx context.Context, name uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = m.keepers(nodes, func(k peer.BackupSource) error { return k.KeepFrozen(ctx, name, keep) }) // who is away has none
+	_ = m.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // who is away has none
 }
 
 // KeepBackup implements server.Backup.
 func (m *Member) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error {
-	m.keep(ctx, req.GetBackup(), !req.GetDone())
+	m.retain(ctx, req.GetBackup(), !req.GetDone())
 	return nil
 }
 
 // ReadBackup implements server.Backup.
 func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
-	k, err := m.keeper(req.GetNode())
+	source, err := m.keeper(req.GetNode())
 	if err != nil {
 		return nil, err
 	}
-	var has backup.Digest
-	copy(has[:], req.GetKnownChecksum())
-	b, err := k.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
+	var known backup.Digest
+	copy(known[:], req.GetKnownChecksum())
+	b, err := source.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, err
 	}

@@ -20,10 +20,10 @@ import (
 
 // Patience of a check.
 const (
-	endsTries   = 50 // looks at ends that differ and do not stand still
-	endsPause   = 50 * time.Millisecond
-	arrivalTime = 30 * time.Second // for mends to arrive
-	maxFindings = 1000
+	maxRechecks           = 50 // looks at ends that differ and do not stand still
+	recheckInterval       = 50 * time.Millisecond
+	repairDeliveryTimeout = 30 * time.Second // for mends to arrive
+	maxFindings           = 1000
 	// maxPasses bounds the checks of one repair that find no less wrong than those before: edges
 	// come first, then sums, then nothing is wrong. Writes that meet what is being mended may ask
 	// for one more.
@@ -40,73 +40,73 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.Che
 		}
 		defer m.repairing.Unlock()
 	}
-	var mended graph.CheckReport
-	least := uint64(math.MaxUint64)
-	for pass := 1; ; pass++ {
+	var repaired graph.CheckReport
+	minFaults := uint64(math.MaxUint64)
+	for attempt := 1; ; attempt++ {
 		c := m.newCheck()
 		if err := c.run(ctx, progress); err != nil {
 			return c.report, err
 		}
-		if c.report.Faults < least && pass > 1 {
-			pass-- // a long list is filled by many
+		if c.report.Faults < minFaults && attempt > 1 {
+			attempt-- // a long list is filled by many
 		}
-		least = min(least, c.report.Faults)
-		if repair && c.report.Faults > 0 && pass < maxPasses {
-			more, err := c.repair(ctx)
+		minFaults = min(minFaults, c.report.Faults)
+		if repair && c.report.Faults > 0 && attempt < maxPasses {
+			recheck, err := c.repair(ctx)
 			if err != nil {
 				return c.report, fmt.Errorf("repair: %w", err)
 			}
-			if more {
-				mended.MendedFaults += c.report.Faults
-				mended.Mended = append(mended.Mended, c.report.Findings...)
+			if recheck {
+				repaired.MendedFaults += c.report.Faults
+				repaired.Mended = append(repaired.Mended, c.report.Findings...)
 				continue
 			}
 		}
-		c.report.Mended, c.report.MendedFaults = mended.Mended[:min(len(mended.Mended), maxFindings)], mended.MendedFaults
+		c.report.Mended, c.report.MendedFaults = repaired.Mended[:min(len(repaired.Mended), maxFindings)], repaired.MendedFaults
 		return c.report, nil
 	}
 }
 
-// clusterCheck is one check of the cluster.
-type clusterCheck struct {
-	m         *Member
-	mp        *catalog.Map
-	seed      uint64
-	nodes     map[uint32][]string // with a replica, by shard
-	leads     map[uint32]string
-	elsewhere uint64
-	at        func(node string) (peer.Checker, error)
+// pass is one check of the cluster.
+type pass struct {
+	m              *Member
+	mp             *catalog.Map
+	seed           uint64
+	nodes          map[uint32][]string // with a replica, by shard
+	leaders        map[uint32]string
+	crossNodeEdges uint64
+	node           func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
 	report  graph.CheckReport
-	damaged []place // replicas that say what the others do not, or cannot be read
+	corrupt []replicaLocation // replicas that say what the others do not, or cannot be read
 }
 
-func (m *Member) newCheck() *clusterCheck {
-	return &clusterCheck{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leads: map[uint32]string{}, at: m.auditor}
+func (m *Member) newCheck() *pass {
+	return &pass{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leaders: map[uint32]string{}, node: m.auditor}
 }
 
-func (c *clusterCheck) run(ctx context.Context, progress func(graph.CheckProgress)) error {
-	reports := c.m.ask(ctx, c.mp)
+func (c *pass) run(ctx context.Context, progress func(graph.CheckProgress)) error {
+	reports := c.m.poll(ctx, c.mp)
 	for _, n := range c.mp.Nodes {
 		if n.State != catalog.Removed && reports[n.ID] == nil {
 			return fmt.Errorf("node %s does not answer: %w", n.ID, graph.ErrUnreachable)
 		}
 	}
 	// What is left over of a replica that was moved away is none of the shard's.
-	seen := observe(reports)
+	seen := raftGroups(reports)
 	for _, s := range c.mp.Shards {
-		view, ok := seen[s.ID]
+		group, ok := seen[s.ID]
 		if !ok {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
 		}
-		c.leads[s.ID] = view.leader
-		for _, m := range view.members {
+		c.leaders[s.ID] = group.leader
+		for _, m := range group.members {
 			c.nodes[s.ID] = append(c.nodes[s.ID], m.node)
 		}
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return c.eachNode(ctx, progress) }, c.replicas, c.ends, c.derived,
+		func(ctx context.Context) error { return c.checkNodes(ctx, progress) }, c.checkReplicas, c.checkEdges, c.checkDerivedCounters,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -123,15 +123,15 @@ func (m *Member) auditor(node string) (peer.Checker, error) {
 	return m.cfg.Pool.Client(node)
 }
 
-func (c *clusterCheck) fault(format string, args ...any) {
+func (c *pass) addFinding(format string, args ...any) {
 	c.report.Faults++
 	if len(c.report.Findings) < maxFindings {
 		c.report.Findings = append(c.report.Findings, fmt.Sprintf(format, args...))
 	}
 }
 
-// eachNode has all nodes check what they have; progress tells of this one.
-func (c *clusterCheck) eachNode(ctx context.Context, progress func(graph.CheckProgress)) error {
+// checkNodes has all nodes check what they have; progress tells of this one.
+func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
@@ -139,7 +139,7 @@ func (c *clusterCheck) eachNode(ctx context.Context, progress func(graph.CheckPr
 			continue
 		}
 		wg.Go(func() {
-			a, err := c.at(n.ID)
+			a, err := c.node(n.ID)
 			var r graph.CheckReport
 			if err == nil {
 				r, err = a.Check(ctx, progress)
@@ -148,34 +148,34 @@ func (c *clusterCheck) eachNode(ctx context.Context, progress func(graph.CheckPr
 				errs[i] = fmt.Errorf("node %s: %w", n.ID, err)
 				return
 			}
-			c.add(n.ID, r)
+			c.mergeReport(n.ID, r)
 		})
 	}
 	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// add adds what a node has found.
-func (c *clusterCheck) add(node string, r graph.CheckReport) {
+// mergeReport adds what a node has found.
+func (c *pass) mergeReport(node string, r graph.CheckReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.Lists += r.Lists
 	c.report.Edges += r.Edges
 	c.report.Counters += r.Counters
 	c.report.Skipped += r.Skipped - min(r.Skipped, r.Elsewhere)
-	c.elsewhere += r.Elsewhere
+	c.crossNodeEdges += r.Elsewhere
 	for _, f := range r.Findings {
-		c.fault("node %s: %s", node, f)
+		c.addFinding("node %s: %s", node, f)
 	}
 	c.report.Mends.Add(&r.Mends)
 	for _, id := range r.Mends.Damaged {
-		c.damaged = append(c.damaged, place{id, node})
+		c.corrupt = append(c.corrupt, replicaLocation{id, node})
 	}
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
 }
 
-// shards returns the shards that have replicas, in order.
-func (c *clusterCheck) shards() []uint32 {
+// shardIDs returns the shards that have replicas, in order.
+func (c *pass) shardIDs() []uint32 {
 	var out []uint32
 	for id := range c.nodes {
 		out = append(out, id)
@@ -184,9 +184,9 @@ func (c *clusterCheck) shards() []uint32 {
 	return out
 }
 
-// replicas compares the replicas of each shard.
-func (c *clusterCheck) replicas(ctx context.Context) error {
-	for _, id := range c.shards() {
+// checkReplicas compares the replicas of each shard.
+func (c *pass) checkReplicas(ctx context.Context) error {
+	for _, id := range c.shardIDs() {
 		if err := c.compareReplicas(ctx, id); err != nil {
 			return fmt.Errorf("shard %d: %w", id, err)
 		}
@@ -196,7 +196,7 @@ func (c *clusterCheck) replicas(ctx context.Context) error {
 
 // compareReplicas compares what the replicas of a shard say at one entry of its log. Those
 // that say something else than most are damaged.
-func (c *clusterCheck) compareReplicas(ctx context.Context, id uint32) error {
+func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	nodes := c.nodes[id]
 	if len(nodes) < 2 {
 		return nil
@@ -204,18 +204,18 @@ func (c *clusterCheck) compareReplicas(ctx context.Context, id uint32) error {
 	if err := c.m.replicas.shards.Seal(ctx, id, c.seed|1); err != nil {
 		return err
 	}
-	said := make([]graph.Digest, len(nodes))
+	checksums := make([]graph.Digest, len(nodes))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		wg.Go(func() { said[i], errs[i] = c.digest(ctx, node, id) })
+		wg.Go(func() { checksums[i], errs[i] = c.checksum(ctx, node, id) })
 	}
 	wg.Wait()
 	votes := map[uint64]int{}
 	for i, node := range nodes {
 		switch {
 		case errs[i] == nil:
-			votes[said[i].Hash]++
+			votes[checksums[i].Hash]++
 		case ctx.Err() != nil:
 			return fmt.Errorf("node %s: %w", node, errs[i])
 		default: // it is sent the state, or has stopped, which its node tells
@@ -226,20 +226,20 @@ func (c *clusterCheck) compareReplicas(ctx context.Context, id uint32) error {
 		return nil
 	}
 	for i, node := range nodes {
-		if errs[i] != nil || 2*votes[said[i].Hash] > len(nodes) {
+		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(nodes) {
 			continue
 		}
-		c.fault("shard %d: at entry %d the replica of node %s says something else than others", id, said[i].Applied, node)
+		c.addFinding("shard %d: at entry %d the replica of node %s says something else than others", id, checksums[i].Applied, node)
 		if 2*slices.Max(slices.Collect(maps.Values(votes))) > len(nodes) {
-			c.damaged = append(c.damaged, place{id, node})
+			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}
 	}
 	return nil
 }
 
-// digest asks a node for what its replica says. One that is behind is waited for.
-func (c *clusterCheck) digest(ctx context.Context, node string, id uint32) (graph.Digest, error) {
-	a, err := c.at(node)
+// checksum asks a node for what its replica says. One that is behind is waited for.
+func (c *pass) checksum(ctx context.Context, node string, id uint32) (graph.Digest, error) {
+	a, err := c.node(node)
 	if err != nil {
 		return graph.Digest{}, err
 	}

@@ -7,23 +7,23 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// derived compares derived counters with sums over all shards, where no node has all.
-func (c *clusterCheck) derived(ctx context.Context) error {
-	if c.elsewhere == 0 {
+// checkDerivedCounters compares derived counters with sums over all shards, where no node has all.
+func (c *pass) checkDerivedCounters(ctx context.Context) error {
+	if c.crossNodeEdges == 0 {
 		return nil
 	}
-	suspects, err := c.suspects(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumDerived(ctx, id, c.seed) })
-	if err != nil || len(suspects) == 0 {
+	buckets, err := c.suspectBuckets(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumDerived(ctx, id, c.seed) })
+	if err != nil || len(buckets) == 0 {
 		return err
 	}
-	wrong, settled, err := graph.ProveDerived(ctx, c.shards(), c.seed, suspects, func(want graph.DerivedWant) (*graph.DerivedParts, error) {
-		return ask(c, want.Shard, func(a peer.Checker) (*graph.DerivedParts, error) { return a.FindDerived(ctx, want) })
+	wrong, verified, err := graph.ProveDerived(ctx, c.shardIDs(), c.seed, buckets, func(want graph.DerivedWant) (*graph.DerivedParts, error) {
+		return callShard(c, want.Shard, func(a peer.Checker) (*graph.DerivedParts, error) { return a.FindDerived(ctx, want) })
 	})
-	if err == nil && !settled {
+	if err == nil && !verified {
 		c.report.Skipped++
 	}
 	for i := range wrong {
-		c.fault("%v, over all shards", &wrong[i])
+		c.addFinding("%v, over all shards", &wrong[i])
 	}
 	c.report.Mends.Derived = append(c.report.Mends.Derived, wrong...)
 	return err

@@ -12,44 +12,44 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// script is an auditor that answers as a test says, each time the next.
-type script struct {
+// scriptedNode is an auditor that answers as a test says, each time the next.
+type scriptedNode struct {
 	peer.Checker
-	digests []graph.Digest
-	looks   []graph.SeenEnds
-	asked   int
+	checksums    []graph.Digest
+	observations []graph.SeenEnds
+	calls        int
 }
 
-func (s *script) next(n int) int {
-	i := min(s.asked, n-1)
-	s.asked++
+func (s *scriptedNode) next(n int) int {
+	i := min(s.calls, n-1)
+	s.calls++
 	return i
 }
 
-func (s *script) Digest(context.Context, uint32, uint64) (graph.Digest, error) {
-	d := s.digests[s.next(len(s.digests))]
+func (s *scriptedNode) Digest(context.Context, uint32, uint64) (graph.Digest, error) {
+	d := s.checksums[s.next(len(s.checksums))]
 	if d.Hash == 0 {
 		return d, kv.ErrStopped
 	}
 	return d, nil
 }
 
-func (s *script) LookAtEnds(context.Context, uint32, uint64, []graph.EdgeEnd) (*graph.SeenEnds, error) {
-	return &s.looks[s.next(len(s.looks))], nil
+func (s *scriptedNode) LookAtEnds(context.Context, uint32, uint64, []graph.EdgeEnd) (*graph.SeenEnds, error) {
+	return &s.observations[s.next(len(s.observations))], nil
 }
 
-func scripted(nodes map[string]*script, shards map[uint32][]string) *clusterCheck {
-	return &clusterCheck{mp: &catalog.Map{Level: catalog.CurrentLevel}, nodes: shards, leads: map[uint32]string{}, at: func(node string) (peer.Checker, error) { return nodes[node], nil }}
+func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string) *pass {
+	return &pass{mp: &catalog.Map{Level: catalog.CurrentLevel}, nodes: shards, leaders: map[uint32]string{}, node: func(node string) (peer.Checker, error) { return nodes[node], nil }}
 }
 
-// sealer seals shards as a member does.
-type sealer struct {
+// checkpointRecorder seals shards as a member does.
+type checkpointRecorder struct {
 	Shards
-	sealed []uint32
+	shards []uint32
 }
 
-func (s *sealer) Seal(_ context.Context, id uint32, _ uint64) error {
-	s.sealed = append(s.sealed, id)
+func (s *checkpointRecorder) Seal(_ context.Context, id uint32, _ uint64) error {
+	s.shards = append(s.shards, id)
 	return nil
 }
 
@@ -70,26 +70,26 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			nodes, names := map[string]*script{}, []string{"a", "b", "c"}[:len(c.says)]
+			nodes, names := map[string]*scriptedNode{}, []string{"a", "b", "c"}[:len(c.says)]
 			for i, hash := range c.says {
-				nodes[names[i]] = &script{digests: []graph.Digest{{Applied: 5, Hash: hash}}}
+				nodes[names[i]] = &scriptedNode{checksums: []graph.Digest{{Applied: 5, Hash: hash}}}
 			}
-			k := scripted(nodes, map[uint32][]string{3: names})
-			s := &sealer{}
-			k.m = &Member{replicas: &replicas{shards: s}}
-			if err := k.replicas(context.Background()); err != nil {
+			k := newScriptedPass(nodes, map[uint32][]string{3: names})
+			s := &checkpointRecorder{}
+			k.m = &Member{replicas: &localReplicas{shards: s}}
+			if err := k.checkReplicas(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.damaged) != c.damaged || len(s.sealed) != 1 {
-				t.Errorf("%d faults, %d passed over, damaged %v: %q", k.report.Faults, k.report.Skipped, k.damaged, k.report.Findings)
+			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged || len(s.shards) != 1 {
+				t.Errorf("%d faults, %d passed over, damaged %v: %q", k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
 			}
 		})
 	}
 }
 
-// look is what a shard with one end says: the end, the position of its slot, and how
+// endState is what a shard with one end says: the end, the position of its slot, and how
 // far its streams have come.
-func look(content, slot, given, received uint64, other uint32) graph.SeenEnds {
+func endState(content, slot, given, received uint64, other uint32) graph.SeenEnds {
 	return graph.SeenEnds{
 		Ends:  []graph.SeenEnd{{Content: content, Before: slot, After: slot}},
 		Given: map[uint32]uint64{other: given}, Received: map[uint32]uint64{other: received},
@@ -97,28 +97,28 @@ func look(content, slot, given, received uint64, other uint32) graph.SeenEnds {
 }
 
 // An edge whose ends differ is a fault where both stand still and nothing is on its way.
-func TestEndsAreJudgedWhenAllHasArrived(t *testing.T) {
-	away := look(0, 0, 0, 0, 1)
-	away.Ends[0].Away = true
+func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
+	moved := endState(0, 0, 0, 0, 1)
+	moved.Ends[0].Away = true
 	for name, c := range map[string]struct {
 		src, dst        []graph.SeenEnds
 		faults, skipped uint64
 		says            string
 	}{
-		"lost":               {[]graph.SeenEnds{look(7, 5, 5, 0, 2)}, []graph.SeenEnds{look(0, 9, 0, 5, 1)}, 1, 0, "only the source's"},
-		"left over":          {[]graph.SeenEnds{look(0, 5, 5, 0, 2)}, []graph.SeenEnds{look(7, 9, 0, 5, 1)}, 1, 0, "only the other"},
-		"another time":       {[]graph.SeenEnds{look(7, 5, 5, 0, 2)}, []graph.SeenEnds{look(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
-		"on its way":         {[]graph.SeenEnds{look(7, 5, 5, 0, 2)}, []graph.SeenEnds{look(0, 9, 0, 4, 1), look(0, 9, 0, 4, 1), look(7, 10, 0, 5, 1)}, 0, 0, ""},
-		"a sender that lags": {[]graph.SeenEnds{look(0, 4, 4, 0, 2), look(0, 4, 4, 0, 2), look(7, 5, 5, 0, 2)}, []graph.SeenEnds{look(7, 9, 0, 5, 1)}, 0, 0, ""},
-		"never delivered":    {[]graph.SeenEnds{look(7, 5, 5, 0, 2)}, []graph.SeenEnds{look(0, 9, 0, 4, 1)}, 0, 1, ""},
-		"always changing":    {changing(), []graph.SeenEnds{look(0, 9, 0, 100, 1)}, 0, 1, ""},
-		"moved away":         {[]graph.SeenEnds{away}, []graph.SeenEnds{look(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"lost":               {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 5, 1)}, 1, 0, "only the source's"},
+		"left over":          {[]graph.SeenEnds{endState(0, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 1, 0, "only the other"},
+		"another time":       {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
+		"on its way":         {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1), endState(0, 9, 0, 4, 1), endState(7, 10, 0, 5, 1)}, 0, 0, ""},
+		"a sender that lags": {[]graph.SeenEnds{endState(0, 4, 4, 0, 2), endState(0, 4, 4, 0, 2), endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 0, 0, ""},
+		"never delivered":    {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"always changing":    {alwaysChanging(), []graph.SeenEnds{endState(0, 9, 0, 100, 1)}, 0, 1, ""},
+		"moved away":         {[]graph.SeenEnds{moved}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := scripted(map[string]*script{"a": {looks: c.src}, "b": {looks: c.dst}}, map[uint32][]string{1: {"a"}, 2: {"b"}})
+			k := newScriptedPass(map[string]*scriptedNode{"a": {observations: c.src}, "b": {observations: c.dst}}, map[uint32][]string{1: {"a"}, 2: {"b"}})
 			name := graph.EdgeName{Type: 1, Src: 3, Dst: 4}
-			err := k.settle(context.Background(), []doubtfulEdge{{
+			err := k.recheck(context.Background(), []suspectEdge{{
 				ends: [2]graph.EdgeEnd{{EdgeName: name, AtSource: true}, {EdgeName: name}}, shards: [2]uint32{1, 2},
 			}})
 			if err != nil {
@@ -131,9 +131,9 @@ func TestEndsAreJudgedWhenAllHasArrived(t *testing.T) {
 	}
 }
 
-func changing() (out []graph.SeenEnds) {
-	for i := range uint64(endsTries + 2) {
-		out = append(out, look(7, i, i, 0, 2))
+func alwaysChanging() (out []graph.SeenEnds) {
+	for i := range uint64(maxRechecks + 2) {
+		out = append(out, endState(7, i, i, 0, 2))
 	}
 	return out
 }
@@ -142,15 +142,15 @@ func changing() (out []graph.SeenEnds) {
 // of sound ones.
 func TestRepairsLeaveAMajority(t *testing.T) {
 	three := map[uint32][]string{1: {"a", "b", "c"}, 2: {"a", "b", "c"}, 3: {"a"}}
-	for want, damaged := range map[string][]place{
+	for want, corrupt := range map[string][]replicaLocation{
 		"[]":            {{3, "a"}},
 		"[{1 a}]":       {{1, "a"}, {1, "a"}, {2, "b"}},
 		"[{1 a} {2 a}]": {{1, "a"}, {2, "a"}},
 		"[{2 c}]":       {{1, "a"}, {1, "b"}, {2, "c"}},
 	} {
-		c := &clusterCheck{nodes: three, damaged: damaged}
-		if got := fmt.Sprint(c.giveUp()); got != want {
-			t.Errorf("of %v it gives up %s, want %s", damaged, got, want)
+		c := &pass{nodes: three, corrupt: corrupt}
+		if got := fmt.Sprint(c.replicasToRebuild()); got != want {
+			t.Errorf("of %v it gives up %s, want %s", corrupt, got, want)
 		}
 	}
 }

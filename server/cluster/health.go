@@ -20,20 +20,20 @@ const (
 	pollGrace = 5 * time.Second
 )
 
-// poll is the result of a background poll of all nodes.
-type poll struct {
+// pollResult is the result of a background poll of all nodes.
+type pollResult struct {
 	cluster *health.Cluster
 	expires time.Time
 }
 
 // pollHealth keeps LastPoll current until ctx ends.
 func (m *Member) pollHealth(ctx context.Context) {
-	_ = m.founded(ctx) // It fails only if ctx ends.
+	_ = m.waitForInitialMap(ctx) // It fails only if ctx ends.
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
 		mp := m.Map()
-		cluster := clusterHealth(m.cfg.Self.ID, mp, m.ask(ctx, mp))
+		cluster := clusterHealth(m.cfg.Self.ID, mp, m.poll(ctx, mp))
 		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
-		m.lastPoll.Store(&poll{cluster, time.Now().Add(interval + pollGrace)})
+		m.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
 		sleep(ctx, interval)
 	}
 }
@@ -53,7 +53,7 @@ func clusterHealth(self string, mp *catalog.Map, reports map[string]*peerv1.GetR
 		return nil
 	}
 	c := &health.Cluster{Replication: mp.Replication}
-	running := map[place]string{} // IDs of the replicas that have not failed
+	running := map[replicaLocation]string{} // IDs of the replicas that have not failed
 	for _, n := range mp.Nodes {
 		report := reports[n.ID]
 		if report == nil && n.State != catalog.Removed {
@@ -64,20 +64,20 @@ func clusterHealth(self string, mp *catalog.Map, reports map[string]*peerv1.GetR
 		}
 		for _, r := range report.GetReplicas() {
 			if !r.GetFailed() {
-				running[place{r.GetShard(), n.ID}] = r.GetReplica()
+				running[replicaLocation{r.GetShard(), n.ID}] = r.GetReplica()
 			}
 		}
 	}
-	seen := observe(reports)
+	groups := raftGroups(reports)
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
-		c.Groups = append(c.Groups, groupHealth(s, seen[s.ID], running))
+		c.Groups = append(c.Groups, groupHealth(s, groups[s.ID], running))
 	}
 	return c
 }
 
 // groupHealth counts the voters that the leader lists, or those in the map if there is no leader.
-func groupHealth(s catalog.Shard, seen seenShard, running map[place]string) health.Group {
-	g := health.Group{HasLeader: seen.leader != ""}
+func groupHealth(s catalog.Shard, group raftGroup, running map[replicaLocation]string) health.Group {
+	g := health.Group{HasLeader: group.leader != ""}
 	if s.ID != catalogShard {
 		g.Shard = &s.ID
 	}
@@ -87,14 +87,14 @@ func groupHealth(s catalog.Shard, seen seenShard, running map[place]string) heal
 			g.Available++
 		}
 	}
-	for _, m := range seen.members {
+	for _, m := range group.members {
 		if m.voter {
-			count(running[place{s.ID, m.node}] == m.replica)
+			count(running[replicaLocation{s.ID, m.node}] == m.replica)
 		}
 	}
 	if !g.HasLeader {
 		for _, r := range s.Replicas {
-			count(running[place{s.ID, r.Node}] != "")
+			count(running[replicaLocation{s.ID, r.Node}] != "")
 		}
 	}
 	return g

@@ -26,9 +26,9 @@ func (m *Member) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key
 		if err != nil {
 			return err
 		}
-		err = m.edit(ctx, mp.Version, catalog.SetKeys{Text: text})
+		err = m.editForOperator(ctx, mp.Version, catalog.SetKeys{Text: text})
 		if err == nil {
-			m.awaitKeys(ctx, mp.KeysVersion)
+			m.waitForKeys(ctx, mp.KeysVersion)
 			return nil
 		}
 		if !errors.Is(err, catalog.ErrStale) {
@@ -42,9 +42,9 @@ func (m *Member) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key
 	}
 }
 
-// awaitKeys returns when this node knows newer keys than those of a version: who made one
+// waitForKeys returns when this node knows newer keys than those of a version: who made one
 // uses it at once.
-func (m *Member) awaitKeys(ctx context.Context, version uint64) {
+func (m *Member) waitForKeys(ctx context.Context, version uint64) {
 	mp := m.Map()
 	for ; mp.KeysVersion <= version; mp = m.Map() {
 		select {
@@ -53,14 +53,14 @@ func (m *Member) awaitKeys(ctx context.Context, version uint64) {
 			return
 		}
 	}
-	m.adoptKeys(mp)
+	m.applyKeys(mp)
 }
 
 // followKeys tells the guard of the keys of each new map.
 func (m *Member) followKeys(ctx context.Context) {
 	for ctx.Err() == nil {
 		mp := m.Map()
-		m.adoptKeys(mp)
+		m.applyKeys(mp)
 		select {
 		case <-m.cfg.Maps.NewerThan(mp.Version):
 		case <-ctx.Done():
@@ -68,7 +68,7 @@ func (m *Member) followKeys(ctx context.Context) {
 	}
 }
 
-func (m *Member) adoptKeys(mp *catalog.Map) {
+func (m *Member) applyKeys(mp *catalog.Map) {
 	if err := m.cfg.Guard.UpdateKeys(mp.KeysVersion, mp.Keys); err != nil {
 		m.cfg.Log.Error("API keys: they cannot be read, so nobody is let in", "error", err)
 	}

@@ -60,13 +60,13 @@ type Config struct {
 // Member is this process as a member of its cluster.
 type Member struct {
 	cfg      Config
-	replicas *replicas
-	lead     *leader
-	scrub    *scrubber
+	replicas *localReplicas
+	lead     *reconciler
+	scrub    *Scrubber
 	// repairing is held by the check that repairs.
 	repairing sync.Mutex
 	local     Local // set by Start
-	lastPoll  atomic.Pointer[poll]
+	lastPoll  atomic.Pointer[pollResult]
 	leaders   sync.Map // by shard, the node that took the last delivery
 
 	stop context.CancelFunc
@@ -77,12 +77,12 @@ type Member struct {
 // New returns a member that does nothing before Start.
 func New(cfg Config) *Member {
 	m := &Member{cfg: cfg}
-	m.replicas = &replicas{
-		node: cfg.Node, made: map[string]time.Time{},
+	m.replicas = &localReplicas{
+		node: cfg.Node, createdAt: map[string]time.Time{},
 		catalog: &catalogReplica{node: cfg.Node, store: cfg.State},
 	}
-	m.lead = newLeader(m)
-	m.scrub = &scrubber{m: m, every: cfg.ScrubInterval, first: scrubFirst}
+	m.lead = newReconciler(m)
+	m.scrub = &Scrubber{m: m, interval: cfg.ScrubInterval, first: firstScrubDelay}
 	return m
 }
 
@@ -93,18 +93,18 @@ func (m *Member) Map() *catalog.Map { return m.cfg.Maps.Map() }
 func (m *Member) ReplicasOf(id uint32) []string {
 	mp := m.Map()
 	if s := mp.Shard(id); s != nil {
-		return wanted(s)
+		return desiredNodes(s)
 	}
 	for i := range mp.Shards { // one that is being split off lies where its parent does
 		if v := mp.Shards[i].Splitting; v != nil && v.New == id {
-			return wanted(&mp.Shards[i])
+			return desiredNodes(&mp.Shards[i])
 		}
 	}
 	return nil
 }
 
-// wanted returns the nodes where copies of a shard are to be.
-func wanted(s *catalog.Shard) []string {
+// desiredNodes returns the nodes where copies of a shard are to be.
+func desiredNodes(s *catalog.Shard) []string {
 	var out []string
 	for _, r := range s.Replicas {
 		if s.Moving != nil && r.Node == s.Moving.From {
@@ -121,62 +121,62 @@ func wanted(s *catalog.Shard) []string {
 	return out
 }
 
-// deliverTime is how long a delivery waits for a node before it queries other nodes for the leader.
+// deliveryTimeout is how long a delivery waits for a node before it queries other nodes for the leader.
 // A node can respond to liveness probes while its disk is stalled and its shards have new leaders.
-// If no other leader is known, the delivery waits for slowTime, because a retry would lose its
+// If no other leader is known, the delivery waits for slowDeliveryTimeout, because a retry would lose its
 // place in the queue. Deliveries are idempotent.
 const (
-	deliverTime = 3 * time.Second
-	slowTime    = time.Minute
+	deliveryTimeout     = 3 * time.Second
+	slowDeliveryTimeout = time.Minute
 )
 
 // Deliver implements graph.Remote: at the node that leads the shard, which the ones
 // asked know.
 func (m *Member) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
-	var last error = &graph.MovedError{Shard: to}
+	var lastErr error = &graph.MovedError{Shard: to}
 	nodes := m.ReplicasOf(to)
-	next := func(node string) {
+	tryNext := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
 		}
 	}
 	if leader, known := m.leaders.Load(to); known {
-		next(leader.(string))
+		tryNext(leader.(string))
 	}
-	late, doubted := "", false // the node that did not answer, and whether another knows better
+	timedOut, leaderChanged := "", false // the node that did not answer, and whether another knows better
 	for range 2 * len(nodes) {
 		node := nodes[0]
 		nodes = append(nodes[1:], node)
 		if node == m.cfg.Self.ID {
 			continue
 		}
-		wait := deliverTime
-		if node == late && !doubted {
-			wait = slowTime
+		timeout := deliveryTimeout
+		if node == timedOut && !leaderChanged {
+			timeout = slowDeliveryTimeout
 		}
-		began := time.Now()
-		answer, err := m.deliverAt(ctx, node, to, delivery, wait)
+		start := time.Now()
+		response, err := m.deliverAt(ctx, node, to, delivery, timeout)
 		if err == nil {
 			m.leaders.Store(to, node)
-			return answer, nil
+			return response, nil
 		}
 		if ctx.Err() != nil {
 			return nil, err
 		}
-		last = err
+		lastErr = err
 		var moved *graph.MovedError
 		if errors.As(err, &moved) {
-			next(moved.Leader)
-			doubted = moved.Leader != late
-		} else if time.Since(began) > wait/2 { // it may tell that the time is over before that is seen here
-			late, doubted = node, false
+			tryNext(moved.Leader)
+			leaderChanged = moved.Leader != timedOut
+		} else if time.Since(start) > timeout/2 { // it may tell that the time is over before that is seen here
+			timedOut, leaderChanged = node, false
 		}
 	}
-	return nil, last
+	return nil, lastErr
 }
 
-func (m *Member) deliverAt(ctx context.Context, node string, to uint32, delivery []byte, wait time.Duration) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait)
+func (m *Member) deliverAt(ctx context.Context, node string, to uint32, delivery []byte, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c, err := m.cfg.Pool.Client(node)
 	if err != nil {
@@ -191,19 +191,21 @@ func (m *Member) StartCatalog(found *catalog.Map) error {
 	if err := m.replicas.catalog.start(false); err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
-	if own := m.replicas.catalog.board(); own != nil && own.Map().Version > m.Map().Version { // than the file had
-		if err := m.cfg.Maps.Apply(own.Map().Since(0)); err != nil {
+	if local := m.replicas.catalog.mapCache(); local != nil && local.Map().Version > m.Map().Version { // than the file had
+		if err := m.cfg.Maps.Apply(local.Map().Since(0)); err != nil {
 			return fmt.Errorf("catalog: %w", err)
 		}
 	}
 	if found != nil {
-		m.lead.found = found
+		m.lead.initialMap = found
 	}
 	return nil
 }
 
 // ReportCorruption tells that what the state store holds of a span is damaged.
-func (m *Member) ReportCorruption(span kv.Span, err error) { m.replicas.catalog.damaged(span, err) }
+func (m *Member) ReportCorruption(span kv.Span, err error) {
+	m.replicas.catalog.reportCorruption(span, err)
+}
 
 // Local provides what this node reports about itself to other nodes.
 type Local struct {
@@ -222,13 +224,13 @@ func (m *Member) Start(shards Shards, local Local) {
 	m.done.Go(func() { m.register(ctx) })
 	m.done.Go(func() { m.watchOwn(ctx) })
 	m.done.Go(func() { m.followSchema(ctx) })
-	m.adoptKeys(m.Map()) // before anybody is answered
+	m.applyKeys(m.Map()) // before anybody is answered
 	m.done.Go(func() { m.followKeys(ctx) })
 	if s := m.cfg.Schema; s != nil {
-		m.done.Go(func() { m.putOwn(ctx, s) })
+		m.done.Go(func() { m.applyConfigured(ctx, s) })
 	}
 	m.done.Go(func() { m.lead.run(ctx) })
-	m.done.Go(func() { m.scrub.run(ctx) })
+	m.done.Go(func() { m.scrub.Run(ctx) })
 	m.done.Go(func() { m.pollHealth(ctx) })
 }
 
@@ -247,52 +249,52 @@ func (m *Member) Stop() {
 
 // Pauses of the member's loops.
 const (
-	followRetry   = 500 * time.Millisecond
-	watchOther    = time.Second // by a node that has a replica of the catalog itself
-	registerRetry = time.Second
-	proposeTime   = 5 * time.Second
-	savePause     = 100 * time.Millisecond
+	watchRetryDelay    = 500 * time.Millisecond
+	remoteWatchTimeout = time.Second // by a node that has a replica of the catalog itself
+	registerRetryDelay = time.Second
+	proposeTimeout     = 5 * time.Second
+	saveInterval       = 100 * time.Millisecond
 )
 
 // follow keeps the map up to date: from the replica of the catalog where this node
 // has one that hears its leader, else from other nodes. One that was removed while its
 // node was cut off hears none for ever, and would never tell of it.
 func (m *Member) follow(ctx context.Context) {
-	for turn := 0; ctx.Err() == nil; turn++ {
-		patience := time.Duration(math.MaxInt64)
-		if own := m.replicas.catalog.board(); own != nil {
-			patience = watchOther // the own one may hear its leader again
-			m.copy(ctx, own)
-			if m.replicas.catalog.hears() {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
+		timeout := time.Duration(math.MaxInt64)
+		if local := m.replicas.catalog.mapCache(); local != nil {
+			timeout = remoteWatchTimeout // the own one may hear its leader again
+			m.copyFromReplica(ctx, local)
+			if m.replicas.catalog.hasLeaderContact() {
 				continue
 			}
 		}
-		if node := m.source(turn); node != "" {
-			if err := m.watch(ctx, node, patience); err != nil && ctx.Err() == nil {
+		if node := m.candidateNode(attempt); node != "" {
+			if err := m.watch(ctx, node, timeout); err != nil && ctx.Err() == nil {
 				m.cfg.Log.Debug("map: watching ended", "node", node, "error", err)
 			}
 		}
-		sleep(ctx, followRetry)
+		sleep(ctx, watchRetryDelay)
 	}
 }
 
-// copy shows what the replica of the catalog applies, for some time.
-func (m *Member) copy(ctx context.Context, own *catalog.MapCache) {
+// copyFromReplica shows what the replica of the catalog applies, for some time.
+func (m *Member) copyFromReplica(ctx context.Context, local *catalog.MapCache) {
 	have := m.Map().Version
 	select {
-	case <-own.NewerThan(have):
+	case <-local.NewerThan(have):
 	case <-ctx.Done():
 		return
-	case <-time.After(followRetry): // the replica may be gone
+	case <-time.After(watchRetryDelay): // the replica may be gone
 		return
 	}
-	if err := m.cfg.Maps.Apply(own.Map().Since(have)); err != nil {
+	if err := m.cfg.Maps.Apply(local.Map().Since(have)); err != nil {
 		m.cfg.Log.Error("map: not taken over from the catalog", "error", err)
 	}
 }
 
-// source returns the node to watch at the n-th attempt: those with the catalog first.
-func (m *Member) source(n int) string {
+// candidateNode returns the node to watch at the n-th attempt: those with the catalog first.
+func (m *Member) candidateNode(n int) string {
 	mp := m.Map()
 	var nodes []string
 	for _, r := range mp.Catalog.Replicas {
@@ -310,8 +312,8 @@ func (m *Member) source(n int) string {
 	return nodes[n%len(nodes)]
 }
 
-func (m *Member) watch(ctx context.Context, node string, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (m *Member) watch(ctx context.Context, node string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c, err := m.cfg.Pool.Client(node)
 	if err != nil {
@@ -328,7 +330,7 @@ func (m *Member) watch(ctx context.Context, node string, patience time.Duration)
 
 // save keeps each new map for the next start.
 func (m *Member) save(ctx context.Context) {
-	m.cfg.File.SaveUpdates(ctx, m.cfg.Maps, savePause, func(err error) {
+	m.cfg.File.SaveUpdates(ctx, m.cfg.Maps, saveInterval, func(err error) {
 		m.cfg.Log.Error("map: not saved", "error", err)
 	})
 }
@@ -337,7 +339,7 @@ func (m *Member) save(ctx context.Context) {
 // may be older than what the catalog has: it came from a file, and the node was killed before it
 // had saved a newer one.
 func (m *Member) register(ctx context.Context) {
-	_ = m.founded(ctx)
+	_ = m.waitForInitialMap(ctx)
 	for ctx.Err() == nil {
 		if mp := m.Map(); m.registered(mp) {
 			select {
@@ -349,7 +351,7 @@ func (m *Member) register(ctx context.Context) {
 		if err := m.Edit(ctx, catalog.AnyVersion, m.cfg.Self); err != nil && ctx.Err() == nil {
 			m.cfg.Log.Info("not registered with the catalog yet", "error", err)
 		}
-		sleep(ctx, registerRetry)
+		sleep(ctx, registerRetryDelay)
 	}
 }
 
@@ -392,8 +394,8 @@ func (m *Member) registered(mp *catalog.Map) bool {
 		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
 }
 
-// founded waits for the first map of the cluster.
-func (m *Member) founded(ctx context.Context) error {
+// waitForInitialMap waits for the first map of the cluster.
+func (m *Member) waitForInitialMap(ctx context.Context) error {
 	select {
 	case <-m.cfg.Maps.NewerThan(0):
 		return nil
@@ -406,9 +408,9 @@ func (m *Member) founded(ctx context.Context) error {
 // founded it waits for its first map. Who asked for the edit looks here for what came of it: so
 // it returns when this node has the map, or hears of no newer one.
 func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) error {
-	ctx, cancel := context.WithTimeout(ctx, proposeTime)
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	if err := m.founded(ctx); err != nil {
+	if err := m.waitForInitialMap(ctx); err != nil {
 		return err
 	}
 	if need, have := catalog.RequiredLevel(e), m.Map().Level; need > have {
@@ -437,27 +439,27 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 func (m *Member) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
 	res, err := m.replicas.catalog.propose(ctx, cmd)
 	start := time.Now()
-	for turn := 0; again(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; turn++ {
-		node := m.source(turn)
+	for attempt := 0; isSafeToRetry(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; attempt++ {
+		node := m.candidateNode(attempt)
 		var moved *graph.MovedError
 		if errors.As(err, &moved) && moved.Leader != "" {
 			node = moved.Leader
 		}
-		if node == "" || node == m.cfg.Self.ID || turn%4 == 3 {
+		if node == "" || node == m.cfg.Self.ID || attempt%4 == 3 {
 			res, err = m.replicas.catalog.propose(ctx, cmd)
 		} else {
 			res, err = m.proposeAt(ctx, node, cmd)
 		}
-		if again(err) {
+		if isSafeToRetry(err) {
 			sleep(ctx, 20*time.Millisecond)
 		}
 	}
 	return res, err
 }
 
-// again reports whether a command was certainly not proposed, so that another node
+// isSafeToRetry reports whether a command was certainly not proposed, so that another node
 // may be asked.
-func again(err error) bool {
+func isSafeToRetry(err error) bool {
 	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
 }
 
@@ -470,7 +472,7 @@ func (m *Member) proposeAt(ctx context.Context, node string, cmd []byte) (catalo
 	if err != nil {
 		return catalog.Result{}, err
 	}
-	return result(res), nil
+	return resultFromProto(res), nil
 }
 
 func sleep(ctx context.Context, d time.Duration) {

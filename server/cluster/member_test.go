@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// among returns a member that knows a map and reaches other nodes.
-func among(t *testing.T, mp *catalog.Map, others ...peer.Services) *Member {
+// memberWithPeers returns a member that knows a map and reaches other nodes.
+func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Member {
 	t.Helper()
 	addrs := map[string]string{}
 	for _, s := range others {
@@ -40,16 +40,16 @@ func among(t *testing.T, mp *catalog.Map, others ...peer.Services) *Member {
 	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
 }
 
-// taker takes deliveries, or stands still.
-type taker struct {
+// deliveryStub takes deliveries, or stands still.
+type deliveryStub struct {
 	peer.Local
-	still bool
-	asked atomic.Int64
+	stalled bool
+	calls   atomic.Int64
 }
 
-func (k *taker) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
-	k.asked.Add(1)
-	if k.still {
+func (k *deliveryStub) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+	k.calls.Add(1)
+	if k.stalled {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -57,41 +57,41 @@ func (k *taker) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error)
 }
 
 // The node that led a shard stands still: deliveries go to another, and soon without asking it.
-func TestDeliveriesDoNotWaitForANodeThatStandsStill(t *testing.T) {
-	nodes := map[string]*taker{"a": {still: true}, "b": {}}
+func TestDeliverySkipsStalledNode(t *testing.T) {
+	nodes := map[string]*deliveryStub{"a": {stalled: true}, "b": {}}
 	shard := catalog.Shard{ID: 7, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}}
-	m := among(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}}, peer.Services{NodeID: "a", Local: nodes["a"]}, peer.Services{NodeID: "b", Local: nodes["b"]})
+	m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}}, peer.Services{NodeID: "a", Local: nodes["a"]}, peer.Services{NodeID: "b", Local: nodes["b"]})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 3 {
-		if answer, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(answer) != "taken" {
-			t.Fatalf("%q, %v", answer, err)
+		if response, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
+			t.Fatalf("%q, %v", response, err)
 		}
 	}
-	if n := nodes["a"].asked.Load(); n != 1 {
+	if n := nodes["a"].calls.Load(); n != 1 {
 		t.Errorf("the node that stands still was asked %d times", n)
 	}
 }
 
-// editor is a node that leads the catalog. What it has decided others hear a moment later.
-type editor struct {
+// catalogLeaderStub is a node that leads the catalog. What it has decided others hear a moment later.
+type catalogLeaderStub struct {
 	peerv1.UnimplementedClusterServer
-	version uint64 // of the map then
-	decided chan struct{}
+	version   uint64 // of the map then
+	committed chan struct{}
 }
 
-func (e editor) Propose(context.Context, *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
-	close(e.decided)
+func (e catalogLeaderStub) Propose(context.Context, *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	close(e.committed)
 	return &peerv1.ProposeResponse{MapVersion: e.version, Changed: true}, nil
 }
 
 // Who removes a node looks for what has become of it at the same one of the others.
-func TestWhoEditsTheMapSeesIt(t *testing.T) {
-	before := mapOf(t, 1, 1)
-	e := editor{version: before.Version + 1, decided: make(chan struct{})}
-	m := among(t, before, peer.Services{NodeID: "n00", Cluster: e})
+func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
+	before := testMapWithReplication(t, 1, 1)
+	e := catalogLeaderStub{version: before.Version + 1, committed: make(chan struct{})}
+	m := memberWithPeers(t, before, peer.Services{NodeID: "n00", Cluster: e})
 	go func() {
-		<-e.decided
+		<-e.committed
 		time.Sleep(50 * time.Millisecond)
 		after := *before
 		after.Version++
@@ -104,16 +104,16 @@ func TestWhoEditsTheMapSeesIt(t *testing.T) {
 	}
 }
 
-// busy takes deliveries when their turn comes, and none that was given up.
-type busy struct {
+// slowLeader takes deliveries when their turn comes, and none that was given up.
+type slowLeader struct {
 	peer.Local
-	took time.Duration
+	delay time.Duration
 }
 
-func (b busy) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+func (b slowLeader) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
 	end, _ := ctx.Deadline()
 	select {
-	case <-time.After(b.took):
+	case <-time.After(b.delay):
 		return []byte("taken"), nil
 	case <-time.After(time.Until(end) - 20*time.Millisecond): // heard before the asking node's own clock says so
 		return nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, context.DeadlineExceeded)
@@ -132,7 +132,7 @@ func (f follower) Deliver(context.Context, uint32, []byte) ([]byte, error) {
 
 // A node with a long queue leads still. Deliveries that were given up and sent again would be at the
 // end of it for ever.
-func TestDeliveriesWaitForANodeThatIsSlow(t *testing.T) {
+func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 	b := peer.Services{NodeID: "b", Local: follower{leader: "a"}}
 	for name, c := range map[string]struct {
 		replicas []string
@@ -146,11 +146,11 @@ func TestDeliveriesWaitForANodeThatIsSlow(t *testing.T) {
 			for _, node := range c.replicas {
 				s.Replicas = append(s.Replicas, catalog.Replica{Node: node})
 			}
-			m := among(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{s}}, append(c.others, peer.Services{NodeID: "a", Local: busy{took: deliverTime + time.Second}})...)
+			m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{s}}, append(c.others, peer.Services{NodeID: "a", Local: slowLeader{delay: deliveryTimeout + time.Second}})...)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if answer, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(answer) != "taken" {
-				t.Errorf("%q, %v", answer, err)
+			if response, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
+				t.Errorf("%q, %v", response, err)
 			}
 		})
 	}

@@ -10,42 +10,42 @@ import (
 // moveLimits bound what the cluster copies beside its work.
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
-// situation is what the leader of the catalog knows of the nodes beside the map.
-func (l *leader) situation(mp *catalog.Map, seen map[uint32]seenShard, now time.Time) catalog.ClusterStatus {
-	sit := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Blocked: l.work.held(now)}
+// clusterStatus is what the leader of the catalog knows of the nodes beside the map.
+func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
+	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Blocked: l.tasks.blockedShards(now)}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		silent := l.silent(n.ID, now)
-		sit.Unreachable[n.ID] = silent > aliveWithin
-		sit.Dead[n.ID] = silent > l.m.cfg.DeadAfter
+		downtime := l.unreachableFor(n.ID, now)
+		status.Unreachable[n.ID] = downtime > livenessTimeout
+		status.Dead[n.ID] = downtime > l.m.cfg.DeadAfter
 	}
-	if lost := missed(mp, sit); len(lost) > maxDead(mp, l.m.cfg.MaxDead) {
+	if lost := nodesToReplace(mp, status); len(lost) > maxDead(mp, l.m.cfg.MaxDead) {
 		for _, id := range lost {
-			delete(sit.Dead, id)
+			delete(status.Dead, id)
 		}
 	}
-	for id, s := range seen {
-		sit.Leaders[id] = s.leader
+	for id, s := range groups {
+		status.Leaders[id] = s.leader
 	}
-	return sit
+	return status
 }
 
-// silent is how long a node has not been heard of.
-func (l *leader) silent(node string, now time.Time) time.Duration {
-	last := l.heard[node]
+// unreachableFor is how long a node has not been heard of.
+func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
+	last := l.lastSeen[node]
 	if last.IsZero() {
-		last = l.begun
+		last = l.leaderSince
 	}
 	return now.Sub(last)
 }
 
-// missed returns the dead nodes that copies are wanted of: not those that somebody gave
+// nodesToReplace returns the dead nodes that copies are wanted of: not those that somebody gave
 // up or drains, nor those that were replaced already.
-func missed(mp *catalog.Map, sit catalog.ClusterStatus) []string {
+func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		if sit.Dead[n.ID] && n.State == catalog.Active && holds(mp, n.ID) {
+		if status.Dead[n.ID] && n.State == catalog.Active && hasReplicas(mp, n.ID) {
 			out = append(out, n.ID)
 		}
 	}
@@ -68,8 +68,8 @@ func maxDead(mp *catalog.Map, configured int) int {
 	return max(1, storage/4)
 }
 
-// holds reports whether a node has a copy, or is about to.
-func holds(mp *catalog.Map, node string) bool {
+// hasReplicas reports whether a node has a copy, or is about to.
+func hasReplicas(mp *catalog.Map, node string) bool {
 	on := func(s *catalog.Shard) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
 	for i := range mp.Shards {
 		if on(&mp.Shards[i]) {
@@ -79,98 +79,98 @@ func holds(mp *catalog.Map, node string) bool {
 	return on(&mp.Catalog)
 }
 
-// upkeep returns the edits that the map alone calls for: the level that all nodes have
+// maintenanceEdits returns the edits that the map alone calls for: the level that all nodes have
 // reached, and the end of nodes that were given up and hold nothing any more.
-func upkeep(mp *catalog.Map) []catalog.Edit {
+func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	var edits []catalog.Edit
 	if lowest := mp.LowestLevel(); lowest > mp.Level {
 		edits = append(edits, catalog.RaiseLevel{Level: lowest})
 	}
 	for i := range mp.Nodes {
-		if n := &mp.Nodes[i]; n.State == catalog.Leaving && !holds(mp, n.ID) {
+		if n := &mp.Nodes[i]; n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
 			edits = append(edits, catalog.SetNodeState{ID: n.ID, State: catalog.Removed})
 		}
 	}
 	return edits
 }
 
-// arrived returns the next edit of a shard whose members are where they are wanted: the
+// moveCompletionEdit returns the next edit of a shard whose members are where they are wanted: the
 // replica that was made for a move is named, then the move is finished. nil: the map knows.
 // It is named once: one that was made anew since would be refused under its own id, and the
 // move never end.
-func arrived(s *catalog.Shard, view seenShard) catalog.Edit {
+func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	v := s.Moving
 	if v == nil {
 		return nil
 	}
-	if to, ok := view.on(v.To); ok && v.ID == "" {
+	if to, ok := group.memberOn(v.To); ok && v.ID == "" {
 		return catalog.SetReplicaID{Shard: s.ID, Node: to.node, ID: to.replica}
 	}
 	return catalog.FinishMove{Shard: s.ID}
 }
 
-// planned returns the edits that the state of the cluster calls for now: what the map
+// plannedEdits returns the edits that the state of the cluster calls for now: what the map
 // itself calls for, moves given up, and moves to begin.
-func planned(mp *catalog.Map, sit catalog.ClusterStatus) []catalog.Edit {
-	plan := catalog.MakePlan(mp, sit)
-	edits := upkeep(mp)
+func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit {
+	plan := catalog.MakePlan(mp, status)
+	edits := maintenanceEdits(mp)
 	for _, id := range plan.Cancel {
 		edits = append(edits, catalog.CancelMove{Shard: id})
 	}
-	for _, s := range catalog.StartableSteps(mp, plan, sit, moveLimits()) {
+	for _, s := range catalog.StartableSteps(mp, plan, status, moveLimits()) {
 		edits = append(edits, catalog.StartMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
 	}
 	return edits
 }
 
-// corrections returns the edits of shards whose map is at odds with their groups in a way that no
+// correctiveEdits returns the edits of shards whose map is at odds with their groups in a way that no
 // change of members ends.
-func corrections(mp *catalog.Map, seen map[uint32]seenShard, sit catalog.ClusterStatus) []catalog.Edit {
+func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
-		view, ok := seen[s.ID]
+		group, ok := groups[s.ID]
 		switch {
 		case !ok:
-		case !lacksLost(&s, view, mp, sit) && !goesOnAlone(&s, view, sit):
+		case !waitsForLostNode(&s, group, mp, status) && !wasRecovered(&s, group, status):
 		case s.Moving != nil:
 			edits = append(edits, catalog.CancelMove{Shard: s.ID})
 		default:
-			edits = append(edits, catalog.SetReplicas{Shard: s.ID, Replicas: present(&s, view)})
+			edits = append(edits, catalog.SetReplicas{Shard: s.ID, Replicas: actualReplicas(&s, group)})
 		}
 	}
 	return edits
 }
 
-// lacksLost reports whether a copy was to be made anew on a node that is lost since. Moves would wait
+// waitsForLostNode reports whether a copy was to be made anew on a node that is lost since. Moves would wait
 // for it; without it in the map another is made.
-func lacksLost(s *catalog.Shard, view seenShard, mp *catalog.Map, sit catalog.ClusterStatus) bool {
+func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status catalog.ClusterStatus) bool {
 	return slices.ContainsFunc(s.Replicas, func(r catalog.Replica) bool {
-		_, there := view.on(r.Node)
-		moves := s.Moving != nil && s.Moving.From == r.Node
-		leaves := mp.Node(r.Node).State == catalog.Leaving && sit.Unreachable[r.Node]
-		return !there && !moves && (sit.Dead[r.Node] || leaves)
+		_, isMember := group.memberOn(r.Node)
+		movingAway := s.Moving != nil && s.Moving.From == r.Node
+		leaving := mp.Node(r.Node).State == catalog.Leaving && status.Unreachable[r.Node]
+		return !isMember && !movingAway && (status.Dead[r.Node] || leaving)
 	})
 }
 
-// present returns the copies that a group has: its voters, and learners that the map wants.
-func present(s *catalog.Shard, view seenShard) (out []catalog.Replica) {
-	for _, m := range view.members {
-		if best, _ := view.on(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
+// actualReplicas returns the copies that a group has: its voters, and learners that the map wants.
+func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
+	for _, m := range group.members {
+		if best, _ := group.memberOn(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
 			out = append(out, catalog.Replica{Node: m.node, ID: m.replica})
 		}
 	}
 	return out
 }
 
-// goesOnAlone reports whether a group has a leader although most of the copies in the map are
+// wasRecovered reports whether a group has a leader although most of the copies in the map are
 // silent: it was recovered from the loss of its majority, and the catalog, which had kept its own, does
 // not know.
-func goesOnAlone(s *catalog.Shard, view seenShard, sit catalog.ClusterStatus) bool {
-	silent := 0
+func wasRecovered(s *catalog.Shard, group raftGroup, status catalog.ClusterStatus) bool {
+	unreachable := 0
 	for _, r := range s.Replicas {
-		if _, there := view.on(r.Node); !there && sit.Unreachable[r.Node] {
-			silent++
+		if _, isMember := group.memberOn(r.Node); !isMember && status.Unreachable[r.Node] {
+			unreachable++
 		}
 	}
-	return 2*silent >= len(s.Replicas) && silent > 0
+	return 2*unreachable >= len(s.Replicas) && unreachable > 0
 }

@@ -50,27 +50,27 @@ var (
 
 // PlanRecovery says how the nodes that are left become a cluster again.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
-	mp, left, err := newestMap(survivors)
+	mp, surviving, err := newestMap(survivors)
 	if err != nil {
 		return nil, err
 	}
 	r := &Recovery{Owners: ShardDescriptors(mp)}
 	for _, n := range mp.Nodes {
-		if n.State != catalog.Removed && !slices.Contains(left, n.ID) {
+		if n.State != catalog.Removed && !slices.Contains(surviving, n.ID) {
 			r.LostNodes = append(r.LostNodes, n.ID)
 		}
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
-		have := copiesOf(s.ID, survivors)
-		if len(have) == 0 {
+		replicas := survivingReplicas(s.ID, survivors)
+		if len(replicas) == 0 {
 			return nil, noCopy(s.ID)
 		}
-		r.addShard(have, left)
+		r.addShard(replicas, surviving)
 		if s.Splitting == nil {
 			continue
 		}
-		if born := copiesOf(s.Splitting.New, survivors); len(born) > 0 {
-			r.addShard(born, left)
+		if child := survivingReplicas(s.Splitting.New, survivors); len(child) > 0 {
+			r.addShard(child, surviving)
 		}
 	}
 	if len(r.Shards) == 0 {
@@ -92,7 +92,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 // newestMap returns the newest map that the survivors know, and their ids.
 func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	var newest *catalog.Map
-	var left []string
+	var surviving []string
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
@@ -102,10 +102,10 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 		case s.ClusterID != survivors[0].ClusterID:
 			return nil, nil, fmt.Errorf("%w: node %s is of cluster %s, node %s of cluster %s",
 				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
-		case slices.Contains(left, s.Node):
+		case slices.Contains(surviving, s.Node):
 			return nil, nil, fmt.Errorf("%w: node %s is there twice", ErrUnrecoverable, s.Node)
 		}
-		left = append(left, s.Node)
+		surviving = append(surviving, s.Node)
 		if newest == nil || m.Version > newest.Version {
 			newest = m
 		}
@@ -113,25 +113,25 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	if newest == nil || newest.Version == 0 {
 		return nil, nil, fmt.Errorf("%w: no node knows the map of its cluster", ErrUnrecoverable)
 	}
-	for _, id := range left {
+	for _, id := range surviving {
 		if n := newest.Node(id); n == nil || n.State == catalog.Removed {
 			return nil, nil, fmt.Errorf("%w: node %s is not one of the cluster's any more", ErrUnrecoverable, id)
 		}
 	}
-	return newest, left, nil
+	return newest, surviving, nil
 }
 
-// copiesOf returns what the survivors have of a shard, the newest first.
-func copiesOf(id uint32, survivors []Survivor) (have []shard.StoredReplica) {
+// survivingReplicas returns what the survivors have of a shard, the newest first.
+func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.StoredReplica) {
 	for _, s := range survivors {
-		for _, rem := range s.Shards {
-			if rem.Shard == id && rem.LastIndex > 0 {
-				have = append(have, rem)
+		for _, replica := range s.Shards {
+			if replica.Shard == id && replica.LastIndex > 0 {
+				replicas = append(replicas, replica)
 			}
 		}
 	}
-	slices.SortFunc(have, newerFirst)
-	return have
+	slices.SortFunc(replicas, newerFirst)
+	return replicas
 }
 
 func noCopy(id uint32) error {
@@ -143,19 +143,19 @@ func noCopy(id uint32) error {
 }
 
 // addShard adds what to do about a shard, if it has lost its majority. have are its copies.
-func (r *Recovery) addShard(have []shard.StoredReplica, left []string) {
-	newest := have[0]
-	if shard.HasQuorum(newest.Members, left) {
+func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) {
+	newest := replicas[0]
+	if shard.HasQuorum(newest.Members, surviving) {
 		return
 	}
 	lost := 0
 	for _, m := range newest.Members {
-		if m.Voter && !slices.Contains(left, m.Node) {
+		if m.Voter && !slices.Contains(surviving, m.Node) {
 			lost++
 		}
 	}
 	r.Shards = append(r.Shards, RecoveredShard{
-		ID: newest.Shard, Newest: newest, Node: shard.NodeOf(newest.Replica), Others: have[1:], LostVoters: lost,
+		ID: newest.Shard, Newest: newest, Node: shard.NodeOf(newest.Replica), Others: replicas[1:], LostVoters: lost,
 	})
 }
 

@@ -13,17 +13,17 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// wreck tells what some nodes of a cluster have; ends gives the last entry of each copy.
-func wreck(m *catalog.Map, left []string, ends func(shard uint32, node string) (term, last uint64)) []Survivor {
+// survivorsOf tells what some nodes of a cluster have; ends gives the last entry of each copy.
+func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, node string) (term, last uint64)) []Survivor {
 	var out []Survivor
-	for _, node := range left {
+	for _, node := range nodes {
 		s := Survivor{ClusterID: m.ClusterID, Node: node, Map: m.Encode()}
 		for _, sh := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
 			if sh.ReplicaIndex(node) < 0 {
 				continue
 			}
 			r := shard.StoredReplica{Shard: sh.ID, Replica: catalog.ReplicaID(node, uint64(sh.ID))}
-			r.Term, r.LastIndex = ends(sh.ID, node)
+			r.Term, r.LastIndex = lastEntry(sh.ID, node)
 			for _, c := range sh.Replicas {
 				r.Members = append(r.Members, shard.Member{Replica: catalog.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
 			}
@@ -35,10 +35,10 @@ func wreck(m *catalog.Map, left []string, ends func(shard uint32, node string) (
 }
 
 // The newest copy of each shard without a majority stays; shards with one are left alone.
-func TestTheNewestCopyIsKept(t *testing.T) {
-	m := someMap(t, 5) // shard i on i, i+1, i+2; the catalog on 0, 1, 2
+func TestRecoveryKeepsNewestReplica(t *testing.T) {
+	m := testMap(t, 5) // shard i on i, i+1, i+2; the catalog on 0, 1, 2
 	same := func(uint32, string) (uint64, uint64) { return 8, 60 }
-	r, err := PlanRecovery(wreck(m, []string{"n02", "n04"}, same))
+	r, err := PlanRecovery(survivorsOf(m, []string{"n02", "n04"}, same))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestTheNewestCopyIsKept(t *testing.T) {
 		t.Errorf("recovered %v, want %v", got, want)
 	}
 	// Two of five are left: the one of the later term has the newer log, be it shorter.
-	r, err = PlanRecovery(wreck(mapOf(t, 5, 5), []string{"n02", "n03"}, func(id uint32, node string) (uint64, uint64) {
+	r, err = PlanRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"}, func(id uint32, node string) (uint64, uint64) {
 		switch {
 		case node == "n03":
 			return 9, 10
@@ -76,8 +76,8 @@ func TestTheNewestCopyIsKept(t *testing.T) {
 // A replica that was catching up, without a vote yet, has what the lost voters had acknowledged
 // and the one that is left had not. It has the newer log, and is kept.
 func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
-	m := someMap(t, 5)
-	survivors := wreck(m, []string{"n02", "n04"}, func(_ uint32, node string) (uint64, uint64) {
+	m := testMap(t, 5)
+	survivors := survivorsOf(m, []string{"n02", "n04"}, func(_ uint32, node string) (uint64, uint64) {
 		return 8, map[string]uint64{"n02": 60, "n04": 70}[node]
 	})
 	voters := survivors[0].Shards[0].Members // of the catalog: n00, n01, n02
@@ -97,11 +97,11 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 }
 
 // A shard was born, and the majority lost before the map had it. Its data is only there.
-func TestAChildThatTheMapLacksIsRecovered(t *testing.T) {
-	m := someMap(t, 5)
+func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
+	m := testMap(t, 5)
 	parent := &m.Shards[0]
 	parent.Splitting = &catalog.Split{At: parent.Last, New: 99}
-	survivors := wreck(m, []string{"n02", "n04"}, func(uint32, string) (uint64, uint64) { return 8, 60 })
+	survivors := survivorsOf(m, []string{"n02", "n04"}, func(uint32, string) (uint64, uint64) { return 8, 60 })
 	plan := func() map[uint32]string {
 		r, err := PlanRecovery(survivors)
 		if err != nil {
@@ -135,9 +135,9 @@ func TestAChildThatTheMapLacksIsRecovered(t *testing.T) {
 
 // The edits make a sound map of a catalog that is left: copies where they are, and the
 // lost nodes on their way out.
-func TestTheCatalogIsBroughtToWhatIsLeft(t *testing.T) {
-	m := someMap(t, 3)
-	survivors := wreck(m, []string{"n01"}, func(uint32, string) (uint64, uint64) { return 3, 9 })
+func TestRecoveryUpdatesCatalog(t *testing.T) {
+	m := testMap(t, 3)
+	survivors := survivorsOf(m, []string{"n01"}, func(uint32, string) (uint64, uint64) { return 3, 9 })
 	r, err := PlanRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestTheCatalogIsBroughtToWhatIsLeft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	machine := machineOf(t, m)
+	machine := newTestCatalog(t, m)
 	for i, res := range machine.apply(cmds) {
 		if res.Err != nil {
 			t.Errorf("edit %d, %+v: %v", i, r.Edits[i], res.Err)
@@ -158,17 +158,17 @@ func TestTheCatalogIsBroughtToWhatIsLeft(t *testing.T) {
 			t.Errorf("shard %d: %+v", s.ID, s.Replicas)
 		}
 	}
-	if got := fmt.Sprintf("%+v", upkeep(after)); got != "[{ID:n00 State:removed} {ID:n02 State:removed}]" {
+	if got := fmt.Sprintf("%+v", maintenanceEdits(after)); got != "[{ID:n00 State:removed} {ID:n02 State:removed}]" {
 		t.Errorf("upkeep %s", got)
 	}
 }
 
-func TestWhatCannotBeRecoveredIsRefused(t *testing.T) {
-	m := someMap(t, 5)
+func TestPlanRecoveryErrors(t *testing.T) {
+	m := testMap(t, 5)
 	same := func(uint32, string) (uint64, uint64) { return 3, 9 }
-	other := someMap(t, 5)
+	other := testMap(t, 5)
 	other.ClusterID = "other"
-	removed := someMap(t, 3)
+	removed := testMap(t, 3)
 	for i := range removed.Shards {
 		removed.Shards[i].Replicas = removed.Shards[i].Replicas[:1]
 		removed.Shards[i].Replicas[0].Node = "n00"
@@ -176,13 +176,13 @@ func TestWhatCannotBeRecoveredIsRefused(t *testing.T) {
 	removed.Catalog.Replicas = []catalog.Replica{{Node: "n00"}}
 	removed.Nodes[2].State = catalog.Removed
 	for want, survivors := range map[string][]Survivor{
-		"every shard has a majority":      wreck(m, []string{"n00", "n01", "n02", "n03"}, same),
-		"none has a copy of the catalog":  wreck(m, []string{"n03", "n04"}, same),
-		"none has a copy of shard 3":      wreck(m, []string{"n01", "n02"}, same),
-		"is there twice":                  wreck(m, []string{"n02", "n02"}, same),
-		"of cluster other":                append(wreck(m, []string{"n02"}, same), wreck(other, []string{"n03"}, same)...),
+		"every shard has a majority":      survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
+		"none has a copy of the catalog":  survivorsOf(m, []string{"n03", "n04"}, same),
+		"none has a copy of shard 3":      survivorsOf(m, []string{"n01", "n02"}, same),
+		"is there twice":                  survivorsOf(m, []string{"n02", "n02"}, same),
+		"of cluster other":                append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
 		"knows the map":                   {},
-		"not one of the cluster's any mo": wreck(removed, []string{"n00", "n02"}, same),
+		"not one of the cluster's any mo": survivorsOf(removed, []string{"n00", "n02"}, same),
 		"the map of node n02":             {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
@@ -192,13 +192,13 @@ func TestWhatCannotBeRecoveredIsRefused(t *testing.T) {
 	}
 }
 
-// machine is a catalog without Raft.
-type machine struct {
+// testCatalog is a catalog without Raft.
+type testCatalog struct {
 	*catalog.Machine
 	t *testing.T
 }
 
-func machineOf(t *testing.T, m *catalog.Map) machine {
+func newTestCatalog(t *testing.T, m *catalog.Map) testCatalog {
 	t.Helper()
 	store := kv.NewMem(nil)
 	t.Cleanup(func() { _ = store.Close() })
@@ -210,12 +210,12 @@ func machineOf(t *testing.T, m *catalog.Map) machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := machine{c, t}
+	out := testCatalog{c, t}
 	out.apply([][]byte{cmd})
 	return out
 }
 
-func (m machine) apply(cmds [][]byte) (out []catalog.Result) {
+func (m testCatalog) apply(cmds [][]byte) (out []catalog.Result) {
 	m.t.Helper()
 	results, err := m.Apply(statemachine.Entry{Index: 1, Commands: cmds})
 	if err != nil {

@@ -11,17 +11,17 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// remakeTime bounds how long a repair waits for a replica to be made anew. That goes on by
+// rebuildTimeout bounds how long a repair waits for a replica to be made anew. That goes on by
 // itself.
-const remakeTime = 10 * time.Minute
+const rebuildTimeout = 10 * time.Minute
 
 // repair puts right what the check has found, and reports whether it is to be looked at
 // again. Damaged replicas come first and alone: they are made anew of the others, which takes
 // a while, and what they say of edges and sums counts for nothing.
-func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
-	if give := c.giveUp(); len(give) > 0 {
-		for _, p := range give {
-			a, err := c.at(p.node)
+func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
+	if rebuild := c.replicasToRebuild(); len(rebuild) > 0 {
+		for _, p := range rebuild {
+			a, err := c.node(p.node)
 			if err == nil {
 				err = a.Condemn(ctx, p.shard, "a check has found it damaged")
 			}
@@ -29,11 +29,11 @@ func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
 				return false, fmt.Errorf("shard %d on node %s: %w", p.shard, p.node, err)
 			}
 		}
-		ctx, cancel := context.WithTimeout(ctx, remakeTime)
+		ctx, cancel := context.WithTimeout(ctx, rebuildTimeout)
 		defer cancel()
-		return true, c.awaitReplicas(ctx)
+		return true, c.waitForRebuild(ctx)
 	}
-	if outboxStuck(c.m.ask(ctx, c.mp)) {
+	if outboxStuck(c.m.poll(ctx, c.mp)) {
 		return false, nil // Repairs travel through the outboxes, so they would not arrive.
 	}
 	// Where others have the list, they are what the replica is made of: its shard cannot do
@@ -45,24 +45,24 @@ func (c *clusterCheck) repair(ctx context.Context) (more bool, err error) {
 	if err != nil || done == 0 && c.report.Skipped == 0 {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, arrivalTime)
+	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, graph.AwaitStreams(ctx, c.shards(), func(id uint32) (*graph.SeenEnds, error) {
-		return ask(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
+	return true, graph.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*graph.SeenEnds, error) {
+		return callShard(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
 	})
 }
 
-// giveUp chooses damaged replicas to be given up now: those of one node, and none of a shard
+// replicasToRebuild chooses damaged replicas to be given up now: those of one node, and none of a shard
 // that has no majority of sound ones.
-func (c *clusterCheck) giveUp() (out []place) {
-	damaged := map[place]bool{}
-	for _, p := range c.damaged {
-		damaged[p] = true
+func (c *pass) replicasToRebuild() (out []replicaLocation) {
+	corrupt := map[replicaLocation]bool{}
+	for _, p := range c.corrupt {
+		corrupt[p] = true
 	}
-	for _, p := range c.damaged {
+	for _, p := range c.corrupt {
 		bad := 0
 		for _, node := range c.nodes[p.shard] {
-			if damaged[place{p.shard, node}] {
+			if corrupt[replicaLocation{p.shard, node}] {
 				bad++
 			}
 		}
@@ -73,27 +73,27 @@ func (c *clusterCheck) giveUp() (out []place) {
 	return out
 }
 
-// awaitReplicas waits until all shards have their replicas again, and none has stopped.
-func (c *clusterCheck) awaitReplicas(ctx context.Context) error {
+// waitForRebuild waits until all shards have their replicas again, and none has stopped.
+func (c *pass) waitForRebuild(ctx context.Context) error {
 	for {
-		sleep(ctx, roundEvery)
+		sleep(ctx, roundInterval)
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		mp := c.m.Map()
-		reports := c.m.ask(ctx, mp)
-		seen := observe(reports)
-		if stopped, _ := stoppedReplicas(reports, seen); len(stopped) == 0 && whole(mp, seen) {
+		reports := c.m.poll(ctx, mp)
+		groups := raftGroups(reports)
+		if failed, _ := failedReplicas(reports, groups); len(failed) == 0 && fullyReplicated(mp, groups) {
 			return nil
 		}
 	}
 }
 
-// whole reports whether each shard has all replicas that the map wants, as voters.
-func whole(mp *catalog.Map, seen map[uint32]seenShard) bool {
+// fullyReplicated reports whether each shard has all replicas that the map wants, as voters.
+func fullyReplicated(mp *catalog.Map, groups map[uint32]raftGroup) bool {
 	for i := range mp.Shards {
 		s := &mp.Shards[i]
-		v, ok := seen[s.ID]
+		v, ok := groups[s.ID]
 		if !ok {
 			return false
 		}
@@ -103,7 +103,7 @@ func whole(mp *catalog.Map, seen map[uint32]seenShard) bool {
 				voters++
 			}
 		}
-		if voters < len(wanted(s)) {
+		if voters < len(desiredNodes(s)) {
 			return false
 		}
 	}

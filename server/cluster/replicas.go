@@ -33,18 +33,18 @@ type Shards interface {
 	Restorer
 }
 
-// replicas makes, changes and removes the replicas of this node, those of the
+// localReplicas makes, changes and removes the replicas of this node, those of the
 // catalog included.
-type replicas struct {
+type localReplicas struct {
 	node    *shard.Node
 	shards  Shards
 	catalog *catalogReplica
 
-	mu   sync.Mutex
-	made map[string]time.Time // replicas that were made to join since the process runs
+	mu        sync.Mutex
+	createdAt map[string]time.Time // replicas that were made to join since the process runs
 }
 
-func (r *replicas) group(id uint32) (*shard.Shard, error) {
+func (r *localReplicas) group(id uint32) (*shard.Shard, error) {
 	if id == catalogShard {
 		return r.catalog.group()
 	}
@@ -52,31 +52,31 @@ func (r *replicas) group(id uint32) (*shard.Shard, error) {
 }
 
 // prepare makes a replica of a shard that waits to be added, and starts it.
-func (r *replicas) prepare(id uint32) (replica string, err error) {
+func (r *localReplicas) prepare(id uint32) (replica string, err error) {
 	replica, err = r.node.NewReplica(id)
 	if err != nil {
 		return "", err
 	}
 	r.mu.Lock()
-	if r.made[replica].IsZero() {
-		r.made[replica] = time.Now()
+	if r.createdAt[replica].IsZero() {
+		r.createdAt[replica] = time.Now()
 	}
 	r.mu.Unlock()
 	return replica, r.start(id, true)
 }
 
-// madeSeconds is how long ago a replica was made, rounded up; 0 where that is not known.
-func (r *replicas) madeSeconds(replica string) uint32 {
+// ageSeconds is how long ago a replica was made, rounded up; 0 where that is not known.
+func (r *localReplicas) ageSeconds(replica string) uint32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at, ok := r.made[replica]
+	at, ok := r.createdAt[replica]
 	if !ok {
 		return 0
 	}
 	return uint32(time.Since(at)/time.Second) + 1
 }
 
-func (r *replicas) start(id uint32, join bool) error {
+func (r *localReplicas) start(id uint32, join bool) error {
 	if id == catalogShard {
 		return r.catalog.start(join)
 	}
@@ -84,7 +84,7 @@ func (r *replicas) start(id uint32, join bool) error {
 }
 
 // destroy removes this node's replica of a shard if it is the one that is meant.
-func (r *replicas) destroy(id uint32, replica string) error {
+func (r *localReplicas) destroy(id uint32, replica string) error {
 	destroy := r.shards.DestroyReplica
 	if id == catalogShard {
 		destroy = func(_ uint32, replica string) error { return r.catalog.destroy(replica) }
@@ -94,12 +94,12 @@ func (r *replicas) destroy(id uint32, replica string) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.made, replica)
+	delete(r.createdAt, replica)
 	return nil
 }
 
-// change makes one change of the members of a shard that this node leads.
-func (r *replicas) change(ctx context.Context, req *peerv1.ChangeMembersRequest) error {
+// changeMembers makes one change of the members of a shard that this node leads.
+func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) error {
 	g, err := r.group(req.GetShard())
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (r *replicas) change(ctx context.Context, req *peerv1.ChangeMembersRequest)
 }
 
 // report tells what this node's replicas are doing.
-func (r *replicas) report() ([]*peerv1.Replica, error) {
+func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 	ids, err := r.node.Replicas()
 	if err != nil {
 		return nil, err
@@ -134,29 +134,29 @@ func (r *replicas) report() ([]*peerv1.Replica, error) {
 		g, err := r.group(id)
 		if err != nil {
 			rep.Replica, _ = r.node.ReplicaOf(id) // "" is told where it cannot be read
-			noteFault(rep, err)
+			setFault(rep, err)
 			rep.Failed = errors.Is(err, kv.ErrReplicaFailed)
 		} else {
-			describe(rep, g)
+			setStatus(rep, g)
 		}
-		rep.AgeSeconds = r.madeSeconds(rep.Replica)
+		rep.AgeSeconds = r.ageSeconds(rep.Replica)
 		out = append(out, rep)
 	}
 	return out, nil
 }
 
-func noteFault(rep *peerv1.Replica, err error) {
+func setFault(rep *peerv1.Replica, err error) {
 	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // a bug has its stack behind it
 	rep.Failed, rep.Corrupt = true, shard.IsCorrupt(err)
 }
 
-func describe(rep *peerv1.Replica, g *shard.Shard) {
+func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	st := g.Status()
 	rep.Replica, rep.Leader, rep.Applied, rep.Term = st.Replica, st.IsLeader, st.Applied, st.Term
 	rep.LeaderNode, _ = g.Leader()
 	switch {
 	case st.Fault != nil:
-		noteFault(rep, st.Fault)
+		setFault(rep, st.Fault)
 	case st.DiskProblem != "":
 		rep.Fault = "the disk is sick: " + st.DiskProblem
 	}

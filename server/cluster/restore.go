@@ -37,25 +37,25 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 		return nil, fmt.Errorf("%w: it needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
 			graph.ErrRestore, need, have)
 	}
-	of, err := graph.DecodeSchema(req.GetSchema())
+	backupSchema, err := graph.DecodeSchema(req.GetSchema())
 	if err != nil {
 		return nil, err
 	}
 	if err := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
-	if m.replicas.shards.Schema().Extends(of) != nil {
-		if _, _, err := m.PutSchema(ctx, of); err != nil {
+	if m.replicas.shards.Schema().Extends(backupSchema) != nil {
+		if _, _, err := m.PutSchema(ctx, backupSchema); err != nil {
 			return nil, fmt.Errorf("%w: the cluster's schema and the backup's do not go together: %w", graph.ErrRestore, err)
 		}
 	}
-	for begun := time.Now(); ; sleep(ctx, restorePause) {
+	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
 		id := rand.Uint64() // one that was refused is not begun again
 		shards, err := m.replicas.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
 		if err == nil {
-			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShards(shards)}, nil
+			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
 		}
-		if !errors.Is(err, graph.ErrRestore) || ctx.Err() != nil || time.Since(begun) > restorePatience {
+		if !errors.Is(err, graph.ErrRestore) || ctx.Err() != nil || time.Since(start) > restoreRetryTimeout {
 			return nil, err
 		}
 	}
@@ -63,11 +63,11 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 
 // Shards have a new schema a moment after the catalog: so long a restore is tried again.
 const (
-	restorePatience = 5 * time.Second
-	restorePause    = 200 * time.Millisecond
+	restoreRetryTimeout = 5 * time.Second
+	restoreRetryDelay   = 200 * time.Millisecond
 )
 
-func restoreShards(shards []graph.RestoreShard) []*pb.RestoreShard {
+func restoreShardsToProto(shards []graph.RestoreShard) []*pb.RestoreShard {
 	out := make([]*pb.RestoreShard, len(shards))
 	for i, s := range shards {
 		out[i] = &pb.RestoreShard{Id: s.Shard, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Phase: s.Phase.String(), Parts: s.Parts}
@@ -105,7 +105,7 @@ func (m *Member) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestore
 	if err != nil {
 		return nil, err
 	}
-	res := &pb.GetRestoreResponse{Shards: restoreShards(shards), Done: true}
+	res := &pb.GetRestoreResponse{Shards: restoreShardsToProto(shards), Done: true}
 	for _, s := range shards {
 		res.Done = res.Done && s.Phase == graph.RestoreEnded
 	}

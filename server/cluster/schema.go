@@ -15,28 +15,28 @@ import (
 // says; the leader of each shard puts it into the shard's log, and what is applied goes by
 // that alone.
 
-// schemaRetry is the pause before a change of the schema is tried again.
-const schemaRetry = time.Second
+// schemaRetryDelay is the pause before a change of the schema is tried again.
+const schemaRetryDelay = time.Second
 
 // PutSchema implements server.Cluster. While the cluster is being founded it waits.
 func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Schema, bool, error) {
-	if err := m.founded(ctx); err != nil {
+	if err := m.waitForInitialMap(ctx); err != nil {
 		return nil, false, err
 	}
 	for {
 		mp := m.Map()
-		now, err := schemaOf(mp)
+		current, err := schemaOf(mp)
 		if err != nil {
 			return nil, false, err
 		}
-		after, err := now.Successor(next)
-		if err != nil || after == now {
-			return now, false, err
+		updated, err := current.Successor(next)
+		if err != nil || updated == current {
+			return current, false, err
 		}
-		err = m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(after.YAML())})
+		err = m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(updated.YAML())})
 		if err == nil {
-			m.replicas.shards.Adopt(after)
-			return after, true, nil
+			m.replicas.shards.Adopt(updated)
+			return updated, true, nil
 		}
 		if !errors.Is(err, catalog.ErrStale) {
 			return nil, false, err
@@ -80,25 +80,25 @@ func (m *Member) followSchema(ctx context.Context) {
 // before the catalog was asked.
 func (m *Member) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
 	m.replicas.shards.Adopt(s)
-	own := m.replicas.shards.Schema()
-	if own.Version <= s.Version {
+	local := m.replicas.shards.Schema()
+	if local.Version <= s.Version {
 		return
 	}
-	if err := m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(own.YAML())}); err != nil {
+	if err := m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(local.YAML())}); err != nil {
 		m.cfg.Log.Warn("schema: the catalog has an older one than the shards", "error", err)
 	}
 }
 
-// putOwn puts the schema that this node was started with into force, once it can.
-func (m *Member) putOwn(ctx context.Context, s *graph.Schema) {
+// applyConfigured puts the schema that this node was started with into force, once it can.
+func (m *Member) applyConfigured(ctx context.Context, s *graph.Schema) {
 	for ctx.Err() == nil {
-		now, changed, err := m.PutSchema(ctx, s)
+		current, changed, err := m.PutSchema(ctx, s)
 		switch {
-		case errors.Is(err, graph.ErrSchema) && now != nil && now.Extends(s) == nil:
-			m.cfg.Log.Info("schema: the one of the configuration is of before the present one", "present_version", now.Version)
+		case errors.Is(err, graph.ErrSchema) && current != nil && current.Extends(s) == nil:
+			m.cfg.Log.Info("schema: the one of the configuration is of before the present one", "present_version", current.Version)
 			return
 		case err == nil && changed:
-			m.cfg.Log.Info("schema: put into force", "version", now.Version)
+			m.cfg.Log.Info("schema: put into force", "version", current.Version)
 			return
 		case err == nil:
 			return
@@ -106,6 +106,6 @@ func (m *Member) putOwn(ctx context.Context, s *graph.Schema) {
 			m.cfg.Log.Error("schema: the one of the configuration is refused", "error", err)
 			return
 		}
-		sleep(ctx, schemaRetry)
+		sleep(ctx, schemaRetryDelay)
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// scrubber checks the whole cluster now and then, on the node that leads the catalog, and puts
+// Scrubber checks the whole cluster now and then, on the node that leads the catalog, and puts
 // right what it finds. It rests as long as it works, so nobody feels it.
-type scrubber struct {
-	m     *Member
-	every time.Duration
-	first time.Duration // after this node has begun to lead
+type Scrubber struct {
+	m        *Member
+	interval time.Duration
+	first    time.Duration // after this node has begun to lead
 
 	mu   sync.Mutex
 	last backend.ScrubStats
@@ -23,23 +23,23 @@ type scrubber struct {
 
 // Pauses of the scrubber.
 const (
-	scrubLook  = 10 * time.Second // whether one is due
-	scrubRetry = 10 * time.Minute // after one that could not be ended
-	scrubFirst = 10 * time.Minute
+	scrubPollInterval = 10 * time.Second // whether one is due
+	scrubRetryDelay   = 10 * time.Minute // after one that could not be ended
+	firstScrubDelay   = 10 * time.Minute
 )
 
-func (s *scrubber) run(ctx context.Context) {
-	if s.every <= 0 {
+func (s *Scrubber) Run(ctx context.Context) {
+	if s.interval <= 0 {
 		return
 	}
 	var due time.Time // zero: another node leads the catalog
 	for ctx.Err() == nil {
-		sleep(ctx, min(scrubLook, s.every))
+		sleep(ctx, min(scrubPollInterval, s.interval))
 		switch {
-		case !s.m.replicas.catalog.leads():
+		case !s.m.replicas.catalog.isLeader():
 			due = time.Time{}
 		case due.IsZero():
-			due = time.Now().Add(min(s.first, s.every))
+			due = time.Now().Add(min(s.first, s.interval))
 		case time.Now().After(due):
 			due = time.Now().Add(s.scrub(ctx))
 		}
@@ -47,14 +47,14 @@ func (s *scrubber) run(ctx context.Context) {
 }
 
 // scrub makes one check, and returns when the next is due.
-func (s *scrubber) scrub(ctx context.Context) time.Duration {
-	begun := time.Now()
+func (s *Scrubber) scrub(ctx context.Context) time.Duration {
+	start := time.Now()
 	r, err := s.m.Check(graph.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.m.cfg.Log.Warn("the cluster was not checked to the end; it is tried again", "error", err, "after", scrubRetry)
+			s.m.cfg.Log.Warn("the cluster was not checked to the end; it is tried again", "error", err, "after", scrubRetryDelay)
 		}
-		return min(scrubRetry, s.every)
+		return min(scrubRetryDelay, s.interval)
 	}
 	log := s.m.cfg.Log
 	for _, f := range r.Mended {
@@ -63,11 +63,11 @@ func (s *scrubber) scrub(ctx context.Context) time.Duration {
 	for _, f := range r.Findings {
 		log.Error("a check has found what it could not put right", "finding", f)
 	}
-	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(begun).Round(time.Millisecond))
+	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = backend.ScrubStats{Ended: time.Now(), Took: time.Since(begun), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
-	return s.every
+	s.last = backend.ScrubStats{Ended: time.Now(), Took: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
+	return s.interval
 }
 
 // Scrubbed implements server.Cluster.
@@ -77,8 +77,8 @@ func (m *Member) Scrubbed() backend.ScrubStats {
 	return m.scrub.last
 }
 
-// remark says what operators should know of the last check; "": nothing.
-func (s *scrubber) remark() string {
+// Warning says what operators should know of the last check; "": nothing.
+func (s *Scrubber) Warning() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last.Faults == 0 {

@@ -39,8 +39,8 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 	for {
 		select {
 		case <-s.m.cfg.Maps.NewerThan(have):
-		case <-time.After(aliveWithin):
-			if !s.m.replicas.catalog.hears() {
+		case <-time.After(livenessTimeout):
+			if !s.m.replicas.catalog.hasLeaderContact() {
 				return peer.ToStatus(fmt.Errorf("%w: it does not hear of the catalog itself", graph.ErrUnreachable))
 			}
 			continue
@@ -60,7 +60,7 @@ func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*pee
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}
-	return wireResult(res), nil
+	return resultToProto(res), nil
 }
 
 func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
@@ -79,7 +79,7 @@ func (s *service) DestroyReplica(_ context.Context, req *peerv1.DestroyReplicaRe
 }
 
 func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
-	if err := s.m.replicas.change(ctx, req); err != nil {
+	if err := s.m.replicas.changeMembers(ctx, req); err != nil {
 		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.ChangeMembersResponse{}, nil

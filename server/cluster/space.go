@@ -49,7 +49,7 @@ func (m *Member) checkRestoreSpace(ctx context.Context, slotBytes []uint64, copi
 	reports := map[string]*peerv1.GetReplicasResponse{}
 	var problems []string
 	for range spaceAttempts {
-		maps.Copy(reports, m.ask(ctx, mp))
+		maps.Copy(reports, m.poll(ctx, mp))
 		if problems = restoreSpaceProblems(mp, reports, slotBytes, copies); len(problems) == 0 {
 			return nil
 		}

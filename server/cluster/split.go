@@ -17,14 +17,14 @@ import (
 // it its slots (FinishSplit). Until then the child's replicas are looked for where the
 // parent's are.
 
-// splitEvery is the pause between looks at a split that is under way.
-const splitEvery = 100 * time.Millisecond
+// splitPollInterval is the pause between looks at a split that is under way.
+const splitPollInterval = 100 * time.Millisecond
 
 // FinishSplit implements server.Cluster.
 func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
 	var v catalog.Split
-	err := m.decide(ctx, func() (err error) {
-		v, err = m.beginSplit(ctx, id, at)
+	err := m.retryIfStale(ctx, func() (err error) {
+		v, err = m.startSplit(ctx, id, at)
 		return err
 	})
 	if err != nil {
@@ -40,19 +40,19 @@ func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress 
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
-		sleep(ctx, splitEvery)
+		sleep(ctx, splitPollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
 }
 
-// beginSplit notes the split in the map. One that is under way already is gone on with.
-func (m *Member) beginSplit(ctx context.Context, id uint32, at uint16) (catalog.Split, error) {
+// startSplit notes the split in the map. One that is under way already is gone on with.
+func (m *Member) startSplit(ctx context.Context, id uint32, at uint16) (catalog.Split, error) {
 	mp := m.Map()
 	s := mp.Shard(id)
 	if s == nil || id == catalogShard {
-		return catalog.Split{}, refused(fmt.Errorf("%w: shard %d", catalog.ErrNotFound, id))
+		return catalog.Split{}, rejectOperation(fmt.Errorf("%w: shard %d", catalog.ErrNotFound, id))
 	}
 	if s.Splitting != nil && (at == 0 || at == s.Splitting.At) {
 		return *s.Splitting, nil
@@ -62,37 +62,37 @@ func (m *Member) beginSplit(ctx context.Context, id uint32, at uint16) (catalog.
 	}
 	if at == 0 {
 		var err error
-		if at, err = m.middle(ctx, id); err != nil {
+		if at, err = m.findSplitPoint(ctx, id); err != nil {
 			return catalog.Split{}, err
 		}
 	}
 	v := catalog.Split{At: at, New: mp.NextShardID()}
-	return v, m.edit(ctx, mp.Version, catalog.StartSplit{Shard: id, At: v.At, New: v.New})
+	return v, m.editForOperator(ctx, mp.Version, catalog.StartSplit{Shard: id, At: v.At, New: v.New})
 }
 
-// middle asks a shard's leader where its data has the middle.
-func (m *Member) middle(ctx context.Context, id uint32) (uint16, error) {
-	_, sit := m.look(ctx)
-	leader := sit.Leaders[id]
+// findSplitPoint asks a shard's leader where its data has the middle.
+func (m *Member) findSplitPoint(ctx context.Context, id uint32) (uint16, error) {
+	_, status := m.clusterStatus(ctx)
+	leader := status.Leaders[id]
 	if leader == "" {
 		return 0, &graph.MovedError{Shard: id}
 	}
 	at, err := m.at(leader).split(ctx, id, 0, 0)
 	if errors.Is(err, graph.ErrNoSplit) {
-		return 0, refused(err)
+		return 0, rejectOperation(err)
 	}
 	return at, err
 }
 
-// splitOn brings a split that is under way one step on.
-func (l *leader) splitOn(ctx context.Context, s *catalog.Shard, seen map[uint32]seenShard) {
-	v, parent := *s.Splitting, seen[s.ID]
+// advanceSplit brings a split that is under way one step on.
+func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups map[uint32]raftGroup) {
+	v, parent := *s.Splitting, groups[s.ID]
 	if parent.leader == "" {
 		return
 	}
-	id, led := s.ID, seen[v.New].leader != ""
-	l.work.do(ctx, task{shard: id, what: fmt.Sprintf("split off %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
-		if led {
+	id, childHasLeader := s.ID, groups[v.New].leader != ""
+	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
+		if childHasLeader {
 			return l.m.Edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
 		}
 		_, err := l.m.at(parent.leader).split(ctx, id, v.New, v.At)
@@ -139,7 +139,7 @@ func (r remote) split(ctx context.Context, id, child uint32, at uint16) (uint16,
 }
 
 // split splits a shard that this node leads, or tells where its middle is.
-func (r *replicas) split(ctx context.Context, req *peerv1.SplitShardRequest) (uint16, error) {
+func (r *localReplicas) split(ctx context.Context, req *peerv1.SplitShardRequest) (uint16, error) {
 	if req.GetChild() == 0 {
 		at, err := r.shards.SplitPoint(req.GetShard())
 		return uint16(at), err

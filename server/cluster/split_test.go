@@ -11,15 +11,15 @@ import (
 // A member is taken for lost when its node answers without it for long, and not while the
 // node is silent, tells of it, or has only just begun not to. A learner that its node does
 // not have would be waited for without end.
-func TestAMemberThatItsNodeDoesNotHaveIsLost(t *testing.T) {
-	tells := func(shards ...uint32) *peerv1.GetReplicasResponse {
+func TestMissingReplicaIsConsideredLost(t *testing.T) {
+	reportOf := func(shards ...uint32) *peerv1.GetReplicasResponse {
 		r := &peerv1.GetReplicasResponse{}
 		for _, id := range shards {
 			r.Replicas = append(r.Replicas, &peerv1.Replica{Shard: id})
 		}
 		return r
 	}
-	begun := time.Now()
+	start := time.Now()
 	learner := voter("c")
 	learner.voter = false
 	another := &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{{Shard: 7, Replica: "c-9"}}}
@@ -28,24 +28,24 @@ func TestAMemberThatItsNodeDoesNotHaveIsLost(t *testing.T) {
 		early, late *peerv1.GetReplicasResponse
 		gone        bool
 	}{
-		{"it is there", tells(7), tells(7), false},
-		{"it failed to start", tells(1, 7), tells(7), false},
-		{"the node is silent", tells(1), nil, false},
-		{"it came late", tells(1), tells(1, 7), false},
-		{"it never came", tells(1), tells(1), true},
-		{"it has vanished just now", tells(1, 7), tells(1), false},
+		{"it is there", reportOf(7), reportOf(7), false},
+		{"it failed to start", reportOf(1, 7), reportOf(7), false},
+		{"the node is silent", reportOf(1), nil, false},
+		{"it came late", reportOf(1), reportOf(1, 7), false},
+		{"it never came", reportOf(1), reportOf(1), true},
+		{"it has vanished just now", reportOf(1, 7), reportOf(1), false},
 		{"the node has another one", another, another, true},
 	} {
-		for _, third := range []member{voter("c"), learner} {
-			s := seenShard{id: 7, leader: "a", members: []member{voter("a"), voter("b"), third}}
-			l := newLeader(&Member{})
-			reports := map[string]*peerv1.GetReplicasResponse{"a": tells(7), "b": tells(7), "c": c.early}
-			if _, gone := l.lost(s, reports, nil, begun); gone {
+		for _, third := range []raftMember{voter("c"), learner} {
+			s := raftGroup{id: 7, leader: "a", members: []raftMember{voter("a"), voter("b"), third}}
+			l := newReconciler(&Member{})
+			reports := map[string]*peerv1.GetReplicasResponse{"a": reportOf(7), "b": reportOf(7), "c": c.early}
+			if _, lost := l.findLostMember(s, reports, nil, start); lost {
 				t.Errorf("%s: lost at first sight", c.name)
 			}
 			reports["c"] = c.late
-			if m, gone := l.lost(s, reports, nil, begun.Add(goneAfter+time.Second)); gone != c.gone || gone && m.node != "c" {
-				t.Errorf("%s, voter %v: %v, %v", c.name, third.voter, m, gone)
+			if m, lost := l.findLostMember(s, reports, nil, start.Add(missingReplicaTimeout+time.Second)); lost != c.gone || lost && m.node != "c" {
+				t.Errorf("%s, voter %v: %v, %v", c.name, third.voter, m, lost)
 			}
 		}
 	}
@@ -53,7 +53,7 @@ func TestAMemberThatItsNodeDoesNotHaveIsLost(t *testing.T) {
 
 // Replicas of a shard that is being split off are looked for where its parent's are, and
 // the claims of a map are those of its shards.
-func TestAMapTellsOfSplits(t *testing.T) {
+func TestLookupsDuringSplit(t *testing.T) {
 	mp := &catalog.Map{Version: 5, Shards: []catalog.Shard{
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
 		{ID: 1, First: 100, Last: 4095, Gen: 3, Replicas: []catalog.Replica{{Node: "c"}}},

@@ -8,10 +8,10 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// ask returns what the nodes of the map tell of their replicas; those that do not
+// poll returns what the nodes of the map tell of their replicas; those that do not
 // answer are absent.
-func (m *Member) ask(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse {
-	ctx, cancel := context.WithTimeout(ctx, reportTime)
+func (m *Member) poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -83,7 +83,7 @@ func (r remote) destroy(ctx context.Context, id uint32, replica string) error {
 func (r remote) change(ctx context.Context, id uint32, kind peerv1.ChangeMembersRequest_Change, replica string) error {
 	req := &peerv1.ChangeMembersRequest{Shard: id, Change: kind, Replica: replica}
 	if r.own() {
-		return r.m.replicas.change(ctx, req)
+		return r.m.replicas.changeMembers(ctx, req)
 	}
 	c, err := r.m.cfg.Pool.Client(r.node)
 	if err != nil {

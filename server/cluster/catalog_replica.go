@@ -23,7 +23,7 @@ type catalogReplica struct {
 	mu      sync.Mutex
 	machine *catalog.Machine
 	raft    *shard.Shard
-	broken  error // why the replica that is here cannot run
+	failure error // why the replica that is here cannot run
 }
 
 // start starts the replica; see shard.Config.Join. One whose stored data is damaged
@@ -41,9 +41,9 @@ func (c *catalogReplica) start(join bool) error {
 	}
 	switch {
 	case err == nil:
-		c.machine, c.raft, c.broken = m, s, nil
+		c.machine, c.raft, c.failure = m, s, nil
 	case shard.IsCorrupt(err):
-		c.broken = err
+		c.failure = err
 		if !join {
 			return nil
 		}
@@ -54,16 +54,16 @@ func (c *catalogReplica) start(join bool) error {
 func (c *catalogReplica) stop() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.end()
+	return c.stopLocked()
 }
 
-// end is stop with c.mu held.
-func (c *catalogReplica) end() error {
+// stopLocked is stop with c.mu held.
+func (c *catalogReplica) stopLocked() error {
 	if c.raft == nil {
 		return nil
 	}
 	err := c.raft.Close()
-	c.machine, c.raft, c.broken = nil, nil, err
+	c.machine, c.raft, c.failure = nil, nil, err
 	return err
 }
 
@@ -75,23 +75,23 @@ func (c *catalogReplica) destroy(replica string) error {
 	if err != nil || have != replica {
 		return err
 	}
-	fault := c.broken
+	fault := c.failure
 	if c.raft != nil {
 		fault = c.raft.Fault()
 	}
-	if err := c.end(); err != nil {
-		c.broken = errors.Join(err, fault)
+	if err := c.stopLocked(); err != nil {
+		c.failure = errors.Join(err, fault)
 		return fmt.Errorf("catalog: stop the replica %s: %w", replica, err)
 	}
 	if err := c.node.DestroyReplica(catalogShard, catalog.Parts(), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}
-	c.broken = nil
+	c.failure = nil
 	return nil
 }
 
-// damaged tells that what the store holds of a span is damaged.
-func (c *catalogReplica) damaged(span kv.Span, err error) {
+// reportCorruption tells that what the store holds of a span is damaged.
+func (c *catalogReplica) reportCorruption(span kv.Span, err error) {
 	s, _ := c.group()
 	if s != nil && catalog.Parts().Data.Overlaps(span) && len(s.Members()) > 1 {
 		s.Fail(err)
@@ -105,14 +105,14 @@ func (c *catalogReplica) group() (*shard.Shard, error) {
 	switch {
 	case c.raft != nil:
 		return c.raft, nil
-	case c.broken != nil:
-		return nil, fmt.Errorf("catalog: %w: %w", kv.ErrReplicaFailed, c.broken)
+	case c.failure != nil:
+		return nil, fmt.Errorf("catalog: %w: %w", kv.ErrReplicaFailed, c.failure)
 	}
 	return nil, &graph.MovedError{Shard: catalogShard}
 }
 
-// board shows what the replica applies; nil where there is none.
-func (c *catalogReplica) board() *catalog.MapCache {
+// mapCache shows what the replica applies; nil where there is none.
+func (c *catalogReplica) mapCache() *catalog.MapCache {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.machine == nil {
@@ -121,18 +121,18 @@ func (c *catalogReplica) board() *catalog.MapCache {
 	return c.machine.MapCache()
 }
 
-// hears reports whether the replica knows its leader, and has heard of it lately.
-func (c *catalogReplica) hears() bool {
+// hasLeaderContact reports whether the replica knows its leader, and has heard of it lately.
+func (c *catalogReplica) hasLeaderContact() bool {
 	s, err := c.group()
 	if err != nil {
 		return false
 	}
 	leader, age := s.Leader()
-	return leader != "" && age < aliveWithin
+	return leader != "" && age < livenessTimeout
 }
 
-// leads reports whether this node leads the catalog.
-func (c *catalogReplica) leads() bool {
+// isLeader reports whether this node leads the catalog.
+func (c *catalogReplica) isLeader() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machine != nil && c.machine.IsLeader()
@@ -158,41 +158,41 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 	return res.(catalog.Result), nil
 }
 
-// refusals are the reasons of the catalog by their numbers in the protocol, from 1.
-func refusals() []error {
+// rejectionReasons are the reasons of the catalog by their numbers in the protocol, from 1.
+func rejectionReasons() []error {
 	return []error{
 		catalog.ErrRejected, catalog.ErrStale, catalog.ErrUninitialized, catalog.ErrNotFound, catalog.ErrWiped, catalog.ErrRemoved,
 	}
 }
 
-// refusal is a reason that came from another node.
-type refusal struct {
-	text string
-	is   error
+// remoteRejection is a reason that came from another node.
+type remoteRejection struct {
+	text   string
+	reason error
 }
 
-func (r *refusal) Error() string { return r.text }
-func (r *refusal) Unwrap() error { return r.is }
+func (r *remoteRejection) Error() string { return r.text }
+func (r *remoteRejection) Unwrap() error { return r.reason }
 
-func wireResult(r catalog.Result) *peerv1.ProposeResponse {
+func resultToProto(r catalog.Result) *peerv1.ProposeResponse {
 	out := &peerv1.ProposeResponse{MapVersion: r.Version, Changed: r.Changed}
 	if r.Err == nil {
 		return out
 	}
 	out.Rejection, out.Message = 1, r.Err.Error()
-	for i, is := range refusals() {
-		if errors.Is(r.Err, is) {
+	for i, reason := range rejectionReasons() {
+		if errors.Is(r.Err, reason) {
 			out.Rejection = uint32(i + 1)
 		}
 	}
 	return out
 }
 
-func result(r *peerv1.ProposeResponse) catalog.Result {
+func resultFromProto(r *peerv1.ProposeResponse) catalog.Result {
 	out := catalog.Result{Version: r.GetMapVersion(), Changed: r.GetChanged()}
 	if n := r.GetRejection(); n > 0 {
-		known := refusals()
-		out.Err = &refusal{r.GetMessage(), known[min(int(n), len(known))-1]}
+		known := rejectionReasons()
+		out.Err = &remoteRejection{r.GetMessage(), known[min(int(n), len(known))-1]}
 	}
 	return out
 }

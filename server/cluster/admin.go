@@ -21,8 +21,8 @@ var _ backend.Cluster = (*Member)(nil)
 // Overview implements server.Cluster: the map, and what the nodes tell of themselves.
 func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := m.Map()
-	reports := m.ask(ctx, mp)
-	seen := observe(reports)
+	reports := m.poll(ctx, mp)
+	groups := raftGroups(reports)
 	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
 	for _, rep := range reports { // of the catalog's leader, and of each node about itself
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
@@ -32,7 +32,7 @@ func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.
 		out.Nodes = append(out.Nodes, describeNode(n, reports[n.ID]))
 	}
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
-		out.Shards = append(out.Shards, describeShard(s, seen[s.ID], reports))
+		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
 	}
 	return out, clusterHealth(m.cfg.Self.ID, mp, reports)
 }
@@ -60,9 +60,9 @@ func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNo
 	return out
 }
 
-func describeShard(s catalog.Shard, seen seenShard, reports map[string]*peerv1.GetReplicasResponse) *pb.ClusterShard {
+func describeShard(s catalog.Shard, group raftGroup, reports map[string]*peerv1.GetReplicasResponse) *pb.ClusterShard {
 	out := &pb.ClusterShard{
-		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard, Leader: seen.leader,
+		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard, Leader: group.leader,
 	}
 	if out.Catalog {
 		out.FirstSlot, out.LastSlot = 0, 0
@@ -73,13 +73,13 @@ func describeShard(s catalog.Shard, seen seenShard, reports map[string]*peerv1.G
 	if s.Splitting != nil {
 		out.SplittingInto, out.SplittingAt = s.Splitting.New, uint32(s.Splitting.At)
 	}
-	for _, m := range seen.members {
+	for _, m := range group.members {
 		out.Replicas = append(out.Replicas, &pb.ClusterReplica{
 			Node: m.node, Replica: m.replica, Voter: m.voter, Lag: m.lag, Fault: faultOf(reports[m.node], s.ID),
 		})
 	}
-	if seen.leader == "" {
-		for _, node := range wanted(&s) {
+	if group.leader == "" {
+		for _, node := range desiredNodes(&s) {
 			out.Replicas = append(out.Replicas, &pb.ClusterReplica{Node: node, Fault: faultOf(reports[node], s.ID)})
 		}
 	}
@@ -99,115 +99,115 @@ func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 	return ""
 }
 
-// edit is Edit for operators: a refusal of the catalog is one of theirs.
-func (m *Member) edit(ctx context.Context, version uint64, e catalog.Edit) error {
+// editForOperator is Edit for operators: a refusal of the catalog is one of theirs.
+func (m *Member) editForOperator(ctx context.Context, version uint64, e catalog.Edit) error {
 	err := m.Edit(ctx, version, e)
-	for _, is := range refusals() {
-		if errors.Is(err, is) {
-			return refused(err)
+	for _, reason := range rejectionReasons() {
+		if errors.Is(err, reason) {
+			return rejectOperation(err)
 		}
 	}
 	return err
 }
 
-// decide does what an operator asks by the map that this node knows, and does it again where the
+// retryIfStale does what an operator asks by the map that this node knows, and does it again where the
 // catalog has a newer one: what was changed may have nothing to do with it.
-func (m *Member) decide(ctx context.Context, do func() error) error {
+func (m *Member) retryIfStale(ctx context.Context, do func() error) error {
 	for {
-		seen := m.Map().Version
+		version := m.Map().Version
 		err := do()
 		if !errors.Is(err, catalog.ErrStale) {
 			return err
 		}
 		select {
-		case <-m.cfg.Maps.NewerThan(seen):
+		case <-m.cfg.Maps.NewerThan(version):
 		case <-ctx.Done():
 			return err
 		}
 	}
 }
 
-func refused(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
+func rejectOperation(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
 
 // Drain implements server.Cluster.
 func (m *Member) Drain(ctx context.Context, node string) error {
-	return m.decide(ctx, func() error {
-		mp, sit := m.look(ctx)
-		if err := catalog.CheckDrain(mp, node, sit); err != nil {
-			return refused(err)
+	return m.retryIfStale(ctx, func() error {
+		mp, status := m.clusterStatus(ctx)
+		if err := catalog.CheckDrain(mp, node, status); err != nil {
+			return rejectOperation(err)
 		}
-		return m.edit(ctx, mp.Version, catalog.SetNodeState{ID: node, State: catalog.Draining})
+		return m.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: catalog.Draining})
 	})
 }
 
-// look returns the map and what can be seen of its nodes now.
-func (m *Member) look(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
+// clusterStatus returns the map and what can be seen of its nodes now.
+func (m *Member) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := m.Map()
-	reports := m.ask(ctx, mp)
-	sit := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
+	reports := m.poll(ctx, mp)
+	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
 	for _, n := range mp.Nodes {
-		sit.Unreachable[n.ID] = reports[n.ID] == nil
-		sit.Dead[n.ID] = reports[n.ID] == nil && !holds(mp, n.ID) // it was replaced, or is no room to count on yet
+		status.Unreachable[n.ID] = reports[n.ID] == nil
+		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID) // it was replaced, or is no room to count on yet
 	}
-	for id, s := range observe(reports) {
-		sit.Leaders[id] = s.leader
+	for id, s := range raftGroups(reports) {
+		status.Leaders[id] = s.leader
 	}
-	return mp, sit
+	return mp, status
 }
 
 // Activate implements server.Cluster.
 func (m *Member) Activate(ctx context.Context, node string) error {
-	return m.decide(ctx, func() error {
-		return m.edit(ctx, m.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
+	return m.retryIfStale(ctx, func() error {
+		return m.editForOperator(ctx, m.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
 	})
 }
 
 // Remove implements server.Cluster. A node that does not answer and still holds copies
 // leaves: they are made anew elsewhere at once, and then it is removed.
 func (m *Member) Remove(ctx context.Context, node string) error {
-	return m.decide(ctx, func() error {
-		mp, sit := m.look(ctx)
-		if err := catalog.CheckRemoval(mp, node, sit); err != nil {
-			return refused(err)
+	return m.retryIfStale(ctx, func() error {
+		mp, status := m.clusterStatus(ctx)
+		if err := catalog.CheckRemoval(mp, node, status); err != nil {
+			return rejectOperation(err)
 		}
 		state := catalog.Removed
-		if holds(mp, node) {
+		if hasReplicas(mp, node) {
 			state = catalog.Leaving
 		}
-		return m.edit(ctx, mp.Version, catalog.SetNodeState{ID: node, State: state})
+		return m.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: state})
 	})
 }
 
 // SetReplication implements server.Cluster.
 func (m *Member) SetReplication(ctx context.Context, replicas int) error {
-	return m.decide(ctx, func() error {
-		return m.edit(ctx, m.Map().Version, catalog.SetReplication{Replicas: replicas})
+	return m.retryIfStale(ctx, func() error {
+		return m.editForOperator(ctx, m.Map().Version, catalog.SetReplication{Replicas: replicas})
 	})
 }
 
-// rebalanceEvery is the pause between looks at moves that are under way.
-const rebalanceEvery = time.Second
+// rebalancePollInterval is the pause between looks at moves that are under way.
+const rebalancePollInterval = time.Second
 
 // Rebalance implements server.Cluster. The catalog's leader begins and makes the moves
 // by itself; this shows them.
 func (m *Member) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error {
 	done := uint32(0)
-	last := map[uint32]bool{}
+	wasMoving := map[uint32]bool{}
 	for {
-		mp, sit := m.look(ctx)
-		plan, now := catalog.MakePlan(mp, sit), movingShards(mp)
-		for id := range last {
-			if !now[id] {
+		mp, status := m.clusterStatus(ctx)
+		plan, moving := catalog.MakePlan(mp, status), movingShards(mp)
+		for id := range wasMoving {
+			if !moving[id] {
 				done++
 			}
 		}
-		last = now
-		left := len(plan.Steps) + len(now)
-		res := &pb.RebalanceResponse{MovesDone: done, MovesLeft: uint32(left), Moves: inWords(mp, plan, dryRun), Done: dryRun || left == 0}
+		wasMoving = moving
+		remaining := len(plan.Steps) + len(moving)
+		res := &pb.RebalanceResponse{MovesDone: done, MovesLeft: uint32(remaining), Moves: describeMoves(mp, plan, dryRun), Done: dryRun || remaining == 0}
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
-		sleep(ctx, rebalanceEvery)
+		sleep(ctx, rebalancePollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -224,16 +224,16 @@ func movingShards(mp *catalog.Map) map[uint32]bool {
 	return out
 }
 
-func inWords(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
+func describeMoves(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
 	var out []string
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		if mv := s.Moving; mv != nil {
-			out = append(out, inWord(s.ID, mv.From, mv.To, "under way"))
+			out = append(out, describeMove(s.ID, mv.From, mv.To, "under way"))
 		}
 	}
 	if dryRun {
 		for _, s := range plan.Steps {
-			out = append(out, inWord(s.Shard, s.From, s.To, s.Reason.String()))
+			out = append(out, describeMove(s.Shard, s.From, s.To, s.Reason.String()))
 		}
 	}
 	for _, s := range plan.Stuck {
@@ -242,18 +242,18 @@ func inWords(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
 	return out
 }
 
-func inWord(id uint32, from, to, why string) string {
+func describeMove(id uint32, from, to, reason string) string {
 	name := fmt.Sprintf("shard %d", id)
 	if id == catalogShard {
 		name = "the catalog"
 	}
 	switch {
 	case from == "":
-		return fmt.Sprintf("%s: a copy on %s (%s)", name, to, why)
+		return fmt.Sprintf("%s: a copy on %s (%s)", name, to, reason)
 	case to == "":
-		return fmt.Sprintf("%s: no copy on %s any more (%s)", name, from, why)
+		return fmt.Sprintf("%s: no copy on %s any more (%s)", name, from, reason)
 	}
-	return fmt.Sprintf("%s: from %s to %s (%s)", name, from, to, why)
+	return fmt.Sprintf("%s: from %s to %s (%s)", name, from, to, reason)
 }
 
 // report is what this node tells of its replicas.

@@ -8,33 +8,33 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// remarks says, on the node that leads the catalog, what operators should know about the
+// clusterWarnings says, on the node that leads the catalog, what operators should know about the
 // cluster: nodes that are silent and what becomes of them, and shards that cannot be
 // helped.
-func (l *leader) remarks(mp *catalog.Map, sit catalog.ClusterStatus, now time.Time) []string {
+func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStatus, now time.Time) []string {
 	var out []string
-	var late []string // silent for too long, and not taken for dead
+	var notReplaced []string // silent for too long, and not taken for dead
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		silent := l.silent(n.ID, now).Round(time.Second)
+		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
-		case n.State == catalog.Removed || !sit.Unreachable[n.ID] || !holds(mp, n.ID):
+		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasReplicas(mp, n.ID):
 		case n.IsDraining():
 			out = append(out, fmt.Sprintf("node %s does not answer: its copies are being made elsewhere, as it is %s", n.ID, n.State))
-		case sit.Dead[n.ID]:
+		case status.Dead[n.ID]:
 			out = append(out, fmt.Sprintf("node %s is taken for dead: its copies are being made elsewhere", n.ID))
-		case silent > l.m.cfg.DeadAfter:
-			late = append(late, n.ID)
+		case downtime > l.m.cfg.DeadAfter:
+			notReplaced = append(notReplaced, n.ID)
 		default:
 			out = append(out, fmt.Sprintf("node %s has not answered for %v: after %v its copies are made elsewhere",
-				n.ID, silent, l.m.cfg.DeadAfter))
+				n.ID, downtime, l.m.cfg.DeadAfter))
 		}
 	}
-	if len(late) > 0 {
+	if len(notReplaced) > 0 {
 		out = append(out, fmt.Sprintf("%d nodes do not answer, more than are replaced at once (cluster.max_dead: %d), so none is: bring them "+
-			"back, or give up those that are lost with `liana cluster remove-node`: %s", len(late), maxDead(mp, l.m.cfg.MaxDead), late[0]+andMore(late[1:])))
+			"back, or give up those that are lost with `liana cluster remove-node`: %s", len(notReplaced), maxDead(mp, l.m.cfg.MaxDead), notReplaced[0]+andMore(notReplaced[1:])))
 	}
-	for _, s := range catalog.MakePlan(mp, sit).Stuck {
+	for _, s := range catalog.MakePlan(mp, status).Stuck {
 		out = append(out, s.Message)
 	}
 	return out
@@ -53,19 +53,19 @@ func andMore(ids []string) string {
 }
 
 // tell keeps the remarks for who asks, and logs those that are new.
-func (l *leader) tell(remarks []string) {
+func (l *reconciler) tell(warnings []string) {
 	l.mu.Lock()
 	old := l.told
-	l.told = remarks
+	l.told = warnings
 	l.mu.Unlock()
-	for _, r := range remarks {
+	for _, r := range warnings {
 		if !slices.Contains(old, r) {
 			l.m.cfg.Log.Debug("cluster", "remark", r)
 		}
 	}
 }
 
-func (l *leader) remarked() []string {
+func (l *reconciler) remarked() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.told

@@ -1,0 +1,149 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand"
+	"slices"
+	"testing"
+)
+
+func voter(node string) raftMember { return raftMember{replica: node + "-1", node: node, voter: true} }
+
+func learner(node string) raftMember { return raftMember{replica: node + "-1", node: node} }
+
+func TestNextChange(t *testing.T) {
+	all := func(string) bool { return true }
+	without := func(dead ...string) func(string) bool {
+		return func(n string) bool { return !slices.Contains(dead, n) }
+	}
+	behind := raftMember{replica: "c-1", node: "c", lag: maxPromotionLag + 1}
+	failed := func(m raftMember) raftMember {
+		m.failed = true
+		return m
+	}
+	lagging := func(m raftMember) raftMember {
+		m.lag = maxTransferLag + 1
+		return m
+	}
+	caughtUp := raftMember{replica: "c-1", node: "c", lag: maxPromotionLag}
+	for _, c := range []struct {
+		name    string
+		leader  string
+		members []raftMember
+		want    []string
+		alive   func(string) bool
+		kind    changeKind
+		node    string
+	}{
+		{"as wanted", "a", []raftMember{voter("a")}, []string{"a"}, all, changeNone, ""},
+		{"no leader", "", []raftMember{voter("a")}, []string{"a", "b"}, all, changeNone, ""},
+		{"grow", "a", []raftMember{voter("a")}, []string{"a", "b"}, all, changeAddLearner, "b"},
+		{"catching up", "a", []raftMember{voter("a"), behind}, []string{"a", "c"}, all, changeWait, "c"},
+		{"caught up", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c"}, all, changePromote, "c"},
+		{"a wanted node is away", "a", []raftMember{voter("a")}, []string{"a", "b"}, without("b"), changeWait, ""},
+		{"another is not held up by it", "a", []raftMember{voter("a")}, []string{"a", "b", "c"}, without("b"), changeAddLearner, "c"},
+		{"one to three: the second learner before any promotion", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c", "b"}, all, changeAddLearner, "b"},
+		{"one to three: the second learner is behind", "a", []raftMember{voter("a"), learner("b"), behind}, []string{"a", "b", "c"}, all, changeWait, "c"},
+		{"one to three: the second learner awaits its snapshot", "a", []raftMember{voter("a"), learner("b"), {node: "c", empty: true}}, []string{"a", "b", "c"}, all, changeWait, "c"},
+		{"one to three: the second learner is down", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, without("c"), changeWait, ""},
+		{"one to three: both have caught up", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
+		{"one to three: interrupted between promotions", "a", []raftMember{voter("a"), voter("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
+		{"move: the new one first", "a", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"}, all, changeAddLearner, "d"},
+		{"move: the old one then", "b", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeRemove, "a"},
+		{"the leader hands over first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "b"},
+		{"to one that answers", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, without("b"), changeTransferLeader, "c"},
+		{"to one that has kept up", "a", []raftMember{voter("a"), lagging(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
+		{"which is waited for", "a", []raftMember{voter("a"), lagging(voter("b"))}, []string{"b"}, all, changeWait, "b"},
+		{"the dead first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"c", "d"}, without("b"), changeRemove, "b"},
+		{"not at the price of the quorum", "b", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c"}, without("c"), changeBlocked, "a"},
+		{"a learner that has stopped is not promoted", "a", []raftMember{voter("a"), failed(caughtUp)}, []string{"a", "c"}, all, changeWait, "c"},
+		{"to one that has not stopped", "a", []raftMember{voter("a"), failed(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
+		{"those that have stopped first", "a", []raftMember{voter("a"), voter("b"), failed(voter("c")), voter("d")}, []string{"a", "d"}, all, changeRemove, "c"},
+		{"not at the price of the quorum of those that have not stopped", "b", []raftMember{voter("a"), voter("b"), failed(voter("c"))}, []string{"b", "c"}, all, changeBlocked, "a"},
+		{"a learner goes at once", "a", []raftMember{voter("a"), behind}, []string{"a"}, all, changeRemove, "c"},
+		{"a learner beside a voter", "a", []raftMember{voter("a"), voter("c"), {replica: "c-0", node: "c", lag: 9}}, []string{"a", "c"}, all, changeRemove, "c"},
+	} {
+		got := nextChange(raftGroup{id: 7, leader: c.leader, members: c.members}, c.want, c.alive)
+		if got.kind != c.kind || got.node != c.node || got.shard != 7 {
+			t.Errorf("%s: %+v, want kind %d on %q", c.name, got, c.kind, c.node)
+		}
+	}
+}
+
+// From any members to any wanted nodes, with nodes that come and go: the changes end
+// where they should, never leave a group without a quorum of nodes that answer, and
+// never have more than one learner in the making.
+func TestChangesConvergeAndKeepQuorum(t *testing.T) {
+	for seed := range int64(300) {
+		rng := rand.New(rand.NewSource(seed))
+		nodes := []string{"a", "b", "c", "d", "e", "f"}
+		pick := func() []string {
+			rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+			return slices.Clone(nodes[:3])
+		}
+		s := raftGroup{id: 1}
+		for _, n := range pick() {
+			s.members = append(s.members, voter(n))
+		}
+		s.leader = s.members[0].node
+		want := pick()
+		dead := map[string]bool{}
+		alive := func(n string) bool { return !dead[n] }
+		for step := 0; ; step++ {
+			if step > 200 {
+				t.Fatalf("seed %d: %v does not become %v: %+v", seed, s.members, want, nextChange(s, want, alive))
+			}
+			if step < 20 && rng.Intn(4) == 0 {
+				clear(dead)
+				n := nodes[rng.Intn(len(nodes))]
+				dead[n] = n != s.leader
+			} else if step >= 20 {
+				clear(dead)
+			}
+			c := nextChange(s, want, alive)
+			if c.kind == changeNone {
+				break
+			}
+			s.apply(t, c, alive, seed)
+		}
+		got := []string{}
+		for _, m := range s.members {
+			got = append(got, m.node)
+		}
+		slices.Sort(got)
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
+			t.Fatalf("seed %d: %v, want %v", seed, got, want)
+		}
+	}
+}
+
+// apply does to the model what a change does to a group.
+func (s *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed int64) {
+	t.Helper()
+	at := slices.IndexFunc(s.members, func(m raftMember) bool { return m.replica == c.replica })
+	switch c.kind {
+	case changeAddLearner:
+		for _, m := range s.members {
+			if !m.voter && alive(m.node) {
+				t.Fatalf("seed %d: a second learner: %+v", seed, s.members)
+			}
+		}
+		s.members = append(s.members, raftMember{replica: fmt.Sprintf("%s-%d", c.node, len(s.members)), node: c.node, lag: 3000})
+	case changeWait:
+		for i := range s.members {
+			if alive(s.members[i].node) {
+				s.members[i].lag /= 2
+			}
+		}
+	case changePromote:
+		s.members[at].voter = true
+	case changeTransferLeader:
+		s.leader = c.node
+	case changeRemove:
+		if s.members[at].voter && !s.hasQuorumWithout(c.replica, alive) {
+			t.Fatalf("seed %d: removing %s leaves no quorum: %+v", seed, c.replica, s.members)
+		}
+		s.members = slices.Delete(s.members, at, at+1)
+	}
+}

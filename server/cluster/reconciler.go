@@ -1,0 +1,319 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/shard"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// Times of the node that leads the catalog.
+const (
+	roundInterval      = 500 * time.Millisecond
+	minRoundInterval   = 50 * time.Millisecond // at least, between rounds
+	initializeInterval = 10 * time.Millisecond // while the cluster is not founded
+	pollTimeout        = time.Second           // for a node to tell of its replicas
+	livenessTimeout    = 3 * time.Second       // since the last report of a node
+)
+
+// reconciler does, on the node that leads the catalog, what the map wants.
+type reconciler struct {
+	m          *Member
+	initialMap *catalog.Map // the first map of a cluster to be founded
+
+	wasLeader    bool
+	leaderSince  time.Time            // of leading
+	lastSeen     map[string]time.Time // last report of each node
+	missingSince map[string]time.Time // members that their nodes have not told of since
+	failures     failureTracker
+	tasks        *taskRunner
+
+	mu   sync.Mutex
+	told []string // what operators should know, as of the last round
+}
+
+func newReconciler(m *Member) *reconciler {
+	return &reconciler{m: m, lastSeen: map[string]time.Time{}, missingSince: map[string]time.Time{}, tasks: newTaskRunner(m.cfg.MaxConcurrentMoves, m.cfg.Log)}
+}
+
+func (l *reconciler) run(ctx context.Context) {
+	defer l.tasks.wg.Wait()
+	for ctx.Err() == nil {
+		if l.checkLeadership() {
+			l.runRound(ctx)
+		}
+		if l.m.Map().Version == 0 {
+			sleep(ctx, initializeInterval)
+		} else {
+			l.waitForNextRound(ctx)
+		}
+	}
+}
+
+// waitForNextRound waits for the next round: a change that has ended calls for it early.
+func (l *reconciler) waitForNextRound(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(roundInterval):
+	case <-l.tasks.finished:
+		sleep(ctx, minRoundInterval)
+	}
+}
+
+// checkLeadership reports whether this node leads the catalog, and notes since when.
+func (l *reconciler) checkLeadership() bool {
+	leading := l.m.replicas.catalog.isLeader()
+	if !leading {
+		l.tell(nil)
+	}
+	if leading && !l.wasLeader {
+		l.leaderSince = time.Now()
+		clear(l.lastSeen)
+		clear(l.missingSince)
+		l.failures = failureTracker{}
+		l.tasks.resetFailures()
+	}
+	l.wasLeader = leading
+	return leading
+}
+
+// runRound looks at the cluster and makes what changes are due.
+func (l *reconciler) runRound(ctx context.Context) {
+	mp := l.m.replicas.catalog.mapCache().Map()
+	if mp.Version == 0 {
+		l.initializeCluster(ctx)
+		return
+	}
+	reports := l.m.poll(ctx, mp)
+	now := time.Now()
+	for node := range reports {
+		l.lastSeen[node] = now
+	}
+	alive := func(node string) bool { return now.Sub(l.lastSeen[node]) < livenessTimeout }
+	groups := raftGroups(reports)
+	status := l.clusterStatus(mp, groups, now)
+	status.LowDisk = lowDiskNodes(reports)
+	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.m.cfg.MaxDead), l.m.cfg.DeadAfter, now)
+	warnings := append(l.clusterWarnings(mp, status, now), failed...)
+	if r := l.m.scrub.Warning(); r != "" {
+		warnings = append(warnings, r)
+	}
+	l.tell(warnings)
+	if now.Sub(l.leaderSince) > livenessTimeout { // all that are up have been heard of
+		l.proposeEdits(ctx, mp, groups, status)
+		l.balanceLeaders(ctx, mp, reports, groups, status)
+	}
+	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
+		group, ok := groups[s.ID]
+		if !ok {
+			continue
+		}
+		if s.Splitting != nil {
+			l.advanceSplit(ctx, &s, groups)
+		}
+		c := nextChange(group, desiredNodes(&s), alive)
+		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
+			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
+		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
+			c.kind = changeWait // until it is destroyed
+		}
+		l.schedule(ctx, mp, &s, group, c)
+	}
+	l.destroyStaleReplicas(ctx, mp, reports, groups)
+}
+
+// missingReplicaTimeout is how long a node has to tell of its replicas without one before that is
+// taken to be lost.
+const missingReplicaTimeout = 10 * time.Second
+
+// findLostMember returns a member that is of no use any more: its node, which answers, does not have
+// it, or it has stopped there and is due. It is removed from the group; another one is made
+// then. A node does not have a replica of a child where it was sent the parent's state of
+// after a split that it had not applied.
+func (l *reconciler) findLostMember(s raftGroup, reports map[string]*peerv1.GetReplicasResponse, due map[string]bool, now time.Time) (raftMember, bool) {
+	for _, m := range s.members {
+		if due[m.replica] {
+			return m, true
+		}
+		if rep := reports[m.node]; rep == nil || hasReplica(rep, s.id, m.replica) {
+			delete(l.missingSince, m.replica)
+			continue
+		}
+		since, ok := l.missingSince[m.replica]
+		if !ok {
+			l.missingSince[m.replica] = now
+		} else if now.Sub(since) > missingReplicaTimeout {
+			return m, true
+		}
+	}
+	return raftMember{}, false
+}
+
+// initializeCluster puts the first map into the catalog.
+func (l *reconciler) initializeCluster(ctx context.Context) {
+	if l.initialMap == nil {
+		return
+	}
+	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: l.initialMap})
+	if err == nil {
+		_, err = l.m.replicas.catalog.propose(ctx, cmd)
+	}
+	if err != nil {
+		l.m.cfg.Log.Error("catalog: the cluster is not founded yet", "error", err)
+	}
+}
+
+// raftGroups puts the reports together: of each shard what its leader of the newest term
+// says.
+func raftGroups(reports map[string]*peerv1.GetReplicasResponse) map[uint32]raftGroup {
+	out := map[uint32]raftGroup{}
+	for node, rep := range reports {
+		for _, r := range rep.GetReplicas() {
+			if old := out[r.GetShard()]; !r.GetLeader() || r.GetTerm() < old.term {
+				continue
+			}
+			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm()}
+			for _, m := range r.GetMembers() {
+				lag := lagOf(reports, r, m.GetReplica())
+				s.members = append(s.members, raftMember{
+					replica: m.GetReplica(), node: shard.NodeOf(m.GetReplica()), voter: m.GetVoter(),
+					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
+				})
+			}
+			out[s.id] = s
+		}
+	}
+	return out
+}
+
+// lagOf returns how many entries a replica has applied less than the leader; one that
+// does not tell lacks all.
+func lagOf(reports map[string]*peerv1.GetReplicasResponse, leader *peerv1.Replica, replica string) uint64 {
+	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
+		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
+			return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
+		}
+	}
+	return leader.GetApplied() + maxPromotionLag + 1
+}
+
+// schedule makes one change of a shard, or records that a move has been made. It goes on
+// beside the rounds.
+func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.Shard, group raftGroup, c change) {
+	switch {
+	case c.kind == changeWait:
+		return
+	case c.kind == changeNone:
+		if group.leader == "" {
+			return
+		}
+		if c.edit = moveCompletionEdit(s, group); c.edit == nil {
+			return
+		}
+	case c.kind == changeBlocked:
+		l.m.cfg.Log.Warn("shard: a replica cannot be removed without losing the quorum", "shard", c.shard, "replica", c.replica)
+		return
+	}
+	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
+		return l.execute(ctx, mp.Version, c, group.leader)
+	})
+}
+
+// execute makes a change: nothing stands for a move that has been made, which the map is told.
+func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
+	l.m.cfg.Log.Info("shard: changing its members", "shard", c.shard, "change", c.String())
+	at := l.m.at(leader)
+	switch c.kind {
+	case changeNone:
+		return l.m.Edit(ctx, version, c.edit)
+	case changeAddLearner:
+		replica, err := l.m.at(c.node).prepare(ctx, c.shard)
+		if err != nil {
+			return err
+		}
+		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
+	case changePromote:
+		err := at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
+		if err != nil || c.second == "" {
+			return err
+		}
+		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
+	case changeTransferLeader:
+		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
+	case changeRemove:
+		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
+	}
+	return fmt.Errorf("change %d", c.kind)
+}
+
+func (c change) String() string {
+	switch c.kind {
+	case changeNone:
+		return fmt.Sprintf("the move is done: %T", c.edit)
+	case changeAddLearner:
+		return "add a learner on " + c.node
+	case changePromote:
+		if c.second != "" {
+			return "promote " + c.replica + " and " + c.second
+		}
+		return "promote " + c.replica
+	case changeTransferLeader:
+		return "hand the leadership to " + c.replica
+	case changeRemove:
+		return "remove " + c.replica
+	case changeBlocked:
+		return "stuck with " + c.replica
+	}
+	return "wait"
+}
+
+// destroyStaleReplicas destroys replicas that are no members of their groups and wanted nowhere, or have
+// stopped.
+func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup) {
+	for node, rep := range reports {
+		for _, r := range rep.GetReplicas() {
+			s, group := mp.Shard(r.GetShard()), groups[r.GetShard()]
+			if s == nil || group.leader == "" || r.GetReplica() == "" || slices.Contains(desiredNodes(s), node) && !r.GetFailed() ||
+				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
+				continue
+			}
+			id, replica := s.ID, r.GetReplica()
+			l.tasks.start(ctx, task{shard: id, description: "destroy " + replica + ", which is left over"}, func(ctx context.Context) error {
+				return l.m.at(node).destroy(ctx, id, replica)
+			})
+		}
+	}
+}
+
+// proposeEdits begins the moves that the state of the cluster calls for.
+func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
+	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
+		if err := l.m.Edit(ctx, mp.Version, e); err != nil {
+			l.m.cfg.Log.Debug("catalog: a planned edit was refused", "edit", fmt.Sprintf("%T", e), "error", err)
+		}
+	}
+}
+
+// balanceLeaders hands over the leadership of shards that are at rest, one a round, so that
+// the nodes lead about as many each. One that has failed, or whose disk is sick, has
+// just given way and is not asked to lead. Transfers from a node that is low on disk space
+// are not limited to one per round, because that node rejects writes.
+func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
+	for id, node := range catalog.PreferredLeaders(mp, status) {
+		s, group := mp.Shard(id), groups[id]
+		m, ok := group.memberOn(node)
+		if id == catalogShard || s.Moving != nil || !ok || !m.canLead() || group.leader == node ||
+			faultOf(reports[node], id) != "" {
+			continue
+		}
+		l.schedule(ctx, mp, s, group, change{kind: changeTransferLeader, shard: id, node: node, replica: m.replica})
+		if !status.LowDisk[group.leader] {
+			return
+		}
+	}
+}
