@@ -20,7 +20,7 @@ func (c *cli) schemaCommand() *cobra.Command {
   liana schema show > schema.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.admin, lianav1.AdminClient.GetSchema, new(lianav1.GetSchemaRequest))
+			answer, err := c.Admin().GetSchema(cmd.Context(), new(lianav1.GetSchemaRequest))
 			if err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ begin from what "liana schema show" prints. "-" reads standard input.`,
 			if err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.admin, lianav1.AdminClient.PutSchema, &lianav1.PutSchemaRequest{Yaml: string(text)})
+			answer, err := c.Admin().PutSchema(cmd.Context(), &lianav1.PutSchemaRequest{Yaml: string(text)})
 			if err != nil {
 				return err
 			}
@@ -72,7 +72,7 @@ func (c *cli) statusCommand() *cobra.Command {
 		Example: "  liana status\n  liana status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.admin, lianav1.AdminClient.GetStatus, new(lianav1.GetStatusRequest))
+			answer, err := c.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
 			if err != nil {
 				return err
 			}

@@ -65,7 +65,7 @@ func TestCheckExitCodes(t *testing.T) {
 		t.Errorf("got %q", out)
 	}
 	f.check = []*lianav1.CheckResponse{{Lists: 1}}
-	liana("check", "--addr", addr).expect(t, exitNotChecked, "before it was done")
+	liana("check", "--addr", addr).expect(t, exitNotChecked, "before the check finished")
 	liana("check", "--data-dir", "absent-dir").expect(t, exitNotChecked, "absent-dir")
 }
 

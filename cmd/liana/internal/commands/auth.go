@@ -22,7 +22,7 @@ func (c *cli) authCommand() *cobra.Command {
 		Use: "list", Short: "List the API keys, without their secrets",
 		Example: "  liana auth list", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest))
+			answer, err := c.Auth().ListKeys(cmd.Context(), new(lianav1.ListKeysRequest))
 			if err != nil {
 				return err
 			}
@@ -35,7 +35,7 @@ func (c *cli) authCommand() *cobra.Command {
 		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := cmp.Or(auth.KeyID(args[0]), args[0])
-			answer, err := ask(cmd.Context(), c, c.auth, lianav1.AuthClient.RevokeKey, &lianav1.RevokeKeyRequest{Id: id})
+			answer, err := c.Auth().RevokeKey(cmd.Context(), &lianav1.RevokeKeyRequest{Id: id})
 			if err != nil {
 				return err
 			}
@@ -43,14 +43,6 @@ func (c *cli) authCommand() *cobra.Command {
 		},
 	}
 	return group("auth", "Make, list and revoke API keys", c.createKeyCommand(), list, revoke)
-}
-
-func (c *cli) auth() (lianav1.AuthClient, error) {
-	conn, err := c.dial()
-	if err != nil {
-		return nil, err
-	}
-	return lianav1.NewAuthClient(conn), nil
 }
 
 func (c *cli) createKeyCommand() *cobra.Command {
@@ -94,7 +86,7 @@ func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error
 		return usagef("--role: want read, write or admin, got %q", req.Role)
 	}
 	// Print nothing if the server is unreachable or the caller is not an admin.
-	if _, err := ask(ctx, c, c.auth, lianav1.AuthClient.ListKeys, new(lianav1.ListKeysRequest)); err != nil {
+	if _, err := c.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
 		return err
 	}
 	key, secret := auth.GenerateKey(auth.Key{})
@@ -105,7 +97,7 @@ func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error
 	if err := c.out.message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
 	}
-	_, err := ask(ctx, c, c.auth, lianav1.AuthClient.CreateKey, req)
+	_, err := c.Auth().CreateKey(ctx, req)
 	switch status.Code(err) {
 	case codes.OK:
 		fmt.Fprintf(c.stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)

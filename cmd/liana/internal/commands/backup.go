@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -16,14 +18,6 @@ import (
 func (c *cli) backupCommand() *cobra.Command {
 	return group("backup", "Make, prove, list and prune backups of a cluster",
 		c.backupCreateCommand(), c.backupVerifyCommand(), c.backupListCommand(), c.backupPruneCommand())
-}
-
-func (c *cli) backups() (lianav1.BackupClient, error) {
-	conn, err := c.dial()
-	if err != nil {
-		return nil, err
-	}
-	return lianav1.NewBackupClient(conn), nil
 }
 
 // backupInfo is a backup as commands tell it.
@@ -51,7 +45,7 @@ func infoOf(m *backup.Manifest) backupInfo {
 }
 
 func (c *cli) backupCreateCommand() *cobra.Command {
-	var rate int
+	var rateMiB int
 	var full bool
 	cmd := &cobra.Command{
 		Use:   "create DIR",
@@ -65,15 +59,16 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
   liana backup create /backup/liana --rate 20 -o json`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if rate < 0 {
-				return usagef("--rate: want 0 or more, got %d", rate)
+			if rateMiB < 0 {
+				return usagef("--rate: want 0 or more, got %d", rateMiB)
 			}
 			dir, err := backup.Create(args[0])
 			if err != nil {
 				return err
 			}
 			defer dir.Close()
-			s := saving{c: c, dir: dir, rate: rate << 20, known: map[string]backup.Block{}, bar: c.newProgress("MiB")}
+			s := saving{client: c.Backup(), dir: dir, throttle: NewThrottle(rateMiB << 20),
+				known: map[string]backup.Block{}, bar: c.newProgress("MiB")}
 			if !full {
 				s.learn()
 			}
@@ -89,7 +84,7 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 			})
 		},
 	}
-	cmd.Flags().IntVar(&rate, "rate", 100, "read at most so many MiB a second; 0: as fast as it goes")
+	cmd.Flags().IntVar(&rateMiB, "rate", 100, "read at most so many MiB a second; 0: as fast as it goes")
 	cmd.Flags().BoolVar(&full, "full", false, "read everything anew, and replace blocks that are damaged")
 	return cmd
 }
@@ -107,13 +102,12 @@ func sizeText(n int64) string {
 
 // saving is one run of `backup create`.
 type saving struct {
-	c     *cli
-	dir   *backup.Dir
-	rate  int // bytes a second; 0: no limit
-	bar   *progress
-	known map[string]backup.Block // of the backup before, by shard and the key that they follow
+	client   lianav1.BackupClient
+	dir      *backup.Dir
+	throttle Throttle // in bytes
+	bar      *progress
+	known    map[string]backup.Block // of the backup before, by shard and the key that they follow
 
-	began time.Time
 	read  int   // bytes of rows
 	slots int   // of shards that are done
 	added int64 // bytes written
@@ -146,13 +140,9 @@ func (s *saving) learn() {
 const keepEvery = 15 * time.Second
 
 func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
-	client, err := s.c.backups()
-	if err != nil {
-		return nil, err
-	}
-	s.began = time.Now()
-	m := &backup.Manifest{Name: backup.NameAt(s.began), StartTime: s.began.UTC()}
-	start, err := call(ctx, s.c, client.BeginBackup, &lianav1.BeginBackupRequest{})
+	now := time.Now()
+	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
+	start, err := s.client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -162,20 +152,17 @@ func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
 	go func() {
 		defer close(kept)
 		for keeping.Err() == nil {
-			_, _ = call(keeping, s.c, client.KeepBackup, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
-			select {
-			case <-keeping.Done():
-			case <-time.After(keepEvery):
-			}
+			_, _ = s.client.KeepBackup(keeping, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
+			_ = retry.Sleep(keeping, keepEvery)
 		}
 	}()
 	defer func() {
 		stop()
 		<-kept
-		_, _ = call(context.WithoutCancel(ctx), s.c, client.KeepBackup, &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
+		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx), &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
 	for _, sh := range start.GetShards() {
-		blocks, err := s.shard(ctx, client, start.GetBackup(), sh)
+		blocks, err := s.shard(ctx, start.GetBackup(), sh)
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
@@ -188,10 +175,12 @@ func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
 	return m, s.dir.Commit(m)
 }
 
-// readTries is how often a block is asked for.
-const readTries = 4
+// retryTransfer runs a call that transfers one block, and retries temporary errors a few times.
+func retryTransfer(ctx context.Context, call func() error) error {
+	return retry.Policy{Retryable: retryable, MaxAttempts: 5}.Do(ctx, call)
+}
 
-func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
+func (s *saving) shard(ctx context.Context, name uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
 	var after []byte
 	for {
 		known, has := s.known[blockPlace(sh.GetId(), after)]
@@ -200,13 +189,10 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 			req.KnownChecksum = known.Digest[:]
 		}
 		var res *lianav1.ReadBackupResponse
-		for try := 1; ; try++ {
-			res, err = call(ctx, s.c, client.ReadBackup, req)
-			if err == nil || try == readTries || ctx.Err() != nil || !retryable(err) {
-				break
-			}
-			pause(ctx, time.Duration(try)*200*time.Millisecond)
-		}
+		err = retryTransfer(ctx, func() (err error) {
+			res, err = s.client.ReadBackup(ctx, req)
+			return err
+		})
 		if err != nil || res.GetRows() == 0 {
 			return blocks, err
 		}
@@ -219,7 +205,10 @@ func (s *saving) shard(ctx context.Context, client lianav1.BackupClient, name ui
 			return nil, errors.New("the server left out a block that is not here")
 		}
 		blocks, after = append(blocks, b), b.LastKey
-		s.account(ctx, sh, int(res.GetBytes()), after)
+		s.account(sh, int(res.GetBytes()), after)
+		if err := s.throttle.Wait(ctx, int(res.GetBytes())); err != nil {
+			return nil, err
+		}
 	}
 }
 
@@ -239,29 +228,13 @@ func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
 }
 
 // account shows progress, and rests where reading goes faster than it may.
-func (s *saving) account(ctx context.Context, sh *lianav1.BackupShard, n int, at []byte) {
+func (s *saving) account(sh *lianav1.BackupShard, n int, at []byte) {
 	s.read += n
 	done := s.slots
 	if slot := int(at[0])<<8 | int(at[1]); slot <= int(sh.GetLastSlot()) { // else the shard's own rows, behind its data
 		done += slot - int(sh.GetFirstSlot())
 	}
-	s.bar.update(uint64(s.read>>20), float64(done)/slotCount)
-	if s.rate > 0 {
-		pause(ctx, time.Duration(float64(s.read)/float64(s.rate)*float64(time.Second))-time.Since(s.began))
-	}
-}
-
-// slotCount is the number of slots of a cluster.
-const slotCount = 4096
-
-func pause(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	s.bar.update(uint64(s.read>>20), float64(done)/graph.NumSlots)
 }
 
 func (c *cli) backupListCommand() *cobra.Command {

@@ -17,14 +17,6 @@ func (c *cli) cacheCommand() *cobra.Command {
 		c.cacheHotCommand(), c.cacheWarmCommand(), c.cacheStatsCommand(), c.cacheDropCommand())
 }
 
-func (c *cli) cache() (lianav1.CacheClient, error) {
-	conn, err := c.dial()
-	if err != nil {
-		return nil, err
-	}
-	return lianav1.NewCacheClient(conn), nil
-}
-
 func (c *cli) cacheHotCommand() *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
@@ -35,7 +27,7 @@ and metrics of a vertex, a window the newest edges of a list, a chunk some peers
 		Example: "  liana cache hot\n  liana cache hot --top 100 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.cache, lianav1.CacheClient.ListHotKeys, &lianav1.ListHotKeysRequest{Limit: top})
+			answer, err := c.Cache().ListHotKeys(cmd.Context(), &lianav1.ListHotKeysRequest{Limit: top})
 			if err != nil {
 				return err
 			}
@@ -81,7 +73,7 @@ func (c *cli) cacheWarmCommand() *cobra.Command {
 		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.cache, lianav1.CacheClient.WarmCache, &lianav1.WarmCacheRequest{Top: top})
+			answer, err := c.Cache().WarmCache(cmd.Context(), &lianav1.WarmCacheRequest{Top: top})
 			if err != nil {
 				return err
 			}
@@ -104,7 +96,7 @@ liana_cache_…; docs/cache.md explains them.`,
 		Example: "  liana cache stats\n  liana cache stats -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.cache, lianav1.CacheClient.GetCacheStats, new(lianav1.GetCacheStatsRequest))
+			answer, err := c.Cache().GetCacheStats(cmd.Context(), new(lianav1.GetCacheStatsRequest))
 			if err != nil {
 				return err
 			}
@@ -154,7 +146,7 @@ that were changed in Redis by hand. In Redis the whole slot of the vertex is emp
 			if err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.cache, lianav1.CacheClient.DropCached, &lianav1.DropCachedRequest{Vertex: v})
+			answer, err := c.Cache().DropCached(cmd.Context(), &lianav1.DropCachedRequest{Vertex: v})
 			if err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,11 +79,11 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 			if offline {
 				last, err = checkOffline(cmd.Context(), dir, report)
 			} else {
-				last, err = c.checkServer(cmd.Context(), &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}, c.stallLimit(cmd, checkStall), report)
+				last, err = c.checkServer(cmd.Context(), &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}, report)
 			}
 			bar.clear()
 			if err != nil {
-				return &exitError{exitNotChecked, err}
+				return &exitError{code: exitNotChecked, err: err}
 			}
 			return c.printCheck(last)
 		},
@@ -100,32 +101,19 @@ func shareOf(done, total uint64) float64 {
 	return float64(done) / float64(total)
 }
 
-func (c *cli) checkServer(ctx context.Context, req *lianav1.CheckRequest, stall time.Duration, report func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error) {
-	client, err := c.admin()
-	if err != nil {
-		return nil, err
+func (c *cli) checkServer(ctx context.Context, req *lianav1.CheckRequest,
+	report func(*lianav1.CheckResponse),
+) (last *lianav1.CheckResponse, err error) {
+	timeout := cmp.Or(c.StallTimeout, checkStall)
+	err = Receive(ctx, timeout, c.Admin().Check, req, func(resp *lianav1.CheckResponse) error {
+		last = resp
+		report(resp)
+		return nil
+	})
+	if last.GetDone() {
+		return last, nil
 	}
-	ctx, dog, cancel := newWatchdog(ctx, stall)
-	defer cancel()
-	stream, err := client.Check(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	for {
-		answer, err := stream.Recv()
-		switch {
-		case errors.Is(err, io.EOF):
-			return nil, errors.New("the server ended the check before it was done")
-		case err != nil && errors.Is(context.Cause(ctx), errStalled):
-			return nil, fmt.Errorf("check: %w for %s", errStalled, stall)
-		case err != nil:
-			return nil, err
-		case answer.GetDone():
-			return answer, nil
-		}
-		dog.feed()
-		report(answer)
-	}
+	return nil, cmp.Or(err, errors.New("the server closed the stream before the check finished"))
 }
 
 func (c *cli) printCheck(last *lianav1.CheckResponse) error {
@@ -154,13 +142,13 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})
 	if err != nil {
-		return &exitError{exitNotChecked, err}
+		return &exitError{code: exitNotChecked, err: err}
 	}
 	if last.GetFaults() > 0 {
 		return &exitError{code: exitFaults}
 	}
 	if last.GetSkipped() > 0 {
-		return &exitError{exitNotChecked, errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
+		return &exitError{code: exitNotChecked, err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -20,22 +22,6 @@ func (c *cli) clusterCommand() *cobra.Command {
 	return group("cluster", "Show and change the nodes of the cluster",
 		c.clusterStatusCommand(), c.clusterAddCommand(), c.clusterDrainCommand(), c.clusterActivateCommand(),
 		c.clusterRemoveCommand(), c.clusterRebalanceCommand(), c.clusterSplitCommand(), c.clusterReplicationCommand())
-}
-
-func (c *cli) cluster() (lianav1.ClusterClient, error) {
-	conn, err := c.dial()
-	if err != nil {
-		return nil, err
-	}
-	return lianav1.NewClusterClient(conn), nil
-}
-
-func (c *cli) overview(ctx context.Context) (*lianav1.GetClusterResponse, error) {
-	client, err := c.cluster()
-	if err != nil {
-		return nil, err
-	}
-	return call(ctx, c, client.GetCluster, new(lianav1.GetClusterRequest))
 }
 
 func (c *cli) clusterStatusCommand() *cobra.Command {
@@ -46,7 +32,7 @@ func (c *cli) clusterStatusCommand() *cobra.Command {
 		Example: `  liana cluster status`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.overview(cmd.Context())
+			answer, err := c.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
 			if err != nil {
 				return err
 			}
@@ -68,7 +54,7 @@ func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
 			state += ", UNREACHABLE"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
-			strings.Join(n.GetRoles(), "+"), dash(n.GetZone()), state, n.GetReplicas(), n.GetLeaders())
+			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, n.GetReplicas(), n.GetLeaders())
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range a.GetShards() {
@@ -122,13 +108,6 @@ func shortNode(id, absent string) string {
 	return short
 }
 
-func dash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
-
 func (c *cli) clusterAddCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
@@ -138,7 +117,7 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 		Example: `  liana cluster add-node`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.overview(cmd.Context())
+			answer, err := c.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
 			if err != nil {
 				return err
 			}
@@ -156,7 +135,9 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 }
 
 // nodeCommand is a command that changes one node.
-func (c *cli) nodeCommand(use, short, long string, change func(context.Context, lianav1.ClusterClient, string) error, then func(context.Context, string) error) *cobra.Command {
+func (c *cli) nodeCommand(use, short, long string,
+	change func(context.Context, lianav1.ClusterClient, string) error, then func(context.Context, *cli, string) error,
+) *cobra.Command {
 	return &cobra.Command{
 		Use:     use + " NODE",
 		Short:   short,
@@ -168,15 +149,11 @@ func (c *cli) nodeCommand(use, short, long string, change func(context.Context, 
 			if err != nil {
 				return err
 			}
-			client, err := c.cluster()
-			if err != nil {
-				return err
-			}
-			if err := change(cmd.Context(), client, node); err != nil {
+			if err := change(cmd.Context(), c.Cluster(), node); err != nil {
 				return err
 			}
 			if then != nil {
-				return then(cmd.Context(), node)
+				return then(cmd.Context(), c, node)
 			}
 			return c.out.value(map[string]string{"node": node}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		},
@@ -185,7 +162,7 @@ func (c *cli) nodeCommand(use, short, long string, change func(context.Context, 
 
 // findNode returns the id of the one node whose id begins with text.
 func (c *cli) findNode(ctx context.Context, text string) (string, error) {
-	answer, err := c.overview(ctx)
+	answer, err := c.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
 	if err != nil {
 		return "", err
 	}
@@ -211,72 +188,60 @@ func (c *cli) clusterDrainCommand() *cobra.Command {
 		`Move all replicas off a node, and wait until it is empty. Breaking off the wait
 does not end the drain; calling it again waits on. "liana cluster activate" ends it.`,
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
-			_, err := call(ctx, c, client.DrainNode, &lianav1.DrainNodeRequest{Node: node})
+			_, err := client.DrainNode(ctx, &lianav1.DrainNodeRequest{Node: node})
 			return err
-		}, c.awaitEmpty)
+		}, awaitEmpty)
 }
 
 // drainLook is the pause between looks at a node that is being drained.
 const drainLook = 500 * time.Millisecond
 
-func (c *cli) awaitEmpty(ctx context.Context, node string) error {
-	bar := c.newProgress("replicas moved")
-	defer bar.clear()
-	first := -1
-	for {
-		answer, err := c.overview(ctx)
-		if err != nil {
-			return err
-		}
-		left := replicasOn(answer, node)
-		if first < 0 {
-			first = left
-		}
-		if left == 0 {
-			bar.clear()
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintln(w, "the node is empty") })
-		}
-		bar.update(uint64(first-min(left, first)), 1-float64(left)/float64(max(1, first)))
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(drainLook):
-		}
-	}
+func awaitEmpty(ctx context.Context, c *cli, node string) error {
+	return c.pollNode(ctx, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
+		return replicasOn(resp, node) == 0, nil
+	})
 }
 
-// awaitRemoved waits until what a lost node held is made anew elsewhere.
-func (c *cli) awaitRemoved(ctx context.Context, node string) error {
-	bar := c.newProgress("replicas made anew")
-	defer bar.clear()
-	first := -1
-	for {
-		answer, err := c.overview(ctx)
-		if err != nil {
-			return err
-		}
-		state, left := "", replicasOn(answer, node)
-		for _, n := range answer.GetNodes() {
+// awaitRemoved waits until the replicas of a node have been rebuilt on other nodes.
+func awaitRemoved(ctx context.Context, c *cli, node string) error {
+	return c.pollNode(ctx, node, "replicas rebuilt", "node removed", func(resp *lianav1.GetClusterResponse) (bool, error) {
+		state := ""
+		for _, n := range resp.GetNodes() {
 			if n.GetId() == node {
 				state = n.GetState()
 			}
 		}
-		if first < 0 {
-			first = left
+		if state != "removed" && state != "leaving" {
+			return false, fmt.Errorf("the removal was canceled: node %s was reactivated and is now %s", node, state)
 		}
-		switch state {
-		case "removed":
+		return state == "removed", nil
+	})
+}
+
+// pollNode shows how many replicas have left a node until isDone returns true, and then prints
+// message.
+func (c *cli) pollNode(ctx context.Context, node, unit, message string,
+	isDone func(*lianav1.GetClusterResponse) (bool, error),
+) error {
+	bar := c.newProgress(unit)
+	defer bar.clear()
+	var total uint64
+	for {
+		resp, err := c.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+		if err != nil {
+			return err
+		}
+		if done, err := isDone(resp); err != nil {
+			return err
+		} else if done {
 			bar.clear()
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintln(w, "the node is removed") })
-		case "leaving":
-		default:
-			return fmt.Errorf("node %s is %s again: somebody activated it", node, state)
+			return c.out.message(resp, func(w io.Writer) { fmt.Fprintln(w, message) })
 		}
-		bar.update(uint64(first-min(left, first)), 1-float64(left)/float64(max(1, first)))
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(drainLook):
+		remaining := uint64(replicasOn(resp, node))
+		total = max(total, remaining)
+		bar.update(total-remaining, shareOf(total-remaining, total))
+		if err := retry.Sleep(ctx, drainLook); err != nil {
+			return err
 		}
 	}
 }
@@ -296,7 +261,7 @@ func replicasOn(a *lianav1.GetClusterResponse, node string) int {
 func (c *cli) clusterActivateCommand() *cobra.Command {
 	return c.nodeCommand("activate", "End the drain of a node: it takes replicas again", "",
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
-			_, err := call(ctx, c, client.ActivateNode, &lianav1.ActivateNodeRequest{Node: node})
+			_, err := client.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: node})
 			return err
 		}, nil)
 }
@@ -308,9 +273,9 @@ answers is drained first. One that is lost needs no more than this: what it held
 made anew on other nodes, and the command waits for that. It is refused, with what
 to do, where a shard has no majority without the node, or no room.`,
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
-			_, err := call(ctx, c, client.RemoveNode, &lianav1.RemoveNodeRequest{Node: node})
+			_, err := client.RemoveNode(ctx, &lianav1.RemoveNodeRequest{Node: node})
 			return err
-		}, c.awaitRemoved)
+		}, awaitRemoved)
 }
 
 func (c *cli) clusterReplicationCommand() *cobra.Command {
@@ -321,11 +286,7 @@ func (c *cli) clusterReplicationCommand() *cobra.Command {
 		Example: `  liana cluster replication --replicas 3`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := c.cluster()
-			if err != nil {
-				return err
-			}
-			answer, err := call(cmd.Context(), c, client.SetReplication, &lianav1.SetReplicationRequest{Replicas: replicas})
+			answer, err := c.Cluster().SetReplication(cmd.Context(), &lianav1.SetReplicationRequest{Replicas: replicas})
 			if err != nil {
 				return err
 			}
@@ -348,11 +309,7 @@ cluster makes them by itself; breaking off the wait ends none of them.`,
   liana cluster rebalance --dry-run`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := c.cluster()
-			if err != nil {
-				return err
-			}
-			stream, err := client.Rebalance(cmd.Context(), &lianav1.RebalanceRequest{DryRun: dryRun})
+			stream, err := c.Cluster().Rebalance(cmd.Context(), &lianav1.RebalanceRequest{DryRun: dryRun})
 			if err != nil {
 				return err
 			}
@@ -382,11 +339,7 @@ wait does not end the split; made again, the command waits for it.`,
 			if err != nil {
 				return usagef("shard %q: want a number as liana cluster status shows it", args[0])
 			}
-			client, err := c.cluster()
-			if err != nil {
-				return err
-			}
-			stream, err := client.SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
+			stream, err := c.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
 				return err
 			}

@@ -110,7 +110,7 @@ With --request-id a repeated call applies once, if it is the same in all else: g
 			if err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.counters, lianav1.CountersClient.IncrBy, request)
+			answer, err := c.Counters().IncrBy(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
@@ -159,7 +159,7 @@ func (c *cli) counterGetCommand() *cobra.Command {
 			if request.Consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.counters, lianav1.CountersClient.Get, request)
+			answer, err := c.Counters().Get(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
@@ -217,7 +217,7 @@ func (c *cli) counterSetCommand() *cobra.Command {
 			if request.ExpireAt, err = parseExpiry(expireAt); err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.counters, lianav1.CountersClient.Set, request)
+			answer, err := c.Counters().Set(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
@@ -245,7 +245,7 @@ func (c *cli) counterDeleteCommand() *cobra.Command {
 			if len(rest) > 0 {
 				return usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
 			}
-			return c.printWrite(ask(cmd.Context(), c, c.counters, lianav1.CountersClient.Delete,
+			return c.printWrite(c.Counters().Delete(cmd.Context(),
 				&lianav1.DeleteCounterRequest{Counter: counter}))
 		},
 	}

@@ -48,14 +48,9 @@ notes over half a year of 2013. One seed always makes the same likes.`,
 			if err != nil {
 				return err
 			}
-			client, err := c.graph()
-			if err != nil {
-				return err
-			}
 			source := &demoSource{likes: demoStream(flags.seed, flags.likes), batch: flags.batch}
-			l := &loader{client: client, wait: wait, inFlight: flags.inFlight, timeout: c.timeout,
-				stall: c.stallLimit(cmd, loadStall), retryFor: defaultRetryFor, source: source}
-			return c.demo(cmd.Context(), l, source.likes)
+			opts := Options{Client: c.Graph(), Source: source, Wait: wait, InFlight: flags.inFlight, StallTimeout: c.StallTimeout}
+			return c.demo(cmd.Context(), opts, source.likes)
 		},
 	}
 	flags.loadFlags.register(cmd)
@@ -65,14 +60,14 @@ notes over half a year of 2013. One seed always makes the same likes.`,
 	return cmd
 }
 
-func (c *cli) demo(ctx context.Context, l *loader, likes []demoLike) error {
+func (c *cli) demo(ctx context.Context, opts Options, likes []demoLike) error {
 	// A first call shows at once whether there is a server, and whether its schema fits.
-	if err := c.probe(ctx, l.client, &mapping{Type: "like", From: "user", To: "note"}); err != nil {
+	if err := probe(ctx, opts.Client, &mapping{Type: "like", From: "user", To: "note"}); err != nil {
 		return err
 	}
 	result := demoFavourites(likes)
 	bar := c.newProgress("likes")
-	l.settled = func(b *batch, s settlement) error {
+	opts.OnBatch = func(b *batch, s settlement) error {
 		result.Created += s.created
 		result.AlreadyThere += s.alreadyThere
 		if len(s.rejects) > 0 {
@@ -82,7 +77,7 @@ func (c *cli) demo(ctx context.Context, l *loader, likes []demoLike) error {
 		return nil
 	}
 	start := time.Now()
-	err := l.run(ctx)
+	err := runLoad(ctx, opts)
 	bar.clear()
 	if err != nil {
 		return err
@@ -117,8 +112,8 @@ func demoFavourites(likes []demoLike) *demoResult {
 
 func (c *cli) demoTour(w io.Writer, r *demoResult) {
 	addr := ""
-	if c.addr != defaultAddr {
-		addr = " --addr " + c.addr
+	if c.Conn.addr != defaultAddr {
+		addr = " --addr " + c.Conn.addr
 	}
 	fmt.Fprintf(w, "%d likes loaded in %.1f s (created %d, already there %d). Try:\n\n",
 		r.Likes, r.Seconds, r.Created, r.AlreadyThere)

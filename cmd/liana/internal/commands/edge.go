@@ -90,7 +90,7 @@ func (c *cli) edgeAddCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(ask(cmd.Context(), c, c.graph, lianav1.GraphClient.AddEdge,
+			return c.printWrite(c.Graph().AddEdge(cmd.Context(),
 				&lianav1.AddEdgeRequest{Edge: edge, Wait: wait}))
 		},
 	}
@@ -112,7 +112,7 @@ func (c *cli) edgeUpdateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(ask(cmd.Context(), c, c.graph, lianav1.GraphClient.UpdateEdge,
+			return c.printWrite(c.Graph().UpdateEdge(cmd.Context(),
 				&lianav1.UpdateEdgeRequest{Edge: edge, Wait: wait}))
 		},
 	}
@@ -136,7 +136,7 @@ func (c *cli) edgeDeleteCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(ask(cmd.Context(), c, c.graph, lianav1.GraphClient.DeleteEdge,
+			return c.printWrite(c.Graph().DeleteEdge(cmd.Context(),
 				&lianav1.DeleteEdgeRequest{Src: src, Type: args[1], Dst: dst, Wait: wait}))
 		},
 	}
@@ -160,7 +160,7 @@ func (c *cli) edgeGetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.graph, lianav1.GraphClient.GetEdge,
+			answer, err := c.Graph().GetEdge(cmd.Context(),
 				&lianav1.GetEdgeRequest{Src: src, Type: args[1], Dst: dst, Consistency: consistency})
 			if err != nil {
 				return err
@@ -196,7 +196,7 @@ func (c *cli) edgeCountCommand() *cobra.Command {
 			if request.Consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			answer, err := ask(cmd.Context(), c, c.graph, lianav1.GraphClient.CountEdges, request)
+			answer, err := c.Graph().CountEdges(cmd.Context(), request)
 			if err != nil {
 				return err
 			}

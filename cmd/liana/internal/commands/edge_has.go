@@ -53,11 +53,7 @@ func (c *cli) edgeHasCommand() *cobra.Command {
 			if question.consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			client, err := c.graph()
-			if err != nil {
-				return err
-			}
-			return c.has(cmd.Context(), client, question)
+			return c.has(cmd.Context(), c.Graph(), question)
 		},
 	}
 	flags.register(cmd)
@@ -67,7 +63,7 @@ func (c *cli) edgeHasCommand() *cobra.Command {
 // has asks for one edge, or for many at once. The call for many carries ids only, so
 // the call for one goes first in any case: it checks the types of the vertices.
 func (c *cli) has(ctx context.Context, client lianav1.GraphClient, m *membership) error {
-	one, err := call(ctx, c, client.HasEdge, &lianav1.HasEdgeRequest{
+	one, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: m.src, Type: m.kind, Dst: m.dsts[0], Consistency: m.consistency})
 	if err != nil {
 		return err
@@ -79,7 +75,7 @@ func (c *cli) has(ctx context.Context, client lianav1.GraphClient, m *membership
 	for _, dst := range m.dsts {
 		request.DstIds = append(request.DstIds, dst.Id)
 	}
-	many, err := call(ctx, c, client.HasEdges, request)
+	many, err := client.HasEdges(ctx, request)
 	if err != nil {
 		return err
 	}

@@ -93,10 +93,7 @@ func (c *cli) edgeListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			client, err := c.graph()
-			if err != nil {
-				return err
-			}
+			client := c.Graph()
 			limit := flags.limit
 			if flags.all {
 				limit = -1
@@ -117,7 +114,7 @@ func (c *cli) list(ctx context.Context, client lianav1.GraphClient, request *lia
 		if left := limit - int64(pages.printed); limit >= 0 && left < maxPageSize {
 			request.PageSize = int32(left)
 		}
-		answer, err := call(ctx, c, client.ListEdges, request)
+		answer, err := client.ListEdges(ctx, request)
 		if err != nil {
 			return err
 		}

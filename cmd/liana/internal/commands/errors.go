@@ -10,8 +10,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/lianadb/liana/server/auth"
 )
 
 // usageError is a command line that cannot be carried out. Its text names the
@@ -63,11 +61,6 @@ func annotate(err error, text string) error {
 	return status.FromProto(proto).Err()
 }
 
-// complain writes a line to the standard error, which others may read in a log.
-func (c *cli) complain(format string, args ...any) {
-	fmt.Fprintln(c.stderr, auth.Redact(fmt.Sprintf(format, args...)))
-}
-
 // statusPrefix is how a status begins within the text of another error.
 var statusPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
@@ -93,13 +86,13 @@ func (c *cli) printError(err error) {
 			}
 		}
 	}
-	if hint := c.hint(st.Code(), st.Message(), info); hint != "" {
+	if hint := c.Conn.hint(st.Code(), st.Message(), info); hint != "" {
 		c.complain("hint: %s", hint)
 	}
 }
 
 // hint tells what to do about errors whose remedy does not follow from their text.
-func (c *cli) hint(code codes.Code, message string, info *errdetails.ErrorInfo) string {
+func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo) string {
 	switch {
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may speak TLS: give --ca FILE or --tls; or --addr names another of its ports than that of gRPC"

@@ -1,23 +1,15 @@
 package commands
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
-
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
-
-// exportStall is how long a server may prepare one message of an export.
-const exportStall = 2 * time.Minute
 
 // exportFlags are the flags of all exports.
 type exportFlags struct {
@@ -68,9 +60,12 @@ hidden vertices are not exported; only a backup keeps them.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.export(flags, "edges", func(w io.Writer) (uint64, error) {
-				rows := newRowWriter(flags.format, w, edgeLayout)
-				n, err := c.eachEdge(cmd.Context(), kind, c.stallLimit(cmd, exportStall), rows.write)
-				return n, errors.Join(err, rows.flushAfter(err))
+				rows := NewEdgeWriter(flags.format, w)
+				n, err := c.exportReader().Edges(cmd.Context(), kind, rows.write)
+				if err != nil {
+					return n, err
+				}
+				return n, rows.flush()
 			})
 		},
 	}
@@ -98,14 +93,21 @@ those of the very last moment may not be in them.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.export(flags, "counters", func(w io.Writer) (uint64, error) {
-				rows := newRowWriter(flags.format, w, counterLayout)
-				n, err := c.eachCounter(cmd.Context(), c.stallLimit(cmd, exportStall), rows.write)
-				return n, errors.Join(err, rows.flushAfter(err))
+				rows := NewCounterWriter(flags.format, w)
+				n, err := c.exportReader().Counters(cmd.Context(), rows.write)
+				if err != nil {
+					return n, err
+				}
+				return n, rows.flush()
 			})
 		},
 	}
 	flags.register(cmd)
 	return cmd
+}
+
+func (c *cli) exportReader() Reader {
+	return Reader{Admin: c.Admin(), StallTimeout: c.StallTimeout, Console: c.Console}
 }
 
 // export has write fill the file that the flags name, or the standard output, and tells how
@@ -150,13 +152,7 @@ func writeWhole(name string, fill func(w io.Writer) error) (err error) {
 	if err := fill(f); err != nil {
 		return err
 	}
-	if err := f.Chmod(0o644); err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	if err := f.Sync(); err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	if err := f.Close(); err != nil {
+	if err := errors.Join(f.Chmod(0o644), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
 	if err := os.Rename(f.Name(), name); err != nil {
@@ -171,66 +167,4 @@ func writeWhole(name string, fill func(w io.Writer) error) (err error) {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
 	return nil
-}
-
-// eachEdge calls do with all edges of a type (empty: of all types) and returns their number.
-func (c *cli) eachEdge(ctx context.Context, kind string, stall time.Duration, do func(*lianav1.Edge) error) (uint64, error) {
-	client, err := c.admin()
-	if err != nil {
-		return 0, err
-	}
-	return eachRow(ctx, c, "edges", stall, func(ctx context.Context) (grpc.ServerStreamingClient[lianav1.ExportEdgesResponse], error) {
-		return client.ExportEdges(ctx, &lianav1.ExportEdgesRequest{Type: kind})
-	}, func(part *lianav1.ExportEdgesResponse) ([]*lianav1.Edge, float64) {
-		return part.GetEdges(), part.GetDone()
-	}, do)
-}
-
-// eachCounter calls do with all counters and returns their number.
-func (c *cli) eachCounter(ctx context.Context, stall time.Duration, do func(*lianav1.ExportedCounter) error) (uint64, error) {
-	client, err := c.admin()
-	if err != nil {
-		return 0, err
-	}
-	return eachRow(ctx, c, "counters", stall, func(ctx context.Context) (grpc.ServerStreamingClient[lianav1.ExportCountersResponse], error) {
-		return client.ExportCounters(ctx, &lianav1.ExportCountersRequest{})
-	}, func(part *lianav1.ExportCountersResponse) ([]*lianav1.ExportedCounter, float64) {
-		return part.GetCounters(), part.GetDone()
-	}, do)
-}
-
-// eachRow calls do with the rows of an export. rowsOf tells those of a message, and how much of
-// the whole was read by then.
-func eachRow[Part, Row any](ctx context.Context, c *cli, unit string, stall time.Duration,
-	open func(context.Context) (grpc.ServerStreamingClient[Part], error), rowsOf func(*Part) ([]Row, float64), do func(Row) error,
-) (n uint64, err error) {
-	ctx, dog, cancel := newWatchdog(ctx, stall)
-	defer cancel()
-	stream, err := open(ctx)
-	if err != nil {
-		return 0, err
-	}
-	bar := c.newProgress(unit)
-	defer bar.clear()
-	for {
-		part, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return n, nil
-		}
-		if err != nil && errors.Is(context.Cause(ctx), errStalled) {
-			return n, fmt.Errorf("export: %w for %s", errStalled, stall)
-		}
-		if err != nil {
-			return n, err
-		}
-		dog.feed()
-		rows, done := rowsOf(part)
-		for _, row := range rows {
-			if err := do(row); err != nil {
-				return n, err
-			}
-			n++
-		}
-		bar.update(n, done)
-	}
 }

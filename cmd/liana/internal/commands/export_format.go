@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/parquet-go/parquet-go"
@@ -33,8 +34,11 @@ type parquetEdge struct {
 	Properties string `parquet:"properties,optional,json"`
 }
 
+// EdgeColumns is the CSV header of an edge export. It is also a valid --columns value for an import.
+const EdgeColumns = "src,type,dst,time,properties"
+
 var edgeLayout = layout[*lianav1.Edge, parquetEdge]{
-	header: []string{"src", "type", "dst", "time", "properties"},
+	header: strings.Split(EdgeColumns, ","),
 	record: func(e *lianav1.Edge) []string {
 		return []string{vertexText(e.GetSrc()), e.GetType(), vertexText(e.GetDst()),
 			strconv.FormatInt(e.GetTime(), 10), propertiesText(e.GetProperties())}
@@ -89,12 +93,14 @@ type rowWriter[Row any] struct {
 	flush func() error
 }
 
-// flushAfter flushes, unless writing has failed already.
-func (w rowWriter[Row]) flushAfter(err error) error {
-	if err != nil {
-		return nil
-	}
-	return w.flush()
+// NewEdgeWriter returns a Writer for edges. The format is "csv", "jsonl" or "parquet".
+func NewEdgeWriter(format string, w io.Writer) rowWriter[*lianav1.Edge] {
+	return newRowWriter(format, w, edgeLayout)
+}
+
+// NewCounterWriter is like NewEdgeWriter, but for counters.
+func NewCounterWriter(format string, w io.Writer) rowWriter[*lianav1.ExportedCounter] {
+	return newRowWriter(format, w, counterLayout)
 }
 
 // parquetRows is how many rows are gathered in memory before they are written.

@@ -3,7 +3,8 @@ package commands
 import (
 	"context"
 	"encoding/json"
-	"fmt"
+	"errors"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,13 +12,11 @@ import (
 
 // fileFlags are the flags of `import edges`.
 type fileFlags struct {
-	importFlags
 	mapping mapping
 	gzip    bool
 }
 
 func (f *fileFlags) register(cmd *cobra.Command) {
-	f.importFlags.register(cmd, "FILE")
 	f.mapping.register(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.mapping.Columns, "columns", "src,dst", "what the columns hold: "+columnForms)
@@ -44,63 +43,63 @@ answered then counts as already there. The progress file goes when all is done.`
 		Example: `  liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s --delimiter '::'
   liana import edges likes.csv.gz --type like --from user --to note --columns src,dst,time --header --policy skip --rejects bad.csv
   liana import edges edges.csv --type like --from user --to note --columns src,type,dst,time,properties --header`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := flags.check(cmd); err != nil {
-				return err
-			}
-			if err := flags.mapping.compile(time.Now()); err != nil {
-				return err
-			}
-			return c.importFile(cmd, args[0], flags)
-		},
 	}
 	flags.register(cmd)
+	c.configureImport(cmd, "FILE", func(_ context.Context, name string) (Source, error) {
+		return OpenFile(name, c.stdin, *flags)
+	})
 	return cmd
 }
 
-func (c *cli) importFile(cmd *cobra.Command, name string, flags *fileFlags) error {
-	if name == "-" && flags.progressFile != "" {
-		return usagef("--progress-file: an import from the standard input cannot be resumed; import a file instead")
+// OpenFile opens a delimited text file, which may be compressed with gzip. The name "-" selects
+// stdin.
+func OpenFile(name string, stdin io.Reader, opts fileFlags) (Source, error) {
+	if err := opts.mapping.compile(time.Now()); err != nil {
+		return nil, err
 	}
-	file, err := openImport(name, c.stdin, flags.gzip)
+	file, err := openImport(name, stdin, opts.gzip)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer file.close()
-	job := &importJob{origin: &fileOrigin{file, flags}, noun: "file", unit: "line", mapping: &flags.mapping, spare: file.spare}
-	if name != "-" {
-		job.progressName = name + ".liana-progress"
-	}
-	return c.runImport(cmd, &flags.importFlags, job, []*mapping{&flags.mapping})
+	return &fileOrigin{file, &opts.mapping}, nil
 }
 
 // fileOrigin is a file with what its columns hold.
 type fileOrigin struct {
-	file  *importFile
-	flags *fileFlags
+	file    *importFile
+	mapping *mapping
 }
 
-func (o *fileOrigin) identity() string { return o.file.identity }
+func (o *fileOrigin) Close() error { return o.file.close() }
 
-func (o *fileOrigin) batches(ctx context.Context, after json.RawMessage) (batchSource, error) {
-	var at position
-	if after != nil {
-		if err := json.Unmarshal(after, &at); err != nil {
-			return nil, fmt.Errorf("the place in the progress file: %w", err)
-		}
+func (o *fileOrigin) info() sourceInfo {
+	info := sourceInfo{identity: o.file.identity, settings: o.mapping, noun: "file", rowNoun: "line",
+		mappings: []*mapping{o.mapping}}
+	if name := o.file.name; name != "-" {
+		info.path, info.progressFile = name, name+".liana-progress"
+	}
+	return info
+}
+
+func (o *fileOrigin) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
+	at, err := decodePosition[position](after)
+	if err != nil {
+		return nil, err
 	}
 	if at.Offset > 0 {
 		if err := o.file.skip(at.Offset); err != nil {
 			return nil, err
 		}
 	}
-	rows := fileRows{newRecordReader(newLineReader(o.file.unpacked, at), o.flags.mapping.Delimiter), &o.flags.mapping, o.file}
-	source := newRowSource(rows, &o.flags.importFlags)
-	if at.Line == 0 && o.flags.mapping.Header {
-		return source, source.skipHeader(ctx)
+	records := newRecordReader(newLineReader(o.file.unpacked, at), o.mapping.Delimiter)
+	if at.Line == 0 && o.mapping.Header {
+		// The header is skipped even if it is malformed.
+		var malformed *rowError
+		if _, err := records.next(); err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &malformed) {
+			return nil, err
+		}
 	}
-	return source, nil
+	return fileRows{records, o.mapping, o.file}, nil
 }
 
 // fileRows are the records of a file as rows.

@@ -56,8 +56,7 @@ func openImport(name string, stdin io.Reader, packed bool) (*importFile, error) 
 		err = f.unpack(buffered)
 	}
 	if err != nil {
-		f.close()
-		return nil, err
+		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
 }
@@ -132,26 +131,24 @@ func (f *importFile) skip(offset int64) error {
 	return nil
 }
 
-// spare refuses to write over the file itself, or over one's own progress.
-func (f *importFile) spare(rejects string, progress progressFile) error {
+// checkOutputPaths rejects output files that would overwrite the input file or each other.
+func checkOutputPaths(input, rejects string, progress progressFile) error {
 	switch {
-	case f.is(rejects):
-		return usagef("--rejects: %s is the file to import", rejects)
-	case f.is(progress.name), f.is(progress.temporary()):
-		return usagef("--progress-file: it would be written over %s, the file to import", f.name)
-	case rejects != "" && sameFile(rejects, progress.name):
-		return usagef("--rejects: %s is the progress file", rejects)
+	case sameFile(rejects, input):
+		return usagef("--rejects: %s is the input file; choose another path", rejects)
+	case sameFile(progress.name, input), sameFile(progress.temporary(), input):
+		return usagef("--progress-file: would overwrite the input file %s; choose another path", input)
+	case sameFile(rejects, progress.name):
+		return usagef("--rejects: %s is the progress file; choose another path", rejects)
 	}
 	return nil
 }
 
-// is reports whether name is another name of the file.
-func (f *importFile) is(name string) bool {
-	return name != "" && f.file != nil && sameFile(name, f.name)
-}
-
 // sameFile reports whether two names are of one file, whether it is there or not.
 func sameFile(a, b string) bool {
+	if a == "" || b == "" {
+		return false
+	}
 	if filepath.Clean(a) == filepath.Clean(b) {
 		return true
 	}
@@ -168,8 +165,9 @@ func (f *importFile) share() float64 {
 	return float64(f.raw.n) / float64(f.size)
 }
 
-func (f *importFile) close() {
-	if f.file != nil {
-		_ = f.file.Close() // it was only read
+func (f *importFile) close() error {
+	if f.file == nil {
+		return nil
 	}
+	return f.file.Close()
 }

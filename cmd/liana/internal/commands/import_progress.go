@@ -69,6 +69,17 @@ func loadCheckpoint(name string) (*checkpoint, error) {
 	return c, nil
 }
 
+// decodePosition decodes a source position from a checkpoint. Nil decodes to the zero value.
+func decodePosition[T any](encoded json.RawMessage) (pos T, err error) {
+	if encoded == nil {
+		return pos, nil
+	}
+	if err := json.Unmarshal(encoded, &pos); err != nil {
+		return pos, fmt.Errorf("invalid position in the progress file: %w", err)
+	}
+	return pos, nil
+}
+
 // saveInterval is how often the progress is written. What was settled since then is
 // sent again after a crash, and counts as already there.
 const saveInterval = time.Second

@@ -40,6 +40,17 @@ func (f *keyFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.expiring, "expiring", "keep", "edges of keys that expire: keep them for good, or skip them; counters keep their expiry")
 }
 
+// HasEdges reports whether any compiled pattern holds edges.
+func (f *keyFlags) HasEdges() bool {
+	return slices.ContainsFunc(f.keys, func(k *keyMapping) bool { return k.edges != nil })
+}
+
+// HasCounters reports whether any compiled pattern holds counters.
+func (f *keyFlags) HasCounters() bool {
+	return slices.ContainsFunc(f.keys, func(k *keyMapping) bool { return k.edges == nil })
+}
+
+// Compile validates and parses the options. It must be called once, before they are used.
 func (f *keyFlags) check(now time.Time) error {
 	for _, group := range []struct {
 		flag  string
@@ -80,10 +91,7 @@ func (f *keyFlags) check(now time.Time) error {
 }
 
 func (c *cli) importRedisCommand() *cobra.Command {
-	flags := new(struct {
-		importFlags
-		keyFlags
-	})
+	flags := new(keyFlags)
 	cmd := &cobra.Command{
 		Use:   "redis URL",
 		Short: "Add edges and counters of a Redis, or of a Redis Cluster",
@@ -106,32 +114,14 @@ The password is in the environment variable ` + passwordVariable + `, or in the 
 that --password-file names.`,
 		Example: `  liana import redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
   liana import redis rediss://app@cache.example --zset 'likers:{note}=user:like:note' --score ms --counter 'views:{note}=note:views' --counter 'quota:*'`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := flags.importFlags.check(cmd); err != nil {
-				return err
-			}
-			if err := flags.keyFlags.check(time.Now()); err != nil {
-				return err
-			}
-			keys, err := c.openKeys(cmd.Context(), args[0], &flags.keyFlags)
-			if err != nil {
-				return err
-			}
-			defer keys.close()
-			keys.load = &flags.importFlags
-			counters, err := c.counters()
-			if err != nil {
-				return err
-			}
-			job := &importJob{origin: keys, noun: "Redis", unit: "member", progressName: "redis.liana-progress", noTime: flags.instead,
-				mapping:  []any{flags.sets, flags.zsets, flags.hashes, flags.bitmaps, flags.counters, flags.score, flags.noTime, flags.expiring},
-				counters: &counterLoader{client: counters, read: keys.read}}
-			return c.runImport(cmd, &flags.importFlags, job, keys.ends())
-		},
 	}
-	flags.importFlags.register(cmd, "redis")
-	flags.keyFlags.register(cmd)
+	flags.register(cmd)
+	c.configureImport(cmd, "redis", func(ctx context.Context, url string) (Source, error) {
+		if err := flags.check(time.Now()); err != nil {
+			return nil, err
+		}
+		return OpenRedis(ctx, url, flags, c.complain)
+	})
 	return cmd
 }
 
@@ -139,16 +129,16 @@ that --password-file names.`,
 type keyOrigin struct {
 	source  *rediskeys.Source
 	flags   *keyFlags
-	load    *importFlags
 	address string
 }
 
-func (c *cli) openKeys(ctx context.Context, address string, flags *keyFlags) (*keyOrigin, error) {
+// OpenRedis connects to the Redis server or cluster at a redis:// or rediss:// URL. The options
+// must have been compiled. logf receives notices about retries and rescans.
+func OpenRedis(ctx context.Context, address string, flags *keyFlags, say func(string, ...any)) (otherSide, error) {
 	u, password, err := flags.address("redis", address)
 	if err != nil {
 		return nil, err
 	}
-	say := func(format string, args ...any) { fmt.Fprintf(c.stderr, format+"\n", args...) }
 	source, err := rediskeys.Open(ctx, u, password, say)
 	if err != nil {
 		return nil, err
@@ -156,29 +146,21 @@ func (c *cli) openKeys(ctx context.Context, address string, flags *keyFlags) (*k
 	return &keyOrigin{source: source, flags: flags, address: u.Host + u.Path}, nil
 }
 
-func (o *keyOrigin) close() { _ = o.source.Close() } // it was only read
+func (o *keyOrigin) Close() error { return o.source.Close() }
 
-func (o *keyOrigin) identity() string { return o.address }
-
-// ends are the kinds of edges that the schema must have.
-func (o *keyOrigin) ends() []*mapping {
-	var out []*mapping
-	for _, key := range o.flags.keys {
+func (o *keyOrigin) info() sourceInfo {
+	opts := o.flags
+	info := sourceInfo{
+		identity: o.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
+		settings:    []any{opts.sets, opts.zsets, opts.hashes, opts.bitmaps, opts.counters, opts.score, opts.noTime, opts.expiring},
+		defaultTime: opts.instead, readCounters: o.read,
+	}
+	for _, key := range opts.keys {
 		if key.edges != nil {
-			out = append(out, key.edges)
+			info.mappings = append(info.mappings, key.edges)
 		}
 	}
-	return out
-}
-
-func (o *keyOrigin) batches(_ context.Context, after json.RawMessage) (batchSource, error) {
-	var at *keyPlace
-	if after != nil {
-		if err := json.Unmarshal(after, &at); err != nil {
-			return nil, fmt.Errorf("the place in the progress file: %w", err)
-		}
-	}
-	return newRowSource(o.rows(at), o.load), nil
+	return info
 }
 
 // keyPlace is behind a member, and how many there were up to it.
@@ -195,13 +177,12 @@ func (o *keyOrigin) patterns() []rediskeys.Pattern {
 	return out
 }
 
-func (o *keyOrigin) rows(at *keyPlace) *keyRows {
-	r := &keyRows{flags: o.flags}
-	if at == nil {
-		at = new(keyPlace)
+func (o *keyOrigin) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
+	at, err := decodePosition[keyPlace](after)
+	if err != nil {
+		return nil, err
 	}
-	r.members, r.reader = at.Members, o.source.Read(o.patterns(), at.Place)
-	return r
+	return &keyRows{flags: o.flags, members: at.Members, reader: o.source.Read(o.patterns(), at.Place)}, nil
 }
 
 // keyRows are the members of all values as rows.

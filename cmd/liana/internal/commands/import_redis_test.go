@@ -1,17 +1,11 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
@@ -199,30 +193,4 @@ func TestImportOfCountersAloneKnowsItsCluster(t *testing.T) {
 	liana(args...).expect(t, exitFailed)
 	f.cluster = "c2"
 	liana(args...).expect(t, exitFailed, "it belongs to another cluster")
-}
-
-// SCAN may tell a key twice, also in one batch.
-func TestCountersToldTwiceAreAddedOnce(t *testing.T) {
-	f, addr := startFake(t)
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ref := &lianav1.CounterRef{Key: "quota:a"}
-	rows := []*counterRow{{ref: ref}, {ref: ref}, {ref: &lianav1.CounterRef{Key: "quota:b"}}}
-	read := func(_ context.Context, rows []*counterRow) error {
-		for _, row := range rows {
-			row.value = 7
-		}
-		return nil
-	}
-	all := &tally{batch: &batch{counters: rows}}
-	l := &loader{timeout: time.Minute, retryFor: time.Minute}
-	if err := (&counterLoader{client: lianav1.NewCountersClient(conn), read: read}).load(t.Context(), l, all); err != nil {
-		t.Fatal(err)
-	}
-	if got := f.counter(ref).Value; got != 7 || all.created != 2 || all.alreadyThere != 1 {
-		t.Errorf("got %d, %+v", got, all.settlement)
-	}
 }

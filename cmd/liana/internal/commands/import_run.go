@@ -16,9 +16,10 @@ import (
 
 // importRun is the state of one import.
 type importRun struct {
-	*cli
+	target   Target
+	source   sourceInfo
+	stderr   io.Writer
 	stop     bool
-	unit     string // what a row is called: line
 	bar      *progress
 	progress progressFile
 	// What is settled so far; the newest of it is on disk.
@@ -28,14 +29,13 @@ type importRun struct {
 	frozen         bool
 	inversePending uint64
 	earliest       int64 // the earliest time sent that came from a row, or 0
-	noTime         int64 // the time of rows that have none
 
 	rejectsFile *os.File
 	rejects     *csv.Writer // nil: standard error
 }
 
 // resume takes over the checkpoint of an earlier run where it fits.
-func (r *importRun) resume(ctx context.Context, noun string) error {
+func (r *importRun) resume(ctx context.Context) error {
 	if r.progress.name == "" {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (r *importRun) resume(ctx context.Context, noun string) error {
 	reason := ""
 	if err != nil {
 		reason = err.Error()
-	} else if reason = earlier.fits(&r.checkpoint, noun); reason == "" {
+	} else if reason = earlier.fits(&r.checkpoint, r.source.noun); reason == "" {
 		restored, err := r.restoredSince(ctx, earlier.Token)
 		if err != nil {
 			return err
@@ -60,13 +60,13 @@ func (r *importRun) resume(ctx context.Context, noun string) error {
 		return nil
 	}
 	r.checkpoint, r.counts, r.bar.before = *earlier, earlier.Counts, earlier.Counts.Read
-	r.say("going on behind %s %d (%d rows read before)", r.unit, r.checkpoint.Last, r.counts.Read)
+	r.say("going on behind %s %d (%d rows read before)", r.source.rowNoun, r.checkpoint.Last, r.counts.Read)
 	return nil
 }
 
 // restoredSince reports whether the cluster was restored from a backup since it gave a token.
 func (r *importRun) restoredSince(ctx context.Context, token string) (bool, error) {
-	_, err := r.tokenAfter(ctx, token)
+	_, err := again(ctx, r.target.Counters.Get, tokenRequest(token))
 	if errorInfo(err).GetReason() == "OLD_TIMELINE" {
 		return true, nil
 	}
@@ -75,10 +75,8 @@ func (r *importRun) restoredSince(ctx context.Context, token string) (bool, erro
 
 // stillThere fails where what the import has written may be gone. Its progress then does not fit
 // the cluster any more, so that the next run begins anew.
-func (r *importRun) stillThere(ctx context.Context, l *loader) error {
-	restored, err := again(ctx, l, func(ctx context.Context, token string, _ ...any) (bool, error) {
-		return r.restoredSince(ctx, token)
-	}, r.checkpoint.Token)
+func (r *importRun) stillThere(ctx context.Context) error {
+	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
 		return errors.New("the cluster was restored from a backup meanwhile, and rows written before may be gone: run the same command again, which begins anew")
 	}
@@ -113,7 +111,7 @@ func (r *importRun) openRejects(name string) error {
 		return err
 	}
 	if size == 0 {
-		return r.rejects.Write([]string{r.unit, "reason", "row"})
+		return r.rejects.Write([]string{r.source.rowNoun, "reason", "row"})
 	}
 	return nil
 }
@@ -127,7 +125,7 @@ func (r *importRun) settled(b *batch, s settlement) error {
 	r.counts.AlreadyThere += s.alreadyThere
 	r.inversePending += s.inversePending
 	for _, m := range b.mutations {
-		if m.Time != 0 && m.Time != r.noTime && (r.earliest == 0 || m.Time < r.earliest) {
+		if m.Time != 0 && m.Time != r.source.defaultTime && (r.earliest == 0 || m.Time < r.earliest) {
 			r.earliest = m.Time
 		}
 	}
@@ -172,7 +170,7 @@ func (r *importRun) tell(bad reject) error {
 	case r.rejects == nil && r.stop:
 		return nil // the error with which the import ends says it
 	case r.rejects == nil:
-		r.say("%s %d: %s: %q", r.unit, bad.number, bad.reason, bad.text)
+		r.say("%s %d: %s: %q", r.source.rowNoun, bad.number, bad.reason, bad.text)
 		return nil
 	}
 	return r.list(bad)
@@ -216,22 +214,16 @@ func (r *importRun) end(err error) error {
 		}
 	}
 	keepErr := r.keep(err == nil)
-	printErr := r.summary()
+	r.summary()
 	switch {
 	case !r.counts.addUp():
 		return fmt.Errorf("bug: the rows do not add up: %+v", r.counts)
 	case bad != nil:
-		return fmt.Errorf("stopped at a bad row (those before it are in): %s %w", r.unit, err)
+		return fmt.Errorf("stopped at a bad row (those before it are in): %s %w", r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.unit, r.checkpoint.Last)
-	case err != nil:
-		return err
-	case keepErr != nil || printErr != nil:
-		return errors.Join(keepErr, printErr)
-	case r.counts.Rejected > 0:
-		return &exitError{code: exitPartial}
+		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.source.rowNoun, r.checkpoint.Last)
 	}
-	return nil
+	return cmp.Or(err, keepErr)
 }
 
 // keep removes the progress of a complete import, or else saves it, and closes the
@@ -253,7 +245,7 @@ func (r *importRun) keep(complete bool) error {
 // early is a time before which likes hardly were: an unit mistaken shows by it.
 const early = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
-func (r *importRun) summary() error {
+func (r *importRun) summary() {
 	if r.inversePending > 0 {
 		r.say("of the rows created, the inverse of %d follows later by itself", r.inversePending)
 	}
@@ -263,11 +255,4 @@ func (r *importRun) summary() error {
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Remarks)) {
 		r.say("warning: %d rows: %s", r.checkpoint.Remarks[text], text)
 	}
-	c := r.counts
-	return r.out.value(struct {
-		counts
-		Remarks map[string]uint64 `json:"remarks,omitempty"`
-	}{c, r.checkpoint.Remarks}, func(w io.Writer) {
-		fmt.Fprintf(w, "read %d = created %d + already there %d + rejected %d\n", c.Read, c.Created, c.AlreadyThere, c.Rejected)
-	})
 }

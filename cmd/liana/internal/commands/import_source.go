@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -44,13 +43,13 @@ type rowSource struct {
 	// End at the first bad row (policy stop) instead of rejecting it and going on.
 	stop      bool
 	batchRows int
+	throttle  Throttle
 
-	at  any   // behind the last row of the batches so far
-	err error // returned once the batch before it is out
-}
-
-func newRowSource(rows rowReader, flags *importFlags) *rowSource {
-	return &rowSource{rows: rows, stop: flags.policy == "stop", batchRows: flags.throttledBatch()}
+	// lastRows is the size of the previous batch. The throttle delay for it comes before the next
+	// read, so that rows are sent as soon as they have been read.
+	lastRows int
+	at       any   // behind the last row of the batches so far
+	err      error // returned once the batch before it is out
 }
 
 // badRow is the error with which a load ends under policy stop.
@@ -62,6 +61,9 @@ func (e *badRow) Error() string { return fmt.Sprintf("%d: %s", e.number, e.reaso
 func (s *rowSource) next(ctx context.Context) (*batch, error) {
 	if s.err != nil {
 		return nil, s.err
+	}
+	if err := s.throttle.Wait(ctx, s.lastRows); err != nil {
+		return nil, err
 	}
 	b := new(batch)
 	room := make([]lianav1.Mutation, s.batchRows)
@@ -81,13 +83,16 @@ func (s *rowSource) next(ctx context.Context) (*batch, error) {
 		}
 		switch {
 		case err == nil && row.gone:
-			b.gone = append(b.gone, reject{row.number, goneReason, excerpt(row.text)})
+			b.gone = append(b.gone, reject{number: row.number, reason: goneReason, text: excerpt(row.text)})
 		case err == nil && row.counter != nil:
 			row.counter.number = row.number
 			b.counters = append(b.counters, row.counter)
 			b.remark(row.remark, 1)
 		case err == nil:
-			b.add(mutation, row)
+			b.mutations = append(b.mutations, mutation)
+			b.numbers = append(b.numbers, row.number)
+			b.texts = append(b.texts, excerpt(row.text))
+			b.remark(row.remark, 1)
 			size += mutationBytes(mutation)
 		case !s.reject(b, row, err):
 			return s.finish(b)
@@ -104,19 +109,13 @@ func (s *rowSource) finish(b *batch) (*batch, error) {
 	if b.rows == 0 {
 		return nil, s.err
 	}
+	s.lastRows = int(b.rows)
 	b.share = s.rows.share()
 	var err error
 	if b.after, err = json.Marshal(s.at); err != nil {
 		return nil, fmt.Errorf("noting the place behind row %d: %w", b.rows, err)
 	}
 	return b, nil
-}
-
-func (b *batch) add(mutation *lianav1.Mutation, r row) {
-	b.mutations = append(b.mutations, mutation)
-	b.numbers = append(b.numbers, r.number)
-	b.texts = append(b.texts, excerpt(r.text))
-	b.remark(r.remark, 1)
 }
 
 // remark counts what had to be decided about rows.
@@ -132,7 +131,7 @@ func (b *batch) remark(text string, times uint64) {
 
 // reject notes a bad row, or under policy stop ends the source before it (false).
 func (s *rowSource) reject(b *batch, r row, reason error) bool {
-	bad := reject{r.number, reason.Error(), excerpt(r.text)}
+	bad := reject{number: r.number, reason: reason.Error(), text: excerpt(r.text)}
 	if s.stop {
 		s.err = &badRow{bad}
 		return false
@@ -154,18 +153,4 @@ func mutationBytes(m *lianav1.Mutation) int {
 		size += len(name) + len(value) + 8
 	}
 	return size
-}
-
-// skipHeader passes over the first record.
-func (s *rowSource) skipHeader(ctx context.Context) error {
-	header, err := s.rows.next(ctx)
-	if errors.Is(err, io.EOF) {
-		return nil // an empty file; next will say so
-	}
-	var bad *rowError
-	if err != nil && !errors.As(err, &bad) {
-		return err
-	}
-	s.at = header.after
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -48,6 +49,7 @@ func (f *tableFlags) timeColumn() int {
 
 const tableForms = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
 
+// Compile validates and parses the options. It must be called once, before they are used.
 func (f *tableFlags) check(now time.Time) error {
 	if f.table == "" || len(f.columns) == 0 {
 		return usagef("--table and --columns are needed: --table likes --columns src=user_id,dst=note_id,time=created_at")
@@ -75,10 +77,7 @@ func (f *tableFlags) check(now time.Time) error {
 }
 
 func (c *cli) importTableCommand(scheme string) *cobra.Command {
-	flags := new(struct {
-		importFlags
-		tableFlags
-	})
+	flags := new(tableFlags)
 	name := map[string]string{"mysql": "MySQL or MariaDB", "postgres": "PostgreSQL"}[scheme]
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
@@ -102,29 +101,14 @@ Counts, bad rows and going on after an end are as in "import edges".`,
 		Example: fmt.Sprintf(`  liana import %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana import %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv`,
 			scheme, scheme, scheme, scheme),
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := flags.importFlags.check(cmd); err != nil {
-				return err
-			}
-			if err := flags.tableFlags.check(time.Now()); err != nil {
-				return err
-			}
-			table, err := c.openTable(cmd.Context(), scheme, args[0], &flags.tableFlags)
-			if err != nil {
-				return err
-			}
-			defer table.close()
-			table.source = func(rows rowReader) *rowSource {
-				return newRowSource(rows, &flags.importFlags)
-			}
-			job := &importJob{origin: table, noun: "table", unit: "row", progressName: flags.table + ".liana-progress", noTime: flags.instead,
-				mapping: []any{&flags.mapping, flags.columns, flags.timeZone, flags.noTime}}
-			return c.runImport(cmd, &flags.importFlags, job, []*mapping{&flags.mapping})
-		},
 	}
-	flags.importFlags.register(cmd, "TABLE")
-	flags.tableFlags.register(cmd)
+	flags.register(cmd)
+	c.configureImport(cmd, "TABLE", func(ctx context.Context, url string) (Source, error) {
+		if err := flags.check(time.Now()); err != nil {
+			return nil, err
+		}
+		return OpenTable(ctx, scheme, url, flags, c.complain)
+	})
 	return cmd
 }
 
@@ -134,38 +118,43 @@ type tableOrigin struct {
 	database *sqltable.Database
 	flags    *tableFlags
 	address  string
-	source   func(rowReader) *rowSource
 }
 
-func (c *cli) openTable(ctx context.Context, scheme, address string, flags *tableFlags) (*tableOrigin, error) {
+// OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
+// options must have been compiled. logf receives notices about retries and time zones.
+func OpenTable(ctx context.Context, scheme, address string, flags *tableFlags, say func(string, ...any)) (otherSide, error) {
 	u, password, err := flags.address(scheme, address)
 	if err != nil {
 		return nil, err
 	}
-	say := func(format string, args ...any) { fmt.Fprintf(c.stderr, format+"\n", args...) }
 	database, err := sqltable.Open(ctx, u, password, flags.timeZone, say)
 	if err != nil {
 		return nil, err
 	}
 	o := &tableOrigin{database: database, flags: flags, address: u.Host + u.Path}
 	if o.Table, err = database.Table(ctx, flags.table, flags.names); err != nil {
-		o.close()
-		return nil, err
+		return nil, errors.Join(err, o.Close())
 	}
 	if len(o.Zoneless) > 0 {
 		zone, err := database.Zone(ctx)
 		if err != nil {
-			o.close()
-			return nil, err
+			return nil, errors.Join(err, o.Close())
 		}
 		say("%s has no time zone: its times are taken as %s", strings.Join(o.Zoneless, ", "), zone)
 	}
 	return o, nil
 }
 
-func (o *tableOrigin) close() { _ = o.database.Close() } // it was only read
+func (o *tableOrigin) Close() error { return o.database.Close() }
 
-func (o *tableOrigin) identity() string { return o.address + " " + o.flags.table }
+func (o *tableOrigin) info() sourceInfo {
+	opts := o.flags
+	return sourceInfo{
+		identity: o.address + " " + opts.table, noun: "table", rowNoun: "row", progressFile: opts.table + ".liana-progress",
+		settings:    []any{&opts.mapping, opts.columns, opts.timeZone, opts.noTime},
+		defaultTime: opts.instead, mappings: []*mapping{&opts.mapping},
+	}
+}
 
 // tablePlace is behind a row: its key, and how many rows there were up to it.
 type tablePlace struct {
@@ -173,26 +162,12 @@ type tablePlace struct {
 	Key  sqltable.Key `json:"key"`
 }
 
-func (o *tableOrigin) batches(ctx context.Context, after json.RawMessage) (batchSource, error) {
-	rows, err := o.rows(ctx, after)
+func (o *tableOrigin) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
+	at, err := decodePosition[tablePlace](after)
 	if err != nil {
 		return nil, err
 	}
-	source := o.source(rows)
-	rows.pageRows = source.batchRows
-	return source, nil
-}
-
-// rows reads the table from a place on.
-func (o *tableOrigin) rows(ctx context.Context, after json.RawMessage) (*tableRows, error) {
-	r := &tableRows{table: o.Table, flags: o.flags, pageRows: 1000,
-		timeColumn: o.flags.timeColumn()}
-	if after != nil {
-		if err := json.Unmarshal(after, &r.at); err != nil {
-			return nil, fmt.Errorf("the place in the progress file: %w", err)
-		}
-	}
-	var err error
+	r := &tableRows{table: o.Table, flags: o.flags, pageRows: pageRows, timeColumn: o.flags.timeColumn(), at: at}
 	r.estimate, err = o.Estimate(ctx)
 	return r, err
 }

@@ -10,7 +10,7 @@ import (
 // and never from an argument, which every user of the machine could read.
 type apiKey string
 
-func (c *cli) key() (apiKey, error) {
+func (c *Conn) key() (apiKey, error) {
 	path := c.keyFile
 	if path == "" {
 		if key := os.Getenv("LIANA_KEY"); key != "" {

@@ -26,7 +26,7 @@ func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
 	} {
 		t.Setenv("LIANA_KEY", c.env)
 		t.Setenv("LIANA_KEY_FILE", c.envFile)
-		got, err := (&cli{keyFile: c.flag}).key()
+		got, err := (&Conn{keyFile: c.flag}).key()
 		if got != c.want || (err != nil) != c.wrong {
 			t.Errorf("%+v: %q, %v", c, got, err)
 		}

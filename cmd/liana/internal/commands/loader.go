@@ -1,18 +1,19 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -74,30 +75,31 @@ type batchSource interface {
 	next(ctx context.Context) (*batch, error)
 }
 
-// loader sends batches over StreamMutations with a bounded number in flight and
-// settles them in their order. It is a single loop: the only other goroutine
-// receives, so that a slow sender never blocks the server's answers.
-//
-// Edges are idempotent, so whatever was not answered is sent again after a fault: over
-// a new stream where the server was away, one by one by MutateEdges where it refused
-// or half failed. Rows that took effect without an answer then count as already there.
+// Options configure a load.
+type Options struct {
+	Client lianav1.GraphClient
+	Source batchSource
+	// Counters is required if the source contains counters.
+	Counters *counterLoader
+	Wait     lianav1.Wait
+	// InFlight is the maximum number of unacknowledged batches.
+	InFlight int
+	// Overwrite gives existing edges the time and properties of their rows.
+	Overwrite bool
+	// StallTimeout limits the wait for a response on the stream. Zero means one minute.
+	StallTimeout time.Duration
+	// RetryTimeout limits how long retries continue without progress. Zero means one minute.
+	RetryTimeout time.Duration
+	// OnRetry, if non-nil, is called with the cause before each retry.
+	OnRetry func(error)
+	// OnBatch receives the result of each batch, in source order. An error stops the load.
+	OnBatch func(*batch, settlement) error
+}
+
+// loader is the state of one load. A single goroutine owns it. A second goroutine only receives
+// responses, so that a slow source never blocks the server.
 type loader struct {
-	client   lianav1.GraphClient
-	wait     lianav1.Wait
-	inFlight int
-	timeout  time.Duration // of a unary call
-	stall    time.Duration // of the stream
-	// How long the server may fail without a batch getting through.
-	retryFor time.Duration
-	// onRetry, if non-nil, is called with the cause before each retry.
-	onRetry func(error)
-	// Edges that are there already get the time and the properties of the row.
-	renew bool
-	// Where the source has counters.
-	counters *counterLoader
-	source   batchSource
-	// Called for each batch, in order, once it is settled. An error ends the load.
-	settled func(*batch, settlement) error
+	opts Options
 
 	pending []*batch // sent or to be sent, oldest first; at most inFlight
 	// The sequence of pending[0].
@@ -110,13 +112,16 @@ type loader struct {
 }
 
 // run loads everything and returns the first error, after settling what it can.
-func (l *loader) run(ctx context.Context) error {
-	l.progressed = time.Now()
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+func runLoad(ctx context.Context, opts Options) error {
+	opts.StallTimeout = cmp.Or(opts.StallTimeout, loadStall)
+	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, defaultRetryFor)
+	l := &loader{opts: opts, progressed: time.Now()}
+	delays := retry.NewBackOff()
+	for {
 		before := l.sequence
 		err := l.stream(ctx)
 		if l.sequence > before {
-			pause = minPause
+			delays.Reset()
 		}
 		var fatal *fatalError
 		switch {
@@ -125,11 +130,14 @@ func (l *loader) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.As(err, &fatal):
-			return fatal.error
+			// Returned below.
 		case refused(err):
 			err = l.isolate(ctx)
 		case retryable(err):
-			err = l.sleep(ctx, pause, err)
+			err = l.sleep(ctx, delays.NextBackOff(), err)
+		}
+		if errors.As(err, &fatal) {
+			return fatal.error
 		}
 		if err != nil {
 			return err
@@ -137,38 +145,15 @@ func (l *loader) run(ctx context.Context) error {
 	}
 }
 
-const (
-	minPause = 100 * time.Millisecond
-	maxPause = 2 * time.Second
-)
-
 // sleep waits before the next attempt, or gives up with cause.
 func (l *loader) sleep(ctx context.Context, pause time.Duration, cause error) error {
-	if time.Since(l.progressed) > l.retryFor {
-		return annotate(cause, fmt.Sprintf("given up after %s of attempts", l.retryFor))
+	if time.Since(l.progressed) > l.opts.RetryTimeout {
+		return annotate(cause, fmt.Sprintf("given up after %s of attempts", l.opts.RetryTimeout))
 	}
-	if l.onRetry != nil {
-		l.onRetry(cause)
+	if l.opts.OnRetry != nil {
+		l.opts.OnRetry(cause)
 	}
-	return wait(ctx, pause)
-}
-
-// retryNotice returns a function that prints the cause of the first retry to w.
-func retryNotice(w io.Writer, limit time.Duration) func(error) {
-	var once sync.Once
-	return func(cause error) {
-		once.Do(func() { fmt.Fprintf(w, "retrying for up to %s: %s\n", limit, status.Convert(cause).Message()) })
-	}
-}
-
-// wait lets some time pass.
-func wait(ctx context.Context, pause time.Duration) error {
-	select {
-	case <-time.After(pause):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return retry.Sleep(ctx, pause)
 }
 
 // fatalError ends the load: it is not the server's.
@@ -176,17 +161,17 @@ type fatalError struct{ error }
 
 // stream runs one stream until all is settled (nil) or it breaks.
 func (l *loader) stream(load context.Context) error {
-	ctx, dog, cancel := newWatchdog(load, l.stall)
-	s := &mutationStream{acks: make(chan ack, l.inFlight+1), dog: dog}
+	ctx, dog, cancel := newWatchdog(load, l.opts.StallTimeout)
+	s := &mutationStream{acks: make(chan ack, l.opts.InFlight+1)}
 	var err error
-	if s.stream, err = l.client.StreamMutations(ctx); err != nil {
+	if s.stream, err = l.opts.Client.StreamMutations(ctx); err != nil {
 		cancel()
 		return err
 	}
 	go s.receive()
 	defer s.close(cancel)
 	for i, b := range l.pending {
-		s.send(l.sequence+uint64(i), b, l.wait)
+		s.send(l.sequence+uint64(i), b, l.opts.Wait)
 	}
 	for {
 		dog.pause() // the source may take its time
@@ -213,8 +198,8 @@ func (l *loader) stream(load context.Context) error {
 
 // fill takes batches from the source until the window is full.
 func (l *loader) fill(ctx context.Context, s *mutationStream) {
-	for !l.ended && !s.broken && len(l.pending) < l.inFlight {
-		b, err := l.source.next(ctx)
+	for !l.ended && !s.broken && len(l.pending) < l.opts.InFlight {
+		b, err := l.opts.Source.next(ctx)
 		if err != nil {
 			l.ended = true
 			if !errors.Is(err, io.EOF) {
@@ -222,7 +207,7 @@ func (l *loader) fill(ctx context.Context, s *mutationStream) {
 			}
 			return
 		}
-		s.send(l.sequence+uint64(len(l.pending)), b, l.wait)
+		s.send(l.sequence+uint64(len(l.pending)), b, l.opts.Wait)
 		l.pending = append(l.pending, b)
 	}
 }
@@ -233,7 +218,7 @@ func (l *loader) done(b *batch, s settlement) error {
 	l.pending = l.pending[1:]
 	l.sequence++
 	l.progressed = time.Now()
-	if err := l.settled(b, s); err != nil {
+	if err := l.opts.OnBatch(b, s); err != nil {
 		return &fatalError{err}
 	}
 	return nil
@@ -242,7 +227,6 @@ func (l *loader) done(b *batch, s settlement) error {
 // mutationStream is one open stream.
 type mutationStream struct {
 	stream grpc.BidiStreamingClient[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse]
-	dog    *watchdog
 	// Holds as many answers as there can be, so that receive never waits for its reader.
 	acks chan ack
 	// Sending failed; the reason comes through acks, after the answers before it.
@@ -294,7 +278,7 @@ func (s *mutationStream) next(ctx context.Context, sequence uint64) (*lianav1.St
 	case errors.Is(a.err, io.EOF):
 		return nil, status.Error(codes.Unavailable, "the server ended the stream before all was answered")
 	case a.err != nil && errors.Is(context.Cause(ctx), errStalled):
-		return nil, status.Error(codes.Unavailable, fmt.Sprintf("%v for %s", errStalled, s.dog.limit))
+		return nil, status.Error(codes.Unavailable, context.Cause(ctx).Error())
 	case a.err != nil:
 		return nil, a.err
 	case a.answer.GetSequence() != sequence:

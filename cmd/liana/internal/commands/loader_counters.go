@@ -5,8 +5,11 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
-	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -38,13 +41,13 @@ type counterLoader struct {
 const calmAttempts = 5
 
 // load settles the counters of a batch.
-func (c *counterLoader) load(ctx context.Context, l *loader, t *tally) error {
+func (c *counterLoader) load(ctx context.Context, t *tally) error {
 	if c == nil {
 		return nil
 	}
 	left := t.batch.counters
 	for attempt := 1; len(left) > 0; attempt++ {
-		before, have, err := c.compare(ctx, l, left)
+		before, have, err := c.compare(ctx, left)
 		if err != nil {
 			return err
 		}
@@ -55,9 +58,9 @@ func (c *counterLoader) load(ctx context.Context, l *loader, t *tally) error {
 			there := have[i]
 			switch {
 			case row.fault != nil:
-				t.rejects = append(t.rejects, reject{row.number, row.fault.Error(), []byte(row.key)})
+				t.rejects = append(t.rejects, reject{number: row.number, reason: row.fault.Error(), text: []byte(row.key)})
 			case row.gone:
-				t.gone = append(t.gone, reject{row.number, goneReason, []byte(row.key)})
+				t.gone = append(t.gone, reject{number: row.number, reason: goneReason, text: []byte(row.key)})
 			case row.value != before[i] && attempt < calmAttempts,
 				changing[counterText(row.ref)]: // told twice: its difference is another one after the first
 				again = append(again, row)
@@ -69,7 +72,7 @@ func (c *counterLoader) load(ctx context.Context, l *loader, t *tally) error {
 				increments = append(increments, &lianav1.Increment{Counter: row.ref, Delta: row.value - there.GetValue(), ExpireAt: row.expireAt})
 			}
 		}
-		if err := c.add(ctx, l, t, change, increments); err != nil {
+		if err := c.add(ctx, t, change, increments); err != nil {
 			return err
 		}
 		left = again
@@ -82,7 +85,7 @@ const goneReason = "the key is gone: it has expired or was deleted"
 
 // compare reads the source, Liana, and the source again, and returns the source's first
 // values and Liana's counters.
-func (c *counterLoader) compare(ctx context.Context, l *loader, rows []*counterRow) (before []int64, have []*lianav1.Counter, err error) {
+func (c *counterLoader) compare(ctx context.Context, rows []*counterRow) (before []int64, have []*lianav1.Counter, err error) {
 	request := &lianav1.BatchGetCountersRequest{Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 	if err := c.read(ctx, rows); err != nil {
 		return nil, nil, err
@@ -91,7 +94,7 @@ func (c *counterLoader) compare(ctx context.Context, l *loader, rows []*counterR
 		before = append(before, row.value)
 		request.Counters = append(request.Counters, row.ref)
 	}
-	answer, err := again(ctx, l, c.client.BatchGet, request)
+	answer, err := again(ctx, c.client.BatchGet, request)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,30 +105,28 @@ func (c *counterLoader) compare(ctx context.Context, l *loader, rows []*counterR
 }
 
 // add applies increments once: a repeated request has the same id.
-func (c *counterLoader) add(ctx context.Context, l *loader, t *tally, rows []*counterRow, increments []*lianav1.Increment) error {
+func (c *counterLoader) add(ctx context.Context, t *tally, rows []*counterRow, increments []*lianav1.Increment) error {
 	if len(increments) == 0 {
 		return nil
 	}
 	request := &lianav1.IncrByBatchRequest{Increments: increments, RequestId: rand.Text()}
-	began := time.Now()
-	answer, err := again(ctx, l, c.client.IncrByBatch, request)
-	for err == nil && slices.ContainsFunc(answer.GetResults(), unsettled) {
-		if time.Since(began) > l.retryFor {
-			return fmt.Errorf("counters could not be written for %s", l.retryFor)
+	var answer *lianav1.IncrByBatchResponse
+	err := retry.Policy{Retryable: retryable, Timeout: defaultRetryFor}.Do(ctx, func() (err error) {
+		answer, err = c.client.IncrByBatch(ctx, request)
+		if i := slices.IndexFunc(answer.GetResults(), unsettled); i >= 0 {
+			return status.Errorf(codes.Aborted, "writing counters: %s", answer.GetResults()[i].GetErrorMessage())
 		}
-		if err = wait(ctx, maxPause); err == nil {
-			answer, err = again(ctx, l, c.client.IncrByBatch, request)
-		}
-	}
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	for i, result := range answer.GetResults() {
 		switch {
 		case result.GetErrorReason() != "":
-			t.rejects = append(t.rejects, reject{rows[i].number, result.GetErrorMessage(), []byte(rows[i].key)})
+			t.rejects = append(t.rejects, reject{number: rows[i].number, reason: result.GetErrorMessage(), text: []byte(rows[i].key)})
 		case !result.GetChanged():
-			t.rejects = append(t.rejects, reject{rows[i].number, "the value lies outside the bounds of the metric", []byte(rows[i].key)})
+			t.rejects = append(t.rejects, reject{number: rows[i].number, reason: "the value lies outside the bounds of the metric", text: []byte(rows[i].key)})
 		default:
 			t.created++
 		}
@@ -140,20 +141,4 @@ func unsettled(r *lianav1.IncrementResult) bool {
 		return false
 	}
 	return true
-}
-
-// again repeats a call while the server cannot answer it.
-func again[Req, Resp any, Opt any](ctx context.Context, l *loader, method func(context.Context, Req, ...Opt) (Resp, error), request Req) (Resp, error) {
-	began := time.Now()
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		attempt, cancel := context.WithTimeout(ctx, l.timeout)
-		answer, err := method(attempt, request)
-		cancel()
-		if err == nil || !retryable(err) || ctx.Err() != nil || time.Since(began) > l.retryFor {
-			return answer, err
-		}
-		if err := wait(ctx, pause); err != nil {
-			return answer, err
-		}
-	}
 }

@@ -2,15 +2,16 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -100,23 +101,29 @@ func (l *loader) settle(ctx context.Context, b *batch, outcomes []lianav1.Outcom
 	if err != nil {
 		return err
 	}
-	if err := l.insist(ctx, t, again); err != nil {
+	return l.completeBatch(ctx, t, again)
+}
+
+// completeBatch sends the remaining mutations of the oldest batch, writes its counters and reports
+// its result.
+func (l *loader) completeBatch(ctx context.Context, t *tally, remaining []int) error {
+	if err := l.insist(ctx, t, remaining); err != nil {
 		return err
 	}
 	if err := l.renewed(ctx, t); err != nil {
 		return err
 	}
-	if err := l.counters.load(ctx, l, t); err != nil {
+	if err := l.opts.Counters.load(ctx, t); err != nil {
 		return &fatalError{err}
 	}
-	return l.done(b, t.settlement)
+	return l.done(t.batch, t.settlement)
 }
 
 // renewed gives edges that were there already the time and the properties of their
 // rows, where the load is to do so. Batches are settled in order, so that of several rows
 // of an edge the last one stays.
 func (l *loader) renewed(ctx context.Context, t *tally) error {
-	if !l.renew {
+	if !l.opts.Overwrite {
 		return nil
 	}
 	for _, i := range t.there {
@@ -136,25 +143,7 @@ func (l *loader) isolate(ctx context.Context) error {
 		return nil
 	}
 	b := l.pending[0]
-	t := &tally{batch: b}
-	if err := l.insist(ctx, t, allIndexes(len(b.mutations))); err != nil {
-		return unwrapFatal(err)
-	}
-	if err := l.renewed(ctx, t); err != nil {
-		return unwrapFatal(err)
-	}
-	if err := l.counters.load(ctx, l, t); err != nil {
-		return err
-	}
-	return unwrapFatal(l.done(b, t.settlement))
-}
-
-func unwrapFatal(err error) error {
-	var fatal *fatalError
-	if errors.As(err, &fatal) {
-		return fatal.error
-	}
-	return err
+	return l.completeBatch(ctx, &tally{batch: b}, allIndexes(len(b.mutations)))
 }
 
 func allIndexes(n int) []int {
@@ -168,12 +157,12 @@ func allIndexes(n int) []int {
 // insist sends the given mutations of a batch by MutateEdges until each has an outcome:
 // again where the server could not, without the row at fault where it would not.
 func (l *loader) insist(ctx context.Context, t *tally, indexes []int) error {
-	for pause := minPause; len(indexes) > 0; {
-		request := &lianav1.MutateEdgesRequest{Wait: l.wait}
+	for delays := retry.NewBackOff(); len(indexes) > 0; {
+		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait}
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.mutations[i])
 		}
-		answer, err := l.mutate(ctx, request)
+		answer, err := l.opts.Client.MutateEdges(ctx, request)
 		switch {
 		case err == nil:
 			before := len(indexes)
@@ -193,18 +182,11 @@ func (l *loader) insist(ctx context.Context, t *tally, indexes []int) error {
 		case !retryable(err) || ctx.Err() != nil:
 			return &fatalError{err}
 		}
-		if err := l.sleep(ctx, pause, err); err != nil {
+		if err := l.sleep(ctx, delays.NextBackOff(), err); err != nil {
 			return &fatalError{err}
 		}
-		pause = min(2*pause, maxPause)
 	}
 	return nil
-}
-
-func (l *loader) mutate(ctx context.Context, request *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.timeout)
-	defer cancel()
-	return l.client.MutateEdges(ctx, request)
 }
 
 // mutationIndex finds the path of a mutation in an error of its request.
@@ -231,4 +213,16 @@ func (l *loader) without(ctx context.Context, t *tally, indexes []int, err error
 		return nil, err
 	}
 	return indexes[half:], nil
+}
+
+// CallWithRetry calls a unary method and retries temporary errors for up to a minute. The request
+// must be idempotent.
+func again[Req, Resp any](ctx context.Context,
+	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
+) (resp Resp, err error) {
+	err = retry.Policy{Retryable: retryable, Timeout: defaultRetryFor}.Do(ctx, func() (err error) {
+		resp, err = method(ctx, req)
+		return err
+	})
+	return resp, err
 }

@@ -28,9 +28,9 @@ type progress struct {
 	drawn  bool
 }
 
-func (c *cli) newProgress(unit string) *progress {
+func (c Console) newProgress(unit string) *progress {
 	now := time.Now()
-	return &progress{w: c.stderr, terminal: c.stderrIsTerminal(), silent: c.out.json, unit: unit,
+	return &progress{w: c.stderr, terminal: isTerminal(c.stderr), silent: c.HideProgress, unit: unit,
 		now: time.Now, start: now, shown: now}
 }
 

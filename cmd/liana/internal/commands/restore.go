@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -40,7 +41,7 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", c.addr)
+				return usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", c.Conn.addr)
 			}
 			dir, m, err := openBackup(args)
 			if err != nil {
@@ -80,10 +81,7 @@ const (
 
 // restore brings what is in the archive to the cluster, and has that change over.
 func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipSpaceCheck bool) error {
-	client, err := c.backups()
-	if err != nil {
-		return err
-	}
+	client := c.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
 		return err
@@ -94,14 +92,14 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 			return err
 		}
 	}
-	begun, err := call(ctx, c, client.BeginRestore, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
+	begun, err := client.BeginRestore(ctx, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return err
 	}
 	id := begun.GetRestore()
 	bar := c.newProgress("MiB")
 	defer bar.clear()
-	s := staging{c: c, client: client, id: id, bar: bar, told: time.Now()}
+	s := staging{client: client, id: id, bar: bar, told: time.Now()}
 	for _, sh := range begun.GetShards() {
 		if err = s.shard(ctx, a, sh); err != nil {
 			break
@@ -109,17 +107,17 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 	}
 	if err != nil {
 		// Should it not come through, the next restore takes its place.
-		_, _ = call(context.WithoutCancel(ctx), c, client.DropRestore, &lianav1.DropRestoreRequest{Restore: id})
+		_, _ = client.DropRestore(context.WithoutCancel(ctx), &lianav1.DropRestoreRequest{Restore: id})
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if _, err := call(ctx, c, client.CommitRestore, &lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
+	if _, err := client.CommitRestore(ctx, &lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
 		return err // it says that nothing was changed
 	} else if err != nil {
 		return fmt.Errorf("whether the cluster changes over is not known: look at it in a minute: %w", err)
 	}
 	bar.clear()
 	for {
-		state, err := call(ctx, c, client.GetRestore, &lianav1.GetRestoreRequest{Restore: id})
+		state, err := client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: id})
 		switch {
 		case err == nil && state.GetDone():
 			return nil
@@ -128,7 +126,7 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 		case ctx.Err() != nil:
 			return errors.New("the cluster changes over by itself; this command does not wait for it any more")
 		}
-		pause(ctx, restoreEvery)
+		_ = retry.Sleep(ctx, restoreEvery) // The next iteration handles cancellation.
 	}
 }
 
@@ -144,7 +142,6 @@ func givenUp(state *lianav1.GetRestoreResponse) bool {
 
 // staging brings rows to shards.
 type staging struct {
-	c      *cli
 	client lianav1.BackupClient
 	id     uint64
 	bar    *progress
@@ -157,17 +154,16 @@ func (s *staging) shard(ctx context.Context, a *archive, sh *lianav1.RestoreShar
 	part := uint64(0)
 	send := func(last bool) error {
 		req := &lianav1.StageRestoreRequest{Restore: s.id, Shard: sh.GetId(), Part: part, Rows: b.Content, Last: last}
-		_, err := call(ctx, s.c, s.client.StageRestore, req)
-		for try := 1; err != nil && try < readTries && retryable(err) && ctx.Err() == nil; try++ {
-			pause(ctx, time.Duration(try)*200*time.Millisecond)
-			_, err = call(ctx, s.c, s.client.StageRestore, req)
-		}
+		err := retryTransfer(ctx, func() error {
+			_, err := s.client.StageRestore(ctx, req)
+			return err
+		})
 		if time.Since(s.told) > restoreTold {
 			s.told = time.Now()
-			_, _ = call(ctx, s.c, s.client.GetRestore, &lianav1.GetRestoreRequest{Restore: s.id}) // again in a minute
+			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // again in a minute
 		}
 		s.sent += len(b.Content)
-		s.bar.update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/slotCount)
+		s.bar.update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
 		part, b = part+1, backup.Builder{}
 		return err
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc"
 )
 
 // Exit codes, beside 0 for success. `liana check` has its own (see check.go).
@@ -38,39 +37,27 @@ type Config struct {
 	checkOffline offlineChecker
 }
 
-// cli is one run of the command.
-type cli struct {
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	out            printer
-
-	addr    string
-	timeout time.Duration
-	format  string
-	keyFile string
-	secure  secureFlags
-
-	// Set once cobra has accepted the command line: what fails before is a usage error.
-	started bool
-	conn    *grpc.ClientConn
-}
-
 // run executes one command line (without the program's name) and returns the exit code.
 func Run(ctx context.Context, args []string, cfg Config) int {
-	c := &cli{stdin: cfg.Stdin, stdout: cfg.Stdout, stderr: cfg.Stderr}
-	root := c.rootCommand(cfg)
+	c := &cli{stdin: cfg.Stdin, stdout: cfg.Stdout, Console: Console{stderr: cfg.Stderr}}
+	defer c.Conn.Close()
+	// Any error before the command starts is a usage error.
+	started := false
+	root := c.rootCommand(cfg, func() { started = true })
 	root.SetArgs(shieldNegatives(root, args))
 	root.SetIn(cfg.Stdin)
 	root.SetOut(cfg.Stdout)
 	root.SetErr(cfg.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
-	if c.conn != nil {
-		_ = c.conn.Close() // the calls are over; nothing is lost by a failed close
+	if err != nil && !started {
+		err = usagef("%v", err)
 	}
 	return c.exitCode(cmd, err)
 }
 
-func (c *cli) rootCommand(cfg Config) *cobra.Command {
+// rootCommand builds the command tree. It calls onStart once the command line has been accepted.
+func (c *cli) rootCommand(cfg Config, onStart func()) *cobra.Command {
+	var format string
 	root := &cobra.Command{
 		Use:     "liana",
 		Version: cfg.Version,
@@ -91,11 +78,15 @@ skipped rows.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := errors.Join(c.checkRootFlags(), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
+			if err := errors.Join(c.checkRootFlags(format), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
-			c.started = true
-			c.out = printer{w: c.stdout, json: c.format == "json"}
+			c.out = printer{w: c.stdout, json: format == "json"}
+			c.HideProgress = c.out.json
+			if cmd.Flags().Changed("timeout") {
+				c.StallTimeout = c.Conn.timeout
+			}
+			onStart()
 			return nil
 		},
 	}
@@ -108,27 +99,30 @@ skipped rows.`,
 		return err
 	})
 	flags := root.PersistentFlags()
-	flags.StringVar(&c.addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), defaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
-	c.secure.register(flags)
-	flags.DurationVar(&c.timeout, "timeout", defaultTimeout, "longest wait for one call")
-	flags.StringVar(&c.keyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
-	flags.StringVarP(&c.format, "output-format", "o", "table", "table or json (one JSON document)")
+	flags.StringVar(&c.Conn.addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), defaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
+	c.Conn.secure.register(flags)
+	flags.DurationVar(&c.Conn.timeout, "timeout", defaultTimeout, "longest wait for one call")
+	flags.StringVar(&c.Conn.keyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
+	flags.StringVarP(&format, "output-format", "o", "table", "table or json (one JSON document)")
 	root.AddCommand(
-		c.edgeCommand(), c.traverseCommand(), c.vertexCommand(), c.intersectCommand(), c.differenceCommand(), c.unionCommand(), c.watchCommand(), c.counterCommand(), c.importCommand(), c.verifyCommand(), c.exportCommand(),
-		c.checkCommand(cfg.checkOffline), c.backupCommand(), c.restoreCommand(), c.clusterCommand(), c.cacheCommand(), c.topCommand(), c.schemaCommand(), c.authCommand(), c.statusCommand(), c.demoCommand(), c.versionCommand(),
+		c.edgeCommand(), c.vertexCommand(), c.counterCommand(), c.watchCommand(),
+		c.traverseCommand(), c.intersectCommand(), c.differenceCommand(), c.unionCommand(),
+		c.importCommand(), c.verifyCommand(), c.exportCommand(), c.backupCommand(), c.restoreCommand(),
+		c.statusCommand(), c.topCommand(), c.checkCommand(cfg.checkOffline), c.clusterCommand(), c.cacheCommand(),
+		c.schemaCommand(), c.authCommand(), c.demoCommand(), c.versionCommand(),
 	)
 	return root
 }
 
-func (c *cli) checkRootFlags() error {
-	if c.format != "table" && c.format != "json" {
-		return usagef("-o: want table or json, got %q", c.format)
+func (c *cli) checkRootFlags(format string) error {
+	if format != "table" && format != "json" {
+		return usagef("-o: want table or json, got %q", format)
 	}
-	if strings.Contains(c.addr, "@") {
+	if strings.Contains(c.Conn.addr, "@") {
 		return usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
 	}
-	if c.timeout <= 0 {
-		return usagef("--timeout: want a duration above 0, such as 10s, got %s", c.timeout)
+	if c.Conn.timeout <= 0 {
+		return usagef("--timeout: want a duration above 0, such as 10s, got %s", c.Conn.timeout)
 	}
 	return nil
 }
@@ -208,7 +202,7 @@ func (c *cli) exitCode(cmd *cobra.Command, err error) int {
 			c.printError(exit.err)
 		}
 		return exit.code
-	case errors.As(err, &usage) || !c.started:
+	case errors.As(err, &usage):
 		c.complain("error: %v", err)
 		c.complain("run '%s --help' for usage", cmd.CommandPath())
 		return exitUsage
@@ -216,14 +210,4 @@ func (c *cli) exitCode(cmd *cobra.Command, err error) int {
 		c.printError(err)
 		return exitFailed
 	}
-}
-
-// stderrIsTerminal decides between a moving bar and a line now and then.
-func (c *cli) stderrIsTerminal() bool {
-	file, ok := c.stderr.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := file.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0 && file.Name() != os.DevNull
 }

@@ -31,7 +31,7 @@ func runnable(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
-	root := (&cli{}).rootCommand(Config{})
+	root := (&cli{}).rootCommand(Config{}, func() {})
 	commands := runnable(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
@@ -114,7 +114,7 @@ func TestBytesThatAreNoTextAreUsageErrors(t *testing.T) {
 		"import edges /dev/null --type \xff --from a --to b": "type",
 	} {
 		r := liana(append(strings.Fields(line), "--addr", addr)...)
-		r.expect(t, exitUsage, "error: "+field+": want UTF-8 text")
+		r.expect(t, exitUsage, "error: "+field+": must be valid UTF-8")
 	}
 }
 
@@ -123,7 +123,7 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 }
 
 func TestHints(t *testing.T) {
-	c := &cli{addr: "a:1", timeout: time.Second}
+	c := &Conn{addr: "a:1", timeout: time.Second}
 	for reason, text := range map[string]string{
 		"DISK_FULL":       "disk.reserve_bytes",
 		"OUTCOME_UNKNOWN": "--request-id",
@@ -136,7 +136,7 @@ func TestHints(t *testing.T) {
 }
 
 func TestNegativeNumbersAreNoFlags(t *testing.T) {
-	root := (&cli{}).rootCommand(Config{})
+	root := (&cli{}).rootCommand(Config{}, func() {})
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
 		"counter incr note:7 views -- -3":            "counter incr note:7 views -- -3",

@@ -68,7 +68,7 @@ than one vertex for the second list: those that each of these lists shares with 
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, lianav1.GraphClient.Intersect, &lianav1.IntersectRequest{
+			return setCall(cmd.Context(), c, c.Graph().Intersect, &lianav1.IntersectRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -94,7 +94,7 @@ func (c *cli) differenceCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, lianav1.GraphClient.Difference, &lianav1.DifferenceRequest{
+			return setCall(cmd.Context(), c, c.Graph().Difference, &lianav1.DifferenceRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -120,7 +120,7 @@ func (c *cli) unionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, lianav1.GraphClient.Union, &lianav1.UnionRequest{
+			return setCall(cmd.Context(), c, c.Graph().Union, &lianav1.UnionRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -162,8 +162,8 @@ func (f *setFlags) sides(args []string) (a, b *lianav1.EdgeList, err error) {
 
 // setCall asks for a page and prints it.
 func setCall[Req proto.Message, Resp setPage](ctx context.Context, c *cli,
-	method func(lianav1.GraphClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
-	page, err := ask(ctx, c, c.graph, method, req)
+	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
+	page, err := method(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (c *cli) intersectMany(ctx context.Context, flags *setFlags, args []string)
 	if req.Consistency, err = flags.consistency(); err != nil {
 		return err
 	}
-	answer, err := ask(ctx, c, c.graph, lianav1.GraphClient.IntersectMany, req)
+	answer, err := c.Graph().IntersectMany(ctx, req)
 	if err != nil {
 		return err
 	}

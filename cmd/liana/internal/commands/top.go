@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -66,31 +66,21 @@ type answer[M proto.Message] struct{ m M }
 // MarshalJSON implements json.Marshaler.
 func (a answer[M]) MarshalJSON() ([]byte, error) { return messageJSON(a.m) }
 
-var _ json.Marshaler = answer[*lianav1.ListJobsResponse]{}
-
-func (c *cli) activity() (lianav1.ActivityClient, error) {
-	conn, err := c.dial()
-	if err != nil {
-		return nil, err
-	}
-	return lianav1.NewActivityClient(conn), nil
-}
-
 // topRows is how many lines each table has at most.
 const topRows = 10
 
 func (c *cli) look(ctx context.Context) (seen top, err error) {
-	if seen.Activity.m, err = ask(ctx, c, c.activity, lianav1.ActivityClient.GetActivity, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
+	if seen.Activity.m, err = c.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
 		return seen, err
 	}
-	seen.Hot.m, err = ask(ctx, c, c.cache, lianav1.CacheClient.ListHotKeys, &lianav1.ListHotKeysRequest{Limit: topRows})
+	seen.Hot.m, err = c.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
 	if seen.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !seen.noCache {
 		return seen, err
 	}
-	if seen.Longest.m, err = ask(ctx, c, c.activity, lianav1.ActivityClient.ListLongest, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
+	if seen.Longest.m, err = c.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
 		return seen, err
 	}
-	seen.Jobs.m, err = ask(ctx, c, c.graph, lianav1.GraphClient.ListJobs, &lianav1.ListJobsRequest{})
+	seen.Jobs.m, err = c.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
 	return seen, err
 }
 
@@ -169,11 +159,6 @@ func seconds(s float64) string {
 	return time.Duration(s * float64(time.Second)).Round(10 * time.Microsecond).String()
 }
 
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	return err == nil
-}
-
 // What a terminal is told: to another screen and back, and to the upper left corner of an empty one.
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l"
@@ -193,11 +178,9 @@ func (c *cli) watchTop(ctx context.Context, screen *os.File, every time.Duration
 		} else if err := (printer{w: &text}).table(seen.print); err != nil {
 			return err
 		}
-		fmt.Fprint(screen, emptyScreen+fit(screen, time.Now().Format("15:04:05")+"  "+c.addr+"  (Ctrl-C ends)\n\n"+text.String()))
-		select {
-		case <-ctx.Done():
+		fmt.Fprint(screen, emptyScreen+fit(screen, time.Now().Format("15:04:05")+"  "+c.Conn.addr+"  (Ctrl-C ends)\n\n"+text.String()))
+		if retry.Sleep(ctx, every) != nil {
 			return nil
-		case <-time.After(every):
 		}
 	}
 }

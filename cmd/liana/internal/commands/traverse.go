@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -41,11 +40,7 @@ is said, and how many of each vertex (1000). The last step is repeated up to --d
 			if err != nil {
 				return err
 			}
-			client, err := c.graph()
-			if err != nil {
-				return err
-			}
-			return c.traverse(cmd.Context(), client, request)
+			return c.traverse(cmd.Context(), c.Graph(), request)
 		},
 	}
 	flags.register(cmd)
@@ -108,30 +103,14 @@ func parseStep(text string) (*lianav1.Step, error) {
 
 // traverse prints what is reached once the walk has ended: a table needs its widths.
 func (c *cli) traverse(ctx context.Context, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
-	if field := notText(request.ProtoReflect()); field != "" {
-		return usagef("%s: want UTF-8 text", field)
-	}
-	ctx, dog, cancel := newWatchdog(ctx, c.timeout)
-	defer cancel()
-	stream, err := client.Traverse(ctx, request)
-	if err != nil {
-		return err
-	}
 	whole := new(lianav1.TraverseResponse)
-	for {
-		part, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil && errors.Is(context.Cause(ctx), errStalled) {
-			return fmt.Errorf("traverse: %w for %s", errStalled, c.timeout)
-		}
-		if err != nil {
-			return err
-		}
-		dog.feed()
+	err := Receive(ctx, c.Conn.timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
 		whole.Vertices = append(whole.Vertices, part.GetVertices()...)
 		whole.End = part.GetEnd()
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if err := c.out.message(whole, func(w io.Writer) { reachedTable(w, whole.GetVertices()) }); err != nil {
 		return err

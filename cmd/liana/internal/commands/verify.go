@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,6 +37,7 @@ func (f *verifyFlags) register(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
+// Validate returns a usage error for invalid options.
 func (f *verifyFlags) check() error {
 	if !f.repair && (f.dryRun || f.saveDir != "") {
 		return usagef("--dry-run and --save-dir require --repair")
@@ -101,12 +101,12 @@ func (c *cli) verifyTableCommand(scheme string) *cobra.Command {
 			if err := flags.tableFlags.check(time.Now()); err != nil {
 				return err
 			}
-			table, err := c.openTable(cmd.Context(), scheme, args[0], &flags.tableFlags)
+			table, err := OpenTable(cmd.Context(), scheme, args[0], &flags.tableFlags, c.complain)
 			if err != nil {
-				return &exitError{exitNotChecked, err}
+				return &exitError{code: exitNotChecked, err: err}
 			}
-			defer table.close()
-			return c.verify(cmd, &flags.verifyFlags, table, []*mapping{&flags.mapping}, nil)
+			defer table.Close()
+			return c.verify(cmd.Context(), table, flags.verifyFlags)
 		},
 	}
 	flags.verifyFlags.register(cmd)
@@ -135,22 +135,18 @@ func (c *cli) verifyRedisCommand() *cobra.Command {
 			if err := flags.keyFlags.check(time.Now()); err != nil {
 				return err
 			}
-			if !flags.full && !slices.ContainsFunc(flags.keys, func(k *keyMapping) bool { return k.edges != nil }) {
+			if !flags.full && !flags.HasEdges() {
 				return usagef("counters are not sampled: add --full to compare them")
 			}
-			if !flags.full && slices.ContainsFunc(flags.keys, func(k *keyMapping) bool { return k.edges == nil }) {
+			if !flags.full && flags.HasCounters() {
 				c.complain("warning: counters are not sampled: add --full to compare them")
 			}
-			keys, err := c.openKeys(cmd.Context(), args[0], &flags.keyFlags)
+			keys, err := OpenRedis(cmd.Context(), args[0], &flags.keyFlags, c.complain)
 			if err != nil {
-				return &exitError{exitNotChecked, err}
+				return &exitError{code: exitNotChecked, err: err}
 			}
-			defer keys.close()
-			counters, err := c.counters()
-			if err != nil {
-				return err
-			}
-			return c.verify(cmd, &flags.verifyFlags, keys, keys.ends(), &counterLoader{client: counters, read: keys.read})
+			defer keys.Close()
+			return c.verify(cmd.Context(), keys, flags.verifyFlags)
 		},
 	}
 	flags.verifyFlags.register(cmd)
@@ -194,39 +190,45 @@ type verdict struct {
 	Saved []string `json:"saved_files,omitempty"`
 }
 
-func (c *cli) verify(cmd *cobra.Command, flags *verifyFlags, side otherSide, kinds []*mapping, counters *counterLoader) error {
-	ctx := cmd.Context()
-	v := &verification{cli: c, flags: flags, side: side, counters: counters,
-		had: make(map[edgeID]bool), verdict: verdict{Full: flags.full, Shown: []difference{}}}
-	var err error
-	if v.client, err = c.graph(); err != nil {
-		return err
-	}
-	if err := v.addKinds(ctx, kinds); err != nil {
-		return &exitError{exitNotChecked, err}
-	}
-	v.calls = &loader{timeout: c.timeout, retryFor: defaultRetryFor}
-	v.inactive = &inactiveVertices{client: v.client, calls: v.calls}
-	if flags.full {
-		err = v.compareAll(ctx, c.stallLimit(cmd, exportStall))
-	} else {
-		err = v.compareSamples(ctx)
-	}
+func (c *cli) verify(ctx context.Context, source otherSide, opts verifyFlags) error {
+	report, err := Verify(ctx, source, c.migrationTarget(), opts, c.Console)
 	if err != nil {
-		return &exitError{exitNotChecked, err}
+		return &exitError{code: exitNotChecked, err: err}
 	}
-	if err := c.out.value(v.verdict, v.verdict.print); err != nil {
+	if err := c.out.value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {
 		return err
 	}
-	if v.verdict.Different > 0 {
+	if report.Different > 0 {
 		return &exitError{code: exitFaults}
 	}
 	return nil
 }
 
+// Verify compares source with target, and repairs the target's edges if opts.Repair is set. The
+// options must be valid. Differences are returned in the report, not as errors.
+func Verify(ctx context.Context, source otherSide, target Target, opts verifyFlags, console Console) (verdict, error) {
+	info := source.info()
+	v := &verification{
+		side: source, target: target, flags: opts, console: console, defaultTime: info.defaultTime,
+		counters: &counterLoader{client: target.Counters, read: info.readCounters},
+		inactive: &inactiveVertices{client: target.Graph},
+		had:      make(map[edgeID]bool),
+		verdict:  verdict{Full: opts.full, Shown: []difference{}},
+	}
+	if err := v.addKinds(ctx, info.mappings); err != nil {
+		return verdict{}, err
+	}
+	compare := v.compareSamples
+	if opts.full {
+		compare = v.compareAll
+	}
+	err := compare(ctx)
+	return v.verdict, err
+}
+
 // addKinds checks the edge types to compare against the schema, and notes which are symmetric.
 func (v *verification) addKinds(ctx context.Context, kinds []*mapping) error {
-	response, err := ask(ctx, v.cli, v.admin, lianav1.AdminClient.GetSchema, new(lianav1.GetSchemaRequest))
+	response, err := v.target.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
 	if err != nil {
 		return err
 	}
@@ -236,7 +238,7 @@ func (v *verification) addKinds(ctx context.Context, kinds []*mapping) error {
 		return fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
 	}
 	for _, m := range kinds {
-		if err := v.probe(ctx, v.client, m); err != nil {
+		if err := probe(ctx, v.target.Graph, m); err != nil {
 			return err
 		}
 		def, ok := schema.EdgeType(m.Type)
@@ -250,7 +252,7 @@ func (v *verification) addKinds(ctx context.Context, kinds []*mapping) error {
 	return nil
 }
 
-func (v verdict) print(w io.Writer) {
+func printVerifyReport(w io.Writer, v verdict) {
 	if len(v.Shown) > 0 {
 		fmt.Fprintln(w, "DIFFERENCE\tWHAT\tSOURCE\tLIANA")
 		for _, d := range v.Shown {
@@ -297,8 +299,7 @@ func (v verdict) print(w io.Writer) {
 
 // otherSide is what Liana is compared with.
 type otherSide interface {
-	// all reads everything.
-	all(ctx context.Context) (rowReader, error)
+	Source
 	// sample reads about n rows at random places.
 	sample(ctx context.Context, n int) (rowReader, error)
 	// look reads the rows of some edges as they are now; there may be none.
@@ -308,6 +309,4 @@ type otherSide interface {
 	// neighbors returns the ids at the other ends of a list whose count is known. It may stop
 	// after limit ids, and may repeat some.
 	neighbors(ctx context.Context, m *mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
-	// unknownTime is what rows without a time have in its place.
-	unknownTime() int64
 }

@@ -52,12 +52,12 @@ func (v *verification) repair(ctx context.Context, found []dispute) error {
 			return fmt.Errorf("repair stopped because the edges to delete or overwrite cannot be saved (choose another --save-dir): %w", err)
 		}
 		v.verdict.Saved = append(v.verdict.Saved, name)
-		v.complain("saved %d edges before deleting or overwriting them; to bring them back, run:\n"+
+		v.console.complain("saved %d edges before deleting or overwriting them; to bring them back, run:\n"+
 			"  liana import edges '%s' --addr %s --type %s --from %s --to %s --columns %s --header --duplicates last",
-			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.addr, m.Type, m.From, m.To, strings.Join(edgeLayout.header, ","))
+			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.Type, m.From, m.To, EdgeColumns)
 	}
 	for part := range slices.Chunk(mutations, 1000) {
-		if _, err := again(ctx, v.calls, v.client.MutateEdges, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
+		if _, err := again(ctx, v.target.Graph.MutateEdges, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
 			return err
 		}
 	}
@@ -69,7 +69,7 @@ func (v *verification) repair(ctx context.Context, found []dispute) error {
 func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
 	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv", edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
 	return name, writeWhole(name, func(w io.Writer) error {
-		rows := newRowWriter("csv", w, edgeLayout)
+		rows := NewEdgeWriter("csv", w)
 		for _, e := range edges {
 			if err := rows.write(e); err != nil {
 				return err

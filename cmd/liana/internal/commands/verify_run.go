@@ -15,18 +15,20 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // verification is one comparison.
 type verification struct {
-	*cli
-	flags    *verifyFlags
-	side     otherSide
-	client   lianav1.GraphClient
-	counters *counterLoader
-	calls    *loader // for calls that are repeated while the server is away
-	inactive *inactiveVertices
+	flags   verifyFlags
+	side    otherSide
+	target  Target
+	console Console
+	// defaultTime is the placeholder time of source rows without one. It is not compared.
+	defaultTime int64
+	counters    *counterLoader
+	inactive    *inactiveVertices
 	// The edge types that are compared, each once.
 	kinds   []comparedType
 	verdict verdict
@@ -73,7 +75,7 @@ func (v *verification) kind(m *mapping) int {
 
 // read hands the facts of rows to each. Counters are compared on the way.
 func (v *verification) read(ctx context.Context, rows rowReader, each func(fact, *lianav1.Mutation) error) error {
-	bar := v.newProgress("rows")
+	bar := v.console.newProgress("rows")
 	defer bar.clear()
 	var counters []*counterRow
 	for n := uint64(1); ; n++ {
@@ -109,7 +111,7 @@ func (v *verification) read(ctx context.Context, rows rowReader, each func(fact,
 			continue
 		}
 		f := fact{edgeID: id, time: m.Time}
-		if m.Time == v.side.unknownTime() {
+		if m.Time == v.defaultTime {
 			f.time = 0
 		}
 		if strings.Contains(row.mapping.Columns, "prop") {
@@ -127,7 +129,7 @@ func propertiesHash(properties map[string]string) uint64 {
 }
 
 // compareAll sorts both sides and merges them.
-func (v *verification) compareAll(ctx context.Context, stall time.Duration) error {
+func (v *verification) compareAll(ctx context.Context) error {
 	dir, err := os.MkdirTemp("", "liana-verify-")
 	if err != nil {
 		return err
@@ -136,7 +138,7 @@ func (v *verification) compareAll(ctx context.Context, stall time.Duration) erro
 	source, own := &factSorter{dir: dir}, &factSorter{dir: dir}
 	defer source.close()
 	defer own.close()
-	rows, err := v.side.all(ctx)
+	rows, err := v.side.rows(ctx, nil, 1000)
 	if err != nil {
 		return err
 	}
@@ -147,8 +149,9 @@ func (v *verification) compareAll(ctx context.Context, stall time.Duration) erro
 	if err != nil {
 		return err
 	}
+	reader := Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	for kind, m := range v.kinds {
-		_, err := v.eachEdge(ctx, m.Type, stall, func(e *lianav1.Edge) error { return own.add(factOf(uint64(kind), e)) })
+		_, err := reader.Edges(ctx, m.Type, func(e *lianav1.Edge) error { return own.add(factOf(uint64(kind), e)) })
 		if err != nil {
 			return err
 		}
@@ -264,7 +267,7 @@ type dispute struct {
 func (v *verification) lookAgain(ctx context.Context) error {
 	repair := v.flags.repair && v.more == 0
 	if v.flags.repair && !repair {
-		v.complain("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", maxSuspects)
+		v.console.complain("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", maxSuspects)
 	}
 	found, settled, err := v.disputes(ctx)
 	v.verdict.Settled += settled
@@ -293,7 +296,7 @@ func (v *verification) lookAgain(ctx context.Context) error {
 func (v *verification) disputes(ctx context.Context) (found []dispute, agreed uint64, err error) {
 	for look := 1; look <= looks && len(v.suspects) > 0; look++ {
 		if look > 1 {
-			if err := wait(ctx, lookPause); err != nil {
+			if err := retry.Sleep(ctx, lookPause); err != nil {
 				return nil, 0, err
 			}
 		}
@@ -424,7 +427,7 @@ func (v *verification) remedy(id edgeID, source *sourceEdge, own *lianav1.Edge) 
 // get asks Liana for one edge; nil: there is none.
 func (v *verification) get(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.kinds[id.kind]
-	answer, err := again(ctx, v.calls, v.client.GetEdge, &lianav1.GetEdgeRequest{
+	answer, err := again(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.From, Id: id.src}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -91,7 +92,7 @@ func (v *verification) compareCounts(ctx context.Context, ids []edgeID) error {
 		if lists = left; look == looks || len(left) == 0 {
 			return nil
 		}
-		if err := wait(ctx, lookPause); err != nil {
+		if err := retry.Sleep(ctx, lookPause); err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,7 @@ func (v *verification) compareCount(ctx context.Context, l countedList, first bo
 	if first {
 		v.verdict.Counts++
 	}
-	answer, err := again(ctx, v.calls, v.client.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.d,
+	answer, err := again(ctx, v.target.Graph.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.d,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if err != nil || answer.GetCount() == want {
 		return nil, err
@@ -178,7 +179,7 @@ func (v *verification) visibleCount(ctx context.Context, l countedList) (uint64,
 		for _, e := range part {
 			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
 		}
-		response, err := again(ctx, v.calls, v.client.HasEdges, request)
+		response, err := again(ctx, v.target.Graph.HasEdges, request)
 		if err != nil {
 			return 0, err
 		}
@@ -206,7 +207,7 @@ func (v *verification) visibleCount(ctx context.Context, l countedList) (uint64,
 func (v *verification) compareCounters(ctx context.Context, rows []*counterRow) error {
 	v.verdict.Counters += uint64(len(rows))
 	for look := 1; len(rows) > 0; look++ {
-		_, have, err := v.counters.compare(ctx, v.calls, rows)
+		_, have, err := v.counters.compare(ctx, rows)
 		if err != nil {
 			return err
 		}
@@ -224,7 +225,7 @@ func (v *verification) compareCounters(ctx context.Context, rows []*counterRow) 
 			return nil
 		}
 		if len(rows) > 0 {
-			if err := wait(ctx, lookPause); err != nil {
+			if err := retry.Sleep(ctx, lookPause); err != nil {
 				return err
 			}
 		}

@@ -10,10 +10,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (o *tableOrigin) unknownTime() int64 { return o.flags.instead }
-
-func (o *tableOrigin) all(ctx context.Context) (rowReader, error) { return o.rows(ctx, nil) }
-
 // these are given rows of the table.
 func (o *tableOrigin) these(rows []sqltable.Row) rowReader {
 	return &tableRows{table: o.Table, flags: o.flags, timeColumn: o.flags.timeColumn(), page: rows, last: true}
@@ -64,10 +60,6 @@ func (o *tableOrigin) neighbors(ctx context.Context, _ *mapping, d lianav1.Direc
 	owner, neighbor := o.listColumns(d)
 	return o.Distinct(ctx, neighbor, owner, id, limit)
 }
-
-func (o *keyOrigin) unknownTime() int64 { return o.flags.instead }
-
-func (o *keyOrigin) all(context.Context) (rowReader, error) { return o.rows(nil), nil }
 
 func (o *keyOrigin) sample(ctx context.Context, n int) (rowReader, error) {
 	items, err := o.source.Sample(ctx, o.patterns(), n)

@@ -27,7 +27,6 @@ type vertexID struct {
 // vertices are cached: an active one may be hidden at any moment.
 type inactiveVertices struct {
 	client lianav1.GraphClient
-	calls  *loader
 	known  map[vertexID]bool
 }
 
@@ -53,7 +52,7 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 			state := new(lianav1.VertexState)
 			states[v] = state
 			work.Go(func() error {
-				job, err := again(ctx, s.calls, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.kind, Id: v.id}})
+				job, err := again(ctx, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.kind, Id: v.id}})
 				*state = job.GetState()
 				return err
 			})

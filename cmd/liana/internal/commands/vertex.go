@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -46,7 +46,7 @@ func (c *cli) vertexCommand() *cobra.Command {
 		Long:    "List the jobs at work in the background: vertices that are being deleted, hidden\nor restored, and derived counters that are being counted.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := ask(cmd.Context(), c, c.graph, lianav1.GraphClient.ListJobs, new(lianav1.ListJobsRequest))
+			answer, err := c.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
 			if err != nil {
 				return err
 			}
@@ -81,19 +81,12 @@ func (c *cli) changeVertex(ctx context.Context, name string, wait bool, begin ve
 	if err != nil {
 		return err
 	}
-	do := func(what vertexCall) (*lianav1.VertexJob, error) {
-		return ask(ctx, c, c.graph, func(g lianav1.GraphClient, ctx context.Context, v *lianav1.Vertex, _ ...grpc.CallOption) (*lianav1.VertexJob, error) {
-			return what(ctx, g, v)
-		}, v)
-	}
-	job, err := do(begin)
+	job, err := begin(ctx, c.Graph(), v)
 	for err == nil && wait && atWork(job.GetState()) {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(vertexPause):
+		if err := retry.Sleep(ctx, vertexPause); err != nil {
+			return err
 		}
-		job, err = do(getVertexJob)
+		job, err = getVertexJob(ctx, c.Graph(), v)
 	}
 	if err != nil {
 		return err

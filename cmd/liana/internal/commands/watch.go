@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -127,14 +128,10 @@ var errIdle = errors.New("idle")
 const watchPause = 200 * time.Millisecond
 
 func (c *cli) watch(ctx context.Context, flags *watchFlags, request *lianav1.WatchRequest) error {
-	if field := notText(request.ProtoReflect()); field != "" {
-		return usagef("%s: want UTF-8 text", field)
-	}
-	conn, err := c.dial()
-	if err != nil {
+	if err := CheckUTF8(request); err != nil {
 		return err
 	}
-	client := lianav1.NewChangesClient(conn)
+	client := c.Changes()
 	if !c.out.json {
 		fmt.Fprintln(c.stdout, "CHANGE\tWHAT\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
@@ -150,26 +147,15 @@ func (c *cli) watch(ctx context.Context, flags *watchFlags, request *lianav1.Wat
 			told = why
 			fmt.Fprintf(c.stderr, "watch: %s; going on\n", why)
 		}
-		select {
-		case <-ctx.Done():
+		if retry.Sleep(ctx, watchPause) != nil {
 			return nil
-		case <-time.After(watchPause):
 		}
 	}
 }
 
 // goesOn reports whether a watch that ended so can go on with its token.
 func goesOn(err error) bool {
-	st := status.Convert(err)
-	if st.Code() == codes.Unavailable {
-		return true
-	}
-	for _, d := range st.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetReason() == "SLOW_WATCHER" {
-			return true
-		}
-	}
-	return false
+	return status.Code(err) == codes.Unavailable || errorInfo(err).GetReason() == "SLOW_WATCHER"
 }
 
 // watchOnce is one stream; the token of the request moves with what is printed.
@@ -242,35 +228,21 @@ func (f *watchFlags) save(words ...string) error {
 
 // printSnapshot prints all edges that the filters take.
 func (c *cli) printSnapshot(ctx context.Context, flags *watchFlags) error {
-	admin, err := c.admin()
-	if err != nil {
-		return err
-	}
+	reader := c.exportReader()
+	reader.Console.HideProgress = true
 	kinds := flags.edges
 	if len(kinds) == 0 {
 		kinds = []string{""}
 	}
 	for _, kind := range kinds {
-		stream, err := admin.ExportEdges(ctx, &lianav1.ExportEdgesRequest{Type: kind})
+		_, err := reader.Edges(ctx, kind, func(e *lianav1.Edge) error {
+			if !flags.takes(e) {
+				return nil
+			}
+			return c.printChange(&lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
+		})
 		if err != nil {
 			return err
-		}
-		for {
-			part, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				return err
-			}
-			for _, e := range part.GetEdges() {
-				if !flags.takes(e) {
-					continue
-				}
-				if err := c.printChange(&lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e}); err != nil {
-					return err
-				}
-			}
 		}
 	}
 	return nil
@@ -282,15 +254,8 @@ func (f *watchFlags) takes(e *lianav1.Edge) bool {
 	if f.vertex != "" && vertexText(ends[0]) != f.vertex && vertexText(ends[1]) != f.vertex {
 		return false
 	}
-	if len(f.vertices) == 0 {
-		return true
-	}
-	for _, name := range f.vertices {
-		if ends[0].GetType() == name || ends[1].GetType() == name {
-			return true
-		}
-	}
-	return false
+	return len(f.vertices) == 0 ||
+		slices.Contains(f.vertices, ends[0].GetType()) || slices.Contains(f.vertices, ends[1].GetType())
 }
 
 func (c *cli) printChange(change *lianav1.Change) error {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
 // Item is a member of a value, or a number.
@@ -286,10 +288,8 @@ func (r *Reader) finish(ctx context.Context) error {
 	if r.at.Round >= maxRounds {
 		return errKeepsMoving
 	}
-	select {
-	case <-time.After(min(time.Duration(r.at.Round)*100*time.Millisecond, 2*time.Second)):
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if err := retry.Sleep(ctx, min(time.Duration(r.at.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
+		return err
 	}
 	r.source.say("slots of the cluster have moved: their keys are read again")
 	return r.begin(ctx, again)

@@ -16,6 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache/redislimit"
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
 // patience is how long a Redis may be away before reading is given up.
@@ -67,20 +68,10 @@ func (s *Source) Close() error { return s.client.Close() }
 
 // insist repeats what fails since a server is away or just changes its role.
 func (s *Source) insist(ctx context.Context, do func() error) error {
-	for started, pause := time.Now(), 50*time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
-		err := do()
-		if err == nil || ctx.Err() != nil || !transient(err) || time.Since(started) > patience {
-			return err
-		}
-		if pause == 50*time.Millisecond {
-			s.say("the Redis is away (%v); trying again for %s", err, patience)
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
+	policy := retry.Policy{Retryable: transient, Timeout: patience, OnFirstRetry: func(err error) {
+		s.say("Redis is unavailable (%v); retrying for up to %s", err, patience)
+	}}
+	return policy.Do(ctx, do)
 }
 
 func transient(err error) bool {

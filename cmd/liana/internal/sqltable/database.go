@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"net/url"
 	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
 const (
@@ -16,7 +18,6 @@ const (
 	queryLimit = time.Minute
 	// How long a server may be away before reading is given up.
 	patience = 2 * time.Minute
-	maxPause = 2 * time.Second
 )
 
 // Database is a connection to a database of a server. It survives restarts of the server.
@@ -97,23 +98,13 @@ func (d *Database) Close() error { return d.db.Close() }
 // returns. While the server is away it tries again, from the first row on: begin is
 // called before each attempt.
 func (d *Database) query(ctx context.Context, begin func(), each func([]sql.RawBytes) error, statement string, args ...any) error {
-	started, pause := time.Now(), 50*time.Millisecond
-	for {
+	policy := retry.Policy{Retryable: d.transient, Timeout: patience, OnFirstRetry: func(err error) {
+		d.say("the database is unavailable (%v); retrying for up to %s", err, patience)
+	}}
+	return policy.Do(ctx, func() error {
 		begin()
-		err := d.attempt(ctx, each, statement, args...)
-		if err == nil || ctx.Err() != nil || !d.transient(err) || time.Since(started) > patience {
-			return err
-		}
-		if pause == 50*time.Millisecond {
-			d.say("the database is away (%v); trying again for %s", err, patience)
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-		pause = min(2*pause, maxPause)
-	}
+		return d.attempt(ctx, each, statement, args...)
+	})
 }
 
 func (d *Database) attempt(ctx context.Context, each func([]sql.RawBytes) error, statement string, args ...any) error {

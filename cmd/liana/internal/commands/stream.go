@@ -1,0 +1,44 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+)
+
+// Receive calls a server-streaming method and passes each response to handle. It fails if the
+// server sends nothing for stallTimeout. Time spent in handle does not count.
+func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time.Duration,
+	method func(context.Context, Req, ...grpc.CallOption) (grpc.ServerStreamingClient[Resp], error),
+	req Req, handle func(*Resp) error,
+) error {
+	if err := CheckUTF8(req); err != nil {
+		return err
+	}
+	ctx, dog, cancel := newWatchdog(ctx, stallTimeout)
+	defer cancel()
+	stream, err := method(ctx, req)
+	if err != nil {
+		return err
+	}
+	for {
+		resp, err := stream.Recv()
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil && errors.Is(context.Cause(ctx), errStalled):
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		}
+		dog.pause()
+		if err := handle(resp); err != nil {
+			return err
+		}
+		dog.feed()
+	}
+}

@@ -1,0 +1,61 @@
+// Package retry defines the backoff that the client uses for Liana and for import sources.
+package retry
+
+import (
+	"context"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+)
+
+// NewBackOff returns delays that start at about 100 ms and double. With jitter, they reach 2 s.
+func NewBackOff() backoff.BackOff {
+	return &backoff.ExponentialBackOff{
+		InitialInterval:     100 * time.Millisecond,
+		MaxInterval:         1600 * time.Millisecond,
+		Multiplier:          2,
+		RandomizationFactor: 0.25,
+	}
+}
+
+// Policy defines which errors are retried, and for how long.
+type Policy struct {
+	// Retryable reports whether an error is temporary.
+	Retryable func(error) bool
+	// Timeout and MaxAttempts limit the retries. Zero means no limit.
+	Timeout     time.Duration
+	MaxAttempts uint
+	// OnFirstRetry, if non-nil, receives the error that causes the first retry.
+	OnFirstRetry func(error)
+}
+
+// Do calls op until it succeeds or the policy gives up, and returns its last error. If ctx is
+// canceled between attempts, Do returns the cause.
+func (p Policy) Do(ctx context.Context, op func() error) error {
+	attempt := func() (struct{}, error) {
+		err := op()
+		if err != nil && !p.Retryable(err) {
+			err = backoff.Permanent(err)
+		}
+		return struct{}{}, err
+	}
+	notify := func(err error, _ time.Duration) {
+		if p.OnFirstRetry != nil {
+			p.OnFirstRetry(err)
+			p.OnFirstRetry = nil
+		}
+	}
+	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(NewBackOff()), backoff.WithNotify(notify),
+		backoff.WithMaxElapsedTime(p.Timeout), backoff.WithMaxTries(p.MaxAttempts))
+	return err
+}
+
+// Sleep waits for d. If ctx is canceled first, Sleep returns the cause.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
