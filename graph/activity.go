@@ -19,8 +19,8 @@ type Activity struct {
 	deleted atomic.Uint64 // see Space.DeletedBytes
 }
 
-// lonelyCounter shares its cache line with nothing that others read.
-type lonelyCounter struct {
+// PaddedCounter shares its cache line with nothing that others read.
+type PaddedCounter struct {
 	_ [64]byte
 	atomic.Uint64
 	_ [56]byte
@@ -81,7 +81,7 @@ func (t *longest) add(l ListKey, n uint64) {
 
 // SlotActivity tells of each slot how often this node was asked to read something in it,
 // and how many changes its replicas have applied, whoever leads them.
-func (g *Graph) SlotActivity(tell func(slot Slot, reads, writes uint64)) {
+func (g *Store) SlotActivity(tell func(slot Slot, reads, writes uint64)) {
 	for s := range Slot(NumSlots) {
 		reads, writes := g.activity.Slot(s)
 		tell(s, reads, writes)
@@ -90,7 +90,7 @@ func (g *Graph) SlotActivity(tell func(slot Slot, reads, writes uint64)) {
 
 // LongestLists returns the n longest lists, the longest first, of those in this node's
 // replicas that were read or changed since it started.
-func (g *Graph) LongestLists(n int) []ListCount {
+func (g *Store) LongestLists(n int) []ListCount {
 	var out []ListCount
 	for l := range g.activity.LongLists() { // any order: sorted below
 		if count, ok := g.lengthHere(l); ok && count > 0 {
@@ -105,7 +105,7 @@ func (g *Graph) LongestLists(n int) []ListCount {
 }
 
 // lengthHere is the present length of a list in this node's replica, if there is one.
-func (g *Graph) lengthHere(l ListKey) (uint64, bool) {
+func (g *Store) lengthHere(l ListKey) (uint64, bool) {
 	mb := g.members[g.shardOf(SlotOf(l.Vertex))].Load()
 	if mb == nil {
 		return 0, false
@@ -123,7 +123,7 @@ func (g *Graph) lengthHere(l ListKey) (uint64, bool) {
 }
 
 // ListShape tells how a list lies in the pages of this node's replica. Replicas may differ.
-func (g *Graph) ListShape(ctx context.Context, l ListKey) (shape edgelist.Shape, err error) {
+func (g *Store) ListShape(ctx context.Context, l ListKey) (shape edgelist.Shape, err error) {
 	_, err = g.eachList(ctx, ReadOptions{Level: AtLeastAsFresh}, []ListKey{l}, func(_ int, list *edgelist.List) (err error) {
 		shape, err = list.Shape()
 		return err

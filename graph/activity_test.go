@@ -53,7 +53,7 @@ func TestActivityOfSlotsAndListsIsTold(t *testing.T) {
 	}
 	_, _, err := w.g.Mutate(context.Background(), ms, WaitBoth)
 	must(t, err)
-	note := def.inverse(7)
+	note := def.InverseList(7)
 	counts := make([]uint64, 1)
 	for range 5 {
 		_, err = w.g.CountEdges(context.Background(), ReadOptions{Level: Linearizable}, []ListKey{note}, AllTime(), counts)

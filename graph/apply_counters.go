@@ -56,7 +56,7 @@ func AppendCounterRowRef(c *CounterRef, b []byte) counter.Ref {
 
 func appendCounterKey(b []byte, c *CounterRef) []byte {
 	if c.Key == "" {
-		return append(appendVertex(b, c.Vertex), familyCounter)
+		return append(AppendVertexKey(b, c.Vertex), familyCounter)
 	}
 	b = binary.BigEndian.AppendUint16(b, uint16(SlotOfKey(c.Key)))
 	b = binary.BigEndian.AppendUint16(b, typeFreeKey)
@@ -126,7 +126,7 @@ func (m *Machine) applySetCounter(body []byte) (setResult, error) {
 }
 
 // removeResult answers a remove command.
-type removeResult struct{ existed, refused bool }
+type removeResult struct{ existed, Rejected bool }
 
 func (m *Machine) applyRemoveCounter(body []byte) (removeResult, error) {
 	d := wire.Decoder{Rest: body}
@@ -135,7 +135,7 @@ func (m *Machine) applyRemoveCounter(body []byte) (removeResult, error) {
 		return removeResult{}, err
 	}
 	if _, known := m.metricBounds(&c); !known || !m.owns(c.Slot()) {
-		return removeResult{refused: true}, nil
+		return removeResult{Rejected: true}, nil
 	}
 	existed, err := m.counters.Delete(CounterRowRef(&c), m.clock())
 	if err == nil && existed {
@@ -170,7 +170,7 @@ func (m *Machine) flushChangedCounters() error {
 		}
 		m.changes.add(&record{
 			kind: recCounter, pos: m.next(Slot(ref.Slot)), list: ListKey{Vertex: c.Vertex},
-			metric: c.Metric, key: c.Key, value: now.Value, gone: !now.Exists, expires: now.ExpireAt != 0,
+			metric: c.Metric, key: c.Key, value: now.Value, Deleted: !now.Exists, expires: now.ExpireAt != 0,
 		})
 	}
 	clear(m.changed)

@@ -13,22 +13,22 @@ import (
 // inverse of one of the mutations, the last position given on the stream to
 // it: a BOTH write waits for these, whether or not it changed anything (RULES B4).
 type mutateResult struct {
-	outcomes []Outcome
-	to       []uint32 // shard of the inverse of each
-	waits    []streamPosition
+	outcomes      []Outcome
+	InverseShards []uint32 // shard of the inverse of each
+	waits         []streamPosition
 }
 
 type streamPosition struct {
-	to  uint32
-	pos uint64
+	Shard uint32
+	pos   uint64
 }
 
-func (r *mutateResult) wait(to uint32, pos uint64) {
+func (r *mutateResult) AddWait(to uint32, pos uint64) {
 	if pos == 0 {
 		return
 	}
 	for i := range r.waits {
-		if r.waits[i].to == to {
+		if r.waits[i].Shard == to {
 			r.waits[i].pos = max(r.waits[i].pos, pos)
 			return
 		}
@@ -36,13 +36,13 @@ func (r *mutateResult) wait(to uint32, pos uint64) {
 	r.waits = append(r.waits, streamPosition{to, pos})
 }
 
-// fact returns the list that holds the edge src -> dst itself, inverse the one
+// ForwardList returns the list that holds the edge src -> dst itself, inverse the one
 // that mirrors it. Both ends of a symmetric type have it in their OUT lists.
-func (d *EdgeTypeDef) fact(src uint64) ListKey {
+func (d *EdgeTypeDef) ForwardList(src uint64) ListKey {
 	return ListKey{Vertex: Vertex{d.From, src}, Type: d.ID, Dir: Out}
 }
 
-func (d *EdgeTypeDef) inverse(dst uint64) ListKey {
+func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 	l := ListKey{Vertex: Vertex{d.To, dst}, Type: d.ID, Dir: In}
 	if d.Symmetric {
 		l.Dir = Out
@@ -53,7 +53,7 @@ func (d *EdgeTypeDef) inverse(dst uint64) ListKey {
 func (m *Machine) applyMutate(body []byte) (*mutateResult, error) {
 	d := wire.Decoder{Rest: body}
 	n := d.Count()
-	res := &mutateResult{outcomes: make([]Outcome, 0, n), to: make([]uint32, n)}
+	res := &mutateResult{outcomes: make([]Outcome, 0, n), InverseShards: make([]uint32, n)}
 	for i := 0; i < n && d.Err == nil; i++ {
 		mu := decodeMutation(&d)
 		if d.Err != nil {
@@ -74,18 +74,18 @@ func (m *Machine) mutate(mu *Mutation, res *mutateResult) (Outcome, error) {
 	if !ok {
 		return Failed, nil
 	}
-	if !m.owns(SlotOf(def.fact(mu.Src).Vertex)) {
+	if !m.owns(SlotOf(def.ForwardList(mu.Src).Vertex)) {
 		return Failed, nil
 	}
 	if mu.Time == 0 {
 		mu.Time = m.entry.Now
 	}
-	to := m.owners.of(SlotOf(def.inverse(mu.Dst).Vertex)).Shard
-	res.to[len(res.outcomes)] = to
+	to := m.owners.OfSlot(SlotOf(def.InverseList(mu.Dst).Vertex)).Shard
+	res.InverseShards[len(res.outcomes)] = to
 	out, err := m.changeFact(fact{def, mu.Src, mu.Dst}, mu)
 	if to != m.cfg.ID && err == nil {
 		if s, ok := (*m.streams.Load())[to]; ok {
-			res.wait(to, s.Last)
+			res.AddWait(to, s.Last)
 		}
 	}
 	return out, err
@@ -156,7 +156,7 @@ func changedIf(ok bool) Outcome {
 // record numbers a change of l and notes it in the change log.
 func (m *Machine) record(l *openList, rec record) uint64 {
 	if rec.kind != recAdd || l.key.Dir != In {
-		rec.prev = l.w.Version() // not of what another replica may add unread
+		rec.PrevVersion = l.w.Version() // not of what another replica may add unread
 	}
 	pos := m.number(l, rec)
 	l.w.SetVersion(pos)
@@ -178,10 +178,10 @@ func (m *Machine) number(l *openList, rec record) uint64 {
 // not, the stored bytes are not those that were written, and it is mended.
 func (m *Machine) mirror(rec *record) error {
 	switch {
-	case rec.kind == recTold:
+	case rec.kind == RecSync:
 		return m.unlessSpared(rec.list, m.believe(rec))
 	case rec.kind >= recHide:
-		if err := m.unlessSpared(rec.list, m.mirrorHidden(rec)); err != nil || rec.kind == recDrop {
+		if err := m.unlessSpared(rec.list, m.mirrorHidden(rec)); err != nil || rec.kind == RecDeleteHidden {
 			return err
 		}
 		return m.answer(rec)
@@ -254,7 +254,7 @@ func (d *derivedSums) add(c CounterRef, delta int64) {
 // this one in the entry left them (RULES C4).
 func (m *Machine) derive(l ListKey, peer uint64, grown int64) error {
 	for _, d := range m.schema.DerivedBySum(l.Type) {
-		if m.totals.of(d.Over).n[In] == 0 || !m.backfills.counts(d, l.Vertex) {
+		if m.totals.of(d.Over).Edges[In] == 0 || !m.backfills.Includes(d, l.Vertex) {
 			continue // nothing here has an owner: spares a read of each list's
 		}
 		if err := m.addToOwners(d, l.Vertex, grown); err != nil {
@@ -264,7 +264,7 @@ func (m *Machine) derive(l ListKey, peer uint64, grown int64) error {
 		}
 	}
 	for _, d := range m.schema.DerivedByOver(l.Type) {
-		if m.totals.of(d.Sum).n[In] == 0 || !m.backfills.counts(d, l.Vertex) {
+		if m.totals.of(d.Sum).Edges[In] == 0 || !m.backfills.Includes(d, l.Vertex) {
 			continue
 		}
 		counted, err := m.open(ListKey{Vertex: l.Vertex, Type: d.Sum, Dir: In})
@@ -289,7 +289,7 @@ func (m *Machine) flushDerived() error {
 			continue
 		}
 		rec := record{kind: recDerived, list: ListKey{Vertex: c.Vertex}, metric: c.Metric, value: delta}
-		to := m.owners.of(SlotOf(c.Vertex)).Shard
+		to := m.owners.OfSlot(SlotOf(c.Vertex)).Shard
 		if to == m.cfg.ID {
 			if err := m.applyDerived(&rec); err != nil {
 				return err

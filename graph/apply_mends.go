@@ -28,16 +28,16 @@ import (
 // A mirror that does not fit what the stream says of its fact is made to fit when that is
 // applied, too: stopping the shard on every node would help nobody. It is counted, and told.
 
-// told says what a fact is, in the bits of a recTold.
+// told says what a fact is, in the bits of a RecSync.
 const (
-	toldAbsent byte = iota
-	toldSeen
-	toldHidden
+	SyncAbsent byte = iota
+	SyncVisible
+	SyncHidden
 )
 
-// encodeTell asks the shard of facts to tell the other ends what they are.
-func encodeTell(edges []EdgeName) []byte {
-	b := binary.AppendUvarint([]byte{cmdTell}, uint64(len(edges)))
+// EncodeRepairInverse asks the shard of facts to tell the other ends what they are.
+func EncodeRepairInverse(edges []EdgeName) []byte {
+	b := binary.AppendUvarint([]byte{CmdRepairInverse}, uint64(len(edges)))
 	for i := range edges {
 		e := &edges[i]
 		b = binary.AppendUvarint(b, uint64(e.Type))
@@ -46,7 +46,7 @@ func encodeTell(edges []EdgeName) []byte {
 	return b
 }
 
-func decodeTell(b []byte) ([]EdgeName, error) {
+func DecodeRepairInverse(b []byte) ([]EdgeName, error) {
 	d := wire.Decoder{Rest: b}
 	n := d.Count()
 	out := make([]EdgeName, 0, min(n, MaxBatch))
@@ -60,20 +60,20 @@ func decodeTell(b []byte) ([]EdgeName, error) {
 }
 
 func (m *Machine) applyTell(body []byte) (deliverResult, error) {
-	edges, err := decodeTell(body)
+	edges, err := DecodeRepairInverse(body)
 	if err != nil {
 		return deliverResult{}, err
 	}
 	for _, e := range edges {
 		def, ok := m.schema.EdgeTypeByID(e.Type)
-		if !ok || !m.owns(SlotOf(def.fact(e.Src).Vertex)) {
+		if !ok || !m.owns(SlotOf(def.ForwardList(e.Src).Vertex)) {
 			continue
 		}
 		if err := m.tellAgain(fact{def, e.Src, e.Dst}); err != nil {
 			return deliverResult{}, err
 		}
 	}
-	return deliverResult{cursor: m.pos, owners: m.owners}, nil
+	return deliverResult{Cursor: m.pos, owners: m.owners}, nil
 }
 
 // tellAgain tells the other end of a fact what the fact is.
@@ -82,15 +82,15 @@ func (m *Machine) tellAgain(f fact) error {
 	if err != nil {
 		return err
 	}
-	rec := record{kind: recTold, bits: toldSeen}
+	rec := record{kind: RecSync, bits: SyncVisible}
 	e, ok, err := l.w.Get(f.dst)
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l.key, err)
 	}
 	if !ok {
-		rec.bits = toldAbsent
-		if m.totals.of(f.def.ID).n[hidden] > 0 {
-			side, err := m.open(f.list().with(hidden))
+		rec.bits = SyncAbsent
+		if m.totals.of(f.def.ID).Edges[HiddenOut] > 0 {
+			side, err := m.open(f.list().WithDir(HiddenOut))
 			if err != nil {
 				return err
 			}
@@ -98,7 +98,7 @@ func (m *Machine) tellAgain(f fact) error {
 				return fmt.Errorf("list %v: %w", side.key, err)
 			}
 			if ok {
-				rec.bits, e.Props = toldHidden, nil
+				rec.bits, e.Props = SyncHidden, nil
 			}
 		}
 	}
@@ -114,21 +114,21 @@ func (m *Machine) believe(rec *record) error {
 	for _, at := range [...]struct {
 		dir  Direction
 		want bool
-	}{{rec.list.Dir, rec.bits == toldSeen}, {hiddenIn, rec.bits == toldHidden}} {
-		if at.dir == hiddenIn && !at.want && m.totals.of(rec.list.Type).n[hiddenIn] == 0 {
+	}{{rec.list.Dir, rec.bits == SyncVisible}, {HiddenIn, rec.bits == SyncHidden}} {
+		if at.dir == HiddenIn && !at.want && m.totals.of(rec.list.Type).Edges[HiddenIn] == 0 {
 			continue // spares a read
 		}
-		ok, err := m.correct(rec, rec.list.with(at.dir), at.want)
+		ok, err := m.correct(rec, rec.list.WithDir(at.dir), at.want)
 		if err != nil {
-			return fmt.Errorf("list %v: %w", rec.list.with(at.dir), err)
+			return fmt.Errorf("list %v: %w", rec.list.WithDir(at.dir), err)
 		}
 		changed = changed || ok
 	}
 	if changed {
 		// What caches know of the slot may be from when it was wrong.
-		m.changes.add(&record{kind: recMended, pos: m.next(SlotOf(rec.list.Vertex)), list: rec.list, peer: rec.peer, time: rec.time})
+		m.changes.add(&record{kind: RecRepaired, pos: m.next(SlotOf(rec.list.Vertex)), list: rec.list, peer: rec.peer, time: rec.time})
 	}
-	if rec.bits == toldAbsent {
+	if rec.bits == SyncAbsent {
 		return nil
 	}
 	return m.answer(rec)
@@ -162,13 +162,13 @@ func (m *Machine) correct(rec *record, key ListKey, want bool) (bool, error) {
 func (m *Machine) fit(rec *record) error {
 	m.misfit(rec, rec.list)
 	told := *rec
-	switch told.kind = recTold; rec.kind {
-	case recDelete, recDrop:
-		told.bits = toldAbsent
+	switch told.kind = RecSync; rec.kind {
+	case recDelete, RecDeleteHidden:
+		told.bits = SyncAbsent
 	case recHide:
-		told.bits = toldHidden
+		told.bits = SyncHidden
 	default:
-		told.bits = toldSeen
+		told.bits = SyncVisible
 	}
 	return m.believe(&told)
 }
@@ -182,26 +182,26 @@ func (m *Machine) misfit(rec *record, key ListKey) {
 	}
 }
 
-// encodeEmpty empties a list of mirrors.
-func encodeEmpty(l ListKey) []byte { return appendHeadKey([]byte{cmdEmpty}, l) }
+// EncodeClearList empties a list of mirrors.
+func EncodeClearList(l ListKey) []byte { return appendHeadKey([]byte{CmdClearList}, l) }
 
-func decodeEmpty(b []byte) (ListKey, error) {
+func DecodeClearList(b []byte) (ListKey, error) {
 	l, page, ok := parseListKey(b)
-	if !ok || len(page) > 0 || !l.mirrors() {
+	if !ok || len(page) > 0 || !l.IsInverse() {
 		return l, kv.Corruptionf("%x is no list of mirrors that can be emptied", b)
 	}
 	return l, nil
 }
 
-// mirrors reports whether nothing but mirrors of facts lies in the list.
-func (l *ListKey) mirrors() bool { return l.Dir == In || l.Dir == hiddenIn }
+// IsInverse reports whether nothing but mirrors of facts lies in the list.
+func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
 
 // applyEmpty empties a list, whatever is stored of it. Totals and sums are left as they are:
 // they count the edges that come back.
 func (m *Machine) applyEmpty(body []byte) (deliverResult, error) {
-	l, err := decodeEmpty(body)
+	l, err := DecodeClearList(body)
 	if err != nil || !m.owns(SlotOf(l.Vertex)) {
-		return deliverResult{cursor: m.pos, owners: m.owners}, err
+		return deliverResult{Cursor: m.pos, owners: m.owners}, err
 	}
 	o := &openList{key: l, emptied: true}
 	if o.wasTree, err = HasTreeRow(m.cfg.Store, m.cfg.ID, l); err != nil {
@@ -215,8 +215,8 @@ func (m *Machine) applyEmpty(body []byte) (deliverResult, error) {
 	}
 	o.w.SetVersion(m.pos + 1)
 	m.lists[l] = o
-	m.changes.add(&record{kind: recMended, pos: m.next(SlotOf(l.Vertex)), list: l})
-	return deliverResult{cursor: m.pos, owners: m.owners}, nil
+	m.changes.add(&record{kind: RecRepaired, pos: m.next(SlotOf(l.Vertex)), list: l})
+	return deliverResult{Cursor: m.pos, owners: m.owners}, nil
 }
 
 // dropPages has the cache drop all pages that are stored of a list.
@@ -244,12 +244,12 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 // mirrors. Where other replicas have the list, this one stops, and is made anew of them. Where
 // none has, the next repair fills it from the facts, which know what is left out now.
 func (m *Machine) unlessSpared(l ListKey, err error) error {
-	if err == nil || !l.mirrors() || !m.views.Tolerate(err) {
+	if err == nil || !l.IsInverse() || !m.views.Tolerate(err) {
 		return err
 	}
 	delete(m.lists, l) // half of a change may be in it
-	delete(m.lists, l.with(hiddenIn))
-	m.misfit(&record{kind: recTold, list: l}, l)
+	delete(m.lists, l.WithDir(HiddenIn))
+	m.misfit(&record{kind: RecSync, list: l}, l)
 	return nil
 }
 
@@ -273,76 +273,76 @@ func (m *Machine) leaveOut(rec *record, err error) error {
 	return m.answer(rec)
 }
 
-// amendment adds to a derived counter what it lacks, or to the totals of an edge type. It is
+// Adjustment adds to a derived counter what it lacks, or to the totals of an edge type. It is
 // made once under one name.
-type amendment struct {
-	name    string
-	counter CounterRef // the zero value: of totals
-	delta   int64
-	of      EdgeType
-	lacks   [4]int64 // by direction
+type Adjustment struct {
+	ID          string
+	counter     CounterRef // the zero value: of totals
+	delta       int64
+	Type        EdgeType
+	TotalDeltas [4]int64 // by direction
 }
 
-func (a *amendment) encode() []byte {
-	b := wire.AppendBytes([]byte{cmdAmend}, a.name)
+func (a *Adjustment) encode() []byte {
+	b := wire.AppendBytes([]byte{CmdAdjust}, a.ID)
 	b = binary.AppendVarint(appendCounter(b, &a.counter), a.delta)
-	b = binary.AppendUvarint(b, uint64(a.of))
-	for _, n := range a.lacks {
+	b = binary.AppendUvarint(b, uint64(a.Type))
+	for _, n := range a.TotalDeltas {
 		b = binary.AppendVarint(b, n)
 	}
 	return b
 }
 
-func decodeAmendment(b []byte) (*amendment, error) {
+func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	d := wire.Decoder{Rest: b}
-	a := &amendment{name: string(d.Bytes()), counter: decodeCounterRef(&d), delta: d.Varint(), of: EdgeType(d.Uint16())}
-	for i := range a.lacks {
-		a.lacks[i] = d.Varint()
+	a := &Adjustment{ID: string(d.Bytes()), counter: decodeCounterRef(&d), delta: d.Varint(), Type: EdgeType(d.Uint16())}
+	for i := range a.TotalDeltas {
+		a.TotalDeltas[i] = d.Varint()
 	}
-	if d.Err == nil && (a.counter.Key != "" || len(a.name) > counter.MaxRequestID) {
-		d.Failf("amend: a free-form counter, or a name of %d bytes", len(a.name))
+	if d.Err == nil && (a.counter.Key != "" || len(a.ID) > counter.MaxRequestID) {
+		d.Failf("amend: a free-form counter, or a name of %d bytes", len(a.ID))
 	}
 	return a, d.Finish()
 }
 
 func (m *Machine) applyAmendment(body []byte) (deliverResult, error) {
-	a, err := decodeAmendment(body)
+	a, err := DecodeAdjustment(body)
 	if err != nil {
 		return deliverResult{}, err
 	}
 	if m.restore.shut() {
-		return deliverResult{cursor: m.pos, owners: m.owners}, nil // what it amends goes away
+		return deliverResult{Cursor: m.pos, owners: m.owners}, nil // what it amends goes away
 	}
 	if a.counter != (CounterRef{}) {
 		err = m.amendCounter(a)
 	} else {
 		err = m.amendTotals(a)
 	}
-	return deliverResult{cursor: m.pos, owners: m.owners}, err
+	return deliverResult{Cursor: m.pos, owners: m.owners}, err
 }
 
-func (m *Machine) amendCounter(a *amendment) error {
+func (m *Machine) amendCounter(a *Adjustment) error {
 	def, ok := m.schema.MetricByID(a.counter.Vertex.Type, a.counter.Metric)
 	if !ok || !def.Derived || !m.owns(a.counter.Slot()) {
 		return nil
 	}
-	if first, err := m.counters.Once(uint16(a.counter.Slot()), a.name, m.clock()); err != nil || !first {
+	if first, err := m.counters.Once(uint16(a.counter.Slot()), a.ID, m.clock()); err != nil || !first {
 		return err
 	}
 	return m.applyDerived(&record{list: ListKey{Vertex: a.counter.Vertex}, metric: a.counter.Metric, value: a.delta})
 }
 
-func (m *Machine) amendTotals(a *amendment) error {
-	t := *m.totals.of(a.of)
-	for i, n := range a.lacks {
-		if int64(t.n[i])+n < 0 {
+func (m *Machine) amendTotals(a *Adjustment) error {
+	t := *m.totals.of(a.Type)
+	for i, n := range a.TotalDeltas {
+		if int64(t.Edges[i])+n < 0 {
 			return nil // it is of another time
 		}
-		t.n[i] += uint64(n)
+		t.Edges[i] += uint64(n)
 	}
-	if first, err := m.counters.Once(uint16(m.own.First), a.name, m.clock()); err != nil || !first {
+	if first, err := m.counters.Once(uint16(m.own.First), a.ID, m.clock()); err != nil || !first {
 		return err
 	}
-	*m.totals.of(a.of) = t
+	*m.totals.of(a.Type) = t
 	return nil
 }

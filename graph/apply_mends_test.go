@@ -17,7 +17,7 @@ import (
 
 // mendAll checks and mends until nothing is wrong, and returns how many findings it has
 // dealt with.
-func mendAll(t *testing.T, g *Graph) (done int) {
+func mendAll(t *testing.T, g *Store) (done int) {
 	t.Helper()
 	ctx := context.Background()
 	for range 6 {
@@ -43,7 +43,7 @@ func mendAll(t *testing.T, g *Graph) (done int) {
 
 // awaitStreams waits for what was on its way between shards, as counts derived from the last
 // edges are when these have been acknowledged.
-func awaitStreams(t *testing.T, g *Graph) {
+func awaitStreams(t *testing.T, g *Store) {
 	t.Helper()
 	var ids []uint32
 	for id := range g.cfg.Shards {
@@ -57,26 +57,26 @@ func awaitStreams(t *testing.T, g *Graph) {
 // wrong too, and none of these is lost.
 func TestFaultsAreMendedBesideWrites(t *testing.T) {
 	for name, damage := range map[string]func(d *damaged){
-		"a lost inverse":         func(d *damaged) { d.lose(d.like.inverse(2)) },
-		"many lost inverses":     func(d *damaged) { d.lose(d.like.inverse(1)) },
-		"a lost fact":            func(d *damaged) { d.lose(d.like.fact(7)) },
-		"another time":           func(d *damaged) { d.exchange(d.like.inverse(2)) },
-		"other properties":       func(d *damaged) { d.exchange(d.like.inverse(3)) },
-		"an inverse too many":    func(d *damaged) { d.exchange(d.like.inverse(5)) },
+		"a lost inverse":         func(d *damaged) { d.lose(d.like.InverseList(2)) },
+		"many lost inverses":     func(d *damaged) { d.lose(d.like.InverseList(1)) },
+		"a lost fact":            func(d *damaged) { d.lose(d.like.ForwardList(7)) },
+		"another time":           func(d *damaged) { d.exchange(d.like.InverseList(2)) },
+		"other properties":       func(d *damaged) { d.exchange(d.like.InverseList(3)) },
+		"an inverse too many":    func(d *damaged) { d.exchange(d.like.InverseList(5)) },
 		"the end of a symmetric": func(d *damaged) { d.lose(ListKey{Vertex: Vertex{d.like.From, 5}, Type: d.follow, Dir: Out}) },
 		"a page that is none": func(d *damaged) {
-			rows := d.rows(d.store, d.like.inverse(1))
+			rows := d.rows(d.store, d.like.InverseList(1))
 			d.write(func(b kv.Batch) { must(d.t, b.Set(rows[1][0], []byte("no page"))) })
 		},
 		"a page that is gone": func(d *damaged) {
-			rows := d.rows(d.store, d.like.inverse(1))
+			rows := d.rows(d.store, d.like.InverseList(1))
 			d.write(func(b kv.Batch) { must(d.t, b.Delete(rows[len(rows)-1][0])) })
 		},
 		"pages without a head": func(d *damaged) {
-			d.write(func(b kv.Batch) { must(d.t, b.Delete(appendHeadKey(nil, d.like.inverse(1)))) })
+			d.write(func(b kv.Batch) { must(d.t, b.Delete(appendHeadKey(nil, d.like.InverseList(1)))) })
 		},
 		"a head that is none": func(d *damaged) {
-			d.write(func(b kv.Batch) { must(d.t, b.Set(appendHeadKey(nil, d.like.inverse(1)), []byte("no head"))) })
+			d.write(func(b kv.Batch) { must(d.t, b.Set(appendHeadKey(nil, d.like.InverseList(1)), []byte("no head"))) })
 		},
 		"a derived counter": func(d *damaged) {
 			row, err := d.twin.Get(nil, d.counterKey())
@@ -88,7 +88,7 @@ func TestFaultsAreMendedBesideWrites(t *testing.T) {
 			t.Parallel()
 			d := damagedStore(t)
 			if name == "an inverse too many" {
-				d.lose(d.like.fact(8))
+				d.lose(d.like.ForwardList(8))
 			} else {
 				damage(d)
 			}
@@ -119,8 +119,8 @@ func TestFaultsAreMendedBesideWrites(t *testing.T) {
 // the list is repaired, and the shard goes on.
 func TestAVertexThatCannotBeReadIsRepairedFirst(t *testing.T) {
 	d := damagedStore(t)
-	note, ctx := d.like.inverse(1).Vertex, context.Background()
-	d.write(func(b kv.Batch) { must(t, b.Set(appendHeadKey(nil, d.like.inverse(1)), []byte("no head"))) })
+	note, ctx := d.like.InverseList(1).Vertex, context.Background()
+	d.write(func(b kv.Batch) { must(t, b.Set(appendHeadKey(nil, d.like.InverseList(1)), []byte("no head"))) })
 	d.w.open()
 	for _, op := range []VertexOp{VertexHide, VertexDelete} {
 		if _, err := d.w.g.VertexJob(ctx, op, note); err == nil || !strings.Contains(err.Error(), "liana check --repair comes first") {
@@ -133,7 +133,7 @@ func TestAVertexThatCannotBeReadIsRepairedFirst(t *testing.T) {
 	mendAll(t, d.w.g)
 	_, err := d.w.g.VertexJob(ctx, VertexDelete, note)
 	must(t, err)
-	d.w.become(t, note, VertexPlain)
+	d.w.become(t, note, VertexActive)
 	if d.has(d.like, 1, 1) {
 		t.Error("the edge is there still")
 	}
@@ -232,7 +232,7 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 			list, err := v.list(in)
 			must(t, err)
 			times := []int64{}
-			must(t, each(context.Background(), list, func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
+			must(t, ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
 			if got := fmt.Sprint(times); got != c.want {
 				t.Errorf("the inverse list has %s, want %s", got, c.want)
 			}
@@ -253,8 +253,8 @@ func TestAmendmentsCountOnce(t *testing.T) {
 	m := newTestMachine(t, 0, 1)
 	defer m.Close()
 	author := CounterRef{Vertex: Vertex{1, 9}, Metric: 1}
-	a := amendment{name: "mend:1", counter: author, delta: 3}
-	other := amendment{name: "mend:2", counter: author, delta: -1}
+	a := Adjustment{ID: "mend:1", counter: author, delta: 3}
+	other := Adjustment{ID: "mend:2", counter: author, delta: -1}
 	m.mustApply(t, 1, a.encode(), a.encode(), other.encode())
 	m.mustApply(t, 2, a.encode())
 	got, err := m.counters.Get(CounterRowRef(&author), 2)
@@ -262,9 +262,9 @@ func TestAmendmentsCountOnce(t *testing.T) {
 	if got.Value != 2 {
 		t.Errorf("the counter is %d, want 2", got.Value)
 	}
-	totals := amendment{name: "mend:1", of: 1, lacks: [4]int64{5, 0, 1, 0}}
+	totals := Adjustment{ID: "mend:1", Type: 1, TotalDeltas: [4]int64{5, 0, 1, 0}}
 	m.mustApply(t, 3, totals.encode(), totals.encode())
-	if got := m.totals.of(1).n; got != [4]uint64{5, 0, 1, 0} {
+	if got := m.totals.of(1).Edges; got != [4]uint64{5, 0, 1, 0} {
 		t.Errorf("totals are %v", got)
 	}
 }
@@ -297,7 +297,7 @@ func addedTwice(l ListKey, src uint64) (ds []delivery) {
 		rec.kind, rec.list, rec.peer = recAdd, l, src
 		w := rowWriter{}
 		w.add(&rec)
-		ds = append(ds, delivery{from: 0, version: 1, after: uint64(i) * 5, rows: [][]byte{w.buf}})
+		ds = append(ds, delivery{from: 0, SchemaVersion: 1, after: uint64(i) * 5, rows: [][]byte{w.buf}})
 	}
 	return ds
 }
@@ -357,7 +357,7 @@ func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
 		for i := range recs {
 			w.add(&recs[i])
 		}
-		d := delivery{from: 0, version: 1, after: after, rows: [][]byte{w.buf}}
+		d := delivery{from: 0, SchemaVersion: 1, after: after, rows: [][]byte{w.buf}}
 		after = w.pos
 		m.mustApply(t, int64(after+2), d.encode())
 	}
@@ -365,12 +365,12 @@ func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
 	for i := range uint64(600) { // enough for a tree
 		r := record{kind: recAdd, list: in, peer: i + 1, time: int64(i + 1), pos: 2*i + 1}
 		h := r
-		h.kind, h.pos, h.bits = recHide, r.pos+1, bySource
+		h.kind, h.pos, h.bits = recHide, r.pos+1, HiddenBySource
 		recs = append(recs, r, h)
 	}
 	deliver(recs...)
 	b := m.cfg.Store.NewBatch()
-	it, err := m.cfg.Store.NewIter(listSpan(in.with(hiddenIn)))
+	it, err := m.cfg.Store.NewIter(listSpan(in.WithDir(HiddenIn)))
 	must(t, err)
 	for ok := it.First(); ok; ok = it.Next() {
 		if p := it.Key()[headSize:]; len(p) > 0 && edgelist.Order(p[0]) == edgelist.ByTime {
@@ -379,5 +379,5 @@ func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
 	}
 	must(t, errors.Join(it.Close(), b.Commit(kv.NoSync), b.Close()))
 	m.cache = newPageCache(1 << 20)
-	deliver(record{kind: recDrop, list: in, peer: 1, time: 1, pos: after + 1})
+	deliver(record{kind: RecDeleteHidden, list: in, peer: 1, time: 1, pos: after + 1})
 }

@@ -72,9 +72,9 @@ func (s *stream) send(rec *record) {
 // deliverResult answers a deliver command. Refused says why nothing was applied
 // ("" where it was, or had been before); the cursor says where to go on.
 type deliverResult struct {
-	cursor  uint64
-	refused string
-	owners  owners // of slots, where the sender does not know them
+	Cursor   uint64
+	Rejected string
+	owners   Owners // of slots, where the sender does not know them
 }
 
 // applyDeliver applies the part of a delivery that lies past the cursor (RULES B1).
@@ -86,16 +86,16 @@ func (m *Machine) applyDeliver(kind byte, body []byte) (deliverResult, error) {
 	s := m.stream(v.from)
 	switch {
 	case v.epoch != m.restore.epoch:
-		return deliverResult{cursor: s.Cursor, refused: "another epoch"}, nil
-	case !s.HasCursor && !m.follows(v.pred):
-		return deliverResult{cursor: s.Cursor, refused: "records of its predecessor are missing"}, nil
+		return deliverResult{Cursor: s.Cursor, Rejected: "another epoch"}, nil
+	case !s.HasCursor && !m.follows(v.Predecessor):
+		return deliverResult{Cursor: s.Cursor, Rejected: "records of its predecessor are missing"}, nil
 	case v.after > s.Cursor:
-		return deliverResult{cursor: s.Cursor, refused: "records are missing before it"}, nil
-	case v.version > m.schema.Version:
-		return deliverResult{cursor: s.Cursor, refused: "a newer schema"}, nil
+		return deliverResult{Cursor: s.Cursor, Rejected: "records are missing before it"}, nil
+	case v.SchemaVersion > m.schema.Version:
+		return deliverResult{Cursor: s.Cursor, Rejected: "a newer schema"}, nil
 	}
 	if moved, err := m.foreign(v, s.Cursor); err != nil || moved {
-		return deliverResult{cursor: s.Cursor, refused: "a slot is not owned", owners: m.owners}, err
+		return deliverResult{Cursor: s.Cursor, Rejected: "a slot is not owned", owners: m.owners}, err
 	}
 	if !s.HasCursor {
 		s.HasCursor, s.inDirty = true, true
@@ -118,7 +118,7 @@ func (m *Machine) applyDeliver(kind byte, body []byte) (deliverResult, error) {
 	if v.upTo > s.Cursor {
 		s.Cursor, s.inDirty = v.upTo, true
 	}
-	return deliverResult{cursor: s.Cursor}, nil
+	return deliverResult{Cursor: s.Cursor}, nil
 }
 
 // follows reports whether everything of a predecessor is applied here.
@@ -149,9 +149,9 @@ func (m *Machine) foreign(v *delivery, cursor uint64) (bool, error) {
 
 func (m *Machine) receive(rec *record) error {
 	switch rec.kind {
-	case recAdd, recDelete, recUpdate, recHide, recShow, recDrop, recTold:
+	case recAdd, recDelete, recUpdate, recHide, recShow, RecDeleteHidden, RecSync:
 		return m.mirror(rec)
-	case recAskDelete, recAskHide, recAskShow:
+	case RecRequestDelete, RecRequestHide, RecRequestShow:
 		return m.grant(rec)
 	case recDerived:
 		return m.applyDerived(rec)

@@ -44,13 +44,13 @@ func (a *Archive) Load(s ArchivedShard, rows func(add func(key, value []byte) er
 	if s.ID >= MaxShards || s.First > s.Last || s.Last >= NumSlots || a.shards[s.ID] != nil {
 		return kv.Corruptionf("backup: shard %d of slots %d to %d", s.ID, s.First, s.Last)
 	}
-	r, err := a.store.Replace(partsOf(s.ID, &Claim{First: s.First, Last: s.Last, Shard: s.ID}))
+	r, err := a.store.Replace(ShardParts(s.ID, &ShardDescriptor{First: s.First, Last: s.Last, Shard: s.ID}))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	err = rows(func(key, value []byte) error {
-		if !knownKey(key) {
+		if !IsKnownKey(key) {
 			return kv.Corruptionf("row of an unknown kind: key %x", key)
 		}
 		return r.Set(key, value)
@@ -96,7 +96,7 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if v := s.m.Views().Peek(); v.schema == nil || v.own == nil {
+		if v := s.m.Views().Peek(); v.schema == nil || v.Descriptor == nil {
 			return kv.Corruptionf("backup: shard %d has no schema, or no slots", id)
 		}
 		s.outbox = newOutbox(s.m.Views(), s)
@@ -126,7 +126,7 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 // delivered reports whether all outboxes are empty as far as a look at each can tell.
 func (a *Archive) delivered() bool {
 	for _, s := range a.shards {
-		if !s.outbox.applied(math.MaxUint64) {
+		if !s.outbox.AckedUpTo(math.MaxUint64) {
 			return false
 		}
 	}
@@ -176,7 +176,7 @@ func (s *settling) apply(cmd []byte) (any, error) {
 }
 
 // deliver implements peers.
-func (s *settling) deliver(_ context.Context, to uint32, cmd []byte) (onTheWay, bool, error) {
+func (s *settling) deliver(_ context.Context, to uint32, cmd []byte) (Future, bool, error) {
 	other := s.of.shards[to]
 	if other == nil {
 		return nil, false, fmt.Errorf("shard %d is not in the backup", to)
@@ -201,8 +201,8 @@ func (s *settling) propose(_ uint32, cmd []byte) error {
 	return err
 }
 
-// learn implements peers: the shards of a backup know who owns slots.
-func (s *settling) learn(owners) {}
+// ObserveOwners implements peers: the shards of a backup know who owns slots.
+func (s *settling) ObserveOwners(Owners) {}
 
 // arrived is a delivery that was applied.
 type arrived struct{ res any }
@@ -247,13 +247,13 @@ func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 
 // Rows calls do with the rows of a range of slots that a restored shard begins with.
 func (a *Archive) Rows(first, last Slot, do func(key, value []byte) error) error {
-	it, err := a.store.NewIter(dataSpan(&Claim{First: first, Last: last}))
+	it, err := a.store.NewIter(dataSpan(&ShardDescriptor{First: first, Last: last}))
 	if err != nil {
 		return err
 	}
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		var value []byte
-		if value, err = it.Value(); err == nil && kept(it.Key()) {
+		if value, err = it.Value(); err == nil && InBackup(it.Key()) {
 			err = do(it.Key(), value)
 		}
 	}

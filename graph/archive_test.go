@@ -124,7 +124,7 @@ func archive(t testing.TB, shards []savedShard) *Archive {
 func saying(t testing.TB, store kv.Reader) string {
 	t.Helper()
 	var out bytes.Buffer
-	it, err := store.NewIter(dataSpan(&Claim{Last: NumSlots - 1}))
+	it, err := store.NewIter(dataSpan(&ShardDescriptor{Last: NumSlots - 1}))
 	must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
@@ -135,7 +135,7 @@ func saying(t testing.TB, store kv.Reader) string {
 			must(t, err)
 			head, err := edgelist.DecodePage(value)
 			must(t, err)
-			list, err := edgelist.Open(&proofSource{key: l, read: store, head: head})
+			list, err := edgelist.Open(&UncachedSource{key: l, Rows: store, head: head})
 			must(t, err)
 			if list.Count() == 0 {
 				continue
@@ -145,7 +145,7 @@ func saying(t testing.TB, store kv.Reader) string {
 				fmt.Fprintf(&out, " %+v", i.Edge())
 			}
 			out.WriteByte('\n')
-		case !is && kept(it.Key()):
+		case !is && InBackup(it.Key()):
 			value, err := it.Value()
 			must(t, err)
 			fmt.Fprintf(&out, "%x = %x\n", it.Key(), value)
@@ -209,7 +209,7 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 			defer rest.Unlock()
 			a := archive(t, saved)
 			for i, n := range before {
-				list, err := edgelist.Open(&proofSource{key: ListKey{Vertex{1, uint64(i + 1)}, like, Out}, read: a.store})
+				list, err := edgelist.Open(&UncachedSource{key: ListKey{Vertex{1, uint64(i + 1)}, like, Out}, Rows: a.store})
 				must(t, err)
 				if list.Count() < n {
 					t.Fatalf("backup %d: %d edges of writer %d, of which %d were acknowledged before", name, list.Count(), i, n)
@@ -241,7 +241,7 @@ func TestABackupSaysWhatTheStoreSays(t *testing.T) {
 	if got, want := saying(t, a.store), saying(t, w.state); got != want {
 		t.Fatalf("the backup says\n%.2000s\nand the store\n%.2000s", got, want)
 	}
-	if _, err := w.g.ReadFrozen(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, ErrNotFrozen) {
+	if _, err := w.g.ReadFrozen(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, ErrSnapshotExpired) {
 		t.Fatalf("a state that was let go: %v", err)
 	}
 }

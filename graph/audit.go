@@ -43,14 +43,14 @@ func (e *EdgeEnd) list(s *Schema) (def *EdgeTypeDef, l ListKey, err error) {
 	if !ok {
 		return nil, l, fmt.Errorf("edge type %d is not in the schema", e.Type)
 	}
-	l = def.fact(e.Src)
+	l = def.ForwardList(e.Src)
 	if e.Hidden {
-		l.Dir = hidden
+		l.Dir = HiddenOut
 	}
 	if e.AtSource {
 		return def, l, nil
 	}
-	return def, def.otherEnd(l, e.Dst), nil
+	return def, def.OppositeList(l, e.Dst), nil
 }
 
 func (e *EdgeEnd) peer() uint64 {
@@ -90,7 +90,7 @@ const MaxFoundEnds = 50_000
 
 // SumEnds returns sums over the ends of all edges in the lists of this node's replica of
 // a shard. Those of all shards, by the same seed, add up to 0 but for edges that differ.
-func (g *Graph) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
+func (g *Store) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	sums := newEndSums(seed)
 	err := g.eachEnd(ctx, id, func(def *EdgeTypeDef, l ListKey, e *edgelist.Edge) error {
 		sums.add(def, l, e)
@@ -101,7 +101,7 @@ func (g *Graph) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, 
 
 // FindEnds returns the ends of edges in the lists of this node's replica of a shard
 // whose sums are among the numbered ones: the first MaxFoundEnds.
-func (g *Graph) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]EdgeEnd, error) {
+func (g *Store) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]EdgeEnd, error) {
 	wanted := make([]bool, checkBuckets)
 	for _, n := range sums {
 		wanted[n%checkBuckets] = true
@@ -119,7 +119,7 @@ func (g *Graph) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uin
 }
 
 // eachEnd calls do with the edges of all lists of a replica.
-func (g *Graph) eachEnd(ctx context.Context, id uint32, do func(*EdgeTypeDef, ListKey, *edgelist.Edge) error) error {
+func (g *Store) eachEnd(ctx context.Context, id uint32, do func(*EdgeTypeDef, ListKey, *edgelist.Edge) error) error {
 	v, err := g.viewOf(id)
 	if err != nil {
 		return err
@@ -136,16 +136,16 @@ func (g *Graph) eachEnd(ctx context.Context, id uint32, do func(*EdgeTypeDef, Li
 		if !ok {
 			return kv.Corruptionf("list %v of an unknown edge type", r.list)
 		}
-		list, err := edgelist.Open(&proofSource{key: r.list, read: v.snap})
+		list, err := edgelist.Open(&UncachedSource{key: r.list, Rows: v.Snapshot})
 		if err != nil {
 			return fmt.Errorf("list %v: %w", r.list, err)
 		}
-		return each(ctx, list, func(e *edgelist.Edge) error { return do(def, r.list, e) })
+		return ForEachEdge(ctx, list, func(e *edgelist.Edge) error { return do(def, r.list, e) })
 	})
 }
 
 // LookAtEnds looks at ends in the lists of this node's replica of a shard.
-func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []EdgeEnd) (*SeenEnds, error) {
+func (g *Store) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []EdgeEnd) (*SeenEnds, error) {
 	mb, err := g.memberAt(id)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (g *Graph) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 }
 
 func lookAtEnd(v *view, e *EdgeEnd, slot Slot, seed uint64, seen *SeenEnd) error {
-	if v.own == nil || v.schema == nil || slot < v.own.First || slot > v.own.Last {
+	if v.Descriptor == nil || v.schema == nil || slot < v.Descriptor.First || slot > v.Descriptor.Last {
 		seen.Away = true
 		return nil
 	}
@@ -193,7 +193,7 @@ func lookAtEnd(v *view, e *EdgeEnd, slot Slot, seed uint64, seen *SeenEnd) error
 	if err != nil {
 		return err
 	}
-	list, err := edgelist.Open(&proofSource{key: l, read: v.snap})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: v.Snapshot})
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}

@@ -192,13 +192,13 @@ func givesAuthorsTheirLikes(t *testing.T, likes []Mutation) {
 		note, liker := notes[rng.Intn(len(notes))], likes[rng.Intn(len(likes))].Src
 		author, shy := 1<<40+uint64(rng.Intn(authors)), 1<<40+uint64(rng.Intn(authors))
 		if once(Vertex{2, note}) {
-			remove(VertexDelete, Vertex{2, note}, VertexPlain)
+			remove(VertexDelete, Vertex{2, note}, VertexActive)
 			delete(all.likes, note)
 			delete(all.authors, note)
 		}
 		for _, id := range []uint64{liker, author} {
 			if once(Vertex{1, id}) {
-				remove(VertexDelete, Vertex{1, id}, VertexPlain)
+				remove(VertexDelete, Vertex{1, id}, VertexActive)
 				all.deleteUser(id)
 			}
 		}
@@ -215,7 +215,7 @@ func givesAuthorsTheirLikes(t *testing.T, likes []Mutation) {
 	compare(hidden, "after deletions, with some hidden")
 	ends = nil
 	for id := range hidden {
-		remove(VertexRestore, Vertex{1, id}, VertexPlain)
+		remove(VertexRestore, Vertex{1, id}, VertexActive)
 	}
 	for _, end := range ends {
 		end()

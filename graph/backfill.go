@@ -26,27 +26,27 @@ import (
 //
 //	row: version [1] | n × (vertex type, metric (uvarint) | place [12]), by vertex type and metric
 
-// place is the beginning of the keys of a vertex: slot [2], vertex type [2], id [8].
+// VertexPrefix is the beginning of the keys of a vertex: slot [2], vertex type [2], id [8].
 // Places are ordered as keys are.
-type place [12]byte
+type VertexPrefix [12]byte
 
-func placeOf(v Vertex) (p place) {
-	appendVertex(p[:0], v)
+func PrefixOf(v Vertex) (p VertexPrefix) {
+	AppendVertexKey(p[:0], v)
 	return p
 }
 
-func (p place) compare(q place) int { return bytes.Compare(p[:], q[:]) }
+func (p VertexPrefix) compare(q VertexPrefix) int { return bytes.Compare(p[:], q[:]) }
 
-func (p place) slot() Slot { return Slot(binary.BigEndian.Uint16(p[:])) }
+func (p VertexPrefix) slot() Slot { return Slot(binary.BigEndian.Uint16(p[:])) }
 
 // beforeSlot is a place before, and afterSlot one behind, all vertices of a slot.
-func beforeSlot(s Slot) (p place) {
+func beforeSlot(s Slot) (p VertexPrefix) {
 	binary.BigEndian.PutUint16(p[:], uint16(s))
 	return p
 }
 
-func afterSlot(s Slot) place {
-	p := place(bytes.Repeat([]byte{0xff}, len(place{})))
+func afterSlot(s Slot) VertexPrefix {
+	p := VertexPrefix(bytes.Repeat([]byte{0xff}, len(VertexPrefix{})))
 	binary.BigEndian.PutUint16(p[:], uint16(s))
 	return p
 }
@@ -59,32 +59,32 @@ type derivedName struct {
 
 func DerivedNameOf(d *Derived) derivedName { return derivedName{d.Vertex, d.Metric} }
 
-// backfill is a derived counter that does not count all vertices of the shard yet.
-type backfill struct {
+// BackfillCursor is a derived counter that does not count all vertices of the shard yet.
+type BackfillCursor struct {
 	derivedName
-	upTo place
+	upTo VertexPrefix
 }
 
 const backfillVersion = 1
 
-// backfills are those of a shard, by name. A value that others can see is never changed.
-type backfills []backfill
+// BackfillCursors are those of a shard, by name. A value that others can see is never changed.
+type BackfillCursors []BackfillCursor
 
-// counts reports whether the sum of a vertex is part of a derived counter.
-func (b backfills) counts(d *Derived, v Vertex) bool {
+// Includes reports whether the sum of a vertex is part of a derived counter.
+func (b BackfillCursors) Includes(d *Derived, v Vertex) bool {
 	for i := range b {
 		if b[i].derivedName == DerivedNameOf(d) {
-			return placeOf(v).compare(b[i].upTo) <= 0
+			return PrefixOf(v).compare(b[i].upTo) <= 0
 		}
 	}
 	return true
 }
 
-func (b backfills) find(n derivedName) int {
-	return slices.IndexFunc(b, func(f backfill) bool { return f.derivedName == n })
+func (b BackfillCursors) find(n derivedName) int {
+	return slices.IndexFunc(b, func(f BackfillCursor) bool { return f.derivedName == n })
 }
 
-func (b backfills) encode() []byte {
+func (b BackfillCursors) encode() []byte {
 	out := []byte{backfillVersion}
 	for i := range b {
 		out = binary.AppendUvarint(out, uint64(b[i].vertex))
@@ -94,19 +94,19 @@ func (b backfills) encode() []byte {
 	return out
 }
 
-func decodeBackfills(row []byte) (backfills, error) {
+func decodeBackfills(row []byte) (BackfillCursors, error) {
 	d := wire.Decoder{Rest: row}
 	if v := d.Byte(); v != backfillVersion && d.Err == nil {
 		d.Failf("backfills: version %d", v)
 	}
-	var b backfills
+	var b BackfillCursors
 	for len(d.Rest) > 0 {
-		b = append(b, backfill{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodePlace(&d)})
+		b = append(b, BackfillCursor{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodeVertexPrefix(&d)})
 	}
 	return b, d.Err
 }
 
-func decodePlace(d *wire.Decoder) (p place) {
+func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
 	if len(d.Rest) < len(p) {
 		d.Failf("message: cut short")
 		return p
@@ -118,7 +118,7 @@ func decodePlace(d *wire.Decoder) (p place) {
 // Backfills reports whether s declares a derived counter over edges that may be stored
 // already under old, the schema before it.
 func (s *Schema) Backfills(old *Schema) bool {
-	for _, d := range s.addedTo(old) {
+	for _, d := range s.DerivedAddedSince(old) {
 		_, sum := old.edgeByID[d.Sum]
 		_, over := old.edgeByID[d.Over]
 		if sum && over {
@@ -128,8 +128,8 @@ func (s *Schema) Backfills(old *Schema) bool {
 	return false
 }
 
-// addedTo returns the derived counters that s has and old, which may be nil, has not.
-func (s *Schema) addedTo(old *Schema) (added []*Derived) {
+// DerivedAddedSince returns the derived counters that s has and old, which may be nil, has not.
+func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 	for _, d := range s.DerivedCounters() {
 		if old == nil || !slices.ContainsFunc(old.derived, func(o *Derived) bool { return *o == *d }) {
 			added = append(added, d)
@@ -151,25 +151,25 @@ func FindDerivedCounter(s *Schema, n derivedName) *Derived {
 // has no edge of one of the types, all sums are 0, and there is nothing to do.
 func (m *Machine) beginBackfills(old *Schema) {
 	next := slices.Clone(m.backfills)
-	for _, d := range m.schema.addedTo(old) {
-		if m.own != nil && m.totals.of(d.Over).n[In] > 0 && m.totals.of(d.Sum).n[In] > 0 {
-			next = append(next, backfill{derivedName: DerivedNameOf(d)})
+	for _, d := range m.schema.DerivedAddedSince(old) {
+		if m.own != nil && m.totals.of(d.Over).Edges[In] > 0 && m.totals.of(d.Sum).Edges[In] > 0 {
+			next = append(next, BackfillCursor{derivedName: DerivedNameOf(d)})
 		}
 	}
-	slices.SortFunc(next, func(a, b backfill) int {
+	slices.SortFunc(next, func(a, b BackfillCursor) int {
 		return int(a.vertex)<<16 + int(a.metric) - int(b.vertex)<<16 - int(b.metric)
 	})
 	m.setBackfills(next)
 }
 
-func (m *Machine) setBackfills(b backfills) {
+func (m *Machine) setBackfills(b BackfillCursors) {
 	m.backfills, m.backfillsNew = b, true
 }
 
 // backfillStep counts the vertices past from, up to to.
 type backfillStep struct {
 	derivedName
-	from, to place
+	from, to VertexPrefix
 }
 
 func (s backfillStep) encode() []byte {
@@ -180,7 +180,7 @@ func (s backfillStep) encode() []byte {
 
 func decodeBackfillStep(b []byte) (backfillStep, error) {
 	d := wire.Decoder{Rest: b}
-	s := backfillStep{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodePlace(&d), decodePlace(&d)}
+	s := backfillStep{derivedName{VertexType(d.Uint16()), Metric(d.Uint16())}, decodeVertexPrefix(&d), decodeVertexPrefix(&d)}
 	return s, d.Finish()
 }
 
@@ -235,26 +235,26 @@ func (m *Machine) sendSum(d *Derived, v Vertex) error {
 
 // ownedBetween returns the vertices of the shard past from, up to to, that something owns:
 // those of the last cut, and those that were changed since.
-func (m *Machine) ownedBetween(d *Derived, from, to place) ([]Vertex, error) {
+func (m *Machine) ownedBetween(d *Derived, from, to VertexPrefix) ([]Vertex, error) {
 	def, _ := m.schema.EdgeTypeByID(d.Over)
-	from = from.within(m.own)
-	it, err := m.cfg.Store.NewIter(kv.Span{Lower: from[:], Upper: behind(to)})
+	from = from.ClampTo(m.own)
+	it, err := m.cfg.Store.NewIter(kv.Span{Lower: from[:], Upper: UpperBound(to)})
 	if err != nil {
 		return nil, err
 	}
 	defer it.Close()
 	seen := map[Vertex]bool{}
-	w := ownedWalk{it: it, def: def}
-	for ok := w.first(from); ok; ok = w.next() {
-		if w.owned {
-			seen[w.at] = true
+	w := VertexScanner{Iter: it, Type: def}
+	for ok := w.SeekAfter(from); ok; ok = w.next() {
+		if w.HasInEdges {
+			seen[w.Vertex] = true
 		}
 	}
 	if err := it.Error(); err != nil {
 		return nil, err
 	}
 	for l := range m.lists { // any order: what it gives is sorted
-		if p := placeOf(l.Vertex); l.Type == d.Over && l.Dir == In && p.compare(from) > 0 && p.compare(to) <= 0 {
+		if p := PrefixOf(l.Vertex); l.Type == d.Over && l.Dir == In && p.compare(from) > 0 && p.compare(to) <= 0 {
 			seen[l.Vertex] = true
 		}
 	}
@@ -262,64 +262,64 @@ func (m *Machine) ownedBetween(d *Derived, from, to place) ([]Vertex, error) {
 	for v := range seen {
 		out = append(out, v)
 	}
-	slices.SortFunc(out, func(a, b Vertex) int { return placeOf(a).compare(placeOf(b)) })
+	slices.SortFunc(out, func(a, b Vertex) int { return PrefixOf(a).compare(PrefixOf(b)) })
 	return out, nil
 }
 
-// within leaves out of a range that begins at p the slots before a shard's own.
-func (p place) within(own *Claim) place {
+// ClampTo leaves out of a range that begins at p the slots before a shard's own.
+func (p VertexPrefix) ClampTo(own *ShardDescriptor) VertexPrefix {
 	if first := beforeSlot(own.First); p.compare(first) < 0 {
 		return first
 	}
 	return p
 }
 
-// behind is the bound of all keys of vertices up to p.
-func behind(p place) []byte { return append(p[:], 0xff, 0xff) }
+// UpperBound is the bound of all keys of vertices up to p.
+func UpperBound(p VertexPrefix) []byte { return append(p[:], 0xff, 0xff) }
 
-// ownedWalk walks over the vertices that edges of a type lead to, by the keys of a store.
-type ownedWalk struct {
-	it    kv.Iterator
-	def   *EdgeTypeDef
-	at    Vertex
-	owned bool // at has a list of such edges
-	buf   []byte
+// VertexScanner walks over the vertices that edges of a type lead to, by the keys of a store.
+type VertexScanner struct {
+	Iter       kv.Iterator
+	Type       *EdgeTypeDef
+	Vertex     Vertex
+	HasInEdges bool // at has a list of such edges
+	buf        []byte
 }
 
-// first moves to the first vertex past p.
-func (w *ownedWalk) first(p place) bool {
-	return w.settle(w.it.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
+// SeekAfter moves to the first vertex past p.
+func (w *VertexScanner) SeekAfter(p VertexPrefix) bool {
+	return w.settle(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
 }
 
 // next moves to the next vertex.
-func (w *ownedWalk) next() bool {
-	return w.settle(w.it.SeekGE(append(appendVertex(w.buf[:0], w.at), 0xff)))
+func (w *VertexScanner) next() bool {
+	return w.settle(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
 }
 
 // settle finds the vertex at or behind the key at which the iterator stands.
-func (w *ownedWalk) settle(ok bool) bool {
+func (w *VertexScanner) settle(ok bool) bool {
 	for ok {
-		k := w.it.Key()
+		k := w.Iter.Key()
 		slot, t := binary.BigEndian.Uint16(k), VertexType(binary.BigEndian.Uint16(k[2:]))
-		if t < w.def.To {
-			ok = w.it.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot), uint16(w.def.To)))
+		if t < w.Type.To {
+			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot), uint16(w.Type.To)))
 			continue
 		}
-		if t > w.def.To { // also what is no vertex, whose keys may be shorter
-			ok = w.it.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
+		if t > w.Type.To { // also what is no vertex, whose keys may be shorter
+			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
 			continue
 		}
-		w.at = Vertex{t, binary.BigEndian.Uint64(k[4:])}
-		head := appendHeadKey(w.buf[:0], ListKey{Vertex: w.at, Type: w.def.ID, Dir: In})
+		w.Vertex = Vertex{t, binary.BigEndian.Uint64(k[4:])}
+		head := appendHeadKey(w.buf[:0], ListKey{Vertex: w.Vertex, Type: w.Type.ID, Dir: In})
 		w.buf = head
 		if bytes.Compare(k, head) < 0 {
-			ok = w.it.SeekGE(head)
+			ok = w.Iter.SeekGE(head)
 			k = nil
 			if ok {
-				k = w.it.Key()
+				k = w.Iter.Key()
 			}
 		}
-		w.owned = bytes.HasPrefix(k, head)
+		w.HasInEdges = bytes.HasPrefix(k, head)
 		return true
 	}
 	return false
@@ -334,29 +334,29 @@ const (
 // nextBackfill returns the step that follows what the view shows, which sends the sums of
 // at most so many vertices and looks at so many; false: there is none.
 func (v *view) nextBackfill(maxOwned, maxWalked int) (s backfillStep, ok bool, err error) {
-	if len(v.backfills) == 0 || v.own == nil {
+	if len(v.backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil
 	}
 	f := v.backfills[0]
-	s = backfillStep{f.derivedName, f.upTo, afterSlot(v.own.Last)}
+	s = backfillStep{f.derivedName, f.upTo, afterSlot(v.Descriptor.Last)}
 	def, known := v.schema.EdgeTypeByID(FindDerivedCounter(v.schema, f.derivedName).Over)
 	if !known {
 		return s, false, nil
 	}
-	from := f.upTo.within(v.own)
-	it, err := v.snap.NewIter(kv.Span{Lower: from[:], Upper: behind(s.to)})
+	from := f.upTo.ClampTo(v.Descriptor)
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: from[:], Upper: UpperBound(s.to)})
 	if err != nil {
 		return s, false, err
 	}
 	defer it.Close()
-	w := ownedWalk{it: it, def: def}
+	w := VertexScanner{Iter: it, Type: def}
 	owned, walked := 0, 0
-	for ok := w.first(from); ok; ok = w.next() {
-		if w.owned {
+	for ok := w.SeekAfter(from); ok; ok = w.next() {
+		if w.HasInEdges {
 			owned++
 		}
 		if walked++; owned == maxOwned || walked == maxWalked {
-			s.to = placeOf(w.at)
+			s.to = PrefixOf(w.Vertex)
 			break
 		}
 	}
@@ -371,15 +371,15 @@ type Backfill struct {
 	Done   float64 // share of the shard's slots, below 1
 }
 
-// progress is how far the backfills of a view have come.
-func (v *view) progress() []Backfill {
-	if v.own == nil {
+// BackfillProgress is how far the backfills of a view have come.
+func (v *view) BackfillProgress() []Backfill {
+	if v.Descriptor == nil {
 		return nil
 	}
 	var out []Backfill
 	for _, f := range v.backfills {
-		done := max(0, float64(f.upTo.slot())-float64(v.own.First))
-		out = append(out, Backfill{f.vertex, f.metric, done / (float64(v.own.Last-v.own.First) + 1)})
+		done := max(0, float64(f.upTo.slot())-float64(v.Descriptor.First))
+		out = append(out, Backfill{f.vertex, f.metric, done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)})
 	}
 	return out
 }
@@ -401,7 +401,7 @@ func (m *Machine) addToOwners(d *Derived, v Vertex, delta int64) error {
 }
 
 func (m *Machine) cutBackfills(b kv.Batch) error {
-	key := appendLocal(nil, m.cfg.ID, localBackfills)
+	key := AppendLocalKey(nil, m.cfg.ID, localBackfills)
 	switch {
 	case !m.backfillsNew:
 		return nil

@@ -222,7 +222,7 @@ func TestNothingIsBackfilledWhereThereIsNothing(t *testing.T) {
 }
 
 func TestBackfillRowsComeBack(t *testing.T) {
-	b := backfills{{derivedName{1, 2}, placeOf(Vertex{2, 7})}, {derivedName{3, 4}, place{}}}
+	b := BackfillCursors{{derivedName{1, 2}, PrefixOf(Vertex{2, 7})}, {derivedName{3, 4}, VertexPrefix{}}}
 	back, err := decodeBackfills(b.encode())
 	must(t, err)
 	if !slices.Equal(back, b) {
@@ -248,7 +248,7 @@ func TestBackfillGoesOnUnderWritesAndAfterARestart(t *testing.T) {
 	for _, mu := range ms {
 		all.apply(mu)
 	}
-	w.g.Adopt(withFavorites(t))
+	w.g.ObserveSchema(withFavorites(t))
 	ctx, stop := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
 	var written atomic.Int64
@@ -280,7 +280,7 @@ func TestBackfillGoesOnUnderWritesAndAfterARestart(t *testing.T) {
 }
 
 // under is the share of the slots, of the shards of a graph, that is not counted yet.
-func under(g *Graph) (left float64) {
+func under(g *Store) (left float64) {
 	st := g.Status()
 	for _, s := range st {
 		for _, b := range s.Backfills {

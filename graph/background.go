@@ -26,9 +26,9 @@ type resting struct{ since atomic.Int64 }
 // no longer than that.
 const workAtOnce = 2 * time.Millisecond
 
-// rest is called now and then by what reads much. It returns the error of a context that has
+// Yield is called now and then by what reads much. It returns the error of a context that has
 // ended.
-func rest(ctx context.Context) error {
+func Yield(ctx context.Context) error {
 	r, ok := ctx.Value(restingKey{}).(*resting)
 	if !ok {
 		return ctx.Err()
@@ -37,7 +37,7 @@ func rest(ctx context.Context) error {
 	if worked < workAtOnce {
 		return ctx.Err()
 	}
-	err := pauseFor(ctx, worked)
+	err := Sleep(ctx, worked)
 	r.since.Store(time.Now().UnixNano())
 	return err
 }

@@ -50,7 +50,7 @@ func TestRuleB2_ABacklogIsKnownToWhoTakesOver(t *testing.T) {
 			m.outbox.Stop()
 			m.outbox.Start(0, []*Stream{streams[1]})
 		},
-		"a stream that a split has touched": func() { m.outbox.renew(streams[1], m.views.Routes().n) },
+		"a stream that a split has touched": func() { m.outbox.Reroute(streams[1], m.views.Routes().Version) },
 	} {
 		do()
 		eventually(t, what+" knows what is owed", func() bool { return owed() == want && g.Status()[0].OutboxPending == rows })

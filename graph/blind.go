@@ -62,7 +62,7 @@ func (m *Machine) mayAddBlind(rec *record) bool {
 		again := slices.ContainsFunc(o.unread, func(e edgelist.Edge) bool { return e.Peer == rec.peer })
 		return o.w == nil && !again && m.blind.allows(&rec.list)
 	}
-	return !m.cache.holds(makePageKey(&rec.list, edgelist.PageID{}), m.views.Generation()) && m.blind.allows(&rec.list)
+	return !m.cache.Contains(makePageKey(&rec.list, edgelist.PageID{}), m.views.Generation()) && m.blind.allows(&rec.list)
 }
 
 // addBlind gives the list of rec its edge.
@@ -119,7 +119,7 @@ func (m *Machine) noteForm(b kv.Batch, o *openList) error {
 	if m.child != nil {
 		m.treesNoted[string(appendHeadKey(nil, o.key))] = tree
 	}
-	row := appendHeadKey(appendLocal(nil, m.cfg.ID, localTree), o.key)
+	row := appendHeadKey(AppendLocalKey(nil, m.cfg.ID, localTree), o.key)
 	h := hashList(&o.key)
 	if tree {
 		m.blind.trees[h]++
@@ -133,13 +133,13 @@ func (m *Machine) noteForm(b kv.Batch, o *openList) error {
 
 // loadTrees reads which lists are trees.
 func (m *Machine) loadTrees() error {
-	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(appendLocal(nil, m.cfg.ID, localTree)))
+	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(AppendLocalKey(nil, m.cfg.ID, localTree)))
 	if err != nil {
 		return err
 	}
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
-		l, _, ok := parseListKey(it.Key()[len(appendLocal(nil, 0, 0)):])
+		l, _, ok := parseListKey(it.Key()[len(AppendLocalKey(nil, 0, 0)):])
 		if !ok {
 			return kv.Corruptionf("row of a tree: key %x", it.Key())
 		}
@@ -150,7 +150,7 @@ func (m *Machine) loadTrees() error {
 
 // HasTreeRow reports whether the shard has recorded that the list is in tree form.
 func HasTreeRow(rows rowGetter, shard uint32, l ListKey) (bool, error) {
-	_, err := rows.Get(nil, appendHeadKey(appendLocal(nil, shard, localTree), l))
+	_, err := rows.Get(nil, appendHeadKey(AppendLocalKey(nil, shard, localTree), l))
 	if errors.Is(err, kv.ErrNotFound) {
 		return false, nil
 	}

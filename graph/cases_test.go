@@ -431,7 +431,7 @@ func TestCase7CancelledWritesLeaveBothSidesAlike(t *testing.T) {
 				switch {
 				case err != nil:
 					t.Error(err)
-				case res[0].Err == nil || errors.Is(res[0].Err, ErrInverseLate):
+				case res[0].Err == nil || errors.Is(res[0].Err, ErrInversePending):
 					acked.Store(m.Src, m.Dst)
 				case res[0].Outcome == Failed && !errors.Is(res[0].Err, context.DeadlineExceeded),
 					res[0].Outcome == Unknown && !errors.Is(res[0].Err, kv.ErrOutcomeUnknown):

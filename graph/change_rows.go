@@ -11,10 +11,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// ChangesWant asks for changes of a shard.
-type ChangesWant struct {
+// ChangesRequest asks for changes of a shard.
+type ChangesRequest struct {
 	Shard uint32
-	Past  uint64        // a position; ChangesNow: none, but how far the log is
+	After uint64        // a position; ChangesNow: none, but how far the log is
 	Wait  time.Duration // for a change, where there is none yet
 }
 
@@ -24,8 +24,8 @@ const ChangesNow = math.MaxUint64
 // ChangeRows are changes as the log holds them, and what the shard was in that view.
 type ChangeRows struct {
 	Timeline uint64
-	Owners   []Claim // to all slots
-	Birth    *Birth  // nil: it was not split off
+	Owners   []ShardDescriptor // to all slots
+	Origin   *SplitOrigin      // nil: it was not split off
 	// The log begins past Floor. Where that is past what was asked for, nothing is told.
 	Floor uint64
 	// Through is the position up to which all is told.
@@ -48,12 +48,12 @@ const maxChangeBytes = 128 << 10
 
 // ChangeRows answers for this node's replica of a shard: the leader's, or one that follows
 // closely.
-func (g *Graph) ChangeRows(ctx context.Context, want ChangesWant) (ChangeRows, error) {
+func (g *Store) ChangeRows(ctx context.Context, want ChangesRequest) (ChangeRows, error) {
 	mb, err := g.memberAt(want.Shard)
 	if err != nil {
 		return ChangeRows{}, err
 	}
-	if want.Past == ChangesNow {
+	if want.After == ChangesNow {
 		if err := mb.confirm(ctx); err != nil {
 			return ChangeRows{}, g.moved(want.Shard, err)
 		}
@@ -63,34 +63,34 @@ func (g *Graph) ChangeRows(ctx context.Context, want ChangesWant) (ChangeRows, e
 		return ChangeRows{}, err
 	}
 	defer v.release()
-	out := ChangeRows{Timeline: v.timeline, Owners: v.owners, Birth: v.birth, Floor: v.changeFloor, Through: want.Past}
+	out := ChangeRows{Timeline: v.timeline, Owners: v.owners, Origin: v.Origin, Floor: v.changeFloor, Through: want.After}
 	switch {
-	case want.Past == ChangesNow:
+	case want.After == ChangesNow:
 		out.Through = v.position
 		return out, nil
-	case want.Past < v.changeFloor || want.Past >= v.position:
+	case want.After < v.changeFloor || want.After >= v.position:
 		return out, nil
 	}
-	if out.Rows, out.Through, err = v.changeRows(ctx, want.Past); errors.Is(err, kv.ErrCorruption) {
+	if out.Rows, out.Through, err = v.changeRows(ctx, want.After); errors.Is(err, kv.ErrCorruption) {
 		err = v.Publisher().Fail(err)
 	}
-	return out, errors.Join(err, v.still())
+	return out, errors.Join(err, v.Validate())
 }
 
 // viewPast returns a view past a position, or the newest one after a wait.
-func (g *Graph) viewPast(ctx context.Context, mb *member, want ChangesWant) (*view, error) {
+func (g *Store) viewPast(ctx context.Context, mb *member, want ChangesRequest) (*view, error) {
 	timeout := time.NewTimer(want.Wait)
 	defer timeout.Stop()
 	for {
 		moved := mb.views.Changed()
-		if !g.leads(want.Shard) && !g.follows(want.Shard) {
+		if !g.IsLeader(want.Shard) && !g.CanServeStale(want.Shard) {
 			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.StaleReads, kv.ErrNotLeader))
 		}
 		v, err := mb.settled()
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", want.Shard, err)
 		}
-		if v.position > want.Past || v.changeFloor > want.Past || want.Past == ChangesNow || want.Wait == 0 {
+		if v.position > want.After || v.changeFloor > want.After || want.After == ChangesNow || want.Wait == 0 {
 			return v, nil
 		}
 		select {
@@ -106,7 +106,7 @@ func (g *Graph) viewPast(ctx context.Context, mb *member, want ChangesWant) (*vi
 }
 
 func (v *view) changeRows(ctx context.Context, past uint64) (rows [][]byte, through uint64, err error) {
-	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
 	if err != nil {
 		return nil, past, err
 	}
@@ -135,9 +135,9 @@ func (v *view) changeRows(ctx context.Context, past uint64) (rows [][]byte, thro
 const watchGrace = 10*time.Second - LeaderTimeout
 
 // ChangeRows is Graph.ChangeRows of a shard of the cluster.
-func (r *Router) ChangeRows(ctx context.Context, want ChangesWant) (rows ChangeRows, err error) {
+func (r *Router) ChangeRows(ctx context.Context, want ChangesRequest) (rows ChangeRows, err error) {
 	p := toReadHere
-	if want.Past == ChangesNow {
+	if want.After == ChangesNow {
 		p = toReadLeader
 	}
 	begun := time.Now()
@@ -164,7 +164,7 @@ func (r *Router) ChangeRows(ctx context.Context, want ChangesWant) (rows ChangeR
 
 // ForwardChanges returns the changes of the rows past a position, each edge once, and of splits.
 func ForwardChanges(r *ChangeRows, s *Schema, past uint64) ([]Change, error) {
-	all, err := decodeRows(r.Rows, past)
+	all, err := DecodeChanges(r.Rows, past)
 	out := all[:0]
 	for i := range all {
 		if c := &all[i]; c.Kind == SlotsMoved || (&ChangeFilter{}).takes(s, c) {
@@ -174,12 +174,12 @@ func ForwardChanges(r *ChangeRows, s *Schema, past uint64) ([]Change, error) {
 	return out, err
 }
 
-// decodeRows returns the changes of rows that lie past a position, without those of inverse
+// DecodeChanges returns the changes of rows that lie past a position, without those of inverse
 // edges. They keep the rows.
-func decodeRows(rows [][]byte, past uint64) ([]Change, error) {
+func DecodeChanges(rows [][]byte, past uint64) ([]Change, error) {
 	var out []Change
 	for _, row := range rows {
-		if _, err := tellRow(row, past, func(c *Change) {
+		if _, err := ForEachChange(row, past, func(c *Change) {
 			if c.List.Dir == Out {
 				out = append(out, *c)
 			}

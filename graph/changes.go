@@ -22,9 +22,9 @@ const (
 	// SlotsMoved: a split gave slots to another shard. Their changes past this position are in
 	// the log of that one.
 	SlotsMoved
-	// ListMended: a list had an edge, or lacked one, against its fact, and says now what that
+	// ListRepaired: a list had an edge, or lacked one, against its fact, and says now what that
 	// is. What was read of the slot before may be wrong.
-	ListMended
+	ListRepaired
 )
 
 // Change is one change of an edge list or a counter, as the change log tells it. An edge
@@ -62,26 +62,26 @@ func (c *Change) Slot() Slot {
 // up to Last.
 type ChangeBounds struct {
 	Timeline    uint64
-	Own         *Claim // of the shard, nil: none. Slots that it has lost are told of no more.
+	Own         *ShardDescriptor // of the shard, nil: none. Slots that it has lost are told of no more.
 	Floor, Last uint64
 }
 
 // ChangeBounds returns what the change log of this node's replica of a shard tells of.
 // All of it is committed.
-func (g *Graph) ChangeBounds(id uint32) (ChangeBounds, error) {
+func (g *Store) ChangeBounds(id uint32) (ChangeBounds, error) {
 	v, err := g.viewOf(id)
 	if err != nil {
 		return ChangeBounds{}, err
 	}
 	defer v.release()
-	return ChangeBounds{Timeline: v.timeline, Own: v.own, Floor: v.changeFloor, Last: v.position}, nil
+	return ChangeBounds{Timeline: v.timeline, Own: v.Descriptor, Floor: v.changeFloor, Last: v.position}, nil
 }
 
 // ReadChanges calls tell with the changes of a shard past a position, in order, and
 // returns the position up to which all are told: it ends with the log entry in which
 // limit is reached, or where the log ends now. What tell is given is overwritten by the
 // next. ErrTrimmed: changes past the position are gone.
-func (g *Graph) ReadChanges(ctx context.Context, id uint32, past uint64, limit int, tell func(*Change)) (uint64, error) {
+func (g *Store) ReadChanges(ctx context.Context, id uint32, past uint64, limit int, tell func(*Change)) (uint64, error) {
 	v, err := g.viewOf(id)
 	if err != nil {
 		return past, err
@@ -91,7 +91,7 @@ func (g *Graph) ReadChanges(ctx context.Context, id uint32, past uint64, limit i
 		return past, fmt.Errorf("shard %d: changes past %d, the log begins past %d: %w", id, past, v.changeFloor, ErrTrimmed)
 	}
 	through, err := v.readChanges(ctx, past, limit, tell)
-	if gone := v.still(); gone != nil { // some may have been missing
+	if gone := v.Validate(); gone != nil { // some may have been missing
 		return past, gone
 	}
 	if err != nil {
@@ -107,7 +107,7 @@ func (v *view) readChanges(ctx context.Context, past uint64, limit int, tell fun
 	if past >= v.position {
 		return past, nil
 	}
-	it, err := v.snap.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: changeKey(nil, v.Shard, past+1), Upper: changeKey(nil, v.Shard, v.position+1)})
 	if err != nil {
 		return past, err
 	}
@@ -121,7 +121,7 @@ func (v *view) readChanges(ctx context.Context, past uint64, limit int, tell fun
 		if err != nil {
 			return past, err
 		}
-		n, err := tellRow(row, past, tell)
+		n, err := ForEachChange(row, past, tell)
 		if err != nil {
 			return past, err
 		}
@@ -137,7 +137,7 @@ func (v *view) readChanges(ctx context.Context, past uint64, limit int, tell fun
 	return v.position, nil
 }
 
-// Covers returns ErrTooFresh for a change of a type or metric that s does not have: shards may
+// Covers returns ErrNotFresh for a change of a type or metric that s does not have: shards may
 // have a newer schema than a node, which hears of it soon.
 func (s *Schema) Covers(c *Change) error {
 	known := true
@@ -151,13 +151,13 @@ func (s *Schema) Covers(c *Change) error {
 		_, known = s.EdgeTypeByID(c.List.Type)
 	}
 	if !known {
-		return fmt.Errorf("change %d is of a schema that is not known here yet: %w", c.Position, ErrTooFresh)
+		return fmt.Errorf("change %d is of a schema that is not known here yet: %w", c.Position, ErrNotFresh)
 	}
 	return nil
 }
 
-// tellRow tells the records of a row that lie past a position.
-func tellRow(row []byte, past uint64, tell func(*Change)) (told int, err error) {
+// ForEachChange tells the records of a row that lie past a position.
+func ForEachChange(row []byte, past uint64, tell func(*Change)) (told int, err error) {
 	r := readRow(row)
 	for r.next() {
 		if r.rec.pos <= past {
@@ -179,11 +179,11 @@ func changeOf(r *record) (Change, error) {
 	case recAdd, recDelete, recUpdate:
 		c.Kind = [...]ChangeKind{recAdd: EdgeAdded, recDelete: EdgeDeleted, recUpdate: EdgeUpdated}[r.kind]
 		c.Edge, c.OldTime = edgelist.Edge{Peer: r.peer, Time: r.time, Props: r.props}, r.oldTime
-	case recMended:
-		c.Kind, c.Edge = ListMended, edgelist.Edge{Peer: r.peer, Time: r.time}
+	case RecRepaired:
+		c.Kind, c.Edge = ListRepaired, edgelist.Edge{Peer: r.peer, Time: r.time}
 	case recCounter:
 		c.Kind, c.Counter = CounterChanged, CounterRef{Vertex: r.list.Vertex, Metric: r.metric, Key: r.key}
-		c.Value, c.Gone, c.Expires = r.value, r.gone, r.expires
+		c.Value, c.Gone, c.Expires = r.value, r.Deleted, r.expires
 	case recSplit:
 		c.Kind, c.Child, c.ChildSlot = SlotsMoved, uint32(r.value>>16), Slot(r.value&0xffff)
 	default:

@@ -174,7 +174,7 @@ func TestTheChangeLogTellsOfExpiries(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	ctx := context.Background()
 	a, b := CounterRef{Key: "a"}, CounterRef{Key: "b"}
-	far := w.g.now() + 3_600_000_000
+	far := w.g.NowMicros() + 3_600_000_000
 	_, _, err := w.g.IncrBy(ctx, []Increment{{Counter: a, Delta: 1, ExpireAt: far}, {Counter: b, Delta: 1}}, "")
 	must(t, err)
 	_, _, err = w.g.IncrBy(ctx, []Increment{{Counter: a, Delta: 1}}, "") // keeps its expiry
@@ -200,7 +200,7 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 		v, err := w.g.viewOf(0)
 		must(t, err)
 		defer v.release()
-		return v.retained.marks != nil
+		return v.Retention.marks != nil
 	})
 	for range 4 {
 		var batch []Increment

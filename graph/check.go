@@ -46,7 +46,7 @@ const maxFindings = 1000
 // are the sums they stand for. It runs beside reads and writes: what looks
 // wrong is looked at again until it stands still. What lies on other nodes is
 // not looked at. A stuck outbox is a fault.
-func (g *Graph) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
+func (g *Store) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
 	c := newChecker(g, progress)
 	report, err := c.run(ctx)
 	if len(c.members) == 0 {
@@ -73,7 +73,7 @@ func CheckStore(ctx context.Context, store kv.Store, shards int, progress func(C
 }
 
 // openStored opens the machines of the shards in a store that no server has open.
-func openStored(store kv.Store, shards int) (*Graph, error) {
+func openStored(store kv.Store, shards int) (*Store, error) {
 	if shards < 1 || shards > MaxShards {
 		return nil, fmt.Errorf("check: %d shards: must be 1 to %d", shards, MaxShards)
 	}
@@ -81,8 +81,8 @@ func openStored(store kv.Store, shards int) (*Graph, error) {
 	if err != nil {
 		return nil, fmt.Errorf("check: %w", err)
 	}
-	founding := foundingOwners(shards)
-	g := &Graph{
+	founding := InitialOwners(shards)
+	g := &Store{
 		cfg:   Config{Shards: shards, Replicas: ids, Store: store, Lists: edgelist.DefaultOptions()},
 		cache: newPageCache(64 << 20),
 	}
@@ -104,7 +104,7 @@ func storedShards(store kv.Store) ([]uint32, error) {
 	for ok := it.First(); ok; {
 		id := binary.BigEndian.Uint32(it.Key()[2:])
 		ids = append(ids, id)
-		ok = it.SeekGE(appendLocal(nil, id+1, 0))
+		ok = it.SeekGE(AppendLocalKey(nil, id+1, 0))
 	}
 	return ids, errors.Join(it.Error(), it.Close())
 }
@@ -129,7 +129,7 @@ type checker struct {
 	told     time.Time
 }
 
-func newChecker(g *Graph, progress func(CheckProgress)) *checker {
+func newChecker(g *Store, progress func(CheckProgress)) *checker {
 	return &checker{
 		members: g.replicas(), progress: progress, ends: newEndSums(checkSeed()), derived: newDerivedBuckets(checkSeed()), broken: map[ListKey]bool{},
 	}
@@ -223,7 +223,7 @@ func (c *checker) proveLists(ctx context.Context) error {
 		if err := c.counterSlots(v); err != nil {
 			return err
 		}
-		if err := v.still(); err != nil {
+		if err := v.Validate(); err != nil {
 			return err
 		}
 		c.compareTotals(v)
@@ -254,11 +254,11 @@ func (c *checker) compareEnds(ctx context.Context) error {
 
 func (c *checker) suspects(ctx context.Context, v *view, l ListKey) error {
 	def, _ := v.schema.EdgeTypeByID(l.Type)
-	list, err := edgelist.Open(&proofSource{key: l, read: v.snap})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: v.Snapshot})
 	if err != nil {
 		return err
 	}
-	return each(ctx, list, func(e *edgelist.Edge) error {
+	return ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		if !c.ends.suspects(def, l, e.Peer) {
 			return nil
 		}
@@ -266,12 +266,12 @@ func (c *checker) suspects(ctx context.Context, v *view, l ListKey) error {
 	})
 }
 
-// each calls do with the edges of a list.
-func each(ctx context.Context, list *edgelist.List, do func(*edgelist.Edge) error) error {
+// ForEachEdge calls do with the edges of a list.
+func ForEachEdge(ctx context.Context, list *edgelist.List, do func(*edgelist.Edge) error) error {
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for n := 0; it.Next(); n++ {
 		if n%1024 == 0 {
-			if err := rest(ctx); err != nil {
+			if err := Yield(ctx); err != nil {
 				return err
 			}
 		}
@@ -307,14 +307,14 @@ func (c *checker) fault(format string, args ...any) {
 
 // compareTotals compares what the shard says it holds with what was met.
 func (c *checker) compareTotals(v *view) {
-	if v.family != nil {
+	if v.Lineage != nil {
 		c.addToFamily(v)
 		return
 	}
 	for _, want := range v.totals {
-		if got := c.found.of(want.t); *got != want {
+		if got := c.found.of(want.Type); *got != want {
 			c.fault("shard %d: %d OUT and %d IN edges of type %d, counted %d and %d; hidden %d and %d, counted %d and %d",
-				v.Shard, want.n[Out], want.n[In], want.t, got.n[Out], got.n[In], want.n[hidden], want.n[hiddenIn], got.n[hidden], got.n[hiddenIn])
+				v.Shard, want.Edges[Out], want.Edges[In], want.Type, got.Edges[Out], got.Edges[In], want.Edges[HiddenOut], want.Edges[HiddenIn], got.Edges[HiddenOut], got.Edges[HiddenIn])
 			if !slices.Contains(c.report.Mends.Damaged, v.Shard) { // else not all were counted
 				c.report.Mends.Totals = append(c.report.Mends.Totals, totalsFault(v.Shard, &want, got))
 			}
@@ -325,7 +325,7 @@ func (c *checker) compareTotals(v *view) {
 // familySum compares the totals of a family with what was met in its shards.
 type familySum struct {
 	slots int
-	of    *family
+	of    *Lineage
 	// odds are edges that were met less those that the totals tell.
 	odds map[EdgeType][4]int64
 }
@@ -334,25 +334,25 @@ func (c *checker) addToFamily(v *view) {
 	if c.families == nil {
 		c.families = map[[3]uint32]*familySum{}
 	}
-	id := [...]uint32{v.family.founder, uint32(v.family.first), uint32(v.family.last)}
+	id := [...]uint32{v.Lineage.Root, uint32(v.Lineage.first), uint32(v.Lineage.last)}
 	f := c.families[id]
 	if f == nil {
-		f = &familySum{of: v.family, odds: map[EdgeType][4]int64{}}
+		f = &familySum{of: v.Lineage, odds: map[EdgeType][4]int64{}}
 		c.families[id] = f
 	}
-	f.slots += int(v.own.Last-v.own.First) + 1
+	f.slots += int(v.Descriptor.Last-v.Descriptor.First) + 1
 	add := func(ts totals, sign int64) {
 		for _, t := range ts {
-			odds := f.odds[t.t]
+			odds := f.odds[t.Type]
 			for d := range odds {
-				odds[d] += sign * int64(t.n[d])
+				odds[d] += sign * int64(t.Edges[d])
 			}
-			f.odds[t.t] = odds
+			f.odds[t.Type] = odds
 		}
 	}
 	add(c.found, 1)
 	add(v.totals, -1)
-	add(v.family.base, 1)
+	add(v.Lineage.base, 1)
 }
 
 // compareFamilies tells of families whose shards were all met, each once.
@@ -364,7 +364,7 @@ func (c *checker) compareFamilies() {
 		}
 		for _, t := range slices.Sorted(maps.Keys(f.odds)) {
 			if odds := f.odds[t]; odds != [4]int64{} {
-				c.fault("shards that came from shard %d: edges of type %d counted less those told: %d OUT, IN, hidden and hidden IN", f.of.founder, t, odds)
+				c.fault("shards that came from shard %d: edges of type %d counted less those told: %d OUT, IN, hidden and hidden IN", f.of.Root, t, odds)
 			}
 		}
 	}
@@ -373,13 +373,13 @@ func (c *checker) compareFamilies() {
 // counterSlots checks what lies beside the counters of the shard's slots. Few slots of a small
 // shard have any of that, and to look into each takes longer than all the rest.
 func (c *checker) counterSlots(v *view) (err error) {
-	it, err := v.snap.NewIter(dataSpan(v.own))
+	it, err := v.Snapshot.NewIter(dataSpan(v.Descriptor))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
-	conf := counterConfig(v.own)
-	for slot := uint16(v.own.First); slot <= uint16(v.own.Last); slot++ {
+	conf := counterConfig(v.Descriptor)
+	for slot := uint16(v.Descriptor.First); slot <= uint16(v.Descriptor.Last); slot++ {
 		beside := conf.Prefix(nil, slot)
 		if !it.SeekGE(beside) {
 			break
@@ -391,7 +391,7 @@ func (c *checker) counterSlots(v *view) (err error) {
 		if !bytes.HasPrefix(it.Key(), beside) {
 			continue
 		}
-		if err := counter.CheckSlot(conf, v.snap, slot, c.faulty); err != nil {
+		if err := counter.CheckSlot(conf, v.Snapshot, slot, c.faulty); err != nil {
 			return err
 		}
 	}
@@ -405,7 +405,7 @@ func (c *checker) list(ctx context.Context, v *view, r *storedRow) error {
 	err := c.proveList(ctx, v, r)
 	if errors.Is(err, edgelist.ErrCorrupt) {
 		c.broken[r.list] = true
-		if r.list.mirrors() {
+		if r.list.IsInverse() {
 			c.fault("list %v: %v", r.list, err)
 			c.report.Mends.Lists = append(c.report.Mends.Lists, r.list)
 		} else {
@@ -422,13 +422,13 @@ func (c *checker) proveList(ctx context.Context, v *view, r *storedRow) error {
 	if !ok || !r.head {
 		return fmt.Errorf("%w: pages without a head, or of an unknown edge type", edgelist.ErrCorrupt)
 	}
-	src := &proofSource{key: r.list, read: v.snap}
+	src := &UncachedSource{key: r.list, Rows: v.Snapshot}
 	stats, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return r.pages, nil })
 	if err != nil {
 		return err
 	}
 	if r.list.Dir == In {
-		marked, err := HasTreeRow(v.snap, v.Shard, r.list)
+		marked, err := HasTreeRow(v.Snapshot, v.Shard, r.list)
 		if err != nil {
 			return err
 		}
@@ -440,10 +440,10 @@ func (c *checker) proveList(ctx context.Context, v *view, r *storedRow) error {
 	if err != nil {
 		return err
 	}
-	return each(ctx, list, func(e *edgelist.Edge) error {
+	return ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		c.report.Edges++
-		c.found.of(r.list.Type).n[r.list.Dir]++
-		if c.views.of(def.otherEnd(r.list, e.Peer).Vertex) == nil {
+		c.found.of(r.list.Type).Edges[r.list.Dir]++
+		if c.views.of(def.OppositeList(r.list, e.Peer).Vertex) == nil {
 			c.report.Skipped++
 			c.report.Elsewhere++
 			return nil
@@ -453,25 +453,25 @@ func (c *checker) proveList(ctx context.Context, v *view, r *storedRow) error {
 	})
 }
 
-// otherEnd is the list in which the edge of list l to peer is seen from peer.
-func (d *EdgeTypeDef) otherEnd(l ListKey, peer uint64) ListKey {
+// OppositeList is the list in which the edge of list l to peer is seen from peer.
+func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	switch l.Dir {
 	case In:
-		return d.fact(peer)
-	case hidden:
-		return d.inverse(peer).with(hiddenIn)
-	case hiddenIn:
-		return d.fact(peer).with(hidden)
+		return d.ForwardList(peer)
+	case HiddenOut:
+		return d.InverseList(peer).WithDir(HiddenIn)
+	case HiddenIn:
+		return d.ForwardList(peer).WithDir(HiddenOut)
 	}
 	if d.Symmetric {
 		return ListKey{Vertex: Vertex{d.From, peer}, Type: d.ID, Dir: Out}
 	}
-	return d.inverse(peer)
+	return d.InverseList(peer)
 }
 
 // compare notes a doubt where the other end of the edge e of list l differs.
 func (c *checker) compare(ctx context.Context, def *EdgeTypeDef, l ListKey, e *edgelist.Edge) error {
-	other := def.otherEnd(l, e.Peer)
+	other := def.OppositeList(l, e.Peer)
 	if c.broken[other] || c.views.of(other.Vertex) == nil {
 		return nil
 	}
@@ -485,7 +485,7 @@ func (c *checker) compare(ctx context.Context, def *EdgeTypeDef, l ListKey, e *e
 
 func (c *checker) counterRow(v *view, r *storedRow) error {
 	c.report.Counters++
-	return counter.CheckRow(counterConfig(v.own), v.snap, binary.BigEndian.Uint16(r.key), r.key, r.value, c.faulty)
+	return counter.CheckRow(counterConfig(v.Descriptor), v.Snapshot, binary.BigEndian.Uint16(r.key), r.key, r.value, c.faulty)
 }
 
 // sumDerived adds up what a row says of derived counters.

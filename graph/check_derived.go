@@ -105,7 +105,7 @@ func ProveDerived(ctx context.Context, shards []uint32, seed uint64, sums []uint
 		case time.Since(begun) > derivedSlow:
 			return nil, false, nil // the others will not be quicker
 		}
-		if err := pauseFor(ctx, derivedPause); err != nil {
+		if err := Sleep(ctx, derivedPause); err != nil {
 			return nil, false, err
 		}
 	}
@@ -114,7 +114,7 @@ func ProveDerived(ctx context.Context, shards []uint32, seed uint64, sums []uint
 
 // cmpVertex orders vertices as their keys are, and the same by then.
 func cmpVertex(a, b Vertex, then int) int {
-	if c := placeOf(a).compare(placeOf(b)); c != 0 {
+	if c := PrefixOf(a).compare(PrefixOf(b)); c != 0 {
 		return c
 	}
 	return then
@@ -169,7 +169,7 @@ func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(Derived
 // SumDerived returns sums over what this node's replica of a shard knows of derived
 // counters. Those of all shards, by the same seed, add up to 0 but for counters that are
 // in question.
-func (g *Graph) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
+func (g *Store) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	v, err := g.viewOf(id)
 	if err != nil {
 		return nil, err
@@ -181,7 +181,7 @@ func (g *Graph) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint6
 
 // FindDerived returns what this node's replica of a shard knows of derived counters, of
 // MaxFoundEnds at most.
-func (g *Graph) FindDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
+func (g *Store) FindDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
 	v, err := g.viewOf(want.Shard)
 	if err != nil {
 		return nil, err
@@ -200,8 +200,8 @@ func findDerived(ctx context.Context, v *view, want DerivedWant) (*DerivedParts,
 	for _, n := range want.Sums {
 		f.wanted[n%checkBuckets] = true
 	}
-	if v.own != nil {
-		out.Slots = int(v.own.Last-v.own.First) + 1
+	if v.Descriptor != nil {
+		out.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
 	}
 	if want.Others {
 		if out.Late, err = f.takeBack(); out.Late || err != nil {
@@ -234,7 +234,7 @@ type derivedRef struct {
 
 func (f *derivedFinder) add(p DerivedPart) {
 	ref := derivedRef{p.Owner, p.Metric}
-	if !f.wanted[p.hash(f.want.Seed)%checkBuckets] || f.v.own.owns(SlotOf(p.Owner)) == f.want.Others {
+	if !f.wanted[p.hash(f.want.Seed)%checkBuckets] || f.v.Descriptor.owns(SlotOf(p.Owner)) == f.want.Others {
 		return
 	}
 	if f.at[ref] == 0 && len(f.parts) == MaxFoundEnds {
@@ -251,7 +251,7 @@ func (f *derivedFinder) add(p DerivedPart) {
 
 // takeBack takes away what was sent to other shards past what they had received.
 func (f *derivedFinder) takeBack() (late bool, err error) {
-	trimmed, err := streamRows(f.v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.Trimmed, err })
+	trimmed, err := streamRows(f.v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.DecodeOutgoing(row); return s.Trimmed, err })
 	if err != nil {
 		return false, err
 	}
@@ -267,7 +267,7 @@ func (f *derivedFinder) takeBack() (late bool, err error) {
 }
 
 func (f *derivedFinder) takeBackFrom(to uint32, past uint64) (err error) {
-	it, err := f.v.snap.NewIter(kv.Span{Lower: outboxKey(nil, f.want.Shard, to, past+1), Upper: outboxKey(nil, f.want.Shard, to+1, 0)})
+	it, err := f.v.Snapshot.NewIter(kv.Span{Lower: outboxKey(nil, f.want.Shard, to, past+1), Upper: outboxKey(nil, f.want.Shard, to+1, 0)})
 	if err != nil {
 		return err
 	}
@@ -316,7 +316,7 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 // eachDerived calls do with what the lists and counters of the view's shard say of
 // derived counters, each by itself.
 func eachDerived(ctx context.Context, v *view, do func(DerivedPart)) error {
-	if v.schema == nil || v.own == nil {
+	if v.schema == nil || v.Descriptor == nil {
 		return nil
 	}
 	return v.scan(ctx, func(r *storedRow) error { return derivedOf(ctx, v, r, do) })
@@ -350,23 +350,23 @@ func derivedOf(ctx context.Context, v *view, r *storedRow, do func(DerivedPart))
 
 // derivedPartsOf tells what the vertex of a list of owners gives to each of these.
 func derivedPartsOf(ctx context.Context, v *view, owners ListKey, d *Derived, do func(DerivedPart)) error {
-	if !v.backfills.counts(d, owners.Vertex) {
+	if !v.backfills.Includes(d, owners.Vertex) {
 		return nil
 	}
 	counted := owners
 	counted.Type = d.Sum
-	sum, err := edgelist.Open(&proofSource{key: counted, read: v.snap})
+	sum, err := edgelist.Open(&UncachedSource{key: counted, Rows: v.Snapshot})
 	if err != nil {
 		return fmt.Errorf("list %v: %w", counted, err)
 	}
 	if sum.Count() == 0 {
 		return nil
 	}
-	list, err := edgelist.Open(&proofSource{key: owners, read: v.snap})
+	list, err := edgelist.Open(&UncachedSource{key: owners, Rows: v.Snapshot})
 	if err != nil {
 		return fmt.Errorf("list %v: %w", owners, err)
 	}
-	return each(ctx, list, func(e *edgelist.Edge) error {
+	return ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		do(DerivedPart{Owner: Vertex{d.Vertex, e.Peer}, Metric: d.Metric, Sum: int64(sum.Count())})
 		return nil
 	})

@@ -12,7 +12,7 @@ import (
 )
 
 // sumsOfAll adds up what all shards of a graph say.
-func sumsOfAll(t *testing.T, g *Graph, seed uint64) []uint64 {
+func sumsOfAll(t *testing.T, g *Store, seed uint64) []uint64 {
 	t.Helper()
 	sums := make([]uint64, checkBuckets)
 	for id := range g.cfg.Shards {
@@ -51,7 +51,7 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 }
 
 // proveDerived asks all shards of a graph.
-func proveDerived(t *testing.T, g *Graph, sums []uint32) []DerivedFault {
+func proveDerived(t *testing.T, g *Store, sums []uint32) []DerivedFault {
 	t.Helper()
 	var ids []uint32
 	for id := range g.cfg.Shards {

@@ -39,9 +39,9 @@ type TotalsFault struct {
 }
 
 func totalsFault(shard uint32, told, found *total) TotalsFault {
-	f := TotalsFault{Shard: shard, Type: told.t}
+	f := TotalsFault{Shard: shard, Type: told.Type}
 	for i := range f.Lacks {
-		f.Lacks[i] = int64(found.n[i]) - int64(told.n[i])
+		f.Lacks[i] = int64(found.Edges[i]) - int64(told.Edges[i])
 	}
 	return f
 }
@@ -70,10 +70,10 @@ func (m *Mends) damaged(shard uint32) {
 // dealt with. Lists come first, then edges, then sums: see Mends. Writes may go on. The nodes of a
 // cluster, and two checks at once, find the same: what a sum lacks is its name, and is
 // added once in the time for which names are kept.
-func (g *Graph) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
+func (g *Store) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
 	m := &r.Mends
 	for _, l := range m.Lists {
-		if _, err := g.askShard(ctx, g.Owners().of(SlotOf(l.Vertex)).Shard, encodeEmpty(l)); err != nil {
+		if _, err := g.askShard(ctx, g.Owners().OfSlot(SlotOf(l.Vertex)).Shard, EncodeClearList(l)); err != nil {
 			return done, fmt.Errorf("list %v: %w", l, err)
 		}
 		done++
@@ -88,16 +88,16 @@ func (g *Graph) Mend(ctx context.Context, r *CheckReport) (done int, err error) 
 		return 0, nil // some may be edges to mend, which are written to too often to tell
 	}
 	for _, f := range m.Derived {
-		a := amendment{
-			name: fmt.Sprintf("mend:%v:%d:%d", f.Owner, f.Metric, f.Sum-f.Value), counter: CounterRef{Vertex: f.Owner, Metric: f.Metric}, delta: f.Sum - f.Value,
+		a := Adjustment{
+			ID: fmt.Sprintf("mend:%v:%d:%d", f.Owner, f.Metric, f.Sum-f.Value), counter: CounterRef{Vertex: f.Owner, Metric: f.Metric}, delta: f.Sum - f.Value,
 		}
-		if err := g.amend(ctx, g.Owners().of(SlotOf(f.Owner)).Shard, &a); err != nil {
+		if err := g.amend(ctx, g.Owners().OfSlot(SlotOf(f.Owner)).Shard, &a); err != nil {
 			return done, err
 		}
 		done++
 	}
 	for _, f := range m.Totals {
-		a := amendment{name: fmt.Sprintf("mend:%d:%x", f.Type, xxhash.Sum64String(fmt.Sprint(f.Lacks))), of: f.Type, lacks: f.Lacks}
+		a := Adjustment{ID: fmt.Sprintf("mend:%d:%x", f.Type, xxhash.Sum64String(fmt.Sprint(f.Lacks))), Type: f.Type, TotalDeltas: f.Lacks}
 		if err := g.amend(ctx, f.Shard, &a); err != nil {
 			return done, err
 		}
@@ -106,7 +106,7 @@ func (g *Graph) Mend(ctx context.Context, r *CheckReport) (done int, err error) 
 	return done, nil
 }
 
-func (g *Graph) amend(ctx context.Context, shard uint32, a *amendment) error {
+func (g *Store) amend(ctx context.Context, shard uint32, a *Adjustment) error {
 	if _, err := g.askShard(ctx, shard, a.encode()); err != nil {
 		return fmt.Errorf("shard %d: %w", shard, err)
 	}
@@ -114,19 +114,19 @@ func (g *Graph) amend(ctx context.Context, shard uint32, a *amendment) error {
 }
 
 // mendEdges has the shards of facts tell the other ends what they are.
-func (g *Graph) mendEdges(ctx context.Context, edges []EdgeName) (done int, err error) {
+func (g *Store) mendEdges(ctx context.Context, edges []EdgeName) (done int, err error) {
 	byShard := map[uint32][]EdgeName{}
 	for _, e := range edges {
 		def, ok := g.Schema().EdgeTypeByID(e.Type)
 		if !ok {
 			continue
 		}
-		id := g.Owners().of(SlotOf(def.fact(e.Src).Vertex)).Shard
+		id := g.Owners().OfSlot(SlotOf(def.ForwardList(e.Src).Vertex)).Shard
 		byShard[id] = append(byShard[id], e)
 	}
 	for id, all := range byShard { // any order: each tells for itself
 		for part := range slices.Chunk(all, tellAtOnce) {
-			if _, err := g.askShard(ctx, id, encodeTell(part)); err != nil {
+			if _, err := g.askShard(ctx, id, EncodeRepairInverse(part)); err != nil {
 				return done, fmt.Errorf("shard %d: %w", id, err)
 			}
 			done += len(part)
@@ -154,7 +154,7 @@ func AwaitStreams(ctx context.Context, shards []uint32, look func(shard uint32) 
 		if received(then, now) {
 			return nil
 		}
-		if err := pauseFor(ctx, settlePause); err != nil {
+		if err := Sleep(ctx, settlePause); err != nil {
 			return err
 		}
 	}
@@ -175,7 +175,7 @@ func received(then, now map[uint32]*SeenEnds) bool {
 // Condemn gives up this node's replica of a shard as damaged, for a check has found that it
 // says what the others do not. Another is made of these; where there are none, the replica
 // goes on.
-func (g *Graph) Condemn(_ context.Context, shard uint32, why string) error {
+func (g *Store) Condemn(_ context.Context, shard uint32, why string) error {
 	mb, err := g.memberAt(shard)
 	if err != nil {
 		return err

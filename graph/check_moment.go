@@ -70,7 +70,7 @@ func (c *checker) look(ctx context.Context, doubts []doubt) (*moment, error) {
 			break
 		}
 		s.release() // a change is told before the view that shows it is out
-		if err := pauseFor(ctx, time.Millisecond); err != nil {
+		if err := Sleep(ctx, time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
@@ -168,11 +168,11 @@ func readStreamEnds(v *view) (streamEnds, error) {
 	if ends.received, err = readReceived(v); err != nil {
 		return ends, err
 	}
-	if ends.given, err = streamRows(v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.decodeOut(row); return s.Last, err }); err != nil { // what is trimmed was given
+	if ends.given, err = streamRows(v, localStreamOut, func(s *Stream, row []byte) (uint64, error) { err := s.DecodeOutgoing(row); return s.Last, err }); err != nil { // what is trimmed was given
 		return ends, fmt.Errorf("shard %d: outgoing streams: %w", id, err)
 	}
 	for to := range ends.given { // any order: each is read for itself
-		it, err := v.snap.NewIter(kv.Span{Lower: outboxKey(nil, id, to, 0), Upper: outboxKey(nil, id, to+1, 0)})
+		it, err := v.Snapshot.NewIter(kv.Span{Lower: outboxKey(nil, id, to, 0), Upper: outboxKey(nil, id, to+1, 0)})
 		if err != nil {
 			return ends, err
 		}
@@ -189,7 +189,7 @@ func readStreamEnds(v *view) (streamEnds, error) {
 
 // readReceived reads how far the shard has received from others.
 func readReceived(v *view) (map[uint32]uint64, error) {
-	cursors, err := streamRows(v, localStreamIn, func(s *Stream, row []byte) (uint64, error) { err := s.decodeIn(row); return s.Cursor, err })
+	cursors, err := streamRows(v, localStreamIn, func(s *Stream, row []byte) (uint64, error) { err := s.DecodeIncoming(row); return s.Cursor, err })
 	if err != nil {
 		err = fmt.Errorf("shard %d: incoming streams: %w", v.Shard, err)
 	}
@@ -197,7 +197,7 @@ func readReceived(v *view) (map[uint32]uint64, error) {
 }
 
 func streamRows(v *view, family byte, read func(*Stream, []byte) (uint64, error)) (map[uint32]uint64, error) {
-	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, v.Shard, family)))
+	it, err := v.Snapshot.NewIter(kv.PrefixSpan(AppendLocalKey(nil, v.Shard, family)))
 	if err != nil {
 		return nil, err
 	}

@@ -11,16 +11,16 @@ import (
 
 // follower is a node of replicas that do not lead: they are put together from machines
 // that stand wherever a test left them.
-func follower(t *testing.T, machines ...*Machine) *Graph {
+func follower(t *testing.T, machines ...*Machine) *Store {
 	t.Helper()
-	g := &Graph{cfg: Config{Shards: len(machines)}}
+	g := &Store{cfg: Config{Shards: len(machines)}}
 	for i, m := range machines {
 		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: newOutbox(m.Views(), nil)})
 	}
 	return g
 }
 
-func checkOf(t *testing.T, g *Graph) CheckReport {
+func checkOf(t *testing.T, g *Store) CheckReport {
 	t.Helper()
 	r, err := g.Check(context.Background(), nil)
 	must(t, err)
@@ -41,7 +41,7 @@ func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
 	if r := checkOf(t, follower(t, sender, receiver)); r.Faults != 0 || r.Skipped != 1 {
 		t.Errorf("an inverse on its way: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
 	}
-	d := delivery{from: 0, version: 1, rows: outboxTo(t, sender, 1)}
+	d := delivery{from: 0, SchemaVersion: 1, rows: outboxTo(t, sender, 1)}
 	receiver.mustApply(t, 2, d.encode())
 	if r := checkOf(t, follower(t, sender, receiver)); r.Faults != 0 || r.Skipped != 0 {
 		t.Errorf("all arrived: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
@@ -146,7 +146,7 @@ func TestDigestLeavesTheFormOut(t *testing.T) {
 	v, err := tree.views.Acquire()
 	must(t, err)
 	defer v.release()
-	if marked, err := HasTreeRow(v.snap, v.Shard, in); err != nil || !marked {
+	if marked, err := HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !marked {
 		t.Fatalf("the list is no tree: %v", err)
 	}
 	if digests[0] != digests[1] {

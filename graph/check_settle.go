@@ -53,7 +53,7 @@ func (c *checker) settleDoubts(ctx context.Context) error {
 			return nil
 		}
 		if last, err = c.again(ctx, last); err == nil && len(last.doubts) > 0 {
-			err = pauseFor(ctx, settlePause)
+			err = Sleep(ctx, settlePause)
 		}
 	}
 	return err
@@ -97,7 +97,7 @@ func (c *checker) again(ctx context.Context, last *moment) (*moment, error) {
 	return now, nil
 }
 
-func pauseFor(ctx context.Context, d time.Duration) error {
+func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -124,7 +124,7 @@ func (c *checker) loadPending() error {
 	return c.undelivered(func(rec *record) {
 		c.pending[pendingKey{list: rec.list, peer: rec.peer}] = true
 		if rec.kind >= recHide {
-			c.pending[pendingKey{list: rec.list.with(hiddenIn), peer: rec.peer}] = true
+			c.pending[pendingKey{list: rec.list.WithDir(HiddenIn), peer: rec.peer}] = true
 		}
 	})
 }
@@ -133,7 +133,7 @@ func (c *checker) loadPending() error {
 func (c *checker) undelivered(do func(*record)) error {
 	for _, from := range c.members {
 		v := from.views.Peek() // The store is offline, so the view stays open.
-		streams, err := readStreams(v.snap, from.id)
+		streams, err := readStreams(v.Snapshot, from.id)
 		if err != nil {
 			return err
 		}
@@ -158,8 +158,8 @@ func (c *checker) received(to, from uint32) uint64 {
 // readStream is undelivered for the outbox of one shard to another.
 func (c *checker) readStream(v *view, to uint32, do func(*record)) error {
 	cursor := c.received(to, v.Shard)
-	it, err := v.snap.NewIter(kv.Span{
-		Lower: outboxKey(nil, v.Shard, to, cursor+1), Upper: binary.BigEndian.AppendUint32(appendLocal(nil, v.Shard, localOutbox), to+1),
+	it, err := v.Snapshot.NewIter(kv.Span{
+		Lower: outboxKey(nil, v.Shard, to, cursor+1), Upper: binary.BigEndian.AppendUint32(AppendLocalKey(nil, v.Shard, localOutbox), to+1),
 	})
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (c *checker) readStream(v *view, to uint32, do func(*record)) error {
 	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.Value()
 		if err == nil {
-			err = recordsPast(cursor, value, do)
+			err = ForEachRecordAfter(cursor, value, do)
 		}
 		if err != nil {
 			return err
@@ -177,8 +177,8 @@ func (c *checker) readStream(v *view, to uint32, do func(*record)) error {
 	return it.Error()
 }
 
-// recordsPast calls do with the records of a row that a cursor has not passed.
-func recordsPast(cursor uint64, row []byte, do func(*record)) error {
+// ForEachRecordAfter calls do with the records of a row that a cursor has not passed.
+func ForEachRecordAfter(cursor uint64, row []byte, do func(*record)) error {
 	r := readRow(row)
 	for r.next() {
 		if r.rec.pos > cursor {

@@ -23,12 +23,12 @@ func (s *sight) take(members []*member) error {
 			return err
 		}
 		s.views = append(s.views, v)
-		if v.own == nil {
+		if v.Descriptor == nil {
 			continue
 		}
-		for slot := v.own.First; slot <= v.own.Last; slot++ {
+		for slot := v.Descriptor.First; slot <= v.Descriptor.Last; slot++ {
 			// In the middle of a split a parent's view may be from before it.
-			if old := s.at[slot]; old == nil || old.own.Gen < v.own.Gen {
+			if old := s.at[slot]; old == nil || old.Descriptor.Gen < v.Descriptor.Gen {
 				s.at[slot] = v
 			}
 		}
@@ -48,7 +48,7 @@ func (s *sight) of(v Vertex) *view { return s.at[SlotOf(v)] }
 
 // list opens a list that is on this node.
 func (s *sight) list(l ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&proofSource{key: l, read: s.of(l.Vertex).snap})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: s.of(l.Vertex).Snapshot})
 	if err != nil {
 		return nil, fmt.Errorf("list %v: %w", l, err)
 	}
@@ -69,7 +69,7 @@ func (s *sight) disagree(other ListKey, peer uint64, e *edgelist.Edge) (string, 
 		return "the other end lacks it", nil
 	case got.Time != e.Time:
 		return fmt.Sprintf("time %d here, %d at the other end", e.Time, got.Time), nil
-	case other.Dir < hidden && !bytes.Equal(got.Props, e.Props):
+	case other.Dir < HiddenOut && !bytes.Equal(got.Props, e.Props):
 		return "other properties at the other end", nil
 	}
 	return "", nil
@@ -80,23 +80,23 @@ type rowGetter interface {
 	Get(dst, key []byte) ([]byte, error)
 }
 
-// proofSource reads the pages of one list from the store, past the cache: a check
+// UncachedSource reads the pages of one list from the store, past the cache: a check
 // neither trusts what is in memory nor drives out of it what others need. It
 // remembers the head, which is all there is of most lists.
-type proofSource struct {
+type UncachedSource struct {
 	key  ListKey
-	read rowGetter
+	Rows rowGetter
 	head *edgelist.Page
 	buf  [headSize + pageSuffix]byte
 }
 
 // Page implements edgelist.Source.
-func (s *proofSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
+func (s *UncachedSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	isHead := id == edgelist.PageID{}
 	if isHead && s.head != nil {
 		return s.head, nil
 	}
-	page, err := readPage(s.read, appendPageKey(s.buf[:0], s.key, id))
+	page, err := readPage(s.Rows, appendPageKey(s.buf[:0], s.key, id))
 	if isHead {
 		s.head = page
 	}

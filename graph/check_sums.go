@@ -57,7 +57,7 @@ func (s *endSums) add(def *EdgeTypeDef, l ListKey, e *edgelist.Edge) {
 func (n edgeName) hash(seed uint64) uint64 {
 	var b [8 + 8 + 8 + 8]byte
 	binary.LittleEndian.PutUint64(b[:], seed)
-	binary.LittleEndian.PutUint64(b[8:], uint64(n.kind)|uint64(flagOf(n.hidden))<<16)
+	binary.LittleEndian.PutUint64(b[8:], uint64(n.kind)|uint64(BoolByte(n.hidden))<<16)
 	binary.LittleEndian.PutUint64(b[16:], n.src)
 	binary.LittleEndian.PutUint64(b[24:], n.dst)
 	return xxhash.Sum64(b[:])
@@ -94,12 +94,12 @@ func (s *endSums) suspects(def *EdgeTypeDef, l ListKey, peer uint64) bool {
 // nameOfEdge names the edge of list l to peer, and says whether l is at its source. A
 // symmetric edge has its source at the smaller id.
 func nameOfEdge(d *EdgeTypeDef, l ListKey, peer uint64) (name edgeName, source bool) {
-	source = l.Dir == Out || l.Dir == hidden
+	source = l.Dir == Out || l.Dir == HiddenOut
 	if d.Symmetric {
 		source = l.Vertex.ID <= peer
 	}
 	if source {
-		return edgeName{d.ID, l.Vertex.ID, peer, l.Dir >= hidden}, true
+		return edgeName{d.ID, l.Vertex.ID, peer, l.Dir >= HiddenOut}, true
 	}
-	return edgeName{d.ID, peer, l.Vertex.ID, l.Dir >= hidden}, false
+	return edgeName{d.ID, peer, l.Vertex.ID, l.Dir >= HiddenOut}, false
 }

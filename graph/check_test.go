@@ -120,11 +120,11 @@ func damagedStore(t *testing.T) *damaged {
 // and in the graph that runs on it.
 func TestCheckFindsWhatIsWrong(t *testing.T) {
 	for want, damage := range map[string]func(d *damaged){
-		"2:2 (in), peer 7: the other end lacks it":  func(d *damaged) { d.lose(d.like.fact(7)) },
-		"1:7 (out), peer 2: the other end lacks it": func(d *damaged) { d.lose(d.like.inverse(2)) },
-		"time 100 here, 101 at the other end":       func(d *damaged) { d.exchange(d.like.inverse(2)) },
-		"other properties at the other end":         func(d *damaged) { d.exchange(d.like.inverse(3)) },
-		"peer 5: the other end lacks it":            func(d *damaged) { d.exchange(d.like.fact(8)) },
+		"2:2 (in), peer 7: the other end lacks it":  func(d *damaged) { d.lose(d.like.ForwardList(7)) },
+		"1:7 (out), peer 2: the other end lacks it": func(d *damaged) { d.lose(d.like.InverseList(2)) },
+		"time 100 here, 101 at the other end":       func(d *damaged) { d.exchange(d.like.InverseList(2)) },
+		"other properties at the other end":         func(d *damaged) { d.exchange(d.like.InverseList(3)) },
+		"peer 5: the other end lacks it":            func(d *damaged) { d.exchange(d.like.ForwardList(8)) },
 		"derived counter is 102, the sum 101": func(d *damaged) {
 			key := d.counterKey()
 			row, err := d.twin.Get(nil, key)
@@ -137,25 +137,25 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 		"slot 4095: 0 answers, counted as 07": func(d *damaged) { d.answersIn(NumSlots - 1) }, // no other data is there
 		"slot 0: 0 answers, counted as 07":    func(d *damaged) { d.answersIn(0) },
 		"is missing": func(d *damaged) {
-			rows := d.rows(d.store, d.like.inverse(1))
+			rows := d.rows(d.store, d.like.InverseList(1))
 			if len(rows) < 4 {
 				d.t.Fatalf("note 1 has %d rows, not a tree", len(rows))
 			}
 			d.write(func(b kv.Batch) { must(d.t, b.Delete(rows[1][0])) })
 		},
 		"belongs to no tree": func(d *damaged) {
-			key := appendPageKey(nil, d.like.inverse(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
-			rows := d.rows(d.store, d.like.inverse(1))
+			key := appendPageKey(nil, d.like.InverseList(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
+			rows := d.rows(d.store, d.like.InverseList(1))
 			d.write(func(b kv.Batch) { must(d.t, b.Set(key, rows[len(rows)-1][1])) })
 		},
 		"pages without a head": func(d *damaged) {
-			d.write(func(b kv.Batch) { must(d.t, b.Delete(appendHeadKey(nil, d.like.inverse(1)))) })
+			d.write(func(b kv.Batch) { must(d.t, b.Delete(appendHeadKey(nil, d.like.InverseList(1)))) })
 		},
 		"OUT and": func(d *damaged) { d.lose(ListKey{Vertex: Vertex{d.like.From, 5}, Type: d.follow, Dir: Out}) },
 		"noted as such": func(d *damaged) {
-			l := d.like.inverse(2)
+			l := d.like.InverseList(2)
 			for shard := range uint32(4) {
-				d.write(func(b kv.Batch) { must(d.t, b.Set(appendHeadKey(appendLocal(nil, shard, localTree), l), nil)) })
+				d.write(func(b kv.Batch) { must(d.t, b.Set(appendHeadKey(AppendLocalKey(nil, shard, localTree), l), nil)) })
 			}
 		},
 	} {
@@ -186,9 +186,9 @@ func expectFinding(t *testing.T, where string, r CheckReport, want string) {
 // told one by one, and the check goes on to its end.
 func TestCheckTellsADamagedListOnce(t *testing.T) {
 	d := damagedStore(t)
-	rows := d.rows(d.store, d.like.inverse(1))
+	rows := d.rows(d.store, d.like.InverseList(1))
 	d.write(func(b kv.Batch) { must(t, b.Set(rows[1][0], []byte("no page"))) })
-	d.lose(d.like.inverse(3))
+	d.lose(d.like.InverseList(3))
 	r, err := CheckStore(context.Background(), d.store, 4, nil)
 	must(t, err)
 	expectFinding(t, "store", r, "list ")
@@ -216,7 +216,7 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 	}
 	d := &damaged{t: t, store: w.state}
 	w.close()
-	d.lose(def.fact(1))
+	d.lose(def.ForwardList(1))
 	r, err := CheckStore(context.Background(), d.store, 4, nil)
 	must(t, err)
 	if r.Faults != notes+1 || len(r.Findings) != maxFindings { // each edge, and the shard's total

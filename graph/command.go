@@ -46,25 +46,25 @@ const (
 	cmdRemoveCounter
 	cmdExpire
 	cmdConvey // a delivery that a split left its mark on
-	cmdClaims
+	CmdSetOwners
 	cmdSplit
 )
 
 // Commands of jobs in the background.
 const (
-	cmdBackfill byte = 0x30
-	cmdMark     byte = 0x31
-	cmdStep     byte = 0x32
-	cmdEnd      byte = 0x33
-	cmdGiven    byte = 0x34
+	cmdBackfill  byte = 0x30
+	cmdMark      byte = 0x31
+	CmdJobStep   byte = 0x32
+	CmdJobEnd    byte = 0x33
+	CmdStreamEnd byte = 0x34
 )
 
 // Commands that put faults right (mend.go).
 const (
-	cmdTell  byte = 0x40
-	cmdAmend byte = 0x41
-	cmdSeal  byte = 0x42
-	cmdEmpty byte = 0x43
+	CmdRepairInverse byte = 0x40
+	CmdAdjust        byte = 0x41
+	CmdCheckpoint    byte = 0x42
+	CmdClearList     byte = 0x43
 )
 
 // Commands of restores (restore.go).
@@ -138,13 +138,13 @@ func decodeMutation(d *wire.Decoder) Mutation {
 // delivery is the content of a deliver command: rows of the outbox of from,
 // beginning with the first one after position after.
 type delivery struct {
-	from    uint32
-	epoch   uint64
-	after   uint64
-	upTo    uint64 // there are no other records up to here; 0: than those in rows
-	pred    predecessor
-	version uint64 // least schema version that the rows need
-	rows    [][]byte
+	from          uint32
+	epoch         uint64
+	after         uint64
+	upTo          uint64 // there are no other records up to here; 0: than those in rows
+	Predecessor   predecessor
+	SchemaVersion uint64 // least schema version that the rows need
+	rows          [][]byte
 }
 
 func (v *delivery) encode() []byte {
@@ -154,7 +154,7 @@ func (v *delivery) encode() []byte {
 	}
 	// What no split has touched goes as it always went.
 	kind := byte(cmdDeliver)
-	if v.upTo > 0 || v.pred != (predecessor{}) {
+	if v.upTo > 0 || v.Predecessor != (predecessor{}) {
 		kind = cmdConvey
 	}
 	b := append(make([]byte, 0, n), kind)
@@ -163,10 +163,10 @@ func (v *delivery) encode() []byte {
 	b = binary.AppendUvarint(b, v.after)
 	if kind == cmdConvey {
 		b = binary.AppendUvarint(b, v.upTo)
-		b = binary.AppendUvarint(b, uint64(v.pred.shard))
-		b = binary.AppendUvarint(b, v.pred.base)
+		b = binary.AppendUvarint(b, uint64(v.Predecessor.shard))
+		b = binary.AppendUvarint(b, v.Predecessor.base)
 	}
-	b = binary.AppendUvarint(b, v.version)
+	b = binary.AppendUvarint(b, v.SchemaVersion)
 	b = binary.AppendUvarint(b, uint64(len(v.rows)))
 	for _, r := range v.rows {
 		b = wire.AppendBytes(b, r)
@@ -179,9 +179,9 @@ func decodeDelivery(kind byte, b []byte) (*delivery, error) {
 	v := &delivery{from: d.Uint32(), epoch: d.Uvarint(), after: d.Uvarint()}
 	if kind == cmdConvey {
 		v.upTo = d.Uvarint()
-		v.pred = predecessor{d.Uint32(), d.Uvarint()}
+		v.Predecessor = predecessor{d.Uint32(), d.Uvarint()}
 	}
-	v.version = d.Uvarint()
+	v.SchemaVersion = d.Uvarint()
 	v.rows = make([][]byte, 0, min(d.Count(), 1024))
 	for len(d.Rest) > 0 {
 		v.rows = append(v.rows, d.Bytes())
@@ -189,7 +189,7 @@ func decodeDelivery(kind byte, b []byte) (*delivery, error) {
 	return v, d.Finish()
 }
 
-func encodeClaims(o owners) []byte { return append([]byte{cmdClaims}, encodeOwners(o)...) }
+func EncodeSetOwners(o Owners) []byte { return append([]byte{CmdSetOwners}, encodeOwners(o)...) }
 
 // split gives the slots of a shard from at on to a new one.
 type split struct {

@@ -17,7 +17,7 @@ var ErrIDTooOld = errors.New("request_id is older than the window of 10 minutes,
 // IncrBy adds to counters, each for itself, in their order. With a requestID a
 // repeated call within ten minutes applies once and gets the first answers.
 // An error means that nothing was changed.
-func (g *Graph) IncrBy(ctx context.Context, ins []Increment, requestID string) ([]IncrResult, string, error) {
+func (g *Store) IncrBy(ctx context.Context, ins []Increment, requestID string) ([]IncrResult, string, error) {
 	ordinals := make([]uint32, len(ins))
 	for i := range ordinals {
 		ordinals[i] = uint32(i)
@@ -27,11 +27,11 @@ func (g *Graph) IncrBy(ctx context.Context, ins []Increment, requestID string) (
 
 // IncrPart is a part of an IncrBy call that is spread over nodes: ordinals are the
 // places of the increments in the whole, by which a repeated call knows them.
-func (g *Graph) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32, requestID string) ([]IncrResult, string, error) {
+func (g *Store) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32, requestID string) ([]IncrResult, string, error) {
 	if len(ordinals) != len(ins) {
-		return nil, "", invalid("ordinals", "one for each increment", "%d for %d", len(ordinals), len(ins))
+		return nil, "", Invalidf("ordinals", "one for each increment", "%d for %d", len(ordinals), len(ins))
 	}
-	if err := g.checkIncrements(ins, requestID); err != nil {
+	if err := g.ValidateIncrements(ins, requestID); err != nil {
 		return nil, "", err
 	}
 	if err := g.admitted(ctx, false); err != nil {
@@ -60,7 +60,7 @@ func (g *Graph) IncrPart(ctx context.Context, ins []Increment, ordinals []uint32
 				results[o].Err = g.disowned(p.shard, slot)
 				continue
 			}
-			t.see(slot, g.lastChange(p.shard, slot))
+			t.Observe(slot, g.lastChange(p.shard, slot))
 		}
 	}
 	return results, t.Encode(), nil
@@ -71,7 +71,7 @@ type incrementPart struct {
 	cmd increments
 }
 
-func (g *Graph) splitIncrements(ins []Increment, ordinals []uint32, requestID string) []incrementPart {
+func (g *Store) splitIncrements(ins []Increment, ordinals []uint32, requestID string) []incrementPart {
 	var parts []incrementPart
 	index := map[uint32]int{}
 	for i := range ins {
@@ -88,26 +88,26 @@ func (g *Graph) splitIncrements(ins []Increment, ordinals []uint32, requestID st
 	return parts
 }
 
-func (g *Metadata) checkIncrements(ins []Increment, requestID string) error {
-	if err := checkBatch("increments", len(ins)); err != nil {
+func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
+	if err := ValidateBatchSize("increments", len(ins)); err != nil {
 		return err
 	}
 	if len(requestID) > MaxRequestID {
-		return invalid("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "%d bytes", len(requestID))
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "%d bytes", len(requestID))
 	}
-	s, now := g.Schema(), g.now()
+	s, now := md.Schema(), md.NowMicros()
 	for i := range ins {
 		in := &ins[i]
 		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
-		if checkCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
-			return checkCounter(s, field("counter"), &in.Counter, true)
+		if ValidateCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
+			return ValidateCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
-			return invalid(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
+			return Invalidf(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
 		}
 		// With an id it may be a repeated call, which is answered as the first was.
 		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
-			return invalid(field("expire_at"), "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
+			return Invalidf(field("expire_at"), "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func outcomeError(o counter.Outcome) error {
 	case counter.Overflow:
 		return ErrOverflow
 	case counter.ExpiryInPast:
-		return invalid("expire_at", "a time to come, in microseconds", "it has passed")
+		return Invalidf("expire_at", "a time to come, in microseconds", "it has passed")
 	case counter.DedupeFull:
 		return ErrDedupeFull
 	case counter.IDReused:
@@ -139,8 +139,8 @@ func outcomeError(o counter.Outcome) error {
 }
 
 // GetCounters reads counters.
-func (g *Graph) GetCounters(ctx context.Context, ro ReadOptions, refs []CounterRef) ([]CounterValue, string, error) {
-	if err := checkBatch("counters", len(refs)); err != nil {
+func (g *Store) GetCounters(ctx context.Context, ro ReadOptions, refs []CounterRef) ([]CounterValue, string, error) {
+	if err := ValidateBatchSize("counters", len(refs)); err != nil {
 		return nil, "", err
 	}
 	r, err := g.newReading(ro, "")
@@ -151,7 +151,7 @@ func (g *Graph) GetCounters(ctx context.Context, ro ReadOptions, refs []CounterR
 	s := g.Schema()
 	out := make([]CounterValue, len(refs))
 	for i := range refs {
-		if err := checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
+		if err := ValidateCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
 			return nil, "", err
 		}
 		if out[i], err = r.counter(ctx, refs[i]); err != nil {
@@ -172,7 +172,7 @@ func (r *reading) counter(ctx context.Context, c CounterRef) (CounterValue, erro
 			return CounterValue{}, err
 		}
 		val, err := v.counter(&c)
-		if err != nil || val.ExpireAt == 0 || val.ExpireAt > r.g.now() || tries == 2 {
+		if err != nil || val.ExpireAt == 0 || val.ExpireAt > r.g.NowMicros() || tries == 2 {
 			return val, err
 		}
 		s, err := r.g.running(v.Shard)
@@ -207,12 +207,12 @@ func (v *view) counter(c *CounterRef) (CounterValue, error) {
 }
 
 // SetCounter gives a counter a value and an expiry (µs; 0: none).
-func (g *Graph) SetCounter(ctx context.Context, c CounterRef, value, expireAt int64) (string, error) {
-	if err := checkCounter(g.Schema(), "counter", &c, true); err != nil {
+func (g *Store) SetCounter(ctx context.Context, c CounterRef, value, expireAt int64) (string, error) {
+	if err := ValidateCounter(g.Schema(), "counter", &c, true); err != nil {
 		return "", err
 	}
-	if expireAt < 0 || expireAt > 0 && expireAt <= g.now() {
-		return "", invalid("expire_at", "0 (never) or a time to come, in microseconds", "%d", expireAt)
+	if expireAt < 0 || expireAt > 0 && expireAt <= g.NowMicros() {
+		return "", Invalidf("expire_at", "0 (never) or a time to come, in microseconds", "%d", expireAt)
 	}
 	id, res, err := g.counterCommand(ctx, &c, false, encodeSetCounter(&c, value, expireAt))
 	if err != nil {
@@ -220,7 +220,7 @@ func (g *Graph) SetCounter(ctx context.Context, c CounterRef, value, expireAt in
 	}
 	out := res.(setResult).outcome
 	if out == counter.Capped {
-		return "", invalid("value", "the metric's min to max", "%d", value)
+		return "", Invalidf("value", "the metric's min to max", "%d", value)
 	}
 	if out == 0 {
 		return "", g.disowned(id, c.Slot())
@@ -229,8 +229,8 @@ func (g *Graph) SetCounter(ctx context.Context, c CounterRef, value, expireAt in
 }
 
 // DeleteCounter removes a counter, and tells whether it was there.
-func (g *Graph) DeleteCounter(ctx context.Context, c CounterRef) (bool, string, error) {
-	if err := checkCounter(g.Schema(), "counter", &c, true); err != nil {
+func (g *Store) DeleteCounter(ctx context.Context, c CounterRef) (bool, string, error) {
+	if err := ValidateCounter(g.Schema(), "counter", &c, true); err != nil {
 		return false, "", err
 	}
 	id, res, err := g.counterCommand(ctx, &c, true, encodeRemoveCounter(&c))
@@ -238,13 +238,13 @@ func (g *Graph) DeleteCounter(ctx context.Context, c CounterRef) (bool, string, 
 		return false, "", err
 	}
 	r := res.(removeResult)
-	if r.refused {
+	if r.Rejected {
 		return false, "", g.disowned(id, c.Slot())
 	}
 	return r.existed, g.counterToken(id, &c), nil
 }
 
-func (g *Graph) counterCommand(ctx context.Context, c *CounterRef, deleting bool, cmd []byte) (id uint32, res any, err error) {
+func (g *Store) counterCommand(ctx context.Context, c *CounterRef, deleting bool, cmd []byte) (id uint32, res any, err error) {
 	id = g.shardOf(c.Slot())
 	if err := g.admitted(ctx, deleting); err != nil {
 		return id, nil, err
@@ -257,9 +257,9 @@ func (g *Graph) counterCommand(ctx context.Context, c *CounterRef, deleting bool
 	return id, res, g.moved(id, err)
 }
 
-func (g *Graph) counterToken(id uint32, c *CounterRef) string {
+func (g *Store) counterToken(id uint32, c *CounterRef) string {
 	t := Token{Timeline: g.Timeline()}
-	t.see(c.Slot(), g.lastChange(id, c.Slot()))
+	t.Observe(c.Slot(), g.lastChange(id, c.Slot()))
 	return t.Encode()
 }
 
@@ -272,7 +272,7 @@ const (
 )
 
 // counterRows is the share of a shard, by what the node began with.
-func (g *Graph) counterRows() int {
+func (g *Store) counterRows() int {
 	shards := len(g.cfg.Replicas)
 	if g.cfg.Replicas == nil {
 		shards = g.cfg.Shards

@@ -20,9 +20,9 @@ type PageCursor struct {
 }
 
 const (
-	cursorVersion = 1
-	cursorMAC     = 12
-	cursorHead    = 1 + 8 + 8 + 8
+	cursorVersion    = 1
+	PageTokenMACSize = 12
+	cursorHead       = 1 + 8 + 8 + 8
 )
 
 // queryPrint binds a page token to the query that made it: everything but the
@@ -40,38 +40,38 @@ func queryPrint(q *ListQuery) uint64 {
 }
 
 func (c PageCursor) encode(key []byte, q *ListQuery) string {
-	b := make([]byte, 0, cursorHead+len(c.Token)+cursorMAC)
+	b := make([]byte, 0, cursorHead+len(c.Token)+PageTokenMACSize)
 	b = append(b, cursorVersion)
 	b = binary.BigEndian.AppendUint64(b, queryPrint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = append(b, c.Token...)
-	return base64.RawURLEncoding.EncodeToString(append(b, sign(key, b)...))
+	return base64.RawURLEncoding.EncodeToString(append(b, SignPageToken(key, b)...))
 }
 
-func sign(key, b []byte) []byte {
+func SignPageToken(key, b []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write(b)
-	return h.Sum(nil)[:cursorMAC]
+	return h.Sum(nil)[:PageTokenMACSize]
 }
 
-func badCursor(why string) error {
-	return invalid("page_token", "next_page_token of the same listing", "%s", why)
+func InvalidPageToken(why string) error {
+	return Invalidf("page_token", "next_page_token of the same listing", "%s", why)
 }
 
-// openCursor proves that a page token is of this cluster, of a version, and has a head; it
+// VerifyPageToken proves that a page token is of this cluster, of a version, and has a head; it
 // returns what it says.
-func openCursor(key []byte, text string, version byte, head int) ([]byte, error) {
+func VerifyPageToken(key []byte, text string, version byte, head int) ([]byte, error) {
 	if len(text) > 2*maxTokenTextBytes {
-		return nil, badCursor("too long")
+		return nil, InvalidPageToken("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < head+cursorMAC || b[0] != version {
-		return nil, badCursor("not a page token, or cut short")
+	if err != nil || len(b) < head+PageTokenMACSize || b[0] != version {
+		return nil, InvalidPageToken("not a page token, or cut short")
 	}
-	body, mac := b[:len(b)-cursorMAC], b[len(b)-cursorMAC:]
-	if !hmac.Equal(mac, sign(key, body)) {
-		return nil, badCursor("altered, cut, or from another cluster")
+	body, mac := b[:len(b)-PageTokenMACSize], b[len(b)-PageTokenMACSize:]
+	if !hmac.Equal(mac, SignPageToken(key, body)) {
+		return nil, InvalidPageToken("altered, cut, or from another cluster")
 	}
 	return body, nil
 }
@@ -80,12 +80,12 @@ func parseCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
-	body, err := openCursor(key, q.PageToken, cursorVersion, cursorHead)
+	body, err := VerifyPageToken(key, q.PageToken, cursorVersion, cursorHead)
 	if err != nil {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryPrint(q) {
-		return nil, badCursor("belongs to another vertex, edge type, direction, order or window")
+		return nil, InvalidPageToken("belongs to another vertex, edge type, direction, order or window")
 	}
 	return &PageCursor{
 		Time:  int64(binary.BigEndian.Uint64(body[9:])),
@@ -96,16 +96,16 @@ func parseCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 
 // PageStart checks a query for a page, fills in what it leaves out, and returns where its
 // page begins; nil: at the beginning of the list.
-func (g *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
+func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	var err error
-	if q.List, err = g.Schema().Resolve(q.List); err != nil {
+	if q.List, err = md.Schema().Resolve(q.List); err != nil {
 		return nil, err
 	}
-	if err := checkQuery(q); err != nil {
+	if err := NormalizeListQuery(q); err != nil {
 		return nil, err
 	}
-	return parseCursor(g.PageKey(), q)
+	return parseCursor(md.PageKey(), q)
 }
 
 // PageToken is the token of the page of q that begins at c.
-func (g *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.encode(g.PageKey(), q) }
+func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.encode(md.PageKey(), q) }

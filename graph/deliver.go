@@ -12,7 +12,7 @@ import (
 )
 
 // propose implements peers.
-func (g *Graph) propose(own uint32, cmd []byte) error {
+func (g *Store) propose(own uint32, cmd []byte) error {
 	if g.rest.left() > 0 {
 		return errors.New("streams rest") // what is trimmed now might be missed in a backup
 	}
@@ -26,7 +26,7 @@ func (g *Graph) propose(own uint32, cmd []byte) error {
 
 // deliver implements peers: on this node where it leads the shard, else through
 // the node that does.
-func (g *Graph) deliver(ctx context.Context, to uint32, cmd []byte) (onTheWay, bool, error) {
+func (g *Store) deliver(ctx context.Context, to uint32, cmd []byte) (Future, bool, error) {
 	if err := g.rest.wait(ctx); err != nil {
 		return nil, false, err
 	}
@@ -34,7 +34,7 @@ func (g *Graph) deliver(ctx context.Context, to uint32, cmd []byte) (onTheWay, b
 	if err == nil {
 		return p, false, nil
 	}
-	if g.cfg.Remote == nil || !elsewhere(err) {
+	if g.cfg.Remote == nil || !IsWrongReplica(err) {
 		return nil, false, err
 	}
 	f := &farDelivery{done: make(chan struct{})}
@@ -42,9 +42,9 @@ func (g *Graph) deliver(ctx context.Context, to uint32, cmd []byte) (onTheWay, b
 	return f, true, nil
 }
 
-// elsewhere reports whether an error of the replica here says that nothing was
+// IsWrongReplica reports whether an error of the replica here says that nothing was
 // proposed and another node may lead the shard.
-func elsewhere(err error) bool {
+func IsWrongReplica(err error) bool {
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		return false
 	}
@@ -73,7 +73,7 @@ func (f *farDelivery) Result() (any, error)  { return f.result, f.err }
 // Deliver applies a delivery that another node's shard sends to one that this node
 // leads, and returns the encoded answer. Bytes that are no delivery are refused
 // before they come into the log.
-func (g *Graph) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
+func (g *Store) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
 	if err := checkDelivery(cmd); err != nil {
 		return nil, fmt.Errorf("delivery to shard %d: %v", to, err) // the sender's fault, not corruption here
 	}
@@ -92,7 +92,7 @@ func (g *Graph) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, err
 }
 
 // take puts a command of another shard into the log of one that this node leads.
-func (g *Graph) take(to uint32, cmd []byte) (*shard.Proposal, error) {
+func (g *Store) take(to uint32, cmd []byte) (*shard.Proposal, error) {
 	s, err := g.running(to)
 	if err != nil {
 		return nil, err
@@ -105,11 +105,11 @@ func (g *Graph) take(to uint32, cmd []byte) (*shard.Proposal, error) {
 
 // mayCome says why a command of another shard, or of a restore, is not to come into the log of
 // a shard now. Its sender tries again.
-func (g *Graph) mayCome(to uint32, cmd []byte) error {
+func (g *Store) mayCome(to uint32, cmd []byte) error {
 	switch {
 	case cmd[0] == cmdDeliver || cmd[0] == cmdConvey:
 		return g.knows(to, cmd)
-	case cmd[0] == cmdRestore && restoreOp(cmd[1]) == restoreStage && g.cfg.Admit != nil:
+	case cmd[0] == cmdRestore && restoreOp(cmd[1]) == RestoreOpStage && g.cfg.Admit != nil:
 		return g.cfg.Admit(false) // what the cluster has is worth more than the room
 	}
 	return nil
@@ -118,7 +118,7 @@ func (g *Graph) mayCome(to uint32, cmd []byte) error {
 // knows refuses a delivery of a newer schema than the shard has (RULES B7), before it
 // comes into the log. The sender tries again; the shard's leader is about to put the newer
 // one into it.
-func (g *Graph) knows(to uint32, cmd []byte) error {
+func (g *Store) knows(to uint32, cmd []byte) error {
 	needs, err := deliveryVersion(cmd[0], cmd[1:])
 	if err != nil {
 		return err
@@ -146,18 +146,18 @@ func checkDelivery(cmd []byte) error {
 	switch cmd[0] {
 	case cmdDeliver, cmdConvey:
 		_, err = decodeDelivery(cmd[0], cmd[1:])
-	case cmdGiven:
-		_, err = decodeGiven(cmd[1:])
+	case CmdStreamEnd:
+		_, err = DecodeStreamEnd(cmd[1:])
 	case cmdSkip:
 		_, err = decodeSkip(cmd[1:])
-	case cmdTell:
-		_, err = decodeTell(cmd[1:])
-	case cmdSeal:
-		_, err = decodeSeal(cmd[1:])
-	case cmdEmpty:
-		_, err = decodeEmpty(cmd[1:])
-	case cmdAmend:
-		_, err = decodeAmendment(cmd[1:])
+	case CmdRepairInverse:
+		_, err = DecodeRepairInverse(cmd[1:])
+	case CmdCheckpoint:
+		_, err = DecodeCheckpoint(cmd[1:])
+	case CmdClearList:
+		_, err = DecodeClearList(cmd[1:])
+	case CmdAdjust:
+		_, err = DecodeAdjustment(cmd[1:])
 	case cmdRestore:
 		_, err = decodeRestoreCommand(cmd[1:])
 	default:
@@ -168,7 +168,7 @@ func checkDelivery(cmd []byte) error {
 
 // encode is: cursor (uvarint) | length, why it was refused | owners, if any.
 func (r deliverResult) encode() []byte {
-	b := wire.AppendBytes(binary.AppendUvarint(nil, r.cursor), r.refused)
+	b := wire.AppendBytes(binary.AppendUvarint(nil, r.Cursor), r.Rejected)
 	if r.owners != nil {
 		b = append(b, encodeOwners(r.owners)...)
 	}
@@ -177,7 +177,7 @@ func (r deliverResult) encode() []byte {
 
 func decodeDeliverResult(b []byte) (deliverResult, error) {
 	d := wire.Decoder{Rest: b}
-	r := deliverResult{cursor: d.Uvarint(), refused: string(d.Bytes())}
+	r := deliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}
 	err := d.Err
 	if err == nil && len(d.Rest) > 0 {
 		r.owners, err = decodeOwners(d.Rest)

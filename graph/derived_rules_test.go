@@ -58,7 +58,7 @@ func TestRule26c_DerivedMetricsTakeNothingFromClients(t *testing.T) {
 	s.settle()
 	incr := increments{items: []Increment{{Counter: ref, Delta: 5, HasMax: true, Max: 100, ExpireAt: 1 << 60}}, ordinals: []uint32{0}}
 	res := s.apply(s.machines[0], true, incr.encode(), encodeSetCounter(&ref, 77, 0), encodeRemoveCounter(&ref))
-	if res[0].(*incrementResult).items[0].Outcome != 0 || res[1].(setResult).outcome != 0 || !res[2].(removeResult).refused {
+	if res[0].(*incrementResult).items[0].Outcome != 0 || res[1].(setResult).outcome != 0 || !res[2].(removeResult).Rejected {
 		t.Errorf("a shard has taken %+v", res)
 	}
 	if got := s.value(ref); got != 1 {

@@ -35,15 +35,15 @@ const sealKept = time.Minute
 // sealWait is how long a replica may be behind the entry that sealed its shard.
 const sealWait = 10 * time.Second
 
-// sealed is a view that was kept under a name.
-type sealed struct {
+// Checkpoint is a view that was kept under a name.
+type Checkpoint struct {
 	mu   sync.Mutex
 	name uint64
 	view *view
 	at   time.Time
 }
 
-func (s *sealed) keep(name uint64, v *view) {
+func (s *Checkpoint) keep(name uint64, v *view) {
 	s.drop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -51,7 +51,7 @@ func (s *sealed) keep(name uint64, v *view) {
 }
 
 // take hands the view of a name over, if it is there.
-func (s *sealed) take(name uint64) *view {
+func (s *Checkpoint) take(name uint64) *view {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.name != name {
@@ -63,7 +63,7 @@ func (s *sealed) take(name uint64) *view {
 }
 
 // drop lets go of the view.
-func (s *sealed) drop() {
+func (s *Checkpoint) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.view != nil {
@@ -73,7 +73,7 @@ func (s *sealed) drop() {
 }
 
 // expire lets go of a view that nobody has read for too long.
-func (s *sealed) expire() {
+func (s *Checkpoint) expire() {
 	s.mu.Lock()
 	old := s.view != nil && time.Since(s.at) > sealKept
 	s.mu.Unlock()
@@ -82,9 +82,9 @@ func (s *sealed) expire() {
 	}
 }
 
-func encodeSeal(name uint64) []byte { return binary.AppendUvarint([]byte{cmdSeal}, name) }
+func EncodeCheckpoint(name uint64) []byte { return binary.AppendUvarint([]byte{CmdCheckpoint}, name) }
 
-func decodeSeal(b []byte) (uint64, error) {
+func DecodeCheckpoint(b []byte) (uint64, error) {
 	d := wire.Decoder{Rest: b}
 	name := d.Uvarint()
 	if name == 0 {
@@ -94,21 +94,21 @@ func decodeSeal(b []byte) (uint64, error) {
 }
 
 func (m *Machine) applySeal(body []byte) (deliverResult, error) {
-	name, err := decodeSeal(body)
+	name, err := DecodeCheckpoint(body)
 	m.sealing = name
-	return deliverResult{cursor: m.pos}, err
+	return deliverResult{Cursor: m.pos}, err
 }
 
 // Seal has all replicas of a shard keep a view of the same entry, for Digest.
-func (g *Graph) Seal(ctx context.Context, id uint32, name uint64) error {
-	_, err := g.askShard(ctx, id, encodeSeal(name))
+func (g *Store) Seal(ctx context.Context, id uint32, name uint64) error {
+	_, err := g.askShard(ctx, id, EncodeCheckpoint(name))
 	return err
 }
 
 // Digest hashes the content of this node's replica of a shard as it was sealed under a name:
 // the edges of its lists, in whatever pages they lie, and every other row as it is. It waits
 // for the replica to come so far; one that is sent the state of another meanwhile never does.
-func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, error) {
+func (g *Store) Digest(ctx context.Context, id uint32, name uint64) (Digest, error) {
 	mb, err := g.memberAt(id)
 	if err != nil {
 		return Digest{}, err
@@ -120,7 +120,7 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 		if v := mb.views.Checkpoint.take(name); v != nil {
 			defer v.release()
 			d, err := computeDigest(ctx, v)
-			return d, errors.Join(err, v.still())
+			return d, errors.Join(err, v.Validate())
 		}
 		select {
 		case <-moved:
@@ -134,13 +134,13 @@ func (g *Graph) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 
 func computeDigest(ctx context.Context, v *view) (Digest, error) {
 	id := v.Shard
-	at, err := shard.ReadApplied(v.snap, id)
+	at, err := shard.ReadApplied(v.Snapshot, id)
 	if err != nil {
 		return Digest{}, err
 	}
-	d := &digester{v: v, hash: xxhash.New(), meta: appendLocal(nil, id, localMeta)}
-	local := appendLocal(nil, id, 0)
-	for _, span := range []kv.Span{dataSpan(v.own), kv.PrefixSpan(local[:len(local)-1])} {
+	d := &digester{v: v, hash: xxhash.New(), meta: AppendLocalKey(nil, id, localMeta)}
+	local := AppendLocalKey(nil, id, 0)
+	for _, span := range []kv.Span{dataSpan(v.Descriptor), kv.PrefixSpan(local[:len(local)-1])} {
 		if err := d.span(ctx, span); err != nil {
 			return Digest{}, fmt.Errorf("shard %d: digest: %w", id, err)
 		}
@@ -157,20 +157,20 @@ type digester struct {
 
 // span adds the rows of a span.
 func (d *digester) span(ctx context.Context, span kv.Span) (err error) {
-	it, err := d.v.snap.NewIter(span)
+	it, err := d.v.Snapshot.NewIter(span)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
 	for ok := it.First(); ok; {
-		if err := rest(ctx); err != nil {
+		if err := Yield(ctx); err != nil {
 			return err
 		}
 		key := it.Key()
 		switch {
-		case isList(key):
+		case IsListKey(key):
 			row := storedRow{key: append([]byte(nil), key...)}
-			ok = row.takeList(it)
+			ok = row.ConsumeList(it)
 			if err := d.list(ctx, row.list); err != nil {
 				return err
 			}
@@ -202,7 +202,7 @@ func (d *digester) ofForm(key []byte) bool {
 		return false
 	}
 	switch key[6] {
-	case localTree, localChange, localRetained:
+	case localTree, localChange, LocalRetention:
 		return true
 	}
 	return false
@@ -221,14 +221,14 @@ func (d *digester) number(n uint64) {
 
 // list adds what a list says, by whatever pages.
 func (d *digester) list(ctx context.Context, l ListKey) error {
-	list, err := edgelist.Open(&proofSource{key: l, read: d.v.snap})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: d.v.Snapshot})
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
 	d.add(appendHeadKey(nil, l))
 	d.number(list.Count())
 	d.number(list.Version())
-	return each(ctx, list, func(e *edgelist.Edge) error {
+	return ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		d.number(e.Peer)
 		d.number(uint64(e.Time))
 		d.add(e.Props)

@@ -12,9 +12,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// ErrOldProgram: a node of the cluster runs a program that could not read the log entry
+// ErrUpgradeRequired: a node of the cluster runs a program that could not read the log entry
 // that a call would make.
-var ErrOldProgram = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
+var ErrUpgradeRequired = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
 
 // CounterEdit is one step on one counter: kv/counter says what the kinds and conditions do.
 type CounterEdit struct {
@@ -113,8 +113,8 @@ func (m *Machine) applyEdit(e *CounterEdit) (counter.EditResult, error) {
 
 // EditCounters makes edits. Those of one shard are one command: they take effect together,
 // in their order, and nothing comes between them. An error means that nothing was changed.
-func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
-	removing, err := g.checkEdits(es)
+func (g *Store) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
+	removing, err := g.ValidateEdits(es)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (g *Graph) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResul
 	return results, nil
 }
 
-func (g *Graph) editResult(id uint32, slot Slot, out counter.EditResult) EditResult {
+func (g *Store) editResult(id uint32, slot Slot, out counter.EditResult) EditResult {
 	switch out.Outcome {
 	case 0:
 		return EditResult{Err: g.disowned(id, slot)}
@@ -153,7 +153,7 @@ func (g *Graph) editResult(id uint32, slot Slot, out counter.EditResult) EditRes
 	return EditResult{EditResult: out, Pos: g.lastChange(id, slot), Timeline: g.Timeline()}
 }
 
-func (g *Graph) splitEdits(es []CounterEdit) []part {
+func (g *Store) splitEdits(es []CounterEdit) []part {
 	var parts []part
 	for i := range es {
 		own := g.shardOf(es[i].Counter.Slot())
@@ -167,23 +167,23 @@ func (g *Graph) splitEdits(es []CounterEdit) []part {
 	return parts
 }
 
-// checkEdits checks the edits of a call. removing: none of them needs space.
-func (g *Metadata) checkEdits(es []CounterEdit) (removing bool, err error) {
-	if err := checkBatch("edits", len(es)); err != nil {
+// ValidateEdits checks the edits of a call. removing: none of them needs space.
+func (md *Metadata) ValidateEdits(es []CounterEdit) (removing bool, err error) {
+	if err := ValidateBatchSize("edits", len(es)); err != nil {
 		return false, err
 	}
-	s := g.Schema()
+	s := md.Schema()
 	removing = true
 	for i := range es {
 		e := &es[i]
-		if checkCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
-			return false, checkCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
+		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
+			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
-			return false, invalid(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
+			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
-			return false, invalid(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
+			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
 		}
 		removing = removing && (e.Kind == counter.Read || e.Kind == counter.Remove)
 	}
@@ -193,7 +193,7 @@ func (g *Metadata) checkEdits(es []CounterEdit) (removing bool, err error) {
 // EditCounters is Graph.EditCounters over the cluster. Edits of one counter keep their order. The
 // answer of each edit tells whether it was refused, or has an unknown outcome.
 func (r *Router) EditCounters(ctx context.Context, es []CounterEdit) ([]EditResult, error) {
-	if _, err := r.meta.checkEdits(es); err != nil {
+	if _, err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
 	}
 	if !r.alone() {

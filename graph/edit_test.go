@@ -164,10 +164,10 @@ func TestSession(t *testing.T) {
 	}
 	tok, err := ParseToken(s.TokenFor(refs[40:42]))
 	must(t, err)
-	if tok.Others || len(tok.Seen) != 2 || tok.position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
+	if tok.Overflow || len(tok.Seen) != 2 || tok.position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
 		t.Errorf("the token for two: %+v", tok)
 	}
-	if tok, err = ParseToken(s.Token()); err != nil || !tok.Others || len(tok.Seen) != maxTokenSlots {
+	if tok, err = ParseToken(s.Token()); err != nil || !tok.Overflow || len(tok.Seen) != maxTokenSlots {
 		t.Errorf("the token of all: %+v, %v", tok, err)
 	}
 	if got := s.TokenFor([]CounterRef{{Key: "elsewhere"}}); got != "" {
@@ -175,7 +175,7 @@ func TestSession(t *testing.T) {
 	}
 	other := NewSession(timeline)
 	must(t, other.Join(s.Token()))
-	if tok, err = ParseToken(other.TokenFor(refs[:1])); err != nil || !tok.Others {
+	if tok, err = ParseToken(other.TokenFor(refs[:1])); err != nil || !tok.Overflow {
 		t.Errorf("after joining a token that had no room for all: %+v, %v", tok, err)
 	}
 	if err := NewSession(8).Join(s.Token()); !errors.Is(err, ErrOldTimeline) {
@@ -184,7 +184,7 @@ func TestSession(t *testing.T) {
 	// A change whose position is not known: every read has to be sure.
 	s = NewSession(timeline)
 	s.Edited(&refs[0], &EditResult{EditResult: counter.EditResult{Changed: true}})
-	if tok, err = ParseToken(s.TokenFor(refs[1:2])); err != nil || !tok.Others {
+	if tok, err = ParseToken(s.TokenFor(refs[1:2])); err != nil || !tok.Overflow {
 		t.Errorf("after a change without a position: %+v, %v", tok, err)
 	}
 }

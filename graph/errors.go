@@ -8,15 +8,15 @@ import (
 // Errors of the domain. They are wrapped; test them with errors.Is. The server
 // turns them, and those of kv and kv/shard, into status codes in one table.
 var (
-	// ErrInverseLate: the edge is durable, its inverse follows by itself. Occurs when
+	// ErrInversePending: the edge is durable, its inverse follows by itself. Occurs when
 	// the deadline comes while a BOTH write waits for the other shard.
-	ErrInverseLate = errors.New("forward durable, inverse pending")
+	ErrInversePending = errors.New("forward durable, inverse pending")
 	// ErrBacklogged: the shard of the other end is behind; nothing was changed.
 	ErrBacklogged = errors.New("the destination shard is behind, nothing was changed")
 	// ErrOldTimeline: a token from before a restore.
 	ErrOldTimeline = errors.New("token is from before a restore")
-	// ErrTooFresh: the shard did not reach the token's position in time.
-	ErrTooFresh = errors.New("the shard has not reached the token's position")
+	// ErrNotFresh: the shard did not reach the token's position in time.
+	ErrNotFresh = errors.New("the shard has not reached the token's position")
 	// ErrNoEdge: an update or get of an edge that is not there.
 	ErrNoEdge = errors.New("no such edge")
 	// ErrOverflow: the sum does not fit 64 bits; nothing was changed.
@@ -43,8 +43,8 @@ var (
 	// ErrReplicaBehind: what was read of a whole shard is not its state: the replica has not
 	// come so far, or was sent the state of another meanwhile. Read again.
 	ErrReplicaBehind = errors.New("the replica is catching up; ask again")
-	// ErrNoSplit: the shard cannot be split there; nothing was changed.
-	ErrNoSplit = errors.New("cannot be split there, nothing was changed")
+	// ErrSplitRejected: the shard cannot be split there; nothing was changed.
+	ErrSplitRejected = errors.New("cannot be split there, nothing was changed")
 )
 
 // TrimmedError says that the change log of a shard begins past what was asked for. It
@@ -76,6 +76,6 @@ func (e *InvalidError) Error() string {
 	return fmt.Sprintf("%s: %s (allowed: %s)", e.Field, e.Msg, e.Limit)
 }
 
-func invalid(field, limit, format string, args ...any) error {
+func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
 }

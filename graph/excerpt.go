@@ -10,48 +10,48 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// ExcerptKind is what an excerpt holds.
-type ExcerptKind uint8
+// FillKind is what an excerpt holds.
+type FillKind uint8
 
 // The kinds of excerpts.
 const (
-	ExcerptCounts ExcerptKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
-	ExcerptNewest                        // the newest edges of a list
-	ExcerptPeers                         // which peers of a range a list has
+	FillCounts FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
+	FillNewest                     // the newest edges of a list
+	FillPeers                      // which peers of a range a list has
 )
 
 // Limits of excerpts.
 const (
-	MaxExcerpts     = 1000    // of a call
-	MaxExcerptEdges = 1000    // ExcerptNewest
-	MaxExcerptSpan  = 1 << 15 // peers of ExcerptPeers
+	MaxFills     = 1000    // of a call
+	MaxFillEdges = 1000    // FillNewest
+	MaxFillSpan  = 1 << 15 // peers of FillPeers
 )
 
-// ExcerptWant asks for a part of the state as it is at Min or later.
-type ExcerptWant struct {
-	Kind ExcerptKind
-	List ListKey // ExcerptCounts: only the vertex
+// FillRequest asks for a part of the state as it is at Min or later.
+type FillRequest struct {
+	Kind FillKind
+	List ListKey // FillCounts: only the vertex
 	Min  uint64  // a position of its shard
 	// First is the first of Span peers, a multiple of 8; the excerpt is left out where
 	// fewer than Least of them are there.
 	First       uint64
 	Span, Least uint64
-	Edges       int // ExcerptNewest: how many
+	Edges       int // FillNewest: how many
 }
 
-// Excerpt is a part of the state as one view of its shard showed it.
-type Excerpt struct {
+// Fill is a part of the state as one view of its shard showed it.
+type Fill struct {
 	Timeline uint64 // 0: left out
 	Position uint64 // of the shard's last change in that view
 
-	Metrics []CounterValue // ExcerptCounts
-	Counts  []ListCount    // ExcerptCounts
+	Metrics []CounterValue // FillCounts
+	Counts  []ListCount    // FillCounts
 
-	Total uint64          // ExcerptNewest: edges of the whole list
-	Edges []edgelist.Edge // ExcerptNewest: newest first, without properties
+	Total uint64          // FillNewest: edges of the whole list
+	Edges []edgelist.Edge // FillNewest: newest first, without properties
 	Props bool            // one of Edges has properties
 
-	Bits []byte // ExcerptPeers: bit i from the highest of the first byte on is peer First + i
+	Bits []byte // FillPeers: bit i from the highest of the first byte on is peer First + i
 }
 
 // ListCount is the length of a list.
@@ -60,9 +60,9 @@ type ListCount struct {
 	Count uint64
 }
 
-// Excerpts fills got, one for each of wants.
-func (g *Graph) Excerpts(ctx context.Context, wants []ExcerptWant, got []Excerpt) error {
-	if err := checkExcerpts(wants); err != nil {
+// ReadFills fills got, one for each of wants.
+func (g *Store) ReadFills(ctx context.Context, wants []FillRequest, got []Fill) error {
+	if err := ValidateFills(wants); err != nil {
 		return err
 	}
 	r := &reading{g: g, level: AtLeastAsFresh, out: Token{Timeline: g.Timeline()}}
@@ -70,7 +70,7 @@ func (g *Graph) Excerpts(ctx context.Context, wants []ExcerptWant, got []Excerpt
 	return r.excerpts(ctx, wants, got)
 }
 
-func (r *reading) excerpts(ctx context.Context, wants []ExcerptWant, got []Excerpt) error {
+func (r *reading) excerpts(ctx context.Context, wants []FillRequest, got []Fill) error {
 	for i := range wants {
 		w := &wants[i]
 		r.least = w.Min
@@ -78,7 +78,7 @@ func (r *reading) excerpts(ctx context.Context, wants []ExcerptWant, got []Excer
 		if err != nil {
 			return err
 		}
-		if err := v.excerpt(w, &got[i]); err != nil {
+		if err := v.Fill(w, &got[i]); err != nil {
 			return err
 		}
 	}
@@ -86,22 +86,22 @@ func (r *reading) excerpts(ctx context.Context, wants []ExcerptWant, got []Excer
 	return err
 }
 
-func checkExcerpts(wants []ExcerptWant) error {
-	if len(wants) > MaxExcerpts {
-		return invalid("wants", fmt.Sprintf("at most %d", MaxExcerpts), "%d", len(wants))
+func ValidateFills(wants []FillRequest) error {
+	if len(wants) > MaxFills {
+		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "%d", len(wants))
 	}
 	for i := range wants {
-		if w := &wants[i]; w.Span > MaxExcerptSpan || w.Span%8 != 0 || w.First+w.Span < w.First && w.First+w.Span != 0 || w.Edges < 0 || w.Edges > MaxExcerptEdges {
-			return invalid(fmt.Sprintf("wants[%d]", i), "what fits an excerpt", "%d peers from %d on, %d edges", w.Span, w.First, w.Edges)
+		if w := &wants[i]; w.Span > MaxFillSpan || w.Span%8 != 0 || w.First+w.Span < w.First && w.First+w.Span != 0 || w.Edges < 0 || w.Edges > MaxFillEdges {
+			return Invalidf(fmt.Sprintf("wants[%d]", i), "what fits an excerpt", "%d peers from %d on, %d edges", w.Span, w.First, w.Edges)
 		}
 	}
 	return nil
 }
 
-// excerpt fills e, or leaves it out.
-func (v *view) excerpt(w *ExcerptWant, e *Excerpt) (err error) {
-	*e = Excerpt{Timeline: v.timeline, Position: v.position}
-	if w.Kind == ExcerptCounts {
+// Fill fills e, or leaves it out.
+func (v *view) Fill(w *FillRequest, e *Fill) (err error) {
+	*e = Fill{Timeline: v.timeline, Position: v.position}
+	if w.Kind == FillCounts {
 		if e.Metrics, err = v.metrics(w.List.Vertex); err == nil {
 			e.Counts, err = v.counts(w.List.Vertex)
 		}
@@ -112,14 +112,14 @@ func (v *view) excerpt(w *ExcerptWant, e *Excerpt) (err error) {
 		return err
 	}
 	switch w.Kind {
-	case ExcerptNewest:
+	case FillNewest:
 		err = fillNewest(e, list, w.Edges)
-	case ExcerptPeers:
+	case FillPeers:
 		err = fillPeers(e, list, w)
 	default:
-		return invalid("wants.kind", "a kind of excerpts", "%d", w.Kind)
+		return Invalidf("wants.kind", "a kind of excerpts", "%d", w.Kind)
 	}
-	return v.faultOf(err, w.List)
+	return v.ListError(err, w.List)
 }
 
 // metrics are all metrics of a vertex, at the view's log time.
@@ -179,7 +179,7 @@ func (v *view) counts(x Vertex) (out []ListCount, err error) {
 	return out, nil
 }
 
-func fillNewest(e *Excerpt, l *edgelist.List, n int) error {
+func fillNewest(e *Fill, l *edgelist.List, n int) error {
 	e.Total = l.Count()
 	e.Edges = make([]edgelist.Edge, 0, min(uint64(n), e.Total))
 	it := l.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true})
@@ -191,9 +191,9 @@ func fillNewest(e *Excerpt, l *edgelist.List, n int) error {
 	return it.Err()
 }
 
-func fillPeers(e *Excerpt, l *edgelist.List, w *ExcerptWant) error {
+func fillPeers(e *Fill, l *edgelist.List, w *FillRequest) error {
 	if w.Span == 0 {
-		*e = Excerpt{}
+		*e = Fill{}
 		return nil
 	}
 	last := w.First + w.Span - 1
@@ -202,7 +202,7 @@ func fillPeers(e *Excerpt, l *edgelist.List, w *ExcerptWant) error {
 		return err
 	}
 	if n < w.Least {
-		*e = Excerpt{}
+		*e = Fill{}
 		return nil
 	}
 	e.Bits = make([]byte, w.Span/8)

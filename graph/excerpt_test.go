@@ -12,10 +12,10 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-func (w *world) excerpt(want ExcerptWant) Excerpt {
+func (w *world) excerpt(want FillRequest) Fill {
 	w.t.Helper()
-	got := make([]Excerpt, 1)
-	must(w.t, w.g.Excerpts(context.Background(), []ExcerptWant{want}, got))
+	got := make([]Fill, 1)
+	must(w.t, w.g.ReadFills(context.Background(), []FillRequest{want}, got))
 	return got[0]
 }
 
@@ -36,17 +36,17 @@ func TestExcerptsSayWhatReadsSay(t *testing.T) {
 	l := ListKey{Vertex: Vertex{1, user}, Type: like}
 	want := w.list(ListQuery{List: l, PageSize: MaxPageSize, Window: AllTime()})
 
-	e := w.excerpt(ExcerptWant{Kind: ExcerptNewest, List: l, Edges: 500})
+	e := w.excerpt(FillRequest{Kind: FillNewest, List: l, Edges: 500})
 	if e.Total != uint64(len(want)) || e.Props || e.Timeline != 77 || !slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
 		return a.Peer == b.Peer && a.Time == b.Time
 	}) {
 		t.Errorf("the newest edges: %d of %d, want 500 of %d", len(e.Edges), e.Total, len(want))
 	}
 	for _, first := range []uint64{0, 32768, base - base%8, 65536} {
-		e = w.excerpt(ExcerptWant{Kind: ExcerptPeers, List: l, First: first, Span: MaxExcerptSpan, Least: 1})
+		e = w.excerpt(FillRequest{Kind: FillPeers, List: l, First: first, Span: MaxFillSpan, Least: 1})
 		n := 0
 		for _, edge := range want {
-			if edge.Peer >= first && edge.Peer < first+MaxExcerptSpan {
+			if edge.Peer >= first && edge.Peer < first+MaxFillSpan {
 				n++
 				if i := edge.Peer - first; e.Bits[i/8]&(0x80>>(i%8)) == 0 {
 					t.Fatalf("peers from %d on: %d is missing", first, edge.Peer)
@@ -57,7 +57,7 @@ func TestExcerptsSayWhatReadsSay(t *testing.T) {
 			t.Errorf("peers from %d on: %d, want %d", first, ones(e.Bits), n)
 		}
 	}
-	if e := w.excerpt(ExcerptWant{Kind: ExcerptPeers, List: l, First: 32768, Span: MaxExcerptSpan, Least: uint64(len(want)) + 1}); e.Timeline != 0 {
+	if e := w.excerpt(FillRequest{Kind: FillPeers, List: l, First: 32768, Span: MaxFillSpan, Least: uint64(len(want)) + 1}); e.Timeline != 0 {
 		t.Error("a range with few peers was told")
 	}
 }
@@ -84,7 +84,7 @@ func TestAnExcerptOfCountsHasAllMetricsAndLists(t *testing.T) {
 	w.add(w.edgeType("like"), 1, note.ID, 10)
 	w.add(w.edgeType("like"), 2, note.ID, 10)
 	w.add(w.edgeType("published"), 3, note.ID, 10)
-	e := w.excerpt(ExcerptWant{Kind: ExcerptCounts, List: ListKey{Vertex: note}})
+	e := w.excerpt(FillRequest{Kind: FillCounts, List: ListKey{Vertex: note}})
 	if want := []CounterValue{
 		{Counter: views, Value: -3, Exists: true}, {Counter: replies, Value: 8, Exists: true, ExpireAt: later}, {Counter: CounterRef{Vertex: note, Metric: 3}},
 	}; !slices.Equal(e.Metrics, want) {
@@ -107,10 +107,10 @@ func TestAnExcerptWaitsForItsPosition(t *testing.T) {
 	w.add(w.edgeType("like"), 1, 2, 3)
 	now := w.g.lastOf(SlotOf(Vertex{1, 1}))
 	l := ListKey{Vertex: Vertex{1, 1}, Type: w.edgeType("like")}
-	wants := []ExcerptWant{{Kind: ExcerptNewest, List: l, Edges: 1}, {Kind: ExcerptNewest, List: l, Edges: 1, Min: now + 100}}
-	err := w.g.Excerpts(context.Background(), wants, make([]Excerpt, 2))
-	if !errors.Is(err, ErrTooFresh) {
-		t.Errorf("error %v, want %v", err, ErrTooFresh)
+	wants := []FillRequest{{Kind: FillNewest, List: l, Edges: 1}, {Kind: FillNewest, List: l, Edges: 1, Min: now + 100}}
+	err := w.g.ReadFills(context.Background(), wants, make([]Fill, 2))
+	if !errors.Is(err, ErrNotFresh) {
+		t.Errorf("error %v, want %v", err, ErrNotFresh)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 func TestLastChangesOfASplitShard(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	must(t, w.g.Split(context.Background(), 0, 1, 2048))
-	for end := time.Now().Add(time.Minute); !w.g.leads(1); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !w.g.IsLeader(1); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the child has no leader")
 		}
@@ -226,7 +226,7 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 	at := make([]uint64, 1)
 	_, err := w.g.LastChanges(context.Background(), 0, []Slot{3000}, at)
 	var moved *MovedError
-	if !errors.As(err, &moved) || len(moved.Claims) != 2 {
+	if !errors.As(err, &moved) || len(moved.Owners) != 2 {
 		t.Errorf("error %v, want claims", err)
 	}
 	_, err = w.g.LastChanges(context.Background(), 1, []Slot{3000}, at)

@@ -57,7 +57,7 @@ const (
 )
 
 // ReadExport reads a part of a state that was kept by Freeze.
-func (g *Graph) ReadExport(_ context.Context, name FrozenName, q ExportQuery, from ExportPlace) (Exported, error) {
+func (g *Store) ReadExport(_ context.Context, name FrozenName, q ExportQuery, from ExportPlace) (Exported, error) {
 	f, err := g.frozenState(name)
 	if err != nil {
 		return Exported{}, err
@@ -65,7 +65,7 @@ func (g *Graph) ReadExport(_ context.Context, name FrozenName, q ExportQuery, fr
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.spans == nil {
-		return Exported{}, fmt.Errorf("shard %d: %w", name.Shard, ErrNotFrozen)
+		return Exported{}, fmt.Errorf("shard %d: %w", name.Shard, ErrSnapshotExpired)
 	}
 	x := exporter{q: q, of: f, rows: &seeker{Iterator: f.spans[0]}} // the first span is that of the data
 	if err := x.run(from); err != nil {
@@ -117,7 +117,7 @@ func (x *exporter) run(from ExportPlace) error {
 		switch {
 		case list && len(page) == 0 && !x.q.Counters && l.Dir == Out && (x.q.Edges == 0 || x.q.Edges == l.Type):
 			err = x.list(l, from.Peer)
-		case x.q.Counters && isCounter(x.out.Next.Row):
+		case x.q.Counters && IsCounterKey(x.out.Next.Row):
 			err = x.counters(x.out.Next.Row)
 		}
 		if err != nil || x.out.Next.Peer != 0 { // the next part goes on within the list
@@ -149,7 +149,7 @@ func (x *exporter) list(l ListKey, after uint64) error {
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
-	list, err := edgelist.Open(&proofSource{key: l, read: x.rows, head: head})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: x.rows, head: head})
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}

@@ -59,7 +59,7 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 	if len(got) != len(counters) {
 		t.Errorf("%d counters, want %d", len(got), len(counters))
 	}
-	if _, err := w.g.ReadExport(ctx, FrozenName{3, 0}, ExportQuery{}, ExportPlace{}); !errors.Is(err, ErrNotFrozen) {
+	if _, err := w.g.ReadExport(ctx, FrozenName{3, 0}, ExportQuery{}, ExportPlace{}); !errors.Is(err, ErrSnapshotExpired) {
 		t.Errorf("a state that was let go: %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // failed remembers the first fault, for health and readers.
 func (p *Publisher) Fail(err error) error {
-	err = markDamage(err)
+	err = MarkCorruption(err)
 	if p.fault.CompareAndSwap(nil, &err) && p.onCorrupt != nil && p.onCorrupt(err) {
 		p.stopped.Store(true)
 	}
@@ -38,7 +38,7 @@ func (p *Publisher) listError(err error, l ListKey) error {
 	if err == nil {
 		return nil
 	}
-	err = markDamage(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
+	err = MarkCorruption(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
@@ -59,7 +59,7 @@ func (p *Publisher) Fault() error {
 // Tolerate reports whether err is corruption that the replica must live with, because the shard
 // has no quorum without it. Otherwise corruption stops the replica.
 func (p *Publisher) Tolerate(err error) bool {
-	if err = markDamage(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
+	if err = MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
 		return false
 	}
 	if p.onCorrupt(err) {

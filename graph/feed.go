@@ -25,25 +25,25 @@ const (
 	changeBytes = 300
 )
 
-// feeds are the feeds of all shards: who follows changes on one node shares the reading of
+// Hub are the feeds of all shards: who follows changes on one node shares the reading of
 // them. A feed runs as long as somebody uses it.
-type feeds struct {
+type Hub struct {
 	ctx   context.Context // canceled when the node shuts down
 	graph *Metadata
-	read  func(context.Context, ChangesWant) (ChangeRows, error)
+	read  func(context.Context, ChangesRequest) (ChangeRows, error)
 
 	mu     sync.Mutex
 	of     map[uint32]*feed
-	births map[uint32]*Birth // nil: of a shard that was not split off
+	births map[uint32]*SplitOrigin // nil: of a shard that was not split off
 }
 
-func newFeeds(ctx context.Context, g *Metadata, read func(context.Context, ChangesWant) (ChangeRows, error)) *feeds {
-	return &feeds{ctx: ctx, graph: g, read: read, of: map[uint32]*feed{}, births: map[uint32]*Birth{}}
+func NewHub(ctx context.Context, g *Metadata, read func(context.Context, ChangesRequest) (ChangeRows, error)) *Hub {
+	return &Hub{ctx: ctx, graph: g, read: read, of: map[uint32]*feed{}, births: map[uint32]*SplitOrigin{}}
 }
 
 // feed keeps the newest changes of a shard.
 type feed struct {
-	feeds *feeds
+	feeds *Hub
 	shard uint32
 	users int // guarded by feeds.mu
 	stop  context.CancelFunc
@@ -64,7 +64,7 @@ type changeBatch struct {
 	past, through uint64
 	floor         uint64
 	timeline      uint64
-	owners        owners
+	owners        Owners
 	changes       []Change
 	size          int
 	full          bool // there may be more
@@ -95,7 +95,7 @@ func (b *changeBatch) formed(form func(*Change) (any, error)) ([]any, error) {
 }
 
 // join returns the feed of a shard, running; leave is called when it is needed no more.
-func (fs *feeds) join(id uint32) (f *feed, leave func()) {
+func (fs *Hub) join(id uint32) (f *feed, leave func()) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f = fs.of[id]
@@ -124,33 +124,33 @@ func (fs *feeds) join(id uint32) (f *feed, leave func()) {
 }
 
 // birth tells of which shard one was split off. Shards never change that.
-func (fs *feeds) birth(ctx context.Context, id uint32) (*Birth, error) {
+func (fs *Hub) birth(ctx context.Context, id uint32) (*SplitOrigin, error) {
 	fs.mu.Lock()
 	b, known := fs.births[id]
 	fs.mu.Unlock()
 	if known {
 		return b, nil
 	}
-	rows, err := fs.read(ctx, ChangesWant{Shard: id, Past: ChangesNow})
+	rows, err := fs.read(ctx, ChangesRequest{Shard: id, After: ChangesNow})
 	if err != nil {
 		return nil, err
 	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	fs.births[id] = rows.Birth
-	return rows.Birth, nil
+	fs.births[id] = rows.Origin
+	return rows.Origin, nil
 }
 
 // batch reads changes past a position at the shard itself.
-func (fs *feeds) batch(ctx context.Context, want ChangesWant) (*changeBatch, error) {
+func (fs *Hub) batch(ctx context.Context, want ChangesRequest) (*changeBatch, error) {
 	rows, err := fs.read(ctx, want)
 	if err != nil {
 		return nil, err
 	}
-	fs.graph.enter(rows.Timeline)
-	b := &changeBatch{past: want.Past, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
-	if b.changes, err = decodeRows(rows.Rows, want.Past); err != nil {
-		return nil, fmt.Errorf("shard %d: changes past %d: %w", want.Shard, want.Past, err)
+	fs.graph.ObserveTimeline(rows.Timeline)
+	b := &changeBatch{past: want.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
+	if b.changes, err = DecodeChanges(rows.Rows, want.After); err != nil {
+		return nil, fmt.Errorf("shard %d: changes past %d: %w", want.Shard, want.After, err)
 	}
 	b.size, b.full = len(b.changes)*changeBytes+rows.size(), rows.More()
 	return b, nil
@@ -159,17 +159,17 @@ func (fs *feeds) batch(ctx context.Context, want ChangesWant) (*changeBatch, err
 // run reads the log on and on.
 func (f *feed) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		want := ChangesWant{Shard: f.shard, Past: ChangesNow}
+		want := ChangesRequest{Shard: f.shard, After: ChangesNow}
 		if f.begun {
-			want.Past, want.Wait = f.head, feedWait
+			want.After, want.Wait = f.head, feedWait
 		}
 		b, err := f.feeds.batch(ctx, want)
 		f.take(b, err)
 		switch {
 		case err != nil:
-			_ = pauseFor(ctx, feedPause)
+			_ = Sleep(ctx, feedPause)
 		case len(b.changes) > 0 && !b.full:
-			_ = pauseFor(ctx, feedPace)
+			_ = Sleep(ctx, feedPace)
 		}
 	}
 }
@@ -196,13 +196,13 @@ func (f *feed) take(b *changeBatch, err error) {
 		f.err = nil
 		return // nothing new: nobody needs to wake
 	}
-	f.moved.wake()
+	f.moved.Notify()
 }
 
 // next returns a batch that tells what comes past a position, once there is something.
 func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
 	for {
-		moved := f.moved.wait()
+		moved := f.moved.Changed()
 		b, behind, err := f.look(past)
 		switch {
 		case err != nil:
@@ -212,7 +212,7 @@ func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
 		case behind:
 			// A replica that has not come so far yet may answer: there is more, and perhaps
 			// nothing that wakes who waits for it.
-			b, err := f.feeds.batch(ctx, ChangesWant{Shard: f.shard, Past: past, Wait: feedWait})
+			b, err := f.feeds.batch(ctx, ChangesRequest{Shard: f.shard, After: past, Wait: feedWait})
 			if err != nil || b.through > past || b.floor > past {
 				return b, err
 			}

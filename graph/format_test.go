@@ -34,11 +34,11 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("key page", appendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, Num: 0x01020304}))
 	line("key counter row", appendCounterKey(nil, &CounterRef{Vertex: user, Metric: 1}))
 	line("key free counter", appendCounterKey(nil, &CounterRef{Key: "hits"}))
-	line("key meta", appendLocal(nil, 3, localMeta))
+	line("key meta", AppendLocalKey(nil, 3, localMeta))
 	line("key change", changeKey(nil, 3, 0x0102))
 	line("key outbox", outboxKey(nil, 3, 4, 0x0102))
 	line("key stream", streamKey(nil, 3, localStreamIn, 4))
-	line("stream row", encodeStream(1, 2))
+	line("stream row", EncodeIncoming(1, 2))
 
 	recs := sampleRecords()
 	for _, withPrev := range []bool{true, false} {
@@ -52,15 +52,15 @@ func TestFormatsAreFrozen(t *testing.T) {
 	must(t, err)
 	line("props", props)
 	line("cmd mutate", encodeMutate(sampleMutations(), []int{0, 1, 2}))
-	d := delivery{from: 1, epoch: 2, after: 3, version: 4, rows: [][]byte{{1, 2}, {3}}}
+	d := delivery{from: 1, epoch: 2, after: 3, SchemaVersion: 4, rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.encode())
-	d = delivery{from: 1, epoch: 2, after: 3, upTo: 9, pred: predecessor{7, 8}, version: 4, rows: [][]byte{{1, 2}}}
+	d = delivery{from: 1, epoch: 2, after: 3, upTo: 9, Predecessor: predecessor{7, 8}, SchemaVersion: 4, rows: [][]byte{{1, 2}}}
 	line("cmd convey", d.encode())
-	line("cmd claims", encodeClaims(foundingOwners(2)))
+	line("cmd claims", EncodeSetOwners(InitialOwners(2)))
 	line("cmd split", split{5, 700}.encode())
-	f := family{founder: 1, first: 2, last: 3, base: totals{{t: 1, n: [4]uint64{4, 5}}}}
+	f := Lineage{Root: 1, first: 2, last: 3, base: totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("family", f.encode())
-	line("stream out", encodeOut(1, &Stream{Trimmed: 2, Reach: 3, Predecessor: predecessor{4, 5}}))
+	line("stream out", EncodeOutgoing(1, &Stream{Trimmed: 2, Reach: 3, Predecessor: predecessor{4, 5}}))
 	line("cmd trim", trim{to: 1, epoch: 2, pos: 3}.encode())
 	inc := sampleIncrements()
 	line("cmd increment", inc.encode())
@@ -69,11 +69,11 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("cmd edit", encodeEdits(sampleEdits(), []int{0, 1, 2}))
 	line("cmd init", encodeInit(99, DefaultSchema(), 4))
 	line("cmd backfill", backfillStep{derivedName{1, 2}, beforeSlot(3), afterSlot(700)}.encode())
-	line("backfills", backfills{{derivedName{1, 2}, placeOf(note)}, {derivedName{3, 4}, place{}}}.encode())
+	line("backfills", BackfillCursors{{derivedName{1, 2}, PrefixOf(note)}, {derivedName{3, 4}, VertexPrefix{}}}.encode())
 	line("cmd mark", markCommand{VertexHide, note}.encode())
-	line("cmd step", stepCommand{note, 77, jobPlace{3, hiddenIn, 1 << 40}, 128}.encode())
-	line("cmd end", endCommand{note, 77}.encode())
-	line("cmd given", encodeGiven(4095))
+	line("cmd step", JobStep{note, 77, JobCursor{3, HiddenIn, 1 << 40}, 128}.encode())
+	line("cmd end", JobEnd{note, 77}.encode())
+	line("cmd given", EncodeStreamEnd(4095))
 	line("key mark", markKey(nil, note))
 	line("mark", sampleMark().encode())
 	w := rowWriter{}
@@ -81,18 +81,18 @@ func TestFormatsAreFrozen(t *testing.T) {
 		w.add(&r)
 	}
 	line("row of hidden edges", w.buf)
-	line("totals hidden", totals{{t: 1, n: [4]uint64{4, 5, 6, 7}}}.encode())
-	line("owners", encodeOwners(foundingOwners(3)))
+	line("totals hidden", totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.encode())
+	line("owners", encodeOwners(InitialOwners(3)))
 	line("cmd recover", RecoverCommand())
-	line("cmd retain", encodeRetain(Retention{Entries: 5, Bytes: 600, Age: time.Second}))
-	log := retained{Retention{5, 600, time.Second}, 70, []logMark{{pos: 3, at: 1000, written: 7}, {pos: 300, at: 1001, written: 60}}}
+	line("cmd retain", EncodeSetRetention(Retention{Entries: 5, Bytes: 600, Age: time.Second}))
+	log := LogRetention{Retention{5, 600, time.Second}, 70, []logMark{{pos: 3, Time: 1000, written: 7}, {pos: 300, Time: 1001, written: 60}}}
 	line("retained", log.encode())
-	line("meta", encodeMeta(1, 2, 3, &retained{}))
+	line("meta", encodeMeta(1, 2, 3, &LogRetention{}))
 	line("meta with bounds", encodeMeta(1, 2, 3, &log))
 	line("cmd skip", skip{from: 1, epoch: 2, cursor: 3, to: 400}.encode())
-	line("cmd tell", encodeTell([]EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
+	line("cmd tell", EncodeRepairInverse([]EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd amend", sampleAmendment().encode())
-	line("cmd seal", encodeSeal(300))
+	line("cmd seal", EncodeCheckpoint(300))
 	w = rowWriter{}
 	for _, r := range mendRecords() {
 		w.add(&r)
@@ -124,42 +124,42 @@ func sampleRecords() []record {
 	l := ListKey{Vertex: Vertex{2, 7}, Type: 1, Dir: In}
 	return []record{
 		{pos: 1000, kind: recAdd, list: l, peer: 42, time: 1_700_000_000_000_000, props: []byte("p")},
-		{pos: 1001, kind: recDelete, list: l, peer: 1 << 63, time: 1_700_000_000_000_005, prev: 1000},
-		{pos: 1005, kind: recUpdate, list: ListKey{Vertex: Vertex{1, 9}, Type: 2}, peer: 3, time: 5, oldTime: -9, prev: 2},
+		{pos: 1001, kind: recDelete, list: l, peer: 1 << 63, time: 1_700_000_000_000_005, PrevVersion: 1000},
+		{pos: 1005, kind: recUpdate, list: ListKey{Vertex: Vertex{1, 9}, Type: 2}, peer: 3, time: 5, oldTime: -9, PrevVersion: 2},
 		{pos: 1006, kind: recCounter, list: ListKey{Vertex: Vertex{2, 7}}, metric: 3, value: -17},
 		{pos: 1007, kind: recCounter, key: "free", value: 1 << 62},
-		{pos: 1008, kind: recCounter, list: ListKey{Vertex: Vertex{2, 7}}, metric: 3, gone: true},
+		{pos: 1008, kind: recCounter, list: ListKey{Vertex: Vertex{2, 7}}, metric: 3, Deleted: true},
 		{pos: 1008, kind: recCounter, key: "for a time", value: 3, expires: true},
 		{pos: 1009, kind: recDerived, list: ListKey{Vertex: Vertex{1, 4}}, metric: 1, value: 12},
 	}
 }
 
-func sampleAmendment() *amendment {
-	return &amendment{name: "mend:1", counter: CounterRef{Vertex: Vertex{1, 42}, Metric: 2}, delta: -3, of: 1, lacks: [4]int64{1, -1, 0, 2}}
+func sampleAmendment() *Adjustment {
+	return &Adjustment{ID: "mend:1", counter: CounterRef{Vertex: Vertex{1, 42}, Metric: 2}, delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
 }
 
 func mendRecords() []record {
 	at := ListKey{Vertex: Vertex{2, 7}, Type: 1, Dir: In}
 	return []record{
-		{pos: 5, kind: recTold, list: at, peer: 9, time: 44, props: []byte("p"), bits: toldSeen},
-		{pos: 6, kind: recTold, list: at, peer: 9, bits: toldAbsent},
-		{pos: 7, kind: recMended, list: at, peer: 9, time: 44},
+		{pos: 5, kind: RecSync, list: at, peer: 9, time: 44, props: []byte("p"), bits: SyncVisible},
+		{pos: 6, kind: RecSync, list: at, peer: 9, bits: SyncAbsent},
+		{pos: 7, kind: RecRepaired, list: at, peer: 9, time: 44},
 	}
 }
 
 func sampleMark() *mark {
-	return &mark{state: VertexHiding, job: 77, began: 1_700_000_000_000_000, total: 5, done: 4, asked: 80, at: jobPlace{3, In, 9}, through: true}
+	return &mark{state: VertexHiding, job: 77, began: 1_700_000_000_000_000, total: 5, done: 4, LastRequest: 80, Cursor: JobCursor{3, In, 9}, Scanned: true}
 }
 
 func hiddenRecords() []record {
 	at, to := ListKey{Vertex: Vertex{2, 7}, Type: 1, Dir: In}, ListKey{Vertex: Vertex{1, 9}, Type: 1}
 	return []record{
-		{pos: 5, kind: recAskDelete, list: to, peer: 7},
-		{pos: 6, kind: recAskHide, list: to, peer: 7},
-		{pos: 7, kind: recAskShow, list: to, peer: 7},
-		{pos: 9, kind: recHide, list: at, peer: 9, time: 1000, bits: bySource | byDest},
+		{pos: 5, kind: RecRequestDelete, list: to, peer: 7},
+		{pos: 6, kind: RecRequestHide, list: to, peer: 7},
+		{pos: 7, kind: RecRequestShow, list: to, peer: 7},
+		{pos: 9, kind: recHide, list: at, peer: 9, time: 1000, bits: HiddenBySource | HiddenByDestination},
 		{pos: 10, kind: recShow, list: at, peer: 9, time: 1000, props: []byte("p")},
-		{pos: 300, kind: recDrop, list: at, peer: 9, time: 1000},
+		{pos: 300, kind: RecDeleteHidden, list: at, peer: 9, time: 1000},
 	}
 }
 
@@ -187,10 +187,10 @@ func sampleEdits() []CounterEdit {
 }
 
 func sampleToken() Token {
-	t := Token{Timeline: 0x0123456789abcdef, Others: true}
-	t.see(1, 100)
-	t.see(4095, 1<<40)
-	t.await(PendingInverse{Src: 3, Pos: 9, Dst: 4})
+	t := Token{Timeline: 0x0123456789abcdef, Overflow: true}
+	t.Observe(1, 100)
+	t.Observe(4095, 1<<40)
+	t.AddPending(PendingInverse{Src: 3, Pos: 9, Dst: 4})
 	return t
 }
 
@@ -280,7 +280,7 @@ func TestKeysSortBySlotThenVertex(t *testing.T) {
 			t.Fatalf("key %x lies outside of all slots", k)
 		}
 	}
-	if bytes.Compare(appendLocal(nil, 0, 'a'), upper) < 0 {
+	if bytes.Compare(AppendLocalKey(nil, 0, 'a'), upper) < 0 {
 		t.Fatal("local rows lie among the data")
 	}
 }
@@ -293,7 +293,7 @@ func FuzzDecoders(f *testing.F) {
 	}
 	inc := sampleIncrements()
 	d := delivery{from: 1, rows: [][]byte{w.buf}}
-	for _, seed := range [][]byte{w.buf, inc.encode(), d.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), encodeInit(1, DefaultSchema(), 4), encodeOwners(foundingOwners(5))} {
+	for _, seed := range [][]byte{w.buf, inc.encode(), d.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), encodeInit(1, DefaultSchema(), 4), encodeOwners(InitialOwners(5))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -325,11 +325,11 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = decodeBackfillStep(b)
 		_, _ = decodeMark(b)
 		_, _ = decodeMarkCommand(b)
-		_, _ = decodeStep(b)
-		_, _ = decodeEnd(b)
+		_, _ = DecodeJobStep(b)
+		_, _ = DecodeJobEnd(b)
 		_, _ = decodeTotals(b)
-		_, _ = decodeTell(b)
-		_, _ = decodeAmendment(b)
+		_, _ = DecodeRepairInverse(b)
+		_, _ = DecodeAdjustment(b)
 		_, _ = decodeSkip(b)
 		_, _, _, _ = decodeInit(b)
 		_, _ = decodeOwners(b)
@@ -366,7 +366,7 @@ func FuzzSchema(f *testing.F) {
 // marked as corruption, never with a panic.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), {cmdExpire}, {cmdRecover}, markCommand{VertexDelete, Vertex{1, 2}}.encode(), stepCommand{vertex: Vertex{1, 2}, edges: 9}.encode(), encodeGiven(3), encodeTell([]EdgeName{{Type: 1, Src: 1, Dst: 2}}), encodeSeal(9), sampleAmendment().encode(), skip{from: 1, to: 2}.encode(), {99}, {}} {
+	for _, seed := range [][]byte{inc.encode(), encodeMutate(sampleMutations(), []int{0, 1, 2}), {cmdExpire}, {cmdRecover}, markCommand{VertexDelete, Vertex{1, 2}}.encode(), JobStep{vertex: Vertex{1, 2}, edges: 9}.encode(), EncodeStreamEnd(3), EncodeRepairInverse([]EdgeName{{Type: 1, Src: 1, Dst: 2}}), EncodeCheckpoint(9), sampleAmendment().encode(), skip{from: 1, to: 2}.encode(), {99}, {}} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

@@ -31,7 +31,7 @@ import (
 
 // Frozen tells of the state of a shard that is kept for a backup.
 type Frozen struct {
-	Owners   []Claim // to all slots, as the shard knows them
+	Owners   []ShardDescriptor // to all slots, as the shard knows them
 	Position uint64
 	Time     int64  // log time, µs
 	Schema   uint64 // version
@@ -48,12 +48,12 @@ type FrozenName struct {
 	Shard  uint32
 }
 
-// ErrNotFrozen: the state that was kept for a backup is gone: nobody asked for it in time,
+// ErrSnapshotExpired: the state that was kept for a backup is gone: nobody asked for it in time,
 // or the node was started anew.
-var ErrNotFrozen = errors.New("the state that was kept for this backup is gone: begin it anew")
+var ErrSnapshotExpired = errors.New("the state that was kept for this backup is gone: begin it anew")
 
-// ErrNoBackup: no state can be kept now.
-var ErrNoBackup = errors.New("the state of the cluster cannot be fixed at one point now")
+// ErrSnapshotUnavailable: no state can be kept now.
+var ErrSnapshotUnavailable = errors.New("the state of the cluster cannot be fixed at one point now")
 
 // errNotResting: writes that follow each other may already be on both sides of the view.
 var errNotResting = errors.New("writes do not rest for this backup here")
@@ -113,7 +113,7 @@ func (r *recess) set(backup uint64, d time.Duration) {
 		}
 	}
 	r.until.Store(last)
-	r.ended.wake()
+	r.ended.Notify()
 }
 
 // holds reports whether they rest for a backup.
@@ -134,7 +134,7 @@ func (r *recess) left() time.Duration {
 // wait returns when they do not rest any more.
 func (r *recess) wait(ctx context.Context) error {
 	for r.left() > 0 {
-		ended := r.ended.wait()
+		ended := r.ended.Changed()
 		select {
 		case <-ended:
 		case <-time.After(r.left()): // at once where it has ended meanwhile
@@ -150,13 +150,13 @@ const maxRest = 2 * time.Second
 
 // Rest has this node's shards deliver nothing and take no writes of clients for some time, for
 // a backup; 0 ends that.
-func (g *Graph) Rest(_ context.Context, backup uint64, d time.Duration) error {
+func (g *Store) Rest(_ context.Context, backup uint64, d time.Duration) error {
 	g.rest.set(backup, d)
 	return nil
 }
 
 // admitted waits while writes rest, and says whether one may be made.
-func (g *Graph) admitted(ctx context.Context, deleting bool) error {
+func (g *Store) admitted(ctx context.Context, deleting bool) error {
 	if err := g.rest.wait(ctx); err != nil || g.cfg.Admit == nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (g *Graph) admitted(ctx context.Context, deleting bool) error {
 
 // Freeze keeps the present state of a shard that this node leads: every write that was
 // acknowledged before the call is in it. Writes have to rest for the backup (Rest).
-func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
+func (g *Store) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 	mb, err := g.memberAt(name.Shard)
 	if err != nil {
 		return Frozen{}, err
@@ -179,7 +179,7 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 	}
 	defer v.release()
 	switch {
-	case v.schema == nil || v.own == nil || v.shut:
+	case v.schema == nil || v.Descriptor == nil || v.Restoring:
 		return Frozen{}, fmt.Errorf("shard %d is starting, or being restored: %w", name.Shard, kv.ErrNotLeader)
 	case !g.rest.holds(name.Backup):
 		return Frozen{}, fmt.Errorf("shard %d: %w", name.Shard, errNotResting)
@@ -205,14 +205,14 @@ func (g *Graph) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
 
 func freezeView(v *view) (*frozen, Frozen, error) {
 	f := &frozen{schema: v.schema, now: v.now}
-	for _, span := range partsOf(v.Shard, v.own).Spans() {
-		it, err := v.snap.NewIter(span)
+	for _, span := range ShardParts(v.Shard, v.Descriptor).Spans() {
+		it, err := v.Snapshot.NewIter(span)
 		if err != nil {
 			return f, Frozen{}, err
 		}
 		f.spans = append(f.spans, it)
 	}
-	streams, err := readStreams(v.snap, v.Shard)
+	streams, err := readStreams(v.Snapshot, v.Shard)
 	out := Frozen{
 		Owners: v.owners, Position: v.position, Time: v.now, Schema: v.schema.Version, Timeline: v.timeline, Counting: len(v.backfills) > 0,
 		Given: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
@@ -224,7 +224,7 @@ func freezeView(v *view) (*frozen, Frozen, error) {
 }
 
 // KeepFrozen keeps what there is of a backup here for some more time, or lets it go.
-func (g *Graph) KeepFrozen(_ context.Context, backup uint64, keep bool) error {
+func (g *Store) KeepFrozen(_ context.Context, backup uint64, keep bool) error {
 	until := time.Now().Add(keepFrozen)
 	if !keep {
 		until = time.Time{}
@@ -241,7 +241,7 @@ func (g *Graph) KeepFrozen(_ context.Context, backup uint64, keep bool) error {
 }
 
 // thaw lets go what nobody has asked for.
-func (g *Graph) thaw(now time.Time) {
+func (g *Store) thaw(now time.Time) {
 	g.frozen.mu.Lock()
 	var old []*frozen
 	for name, f := range g.frozen.of {
@@ -257,7 +257,7 @@ func (g *Graph) thaw(now time.Time) {
 }
 
 // tendFrozen thaws now and then, and everything at the end.
-func (g *Graph) tendFrozen(ctx context.Context) {
+func (g *Store) tendFrozen(ctx context.Context) {
 	tick := time.NewTicker(keepFrozen / 10)
 	defer tick.Stop()
 	for {
@@ -282,7 +282,7 @@ type FrozenBlock struct {
 
 // ReadFrozen returns the block that follows a key (nil: the first). has is the digest of the
 // one that the caller has there.
-func (g *Graph) ReadFrozen(_ context.Context, name FrozenName, after []byte, has backup.Digest) (FrozenBlock, error) {
+func (g *Store) ReadFrozen(_ context.Context, name FrozenName, after []byte, has backup.Digest) (FrozenBlock, error) {
 	f, err := g.frozenState(name)
 	if err != nil {
 		return FrozenBlock{}, err
@@ -299,12 +299,12 @@ func (g *Graph) ReadFrozen(_ context.Context, name FrozenName, after []byte, has
 }
 
 // frozenState returns a state that is kept, and keeps it on.
-func (g *Graph) frozenState(name FrozenName) (*frozen, error) {
+func (g *Store) frozenState(name FrozenName) (*frozen, error) {
 	g.frozen.mu.Lock()
 	defer g.frozen.mu.Unlock()
 	f := g.frozen.of[name]
 	if f == nil {
-		return nil, fmt.Errorf("shard %d: %w", name.Shard, ErrNotFrozen)
+		return nil, fmt.Errorf("shard %d: %w", name.Shard, ErrSnapshotExpired)
 	}
 	f.until = time.Now().Add(keepFrozen)
 	return f, nil
@@ -315,13 +315,13 @@ func (f *frozen) next(after []byte) (*backup.Builder, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.spans == nil {
-		return nil, ErrNotFrozen
+		return nil, ErrSnapshotExpired
 	}
 	b := &backup.Builder{}
 	from := append(bytes.Clone(after), 0)
 	for _, it := range f.spans {
 		for ok := it.SeekGE(from); ok; ok = it.Next() {
-			if !kept(it.Key()) {
+			if !InBackup(it.Key()) {
 				continue
 			}
 			if b.EndsBefore(it.Key()) {
@@ -340,9 +340,9 @@ func (f *frozen) next(after []byte) (*backup.Builder, error) {
 	return b, nil
 }
 
-// kept reports whether a row of a shard is part of backups. The change log is not, nor are
+// InBackup reports whether a row of a shard is part of backups. The change log is not, nor are
 // the request ids of increments: who restores begins both anew.
-func kept(key []byte) bool {
+func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == localPrefix:
 		return key[6] != localChange && key[6] != localStaged
@@ -357,7 +357,7 @@ func CheckCut(of map[uint32]Frozen) error {
 	for id, f := range of { // any order: one reason is enough
 		for _, c := range f.Owners {
 			other, ok := of[c.Shard]
-			if !ok || len(other.Owners) != len(f.Owners) || owners(other.Owners).older(f.Owners) {
+			if !ok || len(other.Owners) != len(f.Owners) || Owners(other.Owners).OlderThan(f.Owners) {
 				return fmt.Errorf("shards %d and %d do not agree who owns the slots", id, c.Shard)
 			}
 			if other.Schema != f.Schema || other.Timeline != f.Timeline {

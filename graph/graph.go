@@ -14,11 +14,11 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Graph is the store of edges and counters on one node: it routes calls to the
+// Store is the store of edges and counters on one node: it routes calls to the
 // replicas of the shards of their vertices. A call that needs a shard which this
 // node does not lead, or has no replica of, fails with shard.ErrNotLeader: see
 // Router. All methods may be called concurrently.
-type Graph struct {
+type Store struct {
 	cfg   Config
 	cache *pageCache
 	*Metadata
@@ -57,12 +57,12 @@ type member struct {
 }
 
 // Timeline is the number that all tokens of the cluster carry. A restore begins another one.
-func (g *Metadata) Timeline() uint64 { return g.timeline.Load() }
+func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
-// enter takes note of the timeline of a shard, here or elsewhere.
-func (g *Metadata) enter(timeline uint64) {
-	for now := g.timeline.Load(); timeline != now && newTimeline(timeline, now); now = g.timeline.Load() {
-		if g.timeline.CompareAndSwap(now, timeline) {
+// ObserveTimeline takes note of the timeline of a shard, here or elsewhere.
+func (md *Metadata) ObserveTimeline(timeline uint64) {
+	for now := md.timeline.Load(); timeline != now && TimelineAfter(timeline, now); now = md.timeline.Load() {
+		if md.timeline.CompareAndSwap(now, timeline) {
 			return
 		}
 	}
@@ -76,7 +76,7 @@ type Config struct {
 	// Splits add to them. Default 4.
 	Shards int
 	// Owners, where there are any, say who owns slots: claims to all of them.
-	Owners []Claim
+	Owners []ShardDescriptor
 	// Replicas are the shards that Open starts on this node; nil: all of them. Others
 	// are added by StartReplica.
 	Replicas []uint32
@@ -169,15 +169,15 @@ type Remote interface {
 
 // Open opens the shards and begins to lead them. Reads and writes are answered
 // once Ready returns nil.
-func Open(cfg Config) (*Graph, error) {
+func Open(cfg Config) (*Store, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	g := &Graph{cfg: cfg, cache: newPageCache(cfg.CacheBytes), tending: make(chan struct{}, 1)}
+	g := &Store{cfg: cfg, cache: newPageCache(cfg.CacheBytes), tending: make(chan struct{}, 1)}
 	g.frozen.of = map[FrozenName]*frozen{}
 	g.life, g.stop = context.WithCancel(context.Background())
-	founding := foundingOwners(cfg.Shards)
+	founding := InitialOwners(cfg.Shards)
 	if len(cfg.Owners) > 0 {
 		founding = cfg.Owners
 	}
@@ -214,7 +214,7 @@ func (mb *member) close() error {
 }
 
 // replicas returns this node's replicas, by shard.
-func (g *Graph) replicas() []*member {
+func (g *Store) replicas() []*member {
 	var out []*member
 	for i := range g.members {
 		if mb := g.members[i].Load(); mb != nil {
@@ -225,11 +225,11 @@ func (g *Graph) replicas() []*member {
 }
 
 // resolveSchema chooses the schema to put into force.
-func (g *Graph) resolveSchema() error {
+func (g *Store) resolveSchema() error {
 	var stored *Schema
 	for _, mb := range g.replicas() {
 		if s := mb.views.Peek().schema; s != nil {
-			if t := mb.views.Peek().timeline; t != g.cfg.Timeline && !newTimeline(t, g.cfg.Timeline) {
+			if t := mb.views.Peek().timeline; t != g.cfg.Timeline && !TimelineAfter(t, g.cfg.Timeline) {
 				return fmt.Errorf("graph: shard %d belongs to another timeline; the data directory is put together from several", mb.id)
 			}
 			if stored == nil || s.Version > stored.Version {
@@ -252,7 +252,7 @@ func (g *Graph) resolveSchema() error {
 	default:
 		want = DefaultSchema()
 	}
-	g.Adopt(want)
+	g.ObserveSchema(want)
 	return nil
 }
 
@@ -264,7 +264,7 @@ const (
 
 // tend puts the schema into force on each shard that this node leads, now and
 // whenever it begins to lead one. The graph is ready when all replicas have it.
-func (g *Graph) tend(ctx context.Context) {
+func (g *Store) tend(ctx context.Context) {
 	delay := tendFirst
 	for {
 		all := g.startBorn(ctx)
@@ -288,7 +288,7 @@ func (g *Graph) tend(ctx context.Context) {
 
 // putSchema brings a shard to the schema in force, where this node leads it, and
 // reports whether the replica serves.
-func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
+func (g *Store) putSchema(ctx context.Context, mb *member) bool {
 	s := mb.group.Load()
 	v, err := mb.views.Acquire()
 	if s == nil || err != nil {
@@ -297,7 +297,7 @@ func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
 	version := uint64(0)
 	if v.schema != nil {
 		version = v.schema.Version
-		g.Adopt(v.schema)
+		g.ObserveSchema(v.schema)
 	}
 	v.release()
 	if version >= g.Schema().Version {
@@ -308,11 +308,11 @@ func (g *Graph) putSchema(ctx context.Context, mb *member) bool {
 	return err == nil
 }
 
-// Adopt puts a schema into force, of the cluster or of a shard, where it is newer than the
+// ObserveSchema puts a schema into force, of the cluster or of a shard, where it is newer than the
 // one that is. The shards that this node leads get it soon.
-func (g *Metadata) Adopt(s *Schema) {
-	for old := g.schema.Load(); old == nil || s.Version > old.Version; old = g.schema.Load() {
-		if g.schema.CompareAndSwap(old, s) {
+func (md *Metadata) ObserveSchema(s *Schema) {
+	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
+		if md.schema.CompareAndSwap(old, s) {
 			return
 		}
 	}
@@ -320,7 +320,7 @@ func (g *Metadata) Adopt(s *Schema) {
 
 // expire gives shards with counters to expire, or changes, a chance to remove them, once a
 // second.
-func (g *Graph) expire(ctx context.Context) {
+func (g *Store) expire(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -329,13 +329,13 @@ func (g *Graph) expire(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		now := g.now()
+		now := g.NowMicros()
 		for _, mb := range g.replicas() {
 			v, err := mb.views.Acquire()
 			if err != nil {
 				continue
 			}
-			due := v.nextExpiry <= now || v.nextForget <= v.elapsed || v.retained.due(v.position) <= now
+			due := v.nextExpiry <= now || v.NextRequestIDExpiry <= v.elapsed || v.Retention.NextTrimTime(v.position) <= now
 			v.release()
 			if s := mb.group.Load(); due && s != nil {
 				// A refused one is made good a second later.
@@ -346,7 +346,7 @@ func (g *Graph) expire(ctx context.Context) {
 }
 
 // Close stops the shards; the stores stay open. Calls under way end with an error.
-func (g *Graph) Close() {
+func (g *Store) Close() {
 	g.stop()
 	for _, mb := range g.replicas() {
 		_ = mb.close() // what it could not answer has an unknown outcome already
@@ -355,25 +355,25 @@ func (g *Graph) Close() {
 	g.closeMachines()
 }
 
-func (g *Graph) closeMachines() {
+func (g *Store) closeMachines() {
 	for _, mb := range g.replicas() {
 		mb.machine.Close()
 	}
 }
 
 // Schema returns the schema in force.
-func (g *Metadata) Schema() *Schema { return g.schema.Load() }
+func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
-func (g *Metadata) now() int64 { return g.clock().UnixMicro() }
+func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
 
 // Meta returns the cluster metadata that the store keeps up to date.
-func (g *Graph) Meta() *Metadata { return g.Metadata }
+func (g *Store) Meta() *Metadata { return g.Metadata }
 
 // Context returns a context that is canceled when Close begins.
-func (g *Graph) Context() context.Context { return g.life }
+func (g *Store) Context() context.Context { return g.life }
 
 // member returns this node's replica of a shard.
-func (g *Graph) member(id uint32) (*member, error) {
+func (g *Store) member(id uint32) (*member, error) {
 	if mb := g.members[id].Load(); mb != nil {
 		return mb, nil
 	}
@@ -383,9 +383,9 @@ func (g *Graph) member(id uint32) (*member, error) {
 	return nil, fmt.Errorf("shard %d has no replica on this node: %w", id, kv.ErrNotLeader)
 }
 
-// follows reports whether this node has a replica of a shard that serves and is no
+// CanServeStale reports whether this node has a replica of a shard that serves and is no
 // older than MinimizeLatency reads may be.
-func (g *Graph) follows(id uint32) bool {
+func (g *Store) CanServeStale(id uint32) bool {
 	mb := g.members[id].Load()
 	if mb == nil {
 		return false
@@ -399,8 +399,8 @@ func (g *Graph) follows(id uint32) bool {
 	return leader != "" && age <= g.cfg.StaleReads && v != nil && v.schema != nil
 }
 
-// leaderOf returns the node that leads a shard, "" where this node does not know.
-func (g *Graph) leaderOf(id uint32) string {
+// LeaderOf returns the node that leads a shard, "" where this node does not know.
+func (g *Store) LeaderOf(id uint32) string {
 	if mb := g.members[id].Load(); mb != nil {
 		if s := mb.group.Load(); s != nil {
 			leader, _ := s.Leader()
@@ -411,14 +411,14 @@ func (g *Graph) leaderOf(id uint32) string {
 }
 
 // moved adds to an error that this node does not lead a shard who does.
-func (g *Graph) moved(id uint32, err error) error {
+func (g *Store) moved(id uint32, err error) error {
 	if err == nil || !errors.Is(err, kv.ErrNotLeader) {
 		return err
 	}
 	if told := (*MovedError)(nil); errors.As(err, &told) {
 		return err
 	}
-	leader := g.leaderOf(id)
+	leader := g.LeaderOf(id)
 	if leader == g.cfg.Node.ID() {
 		leader = "" // its term is not open yet
 	}
@@ -426,7 +426,7 @@ func (g *Graph) moved(id uint32, err error) error {
 }
 
 // running returns the Raft group of a shard on this node.
-func (g *Graph) running(id uint32) (*shard.Shard, error) {
+func (g *Store) running(id uint32) (*shard.Shard, error) {
 	mb, err := g.member(id)
 	if err != nil {
 		return nil, err
@@ -436,7 +436,7 @@ func (g *Graph) running(id uint32) (*shard.Shard, error) {
 
 // Group returns the Raft group of this node's replica of a shard, for changes of its
 // members.
-func (g *Graph) Group(id uint32) (*shard.Shard, error) {
+func (g *Store) Group(id uint32) (*shard.Shard, error) {
 	if id >= MaxShards {
 		return nil, fmt.Errorf("shard %d: %w", id, kv.ErrNotLeader)
 	}
@@ -459,7 +459,7 @@ type CacheStats struct {
 }
 
 // CacheStats returns them.
-func (g *Graph) CacheStats() CacheStats { return g.cache.Stats() }
+func (g *Store) CacheStats() CacheStats { return g.cache.Stats() }
 
 // Stats returns the size and the hit counts of the cache.
 func (c *pageCache) Stats() CacheStats {

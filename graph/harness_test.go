@@ -30,7 +30,7 @@ type world struct {
 	state, log kv.Store
 	node       *shard.Node
 	flushed    atomic.Pointer[shard.Node] // node, as the store's callback sees it
-	g          *Graph
+	g          *Store
 }
 
 var testKey = []byte("0123456789abcdef0123456789abcdef")
@@ -246,7 +246,7 @@ func (w *world) stores() string {
 }
 
 // lastOf is the position of the last change of a slot by the shard that owns it.
-func (g *Graph) lastOf(s Slot) uint64 { return g.lastChange(g.shardOf(s), s) }
+func (g *Store) lastOf(s Slot) uint64 { return g.lastChange(g.shardOf(s), s) }
 
 func likesOfNote(id uint64) ListKey { return ListKey{Vertex: Vertex{2, id}, Type: 1, Dir: In} }
 

@@ -16,7 +16,7 @@ type ReplicaHealth struct {
 
 // ReplicaHealth returns the health of the local replicas, ordered by shard. Unlike Status, it does
 // not read the store.
-func (g *Graph) ReplicaHealth() []ReplicaHealth {
+func (g *Store) ReplicaHealth() []ReplicaHealth {
 	var out []ReplicaHealth
 	slowDisk := g.cfg.Node.DiskProblem()
 	for id := range g.members {

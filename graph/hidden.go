@@ -21,18 +21,18 @@ import (
 //	entry of a hidden fact: as in the OUT list, with a byte of bits before its properties
 //	entry of its mirror:    as in the other list, without properties
 const (
-	hidden   Direction = In + 1 // hidden facts of a source
-	hiddenIn Direction = In + 2 // the mirrors of hidden facts
+	HiddenOut Direction = In + 1 // hidden facts of a source
+	HiddenIn  Direction = In + 2 // the mirrors of hidden facts
 )
 
 // The bits of a hidden fact.
 const (
-	bySource byte = 1 << iota
-	byDest
+	HiddenBySource byte = 1 << iota
+	HiddenByDestination
 )
 
-// with is the list of the same vertex and edge type in another direction.
-func (l ListKey) with(d Direction) ListKey {
+// WithDir is the list of the same vertex and edge type in another direction.
+func (l ListKey) WithDir(d Direction) ListKey {
 	l.Dir = d
 	return l
 }
@@ -43,7 +43,7 @@ type fact struct {
 	src, dst uint64
 }
 
-func (f *fact) list() ListKey { return f.def.fact(f.src) }
+func (f *fact) list() ListKey { return f.def.ForwardList(f.src) }
 
 // delete takes a fact away, hidden or not, and reports whether it was there.
 func (m *Machine) deleteFact(f fact) (bool, error) {
@@ -65,10 +65,10 @@ func (m *Machine) deleteFact(f fact) (bool, error) {
 
 // deleteHidden is deleteFact for one that is not to be seen.
 func (m *Machine) deleteHidden(f fact) (bool, error) {
-	if m.totals.of(f.def.ID).n[hidden] == 0 {
+	if m.totals.of(f.def.ID).Edges[HiddenOut] == 0 {
 		return false, nil // spares a read
 	}
-	l, err := m.open(f.list().with(hidden))
+	l, err := m.open(f.list().WithDir(HiddenOut))
 	if err != nil {
 		return false, err
 	}
@@ -77,15 +77,15 @@ func (m *Machine) deleteHidden(f fact) (bool, error) {
 		return false, err
 	}
 	m.aside(l, recDelete)
-	return true, m.tell(f, record{kind: recDrop, pos: m.pos, time: old.Time})
+	return true, m.tell(f, record{kind: RecDeleteHidden, pos: m.pos, time: old.Time})
 }
 
 // isHidden reports whether a fact is there and not to be seen.
 func (m *Machine) isHidden(f fact) (bool, error) {
-	if m.totals.of(f.def.ID).n[hidden] == 0 {
+	if m.totals.of(f.def.ID).Edges[HiddenOut] == 0 {
 		return false, nil
 	}
-	l, err := m.open(f.list().with(hidden))
+	l, err := m.open(f.list().WithDir(HiddenOut))
 	if err != nil {
 		return false, err
 	}
@@ -100,8 +100,8 @@ func (m *Machine) setBits(f fact, set, clear byte) error {
 		// The job has passed the hidden facts already, and would not come to this one.
 		_, err := m.deleteFact(f)
 		return err
-	case state.hides():
-		set, clear = set|bySource, clear&^bySource
+	case state.HidesEdges():
+		set, clear = set|HiddenBySource, clear&^HiddenBySource
 	}
 	seen, err := m.open(f.list())
 	if err != nil {
@@ -117,10 +117,10 @@ func (m *Machine) setBits(f fact, set, clear byte) error {
 		}
 		return nil
 	}
-	if m.totals.of(f.def.ID).n[hidden] == 0 {
+	if m.totals.of(f.def.ID).Edges[HiddenOut] == 0 {
 		return nil
 	}
-	side, err := m.open(seen.key.with(hidden))
+	side, err := m.open(seen.key.WithDir(HiddenOut))
 	if err != nil {
 		return err
 	}
@@ -143,18 +143,18 @@ func (m *Machine) setBits(f fact, set, clear byte) error {
 			return err
 		}
 		m.aside(side, recUpdate)
-		if set&byDest == 0 || m.owners.of(SlotOf(f.def.inverse(f.dst).Vertex)).Shard == m.cfg.ID {
+		if set&HiddenByDestination == 0 || m.owners.OfSlot(SlotOf(f.def.InverseList(f.dst).Vertex)).Shard == m.cfg.ID {
 			return nil
 		}
 		// The destination has asked before it heard that the edge is hidden for its source. It
 		// may have been restored since, and has to know that there is something to ask back.
-		return m.tell(f, record{kind: recTold, bits: toldHidden, pos: m.pos, time: e.Time})
+		return m.tell(f, record{kind: RecSync, bits: SyncHidden, pos: m.pos, time: e.Time})
 	}
 }
 
 // hide takes a fact out of sight.
 func (m *Machine) hide(f fact, seen *openList, e edgelist.Edge, bits byte) error {
-	side, err := m.open(seen.key.with(hidden))
+	side, err := m.open(seen.key.WithDir(HiddenOut))
 	if err != nil {
 		return err
 	}
@@ -209,8 +209,8 @@ func (m *Machine) aside(l *openList, kind recordKind) {
 
 // tell sends the other end of a fact what became of it.
 func (m *Machine) tell(f fact, rec record) error {
-	rec.list, rec.peer = f.def.inverse(f.dst), f.src
-	to := m.owners.of(SlotOf(rec.list.Vertex)).Shard
+	rec.list, rec.peer = f.def.InverseList(f.dst), f.src
+	to := m.owners.OfSlot(SlotOf(rec.list.Vertex)).Shard
 	if to == m.cfg.ID {
 		return m.mirror(&rec)
 	}
@@ -224,7 +224,7 @@ func (m *Machine) mirrorHidden(rec *record) error {
 	if err != nil {
 		return err
 	}
-	side, err := m.open(rec.list.with(hiddenIn))
+	side, err := m.open(rec.list.WithDir(HiddenIn))
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (m *Machine) mirrorHidden(rec *record) error {
 	}
 	e := edgelist.Edge{Peer: rec.peer, Time: rec.time, Props: rec.props}
 	switch rec.kind {
-	case recDrop:
+	case RecDeleteHidden:
 		if err := m.deleteOld(side, rec); err != nil {
 			return err
 		}
@@ -305,12 +305,12 @@ func (m *Machine) answer(rec *record) error {
 	v := rec.list.Vertex
 	switch state := m.marks.state(v); {
 	case state == VertexDeleting:
-		return m.ask(recAskDelete, rec.list, rec.peer)
-	case state.hides() && (rec.kind != recHide || rec.bits&byDest == 0):
-		return m.ask(recAskHide, rec.list, rec.peer)
-	case !state.hides() && (rec.kind == recHide && rec.bits&byDest != 0 || rec.kind == recTold && rec.bits == toldHidden):
+		return m.ask(RecRequestDelete, rec.list, rec.peer)
+	case state.HidesEdges() && (rec.kind != recHide || rec.bits&HiddenByDestination == 0):
+		return m.ask(RecRequestHide, rec.list, rec.peer)
+	case !state.HidesEdges() && (rec.kind == recHide && rec.bits&HiddenByDestination != 0 || rec.kind == RecSync && rec.bits == SyncHidden):
 		// It was asked for by a vertex that has been restored since; or it may have been.
-		return m.ask(recAskShow, rec.list, rec.peer)
+		return m.ask(RecRequestShow, rec.list, rec.peer)
 	}
 	return nil
 }
@@ -319,12 +319,12 @@ func (m *Machine) answer(rec *record) error {
 func (m *Machine) ask(kind recordKind, l ListKey, src uint64) error {
 	def, _ := m.schema.EdgeTypeByID(l.Type)
 	m.pos++ // a number on the stream; no list changes here
-	rec := record{kind: kind, pos: m.pos, list: def.fact(src), peer: l.Vertex.ID}
+	rec := record{kind: kind, pos: m.pos, list: def.ForwardList(src), peer: l.Vertex.ID}
 	if mk, ok := m.marks.of[l.Vertex]; ok {
-		mk.asked = rec.pos
+		mk.LastRequest = rec.pos
 		m.marks.set(l.Vertex, mk)
 	}
-	to := m.owners.of(SlotOf(rec.list.Vertex)).Shard
+	to := m.owners.OfSlot(SlotOf(rec.list.Vertex)).Shard
 	if to == m.cfg.ID {
 		return m.grant(&rec)
 	}
@@ -340,13 +340,13 @@ func (m *Machine) grant(rec *record) error {
 	}
 	f := fact{def, rec.list.Vertex.ID, rec.peer}
 	switch rec.kind {
-	case recAskDelete:
+	case RecRequestDelete:
 		_, err := m.deleteFact(f)
 		return err
-	case recAskHide:
-		return m.setBits(f, byDest, 0)
+	case RecRequestHide:
+		return m.setBits(f, HiddenByDestination, 0)
 	default:
-		return m.setBits(f, 0, byDest)
+		return m.setBits(f, 0, HiddenByDestination)
 	}
 }
 
@@ -354,17 +354,17 @@ func (m *Machine) grant(rec *record) error {
 // that decides. An edge that is hidden is there. None is added to or from a vertex that
 // is being deleted, or is hidden.
 func (m *Machine) foreclosed(f fact) (Outcome, error) {
-	src, dst := VertexPlain, VertexPlain
+	src, dst := VertexActive, VertexActive
 	if len(m.marks.of) > 0 {
-		src, dst = m.marks.state(f.list().Vertex), m.marks.state(f.def.inverse(f.dst).Vertex)
+		src, dst = m.marks.state(f.list().Vertex), m.marks.state(f.def.InverseList(f.dst).Vertex)
 	}
 	if src == VertexDeleting || dst == VertexDeleting {
-		return refusedDeleting, nil
+		return RejectedDeleting, nil
 	}
 	if is, err := m.isHidden(f); is || err != nil {
 		return Unchanged, err
 	}
-	if !src.hides() && !dst.hides() {
+	if !src.HidesEdges() && !dst.HidesEdges() {
 		return 0, nil
 	}
 	l, err := m.open(f.list())
@@ -374,5 +374,5 @@ func (m *Machine) foreclosed(f fact) (Outcome, error) {
 	if ok, err := l.w.Has(f.dst); ok || err != nil {
 		return Unchanged, err // the job has not come to it
 	}
-	return refusedHidden, nil
+	return RejectedHidden, nil
 }

@@ -40,7 +40,7 @@ func (c markCommand) encode() []byte {
 func decodeMarkCommand(b []byte) (markCommand, error) {
 	d := wire.Decoder{Rest: b}
 	c := markCommand{VertexOp(d.Byte()), decodeVertex(&d)}
-	if (c.op == VertexLook || c.op > VertexRestore) && d.Err == nil {
+	if (c.op == VertexGet || c.op > VertexRestore) && d.Err == nil {
 		d.Failf("mark: unknown operation %d", c.op)
 	}
 	return c, d.Finish()
@@ -49,9 +49,9 @@ func decodeMarkCommand(b []byte) (markCommand, error) {
 // markResult answers a mark command. Refused is why nothing was changed, nil where
 // the vertex is, or is becoming, what was asked for.
 type markResult struct {
-	job     VertexJob
-	foreign bool // the shard does not own the vertex, or does not know its type
-	refused error
+	job      VertexJob
+	NotOwned bool // the shard does not own the vertex, or does not know its type
+	Rejected error
 }
 
 // applyMark begins a job, unless it is at work already or was done.
@@ -61,20 +61,20 @@ func (m *Machine) applyMark(body []byte) (markResult, error) {
 		return markResult{}, err
 	}
 	if !m.schema.HasVertexType(c.vertex.Type) || !m.owns(SlotOf(c.vertex)) {
-		return markResult{foreign: true}, nil
+		return markResult{NotOwned: true}, nil
 	}
 	old := m.marks.of[c.vertex]
 	next, refused := nextVertexState(old.state, c.op)
 	switch {
 	case refused != nil:
-		return markResult{job: old.describe(c.vertex), refused: fmt.Errorf("%s %d: %w", m.schema.VertexTypeName(c.vertex.Type), c.vertex.ID, refused)}, nil
+		return markResult{job: old.describe(c.vertex), Rejected: fmt.Errorf("%s %d: %w", m.schema.VertexTypeName(c.vertex.Type), c.vertex.ID, refused)}, nil
 	case next == old.state:
 		return markResult{job: old.describe(c.vertex)}, nil
-	case len(m.marks.jobs) >= maxJobs && !(old.state != VertexPlain && old.running()):
-		return markResult{refused: fmt.Errorf("%d in shard %d: %w", maxJobs, m.cfg.ID, ErrTooManyJobs)}, nil
+	case len(m.marks.jobs) >= maxJobs && !(old.state != VertexActive && old.running()):
+		return markResult{Rejected: fmt.Errorf("%d in shard %d: %w", maxJobs, m.cfg.ID, ErrTooManyJobs)}, nil
 	}
 	m.pos++ // names the job; no list changes
-	mk := mark{state: next, job: m.pos, began: m.entry.Now, asked: old.asked}
+	mk := mark{state: next, job: m.pos, began: m.entry.Now, LastRequest: old.LastRequest}
 	for _, l := range m.jobLists(c.vertex, next) {
 		o, err := m.open(l)
 		if err != nil {
@@ -98,9 +98,9 @@ func nextVertexState(s VertexState, op VertexOp) (VertexState, error) {
 		return VertexDeleting, nil
 	case s == VertexDeleting:
 		return s, ErrDeleting
-	case op == VertexHide && !s.hides():
+	case op == VertexHide && !s.HidesEdges():
 		return VertexHiding, nil
-	case op == VertexRestore && s.hides():
+	case op == VertexRestore && s.HidesEdges():
 		return VertexRestoring, nil
 	}
 	return s, nil
@@ -132,19 +132,19 @@ func (m *Machine) jobLists(v Vertex, state VertexState) (lists []ListKey) {
 		l := ListKey{Vertex: v, Type: def.ID}
 		from, to := def.From == v.Type, def.To == v.Type
 		if from {
-			lists = append(lists, l.with(hidden))
+			lists = append(lists, l.WithDir(HiddenOut))
 		}
 		if to {
-			lists = append(lists, l.with(hiddenIn))
+			lists = append(lists, l.WithDir(HiddenIn))
 		}
 		if state == VertexRestoring {
 			continue
 		}
 		if from {
-			lists = append(lists, l.with(Out))
+			lists = append(lists, l.WithDir(Out))
 		}
 		if to && !def.Symmetric {
-			lists = append(lists, l.with(In))
+			lists = append(lists, l.WithDir(In))
 		}
 	}
 	return lists
@@ -153,61 +153,61 @@ func (m *Machine) jobLists(v Vertex, state VertexState) (lists []ListKey) {
 // jobOrder is the place of a list among those of its edge type, in the order of jobLists.
 func jobOrder(d Direction) int { return (int(d) + 2) % 4 }
 
-// before reports whether a job at p has yet to come to list l, or is in it.
-func (p jobPlace) before(l ListKey) bool {
-	if p.kind != l.Type {
-		return p.kind < l.Type
+// HasNotPassed reports whether a job at p has yet to come to list l, or is in it.
+func (p JobCursor) HasNotPassed(l ListKey) bool {
+	if p.Type != l.Type {
+		return p.Type < l.Type
 	}
 	return jobOrder(p.dir) <= jobOrder(l.Dir)
 }
 
-// yetTo reports whether the job has yet to come to the edge of list l to peer.
-func (m *mark) yetTo(l ListKey, peer uint64) bool {
-	in := m.at.kind == l.Type && m.at.dir == l.Dir
-	return !m.through && m.at.before(l) && (!in || m.at.peer < peer)
+// HasNotReached reports whether the job has yet to come to the edge of list l to peer.
+func (m *mark) HasNotReached(l ListKey, peer uint64) bool {
+	in := m.Cursor.Type == l.Type && m.Cursor.dir == l.Dir
+	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.peer < peer)
 }
 
-// stepCommand has a job pass edges, from a place on.
-type stepCommand struct {
+// JobStep has a job pass edges, from a place on.
+type JobStep struct {
 	vertex Vertex
 	job    uint64
-	from   jobPlace
+	from   JobCursor
 	edges  uint64
 }
 
-func (c stepCommand) encode() []byte {
-	b := appendVertexArg([]byte{cmdStep}, c.vertex)
-	for _, n := range []uint64{c.job, uint64(c.from.kind), uint64(c.from.dir), c.from.peer, c.edges} {
+func (c JobStep) encode() []byte {
+	b := appendVertexArg([]byte{CmdJobStep}, c.vertex)
+	for _, n := range []uint64{c.job, uint64(c.from.Type), uint64(c.from.dir), c.from.peer, c.edges} {
 		b = binary.AppendUvarint(b, n)
 	}
 	return b
 }
 
-func decodeStep(b []byte) (stepCommand, error) {
+func DecodeJobStep(b []byte) (JobStep, error) {
 	d := wire.Decoder{Rest: b}
-	c := stepCommand{vertex: decodeVertex(&d), job: d.Uvarint()}
-	c.from = jobPlace{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
+	c := JobStep{vertex: decodeVertex(&d), job: d.Uvarint()}
+	c.from = JobCursor{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
 	c.edges = d.Uvarint()
 	return c, d.Finish()
 }
 
 // applyStep passes the next edges of a job.
 func (m *Machine) applyStep(body []byte) error {
-	c, err := decodeStep(body)
+	c, err := DecodeJobStep(body)
 	if err != nil {
 		return err
 	}
 	mk, ok := m.marks.of[c.vertex]
-	if !ok || mk.job != c.job || mk.at != c.from || mk.through || !mk.running() {
+	if !ok || mk.job != c.job || mk.Cursor != c.from || mk.Scanned || !mk.running() {
 		return nil
 	}
-	at, left, through := mk.at, int(min(c.edges, maxStep)), true
+	at, left, through := mk.Cursor, int(min(c.edges, maxStep)), true
 	for _, l := range m.jobLists(c.vertex, mk.state) {
-		if !at.before(l) {
+		if !at.HasNotPassed(l) {
 			continue
 		}
-		if at.kind != l.Type || at.dir != l.Dir {
-			at = jobPlace{kind: l.Type, dir: l.Dir}
+		if at.Type != l.Type || at.dir != l.Dir {
+			at = JobCursor{Type: l.Type, dir: l.Dir}
 		}
 		peers, err := m.peersPast(l, at.peer, left)
 		if err != nil {
@@ -226,7 +226,7 @@ func (m *Machine) applyStep(body []byte) error {
 	}
 	done := mk.done + min(c.edges, maxStep) - uint64(left)
 	mk = m.marks.of[c.vertex] // with the asks that were sent
-	mk.at, mk.through, mk.done = at, through, done
+	mk.Cursor, mk.Scanned, mk.done = at, through, done
 	m.marks.set(c.vertex, mk)
 	return nil
 }
@@ -254,7 +254,7 @@ func (m *Machine) peersPast(l ListKey, past uint64, n int) (peers []uint64, err 
 // pass does with an edge of a vertex what its state asks for.
 func (m *Machine) pass(l ListKey, peer uint64, state VertexState) error {
 	def, _ := m.schema.EdgeTypeByID(l.Type)
-	own := l.Dir == Out || l.Dir == hidden
+	own := l.Dir == Out || l.Dir == HiddenOut
 	if def.Symmetric && l.Dir == Out {
 		own = l.Vertex.ID < peer
 	}
@@ -264,30 +264,30 @@ func (m *Machine) pass(l ListKey, peer uint64, state VertexState) error {
 		_, err := m.deleteFact(f)
 		return err
 	case own && state == VertexHiding:
-		return m.setBits(f, bySource, 0)
+		return m.setBits(f, HiddenBySource, 0)
 	case own:
-		return m.setBits(f, 0, bySource)
+		return m.setBits(f, 0, HiddenBySource)
 	case state == VertexDeleting:
-		return m.ask(recAskDelete, l, peer)
+		return m.ask(RecRequestDelete, l, peer)
 	case state == VertexHiding:
-		return m.ask(recAskHide, l, peer)
+		return m.ask(RecRequestHide, l, peer)
 	}
-	return m.ask(recAskShow, l, peer)
+	return m.ask(RecRequestShow, l, peer)
 }
 
-// endCommand ends a job that has passed everything.
-type endCommand struct {
+// JobEnd ends a job that has passed everything.
+type JobEnd struct {
 	vertex Vertex
 	job    uint64
 }
 
-func (c endCommand) encode() []byte {
-	return binary.AppendUvarint(appendVertexArg([]byte{cmdEnd}, c.vertex), c.job)
+func (c JobEnd) encode() []byte {
+	return binary.AppendUvarint(appendVertexArg([]byte{CmdJobEnd}, c.vertex), c.job)
 }
 
-func decodeEnd(b []byte) (endCommand, error) {
+func DecodeJobEnd(b []byte) (JobEnd, error) {
 	d := wire.Decoder{Rest: b}
-	c := endCommand{decodeVertex(&d), d.Uvarint()}
+	c := JobEnd{decodeVertex(&d), d.Uvarint()}
 	return c, d.Finish()
 }
 
@@ -295,12 +295,12 @@ func decodeEnd(b []byte) (endCommand, error) {
 // vertex that is deleted has no edges any more, it is not plain; nor hidden, while one is
 // to be seen: what comes late has been asked for anew.
 func (m *Machine) applyEnd(body []byte) error {
-	c, err := decodeEnd(body)
+	c, err := DecodeJobEnd(body)
 	if err != nil {
 		return err
 	}
 	mk, ok := m.marks.of[c.vertex]
-	if !ok || mk.job != c.job || !mk.running() || !mk.through || !m.acked(mk.asked) {
+	if !ok || mk.job != c.job || !mk.running() || !mk.Scanned || !m.acked(mk.LastRequest) {
 		return nil
 	}
 	for _, l := range m.jobLists(c.vertex, mk.state) {
@@ -349,7 +349,7 @@ func (m *marks) runningJobs() []runningJob {
 	for v := range m.jobs {
 		out = append(out, runningJob{v, m.of[v]})
 	}
-	slices.SortFunc(out, func(a, b runningJob) int { return placeOf(a.vertex).compare(placeOf(b.vertex)) })
+	slices.SortFunc(out, func(a, b runningJob) int { return PrefixOf(a.vertex).compare(PrefixOf(b.vertex)) })
 	return out
 }
 
@@ -363,24 +363,24 @@ type runningJob struct {
 // stream has come on which it sends what is for a slot. What it had acknowledged before it
 // was asked lies up to there.
 
-func encodeGiven(slot Slot) []byte {
-	return binary.AppendUvarint([]byte{cmdGiven}, uint64(slot))
+func EncodeStreamEnd(slot Slot) []byte {
+	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
 }
 
-func decodeGiven(b []byte) (Slot, error) {
+func DecodeStreamEnd(b []byte) (Slot, error) {
 	d := wire.Decoder{Rest: b}
 	slot := decodeSlot(&d)
 	return slot, d.Finish()
 }
 
 func (m *Machine) applyGiven(body []byte) (deliverResult, error) {
-	slot, err := decodeGiven(body)
+	slot, err := DecodeStreamEnd(body)
 	if err != nil {
 		return deliverResult{}, err
 	}
 	r := deliverResult{owners: m.owners}
-	if s, ok := (*m.streams.Load())[m.owners.of(slot).Shard]; ok {
-		r.cursor = s.Last
+	if s, ok := (*m.streams.Load())[m.owners.OfSlot(slot).Shard]; ok {
+		r.Cursor = s.Last
 	}
 	return r, nil
 }

@@ -73,7 +73,7 @@ func (s *lots) owner(v Vertex) *Machine {
 func (s *lots) ask(op VertexOp, v Vertex, cut bool) markResult {
 	s.t.Helper()
 	res := s.apply(s.owner(v), cut, markCommand{op, v}.encode())[0].(markResult)
-	if res.refused == nil {
+	if res.Rejected == nil {
 		s.states[v] = res.job.State
 		if res.job.State == VertexDeleting {
 			for k := range s.model {
@@ -102,13 +102,13 @@ func (s *lots) put(mu Mutation, cut bool) Outcome {
 	def, _ := withFriends().EdgeTypeByID(mu.Type)
 	k := modelKey{mu.Type, mu.Src, mu.Dst}
 	src, dst := k.ends()
-	m := s.owner(def.fact(mu.Src).Vertex)
+	m := s.owner(def.ForwardList(mu.Src).Vertex)
 	got := s.apply(m, cut, mutateCommand(mu))[0].(*mutateResult).outcomes[0]
 	_, there := s.model[k]
 	unsure := s.open[k] || s.states[src] == VertexDeleting || s.states[dst] == VertexDeleting
-	marked := s.states[src] != VertexPlain || s.states[dst] != VertexPlain
+	marked := s.states[src] != VertexActive || s.states[dst] != VertexActive
 	switch {
-	case got == refusedDeleting || got == refusedHidden:
+	case got == RejectedDeleting || got == RejectedHidden:
 		if mu.Op != OpAdd || !marked {
 			s.t.Fatalf("%+v is refused, %v and %v", mu, s.states[src], s.states[dst])
 		}
@@ -140,22 +140,22 @@ func (s *lots) stepJob(m *Machine, n int, edges uint64, cut bool) {
 		return
 	}
 	j := v.jobs[n%len(v.jobs)]
-	if !j.through {
-		s.apply(m, cut, stepCommand{j.vertex, j.job, j.at, edges}.encode())
+	if !j.Scanned {
+		s.apply(m, cut, JobStep{j.vertex, j.job, j.Cursor, edges}.encode())
 		return
 	}
 	if !s.allCame(m, j.vertex) {
 		return
 	}
-	cmds := [][]byte{endCommand{j.vertex, j.job}.encode()}
+	cmds := [][]byte{JobEnd{j.vertex, j.job}.encode()}
 	for k, acked := range s.acked {
 		if k[0] == m.cfg.ID {
 			cmds = append([][]byte{trim{to: k[1], pos: acked}.encode()}, cmds...)
 		}
 	}
 	s.apply(m, cut, cmds...)
-	if m.marks.state(j.vertex) == VertexPlain {
-		s.states[j.vertex] = VertexPlain
+	if m.marks.state(j.vertex) == VertexActive {
+		s.states[j.vertex] = VertexActive
 	} else {
 		s.states[j.vertex] = m.marks.state(j.vertex)
 	}
@@ -168,8 +168,8 @@ func (s *lots) allCame(m *Machine, v Vertex) bool {
 		if id == m.cfg.ID {
 			continue
 		}
-		res := s.apply(other, false, encodeGiven(SlotOf(v)))[0].(deliverResult)
-		if res.owners.of(SlotOf(v)).Shard != m.cfg.ID || res.cursor > m.stream(id).Cursor || m.owners.older(res.owners) {
+		res := s.apply(other, false, EncodeStreamEnd(SlotOf(v)))[0].(deliverResult)
+		if res.owners.OfSlot(SlotOf(v)).Shard != m.cfg.ID || res.Cursor > m.stream(id).Cursor || m.owners.OlderThan(res.owners) {
 			return false
 		}
 	}
@@ -204,7 +204,7 @@ func (s *lots) seen() model {
 	out := model{}
 	for k, e := range s.model {
 		src, dst := k.ends()
-		if !s.states[src].hides() && !s.states[dst].hides() {
+		if !s.states[src].HidesEdges() && !s.states[dst].HidesEdges() {
 			out[k] = e
 		}
 	}
@@ -217,13 +217,13 @@ func (s *lots) prove() {
 	s.finish()
 	for k := range s.open { // the shards know
 		def, _ := withFriends().EdgeTypeByID(k.t)
-		l := def.fact(k.src)
+		l := def.ForwardList(k.src)
 		delete(s.model, k)
-		for _, l := range []ListKey{l, l.with(hidden)} {
+		for _, l := range []ListKey{l, l.WithDir(HiddenOut)} {
 			list, err := s.view(l).list(l)
 			must(s.t, err)
 			if e, ok, err := list.Get(k.dst); ok && err == nil {
-				if l.Dir == hidden {
+				if l.Dir == HiddenOut {
 					e.Props = slices.Clone(e.Props[1:])
 				}
 				s.model[k] = edgelist.Edge{Time: e.Time, Props: e.Props}
@@ -243,7 +243,7 @@ func (s *lots) prove() {
 	for _, et := range []EdgeType{1, 2, 3, 4, friend} {
 		def, _ := withFriends().EdgeTypeByID(et)
 		for id := uint64(1); id <= 30; id++ {
-			for _, l := range []ListKey{def.fact(id), def.inverse(id)} {
+			for _, l := range []ListKey{def.ForwardList(id), def.InverseList(id)} {
 				list, err := s.view(l).list(l)
 				must(s.t, err)
 				var got []edgelist.Edge
@@ -368,7 +368,7 @@ func (s *lots) steps(id uint32) {
 	for range 100 {
 		v, err := m.views.Acquire()
 		must(s.t, err)
-		open := len(v.jobs) > 0 && !v.jobs[0].through
+		open := len(v.jobs) > 0 && !v.jobs[0].Scanned
 		v.release()
 		if !open {
 			return
@@ -397,7 +397,7 @@ func TestRule28_AnEdgeThatComesBehindADeletion(t *testing.T) {
 		t.Error("the inverse was dropped: its delete would find nothing")
 	}
 	s.finish()
-	if s.states[note] != VertexPlain || len(s.machines[0].outboxRowsTo(t, 1)) > 0 {
+	if s.states[note] != VertexActive || len(s.machines[0].outboxRowsTo(t, 1)) > 0 {
 		t.Errorf("the job has not ended: %v", s.states[note])
 	}
 	if s.count(ListKey{note, add.Type, In}) != 0 || s.count(ListKey{Vertex{1, x}, add.Type, Out}) != 0 {
@@ -564,15 +564,15 @@ func TestADeletionTakesCountersAndRefusesTheRest(t *testing.T) {
 	s.ask(VertexDelete, note, true)
 	s.apply(m, true, counted.encode())
 	for _, op := range []VertexOp{VertexHide, VertexRestore} {
-		if res := s.ask(op, note, true); res.refused == nil {
+		if res := s.ask(op, note, true); res.Rejected == nil {
 			t.Errorf("operation %d is not refused", op)
 		}
 	}
-	if got := s.put(s.like(OpAdd, 1, 7), true); got != refusedDeleting {
+	if got := s.put(s.like(OpAdd, 1, 7), true); got != RejectedDeleting {
 		t.Errorf("an edge to it: %v", got)
 	}
 	s.ask(VertexDelete, Vertex{1, 3}, true)
-	if got := s.put(s.like(OpAdd, 3, 9), true); got != refusedDeleting {
+	if got := s.put(s.like(OpAdd, 3, 9), true); got != RejectedDeleting {
 		t.Errorf("an edge from it: %v", got)
 	}
 	s.finish()
@@ -600,7 +600,7 @@ func TestRule30_AnEdgeIsHiddenFromBothEndsAtOnce(t *testing.T) {
 	s.ask(VertexHide, note, true)
 	s.steps(1)
 	s.send(1, 0)
-	if got := s.count(ListKey{user, 1, hidden}); got != 2 {
+	if got := s.count(ListKey{user, 1, HiddenOut}); got != 2 {
 		t.Fatalf("%d hidden edges: not the schedule that is meant", got)
 	}
 	s.finish()
@@ -625,18 +625,18 @@ func TestStepsOfJobsAreMadeOnce(t *testing.T) {
 	note, m := Vertex{2, 7}, s.machines[0]
 	s.ask(VertexHide, note, true)
 	mk := m.marks.of[note]
-	step := stepCommand{note, mk.job, mk.at, 2}
+	step := JobStep{note, mk.job, mk.Cursor, 2}
 	other := step
 	other.job++
 	for range 3 {
 		s.apply(m, true, step.encode(), other.encode())
 	}
-	if got := m.marks.of[note]; got.done != 2 || got.at.peer != 2 {
+	if got := m.marks.of[note]; got.done != 2 || got.Cursor.peer != 2 {
 		t.Errorf("after a step of two edges, made three times: %+v", got)
 	}
 	lonely := Vertex{2, 8}
 	s.ask(VertexHide, lonely, true)
-	end := endCommand{lonely, m.marks.of[lonely].job}
+	end := JobEnd{lonely, m.marks.of[lonely].job}
 	for m.marks.state(lonely) != VertexHidden {
 		s.stepJob(m, 0, 9, true)
 		s.stepJob(m, 1, 9, true)

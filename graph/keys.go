@@ -50,28 +50,28 @@ const (
 	typeDedupe  = 0xFFFE
 	typeFreeKey = 0xFFFF
 
-	localPrefix     = 0xFFF0
-	localMeta       = 'm'
-	localSchema     = 'y'
-	localOwners     = 'w'
-	localFamily     = 'f'
-	localBirth      = 'p'
-	localTotals     = 't'
-	localRecoveries = 'r'
-	localRetained   = 'h'
-	localBackfills  = 'k'
-	localRestore    = 'x'
-	localStaged     = 'z'
-	localTree       = 'b'
-	localChange     = 'c'
-	localOutbox     = 'o'
-	localStreamOut  = 's'
-	localStreamIn   = 'd'
+	localPrefix      = 0xFFF0
+	localMeta        = 'm'
+	localSchema      = 'y'
+	localOwners      = 'w'
+	LocalLineage     = 'f'
+	LocalSplitOrigin = 'p'
+	localTotals      = 't'
+	localRecoveries  = 'r'
+	LocalRetention   = 'h'
+	localBackfills   = 'k'
+	localRestore     = 'x'
+	localStaged      = 'z'
+	localTree        = 'b'
+	localChange      = 'c'
+	localOutbox      = 'o'
+	localStreamOut   = 's'
+	localStreamIn    = 'd'
 )
 
 // localFamilies are all that there are.
 var localFamilies = []byte{
-	localMeta, localSchema, localOwners, localFamily, localBirth, localTotals, localRecoveries, localRetained, localBackfills,
+	localMeta, localSchema, localOwners, LocalLineage, LocalSplitOrigin, localTotals, localRecoveries, LocalRetention, localBackfills,
 	localRestore, localStaged, localTree, localChange, localOutbox, localStreamOut, localStreamIn,
 }
 
@@ -101,7 +101,7 @@ func mix64(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-func appendVertex(b []byte, v Vertex) []byte {
+func AppendVertexKey(b []byte, v Vertex) []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(SlotOf(v)))
 	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
 	return binary.BigEndian.AppendUint64(b, v.ID)
@@ -114,7 +114,7 @@ const (
 )
 
 func appendHeadKey(b []byte, l ListKey) []byte {
-	b = append(appendVertex(b, l.Vertex), familyList)
+	b = append(AppendVertexKey(b, l.Vertex), familyList)
 	b = binary.BigEndian.AppendUint16(b, uint16(l.Type))
 	return append(b, byte(l.Dir))
 }
@@ -133,7 +133,7 @@ func parseListKey(k []byte) (l ListKey, page []byte, ok bool) {
 	l.Vertex = Vertex{Type: VertexType(binary.BigEndian.Uint16(k[2:])), ID: binary.BigEndian.Uint64(k[4:])}
 	l.Type = EdgeType(binary.BigEndian.Uint16(k[13:]))
 	l.Dir = Direction(k[15])
-	return l, k[headSize:], l.Dir <= hiddenIn && binary.BigEndian.Uint16(k) < NumSlots && VertexType(l.Vertex.Type) <= maxTypeID
+	return l, k[headSize:], l.Dir <= HiddenIn && binary.BigEndian.Uint16(k) < NumSlots && VertexType(l.Vertex.Type) <= maxTypeID
 }
 
 func slotSpan(first, last Slot) (lower, upper []byte) {
@@ -141,7 +141,7 @@ func slotSpan(first, last Slot) (lower, upper []byte) {
 }
 
 // dataSpan holds the data of a range of slots; nothing for nil.
-func dataSpan(own *Claim) kv.Span {
+func dataSpan(own *ShardDescriptor) kv.Span {
 	if own == nil {
 		return kv.Span{Lower: []byte{0}, Upper: []byte{0}}
 	}
@@ -149,34 +149,34 @@ func dataSpan(own *Claim) kv.Span {
 	return kv.Span{Lower: lower, Upper: upper}
 }
 
-func appendLocal(b []byte, shard uint32, family byte) []byte {
+func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, localPrefix)
 	b = binary.BigEndian.AppendUint32(b, shard)
 	return append(b, family)
 }
 
 func changeKey(b []byte, shard uint32, pos uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendLocal(b, shard, localChange), pos)
+	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, localChange), pos)
 }
 
 func outboxKey(b []byte, shard, to uint32, pos uint64) []byte {
-	b = binary.BigEndian.AppendUint32(appendLocal(b, shard, localOutbox), to)
+	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, localOutbox), to)
 	return binary.BigEndian.AppendUint64(b, pos)
 }
 
 func streamKey(b []byte, shard uint32, family byte, peer uint32) []byte {
-	return binary.BigEndian.AppendUint32(appendLocal(b, shard, family), peer)
+	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, family), peer)
 }
 
 // ValidateKey implements shard.RowReader by the drawing at the top of this file.
 func (m *Machine) ValidateKey(key []byte) error {
-	if !knownKey(key) {
+	if !IsKnownKey(key) {
 		return kv.Corruptionf("row of an unknown kind: key %x", key)
 	}
 	return nil
 }
 
-func knownKey(k []byte) bool {
+func IsKnownKey(k []byte) bool {
 	if len(k) < 4 {
 		return false
 	}
@@ -194,7 +194,7 @@ func knownKey(k []byte) bool {
 	case kind > maxTypeID || len(k) <= 12:
 		return false
 	case k[12] == familyList:
-		return isList(k)
+		return IsListKey(k)
 	}
 	return k[12] == familyCounter || k[12] == familyExpiry
 }

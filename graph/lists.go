@@ -53,8 +53,8 @@ const looks = 512
 
 // ReadLists fills runs, one for each of reads. The answer is bounded by MaxRunEdges: reads
 // past that are not done, and are asked for anew.
-func (g *Graph) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead, runs []ListRun) (string, error) {
-	if err := checkReads(reads); err != nil {
+func (g *Store) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead, runs []ListRun) (string, error) {
+	if err := ValidateListReads(reads); err != nil {
 		return "", err
 	}
 	r, err := g.newReading(ro, "")
@@ -86,31 +86,31 @@ func (g *Graph) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead,
 	return r.end()
 }
 
-func checkReads(reads []ListRead) error {
-	if err := checkBatch("reads", len(reads)); err != nil {
+func ValidateListReads(reads []ListRead) error {
+	if err := ValidateBatchSize("reads", len(reads)); err != nil {
 		return err
 	}
 	for i := range reads {
 		q := &reads[i]
 		if q.Limit < 1 || q.Limit > MaxRunEdges {
-			return invalid(fmt.Sprintf("reads[%d].limit", i), fmt.Sprintf("1 to %d", MaxRunEdges), "%d", q.Limit)
+			return Invalidf(fmt.Sprintf("reads[%d].limit", i), fmt.Sprintf("1 to %d", MaxRunEdges), "%d", q.Limit)
 		}
-		if err := checkOrder(q.Order, q.Window); err != nil {
+		if err := ValidateOrder(q.Order, q.Window); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkOrder refuses orders that there are not, and windows that an order cannot have.
-func checkOrder(o Order, w Window) error {
+// ValidateOrder refuses orders that there are not, and windows that an order cannot have.
+func ValidateOrder(o Order, w Window) error {
 	if o > IDDescending {
-		return invalid("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "%d", o)
+		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "%d", o)
 	}
 	if o >= IDAscending && !w.IsAll() {
-		return invalid("window", "none with an order by id", "a window of time")
+		return Invalidf("window", "none with an order by id", "a window of time")
 	}
-	return checkWindow(w)
+	return ValidateWindow(w)
 }
 
 // readRun fills the run with at most most edges of a list.
@@ -145,22 +145,22 @@ func readRun(ctx context.Context, run *ListRun, list *edgelist.List, q *ListRead
 }
 
 // FindPeers looks for peers, which ascend, in each of lists, and fills found.
-func (g *Graph) FindPeers(ctx context.Context, ro ReadOptions, lists []ListKey, peers []uint64, found []FoundPeers) (string, error) {
-	if err := checkLookups(lists, peers); err != nil {
+func (g *Store) FindPeers(ctx context.Context, ro ReadOptions, lists []ListKey, peers []uint64, found []FoundPeers) (string, error) {
+	if err := ValidateLookups(lists, peers); err != nil {
 		return "", err
 	}
 	return g.eachList(ctx, ro, lists, func(i int, list *edgelist.List) error { return findPeers(ctx, &found[i], list, peers) })
 }
 
-func checkLookups(lists []ListKey, peers []uint64) error {
-	if err := checkBatch("lists", len(lists)); err != nil {
+func ValidateLookups(lists []ListKey, peers []uint64) error {
+	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return err
 	}
 	if len(lists)*len(peers) > MaxLookups || len(peers) > MaxRunEdges {
-		return invalid("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "%d", len(peers))
+		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "%d", len(peers))
 	}
 	if !slices.IsSorted(peers) {
-		return invalid("peers", "ascending", "another order")
+		return Invalidf("peers", "ascending", "another order")
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func findPeers(ctx context.Context, f *FoundPeers, list *edgelist.List, peers []
 
 // ReadLists is Graph.ReadLists over the cluster: one call for each node that is asked.
 func (r *Router) ReadLists(ctx context.Context, ro ReadOptions, reads []ListRead, runs []ListRun) (string, error) {
-	if err := checkReads(reads); err != nil {
+	if err := ValidateListReads(reads); err != nil {
 		return "", err
 	}
 	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(reads[i].List.Vertex)) }
@@ -215,7 +215,7 @@ func unanswered(left []int, err error) error {
 
 // FindPeers is Graph.FindPeers over the cluster.
 func (r *Router) FindPeers(ctx context.Context, ro ReadOptions, lists []ListKey, peers []uint64, found []FoundPeers) (string, error) {
-	if err := checkLookups(lists, peers); err != nil {
+	if err := ValidateLookups(lists, peers); err != nil {
 		return "", err
 	}
 	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(lists[i].Vertex)) }

@@ -29,17 +29,17 @@ type Machine struct {
 	schema      *Schema // nil before the first init command
 	pos         uint64  // of the last change
 	totals      totals
-	family      *family // nil: never split
-	birth       *Birth  // nil: not split off
-	changeFloor uint64  // changes at or below are trimmed from the change log
-	retained    retained
+	family      *Lineage     // nil: never split
+	birth       *SplitOrigin // nil: not split off
+	changeFloor uint64       // changes at or below are trimmed from the change log
+	retained    LogRetention
 	streams     atomic.Pointer[map[uint32]*stream]
-	recoveries  uint64         // how often the majority was lost
-	owners      owners         // nil before the first init command
-	own         *Claim         // of this shard in owners; nil: none
-	counters    *counter.State // nil without slots
-	rowKey      []byte         // of refOf
-	backfills   backfills
+	recoveries  uint64           // how often the majority was lost
+	owners      Owners           // nil before the first init command
+	own         *ShardDescriptor // of this shard in owners; nil: none
+	counters    *counter.State   // nil without slots
+	rowKey      []byte           // of refOf
+	backfills   BackfillCursors
 	marks       marks
 	restore     restore
 
@@ -98,7 +98,7 @@ type MachineConfig struct {
 	Retain uint64
 	// Learn, where set, is told whom the state calls the owners of slots, and Born that a
 	// shard was split off. They must not wait.
-	Learn func(owners)
+	Learn func(Owners)
 	Born  func(child uint32)
 	// Entered, where set, is told the timeline of each view. It must not wait.
 	Entered func(timeline uint64)
@@ -109,7 +109,7 @@ type MachineConfig struct {
 	// which was made to fit. It must not wait.
 	Misfit func(error)
 	// Others, where set, returns the claims of the other replicas on this node.
-	Others func(own uint32) []Claim
+	Others func(own uint32) []ShardDescriptor
 	// CounterRows bounds the counter rows kept decoded; 0: as kv/counter does. It changes
 	// speed only.
 	CounterRows int
@@ -118,14 +118,14 @@ type MachineConfig struct {
 }
 
 // counterConfig is the configuration of the counters of this shard.
-func (m *Machine) counterConfig(own *Claim) counter.Config {
+func (m *Machine) counterConfig(own *ShardDescriptor) counter.Config {
 	c := counterConfig(own)
 	c.CacheRows = m.cfg.CounterRows
 	return c
 }
 
 // counterConfig is the configuration of the counters of a range of slots.
-func counterConfig(own *Claim) counter.Config {
+func counterConfig(own *ShardDescriptor) counter.Config {
 	return counter.Config{
 		Prefix: func(dst []byte, slot uint16) []byte {
 			return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(dst, slot), typeDedupe)
@@ -169,7 +169,7 @@ func openMachine(cfg MachineConfig, cache *pageCache) (*Machine, error) {
 	}
 	m.streams.Store(&map[uint32]*stream{})
 	if err := m.load(); err != nil {
-		return nil, fmt.Errorf("shard %d: %w", cfg.ID, markDamage(err))
+		return nil, fmt.Errorf("shard %d: %w", cfg.ID, MarkCorruption(err))
 	}
 	return m, m.RenewView()
 }
@@ -206,7 +206,7 @@ func (m *Machine) command(cmd []byte) (any, error) {
 	if m.restore.shut() && restsWhileShut(kind) {
 		return nil, nil
 	}
-	if m.schema == nil && kind == cmdClaims {
+	if m.schema == nil && kind == CmdSetOwners {
 		return nil, nil // a recovery's, of a shard that has no slots yet
 	}
 	if m.schema == nil && kind != cmdInit && kind != cmdRecover {
@@ -219,7 +219,7 @@ func (m *Machine) command(cmd []byte) (any, error) {
 		return m.applyMutate(body)
 	case cmdDeliver, cmdConvey:
 		return m.applyDeliver(kind, body)
-	case cmdClaims:
+	case CmdSetOwners:
 		return nil, m.applyClaims(body)
 	case cmdSplit:
 		return m.applySplit(body)
@@ -240,19 +240,19 @@ func (m *Machine) command(cmd []byte) (any, error) {
 		return nil, m.applyBackfill(body)
 	case cmdMark:
 		return m.applyMark(body)
-	case cmdStep:
+	case CmdJobStep:
 		return nil, m.applyStep(body)
-	case cmdEnd:
+	case CmdJobEnd:
 		return nil, m.applyEnd(body)
-	case cmdGiven:
+	case CmdStreamEnd:
 		return m.applyGiven(body)
-	case cmdTell:
+	case CmdRepairInverse:
 		return m.applyTell(body)
-	case cmdAmend:
+	case CmdAdjust:
 		return m.applyAmendment(body)
-	case cmdSeal:
+	case CmdCheckpoint:
 		return m.applySeal(body)
-	case cmdEmpty:
+	case CmdClearList:
 		return m.applyEmpty(body)
 	case cmdRestore:
 		return m.applyRestore(body)
@@ -260,7 +260,7 @@ func (m *Machine) command(cmd []byte) (any, error) {
 		return nil, m.applyRecover()
 	case cmdSkip:
 		return m.applySkip(body)
-	case cmdRetain:
+	case CmdSetRetention:
 		return nil, m.applyRetain(body)
 	}
 	return nil, errUnknownCommand(kind)
@@ -449,7 +449,7 @@ func (m *Machine) Publish(uint64) {
 	}
 	for _, r := range m.rows {
 		if r.to != nil && !r.to.renewed && m.outbox != nil {
-			m.outbox.published(&r.to.Stream, r.last, r.value)
+			m.outbox.Append(&r.to.Stream, r.last, r.value)
 		}
 	}
 	m.renewStreams()
@@ -466,16 +466,16 @@ func (m *Machine) Publish(uint64) {
 
 // Parts implements shard.Machine.
 func (m *Machine) Parts() kv.SpanSet {
-	var own *Claim
+	var own *ShardDescriptor
 	if v := m.views.Peek(); v != nil {
-		own = v.own
+		own = v.Descriptor
 	}
-	return partsOf(m.cfg.ID, own)
+	return ShardParts(m.cfg.ID, own)
 }
 
 // forgetPages makes the node's cache know nothing of the shard: what readers fetched
 // before, or still fetch, may be of another state.
-func (p *Publisher) Invalidate() { p.generation.Store(p.cache.epoch()) }
+func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }
 
 // BeforeReplace implements shard.Viewer: no view of before is to be trusted from now on (view.still).
 func (m *Machine) BeforeReplace() { m.views.Invalidate() }
@@ -485,7 +485,7 @@ func (m *Machine) Restore() error {
 	m.views.Invalidate()
 	m.schema, m.totals, m.pos, m.changeFloor, m.floorCut = nil, totals{}, 0, 0, 0
 	m.recoveries, m.recovered = 0, false
-	m.retained, m.retainedNew = retained{}, false
+	m.retained, m.retainedNew = LogRetention{}, false
 	m.backfills, m.backfillsNew, m.marks, m.restore = nil, false, newMarks(), restore{}
 	m.owners, m.own, m.counters, m.family, m.birth, m.child, m.ceded, m.rewrites = nil, nil, nil, nil, nil, nil, false, nil
 	clear(m.treesNoted)
@@ -509,10 +509,10 @@ type OutboxListener interface {
 	Start(epoch uint64, streams []*Stream)
 	// Stop is called when the replica stops leading or its streams are discarded.
 	Stop()
-	// published is called for each new row of a stream, after readers can see it.
-	published(s *Stream, last uint64, row []byte)
-	// renew is called after a split has moved rows to or from a stream.
-	renew(s *Stream, routesVersion uint64)
+	// Append is called for each new row of a stream, after readers can see it.
+	Append(s *Stream, last uint64, row []byte)
+	// Reroute is called after a split has moved rows to or from a stream.
+	Reroute(s *Stream, routesVersion uint64)
 }
 
 // SetOutboxListener sets the listener. It must be called before the first entry is applied.

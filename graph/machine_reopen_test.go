@@ -178,7 +178,7 @@ func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
 	case 5:
 		return trim{to: peer, epoch: m.restore.epoch, pos: s.acked[[2]uint32{m.cfg.ID, peer}]}.encode()
 	case 6:
-		return encodeClaims(s.machines[peer].owners)
+		return EncodeSetOwners(s.machines[peer].owners)
 	case 7:
 		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
 			return split{uint32(len(s.machines)), (m.own.First + m.own.Last) / 2}.encode()
@@ -188,10 +188,10 @@ func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
 	case 9, 10, 11:
 		if len(view.jobs) > 0 {
 			j := view.jobs[rng.Intn(len(view.jobs))]
-			if j.through {
-				return endCommand{j.vertex, j.job}.encode()
+			if j.Scanned {
+				return JobEnd{j.vertex, j.job}.encode()
 			}
-			return stepCommand{j.vertex, j.job, j.at, 4}.encode()
+			return JobStep{j.vertex, j.job, j.Cursor, 4}.encode()
 		}
 	case 12:
 		return encodeInit(77, withFriendsAndFavorites(r.t), 2)
@@ -201,17 +201,17 @@ func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
 			return step.encode()
 		}
 	case 14:
-		return encodeGiven(SlotOf(vertex))
+		return EncodeStreamEnd(SlotOf(vertex))
 	case 15:
-		return encodeTell([]EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(1 + rng.Intn(12))}})
+		return EncodeRepairInverse([]EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(1 + rng.Intn(12))}})
 	case 16:
-		return (&amendment{name: fmt.Sprint(rng.Intn(9)), counter: CounterRef{Vertex: Vertex{1, vertex.ID}, Metric: 1}, delta: 1}).encode()
+		return (&Adjustment{ID: fmt.Sprint(rng.Intn(9)), counter: CounterRef{Vertex: Vertex{1, vertex.ID}, Metric: 1}, delta: 1}).encode()
 	case 17:
-		return encodeSeal(1 + uint64(rng.Intn(9)))
+		return EncodeCheckpoint(1 + uint64(rng.Intn(9)))
 	case 18:
-		return encodeEmpty(likesOfNote(vertex.ID))
+		return EncodeClearList(likesOfNote(vertex.ID))
 	case 19:
-		return encodeRetain(Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
+		return EncodeSetRetention(Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
 	case 20:
 		if rng.Intn(4) == 0 {
 			return RecoverCommand()
@@ -254,9 +254,9 @@ func (r *reopenTest) backupAndRestore() {
 		rows[id], position = restorableRows(r.t, s.store, m.own), max(position, m.pos)
 	}
 	schema := s.machines[0].schema.encode()
-	phases := []restoreOp{restoreBegin, restoreStage, restoreClose, restoreSwitch, restoreOpen}
+	phases := []restoreOp{RestoreOpBegin, RestoreOpStage, RestoreOpClose, RestoreOpSwitch, RestoreOpOpen}
 	if r.rng.Intn(4) == 0 {
-		phases = []restoreOp{restoreBegin, restoreStage, restoreDrop}
+		phases = []restoreOp{RestoreOpBegin, RestoreOpStage, RestoreOpAbort}
 	}
 	r.restores++
 	r.restoring = true
@@ -267,7 +267,7 @@ func (r *reopenTest) backupAndRestore() {
 				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, refused)
 			}
 		}
-		if op == restoreSwitch {
+		if op == RestoreOpSwitch {
 			clear(s.acked)
 		}
 		r.steps(3)
@@ -275,7 +275,7 @@ func (r *reopenTest) backupAndRestore() {
 	r.restoring = false
 }
 
-func restorableRows(t *testing.T, store kv.Reader, own *Claim) []byte {
+func restorableRows(t *testing.T, store kv.Reader, own *ShardDescriptor) []byte {
 	it, err := store.NewIter(dataSpan(own))
 	must(t, err)
 	defer it.Close()

@@ -85,7 +85,7 @@ func (m *Machine) cutLocal(b kv.Batch) error {
 		return err
 	}
 	if m.schemaNew {
-		if err := b.Set(appendLocal(nil, m.cfg.ID, localSchema), m.schema.encode()); err != nil {
+		if err := b.Set(AppendLocalKey(nil, m.cfg.ID, localSchema), m.schema.encode()); err != nil {
 			return err
 		}
 	}
@@ -93,18 +93,18 @@ func (m *Machine) cutLocal(b kv.Batch) error {
 		return err
 	}
 	if m.ownersNew {
-		if err := b.Set(appendLocal(nil, m.cfg.ID, localOwners), encodeOwners(m.owners)); err != nil {
+		if err := b.Set(AppendLocalKey(nil, m.cfg.ID, localOwners), encodeOwners(m.owners)); err != nil {
 			return err
 		}
 	}
-	if err := b.Set(appendLocal(nil, m.cfg.ID, localTotals), m.totals.encode()); err != nil {
+	if err := b.Set(AppendLocalKey(nil, m.cfg.ID, localTotals), m.totals.encode()); err != nil {
 		return err
 	}
-	return b.Set(appendLocal(nil, m.cfg.ID, localMeta), encodeMeta(m.timeline, m.pos, m.changeFloor, &m.retained))
+	return b.Set(AppendLocalKey(nil, m.cfg.ID, localMeta), encodeMeta(m.timeline, m.pos, m.changeFloor, &m.retained))
 }
 
 // encodeMeta writes what has no bounds of its change log as it always was.
-func encodeMeta(timeline, pos, changeFloor uint64, r *retained) []byte {
+func encodeMeta(timeline, pos, changeFloor uint64, r *LogRetention) []byte {
 	b := append(make([]byte, 0, metaSize+8), metaVersion)
 	b = binary.BigEndian.AppendUint64(b, timeline)
 	b = binary.BigEndian.AppendUint64(b, pos)
@@ -143,26 +143,26 @@ func (m *Machine) cutChangeFloor(b kv.Batch) error {
 func (m *Machine) cutStream(b kv.Batch, s *stream) error {
 	if s.outDirty {
 		s.outDirty = false
-		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.Peer), encodeOut(m.restore.epoch, &s.Stream)); err != nil {
+		if err := b.Set(streamKey(nil, m.cfg.ID, localStreamOut, s.Peer), EncodeOutgoing(m.restore.epoch, &s.Stream)); err != nil {
 			return err
 		}
 	}
 	if s.inDirty {
 		s.inDirty = false
-		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.Peer), encodeStream(m.restore.epoch, s.Cursor))
+		return b.Set(streamKey(nil, m.cfg.ID, localStreamIn, s.Peer), EncodeIncoming(m.restore.epoch, s.Cursor))
 	}
 	return nil
 }
 
-func encodeStream(epoch, pos uint64) []byte {
+func EncodeIncoming(epoch, pos uint64) []byte {
 	b := append(make([]byte, 0, streamSize), streamVersion)
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), pos)
 }
 
-// encodeOut writes what no split has touched as it always was.
-func encodeOut(epoch uint64, s *Stream) []byte {
+// EncodeOutgoing writes what no split has touched as it always was.
+func EncodeOutgoing(epoch uint64, s *Stream) []byte {
 	if s.Reach == 0 && s.Predecessor == (predecessor{}) {
-		return encodeStream(epoch, s.Trimmed)
+		return EncodeIncoming(epoch, s.Trimmed)
 	}
 	b := append(make([]byte, 0, outSize), outVersion)
 	for _, v := range []uint64{epoch, s.Trimmed, s.Reach} {
@@ -171,7 +171,7 @@ func encodeOut(epoch uint64, s *Stream) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, s.Predecessor.shard), s.Predecessor.base)
 }
 
-func (s *Stream) decodeOut(b []byte) (err error) {
+func (s *Stream) DecodeOutgoing(b []byte) (err error) {
 	if len(b) == streamSize {
 		_, s.Trimmed, err = decodeStream(b)
 		s.Last = s.Trimmed
@@ -186,7 +186,7 @@ func (s *Stream) decodeOut(b []byte) (err error) {
 	return nil
 }
 
-func (s *Stream) decodeIn(b []byte) (err error) {
+func (s *Stream) DecodeIncoming(b []byte) (err error) {
 	_, s.Cursor, err = decodeStream(b)
 	s.HasCursor = true
 	return err
@@ -202,7 +202,7 @@ func decodeStream(b []byte) (epoch, pos uint64, err error) {
 // readLocal returns a row that a shard may have once, nil where it has none. A row is
 // never empty.
 func readLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
-	row, err := r.Get(nil, appendLocal(nil, shard, family))
+	row, err := r.Get(nil, AppendLocalKey(nil, shard, family))
 	switch {
 	case errors.Is(err, kv.ErrNotFound):
 		return nil, nil
@@ -236,7 +236,7 @@ func (m *Machine) load() error {
 	if err := m.loadOwners(); err != nil {
 		return fmt.Errorf("owners: %w", err)
 	}
-	row, err := m.cfg.Store.Get(nil, appendLocal(nil, m.cfg.ID, localTotals))
+	row, err := m.cfg.Store.Get(nil, AppendLocalKey(nil, m.cfg.ID, localTotals))
 	if err != nil {
 		return fmt.Errorf("totals: %w", err)
 	}
@@ -273,21 +273,21 @@ func (m *Machine) loadSchema() error {
 
 // loadFamily reads which shards this one was one with, if any.
 func (m *Machine) loadFamily() error {
-	row, err := readLocal(m.cfg.Store, m.cfg.ID, localFamily)
+	row, err := readLocal(m.cfg.Store, m.cfg.ID, LocalLineage)
 	if row == nil || err != nil {
 		return err
 	}
-	m.family, err = decodeFamily(row)
+	m.family, err = DecodeLineage(row)
 	return err
 }
 
 // loadBirth reads which shard this one was split off from, if any.
 func (m *Machine) loadBirth() error {
-	row, err := readLocal(m.cfg.Store, m.cfg.ID, localBirth)
+	row, err := readLocal(m.cfg.Store, m.cfg.ID, LocalSplitOrigin)
 	if row == nil || err != nil {
 		return err
 	}
-	m.birth, err = decodeBirth(row)
+	m.birth, err = DecodeSplitOrigin(row)
 	return err
 }
 
@@ -295,7 +295,7 @@ func (m *Machine) loadBirth() error {
 func (m *Machine) loadOwners() error {
 	o, err := readOwners(m.cfg.Store, m.cfg.ID)
 	if err == nil && o == nil && m.schema != nil {
-		o = foundingOwners(m.cfg.Founding)
+		o = InitialOwners(m.cfg.Founding)
 	}
 	if o == nil || err != nil {
 		return err
@@ -304,7 +304,7 @@ func (m *Machine) loadOwners() error {
 }
 
 // readOwners returns the owners in the state of a shard, nil where it has none.
-func readOwners(r kv.Reader, shard uint32) (owners, error) {
+func readOwners(r kv.Reader, shard uint32) (Owners, error) {
 	row, err := readLocal(r, shard, localOwners)
 	if row == nil || err != nil {
 		return nil, err
@@ -314,8 +314,8 @@ func readOwners(r kv.Reader, shard uint32) (owners, error) {
 
 // setOwners puts owners into force. Where they change the shard's own slots, nothing
 // of the counters may be left to be cut.
-func (m *Machine) setOwners(o owners) error {
-	own := o.own(m.cfg.ID)
+func (m *Machine) setOwners(o Owners) error {
+	own := o.OfShard(m.cfg.ID)
 	if own != nil && (m.own == nil || m.own.First != own.First || m.own.Last != own.Last) {
 		var err error
 		if m.counters, err = counter.Open(m.counterConfig(own), m.cfg.Store); err != nil {
@@ -338,7 +338,7 @@ func (m *Machine) setOwners(o owners) error {
 func readStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	all := map[uint32]*Stream{}
 	load := func(family byte, set func(s *Stream, row []byte) error) error {
-		it, err := r.NewIter(kv.PrefixSpan(appendLocal(nil, id, family)))
+		it, err := r.NewIter(kv.PrefixSpan(AppendLocalKey(nil, id, family)))
 		if err != nil {
 			return err
 		}
@@ -359,10 +359,10 @@ func readStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 		}
 		return it.Error()
 	}
-	if err := load(localStreamIn, (*Stream).decodeIn); err != nil {
+	if err := load(localStreamIn, (*Stream).DecodeIncoming); err != nil {
 		return nil, fmt.Errorf("incoming streams: %w", err)
 	}
-	if err := load(localStreamOut, (*Stream).decodeOut); err != nil {
+	if err := load(localStreamOut, (*Stream).DecodeOutgoing); err != nil {
 		return nil, fmt.Errorf("outgoing streams: %w", err)
 	}
 	return all, readOutboxEnds(r, id, all)

@@ -72,12 +72,12 @@ func contents(t testing.TB, m *Machine) string {
 	must(t, err)
 	defer v.release()
 	var b bytes.Buffer
-	it, err := v.snap.NewIter(kv.Span{})
+	it, err := v.Snapshot.NewIter(kv.Span{})
 	must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
 		if l, page, ok := parseListKey(it.Key()); ok {
-			if len(page) > 0 || !v.own.owns(SlotOf(l.Vertex)) {
+			if len(page) > 0 || !v.Descriptor.owns(SlotOf(l.Vertex)) {
 				continue
 			}
 			list, err := v.list(l)
@@ -174,12 +174,12 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 	for ; sent < st.Last; parts++ {
 		rows, last, _, version, err := s.take(sent)
 		must(t, err)
-		cmd := (&delivery{after: sent, version: version, rows: rows}).encode()
+		cmd := (&delivery{after: sent, SchemaVersion: version, rows: rows}).encode()
 		if len(cmd) > 2*outboxMemory || last <= sent {
 			t.Fatalf("a delivery of %d bytes, from %d to %d", len(cmd), sent, last)
 		}
 		for range 2 { // an answer is lost, and it is sent again
-			if res := b.mustApply(t, int64(parts), cmd)[0].(deliverResult); res.cursor != last || res.refused != "" {
+			if res := b.mustApply(t, int64(parts), cmd)[0].(deliverResult); res.Cursor != last || res.Rejected != "" {
 				t.Fatalf("%+v, want %d", res, last)
 			}
 		}
@@ -240,27 +240,27 @@ func TestRuleB1DeliveriesApplyOnceAndInOrder(t *testing.T) {
 	}
 	send := func(from, to int, after uint64) deliverResult {
 		t.Helper()
-		d := delivery{from: 0, after: after, version: 1, rows: rows[from:to]}
+		d := delivery{from: 0, after: after, SchemaVersion: 1, rows: rows[from:to]}
 		return b.mustApply(t, 10, d.encode())[0].(deliverResult)
 	}
-	if r := send(1, 3, last(rows[0])); r.refused == "" || r.cursor != 0 {
+	if r := send(1, 3, last(rows[0])); r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("a delivery with a gap before it: %+v", r)
 	}
-	if r := send(0, 3, 0); r.refused != "" || r.cursor != last(rows[2]) {
+	if r := send(0, 3, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
 		t.Errorf("the first delivery: %+v", r)
 	}
 	before := contents(t, b)
-	if r := send(0, 2, 0); r.refused != "" || r.cursor != last(rows[2]) {
+	if r := send(0, 2, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
 		t.Errorf("a repeated delivery: %+v", r)
 	}
 	if got := contents(t, b); got != before {
 		t.Error("a repeated delivery changed something")
 	}
-	if r := send(1, 6, last(rows[0])); r.refused != "" || r.cursor != last(rows[5]) {
+	if r := send(1, 6, last(rows[0])); r.Rejected != "" || r.Cursor != last(rows[5]) {
 		t.Errorf("an overlapping delivery: %+v", r)
 	}
-	d := delivery{from: 0, epoch: 9, version: 1, rows: rows}
-	if r := b.mustApply(t, 11, d.encode())[0].(deliverResult); r.refused == "" {
+	d := delivery{from: 0, epoch: 9, SchemaVersion: 1, rows: rows}
+	if r := b.mustApply(t, 11, d.encode())[0].(deliverResult); r.Rejected == "" {
 		t.Error("a delivery of another epoch was taken")
 	}
 	v, err := b.views.Acquire()
@@ -281,14 +281,14 @@ func TestRuleB7DeliveryWaitsForItsSchema(t *testing.T) {
 	_, dst := neighbours()
 	w := rowWriter{}
 	w.add(&record{pos: 5, kind: recAdd, list: ListKey{Vertex: Vertex{2, dst}, Type: 1, Dir: In}, peer: 1, time: 1})
-	d := delivery{from: 0, version: 2, rows: [][]byte{w.buf}}
-	if r := m.mustApply(t, 1, d.encode())[0].(deliverResult); r.refused == "" || r.cursor != 0 {
+	d := delivery{from: 0, SchemaVersion: 2, rows: [][]byte{w.buf}}
+	if r := m.mustApply(t, 1, d.encode())[0].(deliverResult); r.Rejected == "" || r.Cursor != 0 {
 		t.Fatalf("%+v, want a refusal", r)
 	}
 	s := *DefaultSchema()
 	s.Version = 2
 	m.mustApply(t, 2, encodeInit(77, &s, 1))
-	if r := m.mustApply(t, 3, d.encode())[0].(deliverResult); r.refused != "" || r.cursor != 5 {
+	if r := m.mustApply(t, 3, d.encode())[0].(deliverResult); r.Rejected != "" || r.Cursor != 5 {
 		t.Fatalf("%+v, want cursor 5", r)
 	}
 }
@@ -304,8 +304,8 @@ func TestRuleF1ForeignSlotsAreRefusedAtApply(t *testing.T) {
 	}
 	w := rowWriter{}
 	w.add(&record{pos: 5, kind: recAdd, list: ListKey{Vertex: Vertex{2, dst}, Type: 1, Dir: In}, peer: src, time: 1})
-	d := delivery{from: 1, version: 1, rows: [][]byte{w.buf}}
-	if r := m.mustApply(t, 2, d.encode())[0].(deliverResult); r.refused == "" || r.cursor != 0 {
+	d := delivery{from: 1, SchemaVersion: 1, rows: [][]byte{w.buf}}
+	if r := m.mustApply(t, 2, d.encode())[0].(deliverResult); r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("a delivery to a foreign vertex: %+v", r)
 	}
 }
@@ -375,7 +375,7 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
-	it, err := v.snap.NewIter(kv.PrefixSpan(appendLocal(nil, 0, localChange)))
+	it, err := v.Snapshot.NewIter(kv.PrefixSpan(AppendLocalKey(nil, 0, localChange)))
 	must(t, err)
 	defer it.Close()
 	last, count := uint64(0), uint64(0)

@@ -48,7 +48,7 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	}
 	s.number++
 	v := m.newView()
-	v.shown, v.number = m.counters.PublishOverlay(s.number), s.number
+	v.Overlay, v.OverlayVersion = m.counters.PublishOverlay(s.number), s.number
 	m.tellTouched()
 	m.views.PublishOverlay(v)
 	m.views.Notify()
@@ -68,11 +68,11 @@ func (m *Machine) newView() *view {
 	v := &view{
 		position: m.pos, totals: slices.Clone(m.totals),
 		now: m.entry.Now, elapsed: m.entry.Elapsed, schema: m.schema, timeline: m.timeline,
-		changeFloor: m.changeFloor, retained: m.retained, owners: m.owners, own: m.own, shut: m.restore.shut(), restore: m.restore.id, family: m.family, birth: m.birth, backfills: m.backfills, nextExpiry: counter.Never, nextForget: counter.Never,
+		changeFloor: m.changeFloor, Retention: m.retained, owners: m.owners, Descriptor: m.own, Restoring: m.restore.shut(), RestoreID: m.restore.id, Lineage: m.family, Origin: m.birth, backfills: m.backfills, nextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if m.counters != nil {
-		v.marked, v.jobs = len(m.marks.of), m.marks.runningJobs()
-		v.nextExpiry, v.nextForget = m.counters.NextExpiry(), m.counters.NextDedupeExpiry()
+		v.MarkCount, v.jobs = len(m.marks.of), m.marks.runningJobs()
+		v.nextExpiry, v.NextRequestIDExpiry = m.counters.NextExpiry(), m.counters.NextDedupeExpiry()
 	}
 	return v
 }

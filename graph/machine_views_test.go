@@ -90,7 +90,7 @@ func TestWhatIsNotCutIsFoundEverywhere(t *testing.T) {
 			count++
 			v, err := w.g.members[0].Load().views.Acquire()
 			must(t, err)
-			shown := v.shown != nil
+			shown := v.Overlay != nil
 			v.release()
 			if shown {
 				return
@@ -104,8 +104,8 @@ func TestWhatIsNotCutIsFoundEverywhere(t *testing.T) {
 	if got := w.counter(c); got != count {
 		t.Errorf("a read: %d, want %d", got, count)
 	}
-	excerpt := make([]Excerpt, 1)
-	must(t, w.g.Excerpts(ctx, []ExcerptWant{{Kind: ExcerptCounts, List: ListKey{Vertex: c.Vertex}}}, excerpt))
+	excerpt := make([]Fill, 1)
+	must(t, w.g.ReadFills(ctx, []FillRequest{{Kind: FillCounts, List: ListKey{Vertex: c.Vertex}}}, excerpt))
 	if got := excerpt[0].Metrics[0].Value; got != count {
 		t.Errorf("an excerpt: %d, want %d", got, count)
 	}
@@ -116,7 +116,7 @@ func TestWhatIsNotCutIsFoundEverywhere(t *testing.T) {
 		t.Errorf("the change log: %d, want %d", told, count)
 	}
 	uncut()
-	rows, err := w.g.ChangeRows(ctx, ChangesWant{Shard: 0})
+	rows, err := w.g.ChangeRows(ctx, ChangesRequest{Shard: 0})
 	must(t, err)
 	changes, err := decodeAll(rows.Rows)
 	must(t, err)
@@ -149,7 +149,7 @@ func TestWhatIsNotCutIsFoundEverywhere(t *testing.T) {
 
 func decodeAll(rows [][]byte) (out []Change, err error) {
 	for _, row := range rows {
-		if _, err = tellRow(row, 0, func(c *Change) { out = append(out, *c) }); err != nil {
+		if _, err = ForEachChange(row, 0, func(c *Change) { out = append(out, *c) }); err != nil {
 			return nil, err
 		}
 	}

@@ -13,7 +13,7 @@ type VertexState uint8
 
 // The states.
 const (
-	VertexPlain     VertexState = iota // nothing
+	VertexActive    VertexState = iota // nothing
 	VertexDeleting                     // its edges are being deleted
 	VertexHiding                       // its edges are being hidden
 	VertexHidden                       // its edges are hidden
@@ -24,15 +24,15 @@ func (s VertexState) String() string {
 	return [...]string{"plain", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
 }
 
-// hides reports whether edges of a vertex in this state are not to be seen.
-func (s VertexState) hides() bool { return s == VertexHiding || s == VertexHidden }
+// HidesEdges reports whether edges of a vertex in this state are not to be seen.
+func (s VertexState) HidesEdges() bool { return s == VertexHiding || s == VertexHidden }
 
 // VertexOp is what is asked for a vertex.
 type VertexOp uint8
 
 // The operations.
 const (
-	VertexLook VertexOp = iota // only tell the state
+	VertexGet VertexOp = iota // only tell the state
 	VertexDelete
 	VertexHide
 	VertexRestore
@@ -59,15 +59,15 @@ type mark struct {
 	job         uint64
 	began       int64
 	total, done uint64
-	// asked is the position of the last ask that the job has sent; 0: none.
-	asked   uint64
-	at      jobPlace
-	through bool // all lists were passed
+	// LastRequest is the position of the last ask that the job has sent; 0: none.
+	LastRequest uint64
+	Cursor      JobCursor
+	Scanned     bool // all lists were passed
 }
 
-// jobPlace is the last edge that a job has passed.
-type jobPlace struct {
-	kind EdgeType
+// JobCursor is the last edge that a job has passed.
+type JobCursor struct {
+	Type EdgeType
 	dir  Direction
 	peer uint64
 }
@@ -90,14 +90,14 @@ func parseMarkKey(k []byte) (Vertex, bool) {
 }
 
 func (m *mark) encode() []byte {
-	b := []byte{markVersion, byte(m.state), flagOf(m.through)}
-	for _, n := range []uint64{m.job, uint64(m.began), m.total, m.done, m.asked, uint64(m.at.kind), uint64(m.at.dir), m.at.peer} {
+	b := []byte{markVersion, byte(m.state), BoolByte(m.Scanned)}
+	for _, n := range []uint64{m.job, uint64(m.began), m.total, m.done, m.LastRequest, uint64(m.Cursor.Type), uint64(m.Cursor.dir), m.Cursor.peer} {
 		b = binary.AppendUvarint(b, n)
 	}
 	return b
 }
 
-func flagOf(is bool) byte {
+func BoolByte(is bool) byte {
 	if is {
 		return 1
 	}
@@ -109,11 +109,11 @@ func decodeMark(row []byte) (mark, error) {
 	if v := d.Byte(); v != markVersion && d.Err == nil {
 		d.Failf("mark: version %d", v)
 	}
-	m := mark{state: VertexState(d.Byte()), through: d.Byte() != 0}
-	m.job, m.began, m.total, m.done, m.asked = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
-	m.at = jobPlace{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
-	if (m.state == VertexPlain || m.state > VertexRestoring || m.at.dir > hiddenIn) && d.Err == nil {
-		d.Failf("mark: state %d, direction %d", m.state, m.at.dir)
+	m := mark{state: VertexState(d.Byte()), Scanned: d.Byte() != 0}
+	m.job, m.began, m.total, m.done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
+	m.Cursor = JobCursor{EdgeType(d.Uint16()), Direction(d.Uint16()), d.Uvarint()}
+	if (m.state == VertexActive || m.state > VertexRestoring || m.Cursor.dir > HiddenIn) && d.Err == nil {
+		d.Failf("mark: state %d, direction %d", m.state, m.Cursor.dir)
 	}
 	return m, d.Finish()
 }
@@ -138,7 +138,7 @@ func newMarks() marks {
 
 func (m *marks) state(v Vertex) VertexState {
 	if len(m.of) == 0 {
-		return VertexPlain
+		return VertexActive
 	}
 	return m.of[v].state
 }
@@ -147,7 +147,7 @@ func (m *marks) state(v Vertex) VertexState {
 func (m *marks) set(v Vertex, mk mark) {
 	delete(m.jobs, v)
 	m.dirty[v] = struct{}{}
-	if mk.state == VertexPlain {
+	if mk.state == VertexActive {
 		delete(m.of, v)
 		return
 	}
@@ -174,7 +174,7 @@ func (m *marks) cut(b kv.Batch) error {
 }
 
 // loadMarks reads the marks of a range of slots.
-func loadMarks(r kv.Reader, own *Claim) (m marks, err error) {
+func loadMarks(r kv.Reader, own *ShardDescriptor) (m marks, err error) {
 	m = newMarks()
 	it, err := r.NewIter(dataSpan(own))
 	if err != nil {
@@ -204,7 +204,7 @@ func loadMarks(r kv.Reader, own *Claim) (m marks, err error) {
 }
 
 // drop forgets the marks of slots that are another shard's now.
-func (m *marks) drop(own *Claim) {
+func (m *marks) drop(own *ShardDescriptor) {
 	for v := range m.of {
 		if !own.owns(SlotOf(v)) {
 			delete(m.of, v)

@@ -10,14 +10,14 @@ import (
 // come from any source in any order. Metadata is safe for concurrent use.
 type Metadata struct {
 	schema   atomic.Pointer[Schema]
-	owners   atomic.Pointer[owners]
+	owners   atomic.Pointer[Owners]
 	timeline atomic.Uint64
 	pageKey  []byte
 	clock    func() time.Time
 }
 
 // NewMetadata returns metadata without a schema. The clock is used to validate client timestamps.
-func NewMetadata(timeline uint64, o owners, pageKey []byte, clock func() time.Time) *Metadata {
+func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
 	md := &Metadata{pageKey: pageKey, clock: clock}
 	md.timeline.Store(timeline)
 	md.owners.Store(&o)
@@ -25,7 +25,7 @@ func NewMetadata(timeline uint64, o owners, pageKey []byte, clock func() time.Ti
 }
 
 // Owners returns the latest known owners of all slots. The caller must not modify them.
-func (g *Metadata) Owners() owners { return *g.owners.Load() }
+func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 
 // PageKey returns the key that signs page tokens.
-func (g *Metadata) PageKey() []byte { return g.pageKey }
+func (md *Metadata) PageKey() []byte { return md.pageKey }

@@ -272,7 +272,7 @@ func TestWindowsAtTheEdgesOfTime(t *testing.T) {
 }
 
 // settle waits until everything that shard from has sent to shard to is applied.
-func (g *Graph) settle(ctx context.Context, from, to uint32) error {
+func (g *Store) settle(ctx context.Context, from, to uint32) error {
 	if from == to {
 		return nil
 	}
@@ -284,5 +284,5 @@ func (g *Graph) settle(ctx context.Context, from, to uint32) error {
 	if err != nil {
 		return err
 	}
-	return snd.await(ctx, streams[to].Last, math.MaxUint64)
+	return snd.WaitAcked(ctx, streams[to].Last, math.MaxUint64)
 }

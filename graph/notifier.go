@@ -8,9 +8,9 @@ type notifier struct {
 	ch chan struct{}
 }
 
-// wait returns a channel that the next wake closes. Look at what is awaited
+// Changed returns a channel that the next wake closes. Look at what is awaited
 // after calling it.
-func (n *notifier) wait() <-chan struct{} {
+func (n *notifier) Changed() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.ch == nil {
@@ -19,7 +19,7 @@ func (n *notifier) wait() <-chan struct{} {
 	return n.ch
 }
 
-func (n *notifier) wake() {
+func (n *notifier) Notify() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.ch != nil {

@@ -21,27 +21,27 @@ type outbox struct {
 
 	mu      sync.Mutex
 	senders map[uint32]*sender
-	peers   peers
+	peers   Transport
 	epoch   uint64
 	ctx     context.Context    // of the senders
 	stop    context.CancelFunc // not nil while leading
 	done    sync.WaitGroup
 }
 
-// peers reach the shards of the store.
-type peers interface {
+// Transport reach the shards of the store.
+type Transport interface {
 	// deliver hands a delivery to the leader of a shard, without waiting. far: it
 	// is another node.
-	deliver(ctx context.Context, to uint32, cmd []byte) (d onTheWay, far bool, err error)
+	deliver(ctx context.Context, to uint32, cmd []byte) (d Future, far bool, err error)
 	// propose hands a command to the own shard, without waiting.
 	propose(own uint32, cmd []byte) error
-	// learn takes what a receiver says about the owners of slots.
-	learn(o owners)
+	// ObserveOwners takes what a receiver says about the owners of slots.
+	ObserveOwners(o Owners)
 }
 
-// onTheWay is a delivery that was handed over. Result is called after Done, and
+// Future is a delivery that was handed over. Result is called after Done, and
 // returns a deliverResult.
-type onTheWay interface {
+type Future interface {
 	Done() <-chan struct{}
 	Result() (any, error)
 }
@@ -57,7 +57,7 @@ const (
 )
 
 // newOutbox returns an outbox that reads rows through views. It sends nothing before Start.
-func newOutbox(views *Publisher, p peers) *outbox {
+func newOutbox(views *Publisher, p Transport) *outbox {
 	return &outbox{views: views, peers: p, senders: map[uint32]*sender{}}
 }
 
@@ -86,8 +86,8 @@ func (o *outbox) Stop() {
 	clear(o.senders)
 }
 
-// published queues a new row of a stream. The row ends at position last.
-func (o *outbox) published(s *Stream, last uint64, row []byte) {
+// Append queues a new row of a stream. The row ends at position last.
+func (o *outbox) Append(s *Stream, last uint64, row []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.stop == nil {
@@ -114,9 +114,9 @@ func (o *outbox) start(ctx context.Context, to uint32, s *Stream) *sender {
 	return snd
 }
 
-// renew has a sender begin anew with what the store holds of its stream, after rows
+// Reroute has a sender begin anew with what the store holds of its stream, after rows
 // came to it or went to another one.
-func (o *outbox) renew(s *Stream, routing uint64) {
+func (o *outbox) Reroute(s *Stream, routing uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.stop == nil {
@@ -256,7 +256,7 @@ func (s *sender) renew(st *Stream, routing uint64) {
 
 // flying is a deliver command that waits for its answer.
 type flying struct {
-	onTheWay
+	Future
 	last uint64
 	far  bool
 }
@@ -328,15 +328,15 @@ func (s *sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint6
 		if err != nil {
 			return sent, out, err
 		}
-		d := delivery{from: s.o.views.Shard(), epoch: s.epoch, after: sent, version: version, rows: rows}
+		d := delivery{from: s.o.views.Shard(), epoch: s.epoch, after: sent, SchemaVersion: version, rows: rows}
 		if len(rows) == 0 {
 			if sent >= reach && !s.shouldProbe(sent) {
 				break
 			}
 			d.upTo, last = max(sent, reach), max(sent, reach) // An empty delivery advances or probes the cursor.
 		}
-		if d.pred = s.pred; s.ackedNow() >= s.pred.base {
-			d.pred = predecessor{}
+		if d.Predecessor = s.pred; s.ackedNow() >= s.pred.base {
+			d.Predecessor = predecessor{}
 		}
 		p, far, err := s.o.peers.deliver(ctx, s.to, d.encode())
 		if err != nil {
@@ -396,7 +396,7 @@ func partOf(row []byte, after uint64, most int) (part []byte, last uint64, err e
 // outboxRows reads rows of the outbox to a shard after a position, up to a size, but one at least.
 func (v *view) outboxRows(to uint32, after, upTo uint64, most int) (rows [][]byte, last uint64, err error) {
 	id := v.Shard
-	it, err := v.snap.NewIter(kv.Span{Lower: outboxKey(nil, id, to, after+1), Upper: outboxKey(nil, id, to, upTo+1)})
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: outboxKey(nil, id, to, after+1), Upper: outboxKey(nil, id, to, upTo+1)})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -425,13 +425,13 @@ func (s *sender) answered(ctx context.Context, f flying) error {
 		return err
 	}
 	r := res.(deliverResult)
-	if r.refused != "" && r.cursor < s.ackedNow() {
-		return s.broken(ctx, r.cursor)
+	if r.Rejected != "" && r.Cursor < s.ackedNow() {
+		return s.broken(ctx, r.Cursor)
 	}
-	s.ack(r.cursor)
+	s.ack(r.Cursor)
 	s.heed(r.owners)
-	if r.refused != "" {
-		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.views.Shard(), s.to, r.refused)
+	if r.Rejected != "" {
+		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.views.Shard(), s.to, r.Rejected)
 	}
 	if time.Since(s.trimTime) > trimEvery {
 		s.trim()
@@ -441,14 +441,14 @@ func (s *sender) answered(ctx context.Context, f flying) error {
 
 // heed takes what the receiver says about the owners of slots: records may have to go
 // to another shard.
-func (s *sender) heed(o owners) {
+func (s *sender) heed(o Owners) {
 	if o == nil {
 		return
 	}
-	s.o.peers.learn(o)
-	if now := s.o.views.Routes(); now != nil && now.older(o) {
+	s.o.peers.ObserveOwners(o)
+	if now := s.o.views.Routes(); now != nil && now.OlderThan(o) {
 		// A refused one is made good by the next answer.
-		_ = s.o.peers.propose(s.o.views.Shard(), encodeClaims(o))
+		_ = s.o.peers.propose(s.o.views.Shard(), EncodeSetOwners(o))
 	}
 }
 
@@ -499,10 +499,10 @@ type waiter struct {
 // errRerouted: what is waited for may have gone to the stream of another shard.
 var errRerouted = errors.New("records may have gone to another stream")
 
-// await returns once everything up to pos is applied by the receiver, or
-// ErrInverseLate when ctx ends or leadership is lost first. errRerouted: the stream was
+// WaitAcked returns once everything up to pos is applied by the receiver, or
+// ErrInversePending when ctx ends or leadership is lost first. errRerouted: the stream was
 // renewed since the routing that the caller knows.
-func (s *sender) await(ctx context.Context, pos, routing uint64) error {
+func (s *sender) WaitAcked(ctx context.Context, pos, routing uint64) error {
 	s.mu.Lock()
 	if pos <= s.renewed && routing < s.routing {
 		s.mu.Unlock()
@@ -528,7 +528,7 @@ func (s *sender) await(ctx context.Context, pos, routing uint64) error {
 			heap.Remove(&s.waiters, w.index)
 		}
 		s.mu.Unlock()
-		return fmt.Errorf("%w: %w", ErrInverseLate, ctx.Err())
+		return fmt.Errorf("%w: %w", ErrInversePending, ctx.Err())
 	}
 }
 
@@ -536,7 +536,7 @@ func (s *sender) lostUnless(acked bool) error {
 	if acked {
 		return nil
 	}
-	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.views.Shard(), s.to, ErrInverseLate)
+	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.views.Shard(), s.to, ErrInversePending)
 }
 
 // end ends all waits for good.

@@ -47,7 +47,7 @@ func (p *deliveryProgress) responded() { p.leaderlessSince = time.Time{} }
 // failed records the error of a delivery.
 func (p *deliveryProgress) failed(err error) {
 	p.err = err
-	if p.leaderlessSince.IsZero() && (elsewhere(err) || errors.Is(err, ErrUnreachable)) {
+	if p.leaderlessSince.IsZero() && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable)) {
 		p.leaderlessSince = time.Now()
 	}
 }
@@ -78,7 +78,7 @@ func (s *sender) status(t time.Time) (waiting bool, stuck *StuckOutbox) {
 		return false, nil
 	}
 	if d := time.Since(p.since); d >= outboxStuckAfter {
-		silent := p.err == nil || unknown(p.err)
+		silent := p.err == nil || IsOutcomeUnknown(p.err)
 		stuck = &StuckOutbox{To: s.to, For: d, NoLeader: silent || !p.leaderlessSince.IsZero(), Err: p.err}
 	}
 	return true, stuck
@@ -86,7 +86,7 @@ func (s *sender) status(t time.Time) (waiting bool, stuck *StuckOutbox) {
 
 // sortedSenders returns the senders, ordered by destination.
 func (o *outbox) sortedSenders() []*sender {
-	return slices.SortedFunc(maps.Values(o.all()), func(a, b *sender) int { return cmp.Compare(a.to, b.to) })
+	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *sender) int { return cmp.Compare(a.to, b.to) })
 }
 
 // stuck returns a stuck stream, or nil. It prefers one that a missing leader does not explain.
@@ -109,7 +109,7 @@ func (c *checker) checkOutboxes(ctx context.Context) error {
 		for _, s := range mb.outbox.sortedSenders() {
 			waiting, stuck := s.status(start)
 			for ; waiting && stuck == nil; waiting, stuck = s.status(start) {
-				if err := pauseFor(ctx, settlePause); err != nil {
+				if err := Sleep(ctx, settlePause); err != nil {
 					return err
 				}
 				c.tell(0)

@@ -12,14 +12,14 @@ import (
 // scriptedPeers responds to each delivery with the result for its destination shard.
 type scriptedPeers func(to uint32) deliverResult
 
-func (p scriptedPeers) deliver(_ context.Context, to uint32, _ []byte) (onTheWay, bool, error) {
+func (p scriptedPeers) deliver(_ context.Context, to uint32, _ []byte) (Future, bool, error) {
 	return arrived{p(to)}, false, nil
 }
 func (scriptedPeers) propose(uint32, []byte) error { return nil }
-func (scriptedPeers) learn(owners)                 {}
+func (scriptedPeers) ObserveOwners(Owners)         {}
 
 // startOutbox starts the outbox of shard 0 with the given streams.
-func startOutbox(t *testing.T, g *Graph, p scriptedPeers, streams ...*Stream) *outbox {
+func startOutbox(t *testing.T, g *Store, p scriptedPeers, streams ...*Stream) *outbox {
 	mb := g.members[0].Load()
 	mb.outbox = newOutbox(mb.views, p)
 	mb.outbox.Start(0, streams)
@@ -67,9 +67,9 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 			g, start := follower(t, m), time.Now()
 			startOutbox(t, g, func(uint32) deliverResult {
 				if recovers && time.Since(start) >= 5*time.Second {
-					return deliverResult{cursor: 1}
+					return deliverResult{Cursor: 1}
 				}
-				return deliverResult{refused: "another epoch"}
+				return deliverResult{Rejected: "another epoch"}
 			}, &Stream{Peer: 1, Last: 1, Reach: 1})
 			r := checkOf(t, g)
 			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 refused: another epoch")

@@ -9,22 +9,22 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Claim says that a shard owns a range of slots. Gen counts the splits that led to
+// ShardDescriptor says that a shard owns a range of slots. Gen counts the splits that led to
 // it: of two claims to a slot the one with the higher generation is the newer, and
 // there are no two of one generation. So claims may come from anywhere, in any order.
-type Claim struct {
+type ShardDescriptor struct {
 	First, Last Slot // both included
 	Shard       uint32
 	Gen         uint32 // 0 at the founding
 }
 
-func (c *Claim) owns(s Slot) bool { return c != nil && s >= c.First && s <= c.Last }
+func (c *ShardDescriptor) owns(s Slot) bool { return c != nil && s >= c.First && s <= c.Last }
 
-// owners are the claims to all slots, ascending. A value that others can see is never
+// Owners are the claims to all slots, ascending. A value that others can see is never
 // changed.
 //
 //	row: version [1] | n × (first slot, shard, generation) (uvarint)
-type owners []Claim
+type Owners []ShardDescriptor
 
 const ownersVersion = 1
 
@@ -33,8 +33,8 @@ func slotRange(id, n uint32) (first, last Slot) {
 	return Slot((id*NumSlots + n - 1) / n), Slot(((id+1)*NumSlots+n-1)/n - 1)
 }
 
-func foundingOwners(shards int) owners {
-	o := make(owners, shards)
+func InitialOwners(shards int) Owners {
+	o := make(Owners, shards)
 	for i := range o {
 		o[i].Shard = uint32(i)
 		o[i].First, o[i].Last = slotRange(uint32(i), uint32(shards))
@@ -42,31 +42,31 @@ func foundingOwners(shards int) owners {
 	return o
 }
 
-// of returns the claim to a slot.
-func (o owners) of(s Slot) *Claim {
-	i, found := slices.BinarySearchFunc(o, s, func(c Claim, s Slot) int { return int(c.First) - int(s) })
+// OfSlot returns the claim to a slot.
+func (o Owners) OfSlot(s Slot) *ShardDescriptor {
+	i, found := slices.BinarySearchFunc(o, s, func(c ShardDescriptor, s Slot) int { return int(c.First) - int(s) })
 	if !found {
 		i--
 	}
 	return &o[i]
 }
 
-// own returns the claim of a shard, nil where it has none.
-func (o owners) own(shard uint32) *Claim {
-	i := slices.IndexFunc(o, func(c Claim) bool { return c.Shard == shard })
+// OfShard returns the claim of a shard, nil where it has none.
+func (o Owners) OfShard(shard uint32) *ShardDescriptor {
+	i := slices.IndexFunc(o, func(c ShardDescriptor) bool { return c.Shard == shard })
 	if i < 0 {
 		return nil
 	}
 	return &o[i]
 }
 
-// merge returns the owners that o become with newer claims; o itself where none is.
-func (o owners) merge(claims []Claim) owners {
-	if !o.older(claims) {
+// Merge returns the owners that o become with newer claims; o itself where none is.
+func (o Owners) Merge(claims []ShardDescriptor) Owners {
+	if !o.OlderThan(claims) {
 		return o
 	}
-	var all [NumSlots]*Claim
-	put := func(c *Claim) {
+	var all [NumSlots]*ShardDescriptor
+	put := func(c *ShardDescriptor) {
 		for s := c.First; s <= c.Last; s++ {
 			if all[s] == nil || all[s].Gen < c.Gen {
 				all[s] = c
@@ -79,23 +79,23 @@ func (o owners) merge(claims []Claim) owners {
 	for i := range claims {
 		put(&claims[i])
 	}
-	var out owners
+	var out Owners
 	for s, c := range all {
 		if n := len(out); n > 0 && out[n-1].Shard == c.Shard && out[n-1].Gen == c.Gen {
 			out[n-1].Last = Slot(s)
 			continue
 		}
-		out = append(out, Claim{First: Slot(s), Last: Slot(s), Shard: c.Shard, Gen: c.Gen})
+		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: c.Shard, Gen: c.Gen})
 	}
 	return out
 }
 
-// older reports whether one of the claims is newer than what o has.
-func (o owners) older(claims []Claim) bool {
+// OlderThan reports whether one of the claims is newer than what o has.
+func (o Owners) OlderThan(claims []ShardDescriptor) bool {
 	for i := range claims {
 		c := &claims[i]
 		for s := int(c.First); s <= int(c.Last); {
-			have := o.of(Slot(s))
+			have := o.OfSlot(Slot(s))
 			if have.Gen < c.Gen {
 				return true
 			}
@@ -105,7 +105,7 @@ func (o owners) older(claims []Claim) bool {
 	return false
 }
 
-func encodeOwners(o owners) []byte {
+func encodeOwners(o Owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
 		b = binary.AppendUvarint(b, uint64(c.First))
@@ -116,14 +116,14 @@ func encodeOwners(o owners) []byte {
 }
 
 // decodeOwners reads what encode wrote.
-func decodeOwners(b []byte) (owners, error) {
+func decodeOwners(b []byte) (Owners, error) {
 	d := wire.Decoder{Rest: b}
 	if v := d.Byte(); v != ownersVersion && d.Err == nil {
 		d.Failf("owners: version %d", v)
 	}
-	var o owners
+	var o Owners
 	for len(d.Rest) > 0 {
-		c := Claim{First: decodeSlot(&d), Last: NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
+		c := ShardDescriptor{First: decodeSlot(&d), Last: NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= MaxShards {
 			d.Failf("owners: out of order, or of shard %d", c.Shard)
 		} else if n > 0 {
@@ -140,8 +140,8 @@ func decodeOwners(b []byte) (owners, error) {
 	return o, nil
 }
 
-// checkClaims says what is wrong with claims that come from elsewhere.
-func checkClaims(claims []Claim) error {
+// validateDescriptors says what is wrong with claims that come from elsewhere.
+func validateDescriptors(claims []ShardDescriptor) error {
 	for _, c := range claims {
 		if c.First > c.Last || c.Last >= NumSlots || c.Shard >= MaxShards {
 			return fmt.Errorf("claim of shard %d to slots %d to %d: %w", c.Shard, c.First, c.Last, kv.ErrCorruption)
@@ -151,22 +151,22 @@ func checkClaims(claims []Claim) error {
 }
 
 // shardOf returns the shard that owns a slot, as far as this node knows.
-func (g *Metadata) shardOf(s Slot) uint32 { return g.owners.Load().of(s).Shard }
+func (md *Metadata) shardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
 
-// learn is Learn for what a shard's state says.
-func (g *Metadata) learn(o owners) {
-	_ = g.Learn(o) // claims of a state are sound
+// ObserveOwners is Learn for what a shard's state says.
+func (md *Metadata) ObserveOwners(o Owners) {
+	_ = md.ObserveDescriptors(o) // claims of a state are sound
 }
 
-// Learn tells this node who owns slots. Older claims than it knows change nothing.
-func (g *Metadata) Learn(claims []Claim) error {
-	if err := checkClaims(claims); err != nil {
+// ObserveDescriptors tells this node who owns slots. Older claims than it knows change nothing.
+func (md *Metadata) ObserveDescriptors(claims []ShardDescriptor) error {
+	if err := validateDescriptors(claims); err != nil {
 		return err
 	}
 	for {
-		old := g.owners.Load()
-		next := old.merge(claims)
-		if len(next) == len(*old) && &next[0] == &(*old)[0] || g.owners.CompareAndSwap(old, &next) {
+		old := md.owners.Load()
+		next := old.Merge(claims)
+		if len(next) == len(*old) && &next[0] == &(*old)[0] || md.owners.CompareAndSwap(old, &next) {
 			return nil
 		}
 	}
@@ -177,8 +177,8 @@ func (g *Metadata) Learn(claims []Claim) error {
 // applied the split yet, and the child is on this node, it stops: what it would write is
 // the child's.
 func (m *Machine) found(shards int) error {
-	o := foundingOwners(shards)
-	own := o.own(m.cfg.ID)
+	o := InitialOwners(shards)
+	own := o.OfShard(m.cfg.ID)
 	if own == nil {
 		return kv.Corruptionf("shard %d at the founding of %d", m.cfg.ID, shards)
 	}

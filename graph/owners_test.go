@@ -13,27 +13,27 @@ import (
 func TestClaimsMergeInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 50 {
-		now := foundingOwners(1 + rng.Intn(6))
+		now := InitialOwners(1 + rng.Intn(6))
 		founding := now
 		next := uint32(len(now))
-		var told [][]Claim
+		var told [][]ShardDescriptor
 		for range 12 {
 			c := now[rng.Intn(len(now))]
 			if c.First == c.Last {
 				continue
 			}
 			at := c.First + 1 + Slot(rng.Intn(int(c.Last-c.First)))
-			halves := []Claim{
+			halves := []ShardDescriptor{
 				{First: c.First, Last: at - 1, Shard: c.Shard, Gen: c.Gen + 1},
 				{First: at, Last: c.Last, Shard: next, Gen: c.Gen + 1},
 			}
 			next++
-			now = now.merge(halves)
+			now = now.Merge(halves)
 			told = append(told, halves[:1], halves[1:], now)
 		}
 		got := founding
 		for _, i := range rng.Perm(len(told)) {
-			got = got.merge(told[i])
+			got = got.Merge(told[i])
 		}
 		if !reflect.DeepEqual(got, now) {
 			t.Fatalf("merged in another order: %v, want %v", got, now)
@@ -44,7 +44,7 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 			t.Fatalf("decoded: %v, want %v", back, now)
 		}
 		for s := range Slot(NumSlots) {
-			if c := now.of(s); !c.owns(s) {
+			if c := now.OfSlot(s); !c.owns(s) {
 				t.Fatalf("slot %d is of %v", s, c)
 			}
 		}
@@ -54,7 +54,7 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 // What founds a cluster gives each slot to the shard whose range holds it.
 func TestFoundingOwnersCoverAllSlots(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5, 7, 64, 100, NumSlots} {
-		o, next := foundingOwners(n), 0
+		o, next := InitialOwners(n), 0
 		for _, c := range o {
 			if int(c.First) != next || c.Last < c.First {
 				t.Fatalf("%d shards: %v begins elsewhere than at %d", n, c, next)

@@ -60,8 +60,8 @@ func newPageCache(bytes int) *pageCache {
 	return c
 }
 
-// epoch returns the number of a first cut, above all of before.
-func (c *pageCache) epoch() uint64 { return c.epochs.Add(1) << epochBits }
+// NewEpoch returns the number of a first cut, above all of before.
+func (c *pageCache) NewEpoch() uint64 { return c.epochs.Add(1) << epochBits }
 
 func sameEpoch(a, b uint64) bool { return a>>epochBits == b>>epochBits }
 
@@ -163,8 +163,8 @@ func (c *pageCache) drop(k pageKey) {
 	delete(p.old, k)
 }
 
-// holds reports whether the cache knows the page, for a view of cut or a later one.
-func (c *pageCache) holds(k pageKey, cut uint64) bool {
+// Contains reports whether the cache knows the page, for a view of cut or a later one.
+func (c *pageCache) Contains(k pageKey, cut uint64) bool {
 	p := c.part(k)
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -6,11 +6,11 @@ import "testing"
 // shards of the node still know theirs.
 func TestPagesAreOfTheirEpoch(t *testing.T) {
 	c := newPageCache(1 << 20)
-	first, other := c.epoch(), c.epoch()
+	first, other := c.NewEpoch(), c.NewEpoch()
 	k, l := pageKey{id: 1}, pageKey{id: 2}
 	c.replace(k, nil, first+3)
 	c.replace(l, nil, other+3)
-	next := c.epoch()
+	next := c.NewEpoch()
 	for _, v := range []struct {
 		what  string
 		k     pageKey
@@ -27,7 +27,7 @@ func TestPagesAreOfTheirEpoch(t *testing.T) {
 			t.Errorf("%s: known %v", v.what, known)
 		}
 	}
-	if c.holds(k, next) || !c.holds(l, other) {
+	if c.Contains(k, next) || !c.Contains(l, other) {
 		t.Error("a page is held for another epoch than its own")
 	}
 }

@@ -13,14 +13,14 @@ import (
 // LastChanges tells how far slots of a shard that this node leads have come: in at, one for
 // each of slots, the position of its last change, or a later one. It is as a linearizable
 // read: what was acknowledged before the call lies at or before these positions.
-func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []uint64) (timeline uint64, err error) {
+func (g *Store) LastChanges(ctx context.Context, id uint32, slots []Slot, at []uint64) (timeline uint64, err error) {
 	mb, err := g.memberAt(id)
 	if err != nil {
 		return 0, err
 	}
 	for _, s := range slots {
 		if s >= NumSlots {
-			return 0, invalid("slots", "slots", "%d", s)
+			return 0, Invalidf("slots", "slots", "%d", s)
 		}
 		if err := mb.views.WaitReadable(ctx, s); err != nil {
 			return 0, err
@@ -36,7 +36,7 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 	defer v.release()
 	for i, s := range slots {
 		if !v.serves(s) {
-			return 0, v.disowned(s, g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, s, kv.ErrNotLeader)))
+			return 0, v.WithOwners(s, g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, s, kv.ErrNotLeader)))
 		}
 		at[i] = mb.views.LastChange(s)
 	}
@@ -44,8 +44,8 @@ func (g *Graph) LastChanges(ctx context.Context, id uint32, slots []Slot, at []u
 }
 
 // Led returns the claims of the shards that this node leads.
-func (g *Graph) Led() []Claim {
-	var out []Claim
+func (g *Store) Led() []ShardDescriptor {
+	var out []ShardDescriptor
 	for _, mb := range g.replicas() {
 		if !mb.views.IsLeader() {
 			continue
@@ -54,8 +54,8 @@ func (g *Graph) Led() []Claim {
 		if err != nil {
 			continue
 		}
-		if v.own != nil && v.schema != nil {
-			out = append(out, *v.own)
+		if v.Descriptor != nil && v.schema != nil {
+			out = append(out, *v.Descriptor)
 		}
 		v.release()
 	}
@@ -123,20 +123,20 @@ func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slot
 		return err
 	})
 	if err == nil {
-		r.meta.enter(timeline)
+		r.meta.ObserveTimeline(timeline)
 	}
 	return timeline, err
 }
 
-// Excerpts is Graph.Excerpts over the cluster, by the leaders.
-func (r *Router) Excerpts(ctx context.Context, wants []ExcerptWant, got []Excerpt) error {
-	if err := checkExcerpts(wants); err != nil {
+// ReadFills is Graph.Excerpts over the cluster, by the leaders.
+func (r *Router) ReadFills(ctx context.Context, wants []FillRequest, got []Fill) error {
+	if err := ValidateFills(wants); err != nil {
 		return err
 	}
 	shardOf := func(i int) uint32 { return r.meta.shardOf(SlotOf(wants[i].List.Vertex)) }
 	_, _, err := r.batch(ctx, len(wants), toReadLeader, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		found := make([]Excerpt, len(pick))
-		err := svc.Excerpts(ctx, pickOf(wants, pick), found)
+		found := make([]Fill, len(pick))
+		err := svc.ReadFills(ctx, pickOf(wants, pick), found)
 		for j, i := range pick {
 			got[i] = found[j]
 		}

@@ -20,14 +20,14 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	size := 0
 	for k, v := range m {
 		if k == "" || !utf8.ValidString(k) || !utf8.ValidString(v) {
-			return nil, invalid("properties", "non-empty names, UTF-8", "property %q", k)
+			return nil, Invalidf("properties", "non-empty names, UTF-8", "property %q", k)
 		}
 		names = append(names, k)
 		size += len(k) + len(v) + 2
 	}
 	limit := fmt.Sprintf("at most %d bytes encoded", MaxProps)
 	if size > MaxProps {
-		return nil, invalid("properties", limit, "%d bytes", size)
+		return nil, Invalidf("properties", limit, "%d bytes", size)
 	}
 	sort.Strings(names)
 	b := make([]byte, 0, size)
@@ -36,7 +36,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		b = wire.AppendBytes(b, m[k])
 	}
 	if len(b) > MaxProps {
-		return nil, invalid("properties", limit, "%d bytes", len(b))
+		return nil, Invalidf("properties", limit, "%d bytes", len(b))
 	}
 	return b, nil
 }

@@ -12,11 +12,11 @@ import (
 // are called by the state machine only. All others are safe for concurrent use.
 type Publisher struct {
 	// Reads counts the reads that the replica has served.
-	Reads lonelyCounter
+	Reads PaddedCounter
 	// Mismatches counts delivered records that did not match the inverse list that they were for.
 	Mismatches atomic.Uint64
 	// Checkpoint holds the view that a checksum command has pinned.
-	Checkpoint sealed
+	Checkpoint Checkpoint
 
 	shard     uint32
 	cache     *pageCache
@@ -41,7 +41,7 @@ type Publisher struct {
 // fault and reports whether it stopped the replica. It must not block.
 func NewPublisher(shard uint32, cache *pageCache, activity *Activity, onCorrupt func(error) bool) *Publisher {
 	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
-	p.withheld.Store(noSlot)
+	p.withheld.Store(NoSlot)
 	p.Invalidate()
 	return p
 }
@@ -54,10 +54,10 @@ func (p *Publisher) Shard() uint32 { return p.shard }
 func (p *Publisher) Peek() *view { return p.view.Load() }
 
 // Changed returns a channel that the next call of Notify closes.
-func (p *Publisher) Changed() <-chan struct{} { return p.moved.wait() }
+func (p *Publisher) Changed() <-chan struct{} { return p.moved.Changed() }
 
 // Notify wakes the readers that wait for a newer view.
-func (p *Publisher) Notify() { p.moved.wake() }
+func (p *Publisher) Notify() { p.moved.Notify() }
 
 // IsLeader reports whether the replica leads and has applied every acknowledged write.
 func (p *Publisher) IsLeader() bool { return p.leads.Load() }
@@ -89,7 +89,7 @@ func (p *Publisher) SetReceived(from uint32, cursor uint64) {
 // HasReceived reports whether every listed stream has been applied up to its position.
 func (p *Publisher) HasReceived(want []streamPosition) bool {
 	for _, w := range want {
-		if p.Received(w.to) < w.pos {
+		if p.Received(w.Shard) < w.pos {
 			return false
 		}
 	}
@@ -101,10 +101,10 @@ func (p *Publisher) HasReceived(want []streamPosition) bool {
 func (p *Publisher) Routes() *routes { return p.routes.Load() }
 
 // SetRoutes publishes new slot owners under the next version number.
-func (p *Publisher) SetRoutes(o owners) {
+func (p *Publisher) SetRoutes(o Owners) {
 	next := &routes{o, 1}
 	if old := p.routes.Load(); old != nil {
-		next.n = old.n + 1
+		next.Version = old.Version + 1
 	}
 	p.routes.Store(next)
 }
@@ -124,21 +124,21 @@ func (p *Publisher) Pages(r kv.Reader, l ListKey) edgelist.Source {
 // Publish makes v the current view and takes ownership of snap. If checkpoint is not 0, the view is
 // also pinned under that ID.
 func (p *Publisher) Publish(v *view, snap kv.Snapshot, checkpoint uint64) {
-	v.snap = newSnapshot(snap)
+	v.Snapshot = newSnapshot(snap)
 	p.install(v, checkpoint)
 }
 
 // PublishOverlay makes v the current view and lets it share the snapshot of the previous one. It
 // does nothing after Close.
 func (p *Publisher) PublishOverlay(v *view) {
-	if last := p.view.Load(); last != nil && last.snap.share() {
-		v.snap = last.snap
+	if last := p.view.Load(); last != nil && last.Snapshot.share() {
+		v.Snapshot = last.Snapshot
 		p.install(v, 0)
 	}
 }
 
 func (p *Publisher) install(v *view, checkpoint uint64) {
-	v.views, v.Shard, v.cut = p, p.shard, p.Generation()
+	v.views, v.Shard, v.generation = p, p.shard, p.Generation()
 	v.refs.Store(1)
 	if checkpoint != 0 {
 		v.refs.Add(1)

@@ -14,7 +14,7 @@ import (
 // reading holds the views that one read needs: one a shard, each at least as
 // fresh as the read asks.
 type reading struct {
-	g      *Graph
+	g      *Store
 	level  ReadLevel
 	tokens []*Token
 	views  []*view // one a shard
@@ -26,21 +26,21 @@ type reading struct {
 }
 
 // newReading prepares a read under ro, and under the token of an earlier page.
-func (g *Graph) newReading(ro ReadOptions, page string) (*reading, error) {
+func (g *Store) newReading(ro ReadOptions, page string) (*reading, error) {
 	r := &reading{g: g, level: ro.Level, out: Token{Timeline: g.Timeline()}}
 	for _, text := range [...]string{ro.Token, page} {
 		t, err := ParseToken(text)
 		if err != nil {
 			return nil, err
 		}
-		if t == nil || t.empty() && t.Timeline != r.out.Timeline && newTimeline(r.out.Timeline, t.Timeline) {
+		if t == nil || t.IsEmpty() && t.Timeline != r.out.Timeline && TimelineAfter(r.out.Timeline, t.Timeline) {
 			continue
 		}
-		if err := g.onTimeline(t.Timeline); err != nil {
+		if err := g.CheckTimeline(t.Timeline); err != nil {
 			return nil, err
 		}
 		r.tokens = append(r.tokens, t)
-		if t.Others {
+		if t.Overflow {
 			r.level = Linearizable
 			r.awaitAllInverses = r.awaitAllInverses || t.Undelivered
 		}
@@ -48,14 +48,14 @@ func (g *Graph) newReading(ro ReadOptions, page string) (*reading, error) {
 	return r, nil
 }
 
-// onTimeline refuses what belongs to another timeline than the present one. One that this
+// CheckTimeline refuses what belongs to another timeline than the present one. One that this
 // node has not heard of yet is worth another attempt.
-func (g *Metadata) onTimeline(t uint64) error {
-	switch now := g.Timeline(); {
+func (md *Metadata) CheckTimeline(t uint64) error {
+	switch now := md.Timeline(); {
 	case t == now:
 		return nil
-	case newTimeline(t, now):
-		return fmt.Errorf("a restore is not known here yet: %w", ErrTooFresh)
+	case TimelineAfter(t, now):
+		return fmt.Errorf("a restore is not known here yet: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline
 }
@@ -77,17 +77,17 @@ func (r *reading) at(ctx context.Context, slot Slot) (*view, error) {
 		}
 		if v.serves(slot) {
 			if v.timeline != r.out.Timeline {
-				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, ErrTooFresh)
+				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, ErrNotFresh)
 			}
 			r.g.activity.AddRead(slot)
 			v.Publisher().Reads.Add(1)
-			r.out.see(slot, r.g.lastChange(id, slot))
+			r.out.Observe(slot, r.g.lastChange(id, slot))
 			return v, nil
 		}
 		// The shard has learnt that it is another's (RULES F1).
-		r.g.learn(v.owners)
+		r.g.ObserveOwners(v.owners)
 		if r.g.shardOf(slot) == id {
-			return nil, v.disowned(slot, r.g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, slot, kv.ErrNotLeader)))
+			return nil, v.WithOwners(slot, r.g.moved(id, fmt.Errorf("shard %d: slot %d: %w", id, slot, kv.ErrNotLeader)))
 		}
 	}
 }
@@ -132,7 +132,7 @@ func (r *reading) outboxEnds(ctx context.Context, id uint32, slot Slot) ([]strea
 	defer cancel()
 	ends, ok := r.g.outboxEnds(ctx, id, slot)
 	if !ok {
-		return nil, fmt.Errorf("shard %d: cannot confirm that the token's inverse edges have arrived: %w", id, ErrTooFresh)
+		return nil, fmt.Errorf("shard %d: cannot confirm that the token's inverse edges have arrived: %w", id, ErrNotFresh)
 	}
 	return ends, nil
 }
@@ -146,12 +146,12 @@ func (r *reading) admit(ctx context.Context, mb *member) error {
 		return mb.confirm(ctx)
 	case r.level != MinimizeLatency:
 		return nil
-	case r.g.leads(id):
+	case r.g.IsLeader(id):
 		if s, err := mb.running(); err != nil || !s.WasPaused() {
 			return err
 		}
 		return mb.confirm(ctx)
-	case r.g.follows(id):
+	case r.g.CanServeStale(id):
 		return nil
 	}
 	return fmt.Errorf("shard %d: the replica is older than %v: %w", id, r.g.cfg.StaleReads, kv.ErrNotLeader)
@@ -170,7 +170,7 @@ func (r *reading) view(id uint32) *view {
 func (r *reading) drop(id uint32) {
 	r.views = slices.DeleteFunc(r.views, func(v *view) bool {
 		if v.Shard == id {
-			r.gone = errors.Join(r.gone, v.still())
+			r.gone = errors.Join(r.gone, v.Validate())
 			v.release()
 			return true
 		}
@@ -183,7 +183,7 @@ func (r *reading) drop(id uint32) {
 func (r *reading) end() (string, error) {
 	gone := r.gone
 	for _, v := range r.views {
-		gone = errors.Join(gone, v.still())
+		gone = errors.Join(gone, v.Validate())
 	}
 	if gone != nil {
 		return "", gone
@@ -243,11 +243,11 @@ func (r *reading) list(ctx context.Context, l ListKey) (*edgelist.List, error) {
 	return v.list(l)
 }
 
-// faultOf is Machine.faultOf of the shard that was read.
+// ListError is Machine.ListError of the shard that was read.
 func (r *reading) faultOf(err error, l ListKey) error {
 	for _, v := range r.views {
-		if v.own.owns(SlotOf(l.Vertex)) {
-			return v.faultOf(err, l)
+		if v.Descriptor.owns(SlotOf(l.Vertex)) {
+			return v.ListError(err, l)
 		}
 	}
 	return err
@@ -255,12 +255,12 @@ func (r *reading) faultOf(err error, l ListKey) error {
 
 // HasEdges tells for each destination whether its edge exists. srcs holds one
 // source for all destinations, or one for each.
-func (g *Graph) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
+func (g *Store) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
 	def, ok := g.Schema().EdgeTypeByID(t)
 	if !ok {
-		return "", invalid("type", "an edge type of the schema", "edge type %d", t)
+		return "", Invalidf("type", "an edge type of the schema", "edge type %d", t)
 	}
-	if err := checkPairs(srcs, dsts); err != nil {
+	if err := ValidatePairs(srcs, dsts); err != nil {
 		return "", err
 	}
 	r, err := g.newReading(ro, "")
@@ -281,21 +281,21 @@ func (g *Graph) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs, 
 	return r.end()
 }
 
-func checkPairs(srcs, dsts []uint64) error {
-	if err := checkBatch("dst_ids", len(dsts)); err != nil {
+func ValidatePairs(srcs, dsts []uint64) error {
+	if err := ValidateBatchSize("dst_ids", len(dsts)); err != nil {
 		return err
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return invalid("src_ids", "one id, or as many as dst_ids", "%d ids for %d destinations", len(srcs), len(dsts))
+		return Invalidf("src_ids", "one id, or as many as dst_ids", "%d ids for %d destinations", len(srcs), len(dsts))
 	}
 	for i, id := range srcs {
 		if id < MinID || id > MaxID {
-			return checkID(fmt.Sprintf("src_ids[%d]", i), id)
+			return ValidateID(fmt.Sprintf("src_ids[%d]", i), id)
 		}
 	}
 	for i, id := range dsts {
 		if id < MinID || id > MaxID {
-			return checkID(fmt.Sprintf("dst_ids[%d]", i), id)
+			return ValidateID(fmt.Sprintf("dst_ids[%d]", i), id)
 		}
 	}
 	return nil
@@ -315,29 +315,29 @@ func (h *hasReader) has(ctx context.Context, src, dst uint64) (bool, error) {
 	}
 	if h.list == nil || h.src != src {
 		var err error
-		if h.list, err = h.r.list(ctx, h.def.fact(src)); err != nil {
+		if h.list, err = h.r.list(ctx, h.def.ForwardList(src)); err != nil {
 			return false, err
 		}
 		h.src = src
 	}
 	ok, err := h.list.Has(dst)
 	if err != nil {
-		l := h.def.fact(src)
+		l := h.def.ForwardList(src)
 		return false, h.r.faultOf(err, l)
 	}
 	return ok, nil
 }
 
 // GetEdge returns an edge, or ErrNoEdge. Peer is the destination.
-func (g *Graph) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
+func (g *Store) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
 	def, ok := g.Schema().EdgeTypeByID(t)
 	if !ok {
-		return edgelist.Edge{}, "", invalid("type", "an edge type of the schema", "edge type %d", t)
+		return edgelist.Edge{}, "", Invalidf("type", "an edge type of the schema", "edge type %d", t)
 	}
-	if err := checkID("src.id", src); err != nil {
+	if err := ValidateID("src.id", src); err != nil {
 		return edgelist.Edge{}, "", err
 	}
-	if err := checkID("dst.id", dst); err != nil {
+	if err := ValidateID("dst.id", dst); err != nil {
 		return edgelist.Edge{}, "", err
 	}
 	r, err := g.newReading(ro, "")
@@ -349,7 +349,7 @@ func (g *Graph) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, ds
 	if def.Symmetric && src > dst {
 		src, dst = dst, src
 	}
-	l := def.fact(src)
+	l := def.ForwardList(src)
 	list, err := r.list(ctx, l)
 	if err != nil {
 		return edgelist.Edge{}, "", err
@@ -370,11 +370,11 @@ func (g *Graph) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, ds
 }
 
 // CountEdges counts the edges of each list in a window of time.
-func (g *Graph) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey, w Window, counts []uint64) (string, error) {
-	if err := checkBatch("lists", len(lists)); err != nil {
+func (g *Store) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey, w Window, counts []uint64) (string, error) {
+	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return "", err
 	}
-	if err := checkWindow(w); err != nil {
+	if err := ValidateWindow(w); err != nil {
 		return "", err
 	}
 	return g.eachList(ctx, ro, lists, func(i int, list *edgelist.List) (err error) {
@@ -388,7 +388,7 @@ func (g *Graph) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey,
 }
 
 // eachList has do read each of lists, and returns the token of what was seen.
-func (g *Graph) eachList(ctx context.Context, ro ReadOptions, lists []ListKey, do func(i int, list *edgelist.List) error) (string, error) {
+func (g *Store) eachList(ctx context.Context, ro ReadOptions, lists []ListKey, do func(i int, list *edgelist.List) error) (string, error) {
 	r, err := g.newReading(ro, "")
 	if err != nil {
 		return "", err
@@ -412,7 +412,7 @@ func (g *Graph) eachList(ctx context.Context, ro ReadOptions, lists []ListKey, d
 
 // ListEdges returns a page of a list. It ends at PageSize edges or
 // MaxPageBytes, whichever comes first.
-func (g *Graph) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (ListPage, error) {
+func (g *Store) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (ListPage, error) {
 	from, err := g.PageStart(&q)
 	if err != nil {
 		return ListPage{}, err
@@ -447,17 +447,17 @@ func (g *Graph) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (Lis
 	return page, nil
 }
 
-func checkQuery(q *ListQuery) error {
+func NormalizeListQuery(q *ListQuery) error {
 	if q.PageSize < 0 || q.PageSize > MaxPageSize {
-		return invalid("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "%d", q.PageSize)
+		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "%d", q.PageSize)
 	}
 	if q.PageSize == 0 {
 		q.PageSize = DefaultPageSize
 	}
 	if q.Skip > 0 && q.PageToken != "" {
-		return invalid("skip", "0 with page_token", "%d", q.Skip)
+		return Invalidf("skip", "0 with page_token", "%d", q.Skip)
 	}
-	return checkOrder(q.Order, q.Window)
+	return ValidateOrder(q.Order, q.Window)
 }
 
 // edgeBytes is what an edge takes in an answer, beside its properties.

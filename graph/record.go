@@ -41,29 +41,29 @@ const (
 	recDerived
 
 	// For a shard that has a fact, from the one at the edge's other end.
-	recAskDelete
-	recAskHide
-	recAskShow
+	RecRequestDelete
+	RecRequestHide
+	RecRequestShow
 	// From the shard that has a fact.
-	recHide // the fact is hidden
-	recShow // it is not any more
-	recDrop // it was, and is deleted
+	recHide         // the fact is hidden
+	recShow         // it is not any more
+	RecDeleteHidden // it was, and is deleted
 
 	// recSplit: slots went to another shard with this change. Its value is that one's number
 	// and, in the low 16 bits, the first of them.
 	recSplit
 
-	recTold   // from the shard that has a fact: what it is, whatever was told before
-	recMended // in a change log: a list was made to say what its fact is
+	RecSync     // from the shard that has a fact: what it is, whatever was told before
+	RecRepaired // in a change log: a list was made to say what its fact is
 )
 
 // ofEdge reports whether a record is about an edge.
 func (k recordKind) ofEdge() bool {
-	return k <= recUpdate || k >= recAskDelete && k <= recDrop || k == recTold || k == recMended
+	return k <= recUpdate || k >= RecRequestDelete && k <= RecDeleteHidden || k == RecSync || k == RecRepaired
 }
 
 // hasBits reports whether a record tells bits.
-func (k recordKind) hasBits() bool { return k == recHide || k == recTold }
+func (k recordKind) hasBits() bool { return k == recHide || k == RecSync }
 
 const (
 	recKindMask = 0x0f
@@ -83,19 +83,19 @@ type record struct {
 	pos  uint64
 	kind recordKind
 
-	list    ListKey
-	peer    uint64
-	time    int64 // of the edge: the new one, for a delete the one that it had
-	oldTime int64 // recUpdate
-	prev    uint64
-	props   []byte
+	list        ListKey
+	peer        uint64
+	time        int64 // of the edge: the new one, for a delete the one that it had
+	oldTime     int64 // recUpdate
+	PrevVersion uint64
+	props       []byte
 
 	metric Metric
 	key    string // free-form counter
 	value  int64  // recCounter: the new value; recDerived: the delta
-	bits   byte   // recHide: of the fact; recTold: what it is
+	bits   byte   // recHide: of the fact; RecSync: what it is
 	// recCounter: the counter was removed; it has an expiry.
-	gone, expires bool
+	Deleted, expires bool
 }
 
 // rowWriter builds a row record by record. Positions must rise.
@@ -122,7 +122,7 @@ func (w *rowWriter) add(r *record) {
 	if len(r.props) > 0 {
 		head |= flagProps
 	}
-	if w.withPrev && r.prev > 0 && r.kind <= recUpdate {
+	if w.withPrev && r.PrevVersion > 0 && r.kind <= recUpdate {
 		head |= flagPrev
 	}
 	if r.key != "" {
@@ -131,7 +131,7 @@ func (w *rowWriter) add(r *record) {
 	if r.expires {
 		head |= flagExpires
 	}
-	if r.gone {
+	if r.Deleted {
 		head |= flagGone
 	}
 	b := append(w.buf, head)
@@ -162,7 +162,7 @@ func (w *rowWriter) appendEdge(b []byte, r *record, head byte) []byte {
 		b = binary.AppendUvarint(b, uint64(r.bits))
 	}
 	if head&flagPrev != 0 {
-		b = binary.AppendUvarint(b, r.pos-r.prev)
+		b = binary.AppendUvarint(b, r.pos-r.PrevVersion)
 	}
 	if head&flagProps != 0 {
 		b = wire.AppendBytes(b, r.props)
@@ -200,7 +200,7 @@ func (r *rowReader) next() bool {
 		rec.list.Dir = In
 	}
 	switch rec.kind {
-	case recAdd, recDelete, recUpdate, recAskDelete, recAskHide, recAskShow, recHide, recShow, recDrop, recTold, recMended:
+	case recAdd, recDelete, recUpdate, RecRequestDelete, RecRequestHide, RecRequestShow, recHide, recShow, RecDeleteHidden, RecSync, RecRepaired:
 		rec.list.Type = EdgeType(in.Uint16())
 		rec.peer = in.Uvarint()
 		rec.time = r.time + in.Varint()
@@ -212,13 +212,13 @@ func (r *rowReader) next() bool {
 			rec.bits = byte(in.Uint16())
 		}
 		if head&flagPrev != 0 {
-			rec.prev = rec.pos - in.Uvarint()
+			rec.PrevVersion = rec.pos - in.Uvarint()
 		}
 		if head&flagProps != 0 {
 			rec.props = in.Bytes()
 		}
 	case recCounter, recDerived, recSplit:
-		rec.expires, rec.gone = head&flagExpires != 0, head&flagGone != 0
+		rec.expires, rec.Deleted = head&flagExpires != 0, head&flagGone != 0
 		rec.metric = Metric(in.Uint16())
 		if head&flagKey != 0 {
 			rec.key = string(in.Bytes())

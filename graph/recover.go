@@ -27,7 +27,7 @@ func RecoverCommand() []byte { return []byte{cmdRecover} }
 
 // RecoverOwners belongs in the same entry, of a shard that was split: the split may be in what was
 // lost, and the child lives on. claims are those to all slots, in order.
-func RecoverOwners(claims []Claim) []byte { return encodeClaims(claims) }
+func RecoverOwners(claims []ShardDescriptor) []byte { return EncodeSetOwners(claims) }
 
 func (m *Machine) applyRecover() error {
 	m.pos += recoveryGap
@@ -88,7 +88,7 @@ func (m *Machine) applySkip(body []byte) (deliverResult, error) {
 	if m.recoveries > 0 && m.restore.epoch == k.epoch && s.Cursor == k.cursor && k.to > k.cursor {
 		s.Cursor, s.HasCursor, s.inDirty = k.to, true, true
 	}
-	return deliverResult{cursor: s.Cursor}, nil
+	return deliverResult{Cursor: s.Cursor}, nil
 }
 
 // cutRecoveries writes how often the shard was recovered: version [1] | count [8].
@@ -97,7 +97,7 @@ func (m *Machine) cutRecoveries(b kv.Batch) error {
 		return nil
 	}
 	m.recovered = false
-	return b.Set(appendLocal(nil, m.cfg.ID, localRecoveries), encodeRecoveries(m.recoveries))
+	return b.Set(AppendLocalKey(nil, m.cfg.ID, localRecoveries), encodeRecoveries(m.recoveries))
 }
 
 func encodeRecoveries(n uint64) []byte {

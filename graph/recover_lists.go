@@ -66,10 +66,10 @@ func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs, shards
 	}
 	w := witnesses{c: c, of: map[ListKey]map[uint64]witness{}}
 	for l := range c.broken { // any order: a set
-		if l.mirrors() {
+		if l.IsInverse() {
 			mirrors++
 		} else if _, known := c.views.of(l.Vertex).schema.EdgeTypeByID(l.Type); known {
-			w.of[l.with(Out)] = map[uint64]witness{}
+			w.of[l.WithDir(Out)] = map[uint64]witness{}
 		}
 	}
 	if len(w.of) == 0 {
@@ -116,17 +116,17 @@ func (w *witnesses) readMirrors(ctx context.Context) error {
 
 func (w *witnesses) readMirror(ctx context.Context, v *view, l ListKey) error {
 	def, _ := v.schema.EdgeTypeByID(l.Type)
-	if !l.mirrors() && (l.Dir == hidden || !def.Symmetric) {
+	if !l.IsInverse() && (l.Dir == HiddenOut || !def.Symmetric) {
 		return nil
 	}
-	list, err := edgelist.Open(&proofSource{key: l, read: v.snap})
+	list, err := edgelist.Open(&UncachedSource{key: l, Rows: v.Snapshot})
 	if err != nil {
 		return err
 	}
-	return each(ctx, list, func(e *edgelist.Edge) error {
+	return ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		// The list of a symmetric type lacks mirrors, too: their facts tell of these.
-		if edges, ok := w.of[def.fact(e.Peer)]; ok {
-			edges[l.Vertex.ID] = witness{edgelist.Edge{Peer: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}, l.Dir == hiddenIn}
+		if edges, ok := w.of[def.ForwardList(e.Peer)]; ok {
+			edges[l.Vertex.ID] = witness{edgelist.Edge{Peer: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}, l.Dir == HiddenIn}
 		}
 		return nil
 	})
@@ -169,7 +169,7 @@ func (m *Machine) arriving(cmd []byte, do func(*record)) error {
 		return nil
 	}
 	for _, row := range d.rows {
-		err = errors.Join(err, recordsPast(s.Cursor, row, func(rec *record) {
+		err = errors.Join(err, ForEachRecordAfter(s.Cursor, row, func(rec *record) {
 			if m.owns(SlotOf(rec.list.Vertex)) {
 				do(rec)
 			}
@@ -184,17 +184,17 @@ func (w *witnesses) hear(rec *record) {
 	if !ok {
 		return // of a counter
 	}
-	edges, ok := w.of[def.fact(rec.peer)]
+	edges, ok := w.of[def.ForwardList(rec.peer)]
 	if !ok {
 		return
 	}
 	dst := rec.list.Vertex.ID
 	switch {
-	case rec.kind == recDelete, rec.kind == recDrop, rec.kind == recTold && rec.bits == toldAbsent:
+	case rec.kind == recDelete, rec.kind == RecDeleteHidden, rec.kind == RecSync && rec.bits == SyncAbsent:
 		delete(edges, dst)
-	case rec.kind == recHide, rec.kind == recTold && rec.bits == toldHidden:
+	case rec.kind == recHide, rec.kind == RecSync && rec.bits == SyncHidden:
 		edges[dst] = witness{edgelist.Edge{Peer: dst, Time: rec.time, Props: edges[dst].Props}, true}
-	case rec.kind == recAdd, rec.kind == recUpdate, rec.kind == recShow, rec.kind == recTold:
+	case rec.kind == recAdd, rec.kind == recUpdate, rec.kind == recShow, rec.kind == RecSync:
 		edges[dst] = witness{edgelist.Edge{Peer: dst, Time: rec.time, Props: rec.props}, false}
 	}
 }
@@ -203,14 +203,14 @@ func (w *witnesses) hear(rec *record) {
 func (w *witnesses) lists() ([]LostList, error) {
 	var out []LostList
 	for source, edges := range w.of {
-		for _, l := range []ListKey{source, source.with(hidden)} {
+		for _, l := range []ListKey{source, source.WithDir(HiddenOut)} {
 			if !w.c.broken[l] {
 				continue
 			}
 			v := w.c.views.of(l.Vertex)
 			def, _ := v.schema.EdgeTypeByID(l.Type)
 			lost := LostList{Shard: v.Shard, Name: fmt.Sprintf("%s:%d %s", v.schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), key: l}
-			if l.Dir == hidden {
+			if l.Dir == HiddenOut {
 				lost.Name += " (hidden)"
 			}
 			for _, dst := range slices.Sorted(maps.Keys(edges)) {
@@ -222,7 +222,7 @@ func (w *witnesses) lists() ([]LostList, error) {
 				if !is {
 					continue
 				}
-				if l.Dir == hidden {
+				if l.Dir == HiddenOut {
 					e.Props = append([]byte{w.bits(def, l, dst)}, e.Props...)
 				}
 				lost.Edges = append(lost.Edges, e.Edge)
@@ -238,12 +238,12 @@ func (w *witnesses) lists() ([]LostList, error) {
 // edges, seen or hidden. That one knows better, where it can be read: the other end may have come
 // further than both.
 func (w *witnesses) belongs(l ListKey, e *witness) (bool, error) {
-	side := l.with(hidden)
-	if l.Dir == hidden {
-		side = l.with(Out)
+	side := l.WithDir(HiddenOut)
+	if l.Dir == HiddenOut {
+		side = l.WithDir(Out)
 	}
 	if w.c.broken[side] {
-		return e.hidden == (l.Dir == hidden), nil
+		return e.hidden == (l.Dir == HiddenOut), nil
 	}
 	list, err := w.c.views.list(side)
 	if err != nil {
@@ -257,20 +257,20 @@ func (w *witnesses) belongs(l ListKey, e *witness) (bool, error) {
 // edges is why. Where neither does, one is being restored: the source, if its job has yet to come to
 // the fact, or else the destination, whose ask is on its way.
 func (w *witnesses) bits(def *EdgeTypeDef, l ListKey, dst uint64) (bits byte) {
-	source, dest := w.markOf(l.Vertex), w.markOf(def.inverse(dst).Vertex)
-	if source.state.hides() {
-		bits |= bySource
+	source, dest := w.markOf(l.Vertex), w.markOf(def.InverseList(dst).Vertex)
+	if source.state.HidesEdges() {
+		bits |= HiddenBySource
 	}
-	if dest.state.hides() {
-		bits |= byDest
+	if dest.state.HidesEdges() {
+		bits |= HiddenByDestination
 	}
 	switch {
 	case bits != 0:
 		return bits
-	case source.state == VertexRestoring && source.yetTo(l, dst):
-		return bySource
+	case source.state == VertexRestoring && source.HasNotReached(l, dst):
+		return HiddenBySource
 	}
-	return byDest
+	return HiddenByDestination
 }
 
 func (w *witnesses) markOf(v Vertex) mark {

@@ -64,7 +64,7 @@ func (s *shards) stop(l *laggard) {
 		if id != l.id {
 			continue
 		}
-		for _, span := range partsOf(id, m.own).Spans() {
+		for _, span := range ShardParts(id, m.own).Spans() {
 			must(s.t, b.DeleteRange(span))
 			it, err := l.then.NewIter(span)
 			must(s.t, err)
@@ -104,13 +104,13 @@ func factLists(t *testing.T, store kv.Store) (keys []ListKey, edges map[ListKey]
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
 		l, page, ok := parseListKey(it.Key())
-		if !ok || len(page) > 0 || l.mirrors() {
+		if !ok || len(page) > 0 || l.IsInverse() {
 			continue
 		}
-		list, err := edgelist.Open(&proofSource{key: l, read: store})
+		list, err := edgelist.Open(&UncachedSource{key: l, Rows: store})
 		must(t, err)
 		keys = append(keys, l)
-		must(t, each(context.Background(), list, func(e *edgelist.Edge) error {
+		must(t, ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error {
 			edges[l] = append(edges[l], edgelist.Edge{Peer: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props)})
 			return nil
 		}))
@@ -171,7 +171,7 @@ func loseAtRandom(t *testing.T, seed int64) {
 	}
 	for i := range lost {
 		l, got := lost[i].key, lost[i].Edges
-		if l.Dir == hidden { // what the other end does not have is lost
+		if l.Dir == HiddenOut { // what the other end does not have is lost
 			got = bare(got)
 			for _, e := range had[l] {
 				if k := (modelKey{l.Type, l.Vertex.ID, e.Peer}); s.model[k].Time == e.Time {
@@ -225,7 +225,7 @@ func TestAShardGoesOnWithListsPutTogether(t *testing.T) {
 
 	d := damaged{t: t, w: w, store: w.state}
 	friends := ListKey{Vertex: Vertex{1, user}, Type: friend, Dir: Out}
-	lists := []ListKey{like.fact(user), like.fact(user).with(hidden), friends}
+	lists := []ListKey{like.ForwardList(user), like.ForwardList(user).WithDir(HiddenOut), friends}
 	_, had := factLists(t, w.state)
 	for _, l := range lists {
 		rows := d.rows(w.state, l)
@@ -248,7 +248,7 @@ func TestAShardGoesOnWithListsPutTogether(t *testing.T) {
 	w.open()
 	mendAll(t, w.g)
 	w.change(VertexRestore, Vertex{2, hiddenNote})
-	w.become(t, Vertex{2, hiddenNote}, VertexPlain)
+	w.become(t, Vertex{2, hiddenNote}, VertexActive)
 	for i := uint64(1); i <= 101; i++ {
 		if !w.has(like.ID, user, i) {
 			t.Errorf("note %d is not liked any more", i)
@@ -274,7 +274,7 @@ func recoverWorld(t *testing.T, w *world, had map[ListKey][]edgelist.Edge, want 
 	for i := range lost {
 		l, got := lost[i].key, lost[i].Edges
 		before := had[l]
-		if l.Dir == hidden {
+		if l.Dir == HiddenOut {
 			got, before = bare(got), bare(before)
 		}
 		if !slices.Contains(want, l) || !sameEdges(got, before) {

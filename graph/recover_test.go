@@ -99,7 +99,7 @@ func (w *world) tryAdd(n int, within time.Duration) bool {
 func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
 	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
 		epoch, _ := w.streamRow(1, localStreamIn, 0)
-		return streamKey(nil, 1, localStreamIn, 0), encodeStream(epoch, cursor-5)
+		return streamKey(nil, 1, localStreamIn, 0), EncodeIncoming(epoch, cursor-5)
 	})
 	if w.tryAdd(30, standstill) {
 		t.Fatal("a gap in a stream was passed over without a recovery")
@@ -121,7 +121,7 @@ func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
 func TestRule17_ARecoveredSenderGivesNoNumberTwice(t *testing.T) {
 	forgotten := func(w *world, cursor uint64) (key, row []byte) {
 		epoch, _ := w.streamRow(1, localStreamIn, 0)
-		return streamKey(nil, 1, localStreamIn, 0), encodeStream(epoch, cursor+500)
+		return streamKey(nil, 1, localStreamIn, 0), EncodeIncoming(epoch, cursor+500)
 	}
 	w := losing(t, forgotten)
 	if w.tryAdd(30, standstill) {
@@ -144,7 +144,7 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 	g, err := w.g.Group(1)
 	must(t, err)
 	before := g.Status().Applied
-	d := delivery{from: 0, after: 1 << 30, version: w.g.Schema().Version + 1}
+	d := delivery{from: 0, after: 1 << 30, SchemaVersion: w.g.Schema().Version + 1}
 	if _, err := w.g.Deliver(context.Background(), 1, d.encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
 		t.Errorf("%v", err)
 	}
@@ -154,7 +154,7 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 	if now := g.Status().Applied; now != before {
 		t.Errorf("%d entries came into the log", now-before)
 	}
-	d.version--
+	d.SchemaVersion--
 	if _, err := w.g.Deliver(context.Background(), 1, d.encode()); err != nil {
 		t.Errorf("the schema is there: %v", err)
 	}
@@ -196,17 +196,17 @@ func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
 	k := skip{from: 1, cursor: 0, to: 9}
 	res, err := applyCommands(m, 1, k.encode())
 	must(t, err)
-	if got := res[0].(deliverResult).cursor; got != 0 {
+	if got := res[0].(deliverResult).Cursor; got != 0 {
 		t.Errorf("cursor %d", got)
 	}
 	res, err = applyCommands(m, 2, RecoverCommand(), k.encode(), k.encode())
 	must(t, err)
-	if got := res[2].(deliverResult).cursor; got != 9 {
+	if got := res[2].(deliverResult).Cursor; got != 9 {
 		t.Errorf("cursor %d after a recovery", got)
 	}
 	res, err = applyCommands(m, 3, skip{from: 1, cursor: 0, to: 20}.encode(), skip{from: 1, cursor: 9, to: 4}.encode())
 	must(t, err)
-	if got := res[1].(deliverResult).cursor; got != 9 {
+	if got := res[1].(deliverResult).Cursor; got != 9 {
 		t.Errorf("cursor %d after skips that were overtaken", got)
 	}
 }
@@ -232,7 +232,7 @@ func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
 	m, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, newPageCache(1<<20))
 	must(t, err)
 	defer m.Close()
-	_, err = applyCommands(m, 1, RecoverCommand(), RecoverOwners([]Claim{{Last: NumSlots - 1}}))
+	_, err = applyCommands(m, 1, RecoverCommand(), RecoverOwners([]ShardDescriptor{{Last: NumSlots - 1}}))
 	must(t, err)
 	_, err = applyCommands(m, 2, encodeInit(77, DefaultSchema(), 1))
 	must(t, err)
@@ -247,7 +247,7 @@ func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
 		want = cursor
 		epoch, _ := w.streamRow(1, localStreamIn, 0)
-		return streamKey(nil, 1, localStreamIn, 0), encodeStream(epoch, cursor-5)
+		return streamKey(nil, 1, localStreamIn, 0), EncodeIncoming(epoch, cursor-5)
 	})
 	w.recover(1)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {

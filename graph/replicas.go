@@ -14,7 +14,7 @@ import (
 
 // openReplicas opens the machines of the replicas that are here. aside is told how each
 // went, and says what ends the opening.
-func (g *Graph) openReplicas(aside func(id uint32, err error) error) error {
+func (g *Store) openReplicas(aside func(id uint32, err error) error) error {
 	ids := g.cfg.Replicas
 	if ids == nil {
 		for id := range g.cfg.Shards {
@@ -30,7 +30,7 @@ func (g *Graph) openReplicas(aside func(id uint32, err error) error) error {
 }
 
 // openMember opens the machine of this node's replica of a shard.
-func (g *Graph) openMember(id uint32, joins bool) error {
+func (g *Store) openMember(id uint32, joins bool) error {
 	if id >= MaxShards {
 		return fmt.Errorf("graph: shard %d: numbers are below %d", id, MaxShards)
 	}
@@ -38,10 +38,10 @@ func (g *Graph) openMember(id uint32, joins bool) error {
 	var err error
 	mb.machine, err = openMachine(MachineConfig{
 		ID: id, Founding: g.cfg.Shards, Store: g.cfg.Store, Lists: g.cfg.Lists, Retain: g.cfg.Retain.Entries,
-		Learn: g.learn, Born: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
+		Learn: g.ObserveOwners, Born: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
 		Damaged: func(err error) bool { return g.damaged(mb, err) },
 		Misfit:  func(err error) { g.cfg.Logger.Warn("both ends of an edge differed", "error", err) },
-		Entered: g.enter,
+		Entered: g.ObserveTimeline,
 	}, g.cache)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (g *Graph) openMember(id uint32, joins bool) error {
 	return nil
 }
 
-func (g *Graph) startGroup(mb *member, join bool) error {
+func (g *Store) startGroup(mb *member, join bool) error {
 	s, err := g.cfg.Node.StartShard(shard.Config{ID: mb.id, Machine: mb.machine, Join: join})
 	if err != nil {
 		return fmt.Errorf("graph: %w", err)
@@ -65,7 +65,7 @@ func (g *Graph) startGroup(mb *member, join bool) error {
 // StartReplica starts this node's replica of a shard. One that joins waits empty for
 // the leader to add it; one that does not is a replica from before, or founds the
 // shard. It does nothing where the replica runs already.
-func (g *Graph) StartReplica(id uint32, join bool) error {
+func (g *Store) StartReplica(id uint32, join bool) error {
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	if id >= MaxShards {
@@ -87,7 +87,7 @@ func (g *Graph) StartReplica(id uint32, join bool) error {
 
 // setAside takes a replica out of use whose stored data is damaged, and goes on without
 // it: the others of the node serve. Any other error is returned.
-func (g *Graph) setAside(id uint32, err error) error {
+func (g *Store) setAside(id uint32, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (g *Graph) setAside(id uint32, err error) error {
 // damaged stops a replica in whose stored data damage was found while it ran, if the others
 // are a majority without it, to serve and to make it anew from. Where they are not, what is not
 // damaged is served still.
-func (g *Graph) damaged(mb *member, err error) (stopped bool) {
+func (g *Store) damaged(mb *member, err error) (stopped bool) {
 	s := mb.group.Load()
 	if s == nil || !shard.IsCorrupt(err) {
 		return false
@@ -128,7 +128,7 @@ func (g *Graph) damaged(mb *member, err error) (stopped bool) {
 
 // Damaged tells that what the store holds of a span is damaged: the replicas that have
 // something there stop, as they do where they find it themselves.
-func (g *Graph) Damaged(span kv.Span, err error) {
+func (g *Store) Damaged(span kv.Span, err error) {
 	for _, mb := range g.replicas() {
 		for _, own := range mb.machine.Parts().Spans() {
 			if own.Overlaps(span) {
@@ -141,7 +141,7 @@ func (g *Graph) Damaged(span kv.Span, err error) {
 
 // stopReplica stops this node's replica of a shard; its data stays. Calls under way end with
 // an error. g.starting is held.
-func (g *Graph) stopReplica(id uint32) error {
+func (g *Store) stopReplica(id uint32) error {
 	mb := g.members[id].Load()
 	if mb == nil {
 		return nil
@@ -162,7 +162,7 @@ const handOverTime = 3 * time.Second
 
 // HandOver gives the leadership of all shards to other nodes, as far as one can take it. Who is
 // about to stop does so while others still reach it.
-func (g *Graph) HandOver() {
+func (g *Store) HandOver() {
 	ctx, cancel := context.WithTimeout(context.Background(), handOverTime)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -176,7 +176,7 @@ func (g *Graph) HandOver() {
 
 // Fault is why this node's replica of a shard has stopped, or does not start, or the damage
 // that it has met and goes on with.
-func (g *Graph) Fault(id uint32) error {
+func (g *Store) Fault(id uint32) error {
 	if mb := g.members[id].Load(); mb != nil {
 		if state, err := mb.state(); state == stateFailed {
 			return err
@@ -189,7 +189,7 @@ func (g *Graph) Fault(id uint32) error {
 
 // DestroyReplica removes this node's replica of a shard for good, whether or not it runs,
 // if it is the one that is meant. shard.ErrRuns, or another error: it is to be tried again.
-func (g *Graph) DestroyReplica(id uint32, replica string) error {
+func (g *Store) DestroyReplica(id uint32, replica string) error {
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	if id >= MaxShards {
@@ -210,14 +210,14 @@ func (g *Graph) DestroyReplica(id uint32, replica string) error {
 	return nil
 }
 
-// partsOf names the state of a replica that does not run, as far as it can be read: what
+// ShardParts names the state of a replica that does not run, as far as it can be read: what
 // it says that it owns, or else what others say, without what other replicas here have.
-func (g *Graph) partsOf(id uint32) kv.SpanSet {
+func (g *Store) partsOf(id uint32) kv.SpanSet {
 	o, err := readOwners(g.cfg.Store, id)
 	if err != nil {
 		o = g.Owners()
 	}
-	own := o.own(id)
+	own := o.OfShard(id)
 	if own != nil {
 		c := *own
 		for _, other := range g.claimsHere(id) {
@@ -233,12 +233,12 @@ func (g *Graph) partsOf(id uint32) kv.SpanSet {
 			own = nil
 		}
 	}
-	return partsOf(id, own)
+	return ShardParts(id, own)
 }
 
-// partsOf names the state of a shard that owns what it claims.
-func partsOf(id uint32, own *Claim) kv.SpanSet {
-	local := appendLocal(nil, id, 0)
+// ShardParts names the state of a shard that owns what it claims.
+func ShardParts(id uint32, own *ShardDescriptor) kv.SpanSet {
+	local := AppendLocalKey(nil, id, 0)
 	return kv.SpanSet{Data: dataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
 }
 
@@ -279,7 +279,7 @@ func (mb *member) state() (string, error) {
 
 // Ready returns nil when every replica of this node serves that was here at the start, or
 // has served since: it leads, or knows who does and has what was acknowledged before.
-func (g *Graph) Ready() error {
+func (g *Store) Ready() error {
 	if !g.ready.Load() {
 		return errors.New("shards are starting")
 	}
@@ -310,12 +310,12 @@ type ShardStatus struct {
 	Misfits           uint64 // records that did not fit the list they were for, which was made to
 	Fault             string // empty unless the replica has failed
 	Backfills         []Backfill
-	Log               LogReach // of changes
+	Log               ChangeLogSize // of changes
 	Raft              shard.Status
 }
 
 // Status returns the state of this node's replicas.
-func (g *Graph) Status() []ShardStatus {
+func (g *Store) Status() []ShardStatus {
 	var out []ShardStatus
 	for id := range g.members {
 		if mb := g.members[id].Load(); mb != nil {
@@ -338,10 +338,10 @@ func (mb *member) status() ShardStatus {
 		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
 	}
 	if v, err := mb.views.Acquire(); err == nil {
-		st.Position, st.Log = v.position, v.logReach()
-		st.Backfills = v.progress()
-		if v.own != nil {
-			st.FirstSlot, st.LastSlot = uint16(v.own.First), uint16(v.own.Last)
+		st.Position, st.Log = v.position, v.ChangeLogSize()
+		st.Backfills = v.BackfillProgress()
+		if v.Descriptor != nil {
+			st.FirstSlot, st.LastSlot = uint16(v.Descriptor.First), uint16(v.Descriptor.Last)
 		}
 		v.release()
 	}
@@ -349,8 +349,8 @@ func (mb *member) status() ShardStatus {
 	return st
 }
 
-// markDamage marks pages that cannot be read as what they are.
-func markDamage(err error) error {
+// MarkCorruption marks pages that cannot be read as what they are.
+func MarkCorruption(err error) error {
 	if errors.Is(err, edgelist.ErrCorrupt) && !errors.Is(err, kv.ErrCorruption) {
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
 	}

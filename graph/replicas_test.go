@@ -54,7 +54,7 @@ func replicasAgree(t *testing.T, seed int64) {
 		case n == 11:
 			s.ahead += int64(rng.Intn(200e6)) // minutes, so that requests are forgotten
 		case n == 12 && rng.Intn(4) == 0:
-			s.apply(m, false, encodeRetain(Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
+			s.apply(m, false, EncodeSetRetention(Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
 		default:
 			s.apply(m, true, randomCounting(rng, int64(s.index)+s.ahead), randomCounting(rng, int64(s.index)+s.ahead))
 			log[len(log)-1].counters = countersOf(t, m)
@@ -158,7 +158,7 @@ func countersOf(t *testing.T, m *Machine) []CounterValue {
 	out := []CounterValue{}
 	for n := range uint64(20) {
 		for _, c := range []CounterRef{{Key: fmt.Sprint(n)}, {Vertex: Vertex{2, 1 + n/3}, Metric: Metric(1 + n%3)}, {Vertex: Vertex{1, n + 1}, Metric: 1}} {
-			if v.own.owns(c.Slot()) {
+			if v.Descriptor.owns(c.Slot()) {
 				value, err := v.counter(&c)
 				must(t, err)
 				out = append(out, value)

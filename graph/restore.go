@@ -160,21 +160,21 @@ func (m *Machine) cutRestore(b kv.Batch) error {
 		return nil
 	}
 	m.restore.dirty = false
-	return b.Set(appendLocal(nil, m.cfg.ID, localRestore), m.restore.encode())
+	return b.Set(AppendLocalKey(nil, m.cfg.ID, localRestore), m.restore.encode())
 }
 
 // restoreOp is a step of a restore in one shard.
 type restoreOp byte
 
 const (
-	restoreLook   restoreOp = iota
-	restoreBegin            // position (uvarint) | length, schema
-	restoreStage            // part (uvarint) last [1] | rows, as in a block of a backup
-	restoreClose            //
-	restoreSwitch           // moves the next rows
-	restoreOpen             //
-	restoreDrop             // before it is closed
-	restoreReopen           // after that, where another shard has dropped it
+	RestoreOpStatus restoreOp = iota
+	RestoreOpBegin            // position (uvarint) | length, schema
+	RestoreOpStage            // part (uvarint) last [1] | rows, as in a block of a backup
+	RestoreOpClose            //
+	RestoreOpSwitch           // moves the next rows
+	RestoreOpOpen             //
+	RestoreOpAbort            // before it is closed
+	RestoreOpReopen           // after that, where another shard has dropped it
 )
 
 // restoreCommand is a step of restore id. Made again, it changes nothing.
@@ -194,24 +194,24 @@ func (c *restoreCommand) encode() []byte {
 	b := append(make([]byte, 0, 32+len(c.schema)+len(c.rows)), cmdRestore, byte(c.op))
 	b = binary.BigEndian.AppendUint64(b, c.id)
 	switch c.op {
-	case restoreBegin:
+	case RestoreOpBegin:
 		b = wire.AppendBytes(binary.AppendUvarint(b, c.position), c.schema)
-	case restoreStage:
-		b = append(append(binary.AppendUvarint(b, c.part), flagOf(c.last)), c.rows...)
+	case RestoreOpStage:
+		b = append(append(binary.AppendUvarint(b, c.part), BoolByte(c.last)), c.rows...)
 	}
 	return b
 }
 
 func decodeRestoreCommand(b []byte) (c restoreCommand, err error) {
-	if len(b) < 9 || restoreOp(b[0]) > restoreReopen {
+	if len(b) < 9 || restoreOp(b[0]) > RestoreOpReopen {
 		return c, kv.Corruptionf("restore: %d bytes, or an unknown operation", len(b))
 	}
 	c.op, c.id = restoreOp(b[0]), binary.BigEndian.Uint64(b[1:])
 	d := wire.Decoder{Rest: b[9:]}
 	switch c.op {
-	case restoreBegin:
+	case RestoreOpBegin:
 		c.position, c.schema = d.Uvarint(), d.Bytes()
-	case restoreStage:
+	case RestoreOpStage:
 		c.part, c.last = d.Uvarint(), d.Byte() != 0
 		c.rows, d.Rest = d.Rest, nil
 	}
@@ -227,34 +227,34 @@ func (m *Machine) applyRestore(body []byte) (deliverResult, error) {
 	refused := ""
 	r := &m.restore
 	switch same := r.id == c.id; {
-	case c.op == restoreLook:
-	case c.op == restoreBegin:
+	case c.op == RestoreOpStatus:
+	case c.op == RestoreOpBegin:
 		refused = m.beginRestore(&c)
-	case same && r.phase == RestoreNone && c.op >= restoreOpen: // before
+	case same && r.phase == RestoreNone && c.op >= RestoreOpOpen: // before
 	case !same || r.phase == RestoreNone:
 		refused = "the shard does not know this restore (any more)"
-	case c.op == restoreStage:
+	case c.op == RestoreOpStage:
 		refused = m.stage(&c)
-	case c.op == restoreClose && r.phase == RestoreStaged:
+	case c.op == RestoreOpClose && r.phase == RestoreStaged:
 		r.phase, r.dirty = RestoreClosed, true
-	case c.op == restoreSwitch && (r.phase == RestoreClosed || r.phase == RestoreSwitching):
+	case c.op == RestoreOpSwitch && (r.phase == RestoreClosed || r.phase == RestoreSwitching):
 		if err := m.switchOn(); err != nil {
 			return deliverResult{}, err
 		}
-	case c.op == restoreOpen && r.phase == RestoreSwitched:
+	case c.op == RestoreOpOpen && r.phase == RestoreSwitched:
 		r.phase, r.ended, r.dirty = RestoreNone, r.id, true
-	case c.op == restoreDrop && r.phase <= RestoreStaged, c.op == restoreReopen && r.phase == RestoreClosed:
+	case c.op == RestoreOpAbort && r.phase <= RestoreStaged, c.op == RestoreOpReopen && r.phase == RestoreClosed:
 		m.dropRestore()
 	}
 	if r.id == c.id {
 		r.touch(m.entry.Now)
 	}
-	res := deliverResult{cursor: r.parts<<8 | uint64(r.phase), refused: refused, owners: m.owners}
+	res := deliverResult{Cursor: r.parts<<8 | uint64(r.phase), Rejected: refused, owners: m.owners}
 	switch {
 	case r.ended == c.id:
-		res.cursor = uint64(RestoreEnded)
+		res.Cursor = uint64(RestoreEnded)
 	case r.id != c.id:
-		res.cursor = uint64(RestoreNone)
+		res.Cursor = uint64(RestoreNone)
 	}
 	return res, nil
 }
@@ -288,7 +288,7 @@ func (m *Machine) beginRestore(c *restoreCommand) (refused string) {
 	return ""
 }
 
-func (m *Machine) stagedPrefix() []byte { return appendLocal(nil, m.cfg.ID, localStaged) }
+func (m *Machine) stagedPrefix() []byte { return AppendLocalKey(nil, m.cfg.ID, localStaged) }
 
 // clearStaged has the staged rows go, also those that the next cut would write.
 func (m *Machine) clearStaged() {
@@ -327,13 +327,13 @@ func (m *Machine) stage(c *restoreCommand) (refused string) {
 	return ""
 }
 
-// readable returns why a shard would stop at rows, on every node, when they move.
-func readable(rows []byte) error {
+// ValidateRestoreRows returns why a shard would stop at rows, on every node, when they move.
+func ValidateRestoreRows(rows []byte) error {
 	return backup.EachRow(rows, func(key, value []byte) (err error) {
 		if _, is := parseMarkKey(key); is {
 			_, err = decodeMark(value)
 		} else if _, page, is := parseListKey(key); is && len(page) == 0 {
-			_, err = headOf(value)
+			_, err = OpenHead(value)
 		}
 		return err
 	})
@@ -341,7 +341,7 @@ func readable(rows []byte) error {
 
 // restorable reports whether a key is one of data that backups hold.
 func restorable(key []byte) bool {
-	return knownKey(key) && binary.BigEndian.Uint16(key) < NumSlots && kept(key) && len(key) <= kv.MaxKeySize-len(appendLocal(nil, 0, 0))
+	return IsKnownKey(key) && binary.BigEndian.Uint16(key) < NumSlots && InBackup(key) && len(key) <= kv.MaxKeySize-len(AppendLocalKey(nil, 0, 0))
 }
 
 // switchBytes bounds the rows that one command moves: replicas apply nothing else meanwhile.
@@ -390,7 +390,7 @@ func (m *Machine) leaveOld() {
 	r.phase = RestoreSwitching
 	r.clear = append(r.clear, dataSpan(m.own))
 	for _, family := range []byte{localTree, localChange, localOutbox, localStreamOut, localStreamIn, localBackfills} {
-		r.clear = append(r.clear, kv.PrefixSpan(appendLocal(nil, m.cfg.ID, family)))
+		r.clear = append(r.clear, kv.PrefixSpan(AppendLocalKey(nil, m.cfg.ID, family)))
 	}
 	m.streams.Store(&map[uint32]*stream{})
 	m.totals, m.trims = totals{}, nil
@@ -402,7 +402,7 @@ func (m *Machine) leaveOld() {
 		f := *m.family
 		f.base = totals{}
 		m.family = &f
-		m.rows = append(m.rows, row{key: appendLocal(nil, m.cfg.ID, localFamily), value: f.encode()})
+		m.rows = append(m.rows, row{key: AppendLocalKey(nil, m.cfg.ID, LocalLineage), value: f.encode()})
 	}
 }
 
@@ -416,7 +416,7 @@ func (m *Machine) settleRow(key, value []byte) error {
 		}
 		if mk.running() { // jobs are named by positions of the shard that they are in
 			m.pos++
-			mk.job, mk.asked = m.pos, 0
+			mk.job, mk.LastRequest = m.pos, 0
 			value = mk.encode()
 		}
 	}
@@ -424,19 +424,19 @@ func (m *Machine) settleRow(key, value []byte) error {
 	if !isList || len(page) > 0 {
 		return nil
 	}
-	list, err := headOf(value)
+	list, err := OpenHead(value)
 	if err != nil {
 		return err
 	}
-	m.totals.of(l.Type).n[l.Dir] += list.Count()
+	m.totals.of(l.Type).Edges[l.Dir] += list.Count()
 	if list.IsTree() && l.Dir == In {
-		m.rows = append(m.rows, row{key: appendHeadKey(appendLocal(nil, m.cfg.ID, localTree), l)})
+		m.rows = append(m.rows, row{key: appendHeadKey(AppendLocalKey(nil, m.cfg.ID, localTree), l)})
 	}
 	return nil
 }
 
-// headOf opens a list of which only the head is at hand.
-func headOf(value []byte) (*edgelist.List, error) {
+// OpenHead opens a list of which only the head is at hand.
+func OpenHead(value []byte) (*edgelist.List, error) {
 	head, err := edgelist.DecodePage(value)
 	if err != nil {
 		return nil, err
@@ -466,7 +466,7 @@ func (m *Machine) enterNew() {
 	// What came late for the old streams, as a skip, has left them here in the old epoch.
 	m.streams.Store(&map[uint32]*stream{})
 	for _, family := range []byte{localStreamOut, localStreamIn} {
-		r.clear = append(r.clear, kv.PrefixSpan(appendLocal(nil, m.cfg.ID, family)))
+		r.clear = append(r.clear, kv.PrefixSpan(AppendLocalKey(nil, m.cfg.ID, family)))
 	}
 	if old, err := DecodeSchema(r.schema); err == nil { // it was seen to be one
 		m.beginBackfills(old)
@@ -480,8 +480,8 @@ func nextTimeline(t uint64) uint64 { return max(mix64(t+0x9E3779B97F4A7C15), 1) 
 // maxRestores bounds the restores of a cluster: looking for a timeline takes so many steps.
 const maxRestores = 1 << 16
 
-// newTimeline reports whether a timeline came after another by restores.
-func newTimeline(t, than uint64) bool {
+// TimelineAfter reports whether a timeline came after another by restores.
+func TimelineAfter(t, than uint64) bool {
 	for range maxRestores {
 		if than = nextTimeline(than); than == t {
 			return true
@@ -494,7 +494,7 @@ func newTimeline(t, than uint64) bool {
 // serves nothing. Who has proposed it does so again.
 func restsWhileShut(kind byte) bool {
 	switch kind {
-	case cmdInit, cmdTrim, cmdExpire, cmdClaims, cmdBackfill, cmdStep, cmdEnd:
+	case cmdInit, cmdTrim, cmdExpire, CmdSetOwners, cmdBackfill, CmdJobStep, CmdJobEnd:
 		return true
 	}
 	return false

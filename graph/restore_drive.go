@@ -26,13 +26,13 @@ var ErrRestore = errors.New("the restore was refused, nothing was changed")
 
 // RestoreShard tells how far a restore is in a shard.
 type RestoreShard struct {
-	Claim
+	ShardDescriptor
 	Phase RestorePhase
 	Parts uint64 // taken
 }
 
 // restoreOn ends restores, as long as it leads the shard of the first slot.
-func (g *Graph) restoreOn(ctx context.Context) {
+func (g *Store) restoreOn(ctx context.Context) {
 	tick := time.NewTicker(restoreLookEvery)
 	defer tick.Stop()
 	for {
@@ -52,7 +52,7 @@ func (g *Graph) restoreOn(ctx context.Context) {
 }
 
 // restoring returns the restore that this node has to end.
-func (g *Graph) restoring() (id uint64, ok bool) {
+func (g *Store) restoring() (id uint64, ok bool) {
 	mb := g.members[g.shardOf(0)].Load()
 	if mb == nil || !mb.views.IsLeader() {
 		return 0, false
@@ -62,11 +62,11 @@ func (g *Graph) restoring() (id uint64, ok bool) {
 		return 0, false
 	}
 	defer v.release()
-	return v.restore, v.shut
+	return v.RestoreID, v.Restoring
 }
 
 // endRestore brings a restore on until it is over.
-func (g *Graph) endRestore(ctx context.Context, id uint64) error {
+func (g *Store) endRestore(ctx context.Context, id uint64) error {
 	for {
 		shards, err := g.LookAtRestore(ctx, id)
 		if err != nil {
@@ -80,17 +80,17 @@ func (g *Graph) endRestore(ctx context.Context, id uint64) error {
 		case RestoreNone, RestoreStaging:
 			// One has dropped it, or was split off since: it never comes to have it. One that is open
 			// may still be closed by the leader before, which has not heard of that.
-			return g.leaveRestore(ctx, id, shards, restoreDrop, restoreReopen)
+			return g.leaveRestore(ctx, id, shards, RestoreOpAbort, RestoreOpReopen)
 		case RestoreStaged:
-			err = g.eachRestoring(ctx, id, shards, restoreClose)
+			err = g.eachRestoring(ctx, id, shards, RestoreOpClose)
 		case RestoreClosed, RestoreSwitching:
-			err = g.eachRestoring(ctx, id, shards, restoreSwitch)
+			err = g.eachRestoring(ctx, id, shards, RestoreOpSwitch)
 		default:
 			// Replicas that follow may answer with what they had so long ago.
-			if err := pauseFor(ctx, 2*g.cfg.StaleReads); err != nil {
+			if err := Sleep(ctx, 2*g.cfg.StaleReads); err != nil {
 				return err
 			}
-			return g.leaveRestore(ctx, id, shards, restoreOpen)
+			return g.leaveRestore(ctx, id, shards, RestoreOpOpen)
 		}
 		if err != nil {
 			return err
@@ -100,33 +100,33 @@ func (g *Graph) endRestore(ctx context.Context, id uint64) error {
 
 // leaveRestore ends a restore in all shards. The first comes last: as long as it is closed,
 // somebody ends the restore.
-func (g *Graph) leaveRestore(ctx context.Context, id uint64, shards []RestoreShard, ops ...restoreOp) error {
+func (g *Store) leaveRestore(ctx context.Context, id uint64, shards []RestoreShard, ops ...restoreOp) error {
 	if err := g.eachRestoring(ctx, id, shards[1:], ops...); err != nil {
 		return err
 	}
 	return g.eachRestoring(ctx, id, shards[:1], ops...)
 }
 
-// due reports whether a shard in a phase has the step before it.
-func (op restoreOp) due(p RestorePhase) bool {
+// AppliesTo reports whether a shard in a phase has the step before it.
+func (op restoreOp) AppliesTo(p RestorePhase) bool {
 	switch op {
-	case restoreClose:
+	case RestoreOpClose:
 		return p == RestoreStaged
-	case restoreSwitch:
+	case RestoreOpSwitch:
 		return p == RestoreClosed || p == RestoreSwitching
-	case restoreOpen:
+	case RestoreOpOpen:
 		return p == RestoreSwitched
-	case restoreReopen:
+	case RestoreOpReopen:
 		return p == RestoreClosed
 	}
 	return p == RestoreStaging || p == RestoreStaged
 }
 
 // eachRestoring has the shards make steps, one after the other, each as often as it is due.
-func (g *Graph) eachRestoring(ctx context.Context, id uint64, shards []RestoreShard, ops ...restoreOp) error {
+func (g *Store) eachRestoring(ctx context.Context, id uint64, shards []RestoreShard, ops ...restoreOp) error {
 	return eachShard(shards, func(s *RestoreShard) (err error) {
 		for _, op := range ops {
-			for err == nil && op.due(s.Phase) {
+			for err == nil && op.AppliesTo(s.Phase) {
 				err = g.stepRestore(ctx, s, &restoreCommand{op: op, id: id})
 			}
 		}
@@ -152,37 +152,37 @@ func eachShard(shards []RestoreShard, do func(*RestoreShard) error) error {
 
 // stepRestore has the leader of a shard make a step, and takes note of how far that brings
 // it. Made again, a step changes nothing: so it is, until there is an answer.
-func (g *Graph) stepRestore(ctx context.Context, s *RestoreShard, c *restoreCommand) error {
+func (g *Store) stepRestore(ctx context.Context, s *RestoreShard, c *restoreCommand) error {
 	ctx, cancel := context.WithTimeout(ctx, restoreStepTime)
 	defer cancel()
 	for cmd := c.encode(); ; {
 		res, err := g.askShard(ctx, s.Shard, cmd)
 		if err == nil {
-			g.learn(res.owners)
-			s.Phase, s.Parts = RestorePhase(res.cursor), res.cursor>>8
-			if res.refused != "" {
-				return fmt.Errorf("shard %d: %w: %s", s.Shard, ErrRestore, res.refused)
+			g.ObserveOwners(res.owners)
+			s.Phase, s.Parts = RestorePhase(res.Cursor), res.Cursor>>8
+			if res.Rejected != "" {
+				return fmt.Errorf("shard %d: %w: %s", s.Shard, ErrRestore, res.Rejected)
 			}
 			return nil
 		}
-		if pauseFor(ctx, restoreRetryDelay) != nil {
+		if Sleep(ctx, restoreRetryDelay) != nil {
 			return fmt.Errorf("shard %d: %w", s.Shard, err)
 		}
 	}
 }
 
 // LookAtRestore tells how far a restore is in each shard, by slots.
-func (g *Graph) LookAtRestore(ctx context.Context, id uint64) ([]RestoreShard, error) {
-	return g.restoreAll(ctx, &restoreCommand{op: restoreLook, id: id})
+func (g *Store) LookAtRestore(ctx context.Context, id uint64) ([]RestoreShard, error) {
+	return g.restoreAll(ctx, &restoreCommand{op: RestoreOpStatus, id: id})
 }
 
 // restoreAll has all shards make a step.
-func (g *Graph) restoreAll(ctx context.Context, c *restoreCommand) ([]RestoreShard, error) {
+func (g *Store) restoreAll(ctx context.Context, c *restoreCommand) ([]RestoreShard, error) {
 	for {
 		all := g.Owners()
 		shards := make([]RestoreShard, len(all))
 		for i := range all {
-			shards[i].Claim = all[i]
+			shards[i].ShardDescriptor = all[i]
 		}
 		err := eachShard(shards, func(s *RestoreShard) error { return g.stepRestore(ctx, s, c) })
 		if err != nil || slices.Equal(g.Owners(), all) {
@@ -194,31 +194,31 @@ func (g *Graph) restoreAll(ctx context.Context, c *restoreCommand) ([]RestoreSha
 // BeginRestore has all shards wait for rows of another state, beside the one that they have.
 // No position in the rows is beyond the one given; schema is as the archive has it. Where not
 // all can, none does.
-func (g *Graph) BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]RestoreShard, error) {
-	shards, err := g.restoreAll(ctx, &restoreCommand{op: restoreBegin, id: id, position: position, schema: schema})
+func (g *Store) BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]RestoreShard, error) {
+	shards, err := g.restoreAll(ctx, &restoreCommand{op: RestoreOpBegin, id: id, position: position, schema: schema})
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreStepTime)
 		defer cancel()
-		_ = g.eachRestoring(ctx, id, shards, restoreDrop) // one that is not reached is left (restore.left)
+		_ = g.eachRestoring(ctx, id, shards, RestoreOpAbort) // one that is not reached is left (restore.left)
 	}
 	return shards, err
 }
 
 // StageRestore gives a shard the next rows of its new state, as a block of a backup has them.
-func (g *Graph) StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error {
+func (g *Store) StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error {
 	if shard >= MaxShards {
-		return invalid("shard", "a shard of the cluster", "%d", shard)
+		return Invalidf("shard", "a shard of the cluster", "%d", shard)
 	}
-	if err := readable(rows); err != nil {
+	if err := ValidateRestoreRows(rows); err != nil {
 		return fmt.Errorf("shard %d: %w: %v", shard, ErrRestore, err) // no damage here
 	}
-	s := &RestoreShard{Claim: Claim{Shard: shard}}
-	return g.stepRestore(ctx, s, &restoreCommand{op: restoreStage, id: id, part: part, last: last, rows: rows})
+	s := &RestoreShard{ShardDescriptor: ShardDescriptor{Shard: shard}}
+	return g.stepRestore(ctx, s, &restoreCommand{op: RestoreOpStage, id: id, part: part, last: last, rows: rows})
 }
 
 // CommitRestore puts the new state into force, once all shards have all of it. It returns
 // when nothing can hold up the restore any more but a shard without a leader.
-func (g *Graph) CommitRestore(ctx context.Context, id uint64) error {
+func (g *Store) CommitRestore(ctx context.Context, id uint64) error {
 	shards, err := g.LookAtRestore(ctx, id)
 	if err != nil {
 		return err
@@ -228,11 +228,11 @@ func (g *Graph) CommitRestore(ctx context.Context, id uint64) error {
 			return fmt.Errorf("%w: shard %d does not have all rows (%v)", ErrRestore, s.Shard, s.Phase)
 		}
 	}
-	return g.eachRestoring(ctx, id, shards[:1], restoreClose)
+	return g.eachRestoring(ctx, id, shards[:1], RestoreOpClose)
 }
 
 // DropRestore gives up a restore that was not committed.
-func (g *Graph) DropRestore(ctx context.Context, id uint64) error {
+func (g *Store) DropRestore(ctx context.Context, id uint64) error {
 	shards, err := g.LookAtRestore(ctx, id)
 	if err != nil {
 		return err
@@ -241,12 +241,12 @@ func (g *Graph) DropRestore(ctx context.Context, id uint64) error {
 		return fmt.Errorf("%w: it is committed", ErrRestore)
 	}
 	// The first shard first: nobody can commit any more then.
-	err = g.eachRestoring(ctx, id, shards[:1], restoreDrop)
+	err = g.eachRestoring(ctx, id, shards[:1], RestoreOpAbort)
 	if err == nil && shards[0].Phase >= RestoreClosed {
 		err = fmt.Errorf("%w: it was committed meanwhile", ErrRestore)
 	}
 	if err != nil {
 		return err
 	}
-	return g.eachRestoring(ctx, id, shards[1:], restoreDrop, restoreReopen)
+	return g.eachRestoring(ctx, id, shards[1:], RestoreOpAbort, RestoreOpReopen)
 }

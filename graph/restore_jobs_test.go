@@ -50,7 +50,7 @@ func TestAStateTransferTakesJobsAlong(t *testing.T) {
 		l    ListKey
 		want uint64
 	}{
-		{ListKey{Vertex{1, 2}, 2, Out}, 0}, {ListKey{Vertex{1, 2}, 2, hidden}, 8}, {ListKey{Vertex{1, 1}, 4, Out}, 8}, {ListKey{Vertex{2, 5}, 4, In}, 0},
+		{ListKey{Vertex{1, 2}, 2, Out}, 0}, {ListKey{Vertex{1, 2}, 2, HiddenOut}, 8}, {ListKey{Vertex{1, 1}, 4, Out}, 8}, {ListKey{Vertex{2, 5}, 4, In}, 0},
 	} {
 		if got := s.count(c.l); got != c.want {
 			t.Errorf("list %v: %d edges, want %d", c.l, got, c.want)

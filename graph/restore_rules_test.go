@@ -14,14 +14,14 @@ import (
 // step makes a step of a restore in a shard, and returns why it was refused.
 func (s *shards) restoreStep(id uint32, c restoreCommand) (refused string) {
 	s.t.Helper()
-	return s.apply(s.machines[id], true, c.encode())[0].(deliverResult).refused
+	return s.apply(s.machines[id], true, c.encode())[0].(deliverResult).Rejected
 }
 
 // A shard that has not heard of the backup's schema yet would count derived counters anew on
 // top of restored ones, once it does.
 func TestARestoreWaitsForTheSchemaOfTheBackup(t *testing.T) {
 	s := newShards(t, 1)
-	begin := restoreCommand{op: restoreBegin, id: 5, schema: withFavorites(t).encode()}
+	begin := restoreCommand{op: RestoreOpBegin, id: 5, schema: withFavorites(t).encode()}
 	if why := s.restoreStep(0, begin); !strings.Contains(why, "does not have the backup's schema yet") {
 		t.Fatalf("refused: %q", why)
 	}
@@ -43,8 +43,8 @@ func TestStreamsBeginAnewBehindARestore(t *testing.T) {
 		b.Add(appendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, switchBytes))
 	}
 	for _, c := range []restoreCommand{
-		{op: restoreBegin, id: 5, schema: DefaultSchema().encode()}, {op: restoreStage, id: 5, last: true, rows: b.Content},
-		{op: restoreClose, id: 5}, {op: restoreSwitch, id: 5},
+		{op: RestoreOpBegin, id: 5, schema: DefaultSchema().encode()}, {op: RestoreOpStage, id: 5, last: true, rows: b.Content},
+		{op: RestoreOpClose, id: 5}, {op: RestoreOpSwitch, id: 5},
 	} {
 		if why := s.restoreStep(0, c); why != "" {
 			t.Fatal(why)
@@ -55,12 +55,12 @@ func TestStreamsBeginAnewBehindARestore(t *testing.T) {
 	}
 	s.apply(m, true, skip{from: 1, to: 9}.encode())
 	for m.restore.phase == RestoreSwitching {
-		s.restoreStep(0, restoreCommand{op: restoreSwitch, id: 5})
+		s.restoreStep(0, restoreCommand{op: RestoreOpSwitch, id: 5})
 	}
-	s.restoreStep(0, restoreCommand{op: restoreOpen, id: 5})
+	s.restoreStep(0, restoreCommand{op: RestoreOpOpen, id: 5})
 	d := delivery{from: 1, epoch: m.restore.epoch, upTo: 3}
-	if res := s.apply(m, true, d.encode())[0].(deliverResult); res.refused != "" {
-		t.Errorf("a delivery is refused: %s", res.refused)
+	if res := s.apply(m, true, d.encode())[0].(deliverResult); res.Rejected != "" {
+		t.Errorf("a delivery is refused: %s", res.Rejected)
 	}
 }
 
@@ -76,18 +76,18 @@ func TestARestoreThatWasLeftDoesNotHoldUpSplits(t *testing.T) {
 		cutNow(t, m, 1)
 		return res[0]
 	}
-	do(0, (&restoreCommand{op: restoreBegin, id: 5, schema: DefaultSchema().encode()}).encode())
-	do(9*time.Minute, (&restoreCommand{op: restoreLook, id: 5}).encode())
+	do(0, (&restoreCommand{op: RestoreOpBegin, id: 5, schema: DefaultSchema().encode()}).encode())
+	do(9*time.Minute, (&restoreCommand{op: RestoreOpStatus, id: 5}).encode())
 	if back, err := decodeRestore(m.restore.encode()); err != nil || back.touched != begun.Add(9*time.Minute).UnixMicro() {
 		t.Fatalf("stored: %+v, %v", back, err)
 	}
-	if res := do(18*time.Minute, split{1, half}.encode()).(splitResult); res.refused == "" {
+	if res := do(18*time.Minute, split{1, half}.encode()).(splitResult); res.Rejected == "" {
 		t.Fatal("split while somebody works at a restore")
 	}
-	if res := do(20*time.Minute, split{1, half}.encode()).(splitResult); res.refused != "" {
-		t.Fatal(res.refused)
+	if res := do(20*time.Minute, split{1, half}.encode()).(splitResult); res.Rejected != "" {
+		t.Fatal(res.Rejected)
 	}
-	if res := do(20*time.Minute, (&restoreCommand{op: restoreStage, id: 5, last: true}).encode()).(deliverResult); res.refused == "" {
+	if res := do(20*time.Minute, (&restoreCommand{op: RestoreOpStage, id: 5, last: true}).encode()).(deliverResult); res.Rejected == "" {
 		t.Error("the restore goes on in a part of the shard")
 	}
 }
@@ -95,7 +95,7 @@ func TestARestoreThatWasLeftDoesNotHoldUpSplits(t *testing.T) {
 // Shards of which one knows a schema that another does not, or is from behind a restore, are
 // no state to go back to.
 func TestACutIsOfOneSchemaAndTimeline(t *testing.T) {
-	all := []Claim{{Last: half - 1}, {First: half, Last: NumSlots - 1, Shard: 1}}
+	all := []ShardDescriptor{{Last: half - 1}, {First: half, Last: NumSlots - 1, Shard: 1}}
 	cut := func(other Frozen) error {
 		other.Owners = all
 		return CheckCut(map[uint32]Frozen{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})

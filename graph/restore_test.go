@@ -81,7 +81,7 @@ func filled(t *testing.T) *world {
 	}
 	hide(Vertex{1, 9})
 	for j := (VertexJob{}); j.State != VertexHidden; time.Sleep(time.Millisecond) {
-		j, err = w.g.VertexJob(context.Background(), VertexLook, Vertex{1, 9})
+		j, err = w.g.VertexJob(context.Background(), VertexGet, Vertex{1, 9})
 		must(t, err)
 	}
 	return w
@@ -194,8 +194,8 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	must(t, w.g.DropRestore(ctx, 5))
 	w.stage(6, a, 1<<20)
 	// One shard drops it when the first has closed: all stay as they were.
-	must(t, w.g.eachRestoring(ctx, 6, []RestoreShard{{Claim: Claim{Shard: 3}, Phase: RestoreStaged}}, restoreDrop))
-	must(t, w.g.eachRestoring(ctx, 6, []RestoreShard{{Claim: Claim{Shard: 0}, Phase: RestoreStaged}}, restoreClose))
+	must(t, w.g.eachRestoring(ctx, 6, []RestoreShard{{ShardDescriptor: ShardDescriptor{Shard: 3}, Phase: RestoreStaged}}, RestoreOpAbort))
+	must(t, w.g.eachRestoring(ctx, 6, []RestoreShard{{ShardDescriptor: ShardDescriptor{Shard: 0}, Phase: RestoreStaged}}, RestoreOpClose))
 	for phase := RestoreClosed; phase != RestoreNone; time.Sleep(time.Millisecond) {
 		shards, err := w.g.LookAtRestore(ctx, 6)
 		must(t, err)
@@ -383,10 +383,10 @@ func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
 	waiting := restore{phase: RestoreStaged, id: 1, touched: 300}
 	for _, c := range []struct{ got, want string }{
 		{fmt.Sprintf("%x", waiting.encode()), "0202" + "0000000000000001" + "0000000000000000" + "000000" + "0000" + "ac02"},
-		{fmt.Sprintf("%x", (&restoreCommand{op: restoreLook, id: 9}).encode()), "38000000000000000009"},
-		{fmt.Sprintf("%x", (&restoreCommand{op: restoreBegin, id: 9, position: 300, schema: []byte("s")}).encode()), "38010000000000000009ac020173"},
-		{fmt.Sprintf("%x", (&restoreCommand{op: restoreStage, id: 9, part: 300, last: true, rows: []byte("r")}).encode()), "38020000000000000009ac020172"},
-		{fmt.Sprintf("%x", (&restoreCommand{op: restoreReopen, id: 9}).encode()), "3807" + "0000000000000009"},
+		{fmt.Sprintf("%x", (&restoreCommand{op: RestoreOpStatus, id: 9}).encode()), "38000000000000000009"},
+		{fmt.Sprintf("%x", (&restoreCommand{op: RestoreOpBegin, id: 9, position: 300, schema: []byte("s")}).encode()), "38010000000000000009ac020173"},
+		{fmt.Sprintf("%x", (&restoreCommand{op: RestoreOpStage, id: 9, part: 300, last: true, rows: []byte("r")}).encode()), "38020000000000000009ac020172"},
+		{fmt.Sprintf("%x", (&restoreCommand{op: RestoreOpReopen, id: 9}).encode()), "3807" + "0000000000000009"},
 		{fmt.Sprintf("%x", state.encode()), "0104" + "0000000000000001" + "0000000000000002" + "03" + "04" + "f403" + "0173" + "0170"},
 	} {
 		if c.got != c.want {
@@ -399,8 +399,8 @@ func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
 }
 
 func FuzzRestore(f *testing.F) {
-	f.Add((&restoreCommand{op: restoreBegin, id: 9, position: 300, schema: []byte("s")}).encode()[1:])
-	f.Add((&restoreCommand{op: restoreStage, id: 9, part: 300, last: true, rows: aMarkRow(1)}).encode()[1:])
+	f.Add((&restoreCommand{op: RestoreOpBegin, id: 9, position: 300, schema: []byte("s")}).encode()[1:])
+	f.Add((&restoreCommand{op: RestoreOpStage, id: 9, part: 300, last: true, rows: aMarkRow(1)}).encode()[1:])
 	f.Add((&restore{phase: RestoreSwitching, id: 1, schema: []byte("s")}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := decodeRestoreCommand(b); err == nil {
@@ -424,9 +424,9 @@ func TestAShardThatClosesLateIsOpenedAgain(t *testing.T) {
 	w.stage(5, archive(t, w.save(1)), 1<<20)
 	shards, err := w.g.LookAtRestore(ctx, 5)
 	must(t, err)
-	must(t, w.g.eachRestoring(ctx, 5, shards[1:2], restoreDrop))
-	must(t, w.g.eachRestoring(ctx, 5, []RestoreShard{shards[2]}, restoreClose)) // of the leader before
-	must(t, w.g.leaveRestore(ctx, 5, shards, restoreDrop, restoreReopen))
+	must(t, w.g.eachRestoring(ctx, 5, shards[1:2], RestoreOpAbort))
+	must(t, w.g.eachRestoring(ctx, 5, []RestoreShard{shards[2]}, RestoreOpClose)) // of the leader before
+	must(t, w.g.leaveRestore(ctx, 5, shards, RestoreOpAbort, RestoreOpReopen))
 	shards, err = w.g.LookAtRestore(ctx, 5)
 	must(t, err)
 	for _, s := range shards {

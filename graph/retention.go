@@ -33,13 +33,13 @@ type Retention struct {
 // have taken `written` bytes.
 type logMark struct {
 	pos     uint64
-	at      int64
+	Time    int64
 	written uint64
 }
 
-// retained is what a shard keeps of its change log. A value that others can see is never
+// LogRetention is what a shard keeps of its change log. A value that others can see is never
 // changed: marks are only added behind them, or left out before.
-type retained struct {
+type LogRetention struct {
 	bounds  Retention
 	written uint64 // bytes of all changes since there are marks
 	marks   []logMark
@@ -67,18 +67,18 @@ func markInterval(b *Retention) int64 {
 }
 
 // beyond reports whether what lies before a mark is to be trimmed.
-func (r *retained) beyond(m logMark, pos uint64, now int64) bool {
+func (r *LogRetention) beyond(m logMark, pos uint64, now int64) bool {
 	b := &r.bounds
 	return b.Entries > 0 && pos-m.pos >= b.Entries || b.Bytes > 0 && r.written-m.written >= b.Bytes ||
-		b.Age > 0 && now-m.at >= b.Age.Microseconds()
+		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
-// pass sets a mark where one is due behind an entry, leaves out those that the log does not
+// Advance sets a mark where one is due behind an entry, leaves out those that the log does not
 // reach back to any more, and reports whether it changed anything.
-func (r *retained) pass(pos uint64, now int64) (changed bool) {
+func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.marks[len(r.marks)-1], &r.bounds
 	if pos > last.pos && (pos-last.pos >= step(b.Entries, leastEntries) || r.written-last.written >= step(b.Bytes, leastBytes) ||
-		now-last.at >= markInterval(b)) {
+		now-last.Time >= markInterval(b)) {
 		r.marks, changed = append(r.marks, logMark{pos, now, r.written}), true
 	}
 	for len(r.marks) > 1 && r.beyond(r.marks[1], pos, now) {
@@ -87,29 +87,29 @@ func (r *retained) pass(pos uint64, now int64) (changed bool) {
 	return changed
 }
 
-// due is when time alone gives pass something to do.
-func (r *retained) due(pos uint64) int64 {
+// NextTrimTime is when time alone gives pass something to do.
+func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	if r.bounds.Age == 0 || len(r.marks) == 0 {
 		return counter.Never
 	}
 	at := int64(counter.Never)
 	if len(r.marks) > 1 {
-		at = r.marks[1].at + r.bounds.Age.Microseconds()
+		at = r.marks[1].Time + r.bounds.Age.Microseconds()
 	}
 	if last := r.marks[len(r.marks)-1]; pos > last.pos {
-		at = min(at, last.at+markInterval(&r.bounds))
+		at = min(at, last.Time+markInterval(&r.bounds))
 	}
 	return at
 }
 
-func (r *retained) encode() []byte {
+func (r *LogRetention) encode() []byte {
 	b := binary.AppendUvarint([]byte{retainedVersion}, r.bounds.Entries)
 	b = binary.AppendUvarint(b, r.bounds.Bytes)
 	b = binary.AppendUvarint(b, uint64(r.bounds.Age.Microseconds()))
 	var last logMark
 	for _, m := range r.marks {
 		b = binary.AppendUvarint(b, m.pos-last.pos)
-		b = binary.AppendUvarint(b, uint64(m.at-last.at))
+		b = binary.AppendUvarint(b, uint64(m.Time-last.Time))
 		b = binary.AppendUvarint(b, m.written-last.written)
 		last = m
 	}
@@ -118,7 +118,7 @@ func (r *retained) encode() []byte {
 
 const retainedVersion = 1
 
-func decodeRetained(row []byte) (r retained, err error) {
+func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	d := wire.Decoder{Rest: row}
 	if v := d.Byte(); v != retainedVersion && d.Err == nil {
 		d.Failf("retained changes: version %d", v)
@@ -126,7 +126,7 @@ func decodeRetained(row []byte) (r retained, err error) {
 	r.bounds = decodeRetention(&d)
 	var last logMark
 	for len(d.Rest) > 0 {
-		last = logMark{last.pos + d.Uvarint(), last.at + int64(d.Uvarint()), last.written + d.Uvarint()}
+		last = logMark{last.pos + d.Uvarint(), last.Time + int64(d.Uvarint()), last.written + d.Uvarint()}
 		r.marks = append(r.marks, last)
 	}
 	if len(r.marks) == 0 {
@@ -145,11 +145,11 @@ func decodeRetention(d *wire.Decoder) Retention {
 	return r
 }
 
-// cmdRetain sets the bounds: entries, bytes, age in µs (uvarint).
-const cmdRetain byte = 0x29
+// CmdSetRetention sets the bounds: entries, bytes, age in µs (uvarint).
+const CmdSetRetention byte = 0x29
 
-func encodeRetain(r Retention) []byte {
-	b := binary.AppendUvarint([]byte{cmdRetain}, r.Entries)
+func EncodeSetRetention(r Retention) []byte {
+	b := binary.AppendUvarint([]byte{CmdSetRetention}, r.Entries)
 	b = binary.AppendUvarint(b, r.Bytes)
 	return binary.AppendUvarint(b, uint64(r.Age.Microseconds()))
 }
@@ -163,7 +163,7 @@ func (m *Machine) applyRetain(body []byte) error {
 		return err
 	}
 	if m.retained.marks == nil {
-		m.retained.marks = []logMark{{pos: m.changeFloor, at: m.entry.Now}}
+		m.retained.marks = []logMark{{pos: m.changeFloor, Time: m.entry.Now}}
 	}
 	m.retained.bounds, m.retainedNew = r, true
 	return nil
@@ -188,7 +188,7 @@ func (m *Machine) trimChanges() {
 		if m.pos-m.changeFloor > m.cfg.Retain+retainSlack {
 			m.changeFloor = m.pos - m.cfg.Retain
 		}
-	case m.retained.pass(m.pos, m.entry.Now):
+	case m.retained.Advance(m.pos, m.entry.Now):
 		m.changeFloor, m.retainedNew = m.retained.marks[0].pos, true
 	}
 }
@@ -206,21 +206,21 @@ func (m *Machine) cutRetained(b kv.Batch) error {
 		return nil
 	}
 	m.retainedNew = false
-	return b.Set(appendLocal(nil, m.cfg.ID, localRetained), m.retained.encode())
+	return b.Set(AppendLocalKey(nil, m.cfg.ID, LocalRetention), m.retained.encode())
 }
 
 func (m *Machine) loadRetained(written uint64) error {
-	row, err := readLocal(m.cfg.Store, m.cfg.ID, localRetained)
+	row, err := readLocal(m.cfg.Store, m.cfg.ID, LocalRetention)
 	if row == nil || err != nil {
 		return err
 	}
-	m.retained, err = decodeRetained(row)
+	m.retained, err = DecodeLogRetention(row)
 	m.retained.written = written
 	return err
 }
 
 // putRetention gives a shard that this node leads the bounds of its configuration.
-func (g *Graph) putRetention(mb *member) {
+func (g *Store) putRetention(mb *member) {
 	s := mb.group.Load()
 	if s == nil || !mb.views.IsLeader() {
 		return
@@ -230,25 +230,25 @@ func (g *Graph) putRetention(mb *member) {
 		return
 	}
 	defer v.release()
-	if v.schema != nil && (v.retained.marks == nil || v.retained.bounds != g.cfg.Retain) {
+	if v.schema != nil && (v.Retention.marks == nil || v.Retention.bounds != g.cfg.Retain) {
 		// A refused one is made good at the next look.
-		_, _ = s.ProposeAsync(encodeRetain(g.cfg.Retain), shard.System)
+		_, _ = s.ProposeAsync(EncodeSetRetention(g.cfg.Retain), shard.System)
 	}
 }
 
-// LogReach is how far the change log of a replica reaches back.
-type LogReach struct {
+// ChangeLogSize is how far the change log of a replica reaches back.
+type ChangeLogSize struct {
 	Entries, Bytes uint64
 	// Since is when the oldest change was made at the earliest; zero where it has none.
 	Since time.Time
 }
 
-func (v *view) logReach() LogReach {
-	out := LogReach{Entries: v.position - v.changeFloor}
-	if len(v.retained.marks) == 0 || out.Entries == 0 {
+func (v *view) ChangeLogSize() ChangeLogSize {
+	out := ChangeLogSize{Entries: v.position - v.changeFloor}
+	if len(v.Retention.marks) == 0 || out.Entries == 0 {
 		return out
 	}
-	first := v.retained.marks[0]
-	out.Bytes, out.Since = v.retained.written-first.written, time.UnixMicro(first.at)
+	first := v.Retention.marks[0]
+	out.Bytes, out.Since = v.Retention.written-first.written, time.UnixMicro(first.Time)
 	return out
 }

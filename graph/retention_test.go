@@ -37,7 +37,7 @@ func TestTheChangeLogKeepsToItsBounds(t *testing.T) {
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
 					gone = m.changeFloor
-					m.mustApply(t, now, encodeRetain(bounds[i*len(bounds)/steps]))
+					m.mustApply(t, now, EncodeSetRetention(bounds[i*len(bounds)/steps]))
 				}
 				now += int64(rng.Intn(4_000_000))
 				ms := make([]Mutation, 1+rng.Intn(100))
@@ -84,7 +84,7 @@ func compareLog(t *testing.T, m *Machine, told []logged, before uint64, now int6
 		bytes += e.bytes
 	}
 	stored := uint64(0)
-	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(appendLocal(nil, m.cfg.ID, localChange)))
+	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(AppendLocalKey(nil, m.cfg.ID, localChange)))
 	must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
@@ -111,7 +111,7 @@ func TestAnIdleChangeLogIsTrimmed(t *testing.T) {
 	v, err := w.g.viewOf(0)
 	must(t, err)
 	defer v.release()
-	if at := v.retained.due(v.position); at != counter.Never {
+	if at := v.Retention.NextTrimTime(v.position); at != counter.Never {
 		t.Errorf("an empty log is looked at again at %d", at)
 	}
 }
@@ -119,7 +119,7 @@ func TestAnIdleChangeLogIsTrimmed(t *testing.T) {
 // A child keeps its parent's bounds, and begins an own log.
 func TestAChildHasTheBoundsOfItsParent(t *testing.T) {
 	s := newShards(t, 1)
-	s.apply(s.machines[0], true, encodeRetain(Retention{Entries: 5000, Age: time.Hour}))
+	s.apply(s.machines[0], true, EncodeSetRetention(Retention{Entries: 5000, Age: time.Hour}))
 	for i := range 50 {
 		s.mutate(s.like(OpAdd, uint64(i+1), 7), true)
 	}
@@ -138,18 +138,18 @@ func TestAChildHasTheBoundsOfItsParent(t *testing.T) {
 }
 
 func FuzzRetained(f *testing.F) {
-	r := retained{Retention{5, 6, time.Second}, 9, []logMark{{1, 2, 3}, {5, 2, 9}}}
+	r := LogRetention{Retention{5, 6, time.Second}, 9, []logMark{{1, 2, 3}, {5, 2, 9}}}
 	f.Add(r.encode())
 	f.Add([]byte{retainedVersion, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, row []byte) {
-		r, err := decodeRetained(row)
+		r, err := DecodeLogRetention(row)
 		if err != nil {
 			if !errors.Is(err, kv.ErrCorruption) {
 				t.Error(err)
 			}
 			return
 		}
-		again, err := decodeRetained(r.encode())
+		again, err := DecodeLogRetention(r.encode())
 		if err != nil || fmt.Sprint(again) != fmt.Sprint(r) {
 			t.Fatalf("%+v came back as %+v, %v", r, again, err)
 		}

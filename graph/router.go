@@ -19,8 +19,8 @@ import (
 var (
 	// ErrUnreachable: the call did not reach the node. Nothing was changed.
 	ErrUnreachable = errors.New("node is unreachable, nothing was changed")
-	// ErrCut: the connection was lost while the node was at work.
-	ErrCut = errors.New("connection to the node was lost")
+	// ErrConnectionLost: the connection was lost while the node was at work.
+	ErrConnectionLost = errors.New("connection to the node was lost")
 )
 
 // Service is what a node answers for the shards that it has replicas of. Graph
@@ -46,10 +46,10 @@ type Service interface {
 	ShardJobs(ctx context.Context, shard uint32) (ShardJobs, error)
 	VertexStates(ctx context.Context, vs []Vertex, states []VertexState) (plain []uint32, err error)
 	// ChangeRows reads the change log of a shard.
-	ChangeRows(ctx context.Context, want ChangesWant) (ChangeRows, error)
+	ChangeRows(ctx context.Context, want ChangesRequest) (ChangeRows, error)
 	// What caches ask.
 	LastChanges(ctx context.Context, shard uint32, slots []Slot, at []uint64) (timeline uint64, err error)
-	Excerpts(ctx context.Context, wants []ExcerptWant, got []Excerpt) error
+	ReadFills(ctx context.Context, wants []FillRequest, got []Fill) error
 }
 
 // MovedError says that a node does not lead a shard, and who does as far as it
@@ -57,13 +57,13 @@ type Service interface {
 type MovedError struct {
 	Shard  uint32
 	Leader string // node id
-	// Claims are those of the shard to all slots, where it does not own (any more) what it
+	// Owners are those of the shard to all slots, where it does not own (any more) what it
 	// was asked for. Their generations stand for the version of the map (RULES F1).
-	Claims []Claim
+	Owners []ShardDescriptor
 }
 
 func (e *MovedError) Error() string {
-	if len(e.Claims) > 0 {
+	if len(e.Owners) > 0 {
 		return fmt.Sprintf("shard %d does not own the slot", e.Shard)
 	}
 	if e.Leader == "" {
@@ -82,16 +82,16 @@ type Local interface {
 	Meta() *Metadata
 	// Context returns a context that is canceled when the store closes.
 	Context() context.Context
-	// leads reports whether this node leads the shard.
-	leads(shard uint32) bool
-	// follows reports whether a local replica is fresh enough for MinimizeLatency reads.
-	follows(shard uint32) bool
-	// leaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
-	leaderOf(shard uint32) string
-	// marked reports whether a local replica has a vertex that is hidden or has a running job.
-	marked() bool
-	// seenState returns the state of a vertex in the local replica, which may be stale.
-	seenState(v Vertex) VertexState
+	// IsLeader reports whether this node leads the shard.
+	IsLeader(shard uint32) bool
+	// CanServeStale reports whether a local replica is fresh enough for MinimizeLatency reads.
+	CanServeStale(shard uint32) bool
+	// LeaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
+	LeaderOf(shard uint32) string
+	// HasVertexMarks reports whether a local replica has a vertex that is hidden or has a running job.
+	HasVertexMarks() bool
+	// LocalVertexState returns the state of a vertex in the local replica, which may be stale.
+	LocalVertexState(v Vertex) VertexState
 }
 
 // RouterConfig configures a Router.
@@ -104,8 +104,8 @@ type RouterConfig struct {
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
 	Writable func() error
-	// Patience is how long a call looks for a leader. The default is LeaderTimeout.
-	Patience time.Duration
+	// Timeout is how long a call looks for a leader. The default is LeaderTimeout.
+	Timeout time.Duration
 }
 
 // LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
@@ -120,7 +120,7 @@ type Router struct {
 	cfg     RouterConfig
 	meta    *Metadata
 	leaders [MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
-	feeds   *feeds
+	feeds   *Hub
 	plain   [MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
 
 	admission routerAdmission
@@ -128,11 +128,11 @@ type Router struct {
 
 // NewRouter returns a router.
 func NewRouter(cfg RouterConfig) *Router {
-	if cfg.Patience == 0 {
-		cfg.Patience = LeaderTimeout
+	if cfg.Timeout == 0 {
+		cfg.Timeout = LeaderTimeout
 	}
 	r := &Router{cfg: cfg, meta: cfg.Local.Meta(), admission: newRouterAdmission()}
-	r.feeds = newFeeds(cfg.Local.Context(), r.meta, r.ChangeRows)
+	r.feeds = NewHub(cfg.Local.Context(), r.meta, r.ChangeRows)
 	return r
 }
 
@@ -161,7 +161,7 @@ func purposeOf(ro ReadOptions) purpose {
 // alone reports whether this node leads all shards: then nothing is routed.
 func (r *Router) alone() bool {
 	for _, c := range r.meta.Owners() {
-		if !r.cfg.Local.leads(c.Shard) {
+		if !r.cfg.Local.IsLeader(c.Shard) {
 			return false
 		}
 	}
@@ -171,13 +171,13 @@ func (r *Router) alone() bool {
 // choose returns the node to ask for a shard. Only the first attempt of a read may
 // be answered by a replica that follows.
 func (r *Router) choose(id uint32, attempt int, p purpose) string {
-	if r.cfg.Local.leads(id) || attempt == 0 && p == toReadHere && r.cfg.Local.follows(id) {
+	if r.cfg.Local.IsLeader(id) || attempt == 0 && p == toReadHere && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
 	}
 	if l := r.leaders[id].Load(); l != nil {
 		return *l
 	}
-	if l := r.cfg.Local.leaderOf(id); l != "" && l != r.cfg.Self {
+	if l := r.cfg.Local.LeaderOf(id); l != "" && l != r.cfg.Self {
 		return l
 	}
 	nodes := r.cfg.Replicas(id)
@@ -213,8 +213,8 @@ func (r *Router) learn(id uint32, node string, err error) {
 // heed takes what an error says about the owners of slots.
 func (r *Router) heed(err error) {
 	var moved *MovedError
-	if errors.As(err, &moved) && len(moved.Claims) > 0 {
-		_ = r.meta.Learn(moved.Claims) // of another version of the program, at worst
+	if errors.As(err, &moved) && len(moved.Owners) > 0 {
+		_ = r.meta.ObserveDescriptors(moved.Owners) // of another version of the program, at worst
 	}
 }
 
@@ -230,20 +230,20 @@ func again(err error, p purpose) bool {
 // CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
 // succeed on another node.
 func CanRetryWrite(err error) bool {
-	return err != nil && (elsewhere(err) || errors.Is(err, ErrUnreachable))
+	return err != nil && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable))
 }
 
 // CanRetryRead reports whether a read that failed with err may succeed on another node.
 func CanRetryRead(err error) bool {
-	return err != nil && (CanRetryWrite(err) || errors.Is(err, ErrCut) ||
-		errors.Is(err, ErrTooFresh) || errors.Is(err, ErrReplicaBehind))
+	return err != nil && (CanRetryWrite(err) || errors.Is(err, ErrConnectionLost) ||
+		errors.Is(err, ErrNotFresh) || errors.Is(err, ErrReplicaBehind))
 }
 
 // pause waits before the next attempt and reports whether there is time for one. The first attempt
 // is always retried, because it may have spent all the time on a former leader.
 func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 	d := min(attemptFirst<<min(attempt, 10), attemptLast)
-	if attempt > 0 && time.Since(begun) > r.cfg.Patience {
+	if attempt > 0 && time.Since(begun) > r.cfg.Timeout {
 		return false
 	}
 	select {
@@ -254,9 +254,9 @@ func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 	}
 }
 
-// unknown reports whether nobody knows what became of a write.
-func unknown(err error) bool {
-	return errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, ErrCut)
+// IsOutcomeUnknown reports whether nobody knows what became of a write.
+func IsOutcomeUnknown(err error) bool {
+	return errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, ErrConnectionLost)
 }
 
 // readAttempt is how long one node may take over a read before another is asked: it
@@ -264,7 +264,7 @@ func unknown(err error) bool {
 const readAttempt = 3 * time.Second
 
 // errSlowRead: a node took longer than readAttempt.
-var errSlowRead = fmt.Errorf("%w: no answer within %v", ErrCut, readAttempt)
+var errSlowRead = fmt.Errorf("%w: no answer within %v", ErrConnectionLost, readAttempt)
 
 // attemptOf makes one attempt of a call.
 func attemptOf(ctx context.Context, p purpose, call func(context.Context) error) error {
@@ -323,7 +323,7 @@ func (r *Router) one(ctx context.Context, slot Slot, p purpose, call func(contex
 // catchUp has this node learn of a restore, where another refuses a token that is from before
 // it, or a token comes that is from behind it: a gateway has no shard that would tell.
 func (r *Router) catchUp(ctx context.Context, err error) {
-	if errors.Is(err, ErrOldTimeline) || errors.Is(err, ErrTooFresh) {
+	if errors.Is(err, ErrOldTimeline) || errors.Is(err, ErrNotFresh) {
 		_ = r.LastChanges(ctx, []Slot{0}, func(Slot, uint64, uint64) {}) // the next refusal asks again
 	}
 }
@@ -389,7 +389,7 @@ func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int
 	token, bad := mergeTokens(r.meta.Timeline(), tokens)
 	if errors.Is(bad, ErrOldTimeline) {
 		// The caller's token is not at fault, and a part of a write may have been applied.
-		bad = ErrTooFresh
+		bad = ErrNotFresh
 		if p == toWrite {
 			bad = kv.ErrOutcomeUnknown
 		}

@@ -54,7 +54,7 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 			}
 		}
 		counts := []uint64{0}
-		_, err = r.CountEdges(t.Context(), ReadOptions{Token: token}, []ListKey{like.fact(1)}, AllTime(), counts)
+		_, err = r.CountEdges(t.Context(), ReadOptions{Token: token}, []ListKey{like.ForwardList(1)}, AllTime(), counts)
 		if err != nil || counts[0] != 1 {
 			t.Errorf("read during overload: %d edges, error %v, want 1", counts[0], err)
 		}
@@ -99,14 +99,14 @@ func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
 // Validation precedes admission, so its cost is part of every rejection.
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
 	g := NewMetadata(0, nil, nil, time.Now)
-	g.Adopt(DefaultSchema())
+	g.ObserveSchema(DefaultSchema())
 	ms, ins := edgesFromOneSource(1, 1000), make([]Increment, 1000)
 	for i := range ins {
 		ins[i].Counter.Key = "k"
 	}
 	allocs := testing.AllocsPerRun(10, func() {
-		must(t, g.normalizeAll(g.Schema(), ms))
-		must(t, g.checkIncrements(ins, ""))
+		must(t, g.NormalizeMutations(g.Schema(), ms))
+		must(t, g.ValidateIncrements(ins, ""))
 	})
 	if allocs > 500 {
 		t.Errorf("%v allocations for 2,000 items", allocs)

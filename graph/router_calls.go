@@ -11,7 +11,7 @@ import (
 // in time has the outcome Failed. If its connection breaks, the outcome is Unknown.
 func (r *Router) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
 	s := r.meta.Schema()
-	if err := r.meta.normalizeAll(s, ms); err != nil {
+	if err := r.meta.NormalizeMutations(s, ms); err != nil {
 		return nil, "", err
 	}
 	// The check for hidden vertices may call other nodes, which is too costly for a rejected write.
@@ -58,7 +58,7 @@ func (r *Router) mutate(ctx context.Context, s *Schema, ms []Mutation, wait Wait
 	results := make([]MutationResult, len(ms))
 	shardOf := func(i int) uint32 {
 		def, _ := s.EdgeTypeByID(ms[i].Type)
-		return r.meta.shardOf(SlotOf(def.fact(ms[i].Src).Vertex))
+		return r.meta.shardOf(SlotOf(def.ForwardList(ms[i].Src).Vertex))
 	}
 	token, left, err := r.batch(ctx, len(ms), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		res, token, err := svc.Mutate(ctx, pickOf(ms, pick), wait)
@@ -88,11 +88,11 @@ func (r *Router) mutate(ctx context.Context, s *Schema, ms []Mutation, wait Wait
 // refuse takes the error of a node's whole share. It is the error of the call where
 // the call is made again or was this node's alone, else that of its mutations.
 func refuse(err error, results []MutationResult, pick []int) error {
-	if again(err, toWrite) || len(pick) == len(results) && !unknown(err) {
+	if again(err, toWrite) || len(pick) == len(results) && !IsOutcomeUnknown(err) {
 		return err
 	}
 	out := Failed
-	if unknown(err) {
+	if IsOutcomeUnknown(err) {
 		out = Unknown
 	}
 	for _, i := range pick {
@@ -113,9 +113,9 @@ func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs,
 	}
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
-		return "", invalid("type", "an edge type of the schema", "edge type %d", t)
+		return "", Invalidf("type", "an edge type of the schema", "edge type %d", t)
 	}
-	if err := checkPairs(srcs, dsts); err != nil {
+	if err := ValidatePairs(srcs, dsts); err != nil {
 		return "", err
 	}
 	src := func(i int) uint64 {
@@ -129,7 +129,7 @@ func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs,
 		if def.Symmetric {
 			id = min(id, dsts[i])
 		}
-		return r.meta.shardOf(SlotOf(def.fact(id).Vertex))
+		return r.meta.shardOf(SlotOf(def.ForwardList(id).Vertex))
 	}
 	token, _, err := r.batch(ctx, len(dsts), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
 		from := make([]uint64, len(pick))
@@ -150,13 +150,13 @@ func (r *Router) HasEdges(ctx context.Context, ro ReadOptions, t EdgeType, srcs,
 func (r *Router) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, dst uint64) (e edgelist.Edge, token string, err error) {
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
-		return e, "", invalid("type", "an edge type of the schema", "edge type %d", t)
+		return e, "", Invalidf("type", "an edge type of the schema", "edge type %d", t)
 	}
 	at := src
 	if def.Symmetric {
 		at = min(src, dst)
 	}
-	err = r.one(ctx, SlotOf(def.fact(at).Vertex), purposeOf(ro), func(ctx context.Context, s Service) error {
+	err = r.one(ctx, SlotOf(def.ForwardList(at).Vertex), purposeOf(ro), func(ctx context.Context, s Service) error {
 		e, token, err = s.GetEdge(ctx, ro, t, src, dst)
 		return err
 	})
@@ -165,10 +165,10 @@ func (r *Router) GetEdge(ctx context.Context, ro ReadOptions, t EdgeType, src, d
 
 // CountEdges is Graph.CountEdges over the cluster.
 func (r *Router) CountEdges(ctx context.Context, ro ReadOptions, lists []ListKey, w Window, counts []uint64) (string, error) {
-	if err := checkBatch("lists", len(lists)); err != nil {
+	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return "", err
 	}
-	if err := checkWindow(w); err != nil {
+	if err := ValidateWindow(w); err != nil {
 		return "", err
 	}
 	s, resolved := r.meta.Schema(), make([]ListKey, len(lists))
@@ -196,7 +196,7 @@ func (r *Router) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (pa
 	if err != nil {
 		return page, err
 	}
-	if err := checkQuery(&q); err != nil {
+	if err := NormalizeListQuery(&q); err != nil {
 		return page, err
 	}
 	err = r.one(ctx, SlotOf(l.Vertex), purposeOf(ro), func(ctx context.Context, s Service) error {
@@ -209,11 +209,11 @@ func (r *Router) ListEdges(ctx context.Context, ro ReadOptions, q ListQuery) (pa
 // IncrBy is Graph.IncrBy over the cluster. With a requestID an increment with an
 // unknown outcome is made again: it counts once (RULES B5).
 func (r *Router) IncrBy(ctx context.Context, ins []Increment, requestID string) ([]IncrResult, string, error) {
-	if err := r.meta.checkIncrements(ins, requestID); err != nil {
+	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
 		return nil, "", err
 	}
 	repeat := func(err error) bool {
-		return again(err, toWrite) || requestID != "" && unknown(err)
+		return again(err, toWrite) || requestID != "" && IsOutcomeUnknown(err)
 	}
 	results, doubts := make([]IncrResult, len(ins)), make([]error, len(ins))
 	shardOf := func(i int) uint32 { return r.meta.shardOf(ins[i].Counter.Slot()) }
@@ -237,7 +237,7 @@ func (r *Router) IncrBy(ctx context.Context, ins []Increment, requestID string) 
 			if err == nil {
 				results[i] = res[j]
 			}
-			if unknown(results[i].Err) {
+			if IsOutcomeUnknown(results[i].Err) {
 				doubts[i] = results[i].Err
 			}
 			if repeat(results[i].Err) {
@@ -264,12 +264,12 @@ func (r *Router) IncrBy(ctx context.Context, ins []Increment, requestID string) 
 
 // GetCounters is Graph.GetCounters over the cluster.
 func (r *Router) GetCounters(ctx context.Context, ro ReadOptions, refs []CounterRef) ([]CounterValue, string, error) {
-	if err := checkBatch("counters", len(refs)); err != nil {
+	if err := ValidateBatchSize("counters", len(refs)); err != nil {
 		return nil, "", err
 	}
 	s := r.meta.Schema()
 	for i := range refs {
-		if err := checkCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
+		if err := ValidateCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
 			return nil, "", err
 		}
 	}

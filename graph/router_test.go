@@ -19,7 +19,7 @@ type town struct {
 	routers [2]*Router
 	// open are the graphs of the nodes once all are: one delivers until it is closed, which the
 	// other may be before.
-	open [2]atomic.Pointer[Graph]
+	open [2]atomic.Pointer[Store]
 	// fail, where set, is the error of the next calls between the nodes.
 	fail atomic.Pointer[func() error]
 }
@@ -92,7 +92,7 @@ func newTown(t *testing.T, change ...func(node int, c *Config)) *town {
 		tn.open[i].Store(tn.nodes[i].g)
 		other := tn.nodes[1-i]
 		tn.routers[i] = NewRouter(RouterConfig{
-			Local: tn.nodes[i].g, Self: tn.nodes[i].node.ID(), Patience: time.Minute,
+			Local: tn.nodes[i].g, Self: tn.nodes[i].node.ID(), Timeout: time.Minute,
 			Replicas: func(id uint32) []string { return []string{tn.nodes[id%2].node.ID()} },
 			Service: func(node string) (Service, error) {
 				if node != other.node.ID() {
@@ -140,7 +140,7 @@ func compareTown(t *testing.T, r *Router, m model, ms []Mutation, ro ReadOptions
 	var lists []ListKey
 	for _, mu := range ms {
 		def, _ := r.Meta().Schema().EdgeTypeByID(mu.Type)
-		lists = append(lists, def.fact(mu.Src), def.inverse(mu.Dst))
+		lists = append(lists, def.ForwardList(mu.Src), def.InverseList(mu.Dst))
 		exists := make([]bool, 1)
 		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
 		must(t, err)
@@ -164,7 +164,7 @@ func compareTown(t *testing.T, r *Router, m model, ms []Mutation, ro ReadOptions
 // Who does not know the leader of a shard asks any of its nodes: one of them may stand still, and
 // hold up each call for as long as that has.
 func TestNoNodeIsAlwaysAskedFirst(t *testing.T) {
-	r := &Router{cfg: RouterConfig{Local: &Graph{}, Replicas: func(uint32) []string { return []string{"a", "b"} }}}
+	r := &Router{cfg: RouterConfig{Local: &Store{}, Replicas: func(uint32) []string { return []string{"a", "b"} }}}
 	asked := map[string]bool{}
 	for range 100 {
 		asked[r.choose(7, 0, toWrite)] = true
@@ -194,7 +194,7 @@ func TestRuleB5_OnlyWhatIsSafeIsMadeAgain(t *testing.T) {
 	if res[0].Outcome != Changed || calls.Load() < 4 {
 		t.Fatalf("%+v after %d calls", res[0], calls.Load())
 	}
-	lost := func() error { return ErrCut }
+	lost := func() error { return ErrConnectionLost }
 	tn.fail.Store(&lost)
 	res, _, err = tn.routers[0].Mutate(ctx, []Mutation{{Op: OpAdd, Type: like, Src: src, Dst: 2}}, WaitForward)
 	must(t, err)
@@ -213,7 +213,7 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 	var calls atomic.Int64
 	flaky := func() error {
 		if calls.Add(1) <= 2 {
-			return ErrCut
+			return ErrConnectionLost
 		}
 		return nil
 	}
@@ -233,7 +233,7 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 	// An answer is lost, and the next attempt refused: that does not say that nothing was changed.
 	refused := func() error {
 		if calls.Add(1) == 1 {
-			return ErrCut
+			return ErrConnectionLost
 		}
 		return shard.ErrBusy
 	}
@@ -248,11 +248,11 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 		}
 		res, _, err := tn.routers[0].IncrBy(ctx, some, fmt.Sprint("id-2", n))
 		for i := range res {
-			if e := res[i].Err; e != nil && !unknown(e) {
+			if e := res[i].Err; e != nil && !IsOutcomeUnknown(e) {
 				t.Errorf("%d of %d: %v, want an unknown outcome", i, len(some), e)
 			}
 		}
-		if err != nil && !unknown(err) || calls.Load() < 2 {
+		if err != nil && !IsOutcomeUnknown(err) || calls.Load() < 2 {
 			t.Errorf("%d counters: %v after %d calls", len(some), err, calls.Load())
 		}
 	}
@@ -305,7 +305,7 @@ func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
 	defer m.Close()
 	m.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
-	founding := foundingOwners(1)
+	founding := InitialOwners(1)
 	g.owners.Store(&founding)
 	g.schema.Store(DefaultSchema())
 	g.cfg.Node = &shard.Node{}
@@ -325,7 +325,7 @@ func TestAReadOfAReplicaThatIsClosedIsMadeElsewhere(t *testing.T) {
 	m := newTestMachine(t, 0, 1)
 	m.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
-	founding := foundingOwners(1)
+	founding := InitialOwners(1)
 	g.owners.Store(&founding)
 	g.schema.Store(DefaultSchema())
 	m.Close()
@@ -360,7 +360,7 @@ func TestRule8_AReadDuringAnInstallIsMadeElsewhere(t *testing.T) {
 	if !again(err, toReadHere) {
 		t.Errorf("answered %v, %v", is, err)
 	}
-	err = r.excerpts(t.Context(), []ExcerptWant{{Kind: ExcerptNewest, List: ListKey{Vertex: Vertex{1, 1}, Type: 1}, Edges: 10}}, make([]Excerpt, 1))
+	err = r.excerpts(t.Context(), []FillRequest{{Kind: FillNewest, List: ListKey{Vertex: Vertex{1, 1}, Type: 1}, Edges: 10}}, make([]Fill, 1))
 	if !again(err, toReadHere) {
 		t.Errorf("a cache was answered: %v", err)
 	}

@@ -51,8 +51,8 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
 	}
-	if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: Linearizable}, keys); !errors.Is(err, ErrTooFresh) {
-		t.Errorf("read without a token: got %v, want %v", err, ErrTooFresh)
+	if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: Linearizable}, keys); !errors.Is(err, ErrNotFresh) {
+		t.Errorf("read without a token: got %v, want %v", err, ErrNotFresh)
 	}
 }
 

@@ -11,11 +11,11 @@ import (
 
 // VertexJob is Graph.VertexJob over the cluster.
 func (r *Router) VertexJob(ctx context.Context, op VertexOp, v Vertex) (job VertexJob, err error) {
-	if err := checkVertex(r.meta.Schema(), op, v); err != nil {
+	if err := ValidateVertexOp(r.meta.Schema(), op, v); err != nil {
 		return job, err
 	}
 	p := toWrite
-	if op == VertexLook {
+	if op == VertexGet {
 		p = toReadLeader
 	}
 	err = r.one(ctx, SlotOf(v), p, func(ctx context.Context, s Service) error {
@@ -36,7 +36,7 @@ func (r *Router) Jobs(ctx context.Context) (all []ShardJobs, err error) {
 		if err != nil {
 			return nil, err
 		}
-		jobs.Share = c.share()
+		jobs.Share = c.Fraction()
 		if len(jobs.Vertices)+len(jobs.Backfills) > 0 {
 			all = append(all, jobs)
 		}
@@ -70,7 +70,7 @@ func (r *Router) refusals(ctx context.Context, s *Schema, ms []Mutation) (map[in
 		switch state := states[r.destination(s, &ms[i])]; {
 		case state == VertexDeleting:
 			refuse(i, ErrDeleting)
-		case state.hides():
+		case state.HidesEdges():
 			hidden = append(hidden, i)
 		}
 	}
@@ -83,7 +83,7 @@ func (r *Router) refusals(ctx context.Context, s *Schema, ms []Mutation) (map[in
 // destination is the vertex at the other end of an edge than the one that its source's shard knows.
 func (r *Router) destination(s *Schema, m *Mutation) Vertex {
 	def, _ := s.EdgeTypeByID(m.Type)
-	return def.inverse(m.Dst).Vertex
+	return def.InverseList(m.Dst).Vertex
 }
 
 // Times of looks at shards without a replica on this node.
@@ -100,7 +100,7 @@ const (
 // nothing is hidden, and then a shard is asked once a second.
 func (r *Router) suspects(s *Schema, ms []Mutation) (shown, far []Vertex) {
 	now := time.Now()
-	marked := r.cfg.Local.marked()
+	marked := r.cfg.Local.HasVertexMarks()
 	seen, asks := map[Vertex]bool{}, map[uint32]bool{}
 	for i := range ms {
 		if ms[i].Op != OpAdd {
@@ -108,11 +108,11 @@ func (r *Router) suspects(s *Schema, ms []Mutation) (shown, far []Vertex) {
 		}
 		v := r.destination(s, &ms[i])
 		id := r.meta.shardOf(SlotOf(v))
-		here := r.cfg.Local.leads(id) || r.cfg.Local.follows(id)
+		here := r.cfg.Local.IsLeader(id) || r.cfg.Local.CanServeStale(id)
 		switch {
 		case here && !marked || seen[v]:
 		case here:
-			if state := r.cfg.Local.seenState(v); state == VertexDeleting || state.hides() {
+			if state := r.cfg.Local.LocalVertexState(v); state == VertexDeleting || state.HidesEdges() {
 				shown = append(shown, v)
 			}
 			seen[v] = true
@@ -136,7 +136,7 @@ func (r *Router) confirm(ctx context.Context, vs []Vertex, into map[Vertex]Verte
 	answered, err := r.vertexStates(ctx, vs, into)
 	for i, v := range vs {
 		if err == nil && !answered[i] { // the leader has an older program
-			into[v] = r.cfg.Local.seenState(v)
+			into[v] = r.cfg.Local.LocalVertexState(v)
 		}
 	}
 	return err
@@ -181,7 +181,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []Vertex, into map[Vertex]
 		for j, i := range pick {
 			id := shardOf(i)
 			switch {
-			case got[j] == vertexElsewhere:
+			case got[j] == VertexNotLocal:
 				retry = append(retry, i)
 				continue
 			case slices.Contains(plain, id):
@@ -197,7 +197,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []Vertex, into map[Vertex]
 		err = fmt.Errorf("states of %d vertices: %w", len(left), kv.ErrNotLeader)
 	}
 	for i, v := range vs {
-		if states[i] != VertexPlain {
+		if states[i] != VertexActive {
 			into[v] = states[i]
 		}
 	}

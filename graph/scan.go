@@ -21,21 +21,21 @@ type storedRow struct {
 
 // scan calls do for each list and counter row of the view's shard, in key order.
 func (v *view) scan(ctx context.Context, do func(*storedRow) error) error {
-	it, err := v.snap.NewIter(dataSpan(v.own))
+	it, err := v.Snapshot.NewIter(dataSpan(v.Descriptor))
 	if err != nil {
 		return err
 	}
 	defer it.Close()
 	for ok := it.First(); ok; {
-		if err := rest(ctx); err != nil {
+		if err := Yield(ctx); err != nil {
 			return err
 		}
 		row := storedRow{key: append([]byte(nil), it.Key()...)}
 		switch {
-		case isList(row.key):
+		case IsListKey(row.key):
 			row.kind = familyList
-			ok = row.takeList(it)
-		case isCounter(row.key):
+			ok = row.ConsumeList(it)
+		case IsCounterKey(row.key):
 			row.kind = familyCounter
 			row.owner = Vertex{Type: VertexType(binary.BigEndian.Uint16(row.key[2:])), ID: 0}
 			if row.owner.Type <= maxTypeID {
@@ -57,18 +57,18 @@ func (v *view) scan(ctx context.Context, do func(*storedRow) error) error {
 	return it.Error()
 }
 
-// isCounter reports whether key is that of a vertex's counters or of a free-form one.
-func isCounter(key []byte) bool {
+// IsCounterKey reports whether key is that of a vertex's counters or of a free-form one.
+func IsCounterKey(key []byte) bool {
 	return len(key) == 13 && key[12] == familyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
 }
 
-func isList(key []byte) bool {
+func IsListKey(key []byte) bool {
 	_, _, ok := parseListKey(key)
 	return ok
 }
 
-// takeList reads the keys of one list, from its head or first page on.
-func (r *storedRow) takeList(it kv.Iterator) bool {
+// ConsumeList reads the keys of one list, from its head or first page on.
+func (r *storedRow) ConsumeList(it kv.Iterator) bool {
 	r.list, _, _ = parseListKey(r.key)
 	for {
 		l, page, ok := parseListKey(it.Key())

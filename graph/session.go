@@ -19,13 +19,13 @@ func NewSession(timeline uint64) *Session {
 
 // Of reports whether the session belongs to the given timeline or to a later one.
 func (s *Session) Of(timeline uint64) bool {
-	return s.timeline == timeline || newTimeline(s.timeline, timeline)
+	return s.timeline == timeline || TimelineAfter(s.timeline, timeline)
 }
 
 // advance resets the session if timeline is later than its own, and reports whether the two are
 // then equal. A session on a gateway can learn of a restore before the gateway does.
 func (s *Session) advance(timeline uint64) bool {
-	if timeline != 0 && timeline != s.timeline && newTimeline(timeline, s.timeline) {
+	if timeline != 0 && timeline != s.timeline && TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
 	}
 	return timeline == s.timeline
@@ -85,29 +85,29 @@ func (s *Session) Read(text string) {
 // Join adds what the holder of a token has seen.
 func (s *Session) Join(text string) error {
 	t, err := ParseToken(text)
-	if err != nil || t == nil || t.empty() && s.Of(t.Timeline) {
+	if err != nil || t == nil || t.IsEmpty() && s.Of(t.Timeline) {
 		return err
 	}
 	if !s.advance(t.Timeline) {
 		return ErrOldTimeline
 	}
 	s.Read(text)
-	s.others = s.others || t.Others
+	s.others = s.others || t.Overflow
 	s.undelivered = s.undelivered || t.Undelivered
-	own := Token{Pending: s.pending, Others: s.others}
+	own := Token{Pending: s.pending, Overflow: s.others}
 	for _, p := range t.Pending {
-		own.await(p)
+		own.AddPending(p)
 	}
-	s.pending, s.others = own.Pending, own.Others
+	s.pending, s.others = own.Pending, own.Overflow
 	return nil
 }
 
 // Token is the token of all that the session has seen.
 func (s *Session) Token() string {
-	t := Token{Timeline: s.timeline, Others: s.others, Undelivered: s.undelivered, Pending: s.pending}
-	for slot := Slot(0); slot < NumSlots && !t.Others; slot++ { // with more than fit, all is said by Others
+	t := Token{Timeline: s.timeline, Overflow: s.others, Undelivered: s.undelivered, Pending: s.pending}
+	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // with more than fit, all is said by Others
 		if pos := s.position(slot); pos > 0 {
-			t.see(slot, pos)
+			t.Observe(slot, pos)
 		}
 	}
 	return t.Encode()
@@ -118,14 +118,14 @@ func (s *Session) TokenFor(refs []CounterRef) string {
 	if s.every == nil && len(s.seen) == 0 && !s.others {
 		return ""
 	}
-	t := Token{Timeline: s.timeline, Others: s.others}
+	t := Token{Timeline: s.timeline, Overflow: s.others}
 	for i := range refs {
 		slot := refs[i].Slot()
 		if pos := s.position(slot); pos > 0 {
-			t.see(slot, pos)
+			t.Observe(slot, pos)
 		}
 	}
-	if len(t.Seen) == 0 && !t.Others {
+	if len(t.Seen) == 0 && !t.Overflow {
 		return ""
 	}
 	return t.Encode()

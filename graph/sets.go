@@ -294,12 +294,12 @@ func checkSides(s *Schema, q *SetQuery) error {
 	}
 	a, b := peerTypeOf(s, q.A.List.Type, q.A.List.Dir), peerTypeOf(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
-		return invalid("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
+		return Invalidf("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
 	}
-	if err := checkWindow(q.A.Window); err != nil {
+	if err := ValidateWindow(q.A.Window); err != nil {
 		return below("a", err)
 	}
-	if err := checkWindow(q.B.Window); err != nil {
+	if err := ValidateWindow(q.B.Window); err != nil {
 		return below("b", err)
 	}
 	return nil
@@ -307,13 +307,13 @@ func checkSides(s *Schema, q *SetQuery) error {
 
 func checkSet(s *Schema, q *SetQuery) error {
 	if q.Op < Intersect || q.Op > Union {
-		return invalid("op", "a set operation", "%d", q.Op)
+		return Invalidf("op", "a set operation", "%d", q.Op)
 	}
 	if err := checkSides(s, q); err != nil {
 		return err
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return invalid("a.window", "none in a union", "a window of time")
+		return Invalidf("a.window", "none in a union", "a window of time")
 	}
 	if err := checkLimit("page_size", &q.PageSize, DefaultPageSize, MaxPageSize); err != nil {
 		return err

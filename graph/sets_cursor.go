@@ -38,7 +38,7 @@ func (q *SetQuery) print() uint64 {
 }
 
 func (c setCursor) encode(key []byte, q *SetQuery) string {
-	b := make([]byte, 0, setCursorHead+len(c.Token)+cursorMAC)
+	b := make([]byte, 0, setCursorHead+len(c.Token)+PageTokenMACSize)
 	b = append(b, setCursorVersion)
 	b = binary.BigEndian.AppendUint64(b, q.print())
 	if c.ByB {
@@ -49,19 +49,19 @@ func (c setCursor) encode(key []byte, q *SetQuery) string {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = append(b, c.Token...)
-	return base64.RawURLEncoding.EncodeToString(append(b, sign(key, b)...))
+	return base64.RawURLEncoding.EncodeToString(append(b, SignPageToken(key, b)...))
 }
 
 func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
-	body, err := openCursor(key, q.PageToken, setCursorVersion, setCursorHead)
+	body, err := VerifyPageToken(key, q.PageToken, setCursorVersion, setCursorHead)
 	if err != nil {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != q.print() {
-		return nil, badCursor("belongs to another operation, list or window")
+		return nil, InvalidPageToken("belongs to another operation, list or window")
 	}
 	return &setCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),

@@ -69,7 +69,7 @@ func IntersectMany(ctx context.Context, g *Metadata, of lister, ro ReadOptions, 
 
 func checkMany(s *Schema, q *ManyQuery) error {
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
-		return invalid("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "%d", len(q.Lists))
+		return Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "%d", len(q.Lists))
 	}
 	for i, l := range q.Lists {
 		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}

@@ -3,10 +3,10 @@ package graph
 import "github.com/lianadb/liana/kv/shard"
 
 // Space has the operations that a node needs to reclaim the disk space of its replicas.
-type Space struct{ g *Graph }
+type Space struct{ g *Store }
 
 // Space returns the graph's disk space operations.
-func (g *Graph) Space() Space { return Space{g} }
+func (g *Store) Space() Space { return Space{g} }
 
 // DeletedBytes estimates the uncompressed size of the data that the node's replicas have deleted
 // since the process started. The storage engine cannot estimate this, because the deletion of an
@@ -29,7 +29,7 @@ func (s Space) RenewSnapshots() {
 func (s Space) ChangeLogBytes() (bytes uint64) {
 	for _, mb := range s.g.replicas() {
 		if v := mb.views.Peek(); v != nil {
-			bytes += v.logReach().Bytes
+			bytes += v.ChangeLogSize().Bytes
 		}
 	}
 	return bytes
@@ -48,11 +48,11 @@ func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 			continue
 		}
 		// The lower limit applies once: putRetention restores the configured one.
-		bounds, ok := v.retained.reduced(fraction)
+		bounds, ok := v.Retention.reduced(fraction)
 		if !ok {
 			continue
 		}
-		if _, err := group.ProposeAsync(encodeRetain(bounds), shard.System); err == nil {
+		if _, err := group.ProposeAsync(EncodeSetRetention(bounds), shard.System); err == nil {
 			shards++
 		}
 	}
@@ -61,7 +61,7 @@ func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 
 // reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
 // trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
-func (r *retained) reduced(fraction float64) (Retention, bool) {
+func (r *LogRetention) reduced(fraction float64) (Retention, bool) {
 	if len(r.marks) < 2 {
 		return Retention{}, false
 	}

@@ -45,11 +45,11 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 
 func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
 	const mib = 1 << 20
-	r := retained{written: 15 * mib, marks: []logMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
+	r := LogRetention{written: 15 * mib, marks: []logMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
 	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
 		if bounds, ok := r.reduced(0.5); ok {
 			r.bounds = bounds
-			r.pass(4, 0)
+			r.Advance(4, 0)
 		}
 		if got := r.written - r.marks[0].written; got != want {
 			t.Fatalf("the log has %d bytes, want %d", got, want)

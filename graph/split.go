@@ -20,7 +20,7 @@ import (
 
 // pendingSplits is what an entry asks for at its end.
 type pendingSplits struct {
-	claims owners // nil: none
+	claims Owners // nil: none
 	split  *split
 	// recovered: the shard may have lost splits of its own, which the claims tell.
 	recovered bool
@@ -28,7 +28,7 @@ type pendingSplits struct {
 
 // splitResult answers a split command. Refused says why nothing is split ("" where it
 // is, or was before).
-type splitResult struct{ refused string }
+type splitResult struct{ Rejected string }
 
 // applySplit notes that the shard is to be split at the end of the entry.
 func (m *Machine) applySplit(body []byte) (splitResult, error) {
@@ -36,7 +36,7 @@ func (m *Machine) applySplit(body []byte) (splitResult, error) {
 	if err != nil {
 		return splitResult{}, err
 	}
-	if child := m.owners.own(s.child); child != nil {
+	if child := m.owners.OfShard(s.child); child != nil {
 		if child.First == s.at {
 			return splitResult{}, nil // before
 		}
@@ -66,7 +66,7 @@ func (m *Machine) applyClaims(body []byte) error {
 		return err
 	}
 	if m.ends.claims != nil {
-		o = m.ends.claims.merge(o)
+		o = m.ends.claims.Merge(o)
 	}
 	m.ends.claims = o
 	return nil
@@ -101,12 +101,12 @@ func (m *Machine) AfterEntry() statemachine.Effects { return m.due }
 
 // takeClaims puts newer claims to slots of other shards into force, and moves what is
 // owed to their former owners.
-func (m *Machine) takeClaims(claims owners, recovered bool) error {
-	next := m.owners.merge(claims)
+func (m *Machine) takeClaims(claims Owners, recovered bool) error {
+	next := m.owners.Merge(claims)
 	if len(next) == len(m.owners) && &next[0] == &m.owners[0] {
 		return nil
 	}
-	own := next.own(m.cfg.ID)
+	own := next.OfShard(m.cfg.ID)
 	if own == nil || m.own == nil || *own != *m.own && !recovered {
 		return nil // only its own log splits a shard
 	}
@@ -138,10 +138,10 @@ func (m *Machine) takeClaims(claims owners, recovered bool) error {
 }
 
 // heirs are the shards, ascending, that have slots in next which others have now.
-func (m *Machine) heirs(next owners) map[uint32][]uint32 {
+func (m *Machine) heirs(next Owners) map[uint32][]uint32 {
 	out := map[uint32][]uint32{}
 	for s := range Slot(NumSlots) {
-		old, now := m.owners.of(s).Shard, next.of(s).Shard
+		old, now := m.owners.OfSlot(s).Shard, next.OfSlot(s).Shard
 		if old != now && !slices.Contains(out[old], now) {
 			out[old] = append(out[old], now)
 			slices.Sort(out[old])
@@ -154,7 +154,7 @@ func (m *Machine) heirs(next owners) map[uint32][]uint32 {
 // Each heir has the cursor that its parent had when it was born, and what its parent
 // acknowledged later is not the heir's; so the heir's stream is complete from its
 // beginning to reach, under the same numbers.
-func (m *Machine) handOn(from *stream, heirs []uint32, next owners) error {
+func (m *Machine) handOn(from *stream, heirs []uint32, next Owners) error {
 	if from.Last == 0 {
 		return nil
 	}
@@ -184,10 +184,10 @@ func (m *Machine) handOn(from *stream, heirs []uint32, next owners) error {
 }
 
 // divideStored divides the rows of a stream that are in the store.
-func (m *Machine) divideStored(from *stream, next owners) error {
+func (m *Machine) divideStored(from *stream, next Owners) error {
 	it, err := m.cfg.Store.NewIter(kv.Span{
 		Lower: outboxKey(nil, m.cfg.ID, from.Peer, from.Trimmed+1),
-		Upper: binary.BigEndian.AppendUint32(appendLocal(nil, m.cfg.ID, localOutbox), from.Peer+1),
+		Upper: binary.BigEndian.AppendUint32(AppendLocalKey(nil, m.cfg.ID, localOutbox), from.Peer+1),
 	})
 	if err != nil {
 		return err
@@ -209,11 +209,11 @@ func (m *Machine) divideStored(from *stream, next owners) error {
 
 // divide returns the rows that a row of the outbox becomes: one for each shard that
 // owns slots of its records.
-func (m *Machine) divide(value []byte, next owners) ([]row, error) {
+func (m *Machine) divide(value []byte, next Owners) ([]row, error) {
 	writers := map[uint32]*rowWriter{}
 	r := readRow(value)
 	for r.next() {
-		to := next.of(SlotOf(r.rec.list.Vertex)).Shard
+		to := next.OfSlot(SlotOf(r.rec.list.Vertex)).Shard
 		if writers[to] == nil {
 			writers[to] = &rowWriter{}
 		}
@@ -238,16 +238,16 @@ type child struct {
 func (m *Machine) splitOff(s split) error {
 	m.pos++ // a change of all slots that move (CACHE V2)
 	gen := m.own.Gen + 1
-	next := m.owners.merge([]Claim{
+	next := m.owners.Merge([]ShardDescriptor{
 		{First: m.own.First, Last: s.at - 1, Shard: m.cfg.ID, Gen: gen},
 		{First: s.at, Last: m.own.Last, Shard: s.child, Gen: gen},
 	})
 	if m.family == nil {
-		m.family = &family{founder: m.cfg.ID, first: m.own.First, last: m.own.Last}
+		m.family = &Lineage{Root: m.cfg.ID, first: m.own.First, last: m.own.Last}
 	}
 	m.noteSplit(s)
 	m.child = &child{split: s, rows: m.childRows(s.child, next)}
-	m.owners, m.own = next, next.own(m.cfg.ID)
+	m.owners, m.own = next, next.OfShard(m.cfg.ID)
 	m.ownersNew, m.ownersTold = true, false
 	m.due = statemachine.Effects{Write: true, Split: true, Child: s.child}
 	return nil
@@ -261,27 +261,27 @@ func (m *Machine) noteSplit(s split) {
 }
 
 // childRows are the rows that a child begins with.
-func (m *Machine) childRows(id uint32, o owners) []kv.Row {
-	own := func(family byte) []byte { return appendLocal(nil, id, family) }
+func (m *Machine) childRows(id uint32, o Owners) []kv.Row {
+	own := func(family byte) []byte { return AppendLocalKey(nil, id, family) }
 	f := *m.family
 	f.base = slices.Clone(m.totals)
-	log := retained{}
+	log := LogRetention{}
 	if m.retained.marks != nil {
-		log = retained{bounds: m.retained.bounds, marks: []logMark{{pos: m.pos, at: m.entry.Now}}}
+		log = LogRetention{bounds: m.retained.bounds, marks: []logMark{{pos: m.pos, Time: m.entry.Now}}}
 	}
 	rows := []kv.Row{
 		{Key: own(localMeta), Value: encodeMeta(m.timeline, m.pos, m.pos, &log)},
 		{Key: own(localSchema), Value: m.schema.encode()},
 		{Key: own(localOwners), Value: encodeOwners(o)},
 		{Key: own(localTotals), Value: m.totals.encode()},
-		{Key: own(localFamily), Value: f.encode()},
-		{Key: own(localBirth), Value: encodeBirth(Birth{Parent: m.cfg.ID, Base: m.pos})},
+		{Key: own(LocalLineage), Value: f.encode()},
+		{Key: own(LocalSplitOrigin), Value: EncodeSplitOrigin(SplitOrigin{Parent: m.cfg.ID, Base: m.pos})},
 	}
 	if m.recoveries > 0 {
 		rows = append(rows, kv.Row{Key: own(localRecoveries), Value: encodeRecoveries(m.recoveries)})
 	}
 	if log.marks != nil {
-		rows = append(rows, kv.Row{Key: own(localRetained), Value: log.encode()})
+		rows = append(rows, kv.Row{Key: own(LocalRetention), Value: log.encode()})
 	}
 	if m.restore.epoch > 0 {
 		r := restore{epoch: m.restore.epoch, ended: m.restore.ended, id: m.restore.ended}
@@ -293,10 +293,10 @@ func (m *Machine) childRows(id uint32, o owners) []kv.Row {
 	for _, s := range m.sortedStreams() {
 		if s.Last > 0 {
 			out := Stream{Reach: s.Last, Predecessor: predecessor{m.cfg.ID, s.Last}}
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.Peer), Value: encodeOut(m.restore.epoch, &out)})
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamOut, s.Peer), Value: EncodeOutgoing(m.restore.epoch, &out)})
 		}
 		if s.HasCursor {
-			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.Peer), Value: encodeStream(m.restore.epoch, s.Cursor)})
+			rows = append(rows, kv.Row{Key: streamKey(nil, id, localStreamIn, s.Peer), Value: EncodeIncoming(m.restore.epoch, s.Cursor)})
 		}
 	}
 	return rows
@@ -316,14 +316,14 @@ func (m *Machine) cutSplits(b kv.Batch) error {
 		}
 	}
 	if m.ceded {
-		if err := b.Delete(appendLocal(nil, m.cfg.ID, localFamily)); err != nil {
+		if err := b.Delete(AppendLocalKey(nil, m.cfg.ID, LocalLineage)); err != nil {
 			return err
 		}
 	}
 	if m.child == nil {
 		return nil
 	}
-	if err := b.Set(appendLocal(nil, m.cfg.ID, localFamily), m.family.encode()); err != nil {
+	if err := b.Set(AppendLocalKey(nil, m.cfg.ID, LocalLineage), m.family.encode()); err != nil {
 		return err
 	}
 	for _, r := range m.child.rows {
@@ -337,7 +337,7 @@ func (m *Machine) cutSplits(b kv.Batch) error {
 // moveTrees gives the child the rows of its lists in tree form: those stored, as the
 // cut changes them.
 func (m *Machine) moveTrees(b kv.Batch) error {
-	own := appendLocal(nil, m.cfg.ID, localTree)
+	own := AppendLocalKey(nil, m.cfg.ID, localTree)
 	span := kv.Span{Lower: binary.BigEndian.AppendUint16(bytes.Clone(own), uint16(m.child.at)), Upper: kv.PrefixSpan(own).Upper}
 	trees := map[string]bool{}
 	it, err := m.cfg.Store.NewIter(span)
@@ -362,7 +362,7 @@ func (m *Machine) moveTrees(b kv.Batch) error {
 		if !trees[head] {
 			continue
 		}
-		if err := b.Set(append(appendLocal(nil, m.child.child, localTree), head...), nil); err != nil {
+		if err := b.Set(append(AppendLocalKey(nil, m.child.child, localTree), head...), nil); err != nil {
 			return err
 		}
 	}
@@ -389,32 +389,32 @@ func (m *Machine) publishSplits() error {
 	return nil
 }
 
-// family are the shards that came from one shard of the founding by splits. Their
+// Lineage are the shards that came from one shard of the founding by splits. Their
 // totals together are exact: a child begins with those of its parent, which it takes
 // for too many, and notes them in base.
 //
 //	row: version [1] | founder, first slot, last slot (uvarint) | base as a row of totals
-type family struct {
-	founder     uint32
+type Lineage struct {
+	Root        uint32
 	first, last Slot
 	base        totals
 }
 
-const familyVersion = 1
+const lineageVersion = 1
 
-func (f *family) encode() []byte {
-	b := binary.AppendUvarint([]byte{familyVersion}, uint64(f.founder))
+func (f *Lineage) encode() []byte {
+	b := binary.AppendUvarint([]byte{lineageVersion}, uint64(f.Root))
 	b = binary.AppendUvarint(b, uint64(f.first))
 	b = binary.AppendUvarint(b, uint64(f.last))
 	return append(b, f.base.encode()...)
 }
 
-func decodeFamily(b []byte) (*family, error) {
+func DecodeLineage(b []byte) (*Lineage, error) {
 	d := wire.Decoder{Rest: b}
-	if v := d.Byte(); v != familyVersion && d.Err == nil {
+	if v := d.Byte(); v != lineageVersion && d.Err == nil {
 		d.Failf("family: version %d", v)
 	}
-	f := &family{founder: d.Uint32(), first: decodeSlot(&d), last: decodeSlot(&d)}
+	f := &Lineage{Root: d.Uint32(), first: decodeSlot(&d), last: decodeSlot(&d)}
 	if d.Err != nil {
 		return nil, d.Err
 	}
@@ -423,28 +423,28 @@ func decodeFamily(b []byte) (*family, error) {
 	return f, err
 }
 
-// Birth says of which shard a shard was split off, and up to which position changes of
+// SplitOrigin says of which shard a shard was split off, and up to which position changes of
 // its slots are told by the log of that one.
 //
 //	row: version [1] | parent, base (uvarint)
-type Birth struct {
+type SplitOrigin struct {
 	Parent uint32
 	Base   uint64
 }
 
-const birthVersion = 1
+const splitOriginVersion = 1
 
-func encodeBirth(b Birth) []byte {
-	out := binary.AppendUvarint([]byte{birthVersion}, uint64(b.Parent))
+func EncodeSplitOrigin(b SplitOrigin) []byte {
+	out := binary.AppendUvarint([]byte{splitOriginVersion}, uint64(b.Parent))
 	return binary.AppendUvarint(out, b.Base)
 }
 
-func decodeBirth(row []byte) (*Birth, error) {
+func DecodeSplitOrigin(row []byte) (*SplitOrigin, error) {
 	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != birthVersion && d.Err == nil {
+	if v := d.Byte(); v != splitOriginVersion && d.Err == nil {
 		d.Failf("birth: version %d", v)
 	}
-	b := &Birth{Parent: d.Uint32(), Base: d.Uvarint()}
+	b := &SplitOrigin{Parent: d.Uint32(), Base: d.Uvarint()}
 	return b, d.Finish()
 }
 
@@ -484,7 +484,7 @@ func slotsOf(s kv.Span) (first, end int, ok bool) {
 }
 
 // others are the claims of the other replicas on this node.
-func (m *Machine) others() []Claim {
+func (m *Machine) others() []ShardDescriptor {
 	if m.cfg.Others == nil {
 		return nil
 	}
@@ -494,8 +494,8 @@ func (m *Machine) others() []Claim {
 // routes are the owners of slots as the records of this shard follow them. n counts
 // their changes.
 type routes struct {
-	owners
-	n uint64
+	Owners
+	Version uint64
 }
 
 // renewStreams tells the senders which of their rows are not where they were. Writes
@@ -503,7 +503,7 @@ type routes struct {
 func (m *Machine) renewStreams() {
 	for _, s := range m.sortedStreams() {
 		if s.renewed && m.outbox != nil {
-			m.outbox.renew(&s.Stream, m.views.Routes().n)
+			m.outbox.Reroute(&s.Stream, m.views.Routes().Version)
 		}
 		s.renewed = false
 	}

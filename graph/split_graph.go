@@ -14,13 +14,13 @@ import (
 // Split has a shard that this node leads give its slots from at on to a new shard. It
 // returns once the split is applied here; made again, it does nothing. The child serves
 // when its replicas have elected a leader.
-func (g *Graph) Split(ctx context.Context, id, child uint32, at Slot) error {
+func (g *Store) Split(ctx context.Context, id, child uint32, at Slot) error {
 	mb, err := g.memberAt(id)
 	if err != nil {
 		return err
 	}
 	if at >= NumSlots { // as a command it would be damage
-		return fmt.Errorf("shard %d: %w: slot %d of %d", id, ErrNoSplit, at, NumSlots)
+		return fmt.Errorf("shard %d: %w: slot %d of %d", id, ErrSplitRejected, at, NumSlots)
 	}
 	s, err := mb.running()
 	if err != nil {
@@ -31,49 +31,49 @@ func (g *Graph) Split(ctx context.Context, id, child uint32, at Slot) error {
 	mb.views.BlockReadsFrom(at)
 	p, err := s.ProposeAsync(split{child, at}.encode(), shard.System)
 	if err != nil {
-		mb.views.BlockReadsFrom(noSlot)
+		mb.views.BlockReadsFrom(NoSlot)
 		return g.moved(id, err)
 	}
 	g.done.Go(func() {
 		<-p.Done()
-		mb.views.BlockReadsFrom(noSlot)
+		mb.views.BlockReadsFrom(NoSlot)
 	})
 	res, err := p.Wait(ctx)
 	if err != nil {
 		return g.moved(id, err)
 	}
-	if why := res.(splitResult).refused; why != "" {
-		return fmt.Errorf("shard %d: %w: %s", id, ErrNoSplit, why)
+	if why := res.(splitResult).Rejected; why != "" {
+		return fmt.Errorf("shard %d: %w: %s", id, ErrSplitRejected, why)
 	}
 	return nil
 }
 
 // SplitPoint returns the slot that parts the data of a shard into halves of about one
 // size, as this node's store estimates it.
-func (g *Graph) SplitPoint(id uint32) (Slot, error) {
+func (g *Store) SplitPoint(id uint32) (Slot, error) {
 	v, err := g.viewOf(id)
 	if err != nil {
 		return 0, err
 	}
 	defer v.release()
-	if v.own == nil || v.own.First == v.own.Last {
-		return 0, fmt.Errorf("shard %d: %w: it has fewer than two slots", id, ErrNoSplit)
+	if v.Descriptor == nil || v.Descriptor.First == v.Descriptor.Last {
+		return 0, fmt.Errorf("shard %d: %w: it has fewer than two slots", id, ErrSplitRejected)
 	}
 	size := func(first, last Slot) (uint64, error) {
-		return g.cfg.Store.EstimateDiskUsage(dataSpan(&Claim{First: first, Last: last}))
+		return g.cfg.Store.EstimateDiskUsage(dataSpan(&ShardDescriptor{First: first, Last: last}))
 	}
-	all, err := size(v.own.First, v.own.Last)
+	all, err := size(v.Descriptor.First, v.Descriptor.Last)
 	if err != nil {
 		return 0, err
 	}
-	middle := v.own.First + (v.own.Last-v.own.First+1)/2
+	middle := v.Descriptor.First + (v.Descriptor.Last-v.Descriptor.First+1)/2
 	if all < splitBytes {
 		return middle, nil // too little to tell halves apart
 	}
-	lo, hi := v.own.First+1, v.own.Last // the least at with half of the data before it
+	lo, hi := v.Descriptor.First+1, v.Descriptor.Last // the least at with half of the data before it
 	for lo < hi {
 		at := lo + (hi-lo)/2
-		before, err := size(v.own.First, at-1)
+		before, err := size(v.Descriptor.First, at-1)
 		if err != nil {
 			return 0, err
 		}
@@ -89,21 +89,21 @@ func (g *Graph) SplitPoint(id uint32) (Slot, error) {
 // splitBytes is the size below which a shard is parted by its slots, which are hashes.
 const splitBytes = 64 << 20
 
-// noSlot is past all slots.
-const noSlot = NumSlots
+// NoSlot is past all slots.
+const NoSlot = NumSlots
 
-// withhold makes reads of slots from at on wait. It ends with noSlot.
+// withhold makes reads of slots from at on wait. It ends with NoSlot.
 func (p *Publisher) BlockReadsFrom(at Slot) {
 	p.withheld.Store(uint32(at))
-	if at == noSlot {
-		p.moved.wake()
+	if at == NoSlot {
+		p.moved.Notify()
 	}
 }
 
 // atHand waits until reads of a slot are not withheld.
 func (p *Publisher) WaitReadable(ctx context.Context, slot Slot) error {
 	for uint32(slot) >= p.withheld.Load() {
-		moved := p.moved.wait()
+		moved := p.moved.Changed()
 		if uint32(slot) < p.withheld.Load() {
 			break
 		}
@@ -117,7 +117,7 @@ func (p *Publisher) WaitReadable(ctx context.Context, slot Slot) error {
 }
 
 // memberAt is member for any number.
-func (g *Graph) memberAt(id uint32) (*member, error) {
+func (g *Store) memberAt(id uint32) (*member, error) {
 	if id >= MaxShards {
 		return nil, fmt.Errorf("shard %d: numbers are below %d: %w", id, MaxShards, kv.ErrNotLeader)
 	}
@@ -126,7 +126,7 @@ func (g *Graph) memberAt(id uint32) (*member, error) {
 }
 
 // viewOf returns a view of this node's replica of a shard of any number.
-func (g *Graph) viewOf(id uint32) (*view, error) {
+func (g *Store) viewOf(id uint32) (*view, error) {
 	mb, err := g.memberAt(id)
 	if err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ type birth struct {
 }
 
 // born notes a birth. It never waits.
-func (g *Graph) born(b birth) {
+func (g *Store) born(b birth) {
 	g.birthsMu.Lock()
 	g.births = append(g.births, b)
 	g.birthsMu.Unlock()
@@ -153,7 +153,7 @@ func (g *Graph) born(b birth) {
 }
 
 // tend1 has tend look at once.
-func (g *Graph) tend1() {
+func (g *Store) tend1() {
 	select {
 	case g.tending <- struct{}{}:
 	default:
@@ -161,7 +161,7 @@ func (g *Graph) tend1() {
 }
 
 // startBorn starts replicas that splits have made here, and reports whether all run.
-func (g *Graph) startBorn(ctx context.Context) bool {
+func (g *Store) startBorn(ctx context.Context) bool {
 	g.birthsMu.Lock()
 	births := slices.Clone(g.births)
 	g.birthsMu.Unlock()
@@ -189,7 +189,7 @@ const hastenTime = time.Second
 
 // hasten has this node's replica of a child stand for election as soon as others are born
 // that can elect it. Until the child has a leader calls for its slots wait.
-func (g *Graph) hasten(ctx context.Context, child uint32) {
+func (g *Store) hasten(ctx context.Context, child uint32) {
 	s, err := g.running(child)
 	if err != nil {
 		return // stopped again
@@ -202,15 +202,15 @@ func (g *Graph) hasten(ctx context.Context, child uint32) {
 }
 
 // claimsHere are the claims of the replicas on this node but one, as they were cut.
-func (g *Graph) claimsHere(but uint32) []Claim {
-	var out []Claim
+func (g *Store) claimsHere(but uint32) []ShardDescriptor {
+	var out []ShardDescriptor
 	for _, mb := range g.replicas() {
 		if mb.id == but {
 			continue
 		}
 		if v, err := mb.views.Acquire(); err == nil {
-			if v.own != nil {
-				out = append(out, *v.own)
+			if v.Descriptor != nil {
+				out = append(out, *v.Descriptor)
 			}
 			v.release()
 		}
@@ -219,13 +219,13 @@ func (g *Graph) claimsHere(but uint32) []Claim {
 }
 
 // putClaims tells a shard that this node leads who owns slots, where it does not know.
-func (g *Graph) putClaims(mb *member) {
+func (g *Store) putClaims(mb *member) {
 	r, o := mb.views.Routes(), g.Owners()
-	if r == nil || !mb.views.IsLeader() || !r.older(o) {
+	if r == nil || !mb.views.IsLeader() || !r.OlderThan(o) {
 		return
 	}
 	if s := mb.group.Load(); s != nil {
 		// A refused one is made good at the next look.
-		_, _ = s.ProposeAsync(encodeClaims(o), shard.System)
+		_, _ = s.ProposeAsync(EncodeSetOwners(o), shard.System)
 	}
 }

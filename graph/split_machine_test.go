@@ -100,7 +100,7 @@ func (s *shards) mutate(mu Mutation, cut bool) {
 	if def.Symmetric && mu.Src > mu.Dst {
 		mu.Src, mu.Dst = mu.Dst, mu.Src
 	}
-	slot := SlotOf(def.fact(mu.Src).Vertex)
+	slot := SlotOf(def.ForwardList(mu.Src).Vertex)
 	want := s.model.apply(mu)
 	owners := 0
 	for _, id := range slices.Sorted(maps.Keys(s.machines)) {
@@ -135,7 +135,7 @@ func (s *shards) next(from, to uint32, n int) *delivery {
 	acked := s.acked[[2]uint32{from, to}]
 	rows, last, err := v.outboxRows(to, acked, st.Last, deliveryBytes)
 	must(s.t, err)
-	d := &delivery{from: from, epoch: m.restore.epoch, after: acked, version: m.schema.Version, rows: rows}
+	d := &delivery{from: from, epoch: m.restore.epoch, after: acked, SchemaVersion: m.schema.Version, rows: rows}
 	if len(rows) > n {
 		d.rows = rows[:n]
 	}
@@ -147,7 +147,7 @@ func (s *shards) next(from, to uint32, n int) *delivery {
 	}
 	_ = last
 	if acked < st.Predecessor.base {
-		d.pred = st.Predecessor
+		d.Predecessor = st.Predecessor
 	}
 	return d
 }
@@ -158,18 +158,18 @@ func (s *shards) deliver(to uint32, d *delivery, heed bool) deliverResult {
 	cmd := d.encode()
 	res := s.apply(s.machines[to], true, cmd)[0].(deliverResult)
 	k := [2]uint32{d.from, to}
-	s.acked[k] = max(s.acked[k], res.cursor)
+	s.acked[k] = max(s.acked[k], res.Cursor)
 	if heed && res.owners != nil {
-		s.apply(s.machines[d.from], true, encodeClaims(res.owners))
+		s.apply(s.machines[d.from], true, EncodeSetOwners(res.owners))
 	}
 	return res
 }
 
 // owners are the newest claims of all.
-func (s *shards) owners() owners {
+func (s *shards) owners() Owners {
 	o := s.machines[0].owners
 	for _, m := range s.machines {
-		o = o.merge(m.owners)
+		o = o.Merge(m.owners)
 	}
 	return o
 }
@@ -197,14 +197,14 @@ func (s *shards) settle() {
 	for round := 0; ; round++ {
 		moved := false
 		for _, id := range s.ids() { // as the map does in the end
-			s.apply(s.machines[id], true, encodeClaims(s.owners()))
+			s.apply(s.machines[id], true, EncodeSetOwners(s.owners()))
 		}
 		for _, from := range s.ids() {
 			for _, to := range s.ids() {
 				if d := s.next(from, to, 100); d != nil && from != to {
 					before := s.acked[[2]uint32{from, to}]
 					res := s.deliver(to, d, true)
-					moved = moved || res.cursor > before || res.owners != nil
+					moved = moved || res.Cursor > before || res.owners != nil
 				}
 			}
 		}
@@ -240,7 +240,7 @@ func (s *shards) check() {
 		for _, end := range []struct {
 			l    ListKey
 			peer uint64
-		}{{def.fact(k.src), k.dst}, {def.inverse(k.dst), k.src}} {
+		}{{def.ForwardList(k.src), k.dst}, {def.InverseList(k.dst), k.src}} {
 			list, err := s.view(end.l).list(end.l)
 			must(s.t, err)
 			if got, ok, err := list.Get(end.peer); err != nil || !ok || got.Time != e.Time {
@@ -307,7 +307,7 @@ func splitAtRandom(t *testing.T, seed int64) {
 			from, to := pick(), pick()
 			s.apply(s.machines[from], true, trim{to: to, pos: s.acked[[2]uint32{from, to}]}.encode())
 		case n == 16:
-			s.apply(s.machines[pick()], true, encodeClaims(s.machines[pick()].owners))
+			s.apply(s.machines[pick()], true, EncodeSetOwners(s.machines[pick()].owners))
 		case n == 17 && rng.Intn(3) == 0:
 			s.restart(pick())
 		case n == 18 && len(s.machines) < 8:

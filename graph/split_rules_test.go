@@ -47,7 +47,7 @@ func (s *shards) like(op Op, src, dst uint64) Mutation {
 func (s *shards) split(id, child uint32, at Slot) {
 	s.t.Helper()
 	res := s.apply(s.machines[id], false, split{child, at}.encode())
-	if why := res[0].(splitResult).refused; why != "" {
+	if why := res[0].(splitResult).Rejected; why != "" {
 		s.t.Fatalf("shard %d is not split: %s", id, why)
 	}
 }
@@ -56,7 +56,7 @@ func (s *shards) split(id, child uint32, at Slot) {
 func (s *shards) claims(ids ...uint32) {
 	s.t.Helper()
 	for _, id := range ids {
-		s.apply(s.machines[id], true, encodeClaims(s.owners()))
+		s.apply(s.machines[id], true, EncodeSetOwners(s.owners()))
 	}
 }
 
@@ -65,8 +65,8 @@ func (s *shards) claims(ids ...uint32) {
 func (s *shards) send(from, to uint32) {
 	s.t.Helper()
 	for d := s.next(from, to, 100); d != nil; d = s.next(from, to, 100) {
-		if res := s.deliver(to, d, false); res.refused != "" {
-			s.t.Fatalf("shard %d refuses what shard %d sends: %s", to, from, res.refused)
+		if res := s.deliver(to, d, false); res.Rejected != "" {
+			s.t.Fatalf("shard %d refuses what shard %d sends: %s", to, from, res.Rejected)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func (s *shards) send(from, to uint32) {
 func (s *shards) has(m Mutation) bool {
 	s.t.Helper()
 	def, _ := DefaultSchema().EdgeTypeByID(m.Type)
-	l := def.inverse(m.Dst)
+	l := def.InverseList(m.Dst)
 	list, err := s.view(l).list(l)
 	must(s.t, err)
 	_, ok, err := list.Get(m.Src)
@@ -130,13 +130,13 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 		s.apply(s.machines[1], true, mutateCommand(Mutation{Op: OpAdd, Type: kind, Src: at(1, half, NumSlots-1, 1), Dst: hot, Time: 1}))
 	}
 	s.apply(s.machines[1], true, encodeInit(77, withFavorites(t), 2), markCommand{VertexHide, Vertex{2, hot}}.encode())
-	s.apply(s.machines[0], true, encodeRetain(Retention{Entries: 9}))
+	s.apply(s.machines[0], true, EncodeSetRetention(Retention{Entries: 9}))
 	s.apply(s.machines[0], true, RecoverCommand())
 	s.split(1, 2, upper)
 	s.claims(0)
-	for _, c := range []restoreCommand{{op: restoreBegin, id: 1, schema: DefaultSchema().encode()}, {op: restoreStage, id: 1, rows: aMarkRow(at(1, 0, half-1, 1))}} {
-		if res := s.apply(s.machines[0], true, c.encode())[0].(deliverResult); res.refused != "" {
-			t.Fatal(res.refused)
+	for _, c := range []restoreCommand{{op: RestoreOpBegin, id: 1, schema: DefaultSchema().encode()}, {op: RestoreOpStage, id: 1, rows: aMarkRow(at(1, 0, half-1, 1))}} {
+		if res := s.apply(s.machines[0], true, c.encode())[0].(deliverResult); res.Rejected != "" {
+			t.Fatal(res.Rejected)
 		}
 	}
 	m, families := s.machines[0], map[byte]bool{}
@@ -158,8 +158,8 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 		}
 	}
 	for _, key := range [][]byte{
-		nil, {1, 2}, appendLocal(nil, 0, 'Z'), appendLocal(nil, 0, 0)[:6],
-		append(appendVertex(nil, Vertex{2, 7}), 0x30), appendVertex(nil, Vertex{2, 7}), append(appendVertex(nil, Vertex{2, 7}), familyList),
+		nil, {1, 2}, AppendLocalKey(nil, 0, 'Z'), AppendLocalKey(nil, 0, 0)[:6],
+		append(AppendVertexKey(nil, Vertex{2, 7}), 0x30), AppendVertexKey(nil, Vertex{2, 7}), append(AppendVertexKey(nil, Vertex{2, 7}), familyList),
 		{0x10, 0, 0, 1, 9}, {0, 1, 0xff, 0xfc, 9}, {0, 1, 0xff, 0xfd, 9}, {0xff, 0xf1, 0, 0, 0, 0, 'm'},
 	} {
 		if err := m.ValidateKey(key); !errors.Is(err, kv.ErrCorruption) {
@@ -253,7 +253,7 @@ func TestRule16_ADeadReceiverHoldsUpItsOwnRecordsOnly(t *testing.T) {
 	if d == nil {
 		t.Fatal("shard 3 owes shard 2 nothing")
 	}
-	if res := s.deliver(2, d, false); res.refused == "" {
+	if res := s.deliver(2, d, false); res.Rejected == "" {
 		t.Error("shard 2 takes what shard 3 sends before what shard 0 owes it")
 	}
 	s.send(0, 2)
@@ -293,7 +293,7 @@ func TestRule16_AChildsRecordsWaitForTheirPredecessorsAtAnHeir(t *testing.T) {
 		if d == nil {
 			t.Fatal("shard 2 owes shard 3 nothing")
 		}
-		if res := s.deliver(3, d, false); res.refused == "" {
+		if res := s.deliver(3, d, false); res.Rejected == "" {
 			t.Fatal("the DELETE is applied before the ADD")
 		}
 	}
@@ -318,9 +318,9 @@ func TestRule40_AStateThatAnotherReplicaHereWouldLoseIsRefused(t *testing.T) {
 	old := s.machines[0].Parts()
 	s.split(0, 1, half)
 	parent, child := s.machines[0], s.machines[1]
-	whole := Claim{First: 0, Last: NumSlots - 1, Shard: 0}
-	of := func(m *Machine, others ...Claim) *Machine {
-		m.cfg.Others = func(uint32) []Claim { return others }
+	whole := ShardDescriptor{First: 0, Last: NumSlots - 1, Shard: 0}
+	of := func(m *Machine, others ...ShardDescriptor) *Machine {
+		m.cfg.Others = func(uint32) []ShardDescriptor { return others }
 		return m
 	}
 	if got, err := of(child, whole).PartsToReplace(child.Parts()); err == nil {
@@ -338,9 +338,9 @@ func TestRule40_AStateThatAnotherReplicaHereWouldLoseIsRefused(t *testing.T) {
 	behind := openTestMachine(t, newShards(t, 1).store, 0, 1)
 	defer behind.Close()
 	for _, with := range []struct {
-		others []Claim
+		others []ShardDescriptor
 		end    int
-	}{{nil, NumSlots}, {[]Claim{*child.own}, int(half)}} {
+	}{{nil, NumSlots}, {[]ShardDescriptor{*child.own}, int(half)}} {
 		got, err = of(behind, with.others...).PartsToReplace(parent.Parts())
 		must(t, err)
 		if first, end, _ := slotsOf(got.Data); first != 0 || end != with.end {
@@ -388,7 +388,7 @@ func TestRule41_ATokenOfTheParentIsGoodAtTheChild(t *testing.T) {
 	// Whoever asks the parent for a slot that it gave away is told where it is.
 	r := &reading{g: w.g, level: MinimizeLatency, out: Token{Timeline: w.g.Timeline()}}
 	defer r.close()
-	if v, err := r.of(ctx, 0, SlotOf(Vertex{1, high})); err != nil || v.own.owns(SlotOf(Vertex{1, high})) {
+	if v, err := r.of(ctx, 0, SlotOf(Vertex{1, high})); err != nil || v.Descriptor.owns(SlotOf(Vertex{1, high})) {
 		t.Errorf("the parent's view: %v, or it owns the slot still", err)
 	}
 }
@@ -400,7 +400,7 @@ func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)
-	go func() { waits <- snd.await(ctx, 5, 1) }()
+	go func() { waits <- snd.WaitAcked(ctx, 5, 1) }()
 	for waiting := 0; waiting == 0; time.Sleep(time.Millisecond) {
 		snd.mu.Lock()
 		waiting = len(snd.waiters)
@@ -410,11 +410,11 @@ func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
 	if err := <-waits; !errors.Is(err, errRerouted) {
 		t.Errorf("who waited: %v, want rerouted", err)
 	}
-	if err := snd.await(ctx, 5, 1); !errors.Is(err, errRerouted) {
+	if err := snd.WaitAcked(ctx, 5, 1); !errors.Is(err, errRerouted) {
 		t.Errorf("who comes later and knows the old routes: %v, want rerouted", err)
 	}
-	go func() { waits <- snd.await(ctx, 5, 2) }()
-	go func() { waits <- snd.await(ctx, 6, 1) }() // given after the split: nothing moved
+	go func() { waits <- snd.WaitAcked(ctx, 5, 2) }()
+	go func() { waits <- snd.WaitAcked(ctx, 6, 1) }() // given after the split: nothing moved
 	snd.ack(6)
 	for range 2 {
 		if err := <-waits; err != nil {
@@ -461,14 +461,14 @@ func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
 	}
 	of := r.Mends.Totals[0].Type
 	for _, f := range r.Mends.Totals { // of before the split
-		a := amendment{name: "mend", of: f.Type, lacks: f.Lacks}
+		a := Adjustment{ID: "mend", Type: f.Type, TotalDeltas: f.Lacks}
 		s.apply(s.machines[f.Shard], false, a.encode())
 	}
 	s.split(0, 3, quarter/2)
 	if r = s.checked(); r.Faults > 0 {
 		t.Errorf("after another split: %q", r.Findings)
 	}
-	wrong := amendment{name: "wrong", of: of, lacks: [4]int64{1}}
+	wrong := Adjustment{ID: "wrong", Type: of, TotalDeltas: [4]int64{1}}
 	s.apply(s.machines[3], false, wrong.encode())
 	if r = s.checked(); r.Faults != 1 {
 		t.Errorf("a wrong total of the new family: %q", r.Findings)

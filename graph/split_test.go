@@ -17,7 +17,7 @@ import (
 func (w *world) router() *Router {
 	self := w.node.ID()
 	return NewRouter(RouterConfig{
-		Local: w.g, Self: self, Patience: time.Minute,
+		Local: w.g, Self: self, Timeout: time.Minute,
 		Replicas: func(uint32) []string { return []string{self} },
 		Service: func(node string) (Service, error) {
 			return nil, fmt.Errorf("node %s: %w", node, ErrUnreachable)
@@ -27,7 +27,7 @@ func (w *world) router() *Router {
 
 func TestNoShardIsSplitPastTheLastSlot(t *testing.T) {
 	w := newWorld(t, true, nil)
-	if err := w.g.Split(t.Context(), 0, 9, NumSlots); !errors.Is(err, ErrNoSplit) {
+	if err := w.g.Split(t.Context(), 0, 9, NumSlots); !errors.Is(err, ErrSplitRejected) {
 		t.Error(err)
 	}
 	must(t, w.g.Ready())
@@ -158,7 +158,7 @@ func splitStep(r *Router, rng *rand.Rand, m model, writer int, types []EdgeType,
 		if has[0] != there {
 			return fmt.Errorf("step %d, %+v: has is %v", step, ms[i], has[0])
 		}
-		page, err := r.ListEdges(context.Background(), ReadOptions{Level: AtLeastAsFresh, Token: token}, ListQuery{List: def.inverse(ms[i].Dst), Window: AllTime()})
+		page, err := r.ListEdges(context.Background(), ReadOptions{Level: AtLeastAsFresh, Token: token}, ListQuery{List: def.InverseList(ms[i].Dst), Window: AllTime()})
 		if err != nil {
 			return fmt.Errorf("step %d: list: %w", step, err)
 		}

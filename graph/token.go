@@ -17,9 +17,9 @@ import (
 //	           | n | n × (source shard, position, destination slot) | CRC-32C [4] )
 type Token struct {
 	Timeline uint64
-	// Others is set if a position did not fit in Seen or Pending. It may belong to any slot, even
+	// Overflow is set if a position did not fit in Seen or Pending. It may belong to any slot, even
 	// a listed one, so every read with this token must be linearizable.
-	Others bool
+	Overflow bool
 	// Undelivered is set if a write returned before its inverse edge was applied. If Others is set
 	// too, a read must wait for everything that other shards have queued for the shard it reads.
 	Undelivered bool
@@ -51,8 +51,8 @@ const (
 	tokenUndelivered = 2
 )
 
-// see adds that the holder has seen slot up to pos.
-func (t *Token) see(slot Slot, pos uint64) {
+// Observe adds that the holder has seen slot up to pos.
+func (t *Token) Observe(slot Slot, pos uint64) {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
 			t.Seen[i].Pos = max(t.Seen[i].Pos, pos)
@@ -60,13 +60,13 @@ func (t *Token) see(slot Slot, pos uint64) {
 		}
 	}
 	if len(t.Seen) >= maxTokenSlots {
-		t.Others = true
+		t.Overflow = true
 		return
 	}
 	t.Seen = append(t.Seen, SlotPosition{slot, pos})
 }
 
-func (t *Token) await(p PendingInverse) {
+func (t *Token) AddPending(p PendingInverse) {
 	for i := range t.Pending {
 		if t.Pending[i].Src == p.Src && t.Pending[i].Dst == p.Dst {
 			t.Pending[i].Pos = max(t.Pending[i].Pos, p.Pos)
@@ -74,7 +74,7 @@ func (t *Token) await(p PendingInverse) {
 		}
 	}
 	if len(t.Pending) >= maxTokenSlots {
-		t.Others = true
+		t.Overflow = true
 		return
 	}
 	t.Pending = append(t.Pending, p)
@@ -90,10 +90,10 @@ func (t *Token) position(slot Slot) uint64 {
 	return 0
 }
 
-// empty reports whether t is nil or has seen nothing. An empty token remains valid after a restore,
+// IsEmpty reports whether t is nil or has seen nothing. An empty token remains valid after a restore,
 // because a node without replicas issues such tokens and may not know of the latest restore.
-func (t *Token) empty() bool {
-	return t == nil || !t.Others && len(t.Seen)+len(t.Pending) == 0
+func (t *Token) IsEmpty() bool {
+	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending) == 0
 }
 
 // mergeTokens returns the token of all that the holders of tokens have seen; none have seen
@@ -108,7 +108,7 @@ func mergeTokens(timeline uint64, texts []string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("answer of a node: %w", err)
 		}
-		if t.empty() {
+		if t.IsEmpty() {
 			continue
 		}
 		if first {
@@ -117,13 +117,13 @@ func mergeTokens(timeline uint64, texts []string) (string, error) {
 		if t.Timeline != out.Timeline {
 			return "", ErrOldTimeline
 		}
-		out.Others = out.Others || t.Others
+		out.Overflow = out.Overflow || t.Overflow
 		out.Undelivered = out.Undelivered || t.Undelivered
 		for _, s := range t.Seen {
-			out.see(s.Slot, s.Pos)
+			out.Observe(s.Slot, s.Pos)
 		}
 		for _, p := range t.Pending {
-			out.await(p)
+			out.AddPending(p)
 		}
 	}
 	return out.Encode(), nil
@@ -133,7 +133,7 @@ func mergeTokens(timeline uint64, texts []string) (string, error) {
 func (t *Token) Encode() string {
 	var stack [128]byte
 	b := append(stack[:0], tokenVersion, 0)
-	if t.Others {
+	if t.Overflow {
 		b[1] |= tokenOthers
 	}
 	if t.Undelivered {
@@ -160,7 +160,7 @@ func ParseToken(text string) (*Token, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := func(why string) error { return invalid("token", "as an earlier answer gave it", "%s", why) }
+	bad := func(why string) error { return Invalidf("token", "as an earlier answer gave it", "%s", why) }
 	if len(text) > maxTokenTextBytes {
 		return nil, bad("too long")
 	}
@@ -175,7 +175,7 @@ func ParseToken(text string) (*Token, error) {
 	if body[0] != tokenVersion {
 		return nil, bad("of another version")
 	}
-	t := &Token{Others: body[1]&tokenOthers != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
+	t := &Token{Overflow: body[1]&tokenOthers != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
 	t.Undelivered = body[1]&tokenUndelivered != 0
 	d := wire.Decoder{Rest: body[10:]}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {

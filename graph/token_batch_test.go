@@ -63,7 +63,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	w.g.cfg.FreshWait = time.Millisecond
 	for name, read := range reads {
 		for _, level := range []ReadLevel{MinimizeLatency, AtLeastAsFresh, Linearizable} {
-			if _, err := read(ReadOptions{Level: level, Token: token}); !errors.Is(err, ErrTooFresh) {
+			if _, err := read(ReadOptions{Level: level, Token: token}); !errors.Is(err, ErrNotFresh) {
 				t.Errorf("%s at level %d before the delivery: got %v, want ErrTooFresh", name, level, err)
 			}
 		}

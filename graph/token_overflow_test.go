@@ -40,7 +40,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 
 	w.g.cfg.FreshWait = 50 * time.Millisecond
 	for name, token := range tokens {
-		if n, err := count(token); !errors.Is(err, ErrTooFresh) {
+		if n, err := count(token); !errors.Is(err, ErrNotFresh) {
 			t.Errorf("%s token before the delivery: got %d, %v, want ErrTooFresh", name, n, err)
 		}
 	}
@@ -58,7 +58,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	w.add(1, 1, 1, 5)
-	token := Token{Timeline: w.g.Timeline(), Others: true, Seen: []SlotPosition{{SlotOf(Vertex{2, 1}), 1}}}
+	token := Token{Timeline: w.g.Timeline(), Overflow: true, Seen: []SlotPosition{{SlotOf(Vertex{2, 1}), 1}}}
 	for _, n := range []uint64{1, 100} {
 		var lists []ListKey
 		for id := range n {
@@ -80,10 +80,10 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	w := newWorld(t, true, nil)
 	w.add(1, 1, 1, 5)
-	w.g.enter(nextTimeline(w.g.Timeline()))
+	w.g.ObserveTimeline(nextTimeline(w.g.Timeline()))
 	ro := ReadOptions{Level: AtLeastAsFresh, Token: (&Token{Timeline: w.g.Timeline()}).Encode()}
 	_, err := w.g.CountEdges(context.Background(), ro, []ListKey{likesOfNote(1)}, AllTime(), make([]uint64, 1))
-	if !errors.Is(err, ErrTooFresh) {
+	if !errors.Is(err, ErrNotFresh) {
 		t.Errorf("got %v, want ErrTooFresh", err)
 	}
 }

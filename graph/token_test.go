@@ -98,7 +98,7 @@ func TestTokensOfReadsAndOfTheFuture(t *testing.T) {
 	}
 	tok.Seen[0].Pos += 1000
 	_, err = w.g.HasEdges(ctx, ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:])
-	if !errors.Is(err, ErrTooFresh) {
+	if !errors.Is(err, ErrNotFresh) {
 		t.Errorf("a token from the future: %v", err)
 	}
 	w.g.cfg.FreshWait = time.Minute
@@ -140,7 +140,7 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 	must(t, err)
 	tok, err := ParseToken(text)
 	must(t, err)
-	if !tok.Others || len(tok.Seen) > maxTokenSlots {
+	if !tok.Overflow || len(tok.Seen) > maxTokenSlots {
 		t.Fatalf("token %+v", tok)
 	}
 	before := w.g.Status()

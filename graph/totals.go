@@ -17,8 +17,8 @@ import (
 type totals []total
 
 type total struct {
-	t EdgeType
-	n [4]uint64 // by direction
+	Type  EdgeType
+	Edges [4]uint64 // by direction
 }
 
 const (
@@ -27,9 +27,9 @@ const (
 )
 
 func (ts *totals) of(t EdgeType) *total {
-	i, ok := slices.BinarySearchFunc(*ts, t, func(x total, t EdgeType) int { return int(x.t) - int(t) })
+	i, ok := slices.BinarySearchFunc(*ts, t, func(x total, t EdgeType) int { return int(x.Type) - int(t) })
 	if !ok {
-		*ts = slices.Insert(*ts, i, total{t: t})
+		*ts = slices.Insert(*ts, i, total{Type: t})
 	}
 	return &(*ts)[i]
 }
@@ -38,20 +38,20 @@ func (ts *totals) of(t EdgeType) *total {
 func (ts *totals) add(l ListKey, kind recordKind) {
 	switch kind {
 	case recAdd:
-		ts.of(l.Type).n[l.Dir]++
+		ts.of(l.Type).Edges[l.Dir]++
 	case recDelete:
-		ts.of(l.Type).n[l.Dir]--
+		ts.of(l.Type).Edges[l.Dir]--
 	}
 }
 
 func (ts totals) encode() []byte {
-	b, n := []byte{totalsVersion}, int(hidden)
-	if slices.ContainsFunc(ts, func(x total) bool { return x.n[hidden] > 0 || x.n[hiddenIn] > 0 }) {
-		b[0], n = hiddenTotalsVersion, len(total{}.n)
+	b, n := []byte{totalsVersion}, int(HiddenOut)
+	if slices.ContainsFunc(ts, func(x total) bool { return x.Edges[HiddenOut] > 0 || x.Edges[HiddenIn] > 0 }) {
+		b[0], n = hiddenTotalsVersion, len(total{}.Edges)
 	}
 	for _, x := range ts {
-		b = binary.AppendUvarint(b, uint64(x.t))
-		for _, count := range x.n[:n] {
+		b = binary.AppendUvarint(b, uint64(x.Type))
+		for _, count := range x.Edges[:n] {
 			b = binary.AppendUvarint(b, count)
 		}
 	}
@@ -60,20 +60,20 @@ func (ts totals) encode() []byte {
 
 func decodeTotals(b []byte) (totals, error) {
 	d := wire.Decoder{Rest: b}
-	n := int(hidden)
+	n := int(HiddenOut)
 	switch v := d.Byte(); {
 	case v == hiddenTotalsVersion:
-		n = len(total{}.n)
+		n = len(total{}.Edges)
 	case v != totalsVersion && d.Err == nil:
 		return nil, kv.Corruptionf("totals: version %d", v)
 	}
 	var ts totals
 	for len(d.Rest) > 0 {
-		x := total{t: EdgeType(d.Uint16())}
-		for i := range x.n[:n] {
-			x.n[i] = d.Uvarint()
+		x := total{Type: EdgeType(d.Uint16())}
+		for i := range x.Edges[:n] {
+			x.Edges[i] = d.Uvarint()
 		}
-		if len(ts) > 0 && ts[len(ts)-1].t >= x.t {
+		if len(ts) > 0 && ts[len(ts)-1].Type >= x.Type {
 			d.Failf("totals: out of order")
 		}
 		ts = append(ts, x)

@@ -107,13 +107,13 @@ func Traverse(ctx context.Context, g *Metadata, of lister, ro ReadOptions, q Tra
 
 func checkTraverse(s *Schema, q *TraverseQuery) error {
 	if len(q.Steps) == 0 || len(q.Steps) > MaxDepth {
-		return invalid("steps", fmt.Sprintf("1 to %d", MaxDepth), "%d steps", len(q.Steps))
+		return Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "%d steps", len(q.Steps))
 	}
 	if err := checkLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
-		return invalid("depth", "at least the number of steps", "%d, and %d steps", q.Depth, len(q.Steps))
+		return Invalidf("depth", "at least the number of steps", "%d, and %d steps", q.Depth, len(q.Steps))
 	}
 	if err := checkLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
@@ -130,7 +130,7 @@ func checkTraverse(s *Schema, q *TraverseQuery) error {
 		if err := checkLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
 			return underStep(i, len(q.Steps), err)
 		}
-		if err := checkOrder(st.Order, st.Window); err != nil {
+		if err := ValidateOrder(st.Order, st.Window); err != nil {
 			return underStep(i, len(q.Steps), err)
 		}
 		at.Type = peerTypeOf(s, st.Type, st.Dir)
@@ -141,7 +141,7 @@ func checkTraverse(s *Schema, q *TraverseQuery) error {
 // checkLimit checks a number that is 0 where the default is meant.
 func checkLimit(field string, n *int, otherwise, most int) error {
 	if *n < 0 || *n > most {
-		return invalid(field, fmt.Sprintf("1 to %d, or 0 for %d", most, otherwise), "%d", *n)
+		return Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", most, otherwise), "%d", *n)
 	}
 	if *n == 0 {
 		*n = otherwise

@@ -38,7 +38,7 @@ const (
 )
 
 func (d Direction) String() string {
-	return [...]string{"out", "in", "hidden", "hidden in"}[min(d, hiddenIn)]
+	return [...]string{"out", "in", "hidden", "hidden in"}[min(d, HiddenIn)]
 }
 
 // Op is what a mutation does.
@@ -82,8 +82,8 @@ const (
 	Unknown                // it may or may not have taken effect
 
 	// Of a shard's answer only.
-	refusedDeleting // ErrDeleting
-	refusedHidden   // ErrHidden
+	RejectedDeleting // ErrDeleting
+	RejectedHidden   // ErrHidden
 )
 
 // MutationResult is the answer to one mutation. Err is set for InversePending,

@@ -13,8 +13,8 @@ import (
 
 func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &Graph{Metadata: NewMetadata(0, foundingOwners(1), nil, time.Now)}
-		g.Adopt(DefaultSchema())
+		g := &Store{Metadata: NewMetadata(0, InitialOwners(1), nil, time.Now)}
+		g.ObserveSchema(DefaultSchema())
 		r := NewRouter(RouterConfig{
 			Local: g, Self: "gateway",
 			Replicas: func(uint32) []string { return []string{"dead"} },
@@ -31,7 +31,7 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 			},
 			"cache validation": func(ctx context.Context) error { return r.LastChanges(ctx, []Slot{0}, nil) },
 			"changes": func(ctx context.Context) error {
-				_, err := r.ChangeRows(ctx, ChangesWant{})
+				_, err := r.ChangeRows(ctx, ChangesRequest{})
 				return err
 			},
 		} {
@@ -50,7 +50,7 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sender{o: &outbox{views: &Publisher{}}, to: 1}
 		done := make(chan error, 1)
-		go func() { done <- s.await(t.Context(), 1, 0) }()
+		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {
 			for start := time.Now(); time.Since(start) < d; time.Sleep(resendLast) {
 				s.note(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
@@ -66,7 +66,7 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 		if len(done) == 0 {
 			t.Fatal("the write still waits after 3 s")
 		}
-		if err := <-done; !errors.Is(err, ErrInverseLate) {
+		if err := <-done; !errors.Is(err, ErrInversePending) {
 			t.Errorf("got %v, want ErrInverseLate", err)
 		}
 	})

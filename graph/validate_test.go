@@ -6,7 +6,7 @@ import "testing"
 // clock that was an hour ahead for a moment does not hold their times there for an hour.
 func TestStampsFollowTheClock(t *testing.T) {
 	const now, hour = int64(1_700_000_000_000_000), int64(3_600_000_000)
-	g := &Graph{}
+	g := &Store{}
 	for _, c := range []struct{ now, want int64 }{
 		{now, now},
 		{now, now + 1},           // in the same microsecond

@@ -12,11 +12,11 @@ import (
 // VertexJob asks for an operation on a vertex, and tells its state then. The operation
 // goes on by itself when this returns. Asked for again it changes nothing. ErrDeleting: the
 // vertex is being deleted, and cannot be hidden or restored.
-func (g *Graph) VertexJob(ctx context.Context, op VertexOp, v Vertex) (VertexJob, error) {
-	if err := checkVertex(g.Schema(), op, v); err != nil {
+func (g *Store) VertexJob(ctx context.Context, op VertexOp, v Vertex) (VertexJob, error) {
+	if err := ValidateVertexOp(g.Schema(), op, v); err != nil {
 		return VertexJob{}, err
 	}
-	if op == VertexLook {
+	if op == VertexGet {
 		return g.vertexState(ctx, v)
 	}
 	if err := g.admitted(ctx, op == VertexDelete); err != nil {
@@ -35,15 +35,15 @@ func (g *Graph) VertexJob(ctx context.Context, op VertexOp, v Vertex) (VertexJob
 		return VertexJob{}, g.moved(id, err)
 	}
 	r := res.(markResult)
-	if r.foreign {
+	if r.NotOwned {
 		return VertexJob{}, g.disowned(id, SlotOf(v))
 	}
-	return r.job, r.refused
+	return r.job, r.Rejected
 }
 
 // legible returns why a list of a vertex cannot be read here. A job that meets it would stop the shard, where
 // there is no other replica at each start again: the list is repaired first.
-func (g *Graph) legible(id uint32, v Vertex) error {
+func (g *Store) legible(id uint32, v Vertex) error {
 	mb := g.members[id].Load()
 	if mb == nil {
 		return nil
@@ -59,18 +59,18 @@ func (g *Graph) legible(id uint32, v Vertex) error {
 	return nil
 }
 
-func checkVertex(s *Schema, op VertexOp, v Vertex) error {
+func ValidateVertexOp(s *Schema, op VertexOp, v Vertex) error {
 	if _, ok := s.vertexByID[v.Type]; !ok {
-		return invalid("vertex.type", "a vertex type of the schema", "vertex type %d", v.Type)
+		return Invalidf("vertex.type", "a vertex type of the schema", "vertex type %d", v.Type)
 	}
 	if op > VertexRestore {
-		return invalid("op", "an operation on a vertex", "operation %d", op)
+		return Invalidf("op", "an operation on a vertex", "operation %d", op)
 	}
-	return checkID("vertex.id", v.ID)
+	return ValidateID("vertex.id", v.ID)
 }
 
 // vertexState tells the state of a vertex, as a linearizable read finds it.
-func (g *Graph) vertexState(ctx context.Context, v Vertex) (VertexJob, error) {
+func (g *Store) vertexState(ctx context.Context, v Vertex) (VertexJob, error) {
 	r, err := g.newReading(ReadOptions{Level: Linearizable}, "")
 	if err != nil {
 		return VertexJob{}, err
@@ -84,12 +84,12 @@ func (g *Graph) vertexState(ctx context.Context, v Vertex) (VertexJob, error) {
 	return mk.describe(v), err
 }
 
-// vertexElsewhere stands for the state of a vertex whose shard another node leads.
-const vertexElsewhere VertexState = 0xff
+// VertexNotLocal stands for the state of a vertex whose shard another node leads.
+const VertexNotLocal VertexState = 0xff
 
 // VertexStates puts the states of vertices, of shards that this node leads, into states. plain are the
 // shards among theirs in which no vertex is hidden or being deleted.
-func (g *Graph) VertexStates(ctx context.Context, vs []Vertex, states []VertexState) (plain []uint32, err error) {
+func (g *Store) VertexStates(ctx context.Context, vs []Vertex, states []VertexState) (plain []uint32, err error) {
 	r, err := g.newReading(ReadOptions{Level: Linearizable}, "")
 	if err != nil {
 		return nil, err
@@ -98,17 +98,17 @@ func (g *Graph) VertexStates(ctx context.Context, vs []Vertex, states []VertexSt
 	for i, v := range vs {
 		id := g.shardOf(SlotOf(v))
 		mb := g.members[id].Load()
-		if mb == nil || !g.leads(id) {
-			states[i] = vertexElsewhere
+		if mb == nil || !g.IsLeader(id) {
+			states[i] = VertexNotLocal
 			continue
 		}
-		if shown := mb.views.Peek(); shown != nil && shown.marked == 0 {
+		if shown := mb.views.Peek(); shown != nil && shown.MarkCount == 0 {
 			if !slices.Contains(plain, id) {
 				plain = append(plain, id)
 			}
 			continue
 		}
-		if g.seenState(v) == VertexPlain {
+		if g.LocalVertexState(v) == VertexActive {
 			continue
 		}
 		w, err := r.at(ctx, SlotOf(v)) // none is refused once its job has ended
@@ -126,10 +126,10 @@ func (g *Graph) VertexStates(ctx context.Context, vs []Vertex, states []VertexSt
 
 // mark is the mark of a vertex; that of a plain one is zero.
 func (v *view) mark(x Vertex) (mark, error) {
-	if v.marked == 0 {
+	if v.MarkCount == 0 {
 		return mark{}, nil
 	}
-	row, err := v.snap.Get(nil, markKey(nil, x))
+	row, err := v.Snapshot.Get(nil, markKey(nil, x))
 	if errors.Is(err, kv.ErrNotFound) {
 		return mark{}, nil
 	}
@@ -153,48 +153,48 @@ type ShardJobs struct {
 }
 
 // ShardJobs returns the jobs of a shard that this node leads.
-func (g *Graph) ShardJobs(_ context.Context, id uint32) (ShardJobs, error) {
+func (g *Store) ShardJobs(_ context.Context, id uint32) (ShardJobs, error) {
 	out := ShardJobs{Shard: id}
 	v, err := g.viewOf(id)
 	if err != nil {
 		return out, err
 	}
 	defer v.release()
-	if !g.leads(id) {
+	if !g.IsLeader(id) {
 		return out, g.moved(id, fmt.Errorf("shard %d: its jobs: %w", id, kv.ErrNotLeader))
 	}
 	for _, j := range v.jobs {
 		out.Vertices = append(out.Vertices, j.describe(j.vertex))
 	}
-	out.Backfills = v.progress()
+	out.Backfills = v.BackfillProgress()
 	return out, nil
 }
 
-// share is the part of all slots that is claimed.
-func (c *Claim) share() float64 { return float64(int(c.Last)-int(c.First)+1) / NumSlots }
+// Fraction is the part of all slots that is claimed.
+func (c *ShardDescriptor) Fraction() float64 { return float64(int(c.Last)-int(c.First)+1) / NumSlots }
 
-// seenState is the state of a vertex as this node's replica shows it, if it has one.
-func (g *Graph) seenState(v Vertex) VertexState {
+// LocalVertexState is the state of a vertex as this node's replica shows it, if it has one.
+func (g *Store) LocalVertexState(v Vertex) VertexState {
 	mb := g.members[g.shardOf(SlotOf(v))].Load()
 	if mb == nil {
-		return VertexPlain
+		return VertexActive
 	}
 	w, err := mb.views.Acquire()
 	if err != nil {
-		return VertexPlain
+		return VertexActive
 	}
 	defer w.release()
 	mk, err := w.mark(v)
 	if err != nil {
-		return VertexPlain
+		return VertexActive
 	}
 	return mk.state
 }
 
-// marked reports whether this node's replicas show any vertex that is not plain.
-func (g *Graph) marked() bool {
+// HasVertexMarks reports whether this node's replicas show any vertex that is not plain.
+func (g *Store) HasVertexMarks() bool {
 	for _, mb := range g.replicas() {
-		if v := mb.views.Peek(); v != nil && v.marked > 0 {
+		if v := mb.views.Peek(); v != nil && v.MarkCount > 0 {
 			return true
 		}
 	}

@@ -25,7 +25,7 @@ func (w *world) change(op VertexOp, v Vertex) {
 func (w *world) become(t *testing.T, v Vertex, want VertexState) {
 	t.Helper()
 	waitFor(t, fmt.Sprintf("vertex %v to be %v", v, want), func() bool {
-		job, err := w.g.VertexJob(context.Background(), VertexLook, v)
+		job, err := w.g.VertexJob(context.Background(), VertexGet, v)
 		return err == nil && job.State == want
 	})
 }
@@ -57,7 +57,7 @@ func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
 		t.Fatalf("%d likes received", got)
 	}
 	w.change(VertexDelete, a)
-	w.become(t, a, VertexPlain)
+	w.become(t, a, VertexActive)
 	settleAll(t, w)
 	for _, l := range []ListKey{{a, like, Out}, {a, published, Out}, {a, follow, Out}, {a, follow, In}} {
 		if n := w.count(l, AllTime()); n != 0 {
@@ -144,9 +144,9 @@ func jobsUnderWrites(t *testing.T, w *world) {
 	w.become(t, back, VertexHidden)
 	w.change(VertexRestore, back)
 	w.reopen()
-	w.become(t, gone, VertexPlain)
+	w.become(t, gone, VertexActive)
 	w.become(t, away, VertexHidden)
-	w.become(t, back, VertexPlain)
+	w.become(t, back, VertexActive)
 	settleAll(t, w)
 	for k := range all {
 		if k.touches(gone) || k.touches(away) {
@@ -199,13 +199,13 @@ func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 		t.Errorf("an edge that is hidden: %v", err)
 	}
 	w.change(VertexRestore, note)
-	w.become(t, note, VertexPlain)
+	w.become(t, note, VertexActive)
 	must(t, add(x+1))
 	w.change(VertexDelete, note)
 	if err := add(x + 2); err != nil && !errors.Is(err, ErrDeleting) {
 		t.Errorf("an edge to a note that is being deleted: %v", err)
 	}
-	w.become(t, note, VertexPlain)
+	w.become(t, note, VertexActive)
 	must(t, add(x+3))
 	if n := w.count(ListKey{note, 1, In}, AllTime()); n != 1 {
 		t.Errorf("%d edges, want that of the note made anew", n)
@@ -249,7 +249,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 		_, err := r.VertexJob(ctx, op, note)
 		must(t, err)
 		eventually(t, "the note to be "+to.String(), func() bool {
-			job, err := r.VertexJob(ctx, VertexLook, note)
+			job, err := r.VertexJob(ctx, VertexGet, note)
 			must(t, err)
 			return job.State == to
 		})
@@ -262,7 +262,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 			t.Errorf("add %d to a hidden note elsewhere: %v", i, err)
 		}
 	}
-	change(VertexRestore, VertexPlain)
+	change(VertexRestore, VertexActive)
 	must(t, add(5)[0])
 	if _, err := r.CountEdges(ctx, ReadOptions{Level: Linearizable}, []ListKey{{note, like, In}}, AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
@@ -301,9 +301,9 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	seen := []uint64{}
 	for n := uint64(1); ; n++ {
 		w.add(2, n%500+1, n, 1)
-		job, err := w.g.VertexJob(context.Background(), VertexLook, note)
+		job, err := w.g.VertexJob(context.Background(), VertexGet, note)
 		must(t, err)
-		if job.State == VertexPlain {
+		if job.State == VertexActive {
 			break
 		}
 		if job.Total != likers {
@@ -371,9 +371,9 @@ func TestJobsDoNotWaitForASilentShard(t *testing.T) {
 		must(t, err)
 		defer v.release()
 		jobs = v.jobs
-		return len(jobs) == 3 && jobs[0].through && jobs[1].through && jobs[2].through
+		return len(jobs) == 3 && jobs[0].Scanned && jobs[1].Scanned && jobs[2].Scanned
 	})
-	work := worker{Graph: w.g, arrivals: map[jobName]arrivals{}}
+	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
 	look := func(want int64) {
 		t.Helper()
 		work.endJobs(context.WithValue(t.Context(), inTest{}, true), mb, mb.group.Load(), jobs)
@@ -390,7 +390,7 @@ func TestJobsDoNotWaitForASilentShard(t *testing.T) {
 // neighbour is another node with shard 1, and with shard 2 once that is split off. It answers
 // questions of a test, and nobody else.
 type neighbour struct {
-	owners atomic.Pointer[owners]
+	owners atomic.Pointer[Owners]
 	asked  atomic.Int64
 }
 
@@ -408,12 +408,12 @@ func (n *neighbour) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, er
 // after a split, before a deletion ends.
 func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 	other := &neighbour{}
-	before := foundingOwners(2)
+	before := InitialOwners(2)
 	other.owners.Store(&before)
 	w := newWorld(t, true, func(c *Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
 	mb := w.g.members[0].Load()
-	j := runningJob{Vertex{2, at(2, 0, half-1, 1)}, mark{state: VertexDeleting, job: 1, through: true}}
-	work := worker{Graph: w.g, arrivals: map[jobName]arrivals{}}
+	j := runningJob{Vertex{2, at(2, 0, half-1, 1)}, mark{state: VertexDeleting, job: 1, Scanned: true}}
+	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
 	ctx := context.WithValue(t.Context(), inTest{}, true)
 	look := func(when string, want bool, asked int64) {
 		t.Helper()
@@ -422,15 +422,15 @@ func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 		}
 	}
 	look("nothing was asked for", true, 1)
-	after := before.merge([]Claim{{First: half, Last: half, Shard: 1, Gen: 1}, {First: half + 1, Last: NumSlots - 1, Shard: 2, Gen: 1}})
+	after := before.Merge([]ShardDescriptor{{First: half, Last: half, Shard: 1, Gen: 1}, {First: half + 1, Last: NumSlots - 1, Shard: 2, Gen: 1}})
 	other.owners.Store(&after)
-	w.g.learn(after)
-	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().older(after) })
+	w.g.ObserveOwners(after)
+	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().OlderThan(after) })
 	look("shard 1 was split", true, 3)
 
 	_, _, err := w.g.Mutate(t.Context(), []Mutation{{Op: OpAdd, Type: 1, Src: at(1, 0, half-1, 1), Dst: at(2, half+1, NumSlots-1, 1)}}, WaitForward)
 	must(t, err)
-	waitFor(t, "a record on its way", func() bool { return !mb.outbox.applied(math.MaxUint64) })
-	j.job, j.asked = 2, math.MaxUint64
+	waitFor(t, "a record on its way", func() bool { return !mb.outbox.AckedUpTo(math.MaxUint64) })
+	j.job, j.LastRequest = 2, math.MaxUint64
 	look("an ask is on its way", false, 3)
 }

@@ -17,37 +17,37 @@ import (
 // end. The machine publishes one after each cut; readers hold it while they
 // read, and the last to let go closes its snapshot.
 type view struct {
-	views *Publisher
-	Shard uint32
-	snap  *snapshot
-	// shown are the counters that the snapshot does not show as they are, under number; nil:
+	views    *Publisher
+	Shard    uint32
+	Snapshot *snapshot
+	// Overlay are the counters that the snapshot does not show as they are, under number; nil:
 	// none. All else is in it, but for the change log: see member.settled.
-	shown    *counter.Overlay
-	number   uint64
-	cut      uint64
-	position uint64 // of the shard's last change
+	Overlay        *counter.Overlay
+	OverlayVersion uint64
+	generation     uint64
+	position       uint64 // of the shard's last change
 	// changeFloor is the position up to which the change log is trimmed.
 	changeFloor uint64
-	retained    retained
+	Retention   LogRetention
 	totals      totals
 	now         int64 // log time, µs
 	elapsed     int64 // dedupe clock, µs
 	// No counter expires before nextExpiry (log time), no answer is forgotten
-	// before nextForget (dedupe clock).
-	nextExpiry, nextForget int64
+	// before NextRequestIDExpiry (dedupe clock).
+	nextExpiry, NextRequestIDExpiry int64
 
-	owners owners
-	own    *Claim // the shard's own slots; nil: none
-	// shut: it serves nothing, and restore has to be ended.
-	shut    bool
-	restore uint64
-	family  *family
-	birth   *Birth
+	owners     Owners
+	Descriptor *ShardDescriptor // the shard's own slots; nil: none
+	// Restoring: it serves nothing, and restore has to be ended.
+	Restoring bool
+	RestoreID uint64
+	Lineage   *Lineage
+	Origin    *SplitOrigin
 	// backfills say which sums are not part of derived counters yet.
-	backfills backfills
-	// marked vertices are not plain; jobs are at work on some of them.
-	marked int
-	jobs   []runningJob
+	backfills BackfillCursors
+	// MarkCount vertices are not plain; jobs are at work on some of them.
+	MarkCount int
+	jobs      []runningJob
 
 	schema   *Schema
 	timeline uint64
@@ -112,7 +112,7 @@ func (p *Publisher) AcquireAt(ctx context.Context, patience time.Duration, f fre
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
 	for {
-		moved := p.moved.wait()
+		moved := p.moved.Changed()
 		if v, err := p.acquireIf(f); v != nil || err != nil {
 			return v, err
 		}
@@ -121,7 +121,7 @@ func (p *Publisher) AcquireAt(ctx context.Context, patience time.Duration, f fre
 		case <-ctx.Done():
 			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.pos, ctx.Err())
 		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.pos, ErrTooFresh)
+			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.pos, ErrNotFresh)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (p *Publisher) acquireIf(f freshness) (*view, error) {
 // settled is acquire for who reads counters or the change log in the view's snapshot: all that
 // it is to show is there.
 func (mb *member) settled() (v *view, err error) {
-	if v, err = mb.views.Acquire(); err != nil || v.shown == nil {
+	if v, err = mb.views.Acquire(); err != nil || v.Overlay == nil {
 		return v, err
 	}
 	v.release()
@@ -164,7 +164,7 @@ func (mb *member) settled() (v *view, err error) {
 // could be read, or found to be faulty.
 func (mb *member) serving() (*view, error) {
 	v, err := mb.settled()
-	if err == nil && v.shut {
+	if err == nil && v.Restoring {
 		v.release()
 		return nil, fmt.Errorf("shard %d is being restored: %w", mb.id, kv.ErrNotLeader)
 	}
@@ -173,10 +173,10 @@ func (mb *member) serving() (*view, error) {
 
 // counterRow returns the row of a counter, kv.ErrNotFound where there is none.
 func (v *view) counterRow(key []byte) ([]byte, error) {
-	row, known := v.shown.Get(key, v.number)
+	row, known := v.Overlay.Get(key, v.OverlayVersion)
 	switch {
 	case !known:
-		return v.snap.Get(nil, key)
+		return v.Snapshot.Get(nil, key)
 	case row == nil:
 		return nil, kv.ErrNotFound
 	}
@@ -184,30 +184,30 @@ func (v *view) counterRow(key []byte) ([]byte, error) {
 }
 
 // serves reports whether the view may answer for a slot.
-func (v *view) serves(s Slot) bool { return v.own.owns(s) && !v.shut }
+func (v *view) serves(s Slot) bool { return v.Descriptor.owns(s) && !v.Restoring }
 
 func (v *view) release() {
 	if v.refs.Add(-1) == 0 {
 		// Nothing is lost by an error here: the snapshot was only read.
-		_ = v.snap.Close()
+		_ = v.Snapshot.Close()
 	}
 }
 
-// still fails where the state under the view was replaced while it was read: rows vanish from
+// Validate fails where the state under the view was replaced while it was read: rows vanish from
 // snapshots then (RULES A6), and what was read means nothing.
-func (v *view) still() error {
-	if v.views.closed.Load() || !sameEpoch(v.cut, v.views.Generation()) {
+func (v *view) Validate() error {
+	if v.views.closed.Load() || !sameEpoch(v.generation, v.views.Generation()) {
 		return fmt.Errorf("shard %d was sent the state of another replica meanwhile: %w", v.Shard, ErrReplicaBehind)
 	}
 	return nil
 }
 
-// faultOf is Machine.faultOf, but for what only seems to be damaged since rows vanished.
-func (v *view) faultOf(err error, l ListKey) error {
+// ListError is Machine.ListError, but for what only seems to be damaged since rows vanished.
+func (v *view) ListError(err error, l ListKey) error {
 	if err == nil {
 		return nil
 	}
-	if gone := v.still(); gone != nil {
+	if gone := v.Validate(); gone != nil {
 		return gone
 	}
 	return v.views.listError(err, l)
@@ -215,9 +215,9 @@ func (v *view) faultOf(err error, l ListKey) error {
 
 // list opens an edge list as the view shows it.
 func (v *view) list(l ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&pageSource{key: l, cache: v.views.cache, read: v.snap, cut: v.cut, begun: &v.views.generation})
+	list, err := edgelist.Open(&pageSource{key: l, cache: v.views.cache, read: v.Snapshot, cut: v.generation, begun: &v.views.generation})
 	if err != nil {
-		return nil, v.faultOf(err, l)
+		return nil, v.ListError(err, l)
 	}
 	v.views.activity.longest.note(l, list.Count())
 	return list, nil

@@ -69,17 +69,17 @@ func (w *Watched) size() int { return len(w.Changes) + len(w.Forms) }
 // behind and reads the log, until that is trimmed.
 func (r *Router) Watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
 	if timeline, ok := q.Timeline(); ok {
-		r.catchUp(ctx, r.meta.onTimeline(timeline))
+		r.catchUp(ctx, r.meta.CheckTimeline(timeline))
 	}
 	return r.feeds.watch(ctx, q, tell)
 }
 
-func (fs *feeds) watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
+func (fs *Hub) watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
 	}
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
-		return invalid("heartbeat", "100 ms to 1 min", "%v", q.Heartbeat)
+		return Invalidf("heartbeat", "100 ms to 1 min", "%v", q.Heartbeat)
 	}
 	places, err := fs.begin(ctx, &q)
 	if err != nil {
@@ -99,31 +99,31 @@ func (fs *feeds) watch(ctx context.Context, q WatchQuery, tell func(Watched) err
 }
 
 // begin returns the places at which a watch begins: those of its token, or one for each shard.
-func (fs *feeds) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error) {
+func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error) {
 	t, err := parseWatchToken(q.Token)
 	if err != nil {
 		return nil, err
 	}
 	if t != nil {
-		if err := fs.graph.onTimeline(t.Timeline); err != nil {
+		if err := fs.graph.CheckTimeline(t.Timeline); err != nil {
 			return nil, err
 		}
 		// Each place is followed for itself. A watch gives one for each shard, and this node may
 		// not know the latest splits; more of them somebody has made up.
 		if most := 2*len(fs.graph.Owners()) + 64; len(t.Places) > most {
-			return nil, invalid("resume_token", "as an earlier watch gave it", "%d places", len(t.Places))
+			return nil, Invalidf("resume_token", "as an earlier watch gave it", "%d places", len(t.Places))
 		}
 		return t.Places, nil
 	}
 	if q.Start > WatchOldest {
-		return nil, invalid("start", "NOW, OLDEST", "%d", q.Start)
+		return nil, Invalidf("start", "NOW, OLDEST", "%d", q.Start)
 	}
 	for begun := time.Now(); ; {
 		places, err := fs.ends(ctx, q.Start)
 		if err == nil || !errors.Is(err, errOwnersMoved) || time.Since(begun) > 10*time.Second {
 			return places, err
 		}
-		if err := pauseFor(ctx, feedPause); err != nil {
+		if err := Sleep(ctx, feedPause); err != nil {
 			return nil, err
 		}
 	}
@@ -133,15 +133,15 @@ func (fs *feeds) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error)
 var errOwnersMoved = fmt.Errorf("slots are moving: %w", ErrUnreachable)
 
 // ends asks all shards how far their logs are, or where they begin.
-func (fs *feeds) ends(ctx context.Context, start WatchStart) ([]watchPlace, error) {
+func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]watchPlace, error) {
 	var places []watchPlace
 	for _, c := range fs.graph.Owners() {
-		rows, err := fs.read(ctx, ChangesWant{Shard: c.Shard, Past: ChangesNow})
+		rows, err := fs.read(ctx, ChangesRequest{Shard: c.Shard, After: ChangesNow})
 		if err != nil {
 			return nil, err
 		}
-		fs.graph.learn(rows.Owners)
-		if own := owners(rows.Owners).own(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
+		fs.graph.ObserveOwners(rows.Owners)
+		if own := Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
 			return nil, errOwnersMoved
 		}
 		p := watchPlace{First: c.First, Last: c.Last, Pos: rows.Through}
@@ -157,9 +157,9 @@ func (fs *feeds) ends(ctx context.Context, start WatchStart) ([]watchPlace, erro
 
 // oldest returns the position behind which the logs tell of the slots of a shard: its own, and
 // where that begins with its birth, what is left of its parent's.
-func (fs *feeds) oldest(ctx context.Context, rows ChangeRows) (uint64, error) {
-	for rows.Birth != nil && rows.Floor == rows.Birth.Base {
-		parent, err := fs.read(ctx, ChangesWant{Shard: rows.Birth.Parent, Past: ChangesNow})
+func (fs *Hub) oldest(ctx context.Context, rows ChangeRows) (uint64, error) {
+	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
+		parent, err := fs.read(ctx, ChangesRequest{Shard: rows.Origin.Parent, After: ChangesNow})
 		if err != nil {
 			return 0, err
 		}
@@ -173,7 +173,7 @@ func (fs *feeds) oldest(ctx context.Context, rows ChangeRows) (uint64, error) {
 
 // watch is one call of Watch.
 type watch struct {
-	feeds     *feeds
+	feeds     *Hub
 	filter    ChangeFilter
 	form      func(*Change) (any, error)
 	tell      func(Watched) error
@@ -358,7 +358,7 @@ func (s *strandOf) use(id uint32) {
 // does: the owner of the slots, or what that was split off from since.
 func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
-		c := s.feeds.graph.Owners().of(s.at.First)
+		c := s.feeds.graph.Owners().OfSlot(s.at.First)
 		if c.Last < s.at.Last { // several own it by now
 			rest := watchPlace{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
 			if err := s.hand(ctx, Watched{}, []watchPlace{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
@@ -383,11 +383,11 @@ func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err erro
 // lost returns what the place becomes where a shard has given some of its slots away since
 // it was at was: each part goes on where its new owner was born.
 func (s *strandOf) lost(ctx context.Context, id uint32, b *changeBatch, was watchPlace) ([]watchPlace, error) {
-	own := b.owners.own(id)
+	own := b.owners.OfShard(id)
 	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
 		return []watchPlace{s.at}, nil
 	}
-	s.feeds.graph.learn(b.owners)
+	s.feeds.graph.ObserveOwners(b.owners)
 	var now []watchPlace
 	for i := range b.owners {
 		c := &b.owners[i]
@@ -446,7 +446,7 @@ func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Watched, err error) 
 
 // takes reports whether a change is told: one of a fact or a counter that the filter names.
 func (f *ChangeFilter) takes(s *Schema, c *Change) bool {
-	if c.Kind == SlotsMoved || c.Kind == ListMended {
+	if c.Kind == SlotsMoved || c.Kind == ListRepaired {
 		return false
 	}
 	if len(f.Kinds) > 0 && !slices.Contains(f.Kinds, c.Kind) {

@@ -273,7 +273,7 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 		}
 	})
 	eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 0 })
-	w.g.Adopt(withFriends())
+	w.g.ObserveSchema(withFriends())
 	add := []Mutation{{Op: OpAdd, Type: friend, Src: 1, Dst: 2, Time: 1}}
 	eventually(t, "the shards have the schema", func() bool {
 		res, _, err := w.g.Mutate(ctx, add, WaitForward)
@@ -292,7 +292,7 @@ func TestABatchIsFormedAnewAfterAnError(t *testing.T) {
 	b := &changeBatch{changes: []Change{{Kind: EdgeAdded}}}
 	var err error
 	form := func(*Change) (any, error) { return "form", err }
-	err = ErrTooFresh
+	err = ErrNotFresh
 	if _, got := b.formed(form); !errors.Is(got, err) {
 		t.Errorf("error %v, want %v", got, err)
 	}
@@ -416,8 +416,8 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 		w.mutate(ms...)
 	}
 	var once sync.Once
-	fs := newFeeds(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
-		if want.Past != ChangesNow {
+	fs := NewHub(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesRequest) (ChangeRows, error) {
+		if want.After != ChangesNow {
 			once.Do(func() { must(t, w.g.Split(ctx, 0, 1, half)) })
 		}
 		return r.ChangeRows(ctx, want)
@@ -442,9 +442,9 @@ func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	w.add(w.edgeType("like"), 1, 2, 3)
 	var late sync.Once
-	fs := newFeeds(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesWant) (ChangeRows, error) {
+	fs := NewHub(t.Context(), w.g.Metadata, func(ctx context.Context, want ChangesRequest) (ChangeRows, error) {
 		rows, err := w.g.ChangeRows(ctx, want)
-		if want.Past == 0 {
+		if want.After == 0 {
 			late.Do(func() { rows.Rows, rows.Through = nil, 0 })
 		}
 		return rows, err

@@ -45,7 +45,7 @@ func parseWatchToken(text string) (*watchToken, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := func(why string) error { return invalid("resume_token", "as an earlier watch gave it", "%s", why) }
+	bad := func(why string) error { return Invalidf("resume_token", "as an earlier watch gave it", "%s", why) }
 	if len(text) > maxWatchToken {
 		return nil, bad("too long")
 	}

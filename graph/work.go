@@ -32,8 +32,8 @@ const (
 // background. Each is a command of the shard's log, and says what it goes on from: a step
 // that is lost, or made twice, or by two leaders, does no harm. After a step it rests as
 // long as the step took, so that it takes no more than half of the time of anything.
-func (g *Graph) work(ctx context.Context) {
-	w := worker{Graph: g, arrivals: map[jobName]arrivals{}}
+func (g *Store) work(ctx context.Context) {
+	w := worker{Store: g, arrivals: map[jobName]arrivals{}}
 	for ctx.Err() == nil {
 		begun, edges, waits := time.Now(), 0, false
 		for _, mb := range g.replicas() {
@@ -58,7 +58,7 @@ func (g *Graph) work(ctx context.Context) {
 
 // worker is what work remembers between its looks. Another leader finds it anew.
 type worker struct {
-	*Graph
+	*Store
 	turn     int
 	arrivals map[jobName]arrivals
 	silent   time.Time // until then nobody asks other shards, for one did not answer
@@ -111,7 +111,7 @@ func (g *worker) workOn(ctx context.Context, mb *member) (edges int, more bool) 
 	}
 	j := passing[g.turn%len(passing)]
 	n := min(jobStep, max(1, g.cfg.JobEdges/jobSteps))
-	if proposeStep(ctx, s, stepCommand{j.vertex, j.job, j.at, uint64(n)}.encode()) {
+	if proposeStep(ctx, s, JobStep{j.vertex, j.job, j.Cursor, uint64(n)}.encode()) {
 		edges += n
 	}
 	return edges, true
@@ -125,7 +125,7 @@ func (g *worker) endJobs(ctx context.Context, mb *member, s *shard.Shard, jobs [
 	var sent []*shard.Proposal
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.through {
+		if !j.Scanned {
 			passing = append(passing, *j)
 			continue
 		}
@@ -137,7 +137,7 @@ func (g *worker) endJobs(ctx context.Context, mb *member, s *shard.Shard, jobs [
 				_, _ = s.ProposeAsync(t.encode(), shard.System)
 			}
 		}
-		if p, err := s.ProposeAsync(endCommand{j.vertex, j.job}.encode(), shard.System); err == nil {
+		if p, err := s.ProposeAsync(JobEnd{j.vertex, j.job}.encode(), shard.System); err == nil {
 			sent = append(sent, p)
 		}
 	}
@@ -165,7 +165,7 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 	name, routes := jobName{mb.id, j.job}, mb.views.Routes()
 	a := g.arrivals[name]
 	if a.routes != routes {
-		if !mb.outbox.applied(j.asked) {
+		if !mb.outbox.AckedUpTo(j.LastRequest) {
 			return false
 		}
 		from, ok := g.await(ctx, name.shard, SlotOf(j.vertex))
@@ -175,7 +175,7 @@ func (g *worker) arrived(ctx context.Context, mb *member, j *runningJob) bool {
 		a = arrivals{routes, from}
 		g.arrivals[name] = a
 	}
-	return mb.views.HasReceived(a.from) && !routes.older(g.Owners())
+	return mb.views.HasReceived(a.from) && !routes.OlderThan(g.Owners())
 }
 
 // await is outboxEnds with a timeout and with backoff after a failure.
@@ -196,9 +196,9 @@ func (g *worker) await(ctx context.Context, own uint32, slot Slot) (from []strea
 
 // outboxEnds returns the last position that each other shard has queued for shard own. It returns
 // false if a shard does not respond or does not know that own is the owner of slot.
-func (g *Graph) outboxEnds(ctx context.Context, own uint32, slot Slot) (from []streamPosition, ok bool) {
+func (g *Store) outboxEnds(ctx context.Context, own uint32, slot Slot) (from []streamPosition, ok bool) {
 	var heard [NumSlots]bool
-	hear := func(c *Claim) {
+	hear := func(c *ShardDescriptor) {
 		for s := int(c.First); s <= int(c.Last); s++ {
 			heard[s] = true
 		}
@@ -208,25 +208,25 @@ func (g *Graph) outboxEnds(ctx context.Context, own uint32, slot Slot) (from []s
 			hear(&c)
 			continue
 		}
-		r, err := g.askShard(ctx, c.Shard, encodeGiven(slot))
+		r, err := g.askShard(ctx, c.Shard, EncodeStreamEnd(slot))
 		if err != nil {
 			return nil, false
 		}
-		g.learn(r.owners)
-		mine := r.owners.own(c.Shard)
-		if mine == nil || r.owners.of(slot).Shard != own {
+		g.ObserveOwners(r.owners)
+		mine := r.owners.OfShard(c.Shard)
+		if mine == nil || r.owners.OfSlot(slot).Shard != own {
 			return nil, false
 		}
 		hear(mine)
-		if r.cursor > 0 {
-			from = append(from, streamPosition{c.Shard, r.cursor})
+		if r.Cursor > 0 {
+			from = append(from, streamPosition{c.Shard, r.Cursor})
 		}
 	}
 	return from, !slices.Contains(heard[:], false)
 }
 
 // askShard puts a question to a shard, wherever it is led.
-func (g *Graph) askShard(ctx context.Context, id uint32, cmd []byte) (deliverResult, error) {
+func (g *Store) askShard(ctx context.Context, id uint32, cmd []byte) (deliverResult, error) {
 	way, _, err := g.deliver(ctx, id, cmd)
 	if err != nil {
 		return deliverResult{}, err
@@ -244,10 +244,10 @@ func (g *Graph) askShard(ctx context.Context, id uint32, cmd []byte) (deliverRes
 }
 
 // owes reports whether much is on its way to or from a shard: jobs wait for it.
-func (g *Graph) owes(mb *member) bool {
+func (g *Store) owes(mb *member) bool {
 	own := mb.id
 	for _, other := range g.replicas() {
-		for to, snd := range other.outbox.all() {
+		for to, snd := range other.outbox.Senders() {
 			if other != mb && to != own {
 				continue
 			}
@@ -259,8 +259,8 @@ func (g *Graph) owes(mb *member) bool {
 	return false
 }
 
-// all are the senders, by shard.
-func (o *outbox) all() map[uint32]*sender {
+// Senders are the senders, by shard.
+func (o *outbox) Senders() map[uint32]*sender {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	out := make(map[uint32]*sender, len(o.senders))
@@ -270,10 +270,10 @@ func (o *outbox) all() map[uint32]*sender {
 	return out
 }
 
-// applied reports whether the receivers are known to have applied all that was sent up to a
+// AckedUpTo reports whether the receivers are known to have applied all that was sent up to a
 // position.
-func (o *outbox) applied(pos uint64) bool {
-	for _, s := range o.all() { // any order: all count
+func (o *outbox) AckedUpTo(pos uint64) bool {
+	for _, s := range o.Senders() { // any order: all count
 		s.mu.Lock()
 		done := s.acked >= min(pos, s.given)
 		s.mu.Unlock()
@@ -286,7 +286,7 @@ func (o *outbox) applied(pos uint64) bool {
 
 // trims are what the receivers are known to have applied.
 func (o *outbox) trims() (out []trim) {
-	for to, s := range o.all() {
+	for to, s := range o.Senders() {
 		if acked := s.ackedNow(); acked > 0 {
 			out = append(out, trim{to: to, epoch: s.epoch, pos: acked})
 		}

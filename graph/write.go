@@ -24,9 +24,9 @@ const commandBytes = 512 << 10
 //
 // With WaitBoth the call returns once every inverse is durable too, and
 // its token covers both ends (CACHE T1, T2).
-func (g *Graph) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
+func (g *Store) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]MutationResult, string, error) {
 	s := g.Schema()
-	if err := g.normalizeAll(s, ms); err != nil {
+	if err := g.NormalizeMutations(s, ms); err != nil {
 		return nil, "", err
 	}
 	w := newWrite(g, s, g.stamped(ms), wait)
@@ -47,7 +47,7 @@ func (g *Graph) Mutate(ctx context.Context, ms []Mutation, wait Wait) ([]Mutatio
 
 // write is one Mutate call on its way.
 type write struct {
-	g       *Graph
+	g       *Store
 	schema  *Schema
 	ms      []Mutation
 	wait    Wait
@@ -68,7 +68,7 @@ type part struct {
 }
 
 // propose hands the part's command to its shard.
-func (p *part) propose(ctx context.Context, g *Graph, command func() []byte) {
+func (p *part) propose(ctx context.Context, g *Store, command func() []byte) {
 	s, err := g.running(p.shard)
 	if err == nil {
 		p.p, err = s.Submit(ctx, command(), shard.Client)
@@ -77,7 +77,7 @@ func (p *part) propose(ctx context.Context, g *Graph, command func() []byte) {
 }
 
 // wait returns the shard's answer, or sets err.
-func (p *part) wait(ctx context.Context, g *Graph) (res any) {
+func (p *part) wait(ctx context.Context, g *Store) (res any) {
 	if p.err == nil {
 		res, p.err = p.p.Wait(ctx)
 		p.err = g.moved(p.shard, p.err)
@@ -85,7 +85,7 @@ func (p *part) wait(ctx context.Context, g *Graph) (res any) {
 	return res
 }
 
-func newWrite(g *Graph, s *Schema, ms []Mutation, wait Wait) *write {
+func newWrite(g *Store, s *Schema, ms []Mutation, wait Wait) *write {
 	w := &write{
 		g: g, schema: s, ms: ms, wait: wait,
 		results: make([]MutationResult, len(ms)), from: make([]uint32, len(ms)), to: make([]uint32, len(ms)),
@@ -94,8 +94,8 @@ func newWrite(g *Graph, s *Schema, ms []Mutation, wait Wait) *write {
 	size := map[uint32]int{}
 	for i := range ms {
 		def, _ := s.EdgeTypeByID(ms[i].Type)
-		from := g.shardOf(SlotOf(def.fact(ms[i].Src).Vertex))
-		w.from[i], w.to[i] = from, g.shardOf(SlotOf(def.inverse(ms[i].Dst).Vertex))
+		from := g.shardOf(SlotOf(def.ForwardList(ms[i].Src).Vertex))
+		w.from[i], w.to[i] = from, g.shardOf(SlotOf(def.InverseList(ms[i].Dst).Vertex))
 		if open[from] == 0 || size[from] > commandBytes {
 			w.parts = append(w.parts, part{shard: from})
 			open[from], size[from] = len(w.parts), 0
@@ -108,7 +108,7 @@ func newWrite(g *Graph, s *Schema, ms []Mutation, wait Wait) *write {
 }
 
 // admit refuses a write before anything of it is proposed (RULES B2).
-func (g *Graph) admit(ctx context.Context, w *write) error {
+func (g *Store) admit(ctx context.Context, w *write) error {
 	deleting := !slices.ContainsFunc(w.ms, func(m Mutation) bool { return m.Op != OpDelete })
 	if err := g.admitted(ctx, deleting); err != nil {
 		return err
@@ -168,16 +168,16 @@ func (w *write) answered(p *part, res *mutateResult) {
 		}
 		if out == Failed {
 			def, _ := w.schema.EdgeTypeByID(w.ms[m].Type)
-			w.results[m].Err = w.g.disowned(p.shard, SlotOf(def.fact(w.ms[m].Src).Vertex))
+			w.results[m].Err = w.g.disowned(p.shard, SlotOf(def.ForwardList(w.ms[m].Src).Vertex))
 			continue
 		}
-		w.to[m] = res.to[j]
+		w.to[m] = res.InverseShards[j]
 	}
 	for _, s := range res.waits {
 		if w.waits == nil {
 			w.waits = make(map[[2]uint32]uint64, len(res.waits))
 		}
-		k := [2]uint32{p.shard, s.to}
+		k := [2]uint32{p.shard, s.Shard}
 		w.waits[k] = max(w.waits[k], s.pos)
 	}
 }
@@ -185,9 +185,9 @@ func (w *write) answered(p *part, res *mutateResult) {
 // refusalOf is why a shard refused a mutation, nil where it did not.
 func refusalOf(out Outcome) error {
 	switch out {
-	case refusedDeleting:
+	case RejectedDeleting:
 		return ErrDeleting
-	case refusedHidden:
+	case RejectedHidden:
 		return ErrHidden
 	}
 	return nil
@@ -241,27 +241,27 @@ func (w *write) reroute(k [2]uint32, pos uint64, next map[[2]uint32]uint64) uint
 			continue
 		}
 		def, _ := w.schema.EdgeTypeByID(w.ms[i].Type)
-		w.to[i] = r.of(SlotOf(def.inverse(w.ms[i].Dst).Vertex)).Shard
+		w.to[i] = r.OfSlot(SlotOf(def.InverseList(w.ms[i].Dst).Vertex)).Shard
 		key := [2]uint32{k[0], w.to[i]}
 		next[key] = max(next[key], pos)
 		w.waits[key] = max(w.waits[key], pos)
 	}
-	return r.n
+	return r.Version
 }
 
 // awaitStream waits until what shard from owes shard to is applied up to pos.
-func (g *Graph) awaitStream(ctx context.Context, from, to uint32, pos, routing uint64) error {
+func (g *Store) awaitStream(ctx context.Context, from, to uint32, pos, routing uint64) error {
 	for {
 		if snd := g.sender(from, to); snd != nil {
-			return snd.await(ctx, pos, routing)
+			return snd.WaitAcked(ctx, pos, routing)
 		}
 		mb := g.members[from].Load()
 		if mb == nil || !mb.views.IsLeader() || routing == 0 {
-			return fmt.Errorf("shard %d does not lead: %w", from, ErrInverseLate)
+			return fmt.Errorf("shard %d does not lead: %w", from, ErrInversePending)
 		}
 		select { // the stream of an heir is about to begin
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", ErrInverseLate, ctx.Err())
+			return fmt.Errorf("%w: %w", ErrInversePending, ctx.Err())
 		case <-time.After(time.Millisecond):
 		}
 	}
@@ -274,7 +274,7 @@ func (w *write) token() string {
 	t.Undelivered = w.wait != WaitBoth && len(w.waits) > 0 ||
 		slices.ContainsFunc(w.results, func(r MutationResult) bool { return r.Outcome == InversePending })
 	for i := range w.ms {
-		if t.Others {
+		if t.Overflow {
 			break
 		}
 		r := &w.results[i]
@@ -282,13 +282,13 @@ func (w *write) token() string {
 			continue
 		}
 		def, _ := w.schema.EdgeTypeByID(w.ms[i].Type)
-		src := SlotOf(def.fact(w.ms[i].Src).Vertex)
-		dst := SlotOf(def.inverse(w.ms[i].Dst).Vertex)
-		t.see(src, w.g.lastChange(w.from[i], src))
-		if w.from[i] == w.to[i] || w.wait == WaitBoth && r.Outcome != InversePending && w.g.leads(w.to[i]) {
-			t.see(dst, w.g.lastChange(w.to[i], dst))
+		src := SlotOf(def.ForwardList(w.ms[i].Src).Vertex)
+		dst := SlotOf(def.InverseList(w.ms[i].Dst).Vertex)
+		t.Observe(src, w.g.lastChange(w.from[i], src))
+		if w.from[i] == w.to[i] || w.wait == WaitBoth && r.Outcome != InversePending && w.g.IsLeader(w.to[i]) {
+			t.Observe(dst, w.g.lastChange(w.to[i], dst))
 		} else if pos := w.waits[[2]uint32{w.from[i], w.to[i]}]; pos > 0 {
-			t.await(PendingInverse{Src: w.from[i], Pos: pos, Dst: dst})
+			t.AddPending(PendingInverse{Src: w.from[i], Pos: pos, Dst: dst})
 		}
 	}
 	return t.Encode()
@@ -296,7 +296,7 @@ func (w *write) token() string {
 
 // sender returns the outgoing end of a stream, nil where nothing was sent on it or
 // this node does not lead the sending shard.
-func (g *Graph) sender(from, to uint32) *sender {
+func (g *Store) sender(from, to uint32) *sender {
 	mb := g.members[from].Load()
 	if mb == nil {
 		return nil
@@ -304,16 +304,16 @@ func (g *Graph) sender(from, to uint32) *sender {
 	return mb.outbox.sender(uint32(to))
 }
 
-// leads reports whether this node leads a shard, so that it shows all that was
+// IsLeader reports whether this node leads a shard, so that it shows all that was
 // acknowledged.
-func (g *Graph) leads(id uint32) bool {
+func (g *Store) IsLeader(id uint32) bool {
 	mb := g.members[id].Load()
 	return mb != nil && mb.views.IsLeader()
 }
 
 // disowned says why a shard refused what concerns a slot: it does not own the slot (any
 // more), or its schema is behind.
-func (g *Graph) disowned(id uint32, s Slot) error {
+func (g *Store) disowned(id uint32, s Slot) error {
 	err := fmt.Errorf("shard %d refused a command for slot %d: %w", id, s, kv.ErrNotLeader)
 	mb := g.members[id].Load()
 	if mb == nil {
@@ -324,20 +324,20 @@ func (g *Graph) disowned(id uint32, s Slot) error {
 		return err
 	}
 	defer v.release()
-	return v.disowned(s, err)
+	return v.WithOwners(s, err)
 }
 
-// disowned adds to err who owns a slot, where that is not the view's shard.
-func (v *view) disowned(s Slot, err error) error {
-	if v.owners == nil || v.own.owns(s) {
+// WithOwners adds to err who owns a slot, where that is not the view's shard.
+func (v *view) WithOwners(s Slot, err error) error {
+	if v.owners == nil || v.Descriptor.owns(s) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", &MovedError{Shard: v.Shard, Claims: v.owners}, err)
+	return fmt.Errorf("%w: %w", &MovedError{Shard: v.Shard, Owners: v.owners}, err)
 }
 
 // lastChange is the position of the last change of a slot by a shard that is visible
 // here.
-func (g *Graph) lastChange(id uint32, s Slot) uint64 {
+func (g *Store) lastChange(id uint32, s Slot) uint64 {
 	mb := g.members[id].Load()
 	if mb == nil {
 		return 0

@@ -13,22 +13,22 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newTestMachine(t, 0, 3)
 		defer m.Close()
-		after := foundingOwners(5)
+		after := InitialOwners(5)
 		m.views.SetRoutes(after)
 		w := &write{g: follower(t, m), schema: DefaultSchema(), waits: map[[2]uint32]uint64{}, results: make([]MutationResult, 2)}
 		o := startOutbox(t, w.g, func(to uint32) deliverResult {
 			if to < 3 {
-				return deliverResult{cursor: 9}
+				return deliverResult{Cursor: 9}
 			}
-			return deliverResult{refused: "the child is not ready"}
+			return deliverResult{Rejected: "the child is not ready"}
 		})
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
-			o.renew(&Stream{Peer: parent, Last: 9, Reach: 9}, 2)
-			o.renew(&Stream{Peer: child, Last: 9, Reach: 9}, 2)
+			o.Reroute(&Stream{Peer: parent, Last: 9, Reach: 9}, 2)
+			o.Reroute(&Stream{Peer: child, Last: 9, Reach: 9}, 2)
 			synctest.Wait()
 			dst := uint64(1)
-			for after.of(SlotOf(def.inverse(dst).Vertex)).Shard != child {
+			for after.OfSlot(SlotOf(def.InverseList(dst).Vertex)).Shard != child {
 				dst++
 			}
 			w.ms, w.from, w.to = append(w.ms, Mutation{Type: 1, Dst: dst}), append(w.from, 0), append(w.to, parent)

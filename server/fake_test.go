@@ -281,7 +281,7 @@ func (f *fakeBackend) Timeline() uint64 { return 7 }
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
 func (f *fakeBackend) Status() []graph.ShardStatus {
-	return []graph.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.LogReach{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
+	return []graph.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
 }
 
 func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {

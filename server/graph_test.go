@@ -45,7 +45,7 @@ type routedStore struct {
 }
 
 // localStore embeds the store one level deeper, so that the router's methods take precedence.
-type localStore struct{ *graph.Graph }
+type localStore struct{ *graph.Store }
 
 // CASES 40: times that a client cannot mean are refused, whatever unit it
 // thinks in, and the rest is stored as it is.

@@ -200,7 +200,7 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
-			err := fmt.Errorf("shard 2: %w: %w", graph.ErrInverseLate, context.DeadlineExceeded)
+			err := fmt.Errorf("shard 2: %w: %w", graph.ErrInversePending, context.DeadlineExceeded)
 			return []graph.MutationResult{{Outcome: graph.InversePending, Changed: true, Err: err}}, nil
 		}
 	})

@@ -47,7 +47,7 @@ func (s *seen) aNote(r *rand.Rand) uint64 { return s.base + uint64(1+r.Intn(askN
 func (s *seen) add(d *daemon, text string, dst *pb.Vertex) {
 	s.t.Helper()
 	tok, err := graph.ParseToken(text)
-	if err != nil || tok.Others {
+	if err != nil || tok.Overflow {
 		s.t.Fatalf("token %+v: %v", tok, err)
 	}
 	if len(tok.Pending) > 0 {

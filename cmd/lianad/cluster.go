@@ -213,7 +213,7 @@ func (m *membership) ask(ctx context.Context, seeds []string, self catalog.Regis
 		if err == nil {
 			return mp, nil
 		}
-		doubt = doubt || errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, graph.ErrCut) || errors.Is(err, context.DeadlineExceeded)
+		doubt = doubt || errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, graph.ErrConnectionLost) || errors.Is(err, context.DeadlineExceeded)
 		if !errors.Is(err, graph.ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, kv.ErrNotLeader) {
 			if doubt {
 				return nil, err

@@ -35,7 +35,7 @@ type node struct {
 	reclaimer  *reclaim.Reclaimer
 	state, wal *pebblekv.Store
 	shards     *shard.Node
-	graph      *graph.Graph
+	graph      *graph.Store
 	cluster    *membership
 	caches     *caches     // nil: none
 	room       []byte      // see gatewayRoom

@@ -36,7 +36,7 @@ var errNoLeader = errors.New("no leader")
 func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
 	return m.snapshot(ctx, func(id uint32, f graph.Frozen) error {
 		if f.Counting {
-			return fmt.Errorf("%w: shard %d is counting a derived counter that is new (liana status shows how far it is)", graph.ErrNoBackup, id)
+			return fmt.Errorf("%w: shard %d is counting a derived counter that is new (liana status shows how far it is)", graph.ErrSnapshotUnavailable, id)
 		}
 		return nil
 	})
@@ -53,7 +53,7 @@ func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.
 		elapsed := time.Since(attemptStart)
 		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or frozen.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
-				return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
+				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 			}
 			sleep(ctx, snapshotRetryDelay)
 			continue
@@ -65,12 +65,12 @@ func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.
 			return res, nil
 		}
 		canceled := ctx.Err() != nil
-		if canceled || attempt >= maxSnapshotAttempts || errors.Is(err, graph.ErrNoBackup) {
+		if canceled || attempt >= maxSnapshotAttempts || errors.Is(err, graph.ErrSnapshotUnavailable) {
 			m.retain(context.WithoutCancel(ctx), backupID, false)
 			if canceled {
 				return nil, err
 			}
-			return nil, fmt.Errorf("%w: %w", graph.ErrNoBackup, err)
+			return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 		}
 		sleep(ctx, max(snapshotRetryDelay, retryDelayFactor*elapsed))
 		start = time.Now()

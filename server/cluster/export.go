@@ -55,7 +55,7 @@ func (m *Member) exportShard(ctx context.Context, backupID uint64, s *pb.BackupS
 		from := part.Next
 		for attempt := 1; ; attempt++ {
 			part, err = source.ReadExport(ctx, graph.FrozenName{Backup: backupID, Shard: s.GetId()}, q, from)
-			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrNotFrozen) {
+			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
 				break
 			}
 			sleep(ctx, exportRetryDelay)

@@ -24,7 +24,7 @@ type Survivor struct {
 type Recovery struct {
 	LostNodes []string // nodes that are given up
 	Shards    []RecoveredShard
-	Owners    []graph.Claim // to all slots, as the newest map has them
+	Owners    []graph.ShardDescriptor // to all slots, as the newest map has them
 	// Edits bring the catalog to what is left. Its own group takes them first, where it is recovered
 	// too; else its leader finds out what has become of the shards (corrections).
 	Edits []catalog.Edit

@@ -21,9 +21,9 @@ type Shards interface {
 	DestroyReplica(id uint32, replica string) error
 	Fault(id uint32) error
 	Group(id uint32) (*shard.Shard, error)
-	Adopt(*graph.Schema)
+	ObserveSchema(*graph.Schema)
 	Schema() *graph.Schema
-	Learn(claims []graph.Claim) error
+	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
 	Seal(ctx context.Context, id uint32, name uint64) error

@@ -35,7 +35,7 @@ func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Sche
 		}
 		err = m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(updated.YAML())})
 		if err == nil {
-			m.replicas.shards.Adopt(updated)
+			m.replicas.shards.ObserveSchema(updated)
 			return updated, true, nil
 		}
 		if !errors.Is(err, catalog.ErrStale) {
@@ -79,7 +79,7 @@ func (m *Member) followSchema(ctx context.Context) {
 // adopt adopts the catalog's schema; or tells it the shards', which was put into force
 // before the catalog was asked.
 func (m *Member) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
-	m.replicas.shards.Adopt(s)
+	m.replicas.shards.ObserveSchema(s)
 	local := m.replicas.shards.Schema()
 	if local.Version <= s.Version {
 		return

@@ -78,7 +78,7 @@ func (m *Member) findSplitPoint(ctx context.Context, id uint32) (uint16, error) 
 		return 0, &graph.MovedError{Shard: id}
 	}
 	at, err := m.at(leader).split(ctx, id, 0, 0)
-	if errors.Is(err, graph.ErrNoSplit) {
+	if errors.Is(err, graph.ErrSplitRejected) {
 		return 0, rejectOperation(err)
 	}
 	return at, err
@@ -110,17 +110,17 @@ func (m *Member) teach(ctx context.Context) {
 		}
 		mp := m.Map()
 		have = mp.Version
-		if err := m.replicas.shards.Learn(ShardDescriptors(mp)); err != nil {
+		if err := m.replicas.shards.ObserveDescriptors(ShardDescriptors(mp)); err != nil {
 			m.cfg.Log.Error("map: its shards are not taken over", "error", err)
 		}
 	}
 }
 
 // ShardDescriptors says who owns slots, as a map tells it.
-func ShardDescriptors(mp *catalog.Map) []graph.Claim {
-	out := make([]graph.Claim, 0, len(mp.Shards))
+func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
+	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
-		out = append(out, graph.Claim{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Gen: s.Gen})
+		out = append(out, graph.ShardDescriptor{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Gen: s.Gen})
 	}
 	return out
 }

@@ -30,8 +30,8 @@ func slot(s uint32) graph.Slot { return graph.Slot(min(s, graph.NumSlots)) }
 
 func (c *cacheCalls) Excerpts(ctx context.Context, req *peerv1.ExcerptsRequest) (*peerv1.ExcerptsResponse, error) {
 	wants := each(req.GetWants(), excerptWant)
-	got := make([]graph.Excerpt, len(wants))
-	if err := c.local.Excerpts(ctx, wants, got); err != nil {
+	got := make([]graph.Fill, len(wants))
+	if err := c.local.ReadFills(ctx, wants, got); err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.ExcerptsResponse{Excerpts: each(got, wireExcerpt)}, nil
@@ -48,8 +48,8 @@ func (c *Client) LastChanges(ctx context.Context, shard uint32, slots []graph.Sl
 	return res.GetTimeline(), c.sized(len(res.GetPositions()), len(slots))
 }
 
-// Excerpts implements graph.Service.
-func (c *Client) Excerpts(ctx context.Context, wants []graph.ExcerptWant, got []graph.Excerpt) error {
+// ReadFills implements graph.Service.
+func (c *Client) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
 	res, err := call(ctx, c, false, c.cache.Excerpts, &peerv1.ExcerptsRequest{Wants: each(wants, wireExcerptWant)})
 	if err != nil {
 		return err
@@ -65,9 +65,9 @@ func (c *Client) Excerpts(ctx context.Context, wants []graph.ExcerptWant, got []
 	return nil
 }
 
-func excerptWant(w *peerv1.ExcerptWant) graph.ExcerptWant {
-	return graph.ExcerptWant{
-		Kind: graph.ExcerptKind(w.GetKind()), List: graph.ListKey{
+func excerptWant(w *peerv1.ExcerptWant) graph.FillRequest {
+	return graph.FillRequest{
+		Kind: graph.FillKind(w.GetKind()), List: graph.ListKey{
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
 			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
 		},
@@ -75,7 +75,7 @@ func excerptWant(w *peerv1.ExcerptWant) graph.ExcerptWant {
 	}
 }
 
-func wireExcerptWant(w graph.ExcerptWant) *peerv1.ExcerptWant {
+func wireExcerptWant(w graph.FillRequest) *peerv1.ExcerptWant {
 	return &peerv1.ExcerptWant{
 		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
 		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
@@ -83,7 +83,7 @@ func wireExcerptWant(w graph.ExcerptWant) *peerv1.ExcerptWant {
 	}
 }
 
-func wireExcerpt(e graph.Excerpt) *peerv1.Excerpt {
+func wireExcerpt(e graph.Fill) *peerv1.Excerpt {
 	out := &peerv1.Excerpt{
 		Timeline: e.Timeline, Position: e.Position, Total: e.Total, Properties: e.Props, Bits: e.Bits,
 		Metrics: each(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
@@ -102,8 +102,8 @@ func wireExcerpt(e graph.Excerpt) *peerv1.Excerpt {
 }
 
 // excerpt is the excerpt that was wanted as w.
-func (c *Client) excerpt(w *graph.ExcerptWant, e *peerv1.Excerpt) (graph.Excerpt, error) {
-	out := graph.Excerpt{
+func (c *Client) excerpt(w *graph.FillRequest, e *peerv1.Excerpt) (graph.Fill, error) {
+	out := graph.Fill{
 		Timeline: e.GetTimeline(), Position: e.GetPosition(), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
 		Metrics: each(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
 			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
@@ -114,8 +114,8 @@ func (c *Client) excerpt(w *graph.ExcerptWant, e *peerv1.Excerpt) (graph.Excerpt
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),
 	}
-	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.ExcerptPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
-		return out, &farError{c.node, fmt.Sprintf("an excerpt of %d peers, %d times and %d bytes", len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrCut}
+	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.FillPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
+		return out, &farError{c.node, fmt.Sprintf("an excerpt of %d peers, %d times and %d bytes", len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
 	}
 	before := int64(0)
 	for i, peer := range e.GetPeers() {

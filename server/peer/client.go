@@ -70,7 +70,7 @@ func (c *Client) sized(got, want int) error {
 	if got == want {
 		return nil
 	}
-	return &farError{c.node, fmt.Sprintf("%d answers to %d items", got, want), graph.ErrCut}
+	return &farError{c.node, fmt.Sprintf("%d answers to %d items", got, want), graph.ErrConnectionLost}
 }
 
 // HasEdges implements graph.Service.

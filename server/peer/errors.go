@@ -32,7 +32,7 @@ type kind struct {
 // fits counts: what says most about the outcome of a write comes first.
 func kinds() []kind {
 	return []kind{
-		{10, graph.ErrInverseLate},
+		{10, graph.ErrInversePending},
 		{11, kv.ErrOutcomeUnknown},
 		{kindMoved, kv.ErrNotLeader},
 		{12, graph.ErrNoEdge},
@@ -43,19 +43,19 @@ func kinds() []kind {
 		{17, graph.ErrOldTimeline},
 		{18, graph.ErrDedupeFull},
 		{19, graph.ErrDiskFull},
-		{32, graph.ErrNoSplit},
+		{32, graph.ErrSplitRejected},
 		{33, graph.ErrTrimmed},
 		{34, graph.ErrUnreachable},
-		{35, graph.ErrOldProgram},
+		{35, graph.ErrUpgradeRequired},
 		{40, graph.ErrDeleting},
 		{41, graph.ErrHidden},
 		{42, graph.ErrTooManyJobs},
-		{43, graph.ErrNoBackup},
-		{44, graph.ErrNotFrozen},
+		{43, graph.ErrSnapshotUnavailable},
+		{44, graph.ErrSnapshotExpired},
 		{45, graph.ErrReplicaBehind},
 		{46, graph.ErrTooManyReads},
 		{20, graph.ErrBacklogged},
-		{21, graph.ErrTooFresh},
+		{21, graph.ErrNotFresh},
 		{22, edgelist.ErrPropsTooLarge},
 		{23, edgelist.ErrFull},
 		{24, shard.ErrBusy},
@@ -88,17 +88,17 @@ func encodeError(err error) *peerv1.Error {
 	}
 	var moved *graph.MovedError
 	if errors.As(err, &moved) {
-		out.Shard, out.Leader, out.Claims = moved.Shard, moved.Leader, each(moved.Claims, wireClaim)
+		out.Shard, out.Leader, out.Claims = moved.Shard, moved.Leader, each(moved.Owners, wireClaim)
 	}
 	return out
 }
 
-func wireClaim(c graph.Claim) *peerv1.Claim {
+func wireClaim(c graph.ShardDescriptor) *peerv1.Claim {
 	return &peerv1.Claim{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Generation: c.Gen}
 }
 
-func claim(c *peerv1.Claim) graph.Claim {
-	return graph.Claim{
+func claim(c *peerv1.Claim) graph.ShardDescriptor {
+	return graph.ShardDescriptor{
 		First: graph.Slot(min(c.GetFirst(), graph.NumSlots)), Last: graph.Slot(min(c.GetLast(), graph.NumSlots)),
 		Shard: c.GetShard(), Gen: c.GetGeneration(),
 	}
@@ -120,7 +120,7 @@ func decodeError(node string, e *peerv1.Error) error {
 	case e.Kind == kindInvalid:
 		return &graph.InvalidError{Field: e.Field, Limit: e.Limit, Msg: e.Message}
 	case e.Kind == kindMoved:
-		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Claims: each(e.Claims, claim)}
+		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: each(e.Claims, claim)}
 	}
 	for _, k := range kinds() {
 		if k.number == e.Kind {
@@ -163,7 +163,7 @@ func errorOf(node string, err error, write, sent bool) error {
 	case codes.Canceled:
 		is = context.Canceled
 	case codes.Unavailable:
-		is = graph.ErrCut
+		is = graph.ErrConnectionLost
 	}
 	if write {
 		// Without the status: whoever answers a client would take it for its own.

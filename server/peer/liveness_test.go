@@ -67,7 +67,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	var wg sync.WaitGroup
 	for name, call := range calls {
 		wg.Go(func() {
-			if err := call(); !errors.Is(err, graph.ErrCut) || name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown) {
+			if err := call(); !errors.Is(err, graph.ErrConnectionLost) || name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Errorf("%s in flight: %v", name, err)
 			}
 			if err := call(); !errors.Is(err, graph.ErrUnreachable) || !strings.Contains(err.Error(), "liveness") {

@@ -86,9 +86,9 @@ func (e *echo) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []grap
 	return "token", e.answer(ctx, []any{ro, lists, peers})
 }
 
-func (e *echo) ChangeRows(ctx context.Context, want graph.ChangesWant) (graph.ChangeRows, error) {
+func (e *echo) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
-		Timeline: 3, Owners: []graph.Claim{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Birth: &graph.Birth{Parent: 1, Base: 8},
+		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 		Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
 	}, e.answer(ctx, []any{want})
 }
@@ -127,11 +127,11 @@ func (e *echo) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot
 }
 
 // excerpts has one of each kind, and one that is left out.
-func excerpts() []graph.Excerpt {
+func excerpts() []graph.Fill {
 	note := graph.Vertex{Type: 2, ID: 9}
 	bits := make([]byte, 2)
 	bits[1] = 0x81
-	return []graph.Excerpt{
+	return []graph.Fill{
 		{
 			Timeline: 77, Position: 5, Metrics: []graph.CounterValue{{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8}},
 			Counts: []graph.ListCount{{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12}},
@@ -142,7 +142,7 @@ func excerpts() []graph.Excerpt {
 	}
 }
 
-func (e *echo) Excerpts(ctx context.Context, wants []graph.ExcerptWant, got []graph.Excerpt) error {
+func (e *echo) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
 	copy(got, excerpts())
 	return e.answer(ctx, []any{wants})
 }
@@ -152,7 +152,7 @@ func (e *echo) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex)
 }
 
 func (e *echo) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
-	copy(states, []graph.VertexState{graph.VertexHidden, graph.VertexPlain})
+	copy(states, []graph.VertexState{graph.VertexHidden, graph.VertexActive})
 	return []uint32{7, 0}, e.answer(ctx, []any{vs})
 }
 
@@ -281,10 +281,10 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 		{Counter: key, Delta: -3, Min: -9, HasMin: true, ExpireAt: 6},
 		{Counter: metric, Delta: 1, Max: 0, HasMax: true},
 	}
-	wants := []graph.ExcerptWant{
-		{Kind: graph.ExcerptCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, Min: 4},
-		{Kind: graph.ExcerptNewest, List: list, Edges: 7}, {Kind: graph.ExcerptPeers, List: list, First: 1 << 63, Span: 16, Least: 2},
-		{Kind: graph.ExcerptPeers, List: list, Span: 16, Least: 9},
+	wants := []graph.FillRequest{
+		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, Min: 4},
+		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, Least: 2},
+		{Kind: graph.FillPeers, List: list, Span: 16, Least: 9},
 	}
 	vertex := graph.Vertex{Type: 2, ID: 1 << 63}
 	reads := []graph.ListRead{
@@ -332,10 +332,10 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 			return []any{found, token}, err
 		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{At: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, "token"}},
 		{"ChangeRows", func() ([]any, error) {
-			rows, err := c.ChangeRows(ctx, graph.ChangesWant{Shard: 7, Past: graph.ChangesNow, Wait: time.Second})
+			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
 			return []any{rows}, err
-		}, []any{graph.ChangesWant{Shard: 7, Past: graph.ChangesNow, Wait: time.Second}}, []any{graph.ChangeRows{
-			Timeline: 3, Owners: []graph.Claim{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Birth: &graph.Birth{Parent: 1, Base: 8},
+		}, []any{graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second}}, []any{graph.ChangeRows{
+			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 			Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
 		}}},
 		{"IncrPart", func() ([]any, error) {
@@ -380,7 +380,7 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 			states := make([]graph.VertexState, 2)
 			plain, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, states)
 			return []any{states, plain}, err
-		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}}, []any{[]graph.VertexState{graph.VertexHidden, graph.VertexPlain}, []uint32{7, 0}}},
+		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}}, []any{[]graph.VertexState{graph.VertexHidden, graph.VertexActive}, []uint32{7, 0}}},
 		{"ShardJobs", func() ([]any, error) {
 			jobs, err := c.ShardJobs(ctx, 9)
 			return []any{jobs}, err
@@ -389,8 +389,8 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 			Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
 		}}},
 		{"Excerpts", func() ([]any, error) {
-			got := make([]graph.Excerpt, len(wants))
-			err := c.Excerpts(ctx, wants, got)
+			got := make([]graph.Fill, len(wants))
+			err := c.ReadFills(ctx, wants, got)
 			return []any{got}, err
 		}, []any{wants}, []any{excerpts()}},
 		{"Deliver", func() ([]any, error) {
@@ -433,7 +433,7 @@ func TestErrorsKeepTheirMeaning(t *testing.T) {
 		t.Errorf("%v came back as %v", e.err, got)
 	}
 	e.err = errors.New("something else")
-	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); got == nil || errors.Is(got, graph.ErrCut) {
+	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); got == nil || errors.Is(got, graph.ErrConnectionLost) {
 		t.Errorf("%v came back as %v", e.err, got)
 	}
 }
@@ -685,7 +685,7 @@ func (*panicky) GetEdge(context.Context, graph.ReadOptions, graph.EdgeType, uint
 // A call that panics ends alone, and is not repeated at the next replica.
 func TestAPanicEndsTheCallOfAnotherNodeOnly(t *testing.T) {
 	_, c := serve(t, &panicky{}, nil)
-	if _, _, err := c.GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err == nil || errors.Is(err, graph.ErrCut) {
+	if _, _, err := c.GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err == nil || errors.Is(err, graph.ErrConnectionLost) {
 		t.Errorf("a call that panics: %v", err)
 	}
 	if _, err := c.HasEdges(testCtx(t), graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1)); err != nil {

@@ -74,7 +74,7 @@ func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []g
 
 // VertexJob implements graph.Service.
 func (c *Client) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	res, err := call(ctx, c, op != graph.VertexLook, c.calls.ChangeVertex, &peerv1.ChangeVertexRequest{
+	res, err := call(ctx, c, op != graph.VertexGet, c.calls.ChangeVertex, &peerv1.ChangeVertexRequest{
 		Op: uint32(op), VertexType: uint32(v.Type), VertexId: v.ID,
 	})
 	if err != nil {

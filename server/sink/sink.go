@@ -18,8 +18,8 @@ import (
 type Source interface {
 	Schema() *graph.Schema
 	// Led are the shards that this node leads.
-	Led() []graph.Claim
-	ChangeRows(ctx context.Context, want graph.ChangesWant) (graph.ChangeRows, error)
+	Led() []graph.ShardDescriptor
+	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }
 
 // Config configures a Sink.
@@ -148,7 +148,7 @@ func (w *worker) write(ctx context.Context) error {
 		return err
 	}
 	if timeline == "" && last.pos > 0 { // its consumers have deleted all entries: only the position can tell
-		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesWant{Shard: w.shard, Past: graph.ChangesNow})
+		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (w *worker) write(ctx context.Context) error {
 	past := max(last.pos, 1) - 1
 	for {
 		asked := time.Now()
-		rows, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesWant{Shard: w.shard, Past: past, Wait: waitChange})
+		rows, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: past, Wait: waitChange})
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // openGraph is a graph of two shards, on engines in memory.
-func openGraph(t *testing.T, keep graph.Retention) *graph.Graph {
+func openGraph(t *testing.T, keep graph.Retention) *graph.Store {
 	t.Helper()
 	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
@@ -98,7 +98,7 @@ func run(t *testing.T, cfg Config) (s *Sink, stop func()) {
 }
 
 // write makes some random changes.
-func write(t *testing.T, g *graph.Graph, rng *rand.Rand, calls int) {
+func write(t *testing.T, g *graph.Store, rng *rand.Rand, calls int) {
 	t.Helper()
 	for range calls {
 		ms := make([]graph.Mutation, 1+rng.Intn(20))
@@ -119,10 +119,10 @@ func write(t *testing.T, g *graph.Graph, rng *rand.Rand, calls int) {
 }
 
 // facts are the ids and fields that the stream of a shard is to have, from the log itself.
-func facts(t *testing.T, g *graph.Graph, id uint32) (out []string) {
+func facts(t *testing.T, g *graph.Store, id uint32) (out []string) {
 	t.Helper()
 	for past := uint64(0); ; {
-		rows, err := g.ChangeRows(t.Context(), graph.ChangesWant{Shard: id, Past: past})
+		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: past})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,7 +171,7 @@ func streamed(t *testing.T, c *redis.Client, id uint32) (out []string) {
 }
 
 // same waits until the streams have all that the logs have, each once and in order.
-func same(t *testing.T, g *graph.Graph, c *redis.Client) {
+func same(t *testing.T, g *graph.Store, c *redis.Client) {
 	t.Helper()
 	for id := range uint32(2) {
 		want := facts(t, g, id)
@@ -390,7 +390,7 @@ func TestASinkTellsHowItGoes(t *testing.T) {
 
 // outdated is a node that has not heard of the schema of its shards yet.
 type outdated struct {
-	*graph.Graph
+	*graph.Store
 	known atomic.Pointer[graph.Schema]
 }
 
@@ -403,7 +403,7 @@ func TestAStreamWaitsForTheSchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	source := &outdated{Graph: g}
+	source := &outdated{Store: g}
 	source.known.Store(old)
 	told := make(chan error, 1)
 	write(t, g, rand.New(rand.NewSource(1)), 5)
@@ -415,7 +415,7 @@ func TestAStreamWaitsForTheSchema(t *testing.T) {
 	}})
 	select {
 	case err := <-told:
-		if !errors.Is(err, graph.ErrTooFresh) {
+		if !errors.Is(err, graph.ErrNotFresh) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):

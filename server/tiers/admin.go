@@ -18,7 +18,7 @@ import (
 // Admin is what operators see of the caches, and do with them: of this node for others
 // (peer.Copies), of all for who asks here (server.Cache).
 type Admin struct {
-	Graph *graph.Graph
+	Graph *graph.Store
 	// Of a gateway; else all are nil.
 	Reader  *cache.Reader
 	Memory  *cache.MemoryTier

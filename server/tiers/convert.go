@@ -46,7 +46,7 @@ func tokenOf(texts ...string) (t cache.Token, ok bool) {
 
 // add adds what a token of the same timeline says.
 func add(t *cache.Token, g *graph.Token) {
-	t.Others = t.Others || g.Others
+	t.Others = t.Others || g.Overflow
 	for _, s := range g.Seen {
 		t.See(cache.Slot(s.Slot), cache.Position{Timeline: g.Timeline, Number: s.Pos})
 	}
@@ -74,7 +74,7 @@ func textOf(t *cache.Token) string {
 	if t.Timeline == 0 {
 		return ""
 	}
-	g := graph.Token{Timeline: t.Timeline, Others: t.Others, Seen: make([]graph.SlotPosition, len(t.Seen))}
+	g := graph.Token{Timeline: t.Timeline, Overflow: t.Others, Seen: make([]graph.SlotPosition, len(t.Seen))}
 	for i, s := range t.Seen {
 		g.Seen[i] = graph.SlotPosition{Slot: graph.Slot(s.Slot), Pos: s.Number}
 	}

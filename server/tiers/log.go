@@ -13,21 +13,21 @@ import (
 // told for the slots that Led gave it: where a split has taken some of them away since, it is
 // an error, as what changed there is not told any more.
 type Log struct {
-	graph *graph.Graph
+	graph *graph.Store
 
 	mu  sync.Mutex
-	led map[uint32]graph.Claim
+	led map[uint32]graph.ShardDescriptor
 }
 
 var _ cache.Log = (*Log)(nil)
 
 // NewLog returns the log of a node.
-func NewLog(g *graph.Graph) *Log { return &Log{graph: g, led: map[uint32]graph.Claim{}} }
+func NewLog(g *graph.Store) *Log { return &Log{graph: g, led: map[uint32]graph.ShardDescriptor{}} }
 
 // LeaderShards implements cache.Log.
 func (l *Log) LeaderShards() []cache.Shard {
 	claims := l.graph.Led()
-	led := make(map[uint32]graph.Claim, len(claims))
+	led := make(map[uint32]graph.ShardDescriptor, len(claims))
 	var out []cache.Shard
 	for _, c := range claims {
 		b, err := l.graph.ChangeBounds(c.Shard)

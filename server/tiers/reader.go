@@ -13,7 +13,7 @@ import (
 // among it, and whatever is wrong with a request, is the router's.
 type Reader struct {
 	*graph.Router
-	graph *graph.Graph
+	graph *graph.Store
 	cache *cache.Reader
 	forms sync.Pool // of *form
 }
@@ -37,7 +37,7 @@ func (r *Reader) handBack(f *form) {
 }
 
 // NewReader returns a Reader over a router. The cache's storage is that router as well.
-func NewReader(router *graph.Router, g *graph.Graph, c *cache.Reader) *Reader {
+func NewReader(router *graph.Router, g *graph.Store, c *cache.Reader) *Reader {
 	return &Reader{Router: router, graph: g, cache: c, forms: sync.Pool{New: func() any { return new(form) }}}
 }
 
@@ -91,7 +91,7 @@ func (r *Reader) pairs(t graph.EdgeType, srcs, dsts []uint64, qs []cache.Query) 
 		if !validID(src) || !validID(dst) {
 			return false
 		}
-		l, peer := def.Fact(src, dst)
+		l, peer := def.Locate(src, dst)
 		qs[i] = cache.Query{Kind: cache.HasEdge, Slot: slotOf(l.Vertex), List: listOf(l), Peer: peer, Dense: dense}
 	}
 	return true

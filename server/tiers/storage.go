@@ -12,13 +12,13 @@ import (
 // Storage is the cluster as caches stand on it.
 type Storage struct {
 	router *graph.Router
-	graph  *graph.Graph // of this node
+	graph  *graph.Store // of this node
 }
 
 var _ cache.Storage = (*Storage)(nil)
 
 // NewStorage returns the cluster that a router reaches.
-func NewStorage(router *graph.Router, g *graph.Graph) *Storage { return &Storage{router, g} }
+func NewStorage(router *graph.Router, g *graph.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.Slot, cache.Position)) error {
@@ -33,12 +33,12 @@ func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.
 
 // Load implements cache.Source. Of a large call only the first entries are loaded.
 func (s *Storage) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	wants = wants[:min(len(wants), graph.MaxExcerpts)]
-	ask, found := make([]graph.ExcerptWant, len(wants)), make([]graph.Excerpt, len(wants))
+	wants = wants[:min(len(wants), graph.MaxFills)]
+	ask, found := make([]graph.FillRequest, len(wants)), make([]graph.Fill, len(wants))
 	for i := range wants {
 		ask[i] = excerptOf(&wants[i])
 	}
-	if err := s.router.Excerpts(ctx, ask, found); err != nil {
+	if err := s.router.ReadFills(ctx, ask, found); err != nil {
 		return err
 	}
 	for i := range wants {
@@ -49,20 +49,20 @@ func (s *Storage) Load(ctx context.Context, wants []cache.Request, got []cache.E
 	return nil
 }
 
-func excerptOf(w *cache.Request) graph.ExcerptWant {
-	ask := graph.ExcerptWant{List: graphList(w.Key.List()), Min: w.Min.Number}
+func excerptOf(w *cache.Request) graph.FillRequest {
+	ask := graph.FillRequest{List: graphList(w.Key.List()), Min: w.Min.Number}
 	switch w.Key.Kind {
 	case cache.KindRow:
-		ask.Kind = graph.ExcerptCounts
+		ask.Kind = graph.FillCounts
 	case cache.KindWindow:
-		ask.Kind, ask.Edges = graph.ExcerptNewest, cache.WindowEdges
+		ask.Kind, ask.Edges = graph.FillNewest, cache.WindowEdges
 	case cache.KindChunk:
-		ask.Kind, ask.First, ask.Span, ask.Least = graph.ExcerptPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
+		ask.Kind, ask.First, ask.Span, ask.Least = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
 	}
 	return ask
 }
 
-func entryOf(kind cache.Kind, x *graph.Excerpt) cache.Entry {
+func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
 	e := cache.Entry{At: cache.Position{Timeline: x.Timeline, Number: x.Position}}
 	switch kind {
 	case cache.KindRow:
@@ -79,7 +79,7 @@ func entryOf(kind cache.Kind, x *graph.Excerpt) cache.Entry {
 // storage.
 const maxFields = 3 * 256
 
-func rowOf(x *graph.Excerpt) *cache.Row {
+func rowOf(x *graph.Fill) *cache.Row {
 	var fields []cache.Field
 	set := func(i int, f cache.Field) {
 		if i >= maxFields {
@@ -106,7 +106,7 @@ func rowOf(x *graph.Excerpt) *cache.Row {
 	return cache.NewRow(fields...)
 }
 
-func windowOf(x *graph.Excerpt) *cache.Window {
+func windowOf(x *graph.Fill) *cache.Window {
 	w := &cache.Window{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
 	for i, e := range x.Edges {
 		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Peer: e.Peer}

@@ -26,7 +26,7 @@ func must(t *testing.T, err error) {
 }
 
 // open returns a graph of one shard in memory, and a router to it.
-func open(t *testing.T) (*graph.Graph, *graph.Router) {
+func open(t *testing.T) (*graph.Store, *graph.Router) {
 	t.Helper()
 	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{
@@ -164,7 +164,7 @@ func TestARowKnowsWhatItMayKeep(t *testing.T) {
 	if f := r.Fields(); f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown || f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("fields %v", f)
 	}
-	high := rowOf(&graph.Excerpt{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
+	high := rowOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
 	if len(high.Fields()) > maxFields {
 		t.Errorf("a row of %d fields", len(high.Fields()))
 	}
@@ -172,7 +172,7 @@ func TestARowKnowsWhatItMayKeep(t *testing.T) {
 
 func TestTokensComeBackAsTheyWere(t *testing.T) {
 	want := graph.Token{
-		Timeline: 77, Others: true, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
+		Timeline: 77, Overflow: true, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
 		Pending: []graph.PendingInverse{{Src: 4000, Pos: 9, Dst: 4}, {Src: 1, Pos: 8, Dst: 7}},
 	}
 	tok, ok := tokenOf(want.Encode(), "")

@@ -29,7 +29,7 @@ func (s *graphService) RestoreVertex(ctx context.Context, req *pb.RestoreVertexR
 }
 
 func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexLook, req.GetVertex())
+	return s.vertexJob(ctx, graph.VertexGet, req.GetVertex())
 }
 
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
@@ -83,7 +83,7 @@ func (n schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
 
 func encodeVertexState(s graph.VertexState) pb.VertexState {
 	switch s {
-	case graph.VertexPlain:
+	case graph.VertexActive:
 		return pb.VertexState_VERTEX_ACTIVE
 	case graph.VertexDeleting:
 		return pb.VertexState_VERTEX_DELETING

@@ -108,7 +108,7 @@ func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.
 // pending is the error of an outcome that always has this reason.
 func pending(err error) error {
 	if err == nil {
-		return graph.ErrInverseLate
+		return graph.ErrInversePending
 	}
 	return err
 }

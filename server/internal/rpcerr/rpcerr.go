@@ -69,7 +69,7 @@ type rule struct {
 // their causes. An error without a rule is INTERNAL: no call should meet it.
 // docs/api.md explains the reasons.
 var rules = []rule{
-	{target: graph.ErrInverseLate, Code: codes.Aborted, Reason: "INVERSE_PENDING", fullText: true},
+	{target: graph.ErrInversePending, Code: codes.Aborted, Reason: "INVERSE_PENDING", fullText: true},
 	{target: kv.ErrOutcomeUnknown, Code: codes.Unknown, Reason: "OUTCOME_UNKNOWN", respPrefix: resp.UnknownOutcome},
 
 	{target: graph.ErrNoEdge, Code: codes.NotFound, Reason: "EDGE_NOT_FOUND", fullText: true},
@@ -81,20 +81,20 @@ var rules = []rule{
 	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
 	{target: graph.ErrDedupeFull, Code: codes.ResourceExhausted, Reason: "DEDUPE_FULL", retryAfter: later, fullText: true},
 	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second, fullText: true, respPrefix: "MISCONF"},
-	{target: graph.ErrOldProgram, Code: codes.Unavailable, Reason: "UPGRADE_REQUIRED", retryAfter: later, fullText: true},
-	{target: graph.ErrNoSplit, Code: codes.FailedPrecondition, Reason: "SPLIT_REJECTED", fullText: true},
+	{target: graph.ErrUpgradeRequired, Code: codes.Unavailable, Reason: "UPGRADE_REQUIRED", retryAfter: later, fullText: true},
+	{target: graph.ErrSplitRejected, Code: codes.FailedPrecondition, Reason: "SPLIT_REJECTED", fullText: true},
 	{target: graph.ErrDeleting, Code: codes.FailedPrecondition, Reason: "VERTEX_DELETING", fullText: true},
 	{target: graph.ErrHidden, Code: codes.FailedPrecondition, Reason: "VERTEX_HIDDEN", fullText: true},
 	{target: graph.ErrTooManyJobs, Code: codes.ResourceExhausted, Reason: "TOO_MANY_JOBS", retryAfter: later, fullText: true},
-	{target: graph.ErrNoBackup, Code: codes.Unavailable, Reason: "BACKUP_UNAVAILABLE", retryAfter: later, fullText: true},
+	{target: graph.ErrSnapshotUnavailable, Code: codes.Unavailable, Reason: "BACKUP_UNAVAILABLE", retryAfter: later, fullText: true},
 	{target: graph.ErrRestore, Code: codes.FailedPrecondition, Reason: "RESTORE_REJECTED", fullText: true, longText: true},
-	{target: graph.ErrNotFrozen, Code: codes.FailedPrecondition, Reason: "BACKUP_SNAPSHOT_EXPIRED"},
+	{target: graph.ErrSnapshotExpired, Code: codes.FailedPrecondition, Reason: "BACKUP_SNAPSHOT_EXPIRED"},
 	{target: graph.ErrBacklogged, Code: codes.Unavailable, Reason: "BACKLOGGED", retryAfter: later, fullText: true},
 	{target: graph.ErrReplicaBehind, Code: codes.Unavailable, Reason: "REPLICA_BEHIND", retryAfter: later, fullText: true},
 	{target: graph.ErrTrimmed, Code: codes.OutOfRange, Reason: "CHANGES_TRIMMED", fullText: true},
-	{target: graph.ErrTooFresh, Code: codes.Unavailable, Reason: "TOKEN_NOT_REACHED", retryAfter: soon, fullText: true},
+	{target: graph.ErrNotFresh, Code: codes.Unavailable, Reason: "TOKEN_NOT_REACHED", retryAfter: soon, fullText: true},
 	{target: graph.ErrUnreachable, Code: codes.Unavailable, Reason: "UNREACHABLE", retryAfter: soon},
-	{target: graph.ErrCut, Code: codes.Unavailable, Reason: "CONNECTION_LOST", retryAfter: soon, respPrefix: resp.UnknownOutcome},
+	{target: graph.ErrConnectionLost, Code: codes.Unavailable, Reason: "CONNECTION_LOST", retryAfter: soon, respPrefix: resp.UnknownOutcome},
 	{target: edgelist.ErrPropsTooLarge, Code: codes.InvalidArgument, Reason: reasonInvalid},
 	{target: edgelist.ErrFull, Code: codes.ResourceExhausted, Reason: "LIST_FULL"},
 
