@@ -12,7 +12,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) schemaCommand() *cobra.Command {
+func newSchemaCommand(env *Env) *cobra.Command {
 	show := &cobra.Command{
 		Use:   "show",
 		Short: "Print the schema as YAML, in the form that lianad start --schema reads",
@@ -20,12 +20,12 @@ func (c *cli) schemaCommand() *cobra.Command {
   liana schema show > schema.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Admin().GetSchema(cmd.Context(), new(lianav1.GetSchemaRequest))
+			resp, err := env.Admin().GetSchema(cmd.Context(), new(lianav1.GetSchemaRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				fmt.Fprintln(w, strings.TrimSuffix(answer.GetYaml(), "\n"))
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintln(w, strings.TrimSuffix(resp.GetYaml(), "\n"))
 			})
 		},
 	}
@@ -37,34 +37,34 @@ begin from what "liana schema show" prints. "-" reads standard input.`,
 		Example: "  liana schema show > schema.yaml\n  liana schema put schema.yaml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			text, err := readText(cmd.InOrStdin(), args[0])
+			text, err := readFileOrStdin(cmd.InOrStdin(), args[0])
 			if err != nil {
 				return err
 			}
-			answer, err := c.Admin().PutSchema(cmd.Context(), &lianav1.PutSchemaRequest{Yaml: string(text)})
+			resp, err := env.Admin().PutSchema(cmd.Context(), &lianav1.PutSchemaRequest{Yaml: string(text)})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				if !answer.GetChanged() {
-					fmt.Fprintf(w, "version %d says the same already\n", answer.GetVersion())
+			return env.Out.Message(resp, func(w io.Writer) {
+				if !resp.GetChanged() {
+					fmt.Fprintf(w, "version %d says the same already\n", resp.GetVersion())
 					return
 				}
-				fmt.Fprintf(w, "version %d is in force\n", answer.GetVersion())
+				fmt.Fprintf(w, "version %d is in force\n", resp.GetVersion())
 			})
 		},
 	}
-	return group("schema", "Show and extend the schema", show, put)
+	return newGroup("schema", "Show and extend the schema", show, put)
 }
 
-func readText(stdin io.Reader, path string) ([]byte, error) {
+func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {
 	if path == "-" {
 		return io.ReadAll(stdin)
 	}
 	return os.ReadFile(path)
 }
 
-func (c *cli) statusCommand() *cobra.Command {
+func newStatusCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster and the shards of one node",
@@ -72,19 +72,19 @@ func (c *cli) statusCommand() *cobra.Command {
 		Example: "  liana status\n  liana status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
+			resp, err := env.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
 			if err != nil {
 				return err
 			}
-			if err := c.out.message(answer, func(w io.Writer) { statusTable(w, answer) }); err != nil {
+			if err := env.Out.Message(resp, func(w io.Writer) { printStatus(w, resp) }); err != nil {
 				return err
 			}
-			return healthExit(answer.GetHealth())
+			return healthExit(resp.GetHealth())
 		},
 	}
 }
 
-func statusTable(w io.Writer, status *lianav1.GetStatusResponse) {
+func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n", status.GetVersion(), status.GetClusterId(), status.GetNodeId())
 	fmt.Fprintf(w, "health\t%s\n\n", healthState(status.GetHealth().GetState()))
 	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
@@ -96,7 +96,7 @@ func statusTable(w io.Writer, status *lianav1.GetStatusResponse) {
 		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
 			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
 	}
-	problemTable(w, status.GetHealth())
+	printProblems(w, status.GetHealth())
 }
 
 // buildVersion is what `liana version` prints.
@@ -106,7 +106,7 @@ type buildVersion struct {
 	API     string `json:"api"`
 }
 
-func (c *cli) versionCommand() *cobra.Command {
+func newVersionCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version of this client",
@@ -114,7 +114,7 @@ func (c *cli) versionCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v := buildVersion{Version: cmd.Root().Version, Go: runtime.Version(), API: "liana.v1"}
-			return c.out.value(v, func(w io.Writer) {
+			return env.Out.Value(v, func(w io.Writer) {
 				fmt.Fprintf(w, "liana %s (%s, API %s)\n", v.Version, v.Go, v.API)
 			})
 		},

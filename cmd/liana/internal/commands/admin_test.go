@@ -71,19 +71,19 @@ func TestCheckExitCodes(t *testing.T) {
 
 func TestCheckOffline(t *testing.T) {
 	var dir string
-	answer, fault := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
+	resp, fault := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
 	s := Config{checkOffline: func(_ context.Context, d string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error) {
 		dir = d
 		progress(&lianav1.CheckResponse{Lists: 1, ListsTotal: 3})
-		return answer, fault
+		return resp, fault
 	}}
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, 0)
 	if dir != "/data" {
 		t.Errorf("checked %q", dir)
 	}
-	answer.Faults = 1
+	resp.Faults = 1
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitFaults)
-	answer, fault = nil, errors.New("the directory is in use")
+	resp, fault = nil, errors.New("the directory is in use")
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitNotChecked, "in use")
 }
 
@@ -174,7 +174,7 @@ func TestExportedEdgesComeBackByImport(t *testing.T) {
 		t.Errorf("%d edges came back", len(to.edges))
 	}
 	for key, e := range from.edges {
-		if got := to.edges[key]; got.GetTime() != e.Time || propertiesText(got.GetProperties()) != propertiesText(e.Properties) {
+		if got := to.edges[key]; got.GetTime() != e.Time || FormatProperties(got.GetProperties()) != FormatProperties(e.Properties) {
 			t.Errorf("%v: got %v, want %v", key, got, e)
 		}
 	}

@@ -17,16 +17,16 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-func (c *cli) authCommand() *cobra.Command {
+func newAuthCommand(env *Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the API keys, without their secrets",
 		Example: "  liana auth list", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Auth().ListKeys(cmd.Context(), new(lianav1.ListKeysRequest))
+			resp, err := env.Auth().ListKeys(cmd.Context(), new(lianav1.ListKeysRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { keysTable(w, answer.GetKeys()) })
+			return env.Out.Message(resp, func(w io.Writer) { printKeys(w, resp.GetKeys()) })
 		},
 	}
 	revoke := &cobra.Command{
@@ -35,17 +35,17 @@ func (c *cli) authCommand() *cobra.Command {
 		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := cmp.Or(auth.KeyID(args[0]), args[0])
-			answer, err := c.Auth().RevokeKey(cmd.Context(), &lianav1.RevokeKeyRequest{Id: id})
+			resp, err := env.Auth().RevokeKey(cmd.Context(), &lianav1.RevokeKeyRequest{Id: id})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintf(w, "%s is revoked\n", id) })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "%s is revoked\n", id) })
 		},
 	}
-	return group("auth", "Make, list and revoke API keys", c.createKeyCommand(), list, revoke)
+	return newGroup("auth", "Make, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
 }
 
-func (c *cli) createKeyCommand() *cobra.Command {
+func newCreateKeyCommand(env *Env) *cobra.Command {
 	req := &lianav1.CreateKeyRequest{}
 	cmd := &cobra.Command{
 		Use:   "create-key NAME",
@@ -64,7 +64,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return createKey(cmd.Context(), c, req)
+			return createKey(cmd.Context(), env, req)
 		},
 	}
 	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write or admin; each may do what the ones before it may")
@@ -81,12 +81,12 @@ works. Otherwise create another key, in a different file.
 `
 
 // createKey generates a secret, prints it, and only then registers its hash with the cluster.
-func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error {
+func createKey(ctx context.Context, env *Env, req *lianav1.CreateKeyRequest) error {
 	if _, err := auth.ParseRole(req.Role); err != nil {
-		return usagef("--role: want read, write or admin, got %q", req.Role)
+		return Usagef("--role: want read, write or admin, got %q", req.Role)
 	}
 	// Print nothing if the server is unreachable or the caller is not an admin.
-	if _, err := c.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
+	if _, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
 		return err
 	}
 	key, secret := auth.GenerateKey(auth.Key{})
@@ -94,22 +94,22 @@ func createKey(ctx context.Context, c *cli, req *lianav1.CreateKeyRequest) error
 	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
 		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate, Created: time.Now().UnixMicro(),
 	}}
-	if err := c.out.message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
+	if err := env.Out.Message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
 	}
-	_, err := c.Auth().CreateKey(ctx, req)
+	_, err := env.Auth().CreateKey(ctx, req)
 	switch status.Code(err) {
 	case codes.OK:
-		fmt.Fprintf(c.stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)
+		fmt.Fprintf(env.Stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
-		fmt.Fprintf(c.stderr, "key %s was not created; discard the printed key\n", key.ID)
+		fmt.Fprintf(env.Stderr, "key %s was not created; discard the printed key\n", key.ID)
 	default:
-		fmt.Fprintf(c.stderr, keyOutcomeUnknown, key.ID)
+		fmt.Fprintf(env.Stderr, keyOutcomeUnknown, key.ID)
 	}
 	return err
 }
 
-func keysTable(w io.Writer, keys []*lianav1.ApiKey) {
+func printKeys(w io.Writer, keys []*lianav1.ApiKey) {
 	fmt.Fprintln(w, "ID\tNAME\tROLE\tEDGE TYPES\tRATE\tCREATED")
 	for _, k := range keys {
 		types, rate := "all", "any"
@@ -119,6 +119,6 @@ func keysTable(w io.Writer, keys []*lianav1.ApiKey) {
 		if k.GetRate() > 0 {
 			rate = strconv.Itoa(int(k.GetRate())) + "/s"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, timeText(k.GetCreated()))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, FormatTime(k.GetCreated()))
 	}
 }

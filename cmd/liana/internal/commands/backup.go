@@ -15,36 +15,36 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) backupCommand() *cobra.Command {
-	return group("backup", "Make, prove, list and prune backups of a cluster",
-		c.backupCreateCommand(), c.backupVerifyCommand(), c.backupListCommand(), c.backupPruneCommand())
+func newBackupCommand(env *Env) *cobra.Command {
+	return newGroup("backup", "Make, prove, list and prune backups of a cluster",
+		newBackupCreateCommand(env), newBackupVerifyCommand(env), newBackupListCommand(env), newBackupPruneCommand(env))
 }
 
 // backupInfo is a backup as commands tell it.
 type backupInfo struct {
-	Name      string    `json:"name"`
-	Began     time.Time `json:"began"`
-	ClusterID string    `json:"cluster_id"`
-	Shards    int       `json:"shards"`
-	Rows      uint64    `json:"rows"`
-	Bytes     uint64    `json:"bytes"`  // of rows
-	Stored    int64     `json:"stored"` // bytes on disk, with blocks that others share
+	Name        string    `json:"name"`
+	StartTime   time.Time `json:"began"`
+	ClusterID   string    `json:"cluster_id"`
+	Shards      int       `json:"shards"`
+	Rows        uint64    `json:"rows"`
+	Bytes       uint64    `json:"bytes"`  // of rows
+	StoredBytes int64     `json:"stored"` // bytes on disk, with blocks that others share
 	// Of create: what was written that was not there yet.
-	Added *int64 `json:"added,omitempty"`
+	WrittenBytes *int64 `json:"added,omitempty"`
 	// Of verify.
 	Lists    uint64 `json:"lists,omitempty"`
 	Edges    uint64 `json:"edges,omitempty"`
 	Counters uint64 `json:"counters,omitempty"`
-	Damage   string `json:"damage,omitempty"`
+	Error    string `json:"damage,omitempty"`
 }
 
-func infoOf(m *backup.Manifest) backupInfo {
-	i := backupInfo{Name: m.Name, Began: m.StartTime, ClusterID: m.ClusterID, Shards: len(m.Shards)}
-	i.Rows, i.Bytes, i.Stored = m.Size()
+func newBackupInfo(m *backup.Manifest) backupInfo {
+	i := backupInfo{Name: m.Name, StartTime: m.StartTime, ClusterID: m.ClusterID, Shards: len(m.Shards)}
+	i.Rows, i.Bytes, i.StoredBytes = m.Size()
 	return i
 }
 
-func (c *cli) backupCreateCommand() *cobra.Command {
+func newBackupCreateCommand(env *Env) *cobra.Command {
 	var rateMiB int
 	var full bool
 	cmd := &cobra.Command{
@@ -60,27 +60,27 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if rateMiB < 0 {
-				return usagef("--rate: want 0 or more, got %d", rateMiB)
+				return Usagef("--rate: want 0 or more, got %d", rateMiB)
 			}
 			dir, err := backup.Create(args[0])
 			if err != nil {
 				return err
 			}
 			defer dir.Close()
-			s := saving{client: c.Backup(), dir: dir, throttle: NewThrottle(rateMiB << 20),
-				known: map[string]backup.Block{}, bar: c.newProgress("MiB")}
+			s := backupWriter{client: env.Backup(), dir: dir, throttle: NewThrottle(rateMiB << 20),
+				known: map[string]backup.Block{}, bar: env.NewProgress("MiB")}
 			if !full {
-				s.learn()
+				s.loadKnownBlocks()
 			}
 			m, err := s.run(cmd.Context())
-			s.bar.clear()
+			s.bar.Clear()
 			if err != nil {
 				return fmt.Errorf("no backup was made: %w", err)
 			}
-			info := infoOf(m)
-			info.Added = &s.added
-			return c.out.value(info, func(w io.Writer) {
-				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n", info.Name, info.Shards, info.Rows, sizeText(info.Stored), sizeText(s.added))
+			info := newBackupInfo(m)
+			info.WrittenBytes = &s.bytesWritten
+			return env.Out.Value(info, func(w io.Writer) {
+				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n", info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(s.bytesWritten))
 			})
 		},
 	}
@@ -89,8 +89,8 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 	return cmd
 }
 
-// sizeText writes a number of bytes for people.
-func sizeText(n int64) string {
+// formatSize writes a number of bytes for people.
+func formatSize(n int64) string {
 	switch {
 	case n < 1<<20:
 		return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
@@ -100,23 +100,23 @@ func sizeText(n int64) string {
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 }
 
-// saving is one run of `backup create`.
-type saving struct {
+// backupWriter is one run of `backup create`.
+type backupWriter struct {
 	client   lianav1.BackupClient
 	dir      *backup.Dir
 	throttle Throttle // in bytes
-	bar      *progress
+	bar      *Progress
 	known    map[string]backup.Block // of the backup before, by shard and the key that they follow
 
-	read  int   // bytes of rows
-	slots int   // of shards that are done
-	added int64 // bytes written
+	bytesRead    int   // bytes of rows
+	slotsDone    int   // of shards that are done
+	bytesWritten int64 // bytes written
 }
 
-func blockPlace(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
+func blockKey(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
 
-// learn looks which blocks there are. One backup that cannot be read costs only time.
-func (s *saving) learn() {
+// loadKnownBlocks looks which blocks there are. One backup that cannot be read costs only time.
+func (s *backupWriter) loadKnownBlocks() {
 	names, err := s.dir.Names()
 	if err != nil || len(names) == 0 {
 		return
@@ -129,17 +129,17 @@ func (s *saving) learn() {
 		var after []byte
 		for _, b := range sh.Blocks {
 			if s.dir.Has(&b) {
-				s.known[blockPlace(sh.ID, after)] = b
+				s.known[blockKey(sh.ID, after)] = b
 			}
 			after = b.LastKey
 		}
 	}
 }
 
-// keepEvery is the pause between calls that keep the state of the cluster for the backup.
-const keepEvery = 15 * time.Second
+// keepAliveInterval is the pause between calls that keep the state of the cluster for the backup.
+const keepAliveInterval = 15 * time.Second
 
-func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
+func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	now := time.Now()
 	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
 	start, err := s.client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
@@ -147,22 +147,22 @@ func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
-	keeping, stop := context.WithCancel(ctx)
-	kept := make(chan struct{})
+	keepAliveCtx, stop := context.WithCancel(ctx)
+	stopped := make(chan struct{})
 	go func() {
-		defer close(kept)
-		for keeping.Err() == nil {
-			_, _ = s.client.KeepBackup(keeping, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
-			_ = retry.Sleep(keeping, keepEvery)
+		defer close(stopped)
+		for keepAliveCtx.Err() == nil {
+			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
+			_ = retry.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
 	defer func() {
 		stop()
-		<-kept
+		<-stopped
 		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx), &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
 	for _, sh := range start.GetShards() {
-		blocks, err := s.shard(ctx, start.GetBackup(), sh)
+		blocks, err := s.copyShard(ctx, start.GetBackup(), sh)
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
@@ -170,74 +170,74 @@ func (s *saving) run(ctx context.Context) (*backup.Manifest, error) {
 			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
 			Position: sh.GetPosition(), Time: sh.GetTime(), Blocks: blocks,
 		})
-		s.slots += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
+		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
 	return m, s.dir.Commit(m)
 }
 
 // retryTransfer runs a call that transfers one block, and retries temporary errors a few times.
 func retryTransfer(ctx context.Context, call func() error) error {
-	return retry.Policy{Retryable: retryable, MaxAttempts: 5}.Do(ctx, call)
+	return retry.Policy{Retryable: IsRetryable, MaxAttempts: 5}.Do(ctx, call)
 }
 
-func (s *saving) shard(ctx context.Context, name uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
+func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
 	var after []byte
 	for {
-		known, has := s.known[blockPlace(sh.GetId(), after)]
-		req := &lianav1.ReadBackupRequest{Backup: name, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
-		if has {
+		known, isKnown := s.known[blockKey(sh.GetId(), after)]
+		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
+		if isKnown {
 			req.KnownChecksum = known.Digest[:]
 		}
-		var res *lianav1.ReadBackupResponse
+		var resp *lianav1.ReadBackupResponse
 		err = retryTransfer(ctx, func() (err error) {
-			res, err = s.client.ReadBackup(ctx, req)
+			resp, err = s.client.ReadBackup(ctx, req)
 			return err
 		})
-		if err != nil || res.GetRows() == 0 {
+		if err != nil || resp.GetRows() == 0 {
 			return blocks, err
 		}
 		b := known
-		if len(res.GetContent()) > 0 {
-			if b, err = s.take(res); err != nil {
+		if len(resp.GetContent()) > 0 {
+			if b, err = s.storeBlock(resp); err != nil {
 				return nil, err
 			}
-		} else if !has || string(res.GetChecksum()) != string(known.Digest[:]) {
+		} else if !isKnown || string(resp.GetChecksum()) != string(known.Digest[:]) {
 			return nil, errors.New("the server left out a block that is not here")
 		}
 		blocks, after = append(blocks, b), b.LastKey
-		s.account(sh, int(res.GetBytes()), after)
-		if err := s.throttle.Wait(ctx, int(res.GetBytes())); err != nil {
+		s.updateProgress(sh, int(resp.GetBytes()), after)
+		if err := s.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// take stores a block that is not here yet.
-func (s *saving) take(res *lianav1.ReadBackupResponse) (backup.Block, error) {
-	content := res.GetContent()
-	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(res.GetRows()), Bytes: len(content), LastKey: res.GetLast()}
-	if string(b.Digest[:]) != string(res.GetChecksum()) {
+// storeBlock stores a block that is not here yet.
+func (s *backupWriter) storeBlock(resp *lianav1.ReadBackupResponse) (backup.Block, error) {
+	content := resp.GetContent()
+	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
+	if string(b.Digest[:]) != string(resp.GetChecksum()) {
 		return b, errors.New("a block was altered on its way")
 	}
 	stored, added, err := s.dir.Put(content)
 	if added {
-		s.added += stored
+		s.bytesWritten += stored
 	}
 	b.StoredBytes = stored
 	return b, err
 }
 
-// account shows progress, and rests where reading goes faster than it may.
-func (s *saving) account(sh *lianav1.BackupShard, n int, at []byte) {
-	s.read += n
-	done := s.slots
-	if slot := int(at[0])<<8 | int(at[1]); slot <= int(sh.GetLastSlot()) { // else the shard's own rows, behind its data
+// updateProgress shows progress, and rests where reading goes faster than it may.
+func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
+	s.bytesRead += n
+	done := s.slotsDone
+	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) { // else the shard's own rows, behind its data
 		done += slot - int(sh.GetFirstSlot())
 	}
-	s.bar.update(uint64(s.read>>20), float64(done)/graph.NumSlots)
+	s.bar.Update(uint64(s.bytesRead>>20), float64(done)/graph.NumSlots)
 }
 
-func (c *cli) backupListCommand() *cobra.Command {
+func newBackupListCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list DIR",
 		Short:   "List the backups in a directory",
@@ -257,26 +257,26 @@ func (c *cli) backupListCommand() *cobra.Command {
 			for _, name := range names {
 				m, err := dir.Load(name)
 				if err != nil {
-					infos = append(infos, backupInfo{Name: name, Damage: err.Error()})
+					infos = append(infos, backupInfo{Name: name, Error: err.Error()})
 					continue
 				}
-				infos = append(infos, infoOf(m))
+				infos = append(infos, newBackupInfo(m))
 			}
-			return c.out.value(infos, func(w io.Writer) {
+			return env.Out.Value(infos, func(w io.Writer) {
 				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE")
 				for _, i := range infos {
-					if i.Damage != "" {
-						fmt.Fprintf(w, "%s\tDAMAGED: %s\n", i.Name, i.Damage)
+					if i.Error != "" {
+						fmt.Fprintf(w, "%s\tDAMAGED: %s\n", i.Name, i.Error)
 						continue
 					}
-					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, sizeText(i.Stored))
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
 				}
 			})
 		},
 	}
 }
 
-func (c *cli) backupPruneCommand() *cobra.Command {
+func newBackupPruneCommand(env *Env) *cobra.Command {
 	var keep int
 	cmd := &cobra.Command{
 		Use:   "prune DIR --keep N",
@@ -287,7 +287,7 @@ needs. Any backup can go: none depends on another.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if keep < 1 {
-				return usagef("--keep: want 1 or more, got %d", keep)
+				return Usagef("--keep: want 1 or more, got %d", keep)
 			}
 			dir, err := backup.Open(args[0], backup.ReadWrite)
 			if err != nil {
@@ -298,8 +298,8 @@ needs. Any backup can go: none depends on another.`,
 			if err != nil {
 				return err
 			}
-			return c.out.value(p, func(w io.Writer) {
-				fmt.Fprintf(w, "removed\t%d\nfreed\t%s\n", len(p.Backups), sizeText(p.Bytes))
+			return env.Out.Value(p, func(w io.Writer) {
+				fmt.Fprintf(w, "removed\t%d\nfreed\t%s\n", len(p.Backups), formatSize(p.Bytes))
 			})
 		},
 	}

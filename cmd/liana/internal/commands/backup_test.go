@@ -44,8 +44,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 
 	ctx, stop := context.WithCancel(context.Background())
-	var load sync.WaitGroup
-	load.Go(func() {
+	var writers sync.WaitGroup
+	writers.Go(func() {
 		for ctx.Err() == nil {
 			liana("--addr", first.addr, "demo", "--likes", "3000", "--seed", "7")
 		}
@@ -57,11 +57,11 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 		liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
 	}
 	stop()
-	load.Wait()
+	writers.Wait()
 	last := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	again := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
-	if *again.Added*10 > last.Stored {
-		t.Errorf("a backup of what did not change has written %d bytes of %d", *again.Added, last.Stored)
+	if *again.WrittenBytes*10 > last.StoredBytes {
+		t.Errorf("a backup of what did not change has written %d bytes of %d", *again.WrittenBytes, last.StoredBytes)
 	}
 
 	to := startReal(t, "--shards", "3")
@@ -116,7 +116,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	done := make(chan result, 1)
 	go func() { done <- liana("--addr", s.addr, "--timeout", "2s", "backup", "create", dir, "--rate", "1") }()
-	for begun := time.Now(); time.Since(begun) < 20*time.Second; time.Sleep(5 * time.Millisecond) {
+	for started := time.Now(); time.Since(started) < 20*time.Second; time.Sleep(5 * time.Millisecond) {
 		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
 			break
 		}

@@ -21,7 +21,7 @@ func openScratchStore(dir string) (kv.Store, error) {
 	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 }
 
-func (c *cli) backupVerifyCommand() *cobra.Command {
+func newBackupVerifyCommand(env *Env) *cobra.Command {
 	var scratch string
 	var quick bool
 	cmd := &cobra.Command{
@@ -41,12 +41,12 @@ a server. --quick leaves the second part out.`,
 				return err
 			}
 			defer dir.Close()
-			info := infoOf(m)
+			info := newBackupInfo(m)
 			if quick {
-				err = c.readThrough(cmd.Context(), dir, m)
+				err = verifyChecksums(cmd.Context(), env, dir, m)
 			} else {
-				var a *archive
-				if a, err = c.unpack(cmd.Context(), dir, m, scratch); err == nil {
+				var a *unpackedBackup
+				if a, err = unpackBackup(cmd.Context(), env, dir, m, scratch); err == nil {
 					info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 					err = a.close()
 				}
@@ -54,7 +54,7 @@ a server. --quick leaves the second part out.`,
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored: %w", m.Name, err)
 			}
-			return c.out.value(info, func(w io.Writer) {
+			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nrows\t%d\n", info.Name, info.Rows)
 				if !quick {
 					fmt.Fprintf(w, "lists\t%d\nedges\t%d\ncounters\t%d\n", info.Lists, info.Edges, info.Counters)
@@ -63,12 +63,12 @@ a server. --quick leaves the second part out.`,
 			})
 		},
 	}
-	scratchFlag(cmd, &scratch)
+	addScratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&quick, "quick", false, "only compare checksums")
 	return cmd
 }
 
-func scratchFlag(cmd *cobra.Command, scratch *string) {
+func addScratchFlag(cmd *cobra.Command, scratch *string) {
 	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(), "directory with room for all rows of the backup, uncompressed")
 }
 
@@ -96,20 +96,20 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 	return dir, m, nil
 }
 
-// reading tells how far a backup was read.
-type reading struct {
-	bar        *progress
+// blockReader tells how far a backup was read.
+type blockReader struct {
+	bar        *Progress
 	done, size uint64
 }
 
-func (c *cli) newReading(m *backup.Manifest) *reading {
-	r := &reading{bar: c.newProgress("MiB")}
+func newBlockReader(env *Env, m *backup.Manifest) *blockReader {
+	r := &blockReader{bar: env.NewProgress("MiB")}
 	_, r.size, _ = m.Size()
 	return r
 }
 
-// block reads a block, and has add take its rows. They must be those of the manifest.
-func (r *reading) block(ctx context.Context, dir *backup.Dir, b *backup.Block, add func(key, value []byte) error) error {
+// read reads a block, and has add take its rows. They must be those of the manifest.
+func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block, add func(key, value []byte) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -126,17 +126,17 @@ func (r *reading) block(ctx context.Context, dir *backup.Dir, b *backup.Block, a
 		err = kv.Corruptionf("block %s has other rows than its manifest says", b.Digest)
 	}
 	r.done += uint64(len(content))
-	r.bar.update(r.done>>20, shareOf(r.done, r.size))
+	r.bar.Update(r.done>>20, Fraction(r.done, r.size))
 	return err
 }
 
-// readThrough compares all checksums of a backup.
-func (c *cli) readThrough(ctx context.Context, dir *backup.Dir, m *backup.Manifest) error {
-	r := c.newReading(m)
-	defer r.bar.clear()
+// verifyChecksums compares all checksums of a backup.
+func verifyChecksums(ctx context.Context, env *Env, dir *backup.Dir, m *backup.Manifest) error {
+	r := newBlockReader(env, m)
+	defer r.bar.Clear()
 	for _, s := range m.Shards {
 		for i := range s.Blocks {
-			if err := r.block(ctx, dir, &s.Blocks[i], func(_, _ []byte) error { return nil }); err != nil {
+			if err := r.read(ctx, dir, &s.Blocks[i], func(_, _ []byte) error { return nil }); err != nil {
 				return err
 			}
 		}
@@ -144,15 +144,15 @@ func (c *cli) readThrough(ctx context.Context, dir *backup.Dir, m *backup.Manife
 	return nil
 }
 
-// archive is a backup that was unpacked and found to be sound.
-type archive struct {
+// unpackedBackup is a backup that was unpacked and found to be sound.
+type unpackedBackup struct {
 	*graph.Archive
 	report graph.CheckReport
 	dir    string
 	store  kv.Store
 }
 
-func (a *archive) close() error {
+func (a *unpackedBackup) close() error {
 	var err error
 	if a.store != nil {
 		err = a.store.Close()
@@ -160,10 +160,10 @@ func (a *archive) close() error {
 	return errors.Join(err, os.RemoveAll(a.dir))
 }
 
-// unpack puts a backup together in a store of its own, and proves it. Whatever is wrong with
+// unpackBackup puts a backup together in a store of its own, and proves it. Whatever is wrong with
 // it shows here, before a cluster is touched.
-func (c *cli) unpack(ctx context.Context, dir *backup.Dir, m *backup.Manifest, scratch string) (a *archive, err error) {
-	a = &archive{}
+func unpackBackup(ctx context.Context, env *Env, dir *backup.Dir, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
+	a = &unpackedBackup{}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())
@@ -176,13 +176,13 @@ func (c *cli) unpack(ctx context.Context, dir *backup.Dir, m *backup.Manifest, s
 		return a, err
 	}
 	a.Archive = graph.NewArchive(a.store)
-	r := c.newReading(m)
-	defer r.bar.clear()
+	r := newBlockReader(env, m)
+	defer r.bar.Clear()
 	for _, s := range m.Shards {
 		shard := graph.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			for i := range s.Blocks {
-				if err := r.block(ctx, dir, &s.Blocks[i], add); err != nil {
+				if err := r.read(ctx, dir, &s.Blocks[i], add); err != nil {
 					return err
 				}
 			}

@@ -12,12 +12,12 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) cacheCommand() *cobra.Command {
-	return group("cache", "Show and change what is cached before the storage",
-		c.cacheHotCommand(), c.cacheWarmCommand(), c.cacheStatsCommand(), c.cacheDropCommand())
+func newCacheCommand(env *Env) *cobra.Command {
+	return newGroup("cache", "Show and change what is cached before the storage",
+		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheDropCommand(env))
 }
 
-func (c *cli) cacheHotCommand() *cobra.Command {
+func newCacheHotCommand(env *Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:   "hot",
@@ -27,26 +27,26 @@ and metrics of a vertex, a window the newest edges of a list, a chunk some peers
 		Example: "  liana cache hot\n  liana cache hot --top 100 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cache().ListHotKeys(cmd.Context(), &lianav1.ListHotKeysRequest{Limit: top})
+			resp, err := env.Cache().ListHotKeys(cmd.Context(), &lianav1.ListHotKeysRequest{Limit: top})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { hotTable(w, answer) })
+			return env.Out.Message(resp, func(w io.Writer) { printHotKeys(w, resp) })
 		},
 	}
 	cmd.Flags().Uint32Var(&top, "top", 20, "how many, at most 4096")
 	return cmd
 }
 
-func hotTable(w io.Writer, a *lianav1.ListHotKeysResponse) {
+func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
 	fmt.Fprintln(w, "READS\tVERTEX\tENTRY")
-	for _, k := range a.GetKeys() {
-		fmt.Fprintf(w, "%d\t%s:%d\t%s\n", k.GetReads(), k.GetVertex().GetType(), k.GetVertex().GetId(), hotEntry(k))
+	for _, k := range resp.GetKeys() {
+		fmt.Fprintf(w, "%d\t%s:%d\t%s\n", k.GetReads(), k.GetVertex().GetType(), k.GetVertex().GetId(), formatHotKey(k))
 	}
-	silentNodes(w, a.GetUnreachableNodes())
+	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-func hotEntry(k *lianav1.HotKey) string {
+func formatHotKey(k *lianav1.HotKey) string {
 	list := k.GetType() + " " + strings.ToLower(k.GetDirection().String())
 	switch k.GetKind() {
 	case "window":
@@ -57,14 +57,14 @@ func hotEntry(k *lianav1.HotKey) string {
 	return k.GetKind()
 }
 
-// silentNodes tells of nodes that are missing from an answer.
-func silentNodes(w io.Writer, nodes []string) {
+// printUnreachable tells of nodes that are missing from an answer.
+func printUnreachable(w io.Writer, nodes []string) {
 	for _, n := range nodes {
 		fmt.Fprintf(w, "node %s did not answer\n", n)
 	}
 }
 
-func (c *cli) cacheWarmCommand() *cobra.Command {
+func newCacheWarmCommand(env *Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:     "warm",
@@ -73,13 +73,13 @@ func (c *cli) cacheWarmCommand() *cobra.Command {
 		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cache().WarmCache(cmd.Context(), &lianav1.WarmCacheRequest{Top: top})
+			resp, err := env.Cache().WarmCache(cmd.Context(), &lianav1.WarmCacheRequest{Top: top})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				fmt.Fprintf(w, "%d of the %d hottest entries are in Redis\n", answer.GetWarm(), answer.GetHot())
-				silentNodes(w, answer.GetUnreachableNodes())
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintf(w, "%d of the %d hottest entries are in Redis\n", resp.GetWarm(), resp.GetHot())
+				printUnreachable(w, resp.GetUnreachableNodes())
 			})
 		},
 	}
@@ -87,7 +87,7 @@ func (c *cli) cacheWarmCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) cacheStatsCommand() *cobra.Command {
+func newCacheStatsCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats",
 		Short: "Show the figures of the caches, by node",
@@ -96,28 +96,28 @@ liana_cache_…; docs/cache.md explains them.`,
 		Example: "  liana cache stats\n  liana cache stats -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cache().GetCacheStats(cmd.Context(), new(lianav1.GetCacheStatsRequest))
+			resp, err := env.Cache().GetCacheStats(cmd.Context(), new(lianav1.GetCacheStatsRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { cacheTable(w, answer) })
+			return env.Out.Message(resp, func(w io.Writer) { printCacheStats(w, resp) })
 		},
 	}
 }
 
-// cacheTable has a line for each figure and a column for each node.
-func cacheTable(w io.Writer, a *lianav1.GetCacheStatsResponse) {
-	type figure struct{ tier, name, reason string }
-	var order []figure
+// printCacheStats has a line for each figure and a column for each node.
+func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
+	type statKey struct{ tier, name, reason string }
+	var order []statKey
 	head := "TIER\tFIGURE"
-	values := map[figure][]string{}
-	for i, n := range a.GetNodes() {
-		head += "\t" + shortNode(n.GetNode(), "?")
+	values := map[statKey][]string{}
+	for i, n := range resp.GetNodes() {
+		head += "\t" + shortNodeID(n.GetNode(), "?")
 		for _, f := range n.GetStats() {
-			k := figure{f.GetTier(), f.GetName(), f.GetReason()}
+			k := statKey{f.GetTier(), f.GetName(), f.GetReason()}
 			if values[k] == nil {
 				order = append(order, k)
-				values[k] = slices.Repeat([]string{"-"}, len(a.GetNodes()))
+				values[k] = slices.Repeat([]string{"-"}, len(resp.GetNodes()))
 			}
 			values[k][i] = strconv.FormatFloat(f.GetValue(), 'f', -1, 64)
 		}
@@ -130,10 +130,10 @@ func cacheTable(w io.Writer, a *lianav1.GetCacheStatsResponse) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", k.tier, name, strings.Join(values[k], "\t"))
 	}
-	silentNodes(w, a.GetUnreachableNodes())
+	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-func (c *cli) cacheDropCommand() *cobra.Command {
+func newCacheDropCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "drop VERTEX",
 		Short: "Have all that is cached of a vertex read anew",
@@ -142,17 +142,17 @@ that were changed in Redis by hand. In Redis the whole slot of the vertex is emp
 		Example: "  liana cache drop note:7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := parseVertex("VERTEX", args[0])
+			v, err := ParseVertex("VERTEX", args[0])
 			if err != nil {
 				return err
 			}
-			answer, err := c.Cache().DropCached(cmd.Context(), &lianav1.DropCachedRequest{Vertex: v})
+			resp, err := env.Cache().DropCached(cmd.Context(), &lianav1.DropCachedRequest{Vertex: v})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
+			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintln(w, "dropped")
-				silentNodes(w, answer.GetUnreachableNodes())
+				printUnreachable(w, resp.GetUnreachableNodes())
 			})
 		},
 	}

@@ -13,9 +13,9 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// notText names a field of m that holds bytes which are no text. gRPC would send none
+// invalidUTF8Field names a field of m that holds bytes which are no text. gRPC would send none
 // of the message, and not say where.
-func notText(m protoreflect.Message) (field string) {
+func invalidUTF8Field(m protoreflect.Message) (field string) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		name := string(f.Name())
 		switch {
@@ -34,8 +34,8 @@ func notText(m protoreflect.Message) (field string) {
 			}
 		case f.IsList():
 		case f.Kind() == protoreflect.MessageKind:
-			if below := notText(v.Message()); below != "" {
-				field = name + "." + below
+			if nested := invalidUTF8Field(v.Message()); nested != "" {
+				field = name + "." + nested
 			}
 		case f.Kind() == protoreflect.StringKind && !utf8.ValidString(v.String()):
 			field = name
@@ -45,22 +45,22 @@ func notText(m protoreflect.Message) (field string) {
 	return field
 }
 
-var errStalled = errors.New("the server is silent")
+var ErrStalled = errors.New("the server is silent")
 
-// watchdog cancels a stream's context when nobody feeds it for the given time.
-type watchdog struct {
-	timer *time.Timer
-	limit time.Duration
+// Watchdog cancels a stream's context when nobody feeds it for the given time.
+type Watchdog struct {
+	timer   *time.Timer
+	timeout time.Duration
 }
 
-func newWatchdog(ctx context.Context, limit time.Duration) (context.Context, *watchdog, context.CancelFunc) {
+func NewWatchdog(ctx context.Context, limit time.Duration) (context.Context, *Watchdog, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &watchdog{limit: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", errStalled, limit)) })}
+	w := &Watchdog{timeout: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) })}
 	return ctx, w, func() { w.timer.Stop(); cancel(context.Canceled) }
 }
 
-func (w *watchdog) feed()  { w.timer.Reset(w.limit) }
-func (w *watchdog) pause() { w.timer.Stop() }
+func (w *Watchdog) Reset() { w.timer.Reset(w.timeout) }
+func (w *Watchdog) Pause() { w.timer.Stop() }
 
 // readFlags are the flags of commands that read.
 type readFlags struct {
@@ -76,7 +76,7 @@ func (f *readFlags) register(cmd *cobra.Command) {
 func (f *readFlags) consistency() (*lianav1.Consistency, error) {
 	switch {
 	case f.token != "" && f.linearizable:
-		return nil, usagef("--token and --linearizable exclude each other")
+		return nil, Usagef("--token and --linearizable exclude each other")
 	case f.token != "":
 		return &lianav1.Consistency{Level: lianav1.ReadLevel_AT_LEAST_AS_FRESH, Token: f.token}, nil
 	case f.linearizable:
@@ -100,6 +100,6 @@ func (f *waitFlag) wait() (lianav1.Wait, error) {
 	case "forward":
 		return lianav1.Wait_FORWARD, nil
 	default:
-		return 0, usagef("--wait: want both or forward, got %q", f.text)
+		return 0, Usagef("--wait: want both or forward, got %q", f.text)
 	}
 }

@@ -19,15 +19,15 @@ const (
 	exitNotChecked = 2
 )
 
-// checkStall is how long a server may work on one list before the check is given up.
-const checkStall = 10 * time.Minute
+// checkStallTimeout is how long a server may work on one list before the check is given up.
+const checkStallTimeout = 10 * time.Minute
 
 // offlineChecker checks a data directory that no server has open, without writing to
 // it. It reports progress now and then (done = false), and returns the last report.
 // An error says that the directory could not be checked; faults are no error.
 type offlineChecker func(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error)
 
-func (c *cli) checkCommand(checkOffline offlineChecker) *cobra.Command {
+func newCheckCommand(env *Env, checkOffline offlineChecker) *cobra.Command {
 	if checkOffline == nil {
 		checkOffline = checkDirectoryOffline
 	}
@@ -66,26 +66,26 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 			offline := cmd.Flags().Changed("data-dir")
 			switch {
 			case offline && (cluster || repair):
-				return usagef("--data-dir excludes --cluster and --repair: these need the servers")
+				return Usagef("--data-dir excludes --cluster and --repair: these need the servers")
 			case offline && cmd.Flags().Changed("addr"):
-				return usagef("--data-dir and --addr exclude each other")
+				return Usagef("--data-dir and --addr exclude each other")
 			case offline && dir == "":
-				return usagef("--data-dir: is empty; name a directory")
+				return Usagef("--data-dir: is empty; name a directory")
 			}
-			bar := c.newProgress("lists")
-			report := func(r *lianav1.CheckResponse) { bar.update(r.GetLists(), shareOf(r.GetLists(), r.GetListsTotal())) }
+			bar := env.NewProgress("lists")
+			report := func(r *lianav1.CheckResponse) { bar.Update(r.GetLists(), Fraction(r.GetLists(), r.GetListsTotal())) }
 			var last *lianav1.CheckResponse
 			var err error
 			if offline {
 				last, err = checkOffline(cmd.Context(), dir, report)
 			} else {
-				last, err = c.checkServer(cmd.Context(), &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}, report)
+				last, err = checkServer(cmd.Context(), env, &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}, report)
 			}
-			bar.clear()
+			bar.Clear()
 			if err != nil {
-				return &exitError{code: exitNotChecked, err: err}
+				return &ExitError{Code: exitNotChecked, Err: err}
 			}
-			return c.printCheck(last)
+			return printCheck(env, last)
 		},
 	}
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
@@ -94,18 +94,18 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 	return cmd
 }
 
-func shareOf(done, total uint64) float64 {
+func Fraction(done, total uint64) float64 {
 	if total == 0 {
 		return -1
 	}
 	return float64(done) / float64(total)
 }
 
-func (c *cli) checkServer(ctx context.Context, req *lianav1.CheckRequest,
+func checkServer(ctx context.Context, env *Env, req *lianav1.CheckRequest,
 	report func(*lianav1.CheckResponse),
 ) (last *lianav1.CheckResponse, err error) {
-	timeout := cmp.Or(c.StallTimeout, checkStall)
-	err = Receive(ctx, timeout, c.Admin().Check, req, func(resp *lianav1.CheckResponse) error {
+	timeout := cmp.Or(env.StallTimeout, checkStallTimeout)
+	err = Receive(ctx, timeout, env.Admin().Check, req, func(resp *lianav1.CheckResponse) error {
 		last = resp
 		report(resp)
 		return nil
@@ -116,16 +116,16 @@ func (c *cli) checkServer(ctx context.Context, req *lianav1.CheckRequest,
 	return nil, cmp.Or(err, errors.New("the server closed the stream before the check finished"))
 }
 
-func (c *cli) printCheck(last *lianav1.CheckResponse) error {
-	err := c.out.message(last, func(w io.Writer) {
+func printCheck(env *Env, last *lianav1.CheckResponse) error {
+	err := env.Out.Message(last, func(w io.Writer) {
 		for _, finding := range last.GetRepaired() {
 			fmt.Fprintln(w, "repaired:", finding)
 		}
 		for _, finding := range last.GetFindings() {
 			fmt.Fprintln(w, finding)
 		}
-		if untold := last.GetFaults() - min(last.GetFaults(), uint64(len(last.GetFindings()))); untold > 0 {
-			fmt.Fprintf(w, "… and %d more\n", untold)
+		if omitted := last.GetFaults() - min(last.GetFaults(), uint64(len(last.GetFindings()))); omitted > 0 {
+			fmt.Fprintf(w, "… and %d more\n", omitted)
 		}
 		verdict := "clean"
 		if last.GetFaults() > 0 {
@@ -142,13 +142,13 @@ func (c *cli) printCheck(last *lianav1.CheckResponse) error {
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})
 	if err != nil {
-		return &exitError{code: exitNotChecked, err: err}
+		return &ExitError{Code: exitNotChecked, Err: err}
 	}
 	if last.GetFaults() > 0 {
-		return &exitError{code: exitFaults}
+		return &ExitError{Code: exitFaults}
 	}
 	if last.GetSkipped() > 0 {
-		return &exitError{code: exitNotChecked, err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
+		return &ExitError{Code: exitNotChecked, Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil
 }

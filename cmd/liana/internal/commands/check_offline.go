@@ -30,7 +30,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 		return nil, fmt.Errorf("state store: %w", err)
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
-	if err := lost(d, state); err != nil {
+	if err := checkStateNotLost(d, state); err != nil {
 		return nil, err
 	}
 	unapplied, err := checkRaftFiles(d, state)
@@ -74,9 +74,9 @@ func checkRaftFiles(d *datadir.Dir, state kv.Store) (int, error) {
 	return n, errors.Join(err, log.Close())
 }
 
-// lost is an error where a node has run on the directory, and yet its state is empty:
+// checkStateNotLost is an error where a node has run on the directory, and yet its state is empty:
 // nothing is wrong with an empty store, so it would be called clean.
-func lost(d *datadir.Dir, state kv.Store) error {
+func checkStateNotLost(d *datadir.Dir, state kv.Store) error {
 	if _, err := os.Stat(d.StablePath()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -84,11 +84,11 @@ func lost(d *datadir.Dir, state kv.Store) error {
 	if err != nil {
 		return err
 	}
-	there := it.First()
+	hasData := it.First()
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
 		return fmt.Errorf("state store: %w", err)
 	}
-	if !there {
+	if !hasData {
 		return fmt.Errorf("the state store %s is empty although a node has run on it: bring it back from a copy", d.StatePath())
 	}
 	return nil

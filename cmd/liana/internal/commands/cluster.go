@@ -18,13 +18,13 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) clusterCommand() *cobra.Command {
-	return group("cluster", "Show and change the nodes of the cluster",
-		c.clusterStatusCommand(), c.clusterAddCommand(), c.clusterDrainCommand(), c.clusterActivateCommand(),
-		c.clusterRemoveCommand(), c.clusterRebalanceCommand(), c.clusterSplitCommand(), c.clusterReplicationCommand())
+func newClusterCommand(env *Env) *cobra.Command {
+	return newGroup("cluster", "Show and change the nodes of the cluster",
+		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env), newClusterActivateCommand(env),
+		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env), newClusterReplicationCommand(env))
 }
 
-func (c *cli) clusterStatusCommand() *cobra.Command {
+func newClusterStatusCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster, its nodes and the placement of its shards",
@@ -32,23 +32,23 @@ func (c *cli) clusterStatusCommand() *cobra.Command {
 		Example: `  liana cluster status`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			resp, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
 			if err != nil {
 				return err
 			}
-			if err := c.out.message(answer, func(w io.Writer) { clusterTable(w, answer) }); err != nil {
+			if err := env.Out.Message(resp, func(w io.Writer) { printCluster(w, resp) }); err != nil {
 				return err
 			}
-			return healthExit(answer.GetHealth())
+			return healthExit(resp.GetHealth())
 		},
 	}
 }
 
-func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
-	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, level %d\n", a.GetClusterId(), a.GetReplication(), a.GetMapVersion(), a.GetLevel())
-	fmt.Fprintf(w, "health\t%s\n\n", healthState(a.GetHealth().GetState()))
+func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
+	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, level %d\n", resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
+	fmt.Fprintf(w, "health\t%s\n\n", healthState(resp.GetHealth().GetState()))
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS")
-	for _, n := range a.GetNodes() {
+	for _, n := range resp.GetNodes() {
 		state := n.GetState()
 		if !n.GetReachable() && state != "removed" {
 			state += ", UNREACHABLE"
@@ -57,26 +57,26 @@ func clusterTable(w io.Writer, a *lianav1.GetClusterResponse) {
 			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, n.GetReplicas(), n.GetLeaders())
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
-	for _, s := range a.GetShards() {
+	for _, s := range resp.GetShards() {
 		name, slots := fmt.Sprint(s.GetId()), fmt.Sprintf("%d-%d", s.GetFirstSlot(), s.GetLastSlot())
 		if s.GetCatalog() {
 			name, slots = "catalog", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, slots, shortNode(s.GetLeader(), "NONE"), strings.Join(replicaWords(s), ", "))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
-	problemTable(w, a.GetHealth())
-	if len(a.GetWarnings()) > 0 {
+	printProblems(w, resp.GetHealth())
+	if len(resp.GetWarnings()) > 0 {
 		fmt.Fprintln(w)
 	}
-	for _, r := range a.GetWarnings() {
+	for _, r := range resp.GetWarnings() {
 		fmt.Fprintln(w, r)
 	}
 }
 
-func replicaWords(s *lianav1.ClusterShard) []string {
+func describeReplicas(s *lianav1.ClusterShard) []string {
 	var out []string
 	for _, r := range s.GetReplicas() {
-		text := shortNode(r.GetNode(), "?")
+		text := shortNodeID(r.GetNode(), "?")
 		switch {
 		case r.GetFault() != "":
 			text += " (" + r.GetFault() + ")"
@@ -87,11 +87,11 @@ func replicaWords(s *lianav1.ClusterShard) []string {
 	}
 	switch from, to := s.GetMovingFrom(), s.GetMovingTo(); {
 	case to != "" && from != "":
-		out = append(out, fmt.Sprintf("moving from %s to %s", shortNode(from, ""), shortNode(to, "")))
+		out = append(out, fmt.Sprintf("moving from %s to %s", shortNodeID(from, ""), shortNodeID(to, "")))
 	case to != "":
-		out = append(out, "adding "+shortNode(to, ""))
+		out = append(out, "adding "+shortNodeID(to, ""))
 	case from != "":
-		out = append(out, "removing "+shortNode(from, ""))
+		out = append(out, "removing "+shortNodeID(from, ""))
 	}
 	if s.GetSplittingAt() > 0 {
 		out = append(out, fmt.Sprintf("splitting: slots from %d on go to shard %d", s.GetSplittingAt(), s.GetSplittingInto()))
@@ -99,8 +99,8 @@ func replicaWords(s *lianav1.ClusterShard) []string {
 	return out
 }
 
-// shortNode is the beginning of a node id, which is enough to tell nodes apart by eye.
-func shortNode(id, absent string) string {
+// shortNodeID is the beginning of a node id, which is enough to tell nodes apart by eye.
+func shortNodeID(id, absent string) string {
 	if id == "" {
 		return absent
 	}
@@ -108,7 +108,7 @@ func shortNode(id, absent string) string {
 	return short
 }
 
-func (c *cli) clusterAddCommand() *cobra.Command {
+func newClusterAddCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
 		Short: "Tell how a new node joins this cluster",
@@ -117,12 +117,12 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 		Example: `  liana cluster add-node`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			resp, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				for _, n := range answer.GetNodes() {
+			return env.Out.Message(resp, func(w io.Writer) {
+				for _, n := range resp.GetNodes() {
 					if n.GetReachable() && n.GetPeerAddr() != "" {
 						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS --http-addr ADDRESS --peer-addr ADDRESS\n", n.GetPeerAddr())
 						return
@@ -134,9 +134,9 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 	}
 }
 
-// nodeCommand is a command that changes one node.
-func (c *cli) nodeCommand(use, short, long string,
-	change func(context.Context, lianav1.ClusterClient, string) error, then func(context.Context, *cli, string) error,
+// newNodeCommand is a command that changes one node.
+func newNodeCommand(env *Env, use, short, long string,
+	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *Env, string) error,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use:     use + " NODE",
@@ -145,46 +145,46 @@ func (c *cli) nodeCommand(use, short, long string,
 		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # the beginning of a node id is enough", use),
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			node, err := c.findNode(cmd.Context(), args[0])
+			node, err := findNode(cmd.Context(), env, args[0])
 			if err != nil {
 				return err
 			}
-			if err := change(cmd.Context(), c.Cluster(), node); err != nil {
+			if err := change(cmd.Context(), env.Cluster(), node); err != nil {
 				return err
 			}
-			if then != nil {
-				return then(cmd.Context(), c, node)
+			if wait != nil {
+				return wait(cmd.Context(), env, node)
 			}
-			return c.out.value(map[string]string{"node": node}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
+			return env.Out.Value(map[string]string{"node": node}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		},
 	}
 }
 
 // findNode returns the id of the one node whose id begins with text.
-func (c *cli) findNode(ctx context.Context, text string) (string, error) {
-	answer, err := c.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+func findNode(ctx context.Context, env *Env, text string) (string, error) {
+	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
 	if err != nil {
 		return "", err
 	}
 	found := ""
-	for _, n := range answer.GetNodes() {
+	for _, n := range resp.GetNodes() {
 		switch {
 		case n.GetId() == text:
 			return text, nil
 		case strings.HasPrefix(n.GetId(), text) && found != "":
-			return "", usagef("NODE: more than one node id begins with %q", text)
+			return "", Usagef("NODE: more than one node id begins with %q", text)
 		case strings.HasPrefix(n.GetId(), text):
 			found = n.GetId()
 		}
 	}
 	if found == "" {
-		return "", usagef("NODE: no node id begins with %q; see liana cluster status", text)
+		return "", Usagef("NODE: no node id begins with %q; see liana cluster status", text)
 	}
 	return found, nil
 }
 
-func (c *cli) clusterDrainCommand() *cobra.Command {
-	return c.nodeCommand("drain", "Move all replicas off a node, and wait until it is empty",
+func newClusterDrainCommand(env *Env) *cobra.Command {
+	return newNodeCommand(env, "drain", "Move all replicas off a node, and wait until it is empty",
 		`Move all replicas off a node, and wait until it is empty. Breaking off the wait
 does not end the drain; calling it again waits on. "liana cluster activate" ends it.`,
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
@@ -193,18 +193,18 @@ does not end the drain; calling it again waits on. "liana cluster activate" ends
 		}, awaitEmpty)
 }
 
-// drainLook is the pause between looks at a node that is being drained.
-const drainLook = 500 * time.Millisecond
+// nodePollInterval is the pause between looks at a node that is being drained.
+const nodePollInterval = 500 * time.Millisecond
 
-func awaitEmpty(ctx context.Context, c *cli, node string) error {
-	return c.pollNode(ctx, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
+func awaitEmpty(ctx context.Context, env *Env, node string) error {
+	return pollNode(ctx, env, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
 		return replicasOn(resp, node) == 0, nil
 	})
 }
 
 // awaitRemoved waits until the replicas of a node have been rebuilt on other nodes.
-func awaitRemoved(ctx context.Context, c *cli, node string) error {
-	return c.pollNode(ctx, node, "replicas rebuilt", "node removed", func(resp *lianav1.GetClusterResponse) (bool, error) {
+func awaitRemoved(ctx context.Context, env *Env, node string) error {
+	return pollNode(ctx, env, node, "replicas rebuilt", "node removed", func(resp *lianav1.GetClusterResponse) (bool, error) {
 		state := ""
 		for _, n := range resp.GetNodes() {
 			if n.GetId() == node {
@@ -220,27 +220,27 @@ func awaitRemoved(ctx context.Context, c *cli, node string) error {
 
 // pollNode shows how many replicas have left a node until isDone returns true, and then prints
 // message.
-func (c *cli) pollNode(ctx context.Context, node, unit, message string,
+func pollNode(ctx context.Context, env *Env, node, unit, message string,
 	isDone func(*lianav1.GetClusterResponse) (bool, error),
 ) error {
-	bar := c.newProgress(unit)
-	defer bar.clear()
+	bar := env.NewProgress(unit)
+	defer bar.Clear()
 	var total uint64
 	for {
-		resp, err := c.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+		resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
 		if err != nil {
 			return err
 		}
 		if done, err := isDone(resp); err != nil {
 			return err
 		} else if done {
-			bar.clear()
-			return c.out.message(resp, func(w io.Writer) { fmt.Fprintln(w, message) })
+			bar.Clear()
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, message) })
 		}
 		remaining := uint64(replicasOn(resp, node))
 		total = max(total, remaining)
-		bar.update(total-remaining, shareOf(total-remaining, total))
-		if err := retry.Sleep(ctx, drainLook); err != nil {
+		bar.Update(total-remaining, Fraction(total-remaining, total))
+		if err := retry.Sleep(ctx, nodePollInterval); err != nil {
 			return err
 		}
 	}
@@ -248,9 +248,9 @@ func (c *cli) pollNode(ctx context.Context, node, unit, message string,
 
 // replicasOn counts the shards that have a replica on a node, or whose move from it is not over:
 // until then the node cannot be removed.
-func replicasOn(a *lianav1.GetClusterResponse, node string) int {
+func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
-	for _, s := range a.GetShards() {
+	for _, s := range resp.GetShards() {
 		if s.GetMovingFrom() == node || slices.ContainsFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }) {
 			n++
 		}
@@ -258,16 +258,16 @@ func replicasOn(a *lianav1.GetClusterResponse, node string) int {
 	return n
 }
 
-func (c *cli) clusterActivateCommand() *cobra.Command {
-	return c.nodeCommand("activate", "End the drain of a node: it takes replicas again", "",
+func newClusterActivateCommand(env *Env) *cobra.Command {
+	return newNodeCommand(env, "activate", "End the drain of a node: it takes replicas again", "",
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
 			_, err := client.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: node})
 			return err
 		}, nil)
 }
 
-func (c *cli) clusterRemoveCommand() *cobra.Command {
-	return c.nodeCommand("remove-node", "Remove a node that is empty, or lost, for good",
+func newClusterRemoveCommand(env *Env) *cobra.Command {
+	return newNodeCommand(env, "remove-node", "Remove a node that is empty, or lost, for good",
 		`Remove a node from the cluster for good: its id never comes back. A node that
 answers is drained first. One that is lost needs no more than this: what it held is
 made anew on other nodes, and the command waits for that. It is refused, with what
@@ -278,7 +278,7 @@ to do, where a shard has no majority without the node, or no room.`,
 		}, awaitRemoved)
 }
 
-func (c *cli) clusterReplicationCommand() *cobra.Command {
+func newClusterReplicationCommand(env *Env) *cobra.Command {
 	var replicas uint32
 	cmd := &cobra.Command{
 		Use:     "replication --replicas N",
@@ -286,11 +286,11 @@ func (c *cli) clusterReplicationCommand() *cobra.Command {
 		Example: `  liana cluster replication --replicas 3`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Cluster().SetReplication(cmd.Context(), &lianav1.SetReplicationRequest{Replicas: replicas})
+			resp, err := env.Cluster().SetReplication(cmd.Context(), &lianav1.SetReplicationRequest{Replicas: replicas})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintln(w, "ok; liana cluster rebalance shows the copying") })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, "ok; liana cluster rebalance shows the copying") })
 		},
 	}
 	cmd.Flags().Uint32Var(&replicas, "replicas", 0, "1, 3, 5 or 7")
@@ -298,7 +298,7 @@ func (c *cli) clusterReplicationCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) clusterRebalanceCommand() *cobra.Command {
+func newClusterRebalanceCommand(env *Env) *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "rebalance",
@@ -309,21 +309,21 @@ cluster makes them by itself; breaking off the wait ends none of them.`,
   liana cluster rebalance --dry-run`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			stream, err := c.Cluster().Rebalance(cmd.Context(), &lianav1.RebalanceRequest{DryRun: dryRun})
+			stream, err := env.Cluster().Rebalance(cmd.Context(), &lianav1.RebalanceRequest{DryRun: dryRun})
 			if err != nil {
 				return err
 			}
-			return awaitDone(c, stream, "moves made", func(a *lianav1.RebalanceResponse) (uint64, float64) {
-				done := uint64(a.GetMovesDone())
-				return done, shareOf(done, done+uint64(a.GetMovesLeft()))
-			}, rebalanceTable)
+			return awaitDone(env, stream, "moves made", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
+				done := uint64(resp.GetMovesDone())
+				return done, Fraction(done, done+uint64(resp.GetMovesLeft()))
+			}, printRebalance)
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only tell what would be moved")
 	return cmd
 }
 
-func (c *cli) clusterSplitCommand() *cobra.Command {
+func newClusterSplitCommand(env *Env) *cobra.Command {
 	var at uint32
 	cmd := &cobra.Command{
 		Use:   "split SHARD",
@@ -337,53 +337,53 @@ wait does not end the split; made again, the command waits for it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 32)
 			if err != nil {
-				return usagef("shard %q: want a number as liana cluster status shows it", args[0])
+				return Usagef("shard %q: want a number as liana cluster status shows it", args[0])
 			}
-			stream, err := c.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
+			stream, err := env.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
 				return err
 			}
-			looks := uint64(0)
-			return awaitDone(c, stream, "looks at the split", func(*lianav1.SplitShardResponse) (uint64, float64) {
-				looks++
-				return looks, -1
-			}, func(w io.Writer, a *lianav1.SplitShardResponse) { fmt.Fprintln(w, a.GetPhase()) })
+			updates := uint64(0)
+			return awaitDone(env, stream, "looks at the split", func(*lianav1.SplitShardResponse) (uint64, float64) {
+				updates++
+				return updates, -1
+			}, func(w io.Writer, resp *lianav1.SplitShardResponse) { fmt.Fprintln(w, resp.GetPhase()) })
 		},
 	}
 	cmd.Flags().Uint32Var(&at, "at", 0, "first slot of the new shard, 1 to 4095 (0: where the data has its middle)")
 	return cmd
 }
 
-// told is an answer of a call that tells how far an operation is until it is done.
-type told interface {
+// progressResponse is an answer of a call that tells how far an operation is until it is done.
+type progressResponse interface {
 	proto.Message
 	GetDone() bool
 }
 
 // awaitDone shows how far an operation is, as units and a share of the whole, and then
 // its last answer.
-func awaitDone[T told](c *cli, stream interface{ Recv() (T, error) }, unit string, far func(T) (uint64, float64), table func(io.Writer, T)) error {
-	bar := c.newProgress(unit)
-	defer bar.clear()
+func awaitDone[T progressResponse](env *Env, stream interface{ Recv() (T, error) }, unit string, progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
+	bar := env.NewProgress(unit)
+	defer bar.Clear()
 	for {
-		answer, err := stream.Recv()
+		resp, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
 			return errors.New("the server ended the call before it was done")
 		}
 		if err != nil {
 			return err
 		}
-		if answer.GetDone() {
-			bar.clear()
-			return c.out.message(answer, func(w io.Writer) { table(w, answer) })
+		if resp.GetDone() {
+			bar.Clear()
+			return env.Out.Message(resp, func(w io.Writer) { table(w, resp) })
 		}
-		bar.update(far(answer))
+		bar.Update(progressOf(resp))
 	}
 }
 
-func rebalanceTable(w io.Writer, a *lianav1.RebalanceResponse) {
-	for _, m := range a.GetMoves() {
+func printRebalance(w io.Writer, resp *lianav1.RebalanceResponse) {
+	for _, m := range resp.GetMoves() {
 		fmt.Fprintln(w, m)
 	}
-	fmt.Fprintf(w, "moves made: %d, left: %d\n", a.GetMovesDone(), a.GetMovesLeft())
+	fmt.Fprintf(w, "moves made: %d, left: %d\n", resp.GetMovesDone(), resp.GetMovesLeft())
 }

@@ -14,10 +14,10 @@ import (
 // Conn is a gRPC connection that is created on first use, so that offline commands need no valid
 // address or credentials. Its fields must not change after that. It is safe for concurrent use.
 type Conn struct {
-	addr    string
-	timeout time.Duration // deadline of each unary call
-	keyFile string
-	secure  secureFlags
+	Addr    string
+	Timeout time.Duration // deadline of each unary call
+	KeyFile string
+	TLS     TLSOptions
 
 	once sync.Once
 	conn *grpc.ClientConn
@@ -29,7 +29,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, resp any, opts ..
 	if err := cmp.Or(c.connect(), CheckUTF8(req.(proto.Message))); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	return c.conn.Invoke(ctx, method, req, resp, opts...)
 }
@@ -56,21 +56,21 @@ func (c *Conn) connect() error {
 }
 
 func (c *Conn) dial() (*grpc.ClientConn, error) {
-	if _, port, err := net.SplitHostPort(c.addr); err != nil || port == "" {
-		return nil, usagef("--addr: want host:port, such as %s, got %q", defaultAddr, c.addr)
+	if _, port, err := net.SplitHostPort(c.Addr); err != nil || port == "" {
+		return nil, Usagef("--addr: want host:port, such as %s, got %q", DefaultAddr, c.Addr)
 	}
-	key, err := c.key()
+	key, err := c.loadKey()
 	if err != nil {
 		return nil, err
 	}
-	transport, err := c.secure.credentials(c.addr, key)
+	transport, err := c.TLS.credentials(c.Addr, key)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+c.addr,
+	conn, err := grpc.NewClient("passthrough:///"+c.Addr,
 		grpc.WithTransportCredentials(transport), grpc.WithNoProxy(), grpc.WithPerRPCCredentials(key))
 	if err != nil {
-		return nil, usagef("--addr: %v", err)
+		return nil, Usagef("--addr: %v", err)
 	}
 	return conn, nil
 }
@@ -78,8 +78,8 @@ func (c *Conn) dial() (*grpc.ClientConn, error) {
 // CheckUTF8 returns a usage error that names a field of req with invalid UTF-8, if there is one.
 // gRPC would reject the request without naming the field.
 func CheckUTF8(req proto.Message) error {
-	if field := notText(req.ProtoReflect()); field != "" {
-		return usagef("%s: must be valid UTF-8", field)
+	if field := invalidUTF8Field(req.ProtoReflect()); field != "" {
+		return Usagef("%s: must be valid UTF-8", field)
 	}
 	return nil
 }

@@ -10,9 +10,9 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) counterCommand() *cobra.Command {
-	return group("counter", "Increment, read, set and delete counters",
-		c.counterIncrCommand(), c.counterGetCommand(), c.counterSetCommand(), c.counterDeleteCommand())
+func newCounterCommand(env *Env) *cobra.Command {
+	return newGroup("counter", "Increment, read, set and delete counters",
+		newCounterIncrCommand(env), newCounterGetCommand(env), newCounterSetCommand(env), newCounterDeleteCommand(env))
 }
 
 // keyFlag chooses a free-form counter instead of a vertex's metric.
@@ -27,14 +27,14 @@ func (f *keyFlag) register(cmd *cobra.Command) {
 func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRef, []string, error) {
 	if cmd.Flags().Changed("key") {
 		if f.key == "" {
-			return nil, nil, usagef("--key: want a name of 1 to 512 bytes")
+			return nil, nil, Usagef("--key: want a name of 1 to 512 bytes")
 		}
 		return &lianav1.CounterRef{Key: f.key}, args, nil
 	}
 	if len(args) < 2 {
-		return nil, nil, usagef("want VERTEX METRIC, such as note:7 views, or --key KEY")
+		return nil, nil, Usagef("want VERTEX METRIC, such as note:7 views, or --key KEY")
 	}
-	vertex, err := parseVertex("VERTEX", args[0])
+	vertex, err := ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, nil, err
 	}
@@ -63,10 +63,10 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	}
 	increment := &lianav1.Increment{Counter: counter, Delta: 1}
 	if len(rest) > 1 {
-		return nil, usagef("DELTA: want one number, got %q", rest)
+		return nil, Usagef("DELTA: want one number, got %q", rest)
 	}
 	if len(rest) == 1 {
-		if increment.Delta, err = parseInt("DELTA", rest[0]); err != nil {
+		if increment.Delta, err = ParseInt("DELTA", rest[0]); err != nil {
 			return nil, err
 		}
 	}
@@ -87,10 +87,10 @@ func parseExpiry(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
-	return parseEdgeTime("--expire-at", text, time.Now())
+	return ParseEdgeTime("--expire-at", text, time.Now())
 }
 
-func (c *cli) counterIncrCommand() *cobra.Command {
+func newCounterIncrCommand(env *Env) *cobra.Command {
 	flags := new(incrFlags)
 	cmd := &cobra.Command{
 		Use:   "incr VERTEX METRIC [DELTA] | --key KEY [DELTA]",
@@ -110,16 +110,16 @@ With --request-id a repeated call applies once, if it is the same in all else: g
 			if err != nil {
 				return err
 			}
-			answer, err := c.Counters().IncrBy(cmd.Context(), request)
+			resp, err := env.Counters().IncrBy(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				changed := yesNo(answer.GetChanged())
-				if !answer.GetChanged() {
+			return env.Out.Message(resp, func(w io.Writer) {
+				changed := yesNo(resp.GetChanged())
+				if !resp.GetChanged() {
 					changed = "no (held back by a cap)"
 				}
-				fmt.Fprintf(w, "VALUE\tCHANGED\tTOKEN\n%d\t%s\t%s\n", answer.GetValue(), changed, answer.GetToken())
+				fmt.Fprintf(w, "VALUE\tCHANGED\tTOKEN\n%d\t%s\t%s\n", resp.GetValue(), changed, resp.GetToken())
 			})
 		},
 	}
@@ -127,7 +127,7 @@ With --request-id a repeated call applies once, if it is the same in all else: g
 	return cmd
 }
 
-func (c *cli) counterGetCommand() *cobra.Command {
+func newCounterGetCommand(env *Env) *cobra.Command {
 	flags := new(struct {
 		keyFlag
 		readFlags
@@ -147,10 +147,10 @@ func (c *cli) counterGetCommand() *cobra.Command {
 					return err
 				}
 				if len(rest) > 0 {
-					return usagef("--key goes without VERTEX and METRIC, got %q", rest)
+					return Usagef("--key goes without VERTEX and METRIC, got %q", rest)
 				}
 			} else {
-				vertex, err := parseVertex("VERTEX", args[0])
+				vertex, err := ParseVertex("VERTEX", args[0])
 				if err != nil {
 					return err
 				}
@@ -159,11 +159,11 @@ func (c *cli) counterGetCommand() *cobra.Command {
 			if request.Consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			answer, err := c.Counters().Get(cmd.Context(), request)
+			resp, err := env.Counters().Get(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
-			return c.printCounters(answer)
+			return printCounters(env, resp)
 		},
 	}
 	flags.keyFlag.register(cmd)
@@ -171,28 +171,28 @@ func (c *cli) counterGetCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) printCounters(answer *lianav1.GetCounterResponse) error {
-	return c.out.message(answer, func(w io.Writer) {
+func printCounters(env *Env, resp *lianav1.GetCounterResponse) error {
+	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "COUNTER\tVALUE\tEXISTS\tEXPIRES")
-		for _, counter := range answer.GetCounters() {
+		for _, counter := range resp.GetCounters() {
 			expires := "never"
 			if counter.GetExpireAt() != 0 {
-				expires = timeText(counter.GetExpireAt())
+				expires = FormatTime(counter.GetExpireAt())
 			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", counterText(counter.GetCounter()), counter.GetValue(),
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", FormatCounter(counter.GetCounter()), counter.GetValue(),
 				yesNo(counter.GetExists()), expires)
 		}
 	})
 }
 
-func counterText(ref *lianav1.CounterRef) string {
+func FormatCounter(ref *lianav1.CounterRef) string {
 	if ref.GetVertex() == nil {
 		return ref.GetKey()
 	}
-	return vertexText(ref.GetVertex()) + " " + ref.GetMetric()
+	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
 }
 
-func (c *cli) counterSetCommand() *cobra.Command {
+func newCounterSetCommand(env *Env) *cobra.Command {
 	flags := new(keyFlag)
 	var expireAt string
 	cmd := &cobra.Command{
@@ -208,20 +208,20 @@ func (c *cli) counterSetCommand() *cobra.Command {
 				return err
 			}
 			if len(rest) != 1 {
-				return usagef("VALUE: want one number, got %q", rest)
+				return Usagef("VALUE: want one number, got %q", rest)
 			}
 			request := &lianav1.SetCounterRequest{Counter: counter}
-			if request.Value, err = parseInt("VALUE", rest[0]); err != nil {
+			if request.Value, err = ParseInt("VALUE", rest[0]); err != nil {
 				return err
 			}
 			if request.ExpireAt, err = parseExpiry(expireAt); err != nil {
 				return err
 			}
-			answer, err := c.Counters().Set(cmd.Context(), request)
+			resp, err := env.Counters().Set(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintf(w, "TOKEN\n%s\n", answer.GetToken()) })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "TOKEN\n%s\n", resp.GetToken()) })
 		},
 	}
 	flags.register(cmd)
@@ -229,7 +229,7 @@ func (c *cli) counterSetCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) counterDeleteCommand() *cobra.Command {
+func newCounterDeleteCommand(env *Env) *cobra.Command {
 	flags := new(keyFlag)
 	cmd := &cobra.Command{
 		Use:   "delete VERTEX METRIC | --key KEY",
@@ -243,10 +243,10 @@ func (c *cli) counterDeleteCommand() *cobra.Command {
 				return err
 			}
 			if len(rest) > 0 {
-				return usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
+				return Usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
 			}
-			return c.printWrite(c.Counters().Delete(cmd.Context(),
-				&lianav1.DeleteCounterRequest{Counter: counter}))
+			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter})
+			return printWrite(env, resp, err)
 		},
 	}
 	flags.register(cmd)

@@ -11,19 +11,19 @@ import (
 
 // demoResult is what the demo loaded, and ids worth a look.
 type demoResult struct {
-	Likes        int     `json:"likes"`
-	Created      uint64  `json:"created"`
-	AlreadyThere uint64  `json:"already_there"`
-	Seconds      float64 `json:"seconds"`
-	BusiestUser  string  `json:"busiest_user"`
-	BusiestNote  string  `json:"busiest_note"`
+	Likes       int     `json:"likes"`
+	Created     uint64  `json:"created"`
+	Existing    uint64  `json:"already_there"`
+	Seconds     float64 `json:"seconds"`
+	BusiestUser string  `json:"busiest_user"`
+	BusiestNote string  `json:"busiest_note"`
 	// Somebody who likes the busiest note.
 	Liker string `json:"liker"`
 }
 
-func (c *cli) demoCommand() *cobra.Command {
+func newDemoCommand(env *Env) *cobra.Command {
 	flags := new(struct {
-		loadFlags
+		BatchOptions
 		waitFlag
 		seed  uint64
 		likes int
@@ -38,57 +38,57 @@ notes over half a year of 2013. One seed always makes the same likes.`,
   liana demo --likes 1000 --seed 7`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := flags.check(); err != nil {
+			if err := flags.Validate(); err != nil {
 				return err
 			}
 			if flags.likes < 1 || flags.likes > demoLikes {
-				return usagef("--likes: want 1 to %d, got %d", demoLikes, flags.likes)
+				return Usagef("--likes: want 1 to %d, got %d", demoLikes, flags.likes)
 			}
 			wait, err := flags.wait()
 			if err != nil {
 				return err
 			}
-			source := &demoSource{likes: demoStream(flags.seed, flags.likes), batch: flags.batch}
-			opts := Options{Client: c.Graph(), Source: source, Wait: wait, InFlight: flags.inFlight, StallTimeout: c.StallTimeout}
-			return c.demo(cmd.Context(), opts, source.likes)
+			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
+			opts := Options{Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight, StallTimeout: env.StallTimeout}
+			return runDemo(cmd.Context(), env, opts, source.likes)
 		},
 	}
-	flags.loadFlags.register(cmd)
+	addBatchFlags(&flags.BatchOptions, cmd)
 	flags.waitFlag.register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "seed of the stream")
 	cmd.Flags().IntVar(&flags.likes, "likes", demoLikes, "load only the oldest so many likes")
 	return cmd
 }
 
-func (c *cli) demo(ctx context.Context, opts Options, likes []demoLike) error {
+func runDemo(ctx context.Context, env *Env, opts Options, likes []demoLike) error {
 	// A first call shows at once whether there is a server, and whether its schema fits.
-	if err := probe(ctx, opts.Client, &mapping{Type: "like", From: "user", To: "note"}); err != nil {
+	if err := CheckSchema(ctx, opts.Client, &Mapping{Type: "like", From: "user", To: "note"}); err != nil {
 		return err
 	}
-	result := demoFavourites(likes)
-	bar := c.newProgress("likes")
-	opts.OnBatch = func(b *batch, s settlement) error {
-		result.Created += s.created
-		result.AlreadyThere += s.alreadyThere
-		if len(s.rejects) > 0 {
-			return fmt.Errorf("the server refused a like: %s", s.rejects[0].reason)
+	result := pickDemoVertices(likes)
+	bar := env.NewProgress("likes")
+	opts.OnBatch = func(b *Batch, s Result) error {
+		result.Created += s.Created
+		result.Existing += s.Existing
+		if len(s.Rejected) > 0 {
+			return fmt.Errorf("the server refused a like: %s", s.Rejected[0].Reason)
 		}
-		bar.update(result.Created+result.AlreadyThere, b.share)
+		bar.Update(result.Created+result.Existing, b.Fraction)
 		return nil
 	}
 	start := time.Now()
 	err := runLoad(ctx, opts)
-	bar.clear()
+	bar.Clear()
 	if err != nil {
 		return err
 	}
 	result.Seconds = time.Since(start).Seconds()
-	return c.out.value(result, func(w io.Writer) { c.demoTour(w, result) })
+	return env.Out.Value(result, func(w io.Writer) { printDemoSuggestions(env, w, result) })
 }
 
-// demoFavourites finds the user with the most likes given, the note with the most
+// pickDemoVertices finds the user with the most likes given, the note with the most
 // received, and one liker of that note.
-func demoFavourites(likes []demoLike) *demoResult {
+func pickDemoVertices(likes []demoLike) *demoResult {
 	users, notes := make(map[uint64]int), make(map[uint64]int)
 	var user, note, liker uint64
 	for _, like := range likes {
@@ -110,13 +110,13 @@ func demoFavourites(likes []demoLike) *demoResult {
 		BusiestNote: fmt.Sprintf("note:%d", note), Liker: fmt.Sprintf("user:%d", liker)}
 }
 
-func (c *cli) demoTour(w io.Writer, r *demoResult) {
+func printDemoSuggestions(env *Env, w io.Writer, r *demoResult) {
 	addr := ""
-	if c.Conn.addr != defaultAddr {
-		addr = " --addr " + c.Conn.addr
+	if env.Conn.Addr != DefaultAddr {
+		addr = " --addr " + env.Conn.Addr
 	}
 	fmt.Fprintf(w, "%d likes loaded in %.1f s (created %d, already there %d). Try:\n\n",
-		r.Likes, r.Seconds, r.Created, r.AlreadyThere)
+		r.Likes, r.Seconds, r.Created, r.Existing)
 	for _, command := range []string{
 		"edge count " + r.BusiestNote + " like --in",
 		"edge list " + r.BusiestNote + " like --in --limit 5",

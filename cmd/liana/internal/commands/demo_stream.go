@@ -29,10 +29,10 @@ type demoLike struct {
 	time       int64
 }
 
-// demoStream makes the likes of a seed, oldest first. Each user likes something and
+// generateLikes makes the likes of a seed, oldest first. Each user likes something and
 // each note is liked, as in the real stream: those likes come first, the others are
 // drawn after Zipf's law. limit cuts the result.
-func demoStream(seed uint64, limit int) []demoLike {
+func generateLikes(seed uint64, limit int) []demoLike {
 	rng := rand.New(rand.NewPCG(seed, demoLikes))
 	users, notes := newZipf(demoUsers, demoUserZipf, rng), newZipf(demoNotes, demoNoteZipf, rng)
 	likes := make([]demoLike, 0, demoLikes)
@@ -102,17 +102,17 @@ type demoSource struct {
 	sent  int
 }
 
-func (s *demoSource) next(context.Context) (*batch, error) {
+func (s *demoSource) Next(context.Context) (*Batch, error) {
 	n := min(s.batch, len(s.likes)-s.sent)
 	if n == 0 {
 		return nil, io.EOF
 	}
-	b := &batch{rows: uint64(n)}
+	b := &Batch{Rows: uint64(n)}
 	for _, like := range s.likes[s.sent : s.sent+n] {
-		b.mutations = append(b.mutations, &lianav1.Mutation{
+		b.Mutations = append(b.Mutations, &lianav1.Mutation{
 			Op: lianav1.MutationOp_ADD, Type: "like", SrcId: like.user, DstId: like.note, Time: like.time})
 	}
 	s.sent += n
-	b.share = float64(s.sent) / float64(len(s.likes))
+	b.Fraction = float64(s.sent) / float64(len(s.likes))
 	return b, nil
 }

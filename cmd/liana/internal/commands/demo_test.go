@@ -11,7 +11,7 @@ import (
 )
 
 func TestDemoStreamHasTheShapeOfTheRealOne(t *testing.T) {
-	likes := demoStream(1, demoLikes)
+	likes := generateLikes(1, demoLikes)
 	users, notes, pairs := map[uint64]int{}, map[uint64]int{}, map[[2]uint64]bool{}
 	for _, like := range likes {
 		users[like.user]++
@@ -41,10 +41,10 @@ func TestDemoStreamHasTheShapeOfTheRealOne(t *testing.T) {
 	if most := degrees[len(degrees)-1]; most < 900 || most > 5000 {
 		t.Errorf("the top note has %d likes", most)
 	}
-	if share := float64(top) / demoLikes; share < 0.3 || share > 0.6 {
-		t.Errorf("the top notes have %.2f of the likes", share)
+	if fraction := float64(top) / demoLikes; fraction < 0.3 || fraction > 0.6 {
+		t.Errorf("the top notes have %.2f of the likes", fraction)
 	}
-	if !slices.Equal(likes, demoStream(1, demoLikes)) || slices.Equal(likes, demoStream(2, demoLikes)) {
+	if !slices.Equal(likes, generateLikes(1, demoLikes)) || slices.Equal(likes, generateLikes(2, demoLikes)) {
 		t.Error("a seed must make one stream, another seed another one")
 	}
 }
@@ -55,7 +55,7 @@ func TestDemo(t *testing.T) {
 	if err := json.Unmarshal([]byte(must(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result); err != nil {
 		t.Fatal(err)
 	}
-	if result.Created != 5000 || result.AlreadyThere != 0 || f.size() != 5000 {
+	if result.Created != 5000 || result.Existing != 0 || f.size() != 5000 {
 		t.Errorf("%+v, %d edges", result, f.size())
 	}
 	has := asMessage(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote, "--addr", addr)

@@ -132,10 +132,10 @@ func (m *likeModel) send(t *testing.T, s *realServer) {
 // own replicas. A ready node has caught up, so only unavailability is retried.
 func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d lianav1.Direction, want lists) {
 	t.Helper()
-	work, ctx := errgroup.WithContext(t.Context())
-	work.SetLimit(16)
+	workers, ctx := errgroup.WithContext(t.Context())
+	workers.SetLimit(16)
 	for ids := range slices.Chunk(slices.Sorted(maps.Keys(want)), 500) {
-		work.Go(func() (err error) {
+		workers.Go(func() (err error) {
 			_ = retryFor(time.Minute, func() error { // err has the result
 				err = compareCounts(ctx, g, vertexType, d, ids, want, math.MaxInt64)
 				for i := 0; err == nil && i < len(ids); i++ {
@@ -149,7 +149,7 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 			return err
 		})
 	}
-	if err := work.Wait(); err != nil {
+	if err := workers.Wait(); err != nil {
 		t.Fatal(err)
 	}
 }

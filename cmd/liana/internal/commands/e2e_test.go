@@ -204,8 +204,8 @@ func TestPagesOfARealServerHoldEachEdgeOnce(t *testing.T) {
 	var paged []*lianav1.Edge
 	calls := 0
 	for token := ""; calls == 0 || token != ""; calls++ {
-		answer := list("--limit", strconv.Itoa(page), "--page-token", token)
-		paged, token = append(paged, answer.Edges...), answer.NextPageToken
+		resp := list("--limit", strconv.Itoa(page), "--page-token", token)
+		paged, token = append(paged, resp.Edges...), resp.NextPageToken
 	}
 	if srcIDs(paged) != srcIDs(newest) || calls > n/page+2 {
 		t.Errorf("%d edges in %d calls", len(paged), calls)
@@ -254,7 +254,7 @@ func TestImportIntoARealServerThatIsKilled(t *testing.T) {
 	if !strings.HasPrefix(first.stdout, fmt.Sprintf("read %d = ", n)) || !strings.HasSuffix(first.stdout, " + rejected 3\n") {
 		t.Errorf("got %q", first.stdout)
 	}
-	if again := importJSON(t, exitPartial, args...); again != (counts{n, 0, n - 3, 3}) {
+	if again := importJSON(t, exitPartial, args...); again != (Counts{n, 0, n - 3, 3}) {
 		t.Errorf("again: %+v", again)
 	}
 	if out := s.do("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {

@@ -11,10 +11,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) edgeCommand() *cobra.Command {
-	return group("edge", "Add, delete, test, count and list edges",
-		c.edgeAddCommand(), c.edgeUpdateCommand(), c.edgeDeleteCommand(), c.edgeHasCommand(),
-		c.edgeGetCommand(), c.edgeCountCommand(), c.edgeListCommand())
+func newEdgeCommand(env *Env) *cobra.Command {
+	return newGroup("edge", "Add, delete, test, count and list edges",
+		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeHasCommand(env),
+		newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
 }
 
 // edgeFlags are the flags of commands that write an edge with its time and properties.
@@ -32,52 +32,52 @@ func (f *edgeFlags) register(cmd *cobra.Command) {
 
 // edge builds the edge from the arguments SRC TYPE DST and the flags.
 func (f *edgeFlags) edge(args []string) (*lianav1.Edge, lianav1.Wait, error) {
-	src, dst, err := parseEnds(args)
+	src, dst, err := parseEndpoints(args)
 	if err != nil {
 		return nil, 0, err
 	}
 	e := &lianav1.Edge{Src: src, Type: args[1], Dst: dst}
 	if f.time != "" {
-		if e.Time, err = parseEdgeTime("--time", f.time, time.Now()); err != nil {
+		if e.Time, err = ParseEdgeTime("--time", f.time, time.Now()); err != nil {
 			return nil, 0, err
 		}
 	}
-	if e.Properties, err = parseProperties(f.properties); err != nil {
+	if e.Properties, err = ParseProperties(f.properties); err != nil {
 		return nil, 0, err
 	}
 	wait, err := f.wait()
 	return e, wait, err
 }
 
-// parseEnds reads the vertices of the arguments SRC TYPE DST.
-func parseEnds(args []string) (src, dst *lianav1.Vertex, err error) {
-	if src, err = parseVertex("SRC", args[0]); err != nil {
+// parseEndpoints reads the vertices of the arguments SRC TYPE DST.
+func parseEndpoints(args []string) (src, dst *lianav1.Vertex, err error) {
+	if src, err = ParseVertex("SRC", args[0]); err != nil {
 		return nil, nil, err
 	}
-	if dst, err = parseVertex("DST", args[2]); err != nil {
+	if dst, err = ParseVertex("DST", args[2]); err != nil {
 		return nil, nil, err
 	}
 	return src, dst, nil
 }
 
-// written is the answer of a write.
-type written interface {
+// writeResponse is the answer of a write.
+type writeResponse interface {
 	proto.Message
 	GetChanged() bool
 	GetToken() string
 }
 
 // printWrite prints the answer of a write that had no error.
-func (c *cli) printWrite(answer written, err error) error {
+func printWrite(env *Env, resp writeResponse, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.out.message(answer, func(w io.Writer) {
-		fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(answer.GetChanged()), answer.GetToken())
+	return env.Out.Message(resp, func(w io.Writer) {
+		fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
 	})
 }
 
-func (c *cli) edgeAddCommand() *cobra.Command {
+func newEdgeAddCommand(env *Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "add SRC TYPE DST",
@@ -90,15 +90,15 @@ func (c *cli) edgeAddCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(c.Graph().AddEdge(cmd.Context(),
-				&lianav1.AddEdgeRequest{Edge: edge, Wait: wait}))
+			resp, err := env.Graph().AddEdge(cmd.Context(), &lianav1.AddEdgeRequest{Edge: edge, Wait: wait})
+			return printWrite(env, resp, err)
 		},
 	}
 	flags.register(cmd)
 	return cmd
 }
 
-func (c *cli) edgeUpdateCommand() *cobra.Command {
+func newEdgeUpdateCommand(env *Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "update SRC TYPE DST",
@@ -112,15 +112,15 @@ func (c *cli) edgeUpdateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(c.Graph().UpdateEdge(cmd.Context(),
-				&lianav1.UpdateEdgeRequest{Edge: edge, Wait: wait}))
+			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{Edge: edge, Wait: wait})
+			return printWrite(env, resp, err)
 		},
 	}
 	flags.register(cmd)
 	return cmd
 }
 
-func (c *cli) edgeDeleteCommand() *cobra.Command {
+func newEdgeDeleteCommand(env *Env) *cobra.Command {
 	flags := new(waitFlag)
 	cmd := &cobra.Command{
 		Use:     "delete SRC TYPE DST",
@@ -128,7 +128,7 @@ func (c *cli) edgeDeleteCommand() *cobra.Command {
 		Example: `  liana edge delete user:42 like note:7`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			src, dst, err := parseEnds(args)
+			src, dst, err := parseEndpoints(args)
 			if err != nil {
 				return err
 			}
@@ -136,15 +136,15 @@ func (c *cli) edgeDeleteCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.printWrite(c.Graph().DeleteEdge(cmd.Context(),
-				&lianav1.DeleteEdgeRequest{Src: src, Type: args[1], Dst: dst, Wait: wait}))
+			resp, err := env.Graph().DeleteEdge(cmd.Context(), &lianav1.DeleteEdgeRequest{Src: src, Type: args[1], Dst: dst, Wait: wait})
+			return printWrite(env, resp, err)
 		},
 	}
 	flags.register(cmd)
 	return cmd
 }
 
-func (c *cli) edgeGetCommand() *cobra.Command {
+func newEdgeGetCommand(env *Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:     "get SRC TYPE DST",
@@ -152,7 +152,7 @@ func (c *cli) edgeGetCommand() *cobra.Command {
 		Example: `  liana edge get user:42 like note:7`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			src, dst, err := parseEnds(args)
+			src, dst, err := parseEndpoints(args)
 			if err != nil {
 				return err
 			}
@@ -160,13 +160,13 @@ func (c *cli) edgeGetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			answer, err := c.Graph().GetEdge(cmd.Context(),
+			resp, err := env.Graph().GetEdge(cmd.Context(),
 				&lianav1.GetEdgeRequest{Src: src, Type: args[1], Dst: dst, Consistency: consistency})
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) {
-				fmt.Fprintf(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES\n%s\n", edgeRow(answer.GetEdge()))
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintf(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES\n%s\n", formatEdgeRow(resp.GetEdge()))
 			})
 		},
 	}
@@ -174,7 +174,7 @@ func (c *cli) edgeGetCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) edgeCountCommand() *cobra.Command {
+func newEdgeCountCommand(env *Env) *cobra.Command {
 	flags := new(readFlags)
 	var in bool
 	var since, until string
@@ -185,35 +185,35 @@ func (c *cli) edgeCountCommand() *cobra.Command {
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			vertex, err := parseVertex("VERTEX", args[0])
+			vertex, err := ParseVertex("VERTEX", args[0])
 			if err != nil {
 				return err
 			}
 			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in)}
-			if request.Window, err = parseWindow(since, until, time.Now()); err != nil {
+			if request.Window, err = ParseWindow(since, until, time.Now()); err != nil {
 				return err
 			}
 			if request.Consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			answer, err := c.Graph().CountEdges(cmd.Context(), request)
+			resp, err := env.Graph().CountEdges(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { fmt.Fprintln(w, answer.GetCount()) })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, resp.GetCount()) })
 		},
 	}
 	flags.register(cmd)
-	registerDirection(cmd, &in)
-	registerWindow(cmd, &since, &until)
+	addDirectionFlag(cmd, &in)
+	addWindowFlags(cmd, &since, &until)
 	return cmd
 }
 
-func registerDirection(cmd *cobra.Command, in *bool) {
+func addDirectionFlag(cmd *cobra.Command, in *bool) {
 	cmd.Flags().BoolVar(in, "in", false, "the edges that reach the vertex (default: those that leave it)")
 }
 
-func registerWindow(cmd *cobra.Command, since, until *string) {
+func addWindowFlags(cmd *cobra.Command, since, until *string) {
 	cmd.Flags().StringVar(since, "since", "", "only edges at this time or later")
 	cmd.Flags().StringVar(until, "until", "", "only edges before this time")
 }

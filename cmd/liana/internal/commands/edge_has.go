@@ -10,34 +10,34 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// membership is the question of `edge has`.
-type membership struct {
+// hasQuery is the question of `edge has`.
+type hasQuery struct {
 	src         *lianav1.Vertex
-	kind        string
+	edgeType    string
 	dsts        []*lianav1.Vertex
 	consistency *lianav1.Consistency
 }
 
-func parseMembership(args []string) (*membership, error) {
-	src, err := parseVertex("SRC", args[0])
+func parseHasQuery(args []string) (*hasQuery, error) {
+	src, err := ParseVertex("SRC", args[0])
 	if err != nil {
 		return nil, err
 	}
-	m := &membership{src: src, kind: args[1]}
+	m := &hasQuery{src: src, edgeType: args[1]}
 	for _, arg := range args[2:] {
-		dst, err := parseVertex("DST", arg)
+		dst, err := ParseVertex("DST", arg)
 		if err != nil {
 			return nil, err
 		}
 		if len(m.dsts) > 0 && dst.Type != m.dsts[0].Type {
-			return nil, usagef("DST: want vertices of one type, got %s and %s", m.dsts[0].Type, dst.Type)
+			return nil, Usagef("DST: want vertices of one type, got %s and %s", m.dsts[0].Type, dst.Type)
 		}
 		m.dsts = append(m.dsts, dst)
 	}
 	return m, nil
 }
 
-func (c *cli) edgeHasCommand() *cobra.Command {
+func newEdgeHasCommand(env *Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:   "has SRC TYPE DST [DST...]",
@@ -46,32 +46,32 @@ func (c *cli) edgeHasCommand() *cobra.Command {
   liana edge has user:42 like note:7 note:8 note:9 -o json`,
 		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			question, err := parseMembership(args)
+			query, err := parseHasQuery(args)
 			if err != nil {
 				return err
 			}
-			if question.consistency, err = flags.consistency(); err != nil {
+			if query.consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			return c.has(cmd.Context(), c.Graph(), question)
+			return printHasEdges(cmd.Context(), env, env.Graph(), query)
 		},
 	}
 	flags.register(cmd)
 	return cmd
 }
 
-// has asks for one edge, or for many at once. The call for many carries ids only, so
+// printHasEdges asks for one edge, or for many at once. The call for many carries ids only, so
 // the call for one goes first in any case: it checks the types of the vertices.
-func (c *cli) has(ctx context.Context, client lianav1.GraphClient, m *membership) error {
+func printHasEdges(ctx context.Context, env *Env, client lianav1.GraphClient, m *hasQuery) error {
 	one, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
-		Src: m.src, Type: m.kind, Dst: m.dsts[0], Consistency: m.consistency})
+		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
 	if err != nil {
 		return err
 	}
 	if len(m.dsts) == 1 {
-		return c.out.message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
+		return env.Out.Message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
 	}
-	request := &lianav1.HasEdgesRequest{Type: m.kind, SrcIds: []uint64{m.src.Id}, Consistency: m.consistency}
+	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []uint64{m.src.Id}, Consistency: m.consistency}
 	for _, dst := range m.dsts {
 		request.DstIds = append(request.DstIds, dst.Id)
 	}
@@ -82,10 +82,10 @@ func (c *cli) has(ctx context.Context, client lianav1.GraphClient, m *membership
 	if len(many.GetExists()) != len(m.dsts) {
 		return fmt.Errorf("the server answered %d of %d questions", len(many.GetExists()), len(m.dsts))
 	}
-	return c.out.message(many, func(w io.Writer) {
+	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
 		for i, exists := range many.GetExists() {
-			fmt.Fprintf(w, "%s\t%s\n", vertexText(m.dsts[i]), yesNo(exists))
+			fmt.Fprintf(w, "%s\t%s\n", FormatVertex(m.dsts[i]), yesNo(exists))
 		}
 	})
 }

@@ -27,8 +27,8 @@ type listFlags struct {
 
 func (f *listFlags) register(cmd *cobra.Command) {
 	f.readFlags.register(cmd)
-	registerDirection(cmd, &f.in)
-	registerWindow(cmd, &f.since, &f.until)
+	addDirectionFlag(cmd, &f.in)
+	addWindowFlags(cmd, &f.since, &f.until)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false, "in the order of the other vertex's id")
 	cmd.Flags().BoolVar(&f.descending, "descending", false, "with --by-id: largest id first")
@@ -45,21 +45,21 @@ func (f *listFlags) register(cmd *cobra.Command) {
 
 // request builds the request for the first page.
 func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
-	vertex, err := parseVertex("VERTEX", args[0])
+	vertex, err := ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, err
 	}
 	if f.limit < 1 {
-		return nil, usagef("--limit: want 1 or more, got %d", f.limit)
+		return nil, Usagef("--limit: want 1 or more, got %d", f.limit)
 	}
 	if f.descending && !f.byID {
-		return nil, usagef("--descending goes with --by-id (newest first is the default, --oldest turns it round)")
+		return nil, Usagef("--descending goes with --by-id (newest first is the default, --oldest turns it round)")
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
 		Skip: f.skip, PageToken: f.pageToken,
 	}
-	if request.Window, err = parseWindow(f.since, f.until, time.Now()); err != nil {
+	if request.Window, err = ParseWindow(f.since, f.until, time.Now()); err != nil {
 		return nil, err
 	}
 	request.Consistency, err = f.consistency()
@@ -79,7 +79,7 @@ func (f *listFlags) order() lianav1.Order {
 	}
 }
 
-func (c *cli) edgeListCommand() *cobra.Command {
+func newEdgeListCommand(env *Env) *cobra.Command {
 	flags := new(listFlags)
 	cmd := &cobra.Command{
 		Use:   "list VERTEX TYPE",
@@ -93,40 +93,40 @@ func (c *cli) edgeListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			client := c.Graph()
+			client := env.Graph()
 			limit := flags.limit
 			if flags.all {
 				limit = -1
 			}
-			return c.list(cmd.Context(), client, request, limit)
+			return listEdges(cmd.Context(), env, client, request, limit)
 		},
 	}
 	flags.register(cmd)
 	return cmd
 }
 
-// list prints up to limit edges (all for -1), page after page: the server also cuts
+// listEdges prints up to limit edges (all for -1), page after page: the server also cuts
 // pages by bytes, so even a small limit may take several.
-func (c *cli) list(ctx context.Context, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
-	pages := &edgePages{printer: c.out}
+func listEdges(ctx context.Context, env *Env, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
+	pages := &edgePagePrinter{Printer: env.Out}
 	for {
 		request.PageSize = maxPageSize
 		if left := limit - int64(pages.printed); limit >= 0 && left < maxPageSize {
 			request.PageSize = int32(left)
 		}
-		answer, err := client.ListEdges(ctx, request)
+		resp, err := client.ListEdges(ctx, request)
 		if err != nil {
 			return err
 		}
-		if err := pages.page(answer.GetEdges()); err != nil {
+		if err := pages.page(resp.GetEdges()); err != nil {
 			return err
 		}
-		next := answer.GetNextPageToken()
+		next := resp.GetNextPageToken()
 		if next == "" || int64(pages.printed) == limit {
-			if next != "" && !c.out.json {
-				fmt.Fprintf(c.stderr, "there are more: --page-token %s\n", next)
+			if next != "" && !env.Out.JSON {
+				fmt.Fprintf(env.Stderr, "there are more: --page-token %s\n", next)
 			}
-			return pages.end(next, answer.GetToken())
+			return pages.end(next, resp.GetToken())
 		}
 		request.PageToken, request.Skip = next, 0
 	}

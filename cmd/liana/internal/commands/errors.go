@@ -12,50 +12,50 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// usageError is a command line that cannot be carried out. Its text names the
+// UsageError is a command line that cannot be carried out. Its text names the
 // argument and the form that is expected.
-type usageError struct{ text string }
+type UsageError struct{ text string }
 
-func (e *usageError) Error() string { return e.text }
+func (e *UsageError) Error() string { return e.text }
 
-func usagef(format string, args ...any) error {
-	return &usageError{fmt.Sprintf(format, args...)}
+func Usagef(format string, args ...any) error {
+	return &UsageError{fmt.Sprintf(format, args...)}
 }
 
-// exitError ends the command with a certain code. A nil err prints nothing.
-type exitError struct {
-	code int
-	err  error
+// ExitError ends the command with a certain code. A nil err prints nothing.
+type ExitError struct {
+	Code int
+	Err  error
 }
 
-func (e *exitError) Error() string {
-	if e.err == nil {
-		return fmt.Sprintf("exit code %d", e.code)
+func (e *ExitError) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("exit code %d", e.Code)
 	}
-	return e.err.Error()
+	return e.Err.Error()
 }
 
-func (e *exitError) Unwrap() error { return e.err }
+func (e *ExitError) Unwrap() error { return e.Err }
 
-// errorDomain is the domain of the ErrorInfo that a Liana server attaches.
-const errorDomain = "liana.dev"
+// ErrorDomain is the domain of the ErrorInfo that a Liana server attaches.
+const ErrorDomain = "liana.dev"
 
-// errorInfo returns what the server attached to err, or nil.
-func errorInfo(err error) *errdetails.ErrorInfo {
+// ErrorInfo returns what the server attached to err, or nil.
+func ErrorInfo(err error) *errdetails.ErrorInfo {
 	st, ok := status.FromError(err)
 	if !ok {
 		return nil
 	}
 	for _, detail := range st.Details() {
-		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.Domain == errorDomain {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.Domain == ErrorDomain {
 			return info
 		}
 	}
 	return nil
 }
 
-// annotate puts text before the message of a server's error and keeps the rest of it.
-func annotate(err error, text string) error {
+// Annotate puts text before the message of a server's error and keeps the rest of it.
+func Annotate(err error, text string) error {
 	proto := status.Convert(err).Proto()
 	proto.Message = text + ": " + proto.Message
 	return status.FromProto(proto).Err()
@@ -64,30 +64,30 @@ func annotate(err error, text string) error {
 // statusPrefix is how a status begins within the text of another error.
 var statusPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
-func (c *cli) printError(err error) {
+func (env *Env) PrintError(err error) {
 	st, ok := status.FromError(err)
 	if errors.Is(err, context.Canceled) || st.Code() == codes.Canceled {
-		c.complain("error: interrupted")
+		env.Logf("error: interrupted")
 		return
 	}
 	if !ok || st.Code() == codes.OK {
-		c.complain("error: %v", err)
+		env.Logf("error: %v", err)
 		return
 	}
-	c.complain("error: %s", statusPrefix.ReplaceAllString(st.Message(), ""))
-	info := errorInfo(err)
+	env.Logf("error: %s", statusPrefix.ReplaceAllString(st.Message(), ""))
+	info := ErrorInfo(err)
 	if info == nil {
-		c.complain("  code: %s", st.Code())
+		env.Logf("  code: %s", st.Code())
 	} else {
-		c.complain("  reason: %s", info.Reason)
+		env.Logf("  reason: %s", info.Reason)
 		for _, key := range []string{"field", "limit"} {
 			if value := info.Metadata[key]; value != "" {
-				c.complain("  %s: %s", key, value)
+				env.Logf("  %s: %s", key, value)
 			}
 		}
 	}
-	if hint := c.Conn.hint(st.Code(), st.Message(), info); hint != "" {
-		c.complain("hint: %s", hint)
+	if hint := env.Conn.hint(st.Code(), st.Message(), info); hint != "" {
+		env.Logf("hint: %s", hint)
 	}
 }
 
@@ -97,11 +97,11 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may speak TLS: give --ca FILE or --tls; or --addr names another of its ports than that of gRPC"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
-		return fmt.Sprintf("%s is a node's port for other nodes, or its lianad is older than this program", c.addr)
+		return fmt.Sprintf("%s is a node's port for other nodes, or its lianad is older than this program", c.Addr)
 	case code == codes.Unavailable && info == nil:
-		return fmt.Sprintf("no server answers at %s; start one with: lianad start --data-dir DIR (or give --addr)", c.addr)
+		return fmt.Sprintf("no server answers at %s; start one with: lianad start --data-dir DIR (or give --addr)", c.Addr)
 	case code == codes.DeadlineExceeded:
-		return fmt.Sprintf("no answer within %s; a write may have taken effect or not (--timeout waits longer)", c.timeout)
+		return fmt.Sprintf("no answer within %s; a write may have taken effect or not (--timeout waits longer)", c.Timeout)
 	case info != nil && (info.Reason == "API_KEY_MISSING" || info.Reason == "API_KEY_INVALID"):
 		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"

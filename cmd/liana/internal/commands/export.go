@@ -23,13 +23,13 @@ func (f *exportFlags) register(cmd *cobra.Command) {
 
 func (f *exportFlags) check() error {
 	if !slices.Contains([]string{"csv", "jsonl", "parquet"}, f.format) {
-		return usagef("--format: want csv, jsonl or parquet, got %q", f.format)
+		return Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
 	}
 	return nil
 }
 
-// exportText is what holds of all exports.
-const exportText = `
+// exportHelp is what holds of all exports.
+const exportHelp = `
 An export is of the whole cluster at one moment after the command began: it has all
 that was acknowledged before, and nothing without what went before it. Any node may be
 asked. The state is kept for the export while it lasts, so writes go on.
@@ -37,12 +37,12 @@ asked. The state is kept for the export while it lasts, so writes go on.
 With --output the data goes to a temporary file that gets its name when it is
 complete; otherwise to the standard output.`
 
-func (c *cli) exportCommand() *cobra.Command {
-	return group("export", "Write edges or counters to a file", c.exportEdgesCommand(), c.exportCountersCommand())
+func newExportCommand(env *Env) *cobra.Command {
+	return newGroup("export", "Write edges or counters to a file", newExportEdgesCommand(env), newExportCountersCommand(env))
 }
 
-func (c *cli) exportEdgesCommand() *cobra.Command {
-	flags, kind := new(exportFlags), ""
+func newExportEdgesCommand(env *Env) *cobra.Command {
+	flags, edgeType := new(exportFlags), ""
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Write all visible edges as CSV, JSON lines or Parquet",
@@ -53,28 +53,28 @@ src_id, type, dst_type, dst_id, time and properties.
 
 An edge of a symmetric type appears once, with the smaller id as its source. The edges of
 hidden vertices are not exported; only a backup keeps them.
-` + exportText,
+` + exportHelp,
 		Example: `  liana export edges --output edges.csv
   liana export edges --type like --format parquet --output likes.parquet
   liana export edges --type like --format jsonl | gzip > likes.jsonl.gz`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.export(flags, "edges", func(w io.Writer) (uint64, error) {
+			return runExport(env, flags, "edges", func(w io.Writer) (uint64, error) {
 				rows := NewEdgeWriter(flags.format, w)
-				n, err := c.exportReader().Edges(cmd.Context(), kind, rows.write)
+				n, err := exportReader(env).Edges(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
 				}
-				return n, rows.flush()
+				return n, rows.Flush()
 			})
 		},
 	}
-	cmd.Flags().StringVar(&kind, "type", "", "only edges of this type")
+	cmd.Flags().StringVar(&edgeType, "type", "", "only edges of this type")
 	flags.register(cmd)
 	return cmd
 }
 
-func (c *cli) exportCountersCommand() *cobra.Command {
+func newExportCountersCommand(env *Env) *cobra.Command {
 	flags := new(exportFlags)
 	cmd := &cobra.Command{
 		Use:   "counters",
@@ -87,18 +87,18 @@ vertex_id, metric, key, binary_key (a key that is no text), value and expire_at.
 
 Derived counters are among them. They follow the edges that they count within a second:
 those of the very last moment may not be in them.
-` + exportText,
+` + exportHelp,
 		Example: `  liana export counters --output counters.csv
   liana export counters --format parquet --output counters.parquet`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.export(flags, "counters", func(w io.Writer) (uint64, error) {
+			return runExport(env, flags, "counters", func(w io.Writer) (uint64, error) {
 				rows := NewCounterWriter(flags.format, w)
-				n, err := c.exportReader().Counters(cmd.Context(), rows.write)
+				n, err := exportReader(env).Counters(cmd.Context(), rows.Write)
 				if err != nil {
 					return n, err
 				}
-				return n, rows.flush()
+				return n, rows.Flush()
 			})
 		},
 	}
@@ -106,39 +106,39 @@ those of the very last moment may not be in them.
 	return cmd
 }
 
-func (c *cli) exportReader() Reader {
-	return Reader{Admin: c.Admin(), StallTimeout: c.StallTimeout, Console: c.Console}
+func exportReader(env *Env) Reader {
+	return Reader{Admin: env.Admin(), StallTimeout: env.StallTimeout, Console: env.Console}
 }
 
-// export has write fill the file that the flags name, or the standard output, and tells how
+// runExport has write fill the file that the flags name, or the standard output, and tells how
 // many rows there were.
-func (c *cli) export(flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
+func runExport(env *Env, flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
 	if err := flags.check(); err != nil {
 		return err
 	}
 	if flags.file == "" {
-		n, err := write(c.stdout)
-		if err == nil && !c.out.json {
-			fmt.Fprintf(c.stderr, "%d %s exported\n", n, unit)
+		n, err := write(env.Stdout)
+		if err == nil && !env.Out.JSON {
+			fmt.Fprintf(env.Stderr, "%d %s exported\n", n, unit)
 		}
 		return err
 	}
 	var n uint64
-	err := writeWhole(flags.file, func(w io.Writer) (err error) {
+	err := WriteFileAtomic(flags.file, func(w io.Writer) (err error) {
 		n, err = write(w)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return c.out.value(map[string]any{unit: n, "file": flags.file}, func(w io.Writer) {
+	return env.Out.Value(map[string]any{unit: n, "file": flags.file}, func(w io.Writer) {
 		fmt.Fprintf(w, "%d %s exported to %s\n", n, unit, flags.file)
 	})
 }
 
-// writeWhole writes a file under a temporary name beside it and renames it once it is
+// WriteFileAtomic writes a file under a temporary name beside it and renames it once it is
 // complete and durable: nobody sees half of it, and an older file stays until then.
-func writeWhole(name string, fill func(w io.Writer) error) (err error) {
+func WriteFileAtomic(name string, fill func(w io.Writer) error) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.tmp")
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)

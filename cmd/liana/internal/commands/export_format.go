@@ -23,8 +23,8 @@ type layout[Row proto.Message, Columns any] struct {
 	columns func(Row) Columns
 }
 
-// parquetEdge is an edge in a Parquet file.
-type parquetEdge struct {
+// ParquetEdge is an edge in a Parquet file.
+type ParquetEdge struct {
 	SrcType    string `parquet:"src_type,dict"`
 	SrcID      uint64 `parquet:"src_id"`
 	Type       string `parquet:"type,dict"`
@@ -37,22 +37,22 @@ type parquetEdge struct {
 // EdgeColumns is the CSV header of an edge export. It is also a valid --columns value for an import.
 const EdgeColumns = "src,type,dst,time,properties"
 
-var edgeLayout = layout[*lianav1.Edge, parquetEdge]{
+var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	header: strings.Split(EdgeColumns, ","),
 	record: func(e *lianav1.Edge) []string {
-		return []string{vertexText(e.GetSrc()), e.GetType(), vertexText(e.GetDst()),
-			strconv.FormatInt(e.GetTime(), 10), propertiesText(e.GetProperties())}
+		return []string{FormatVertex(e.GetSrc()), e.GetType(), FormatVertex(e.GetDst()),
+			strconv.FormatInt(e.GetTime(), 10), FormatProperties(e.GetProperties())}
 	},
-	columns: func(e *lianav1.Edge) parquetEdge {
-		return parquetEdge{
+	columns: func(e *lianav1.Edge) ParquetEdge {
+		return ParquetEdge{
 			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
-			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: propertiesText(e.GetProperties()),
+			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: FormatProperties(e.GetProperties()),
 		}
 	},
 }
 
-// parquetCounter is a counter in a Parquet file: of a vertex, or a key.
-type parquetCounter struct {
+// ParquetCounter is a counter in a Parquet file: of a vertex, or a key.
+type ParquetCounter struct {
 	VertexType string     `parquet:"vertex_type,optional,dict"`
 	VertexID   uint64     `parquet:"vertex_id,optional"`
 	Metric     string     `parquet:"metric,optional,dict"`
@@ -62,20 +62,20 @@ type parquetCounter struct {
 	ExpireAt   *time.Time `parquet:"expire_at,optional,timestamp(microsecond)"`
 }
 
-var counterLayout = layout[*lianav1.ExportedCounter, parquetCounter]{
+var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	header: []string{"vertex", "metric", "key", "value", "expire_at"},
 	record: func(c *lianav1.ExportedCounter) []string {
 		out := []string{"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), ""}
 		if c.GetVertex() != nil {
-			out[0] = vertexText(c.GetVertex())
+			out[0] = FormatVertex(c.GetVertex())
 		}
 		if c.GetExpireAt() != 0 {
 			out[4] = strconv.FormatInt(c.GetExpireAt(), 10)
 		}
 		return out
 	},
-	columns: func(c *lianav1.ExportedCounter) parquetCounter {
-		out := parquetCounter{
+	columns: func(c *lianav1.ExportedCounter) ParquetCounter {
+		out := ParquetCounter{
 			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
 			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(),
 		}
@@ -87,37 +87,37 @@ var counterLayout = layout[*lianav1.ExportedCounter, parquetCounter]{
 	},
 }
 
-// rowWriter writes the rows of an export. An error of write may show as late as in flush.
-type rowWriter[Row any] struct {
-	write func(Row) error
-	flush func() error
+// Writer writes the rows of an export. An error of write may show as late as in flush.
+type Writer[Row any] struct {
+	Write func(Row) error
+	Flush func() error
 }
 
 // NewEdgeWriter returns a Writer for edges. The format is "csv", "jsonl" or "parquet".
-func NewEdgeWriter(format string, w io.Writer) rowWriter[*lianav1.Edge] {
+func NewEdgeWriter(format string, w io.Writer) Writer[*lianav1.Edge] {
 	return newRowWriter(format, w, edgeLayout)
 }
 
 // NewCounterWriter is like NewEdgeWriter, but for counters.
-func NewCounterWriter(format string, w io.Writer) rowWriter[*lianav1.ExportedCounter] {
+func NewCounterWriter(format string, w io.Writer) Writer[*lianav1.ExportedCounter] {
 	return newRowWriter(format, w, counterLayout)
 }
 
-// parquetRows is how many rows are gathered in memory before they are written.
-const parquetRows = 100_000
+// rowGroupSize is how many rows are gathered in memory before they are written.
+const rowGroupSize = 100_000
 
-func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) rowWriter[Row] {
+func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) Writer[Row] {
 	if format == "parquet" {
-		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)), parquet.MaxRowsPerRowGroup(parquetRows))
-		return rowWriter[Row]{flush: file.Close, write: func(r Row) error {
+		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)), parquet.MaxRowsPerRowGroup(rowGroupSize))
+		return Writer[Row]{Flush: file.Close, Write: func(r Row) error {
 			_, err := file.Write([]Columns{l.columns(r)})
 			return err
 		}}
 	}
 	buffered := bufio.NewWriterSize(w, 1<<16)
 	if format == "jsonl" {
-		return rowWriter[Row]{flush: buffered.Flush, write: func(r Row) error {
-			text, err := messageJSON(r)
+		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error {
+			text, err := MarshalJSON(r)
 			if err == nil {
 				_, err = buffered.Write(append(text, '\n'))
 			}
@@ -126,7 +126,7 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 	}
 	table := csv.NewWriter(buffered)
 	_ = table.Write(l.header) // buffered; flush tells
-	return rowWriter[Row]{write: func(r Row) error { return table.Write(l.record(r)) }, flush: func() error {
+	return Writer[Row]{Write: func(r Row) error { return table.Write(l.record(r)) }, Flush: func() error {
 		table.Flush()
 		return errors.Join(table.Error(), buffered.Flush())
 	}}

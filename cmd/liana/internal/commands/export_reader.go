@@ -23,8 +23,8 @@ type Reader struct {
 // Edges calls fn for each edge of a type, or of all types if edgeType is empty. It returns the
 // number of edges.
 func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
-	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.newProgress("edges")}
-	defer sink.bar.clear()
+	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
+	defer sink.bar.Clear()
 	err := Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, &lianav1.ExportEdgesRequest{Type: edgeType},
 		func(resp *lianav1.ExportEdgesResponse) error { return sink.add(resp.GetEdges(), resp.GetDone()) })
 	return sink.count, err
@@ -32,8 +32,8 @@ func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edg
 
 // Counters calls fn for each counter and returns the number of counters.
 func (r Reader) Counters(ctx context.Context, fn func(*lianav1.ExportedCounter) error) (uint64, error) {
-	sink := rowSink[*lianav1.ExportedCounter]{fn: fn, bar: r.Console.newProgress("counters")}
-	defer sink.bar.clear()
+	sink := rowSink[*lianav1.ExportedCounter]{fn: fn, bar: r.Console.NewProgress("counters")}
+	defer sink.bar.Clear()
 	err := Receive(ctx, r.stallTimeout(), r.Admin.ExportCounters, &lianav1.ExportCountersRequest{},
 		func(resp *lianav1.ExportCountersResponse) error { return sink.add(resp.GetCounters(), resp.GetDone()) })
 	return sink.count, err
@@ -44,7 +44,7 @@ func (r Reader) stallTimeout() time.Duration { return cmp.Or(r.StallTimeout, def
 // rowSink passes rows to fn, counts them and shows the progress.
 type rowSink[Row any] struct {
 	fn    func(Row) error
-	bar   *progress
+	bar   *Progress
 	count uint64
 }
 
@@ -55,6 +55,6 @@ func (s *rowSink[Row]) add(rows []Row, fraction float64) error {
 		}
 		s.count++
 	}
-	s.bar.update(s.count, fraction)
+	s.bar.Update(s.count, fraction)
 	return nil
 }

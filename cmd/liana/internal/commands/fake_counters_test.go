@@ -15,7 +15,7 @@ import (
 )
 
 func (f *fakeServer) counter(ref *lianav1.CounterRef) *lianav1.Counter {
-	name := counterText(ref)
+	name := FormatCounter(ref)
 	if f.counters[name] == nil {
 		f.counters[name] = &lianav1.Counter{Counter: ref}
 	}
@@ -43,26 +43,26 @@ func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 }
 
 func (f *fakeServer) IncrByBatch(ctx context.Context, r *lianav1.IncrByBatchRequest) (*lianav1.IncrByBatchResponse, error) {
-	answer := new(lianav1.IncrByBatchResponse)
+	resp := new(lianav1.IncrByBatchResponse)
 	for _, i := range r.GetIncrements() {
 		one, err := f.IncrBy(ctx, &lianav1.IncrByRequest{Increment: i})
 		if err != nil {
 			return nil, err
 		}
-		answer.Results = append(answer.Results, &lianav1.IncrementResult{Value: one.Value, Changed: one.Changed})
+		resp.Results = append(resp.Results, &lianav1.IncrementResult{Value: one.Value, Changed: one.Changed})
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fakeServer) BatchGet(_ context.Context, r *lianav1.BatchGetCountersRequest) (*lianav1.BatchGetCountersResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	answer := new(lianav1.BatchGetCountersResponse)
+	resp := new(lianav1.BatchGetCountersResponse)
 	for _, ref := range r.GetCounters() {
 		c := f.counter(ref)
-		answer.Counters = append(answer.Counters, &lianav1.Counter{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt})
+		resp.Counters = append(resp.Counters, &lianav1.Counter{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt})
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lianav1.GetCounterResponse, error) {
@@ -75,20 +75,20 @@ func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lian
 	if n, err := strconv.ParseUint(strings.TrimPrefix(r.GetConsistency().GetToken(), "t"), 10, 64); err == nil && n < f.restored {
 		return nil, refuse("OLD_TIMELINE", "", "", "token is from before a restore")
 	}
-	answer := &lianav1.GetCounterResponse{Token: f.token()}
+	resp := &lianav1.GetCounterResponse{Token: f.token()}
 	ref := r.GetCounter()
 	if ref.GetVertex() == nil {
-		answer.Counters = append(answer.Counters, f.counter(ref))
-		return answer, nil
+		resp.Counters = append(resp.Counters, f.counter(ref))
+		return resp, nil
 	}
 	metrics := r.GetMetrics()
 	if len(metrics) == 0 {
 		metrics = []string{"views", "replies", "shares"}
 	}
 	for _, metric := range metrics {
-		answer.Counters = append(answer.Counters, f.counter(&lianav1.CounterRef{Vertex: ref.Vertex, Metric: metric}))
+		resp.Counters = append(resp.Counters, f.counter(&lianav1.CounterRef{Vertex: ref.Vertex, Metric: metric}))
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fakeServer) Set(_ context.Context, r *lianav1.SetCounterRequest) (*lianav1.SetCounterResponse, error) {
@@ -104,7 +104,7 @@ func (f *fakeServer) Delete(_ context.Context, r *lianav1.DeleteCounterRequest) 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	there := f.counter(r.GetCounter()).Exists
-	delete(f.counters, counterText(r.GetCounter()))
+	delete(f.counters, FormatCounter(r.GetCounter()))
 	f.writes++
 	return &lianav1.DeleteCounterResponse{Changed: there, Token: f.token()}, nil
 }

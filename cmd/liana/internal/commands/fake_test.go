@@ -99,7 +99,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 // refuse is an INVALID_ARGUMENT in the form of the real server.
 func refuse(reason, field, limit, message string) error {
 	st, err := status.New(codes.InvalidArgument, message).WithDetails(&errdetails.ErrorInfo{
-		Reason: reason, Domain: errorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
+		Reason: reason, Domain: ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
 	if err != nil {
 		panic(err)
 	}
@@ -224,12 +224,12 @@ func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lia
 func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	answer := &lianav1.HasEdgesResponse{Token: f.token()}
+	resp := &lianav1.HasEdgesResponse{Token: f.token()}
 	for i, dst := range r.GetDstIds() {
 		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
-		answer.Exists = append(answer.Exists, f.edges[edgeKey{r.GetType(), src, dst}] != nil)
+		resp.Exists = append(resp.Exists, f.edges[edgeKey{r.GetType(), src, dst}] != nil)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // list returns the edges of a vertex in the window, oldest first.
@@ -289,11 +289,11 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	}
 	from = min(from, len(all))
 	to := min(from+int(r.GetPageSize()), from+f.pageCap, len(all))
-	answer := &lianav1.ListEdgesResponse{Edges: all[from:to], Token: f.token()}
+	resp := &lianav1.ListEdgesResponse{Edges: all[from:to], Token: f.token()}
 	if to < len(all) {
-		answer.NextPageToken = strconv.Itoa(to)
+		resp.NextPageToken = strconv.Itoa(to)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // mutate checks a batch as a whole and applies it.

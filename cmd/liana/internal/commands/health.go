@@ -20,13 +20,13 @@ Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
 // healthState returns the state that a server sent. A missing state is unknown.
 func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
 
-// problemTable prints the problems, if there are any.
-func problemTable(w io.Writer, h *lianav1.Health) {
+// printProblems prints the problems, if there are any.
+func printProblems(w io.Writer, h *lianav1.Health) {
 	if len(h.GetProblems()) > 0 {
 		fmt.Fprintln(w, "\nPROBLEM\tNODE\tDETAILS")
 	}
 	for _, p := range h.GetProblems() {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", p.GetCondition(), shortNode(p.GetNode(), "-"), p.GetMessage())
+		fmt.Fprintf(w, "%s\t%s\t%s\n", p.GetCondition(), shortNodeID(p.GetNode(), "-"), p.GetMessage())
 	}
 }
 
@@ -36,7 +36,7 @@ func healthExit(h *lianav1.Health) error {
 	case health.Healthy.String():
 		return nil
 	case health.Degraded.String():
-		return &exitError{code: exitDegraded}
+		return &ExitError{Code: exitDegraded}
 	}
-	return &exitError{code: exitFailed}
+	return &ExitError{Code: exitFailed}
 }

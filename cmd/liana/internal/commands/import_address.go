@@ -10,42 +10,42 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// passwordVariable is the environment variable with the password of a source.
-const passwordVariable = "LIANA_SOURCE_PASSWORD"
+// PasswordEnv is the environment variable with the password of a source.
+const PasswordEnv = "LIANA_SOURCE_PASSWORD"
 
-// sourceFlags say how another system is reached.
-type sourceFlags struct {
-	passwordFile string
+// Credentials say how another system is reached.
+type Credentials struct {
+	PasswordFile string
 }
 
-func (f *sourceFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "file with the password of the source (default: the environment variable "+passwordVariable+")")
+func addPasswordFlag(f *Credentials, cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "", "file with the password of the source (default: the environment variable "+PasswordEnv+")")
 }
 
 // passwordParameter matches a password among the parameters of a URL, whatever separates them.
 var passwordParameter = regexp.MustCompile(`(?i)(password|passwd|pwd)=`)
 
-// address reads the URL of a source and finds its password. One inside of the URL is
+// parseURL reads the URL of a source and finds its password. One inside of the URL is
 // refused: others on the machine can read command lines.
-func (f *sourceFlags) address(scheme, text string) (u *url.URL, password string, err error) {
+func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string, err error) {
 	u, err = url.Parse(text)
 	if err != nil || u.Opaque != "" || u.Host == "" && u.RawQuery == "" || !strings.HasPrefix(u.Scheme, scheme) {
 		// The text may hold a password: it is not shown.
-		return nil, "", usagef("URL: want %s://user@host:port/…", scheme)
+		return nil, "", Usagef("URL: want %s://user@host:port/…", scheme)
 	}
 	if _, has := u.User.Password(); has || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
-		return nil, "", usagef("URL: a password on the command line can be read by others: give it in %s or --password-file", passwordVariable)
+		return nil, "", Usagef("URL: a password on the command line can be read by others: give it in %s or --password-file", PasswordEnv)
 	}
 	// A "/", "?" or "#" in a password ends the authority early. The parser then finds no password,
 	// and the drivers would quote its parts as the port, the database or a parameter.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
-		return nil, "", usagef("URL: it seems to contain a password: give that in %s or --password-file, and write any other @ after the host as %%40", passwordVariable)
+		return nil, "", Usagef("URL: it seems to contain a password: give that in %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)
 	}
-	if f.passwordFile == "" {
-		return u, os.Getenv(passwordVariable), nil
+	if c.PasswordFile == "" {
+		return u, os.Getenv(PasswordEnv), nil
 	}
-	secret, err := os.ReadFile(f.passwordFile)
+	secret, err := os.ReadFile(c.PasswordFile)
 	if err != nil {
 		return nil, "", fmt.Errorf("reading the password: %w", err)
 	}

@@ -10,23 +10,23 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fileFlags are the flags of `import edges`.
-type fileFlags struct {
-	mapping mapping
-	gzip    bool
+// FileOptions are the flags of `import edges`.
+type FileOptions struct {
+	Mapping Mapping
+	Gzip    bool
 }
 
-func (f *fileFlags) register(cmd *cobra.Command) {
-	f.mapping.register(cmd)
+func addFileFlags(f *FileOptions, cmd *cobra.Command) {
+	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.mapping.Columns, "columns", "src,dst", "what the columns hold: "+columnForms)
-	flags.StringVar(&f.mapping.Delimiter, "delimiter", ",", `what separates columns: one character (CSV with quotes) or several ("::", no quotes); \t is a tab`)
-	flags.BoolVar(&f.mapping.Header, "header", false, "pass over the first row")
-	flags.BoolVar(&f.gzip, "gzip", false, "the file must be gzip (it is also recognised by itself)")
+	flags.StringVar(&f.Mapping.Columns, "columns", "src,dst", "what the columns hold: "+FileColumnRoles)
+	flags.StringVar(&f.Mapping.Delimiter, "delimiter", ",", `what separates columns: one character (CSV with quotes) or several ("::", no quotes); \t is a tab`)
+	flags.BoolVar(&f.Mapping.Header, "header", false, "pass over the first row")
+	flags.BoolVar(&f.Gzip, "gzip", false, "the file must be gzip (it is also recognised by itself)")
 }
 
-func (c *cli) importFileCommand() *cobra.Command {
-	flags := new(fileFlags)
+func newImportFileCommand(env *Env) *cobra.Command {
+	flags := new(FileOptions)
 	cmd := &cobra.Command{
 		Use:   "edges FILE",
 		Short: "Add the edges of a CSV or other column file",
@@ -44,69 +44,69 @@ answered then counts as already there. The progress file goes when all is done.`
   liana import edges likes.csv.gz --type like --from user --to note --columns src,dst,time --header --policy skip --rejects bad.csv
   liana import edges edges.csv --type like --from user --to note --columns src,type,dst,time,properties --header`,
 	}
-	flags.register(cmd)
-	c.configureImport(cmd, "FILE", func(_ context.Context, name string) (Source, error) {
-		return OpenFile(name, c.stdin, *flags)
+	addFileFlags(flags, cmd)
+	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (Source, error) {
+		return OpenFile(name, env.Stdin, *flags)
 	})
 	return cmd
 }
 
 // OpenFile opens a delimited text file, which may be compressed with gzip. The name "-" selects
 // stdin.
-func OpenFile(name string, stdin io.Reader, opts fileFlags) (Source, error) {
-	if err := opts.mapping.compile(time.Now()); err != nil {
+func OpenFile(name string, stdin io.Reader, opts FileOptions) (Source, error) {
+	if err := opts.Mapping.compile(time.Now()); err != nil {
 		return nil, err
 	}
-	file, err := openImport(name, stdin, opts.gzip)
+	file, err := openInput(name, stdin, opts.Gzip)
 	if err != nil {
 		return nil, err
 	}
-	return &fileOrigin{file, &opts.mapping}, nil
+	return &fileSource{file, &opts.Mapping}, nil
 }
 
-// fileOrigin is a file with what its columns hold.
-type fileOrigin struct {
-	file    *importFile
-	mapping *mapping
+// fileSource is a file with what its columns hold.
+type fileSource struct {
+	file    *inputFile
+	mapping *Mapping
 }
 
-func (o *fileOrigin) Close() error { return o.file.close() }
+func (s *fileSource) Close() error { return s.file.close() }
 
-func (o *fileOrigin) info() sourceInfo {
-	info := sourceInfo{identity: o.file.identity, settings: o.mapping, noun: "file", rowNoun: "line",
-		mappings: []*mapping{o.mapping}}
-	if name := o.file.name; name != "-" {
+func (s *fileSource) info() sourceInfo {
+	info := sourceInfo{identity: s.file.identity, settings: s.mapping, noun: "file", rowNoun: "line",
+		mappings: []*Mapping{s.mapping}}
+	if name := s.file.name; name != "-" {
 		info.path, info.progressFile = name, name+".liana-progress"
 	}
 	return info
 }
 
-func (o *fileOrigin) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
-	at, err := decodePosition[position](after)
+func (s *fileSource) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
+	at, err := decodePosition[filePosition](after)
 	if err != nil {
 		return nil, err
 	}
 	if at.Offset > 0 {
-		if err := o.file.skip(at.Offset); err != nil {
+		if err := s.file.skip(at.Offset); err != nil {
 			return nil, err
 		}
 	}
-	records := newRecordReader(newLineReader(o.file.unpacked, at), o.mapping.Delimiter)
-	if at.Line == 0 && o.mapping.Header {
+	records := newRecordReader(newLineReader(s.file.data, at), s.mapping.Delimiter)
+	if at.Line == 0 && s.mapping.Header {
 		// The header is skipped even if it is malformed.
 		var malformed *rowError
 		if _, err := records.next(); err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &malformed) {
 			return nil, err
 		}
 	}
-	return fileRows{records, o.mapping, o.file}, nil
+	return fileRows{records, s.mapping, s.file}, nil
 }
 
 // fileRows are the records of a file as rows.
 type fileRows struct {
 	records *recordReader
-	mapping *mapping
-	file    *importFile
+	mapping *Mapping
+	file    *inputFile
 }
 
 func (r fileRows) next(context.Context) (row, error) {
@@ -114,4 +114,4 @@ func (r fileRows) next(context.Context) (row, error) {
 	return row{number: record.line, fields: record.fields, text: record.text, mapping: r.mapping, after: record.after}, err
 }
 
-func (r fileRows) share() float64 { return r.file.share() }
+func (r fileRows) fraction() float64 { return r.file.fraction() }

@@ -13,18 +13,18 @@ import (
 	"path/filepath"
 )
 
-// headBytes is how much of a file's beginning its identity covers.
-const headBytes = 64 << 10
+// fingerprintBytes is how much of a file's beginning its identity covers.
+const fingerprintBytes = 64 << 10
 
-// importFile is an open file to import, unpacked where it is gzip.
-type importFile struct {
-	name     string
-	file     *os.File // nil for the standard input
-	size     int64    // on disk
-	identity string   // tells whether it is the file an earlier import began with
-	packed   bool
-	raw      *countingReader // the bytes as they lie on disk
-	unpacked io.Reader
+// inputFile is an open file to import, unpacked where it is gzip.
+type inputFile struct {
+	name       string
+	file       *os.File // nil for the standard input
+	size       int64    // on disk
+	identity   string   // tells whether it is the file an earlier import began with
+	compressed bool
+	raw        *countingReader // the bytes as they lie on disk
+	data       io.Reader
 }
 
 type countingReader struct {
@@ -38,22 +38,22 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openImport opens a file, or the standard input for "-". gzip is recognised by its
+// openInput opens a file, or the standard input for "-". gzip is recognised by its
 // first bytes; packed demands it.
-func openImport(name string, stdin io.Reader, packed bool) (*importFile, error) {
-	f := &importFile{name: name, packed: packed}
+func openInput(name string, stdin io.Reader, compressed bool) (*inputFile, error) {
+	f := &inputFile{name: name, compressed: compressed}
 	if name == "-" {
 		f.raw = &countingReader{r: stdin}
-		return f, f.unpack(bufio.NewReaderSize(f.raw, headBytes))
+		return f, f.detectGzip(bufio.NewReaderSize(f.raw, fingerprintBytes))
 	}
 	var err error
 	if f.file, err = os.Open(name); err != nil {
 		return nil, err
 	}
 	f.raw = &countingReader{r: f.file}
-	buffered := bufio.NewReaderSize(f.raw, headBytes)
-	if err = f.identify(buffered); err == nil {
-		err = f.unpack(buffered)
+	buffered := bufio.NewReaderSize(f.raw, fingerprintBytes)
+	if err = f.fingerprint(buffered); err == nil {
+		err = f.detectGzip(buffered)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.close())
@@ -61,7 +61,7 @@ func openImport(name string, stdin io.Reader, packed bool) (*importFile, error) 
 	return f, nil
 }
 
-func (f *importFile) identify(r *bufio.Reader) error {
+func (f *inputFile) fingerprint(r *bufio.Reader) error {
 	info, err := f.file.Stat()
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (f *importFile) identify(r *bufio.Reader) error {
 	if info.IsDir() {
 		return fmt.Errorf("%s is a directory", f.name)
 	}
-	head, err := r.Peek(headBytes)
+	head, err := r.Peek(fingerprintBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("reading %s: %w", f.name, err)
 	}
@@ -80,31 +80,31 @@ func (f *importFile) identify(r *bufio.Reader) error {
 	return nil
 }
 
-func (f *importFile) unpack(r *bufio.Reader) error {
+func (f *inputFile) detectGzip(r *bufio.Reader) error {
 	magic, _ := r.Peek(2) // a file shorter than that is no gzip
 	if !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
-		if f.packed {
+		if f.compressed {
 			return fmt.Errorf("%s is not gzip, although --gzip says so", f.name)
 		}
-		f.unpacked = r
+		f.data = r
 		return nil
 	}
-	f.packed = true
+	f.compressed = true
 	unpacked, err := gzip.NewReader(r)
 	if err != nil {
 		return fmt.Errorf("reading %s: %w", f.name, err)
 	}
-	f.unpacked = cutReader{unpacked, f.name}
+	f.data = gzipErrorReader{unpacked, f.name}
 	return nil
 }
 
-// cutReader says what the bare error of a cut gzip file means.
-type cutReader struct {
+// gzipErrorReader says what the bare error of a cut gzip file means.
+type gzipErrorReader struct {
 	r    io.Reader
 	name string
 }
 
-func (c cutReader) Read(p []byte) (int, error) {
+func (c gzipErrorReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
@@ -116,16 +116,16 @@ func (c cutReader) Read(p []byte) (int, error) {
 }
 
 // skip passes over the first bytes of the unpacked data.
-func (f *importFile) skip(offset int64) error {
-	if f.file != nil && !f.packed {
+func (f *inputFile) skip(offset int64) error {
+	if f.file != nil && !f.compressed {
 		if _, err := f.file.Seek(offset, io.SeekStart); err != nil {
 			return fmt.Errorf("reading %s: %w", f.name, err)
 		}
 		f.raw.n = offset
-		f.unpacked = f.raw
+		f.data = f.raw
 		return nil
 	}
-	if _, err := io.CopyN(io.Discard, f.unpacked, offset); err != nil {
+	if _, err := io.CopyN(io.Discard, f.data, offset); err != nil {
 		return fmt.Errorf("reading %s up to byte %d: %w", f.name, offset, err)
 	}
 	return nil
@@ -135,11 +135,11 @@ func (f *importFile) skip(offset int64) error {
 func checkOutputPaths(input, rejects string, progress progressFile) error {
 	switch {
 	case sameFile(rejects, input):
-		return usagef("--rejects: %s is the input file; choose another path", rejects)
-	case sameFile(progress.name, input), sameFile(progress.temporary(), input):
-		return usagef("--progress-file: would overwrite the input file %s; choose another path", input)
+		return Usagef("--rejects: %s is the input file; choose another path", rejects)
+	case sameFile(progress.name, input), sameFile(progress.tempName(), input):
+		return Usagef("--progress-file: would overwrite the input file %s; choose another path", input)
 	case sameFile(rejects, progress.name):
-		return usagef("--rejects: %s is the progress file; choose another path", rejects)
+		return Usagef("--rejects: %s is the progress file; choose another path", rejects)
 	}
 	return nil
 }
@@ -157,15 +157,15 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// share is how much of the file has been read, or -1.
-func (f *importFile) share() float64 {
+// fraction is how much of the file has been read, or -1.
+func (f *inputFile) fraction() float64 {
 	if f.file == nil || f.size == 0 {
 		return -1
 	}
 	return float64(f.raw.n) / float64(f.size)
 }
 
-func (f *importFile) close() error {
+func (f *inputFile) close() error {
 	if f.file == nil {
 		return nil
 	}

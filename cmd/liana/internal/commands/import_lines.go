@@ -7,12 +7,12 @@ import (
 	"io"
 )
 
-// maxRecord is the longest record of an import file, in bytes. Longer ones are
+// MaxRecordBytes is the longest record of an import file, in bytes. Longer ones are
 // rejected: memory stays bounded whatever the file holds.
-const maxRecord = 1 << 20
+const MaxRecordBytes = 1 << 20
 
-// position is a place between two lines of the (unpacked) file.
-type position struct {
+// filePosition is a place between two lines of the (unpacked) file.
+type filePosition struct {
 	// Bytes before it, and lines before it.
 	Offset int64  `json:"offset"`
 	Line   uint64 `json:"line"`
@@ -25,36 +25,36 @@ type line struct {
 	ending string
 	number uint64
 	// Where the next line begins.
-	after position
-	// The line is longer than maxRecord; text holds its beginning.
-	overlong bool
+	after filePosition
+	// The line is longer than MaxRecordBytes; text holds its beginning.
+	tooLong bool
 }
 
 // lineReader reads lines and can take some back.
 type lineReader struct {
-	r    *bufio.Reader
-	at   position
-	back []line // lines taken back; the next to be read is the last
-	buf  []byte
+	r          *bufio.Reader
+	pos        filePosition
+	pushedBack []line // lines taken back; the next to be read is the last
+	buf        []byte
 }
 
-func newLineReader(r io.Reader, at position) *lineReader {
-	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), at: at}
+func newLineReader(r io.Reader, at filePosition) *lineReader {
+	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), pos: at}
 }
 
 // next returns the next line, or io.EOF. Its text is valid until the following call.
 func (l *lineReader) next() (line, error) {
-	if n := len(l.back); n > 0 {
-		last := l.back[n-1]
-		l.back = l.back[:n-1]
+	if n := len(l.pushedBack); n > 0 {
+		last := l.pushedBack[n-1]
+		l.pushedBack = l.pushedBack[:n-1]
 		return last, nil
 	}
-	text, overlong, err := l.read()
+	text, tooLong, err := l.read()
 	if err != nil && !(errors.Is(err, io.EOF) && len(text) > 0) {
 		return line{}, err
 	}
-	l.at.Line++
-	out := line{text: text, number: l.at.Line, after: l.at, overlong: overlong}
+	l.pos.Line++
+	out := line{text: text, number: l.pos.Line, after: l.pos, tooLong: tooLong}
 	switch {
 	case bytes.HasSuffix(text, []byte("\r\n")):
 		out.ending = "\r\n"
@@ -70,30 +70,30 @@ func (l *lineReader) next() (line, error) {
 
 // read reads up to and including the next '\n' and moves the offset. Of an overlong
 // line it returns the beginning and passes over the rest.
-func (l *lineReader) read() (text []byte, overlong bool, err error) {
+func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 	text, err = l.r.ReadSlice('\n')
-	l.at.Offset += int64(len(text))
+	l.pos.Offset += int64(len(text))
 	if !errors.Is(err, bufio.ErrBufferFull) {
 		return text, false, err
 	}
 	l.buf = append(l.buf[:0], text...)
 	for errors.Is(err, bufio.ErrBufferFull) {
 		text, err = l.r.ReadSlice('\n')
-		l.at.Offset += int64(len(text))
-		if len(l.buf)+len(text) > maxRecord {
-			overlong = true
+		l.pos.Offset += int64(len(text))
+		if len(l.buf)+len(text) > MaxRecordBytes {
+			tooLong = true
 		} else {
 			l.buf = append(l.buf, text...)
 		}
 	}
-	return l.buf, overlong, err
+	return l.buf, tooLong, err
 }
 
 // unread takes lines back; the first of them is read next. Their texts must not be
 // shared with the reader's buffer.
 func (l *lineReader) unread(lines []line) {
 	for i := len(lines) - 1; i >= 0; i-- {
-		l.back = append(l.back, lines[i])
+		l.pushedBack = append(l.pushedBack, lines[i])
 	}
 }
 

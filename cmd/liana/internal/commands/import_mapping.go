@@ -15,21 +15,21 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxProperties is the API's limit for the names and values of an edge's properties.
-const maxProperties = 1024
+// maxPropertyBytes is the API's limit for the names and values of an edge's properties.
+const maxPropertyBytes = 1024
 
-// maxAhead is how far ahead of this machine's clock a time may lie before the row is
+// maxFutureTime is how far ahead of this machine's clock a time may lie before the row is
 // rejected here. The server's rule (5 minutes ahead of its own clock) is stricter;
 // a day leaves room for a wrong clock on this side.
-const maxAhead = 24 * time.Hour
+const maxFutureTime = 24 * time.Hour
 
-// column says what one field of a row means: it puts the field into m, or gives the
+// columnParser says what one field of a row means: it puts the field into m, or gives the
 // reason for which the row is rejected.
-type column func(m *lianav1.Mutation, field []byte) error
+type columnParser func(m *lianav1.Mutation, field []byte) error
 
-// mapping turns rows into mutations. Its exported fields describe it completely and
+// Mapping turns rows into mutations. Its exported fields describe it completely and
 // are kept with the progress of an import: a changed mapping starts from the beginning.
-type mapping struct {
+type Mapping struct {
 	Type      string `json:"type"`
 	From      string `json:"from"`
 	To        string `json:"to"`
@@ -37,33 +37,33 @@ type mapping struct {
 	Delimiter string `json:"delimiter"`
 	Header    bool   `json:"header"`
 
-	columns []column
-	latest  int64 // the latest time accepted here, in microseconds
+	columns []columnParser
+	maxTime int64 // the latest time accepted here, in microseconds
 }
 
-// register adds the flags that say which edges the rows are.
-func (m *mapping) register(cmd *cobra.Command) {
+// addMappingFlags adds the flags that say which edges the rows are.
+func addMappingFlags(m *Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "vertex type of src, such as user")
 	cmd.Flags().StringVar(&m.To, "to", "", "vertex type of dst, such as note")
 }
 
-const columnForms = "src, dst, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
+const FileColumnRoles = "src, dst, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
 
 // compile checks the mapping and prepares it for use.
-func (m *mapping) compile(now time.Time) error {
+func (m *Mapping) compile(now time.Time) error {
 	for flag, value := range map[string]string{"--type": m.Type, "--from": m.From, "--to": m.To} {
 		if value == "" {
-			return usagef("%s is needed: the edge type is --type, its ends are --from and --to", flag)
+			return Usagef("%s is needed: the edge type is --type, its ends are --from and --to", flag)
 		}
 	}
 	if unescaped, ok := strings.CutSuffix(m.Delimiter, `\t`); ok {
 		m.Delimiter = unescaped + "\t"
 	}
 	if m.Delimiter == "" || strings.ContainsAny(m.Delimiter, "\"\r\n") || !utf8.ValidString(m.Delimiter) {
-		return usagef("--delimiter: want one or more characters other than quotes and line ends, got %q", m.Delimiter)
+		return Usagef("--delimiter: want one or more characters other than quotes and line ends, got %q", m.Delimiter)
 	}
-	m.latest = now.Add(maxAhead).UnixMicro()
+	m.maxTime = now.Add(maxFutureTime).UnixMicro()
 	names := strings.Split(m.Columns, ",")
 	var times int
 	for i, name := range names {
@@ -71,25 +71,25 @@ func (m *mapping) compile(now time.Time) error {
 			times++
 		}
 		if name != "-" && slices.Contains(names[:i], name) {
-			return usagef("--columns: %q is given twice", name)
+			return Usagef("--columns: %q is given twice", name)
 		}
-		column := m.column(name)
+		column := m.parserFor(name)
 		if strings.HasPrefix(name, "time") || name == "src" || name == "dst" {
-			column = required(name, column)
+			column = rejectNull(name, column)
 		}
 		if column == nil {
-			return usagef("--columns: want names separated by commas, each one of %s; got %q", columnForms, name)
+			return Usagef("--columns: want names separated by commas, each one of %s; got %q", FileColumnRoles, name)
 		}
 		m.columns = append(m.columns, column)
 	}
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
-		return usagef("--columns: want src and dst once each, and at most one time; got %q", m.Columns)
+		return Usagef("--columns: want src and dst once each, and at most one time; got %q", m.Columns)
 	}
 	return nil
 }
 
-// column returns the meaning of a column's name, or nil.
-func (m *mapping) column(name string) column {
+// parserFor returns the meaning of a column's name, or nil.
+func (m *Mapping) parserFor(name string) columnParser {
 	switch name {
 	case "-":
 		return func(*lianav1.Mutation, []byte) error { return nil }
@@ -116,8 +116,8 @@ func (m *mapping) column(name string) column {
 	return nil
 }
 
-// required refuses NULL, which only tables have.
-func required(name string, c column) column {
+// rejectNull refuses NULL, which only tables have.
+func rejectNull(name string, c columnParser) columnParser {
 	if c == nil {
 		return nil
 	}
@@ -130,13 +130,13 @@ func required(name string, c column) column {
 }
 
 // idColumn reads an id: a number, or type:number as an export writes it.
-func idColumn(name, kind string, set func(*lianav1.Mutation, uint64)) column {
-	prefix := kind + ":"
+func idColumn(name, vertexType string, set func(*lianav1.Mutation, uint64)) columnParser {
+	prefix := vertexType + ":"
 	return func(m *lianav1.Mutation, field []byte) error {
 		if len(field) > len(prefix) && string(field[:len(prefix)]) == prefix {
 			field = field[len(prefix):]
 		}
-		id, err := parseID(string(field))
+		id, err := ParseID(string(field))
 		if err != nil {
 			return rejectf("%s: %v", name, err)
 		}
@@ -146,7 +146,7 @@ func idColumn(name, kind string, set func(*lianav1.Mutation, uint64)) column {
 }
 
 // timeColumn reads an integer that counts the given number of microseconds.
-func (m *mapping) timeColumn(name string, scale int64) column {
+func (m *Mapping) timeColumn(name string, scale int64) columnParser {
 	return func(mutation *lianav1.Mutation, field []byte) error {
 		n, err := strconv.ParseInt(string(field), 10, 64)
 		if err != nil {
@@ -160,7 +160,7 @@ func (m *mapping) timeColumn(name string, scale int64) column {
 }
 
 // anyTimeColumn reads RFC 3339, or microseconds.
-func (m *mapping) anyTimeColumn() column {
+func (m *Mapping) anyTimeColumn() columnParser {
 	micros := m.timeColumn("time", 1)
 	return func(mutation *lianav1.Mutation, field []byte) error {
 		if t, err := time.Parse(time.RFC3339Nano, string(field)); err == nil {
@@ -174,18 +174,18 @@ func (m *mapping) anyTimeColumn() column {
 }
 
 // setTime refuses 0 too: to the server it means now.
-func (m *mapping) setTime(mutation *lianav1.Mutation, name string, micros int64) error {
+func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64) error {
 	if micros <= 0 {
 		return rejectf("%s: the time is not after 1970-01-01T00:00:00Z", name)
 	}
-	if micros > m.latest {
-		return rejectf("%s: the time %s lies in the future", name, timeText(micros))
+	if micros > m.maxTime {
+		return rejectf("%s: the time %s lies in the future", name, FormatTime(micros))
 	}
 	mutation.Time = micros
 	return nil
 }
 
-func (m *mapping) typeColumn() column {
+func (m *Mapping) typeColumn() columnParser {
 	return func(_ *lianav1.Mutation, field []byte) error {
 		if string(field) != m.Type {
 			return rejectf("type: want %s, got %q", m.Type, field)
@@ -215,7 +215,7 @@ func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 }
 
 // propertyColumn reads one property; an empty field means that there is none.
-func propertyColumn(name string) column {
+func propertyColumn(name string) columnParser {
 	return func(m *lianav1.Mutation, field []byte) error {
 		if len(field) == 0 {
 			return nil
@@ -237,7 +237,7 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 
 // apply fills m from the fields of one row. Of a row that is rejected src and dst are told
 // all the same, as far as they can be read.
-func (m *mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
+func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
 		return rejectf("%d fields where %d columns are expected", len(fields), len(m.columns))
 	}
@@ -255,8 +255,8 @@ func (m *mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	for name, value := range mutation.Properties {
 		size += len(name) + len(value)
 	}
-	if size > maxProperties {
-		return rejectf("the properties are %d bytes long, above %d", size, maxProperties)
+	if size > maxPropertyBytes {
+		return rejectf("the properties are %d bytes long, above %d", size, maxPropertyBytes)
 	}
 	return nil
 }

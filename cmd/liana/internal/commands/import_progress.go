@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// counts are the rows of an import. Read is counted where rows are read, the others
+// Counts are the rows of an import. Read is counted where rows are read, the others
 // where they are settled; they must add up.
-type counts struct {
-	Read         uint64 `json:"read"`
-	Created      uint64 `json:"created"`
-	AlreadyThere uint64 `json:"already_there"`
-	Rejected     uint64 `json:"rejected"`
+type Counts struct {
+	Read     uint64 `json:"read"`
+	Created  uint64 `json:"created"`
+	Existing uint64 `json:"already_there"`
+	Rejected uint64 `json:"rejected"`
 }
 
-func (c counts) addUp() bool { return c.Read == c.Created+c.AlreadyThere+c.Rejected }
+func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
 
 // checkpoint is the progress of an import: all rows before At are settled. It is kept
 // in a file.
@@ -31,17 +31,17 @@ type checkpoint struct {
 	// since refuses it.
 	Token string `json:"token,omitempty"`
 	// As the source tells it; absent: the beginning.
-	At     json.RawMessage `json:"at,omitempty"`
-	Counts counts          `json:"counts"`
+	Position json.RawMessage `json:"at,omitempty"`
+	Counts   Counts          `json:"counts"`
 	// The number of the last row before At.
-	Last    uint64            `json:"last"`
-	Remarks map[string]uint64 `json:"remarks,omitempty"`
+	LastRow  uint64            `json:"last"`
+	Warnings map[string]uint64 `json:"remarks,omitempty"`
 	// Size of the rejects file: what stands behind belongs to rows that come again.
 	RejectsSize int64 `json:"rejects_size"`
 }
 
-// fits says whether an import that begins as `now` can go on from c. If not, it says why.
-func (c *checkpoint) fits(now *checkpoint, noun string) (reason string) {
+// mismatch says whether an import that begins as `now` can go on from c. If not, it says why.
+func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	switch {
 	case c.Source != now.Source:
 		return "the " + noun + " has changed"
@@ -86,13 +86,13 @@ const saveInterval = time.Second
 
 // progressFile keeps the newest checkpoint on disk. With an empty name it keeps nothing.
 type progressFile struct {
-	name  string
-	saved time.Time
+	name      string
+	lastSaved time.Time
 }
 
-// temporary is where the file is written, before it is renamed; empty where nothing
+// tempName is where the file is written, before it is renamed; empty where nothing
 // is kept.
-func (f *progressFile) temporary() string {
+func (f *progressFile) tempName() string {
 	if f.name == "" {
 		return ""
 	}
@@ -100,7 +100,7 @@ func (f *progressFile) temporary() string {
 }
 
 func (f *progressFile) save(c *checkpoint) error {
-	f.saved = time.Now()
+	f.lastSaved = time.Now()
 	if f.name == "" {
 		return nil
 	}
@@ -109,16 +109,16 @@ func (f *progressFile) save(c *checkpoint) error {
 		return fmt.Errorf("writing %s: %w", f.name, err)
 	}
 	// Renamed into place, so that a crash leaves this one or the one before.
-	if err := os.WriteFile(f.temporary(), append(text, '\n'), 0o644); err != nil {
+	if err := os.WriteFile(f.tempName(), append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("writing the progress file: %w", err)
 	}
-	if err := os.Rename(f.temporary(), f.name); err != nil {
+	if err := os.Rename(f.tempName(), f.name); err != nil {
 		return fmt.Errorf("writing the progress file: %w", err)
 	}
 	return nil
 }
 
-func (f *progressFile) due() bool { return time.Since(f.saved) >= saveInterval }
+func (f *progressFile) due() bool { return time.Since(f.lastSaved) >= saveInterval }
 
 func (f *progressFile) remove() error {
 	if f.name == "" {

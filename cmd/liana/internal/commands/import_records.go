@@ -14,7 +14,7 @@ type record struct {
 	line   uint64
 	fields [][]byte
 	// Where the next record begins.
-	after position
+	after filePosition
 	// What the rejects file shows of it.
 	text []byte
 }
@@ -56,15 +56,15 @@ func (r *recordReader) next() (record, error) {
 		}
 		out := record{line: first.number, after: first.after, text: first.text}
 		switch {
-		case first.overlong:
-			return out, rejectf("the line is longer than %d bytes", maxRecord)
+		case first.tooLong:
+			return out, rejectf("the line is longer than %d bytes", MaxRecordBytes)
 		case len(first.text) == 0:
 			continue
 		case !r.quoting || bytes.IndexByte(first.text, '"') < 0:
 			out.fields = r.split(first.text)
 			return out, nil
 		}
-		return r.quoted(first)
+		return r.readQuoted(first)
 	}
 }
 
@@ -81,11 +81,11 @@ func (r *recordReader) split(text []byte) [][]byte {
 	}
 }
 
-// quoted reads a record with quotes that begins with the given line, and joins
+// readQuoted reads a record with quotes that begins with the given line, and joins
 // further lines while a quoted field is open. Where the quotes do not come out, only
 // the first line is rejected and reading goes on with the one after it: a stray quote
 // must not swallow the rows that follow.
-func (r *recordReader) quoted(first line) (record, error) {
+func (r *recordReader) readQuoted(first line) (record, error) {
 	first = first.clone()
 	out := record{line: first.number, after: first.after, text: first.text}
 	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
@@ -103,8 +103,8 @@ func (r *recordReader) quoted(first line) (record, error) {
 		more = append(more, next)
 		r.scratch = append(r.scratch, ending...)
 		ending = next.ending
-		if len(r.scratch)+len(next.text) > maxRecord || next.overlong {
-			err = rejectf("a quoted field is not closed within %d bytes", maxRecord)
+		if len(r.scratch)+len(next.text) > MaxRecordBytes || next.tooLong {
+			err = rejectf("a quoted field is not closed within %d bytes", MaxRecordBytes)
 			break
 		}
 		open, err = r.scan(next.text, true)

@@ -13,7 +13,7 @@ import (
 
 // readAll reads a file from a position to its end: each record as text, with its end.
 // A cut file ends with its error.
-func readAll(file string, at position, delimiter string) (texts []string, ends []position) {
+func readAll(file string, at filePosition, delimiter string) (texts []string, ends []filePosition) {
 	r := newRecordReader(newLineReader(strings.NewReader(file[at.Offset:]), at), delimiter)
 	for {
 		row, err := r.next()
@@ -24,7 +24,7 @@ func readAll(file string, at position, delimiter string) (texts []string, ends [
 		case errors.As(err, &bad):
 			texts = append(texts, fmt.Sprintf("%d bad: %v", row.line, err))
 		case err != nil:
-			return append(texts, err.Error()), append(ends, position{})
+			return append(texts, err.Error()), append(ends, filePosition{})
 		default:
 			texts = append(texts, fmt.Sprintf("%d: %q", row.line, row.fields))
 		}
@@ -35,9 +35,9 @@ func readAll(file string, at position, delimiter string) (texts []string, ends [
 // checkRestart proves that reading can go on behind any record, as a resumed import does.
 func checkRestart(t *testing.T, file, delimiter string) {
 	t.Helper()
-	texts, ends := readAll(file, position{}, delimiter)
+	texts, ends := readAll(file, filePosition{}, delimiter)
 	for i, end := range ends {
-		if end == (position{}) {
+		if end == (filePosition{}) {
 			continue
 		}
 		if rest, _ := readAll(file, end, delimiter); fmt.Sprint(rest) != fmt.Sprint(texts[i+1:]) {
@@ -69,7 +69,7 @@ func TestRecordsCanBeReadOnBehindAny(t *testing.T) {
 
 func TestLongLinesKeepTheirPlaces(t *testing.T) {
 	long := strings.Repeat("x", 100_000) // beyond the reader's buffer
-	checkRestart(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", maxRecord)+"\n8,9", ",")
+	checkRestart(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
 }
 
 func FuzzRecords(f *testing.F) {
@@ -77,7 +77,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add("1::2\n", "::")
 	f.Add("\ufeff\"\n\"\n\"x", ",")
 	f.Fuzz(func(t *testing.T, file, delimiter string) {
-		if (&mapping{Type: "a", From: "b", To: "c", Columns: "src,dst", Delimiter: delimiter}).compile(testNow) == nil {
+		if (&Mapping{Type: "a", From: "b", To: "c", Columns: "src,dst", Delimiter: delimiter}).compile(testNow) == nil {
 			checkRestart(t, file, delimiter)
 		}
 	})
@@ -100,7 +100,7 @@ func TestRecordsAsTheStandardLibraryWritesThem(t *testing.T) {
 		if err := w.WriteAll(want); err != nil {
 			t.Fatal(err)
 		}
-		texts, _ := readAll(file.String(), position{}, ",")
+		texts, _ := readAll(file.String(), filePosition{}, ",")
 		if len(texts) != len(want) {
 			t.Fatalf("%q: got %q", file.String(), texts)
 		}

@@ -24,8 +24,8 @@ func TestImportRedisKinds(t *testing.T) {
 		"ZADD likers:21 1378036800.5 1 1378036801 2", "ZADD {likers:22} 1378036802 3",
 		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1", "SETBIT reads:31 1000003 1",
 		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EX 5000", "SADD likes:9 91", "EXPIRE likes:9 1000")
-	real := startReal(t)
-	args := redisArgs(t, "import", s, real.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
+	node := startReal(t)
+	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
 		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
 		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
 	r := liana(args...)
@@ -43,21 +43,21 @@ func TestImportRedisKinds(t *testing.T) {
 		"edge count note:31 like --in":                         "3",
 		"counter get note:7 views":                             "1000",
 		"counter get note:7 shares":                            "12",
-		"counter get --key quota:a:1":                          timeText(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
+		"counter get --key quota:a:1":                          FormatTime(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
 	} {
-		if got := real.do(line); !strings.Contains(got, want) {
+		if got := node.do(line); !strings.Contains(got, want) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)
 		}
 	}
 	// Counters follow the source; increments on both sides are no difference.
 	s.run("INCRBY views:7 5", "DEL views:9", "DEL likes:3", "SREM likes:2 x")
-	real.do("counter incr note:7 views 5")
+	node.do("counter incr note:7 views 5")
 	if out := must(t, args...); out != "read 17 = created 0 + already there 17 + rejected 0\n" {
 		t.Errorf("again: %s", out)
 	}
-	real.do("counter incr note:7 views 40")
+	node.do("counter incr note:7 views 40")
 	must(t, args...)
-	if out := real.do("counter get note:7 views"); !strings.Contains(out, "1005") {
+	if out := node.do("counter get note:7 views"); !strings.Contains(out, "1005") {
 		t.Errorf("got %s", out)
 	}
 }

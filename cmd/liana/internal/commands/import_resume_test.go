@@ -41,7 +41,7 @@ func TestImportGoesOnWhereItEnded(t *testing.T) {
 			f.fault(failAt(31))
 			first := importJSON(t, exitFailed, args...)
 			// 30 batches of 100 good rows, and the 2 bad ones among them.
-			if first.Read != 3002 || first.Rejected != 2 || !first.addUp() {
+			if first.Read != 3002 || first.Rejected != 2 || !first.Balanced() {
 				t.Errorf("first: %+v", first)
 			}
 			f.calm()
@@ -136,7 +136,7 @@ func TestImportNoResume(t *testing.T) {
 	}
 	f.calm()
 	got := importJSON(t, 0, append(args, "--no-resume")...)
-	if _, received := f.counts(); got != (counts{300, 200, 100, 0}) || received != 300 {
+	if _, received := f.counts(); got != (Counts{300, 200, 100, 0}) || received != 300 {
 		t.Errorf("got %+v, %d received", got, received)
 	}
 }
@@ -162,7 +162,7 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	var saved checkpoint
-	for deadline := time.Now().Add(time.Minute); saved.Last < 1000; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); saved.LastRow < 1000; time.Sleep(20 * time.Millisecond) {
 		if text, err := os.ReadFile(progress); err == nil {
 			_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
 		}
@@ -178,7 +178,7 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 	f.calm()
 	close(killed)
 	got := importJSON(t, 0, args...)
-	if got.Read != n || got.Created+got.AlreadyThere != n || got.AlreadyThere == 0 {
+	if got.Read != n || got.Created+got.Existing != n || got.Existing == 0 {
 		t.Errorf("got %+v", got)
 	}
 	if edges, received := f.counts(); edges != n || received > n-500 || received == 0 {
@@ -222,7 +222,7 @@ func TestImportInterrupted(t *testing.T) {
 	}
 	f.calm()
 	close(ended)
-	if got := importJSON(t, 0, args...); got != (counts{5000, got.Created, got.AlreadyThere, 0}) || !got.addUp() {
+	if got := importJSON(t, 0, args...); got != (Counts{5000, got.Created, got.Existing, 0}) || !got.Balanced() {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -14,19 +14,19 @@ import (
 	"time"
 )
 
-// importRun is the state of one import.
-type importRun struct {
-	target   Target
-	source   sourceInfo
-	stderr   io.Writer
-	stop     bool
-	bar      *progress
-	progress progressFile
+// importer is the state of one import.
+type importer struct {
+	target       Target
+	source       sourceInfo
+	stderr       io.Writer
+	stopAtBadRow bool
+	bar          *Progress
+	progress     progressFile
 	// What is settled so far; the newest of it is on disk.
 	checkpoint checkpoint
-	counts     counts
+	counts     Counts
 	// Under policy stop, the checkpoint stays before the first bad row.
-	frozen         bool
+	stopped        bool
 	inversePending uint64
 	earliest       int64 // the earliest time sent that came from a row, or 0
 
@@ -35,7 +35,7 @@ type importRun struct {
 }
 
 // resume takes over the checkpoint of an earlier run where it fits.
-func (r *importRun) resume(ctx context.Context) error {
+func (r *importer) resume(ctx context.Context) error {
 	if r.progress.name == "" {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (r *importRun) resume(ctx context.Context) error {
 	reason := ""
 	if err != nil {
 		reason = err.Error()
-	} else if reason = earlier.fits(&r.checkpoint, r.source.noun); reason == "" {
+	} else if reason = earlier.mismatch(&r.checkpoint, r.source.noun); reason == "" {
 		restored, err := r.restoredSince(ctx, earlier.Token)
 		if err != nil {
 			return err
@@ -56,26 +56,26 @@ func (r *importRun) resume(ctx context.Context) error {
 		}
 	}
 	if reason != "" {
-		r.say("%s is not used: %s; starting from the beginning", r.progress.name, reason)
+		r.logf("%s is not used: %s; starting from the beginning", r.progress.name, reason)
 		return nil
 	}
-	r.checkpoint, r.counts, r.bar.before = *earlier, earlier.Counts, earlier.Counts.Read
-	r.say("going on behind %s %d (%d rows read before)", r.source.rowNoun, r.checkpoint.Last, r.counts.Read)
+	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
+	r.logf("going on behind %s %d (%d rows read before)", r.source.rowNoun, r.checkpoint.LastRow, r.counts.Read)
 	return nil
 }
 
 // restoredSince reports whether the cluster was restored from a backup since it gave a token.
-func (r *importRun) restoredSince(ctx context.Context, token string) (bool, error) {
-	_, err := again(ctx, r.target.Counters.Get, tokenRequest(token))
-	if errorInfo(err).GetReason() == "OLD_TIMELINE" {
+func (r *importer) restoredSince(ctx context.Context, token string) (bool, error) {
+	_, err := CallWithRetry(ctx, r.target.Counters.Get, tokenRequest(token))
+	if ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
 		return true, nil
 	}
 	return false, err
 }
 
-// stillThere fails where what the import has written may be gone. Its progress then does not fit
+// checkNotRestored fails where what the import has written may be gone. Its progress then does not fit
 // the cluster any more, so that the next run begins anew.
-func (r *importRun) stillThere(ctx context.Context) error {
+func (r *importer) checkNotRestored(ctx context.Context) error {
 	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
 		return errors.New("the cluster was restored from a backup meanwhile, and rows written before may be gone: run the same command again, which begins anew")
@@ -83,15 +83,15 @@ func (r *importRun) stillThere(ctx context.Context) error {
 	return err
 }
 
-// say tells something beside the result.
-func (r *importRun) say(format string, args ...any) {
-	r.bar.clear()
+// logf tells something beside the result.
+func (r *importer) logf(format string, args ...any) {
+	r.bar.Clear()
 	fmt.Fprintf(r.stderr, format+"\n", args...)
 }
 
 // openRejects opens the rejects file and takes away what an interrupted run wrote to
 // it behind its last checkpoint.
-func (r *importRun) openRejects(name string) error {
+func (r *importer) openRejects(name string) error {
 	if name == "" {
 		return nil
 	}
@@ -116,46 +116,46 @@ func (r *importRun) openRejects(name string) error {
 	return nil
 }
 
-// settled accounts for a batch and now and then writes the checkpoint.
-func (r *importRun) settled(b *batch, s settlement) error {
-	gone := slices.Concat(b.gone, s.gone)
-	r.counts.Read += b.rows - uint64(len(gone))
-	b.remark(goneReason, uint64(len(gone)))
-	r.counts.Created += s.created
-	r.counts.AlreadyThere += s.alreadyThere
-	r.inversePending += s.inversePending
-	for _, m := range b.mutations {
+// recordBatch accounts for a batch and now and then writes the checkpoint.
+func (r *importer) recordBatch(b *Batch, s Result) error {
+	gone := slices.Concat(b.Vanished, s.Vanished)
+	r.counts.Read += b.Rows - uint64(len(gone))
+	b.AddWarning(ReasonVanished, uint64(len(gone)))
+	r.counts.Created += s.Created
+	r.counts.Existing += s.Existing
+	r.inversePending += s.InversePending
+	for _, m := range b.Mutations {
 		if m.Time != 0 && m.Time != r.source.defaultTime && (r.earliest == 0 || m.Time < r.earliest) {
 			r.earliest = m.Time
 		}
 	}
-	rejects := slices.Concat(b.rejects, s.rejects)
-	slices.SortFunc(rejects, func(a, b reject) int { return cmp.Compare(a.number, b.number) })
+	rejects := slices.Concat(b.Rejected, s.Rejected)
+	slices.SortFunc(rejects, func(a, b RejectedRow) int { return cmp.Compare(a.Number, b.Number) })
 	for _, reject := range rejects {
-		if err := r.tell(reject); err != nil {
+		if err := r.reportRejected(reject); err != nil {
 			return err
 		}
 	}
 	for _, row := range gone {
-		if err := r.list(row); err != nil {
+		if err := r.writeRejected(row); err != nil {
 			return err
 		}
 	}
-	r.bar.update(r.counts.Read, b.share)
-	if len(rejects) > 0 && r.stop {
-		r.frozen = true
-		return &badRow{rejects[0]}
+	r.bar.Update(r.counts.Read, b.Fraction)
+	if len(rejects) > 0 && r.stopAtBadRow {
+		r.stopped = true
+		return &badRowError{rejects[0]}
 	}
-	if r.frozen {
+	if r.stopped {
 		return nil
 	}
-	r.checkpoint.At, r.checkpoint.Counts = b.after, r.counts
-	r.checkpoint.Last = b.last
-	for text, times := range b.remarks { // any order: sums
-		if r.checkpoint.Remarks == nil {
-			r.checkpoint.Remarks = make(map[string]uint64)
+	r.checkpoint.Position, r.checkpoint.Counts = b.Position, r.counts
+	r.checkpoint.LastRow = b.LastRow
+	for text, times := range b.Warnings { // any order: sums
+		if r.checkpoint.Warnings == nil {
+			r.checkpoint.Warnings = make(map[string]uint64)
 		}
-		r.checkpoint.Remarks[text] += times
+		r.checkpoint.Warnings[text] += times
 	}
 	if r.progress.due() {
 		return r.save()
@@ -163,33 +163,33 @@ func (r *importRun) settled(b *batch, s settlement) error {
 	return nil
 }
 
-// tell counts a rejected row and writes it to the rejects file or the standard error.
-func (r *importRun) tell(bad reject) error {
+// reportRejected counts a rejected row and writes it to the rejects file or the standard error.
+func (r *importer) reportRejected(bad RejectedRow) error {
 	r.counts.Rejected++
 	switch {
-	case r.rejects == nil && r.stop:
+	case r.rejects == nil && r.stopAtBadRow:
 		return nil // the error with which the import ends says it
 	case r.rejects == nil:
-		r.say("%s %d: %s: %q", r.source.rowNoun, bad.number, bad.reason, bad.text)
+		r.logf("%s %d: %s: %q", r.source.rowNoun, bad.Number, bad.Reason, bad.Text)
 		return nil
 	}
-	return r.list(bad)
+	return r.writeRejected(bad)
 }
 
-// list writes a row to the rejects file, if there is one.
-func (r *importRun) list(bad reject) error {
+// writeRejected writes a row to the rejects file, if there is one.
+func (r *importer) writeRejected(bad RejectedRow) error {
 	if r.rejects == nil {
 		return nil
 	}
-	err := r.rejects.Write([]string{strconv.FormatUint(bad.number, 10), bad.reason, string(bad.text)})
+	err := r.rejects.Write([]string{strconv.FormatUint(bad.Number, 10), bad.Reason, string(bad.Text)})
 	if err != nil {
 		return fmt.Errorf("writing the rejects file: %w", err)
 	}
 	return nil
 }
 
-func (r *importRun) save() error {
-	if r.rejects != nil && !r.frozen {
+func (r *importer) save() error {
+	if r.rejects != nil && !r.stopped {
 		r.rejects.Flush()
 		size, err := r.rejectsFile.Seek(0, io.SeekCurrent)
 		if err := errors.Join(r.rejects.Error(), err); err != nil {
@@ -200,35 +200,35 @@ func (r *importRun) save() error {
 	return r.progress.save(&r.checkpoint)
 }
 
-// end closes the import: it writes or removes the progress, prints the summary and
+// finish closes the import: it writes or removes the progress, prints the summary and
 // turns err into the exit code.
-func (r *importRun) end(err error) error {
-	r.bar.clear()
-	var bad *badRow
-	if errors.As(err, &bad) && !r.frozen {
+func (r *importer) finish(err error) error {
+	r.bar.Clear()
+	var bad *badRowError
+	if errors.As(err, &bad) && !r.stopped {
 		// The source stopped at this row: it was read, and rejected, but comes again.
-		r.frozen = true
+		r.stopped = true
 		r.counts.Read++
-		if tellErr := r.tell(bad.reject); tellErr != nil {
-			err = errors.Join(err, tellErr)
+		if reportErr := r.reportRejected(bad.RejectedRow); reportErr != nil {
+			err = errors.Join(err, reportErr)
 		}
 	}
-	keepErr := r.keep(err == nil)
-	r.summary()
+	closeErr := r.closeFiles(err == nil)
+	r.printWarnings()
 	switch {
-	case !r.counts.addUp():
+	case !r.counts.Balanced():
 		return fmt.Errorf("bug: the rows do not add up: %+v", r.counts)
 	case bad != nil:
 		return fmt.Errorf("stopped at a bad row (those before it are in): %s %w", r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.source.rowNoun, r.checkpoint.Last)
+		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.source.rowNoun, r.checkpoint.LastRow)
 	}
-	return cmp.Or(err, keepErr)
+	return cmp.Or(err, closeErr)
 }
 
-// keep removes the progress of a complete import, or else saves it, and closes the
+// closeFiles removes the progress of a complete import, or else saves it, and closes the
 // rejects file.
-func (r *importRun) keep(complete bool) error {
+func (r *importer) closeFiles(complete bool) error {
 	var err error
 	if complete {
 		err = r.progress.remove()
@@ -242,17 +242,17 @@ func (r *importRun) keep(complete bool) error {
 	return errors.Join(err, r.rejects.Error(), r.rejectsFile.Close())
 }
 
-// early is a time before which likes hardly were: an unit mistaken shows by it.
-const early = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
+// minPlausibleTime is a time before which likes hardly were: an unit mistaken shows by it.
+const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
-func (r *importRun) summary() {
+func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
-		r.say("of the rows created, the inverse of %d follows later by itself", r.inversePending)
+		r.logf("of the rows created, the inverse of %d follows later by itself", r.inversePending)
 	}
-	if r.earliest != 0 && r.earliest < early {
-		r.say("warning: the earliest time is %s; is the unit right (time_s, time_ms, time_us)?", timeText(r.earliest))
+	if r.earliest != 0 && r.earliest < minPlausibleTime {
+		r.logf("warning: the earliest time is %s; is the unit right (time_s, time_ms, time_us)?", FormatTime(r.earliest))
 	}
-	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Remarks)) {
-		r.say("warning: %d rows: %s", r.checkpoint.Remarks[text], text)
+	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
+		r.logf("warning: %d rows: %s", r.checkpoint.Warnings[text], text)
 	}
 }

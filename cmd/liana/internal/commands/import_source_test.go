@@ -9,14 +9,14 @@ import (
 )
 
 // sourceOf reads a file of src,dst,time_s in batches.
-func sourceOf(t testing.TB, file io.Reader, delimiter string, batchRows int) *rowSource {
+func sourceOf(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
 	t.Helper()
-	m := &mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
+	m := &Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
 	if err := m.compile(testNow); err != nil {
 		t.Fatal(err)
 	}
-	rows := fileRows{newRecordReader(newLineReader(file, position{}), delimiter), m, new(importFile)}
-	return &rowSource{rows: rows, batchRows: batchRows}
+	rows := fileRows{newRecordReader(newLineReader(file, filePosition{}), delimiter), m, new(inputFile)}
+	return &batcher{rows: rows, batchRows: batchRows}
 }
 
 // repeated is a file of n copies of a row, which lies nowhere whole.
@@ -44,17 +44,17 @@ func TestSourceHoldsOneBatchAtATime(t *testing.T) {
 	source := sourceOf(t, &repeated{row: "1::0104257::8::1364690142\n", n: n}, "::", 1000)
 	var sizes []int
 	for {
-		b, err := source.next(t.Context())
+		b, err := source.Next(t.Context())
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		sizes = append(sizes, len(b.mutations))
-		last := b.numbers[len(b.numbers)-1]
-		if b.rows != uint64(len(b.mutations)) || b.last != last || !strings.Contains(string(b.after), fmt.Sprintf(`"line":%d}`, last)) {
-			t.Errorf("%d rows, %d mutations, at %s", b.rows, len(b.mutations), b.after)
+		sizes = append(sizes, len(b.Mutations))
+		last := b.RowNumbers[len(b.RowNumbers)-1]
+		if b.Rows != uint64(len(b.Mutations)) || b.LastRow != last || !strings.Contains(string(b.Position), fmt.Sprintf(`"line":%d}`, last)) {
+			t.Errorf("%d rows, %d mutations, at %s", b.Rows, len(b.Mutations), b.Position)
 		}
 	}
 	if len(sizes) != 3 || sizes[0] != 1000 || sizes[2] != 500 {
@@ -76,7 +76,7 @@ func BenchmarkSource(b *testing.B) {
 			b.ReportAllocs()
 			source := sourceOf(b, &repeated{row: row, n: b.N}, delimiter, 1000)
 			for {
-				if _, err := source.next(b.Context()); err != nil {
+				if _, err := source.Next(b.Context()); err != nil {
 					break
 				}
 			}

@@ -17,67 +17,67 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 )
 
-// tableFlags say which table is read, and how its rows become edges.
-type tableFlags struct {
-	sourceFlags
-	mapping  mapping
-	table    string
-	columns  []string
-	timeZone string
-	noTime   string
+// TableOptions say which table is read, and how its rows become edges.
+type TableOptions struct {
+	Credentials
+	Mapping  Mapping
+	Table    string
+	Columns  []string
+	TimeZone string
+	NoTime   string
 
 	// Read from columns: the table's columns in the order of mapping.Columns.
-	names []sqltable.Column
+	sqlColumns []sqltable.Column
 	// In microseconds; 0: rows without a time are rejected.
-	instead int64
+	defaultTime int64
 }
 
-func (f *tableFlags) register(cmd *cobra.Command) {
-	f.sourceFlags.register(cmd)
-	f.mapping.register(cmd)
+func addTableFlags(f *TableOptions, cmd *cobra.Command) {
+	addPasswordFlag(&f.Credentials, cmd)
+	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.table, "table", "", "the table, such as likes or shop.likes")
-	flags.StringSliceVar(&f.columns, "columns", nil, "what the table's columns hold, as MEANING=COLUMN: src=user_id,dst=note_id,time=created_at; meanings are "+tableForms)
-	flags.StringVar(&f.timeZone, "time-zone", "", "time zone of dates that have none, such as +05:30 (default: the server's)")
-	flags.StringVar(&f.noTime, "no-time", "1970-01-02", "the time of rows whose time is NULL, zero or impossible; reject rejects them")
+	flags.StringVar(&f.Table, "table", "", "the table, such as likes or shop.likes")
+	flags.StringSliceVar(&f.Columns, "columns", nil, "what the table's columns hold, as MEANING=COLUMN: src=user_id,dst=note_id,time=created_at; meanings are "+TableColumnRoles)
+	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone of dates that have none, such as +05:30 (default: the server's)")
+	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "the time of rows whose time is NULL, zero or impossible; reject rejects them")
 }
 
 // timeColumn is the place of the column that is a date, or -1.
-func (f *tableFlags) timeColumn() int {
-	return slices.IndexFunc(f.names, func(c sqltable.Column) bool { return c.Moment })
+func (o *TableOptions) timeColumn() int {
+	return slices.IndexFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime })
 }
 
-const tableForms = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
+const TableColumnRoles = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
 
 // Compile validates and parses the options. It must be called once, before they are used.
-func (f *tableFlags) check(now time.Time) error {
-	if f.table == "" || len(f.columns) == 0 {
-		return usagef("--table and --columns are needed: --table likes --columns src=user_id,dst=note_id,time=created_at")
+func (o *TableOptions) Compile(now time.Time) error {
+	if o.Table == "" || len(o.Columns) == 0 {
+		return Usagef("--table and --columns are needed: --table likes --columns src=user_id,dst=note_id,time=created_at")
 	}
-	var meanings []string
-	for _, pair := range f.columns {
-		meaning, name, found := strings.Cut(pair, "=")
+	var roles []string
+	for _, pair := range o.Columns {
+		role, name, found := strings.Cut(pair, "=")
 		if !found || name == "" {
-			return usagef("--columns: want MEANING=COLUMN, such as src=user_id, got %q", pair)
+			return Usagef("--columns: want MEANING=COLUMN, such as src=user_id, got %q", pair)
 		}
-		meanings = append(meanings, meaning)
-		f.names = append(f.names, sqltable.Column{Name: name, Moment: meaning == "time"})
+		roles = append(roles, role)
+		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time"})
 	}
-	if slices.Contains(meanings, "-") || slices.Contains(meanings, "type") {
-		return usagef("--columns: meanings are %s", tableForms)
+	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
+		return Usagef("--columns: meanings are %s", TableColumnRoles)
 	}
-	f.mapping.Columns, f.mapping.Delimiter = strings.Join(meanings, ","), ","
-	if f.noTime != "reject" {
+	o.Mapping.Columns, o.Mapping.Delimiter = strings.Join(roles, ","), ","
+	if o.NoTime != "reject" {
 		var err error
-		if f.instead, err = parseEdgeTime("--no-time", f.noTime, now); err != nil {
+		if o.defaultTime, err = ParseEdgeTime("--no-time", o.NoTime, now); err != nil {
 			return err
 		}
 	}
-	return f.mapping.compile(now)
+	return o.Mapping.compile(now)
 }
 
-func (c *cli) importTableCommand(scheme string) *cobra.Command {
-	flags := new(tableFlags)
+func newImportTableCommand(env *Env, scheme string) *cobra.Command {
+	flags := new(TableOptions)
 	name := map[string]string{"mysql": "MySQL or MariaDB", "postgres": "PostgreSQL"}[scheme]
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
@@ -89,7 +89,7 @@ NULL), --batch at a time: each page is a short query, nothing is locked and no
 transaction stays open. Rows that are added behind the last one meanwhile come too.
 While the server is away the import waits for two minutes.
 
-The password is in the environment variable ` + passwordVariable + `, or in the
+The password is in the environment variable ` + PasswordEnv + `, or in the
 file that --password-file names; a URL with a password is refused.
 
 Times: a column that knows its moment is exact; dates without a time zone are taken
@@ -102,120 +102,120 @@ Counts, bad rows and going on after an end are as in "import edges".`,
   liana import %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv`,
 			scheme, scheme, scheme, scheme),
 	}
-	flags.register(cmd)
-	c.configureImport(cmd, "TABLE", func(ctx context.Context, url string) (Source, error) {
-		if err := flags.check(time.Now()); err != nil {
+	addTableFlags(flags, cmd)
+	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (Source, error) {
+		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err
 		}
-		return OpenTable(ctx, scheme, url, flags, c.complain)
+		return OpenTable(ctx, scheme, url, flags, env.Logf)
 	})
 	return cmd
 }
 
-// tableOrigin is a table of a database in use.
-type tableOrigin struct {
+// tableSource is a table of a database in use.
+type tableSource struct {
 	*sqltable.Table
 	database *sqltable.Database
-	flags    *tableFlags
+	opts     *TableOptions
 	address  string
 }
 
 // OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
 // options must have been compiled. logf receives notices about retries and time zones.
-func OpenTable(ctx context.Context, scheme, address string, flags *tableFlags, say func(string, ...any)) (otherSide, error) {
-	u, password, err := flags.address(scheme, address)
+func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, logf func(string, ...any)) (LiveSource, error) {
+	u, password, err := opts.parseURL(scheme, address)
 	if err != nil {
 		return nil, err
 	}
-	database, err := sqltable.Open(ctx, u, password, flags.timeZone, say)
+	database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
 	if err != nil {
 		return nil, err
 	}
-	o := &tableOrigin{database: database, flags: flags, address: u.Host + u.Path}
-	if o.Table, err = database.Table(ctx, flags.table, flags.names); err != nil {
-		return nil, errors.Join(err, o.Close())
+	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
+	if s.Table, err = database.Table(ctx, opts.Table, opts.sqlColumns); err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
-	if len(o.Zoneless) > 0 {
+	if len(s.Zoneless) > 0 {
 		zone, err := database.Zone(ctx)
 		if err != nil {
-			return nil, errors.Join(err, o.Close())
+			return nil, errors.Join(err, s.Close())
 		}
-		say("%s has no time zone: its times are taken as %s", strings.Join(o.Zoneless, ", "), zone)
+		logf("%s has no time zone: its times are taken as %s", strings.Join(s.Zoneless, ", "), zone)
 	}
-	return o, nil
+	return s, nil
 }
 
-func (o *tableOrigin) Close() error { return o.database.Close() }
+func (s *tableSource) Close() error { return s.database.Close() }
 
-func (o *tableOrigin) info() sourceInfo {
-	opts := o.flags
+func (s *tableSource) info() sourceInfo {
+	opts := s.opts
 	return sourceInfo{
-		identity: o.address + " " + opts.table, noun: "table", rowNoun: "row", progressFile: opts.table + ".liana-progress",
-		settings:    []any{&opts.mapping, opts.columns, opts.timeZone, opts.noTime},
-		defaultTime: opts.instead, mappings: []*mapping{&opts.mapping},
+		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
+		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime},
+		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping},
 	}
 }
 
-// tablePlace is behind a row: its key, and how many rows there were up to it.
-type tablePlace struct {
+// tablePosition is behind a row: its key, and how many rows there were up to it.
+type tablePosition struct {
 	Rows uint64       `json:"rows"`
 	Key  sqltable.Key `json:"key"`
 }
 
-func (o *tableOrigin) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
-	at, err := decodePosition[tablePlace](after)
+func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
+	at, err := decodePosition[tablePosition](after)
 	if err != nil {
 		return nil, err
 	}
-	r := &tableRows{table: o.Table, flags: o.flags, pageRows: pageRows, timeColumn: o.flags.timeColumn(), at: at}
-	r.estimate, err = o.Estimate(ctx)
+	r := &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), pos: at}
+	r.estimate, err = s.Estimate(ctx)
 	return r, err
 }
 
 // tableRows are the rows of a table, read a page at a time.
 type tableRows struct {
 	table    *sqltable.Table
-	flags    *tableFlags
+	opts     *TableOptions
 	pageRows int
 	estimate uint64
 	// Which column is a date, or -1.
 	timeColumn int
 
-	at   tablePlace
+	pos  tablePosition
 	page []sqltable.Row
 	// The table ended with the page.
-	last bool
-	text bytes.Buffer
+	lastPage bool
+	text     bytes.Buffer
 }
 
 func (r *tableRows) next(ctx context.Context) (row, error) {
 	if len(r.page) == 0 {
-		if r.last {
+		if r.lastPage {
 			return row{}, io.EOF
 		}
-		page, err := r.table.Page(ctx, r.at.Key, r.pageRows)
+		page, err := r.table.Page(ctx, r.pos.Key, r.pageRows)
 		if err != nil {
 			return row{}, err
 		}
-		r.page, r.last = page, len(page) < r.pageRows
+		r.page, r.lastPage = page, len(page) < r.pageRows
 		if len(page) == 0 {
 			return row{}, io.EOF
 		}
 	}
 	read := r.page[0]
 	r.page = r.page[1:]
-	r.at = tablePlace{r.at.Rows + 1, read.Key}
-	out := row{number: r.at.Rows, fields: read.Values, mapping: &r.flags.mapping, after: r.at}
-	if i := r.timeColumn; i >= 0 && r.flags.instead != 0 && impossible(read.Values[i]) {
-		read.Values[i] = strconv.AppendInt(nil, r.flags.instead, 10)
-		out.remark = fmt.Sprintf("%s is NULL, zero or impossible: the edge has the time %s", r.flags.names[i].Name, timeText(r.flags.instead))
+	r.pos = tablePosition{r.pos.Rows + 1, read.Key}
+	out := row{number: r.pos.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.pos}
+	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
+		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
+		out.warning = fmt.Sprintf("%s is NULL, zero or impossible: the edge has the time %s", r.opts.sqlColumns[i].Name, FormatTime(r.opts.defaultTime))
 	}
 	out.text = r.describe(read)
 	return out, nil
 }
 
-// impossible says whether a time, in microseconds, is none.
-func impossible(micros []byte) bool {
+// isInvalidTime says whether a time, in microseconds, is none.
+func isInvalidTime(micros []byte) bool {
 	return len(micros) == 0 || string(micros) == "0" || micros[0] == '-'
 }
 
@@ -224,16 +224,16 @@ func (r *tableRows) describe(read sqltable.Row) []byte {
 	r.text.Reset()
 	r.text.WriteString(r.table.Describe(read.Key))
 	for i, value := range read.Values {
-		for _, part := range [][]byte{{' '}, []byte(r.flags.names[i].Name), {'='}, value} {
+		for _, part := range [][]byte{{' '}, []byte(r.opts.sqlColumns[i].Name), {'='}, value} {
 			r.text.Write(part)
 		}
 	}
 	return r.text.Bytes()
 }
 
-func (r *tableRows) share() float64 {
+func (r *tableRows) fraction() float64 {
 	if r.estimate == 0 {
 		return -1
 	}
-	return min(float64(r.at.Rows)/float64(r.estimate), 1)
+	return min(float64(r.pos.Rows)/float64(r.estimate), 1)
 }

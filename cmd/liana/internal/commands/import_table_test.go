@@ -49,7 +49,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			check := func(src, dst uint64, at, name string) {
 				t.Helper()
 				e := f.edges[edgeKey{"like", src, dst}]
-				if e == nil || timeText(e.Time) != at || e.Properties["name"] != name {
+				if e == nil || FormatTime(e.Time) != at || e.Properties["name"] != name {
 					t.Errorf("%d likes %d: got %v", src, dst, e)
 				}
 			}
@@ -106,9 +106,9 @@ func (s *databaseServer) fill(n int) {
 		"postgres": `CREATE TABLE likes (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id BIGINT, post_id BIGINT, created_at TIMESTAMPTZ)`,
 	}[s.scheme]
 	numbers := map[string]string{"mysql": "seq_1_to_%d", "postgres": "generate_series(1, %d) seq"}[s.scheme]
-	moment := map[string]string{"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)"}[s.scheme]
+	timestamp := map[string]string{"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)"}[s.scheme]
 	s.exec("root", "shop", table,
-		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+numbers, moment, n),
+		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+numbers, timestamp, n),
 		"CREATE INDEX pairs ON likes (user_id, post_id)") // at last: millions of rows go in many times faster
 }
 

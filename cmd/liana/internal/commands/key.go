@@ -10,8 +10,8 @@ import (
 // and never from an argument, which every user of the machine could read.
 type apiKey string
 
-func (c *Conn) key() (apiKey, error) {
-	path := c.keyFile
+func (c *Conn) loadKey() (apiKey, error) {
+	path := c.KeyFile
 	if path == "" {
 		if key := os.Getenv("LIANA_KEY"); key != "" {
 			return apiKey(key), nil
@@ -23,11 +23,11 @@ func (c *Conn) key() (apiKey, error) {
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "", usagef("the API key: %v", err)
+		return "", Usagef("the API key: %v", err)
 	}
 	key := strings.TrimSpace(string(text))
 	if key == "" || strings.ContainsAny(key, " \t\r\n") {
-		return "", usagef("the API key: %s does not hold one key and nothing else", path)
+		return "", Usagef("the API key: %s does not hold one key and nothing else", path)
 	}
 	return apiKey(key), nil
 }

@@ -26,7 +26,7 @@ func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
 	} {
 		t.Setenv("LIANA_KEY", c.env)
 		t.Setenv("LIANA_KEY_FILE", c.envFile)
-		got, err := (&Conn{keyFile: c.flag}).key()
+		got, err := (&Conn{KeyFile: c.flag}).loadKey()
 		if got != c.want || (err != nil) != c.wrong {
 			t.Errorf("%+v: %q, %v", c, got, err)
 		}
@@ -35,13 +35,13 @@ func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
 
 func TestNoKeyGoesInTheClearToAnotherMachine(t *testing.T) {
 	for _, c := range []struct {
-		flags secureFlags
+		flags TLSOptions
 		addr  string
 		key   apiKey
 		wrong bool
 	}{
-		{secureFlags{}, "127.0.0.1:7400", "k", false}, {secureFlags{}, "10.0.0.1:7400", "", false}, {secureFlags{}, "10.0.0.1:7400", "k", true},
-		{secureFlags{insecure: true}, "10.0.0.1:7400", "k", false}, {secureFlags{tls: true}, "10.0.0.1:7400", "k", false}, {secureFlags{ca: "nothing"}, "127.0.0.1:7400", "", true},
+		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false}, {TLSOptions{}, "10.0.0.1:7400", "k", true},
+		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
 	} {
 		if _, err := c.flags.credentials(c.addr, c.key); (err != nil) != c.wrong {
 			t.Errorf("%+v: %v", c, err)

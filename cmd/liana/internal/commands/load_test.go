@@ -44,8 +44,8 @@ func (s busyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) 
 // endlessSource returns batches of ten mutations.
 type endlessSource struct{}
 
-func (endlessSource) next(context.Context) (*batch, error) {
-	return &batch{mutations: slices.Repeat([]*lianav1.Mutation{{Type: "like"}}, 10)}, nil
+func (endlessSource) Next(context.Context) (*Batch, error) {
+	return &Batch{Mutations: slices.Repeat([]*lianav1.Mutation{{Type: "like"}}, 10)}, nil
 }
 
 func TestRunGivesUpWithServerError(t *testing.T) {
@@ -57,12 +57,12 @@ func TestRunGivesUpWithServerError(t *testing.T) {
 	lianav1.RegisterGraphServer(server, busyServer{})
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
-	conn := &Conn{addr: listener.Addr().String(), timeout: time.Minute}
+	conn := &Conn{Addr: listener.Addr().String(), Timeout: time.Minute}
 	defer conn.Close()
 
 	err = runLoad(t.Context(), Options{
 		Client: lianav1.NewGraphClient(conn), Source: endlessSource{}, InFlight: 2, RetryTimeout: 200 * time.Millisecond,
-		OnBatch: func(*batch, settlement) error { t.Error("OnBatch was called for a failed batch"); return nil },
+		OnBatch: func(*Batch, Result) error { t.Error("OnBatch was called for a failed batch"); return nil },
 	})
 	const want = "given up after 200ms of attempts: the server could not apply 10 mutations: BUSY overloaded"
 	if got := status.Convert(err).Message(); got != want {
@@ -98,18 +98,18 @@ func (m memoryCounters) IncrByBatch(_ context.Context, req *lianav1.IncrByBatchR
 func TestDuplicateCounterIsAddedOnce(t *testing.T) {
 	client := memoryCounters{values: map[string]int64{}}
 	ref := &lianav1.CounterRef{Key: "quota:a"}
-	rows := []*counterRow{{ref: ref}, {ref: ref}, {ref: &lianav1.CounterRef{Key: "quota:b"}}}
-	read := func(_ context.Context, rows []*counterRow) error {
+	rows := []*CounterRow{{Ref: ref}, {Ref: ref}, {Ref: &lianav1.CounterRef{Key: "quota:b"}}}
+	read := func(_ context.Context, rows []*CounterRow) error {
 		for _, row := range rows {
-			row.value = 7
+			row.Value = 7
 		}
 		return nil
 	}
-	total := &tally{batch: &batch{counters: rows}}
-	if err := (&counterLoader{client: client, read: read}).load(t.Context(), total); err != nil {
+	total := &batchTally{batch: &Batch{Counters: rows}}
+	if err := (&CounterSync{Client: client, ReadSource: read}).apply(t.Context(), total); err != nil {
 		t.Fatal(err)
 	}
-	if got := client.values[ref.Key]; got != 7 || total.created != 2 || total.alreadyThere != 1 {
-		t.Errorf("got value %d and %+v, want 7, with 2 created and 1 existing", got, total.settlement)
+	if got := client.values[ref.Key]; got != 7 || total.Created != 2 || total.Existing != 1 {
+		t.Errorf("got value %d and %+v, want 7, with 2 created and 1 existing", got, total.Result)
 	}
 }

@@ -19,68 +19,68 @@ import (
 
 // Limits of a load.
 const (
-	maxBatch        = 10_000  // mutations in one request, the API's limit
-	maxBatchBytes   = 1 << 20 // keeps a request well below gRPC's default limit of 4 MiB
-	maxInFlight     = 256
-	defaultRetryFor = time.Minute
+	MaxBatchSize        = 10_000  // mutations in one request, the API's limit
+	MaxBatchBytes       = 1 << 20 // keeps a request well below gRPC's default limit of 4 MiB
+	MaxInFlight         = 256
+	DefaultRetryTimeout = time.Minute
 	// How long the server may leave a batch unanswered.
-	loadStall = time.Minute
+	defaultStallTimeout = time.Minute
 )
 
-// batch is a piece of a load: consecutive rows of the source.
-type batch struct {
-	mutations []*lianav1.Mutation
+// Batch is a piece of a load: consecutive rows of the source.
+type Batch struct {
+	Mutations []*lianav1.Mutation
 	// The number of each mutation's row (the line of a file), and its text; nil where
 	// the source does not tell them.
-	numbers []uint64
-	texts   [][]byte
+	RowNumbers []uint64
+	RowTexts   [][]byte
 	// Rows that are counters.
-	counters []*counterRow
+	Counters []*CounterRow
 	// Rows rejected before sending.
-	rejects []reject
+	Rejected []RejectedRow
 	// Rows that vanished from the source before they were read.
-	gone []reject
+	Vanished []RejectedRow
 	// Rows of the source in this batch: counted by the source, not derived from the above.
-	rows uint64
+	Rows uint64
 	// The number of the last of them.
-	last uint64
+	LastRow uint64
 	// What the source had to decide about rows, and how often.
-	remarks map[string]uint64
+	Warnings map[string]uint64
 	// Where the source goes on after the batch, and how far into the whole that is (-1: unknown).
-	after json.RawMessage
-	share float64
+	Position json.RawMessage
+	Fraction float64
 }
 
-// reject is a row that was not taken.
-type reject struct {
-	number uint64
-	reason string
-	text   []byte
+// RejectedRow is a row that was not taken.
+type RejectedRow struct {
+	Number uint64
+	Reason string
+	Text   []byte
 }
 
-// settlement is what became of a batch.
-type settlement struct {
-	created, alreadyThere uint64
+// Result is what became of a batch.
+type Result struct {
+	Created, Existing uint64
 	// Of created: the inverse follows later.
-	inversePending uint64
+	InversePending uint64
 	// Rows refused by the server.
-	rejects []reject
+	Rejected []RejectedRow
 	// Counters that vanished from the source.
-	gone []reject
+	Vanished []RejectedRow
 }
 
-// batchSource yields batches until io.EOF. Another error ends the load after the
+// BatchSource yields batches until io.EOF. Another error ends the load after the
 // batches before it are settled.
-type batchSource interface {
-	next(ctx context.Context) (*batch, error)
+type BatchSource interface {
+	Next(ctx context.Context) (*Batch, error)
 }
 
 // Options configure a load.
 type Options struct {
 	Client lianav1.GraphClient
-	Source batchSource
+	Source BatchSource
 	// Counters is required if the source contains counters.
-	Counters *counterLoader
+	Counters *CounterSync
 	Wait     lianav1.Wait
 	// InFlight is the maximum number of unacknowledged batches.
 	InFlight int
@@ -93,7 +93,7 @@ type Options struct {
 	// OnRetry, if non-nil, is called with the cause before each retry.
 	OnRetry func(error)
 	// OnBatch receives the result of each batch, in source order. An error stops the load.
-	OnBatch func(*batch, settlement) error
+	OnBatch func(*Batch, Result) error
 }
 
 // loader is the state of one load. A single goroutine owns it. A second goroutine only receives
@@ -101,40 +101,40 @@ type Options struct {
 type loader struct {
 	opts Options
 
-	pending []*batch // sent or to be sent, oldest first; at most inFlight
+	pending []*Batch // sent or to be sent, oldest first; at most inFlight
 	// The sequence of pending[0].
 	sequence uint64
-	// The source is done, by endErr where not nil.
-	ended  bool
-	endErr error
+	// The source is done, by sourceErr where not nil.
+	sourceDone bool
+	sourceErr  error
 	// When a batch last got through.
-	progressed time.Time
+	lastProgress time.Time
 }
 
 // run loads everything and returns the first error, after settling what it can.
 func runLoad(ctx context.Context, opts Options) error {
-	opts.StallTimeout = cmp.Or(opts.StallTimeout, loadStall)
-	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, defaultRetryFor)
-	l := &loader{opts: opts, progressed: time.Now()}
+	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
+	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
+	l := &loader{opts: opts, lastProgress: time.Now()}
 	delays := retry.NewBackOff()
 	for {
 		before := l.sequence
-		err := l.stream(ctx)
+		err := l.runStream(ctx)
 		if l.sequence > before {
 			delays.Reset()
 		}
 		var fatal *fatalError
 		switch {
 		case err == nil:
-			return l.endErr
+			return l.sourceErr
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.As(err, &fatal):
 			// Returned below.
-		case refused(err):
-			err = l.isolate(ctx)
-		case retryable(err):
-			err = l.sleep(ctx, delays.NextBackOff(), err)
+		case IsRejected(err):
+			err = l.resendOldest(ctx)
+		case IsRetryable(err):
+			err = l.backOff(ctx, delays.NextBackOff(), err)
 		}
 		if errors.As(err, &fatal) {
 			return fatal.error
@@ -145,23 +145,23 @@ func runLoad(ctx context.Context, opts Options) error {
 	}
 }
 
-// sleep waits before the next attempt, or gives up with cause.
-func (l *loader) sleep(ctx context.Context, pause time.Duration, cause error) error {
-	if time.Since(l.progressed) > l.opts.RetryTimeout {
-		return annotate(cause, fmt.Sprintf("given up after %s of attempts", l.opts.RetryTimeout))
+// backOff waits before the next attempt, or gives up with cause.
+func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) error {
+	if time.Since(l.lastProgress) > l.opts.RetryTimeout {
+		return Annotate(cause, fmt.Sprintf("given up after %s of attempts", l.opts.RetryTimeout))
 	}
 	if l.opts.OnRetry != nil {
 		l.opts.OnRetry(cause)
 	}
-	return retry.Sleep(ctx, pause)
+	return retry.Sleep(ctx, delay)
 }
 
 // fatalError ends the load: it is not the server's.
 type fatalError struct{ error }
 
-// stream runs one stream until all is settled (nil) or it breaks.
-func (l *loader) stream(load context.Context) error {
-	ctx, dog, cancel := newWatchdog(load, l.opts.StallTimeout)
+// runStream runs one stream until all is settled (nil) or it breaks.
+func (l *loader) runStream(loadCtx context.Context) error {
+	ctx, watchdog, cancel := NewWatchdog(loadCtx, l.opts.StallTimeout)
 	s := &mutationStream{acks: make(chan ack, l.opts.InFlight+1)}
 	var err error
 	if s.stream, err = l.opts.Client.StreamMutations(ctx); err != nil {
@@ -174,36 +174,36 @@ func (l *loader) stream(load context.Context) error {
 		s.send(l.sequence+uint64(i), b, l.opts.Wait)
 	}
 	for {
-		dog.pause() // the source may take its time
-		l.fill(load, s)
-		dog.feed()
+		watchdog.Pause() // the source may take its time
+		l.fillWindow(loadCtx, s)
+		watchdog.Reset()
 		if len(l.pending) == 0 {
 			s.finish()
 			return nil
 		}
 		oldest := l.pending[0]
-		var answer *lianav1.StreamMutationsResponse
-		if len(oldest.mutations) > 0 {
-			if answer, err = s.next(ctx, l.sequence); err != nil {
+		var resp *lianav1.StreamMutationsResponse
+		if len(oldest.Mutations) > 0 {
+			if resp, err = s.next(ctx, l.sequence); err != nil {
 				return err
 			}
 		}
-		dog.pause()
-		if err := l.settle(ctx, oldest, answer.GetOutcomes(), answer.GetErrors()); err != nil {
+		watchdog.Pause()
+		if err := l.handleResponse(ctx, oldest, resp.GetOutcomes(), resp.GetErrors()); err != nil {
 			return err
 		}
-		dog.feed()
+		watchdog.Reset()
 	}
 }
 
-// fill takes batches from the source until the window is full.
-func (l *loader) fill(ctx context.Context, s *mutationStream) {
-	for !l.ended && !s.broken && len(l.pending) < l.opts.InFlight {
-		b, err := l.opts.Source.next(ctx)
+// fillWindow takes batches from the source until the window is full.
+func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
+	for !l.sourceDone && !s.broken && len(l.pending) < l.opts.InFlight {
+		b, err := l.opts.Source.Next(ctx)
 		if err != nil {
-			l.ended = true
+			l.sourceDone = true
 			if !errors.Is(err, io.EOF) {
-				l.endErr = err
+				l.sourceErr = err
 			}
 			return
 		}
@@ -212,12 +212,12 @@ func (l *loader) fill(ctx context.Context, s *mutationStream) {
 	}
 }
 
-// done hands over a settled batch, which is pending[0].
-func (l *loader) done(b *batch, s settlement) error {
+// reportBatch hands over a settled batch, which is pending[0].
+func (l *loader) reportBatch(b *Batch, s Result) error {
 	l.pending[0] = nil
 	l.pending = l.pending[1:]
 	l.sequence++
-	l.progressed = time.Now()
+	l.lastProgress = time.Now()
 	if err := l.opts.OnBatch(b, s); err != nil {
 		return &fatalError{err}
 	}
@@ -241,8 +241,8 @@ type ack struct {
 func (s *mutationStream) receive() {
 	defer close(s.acks)
 	for {
-		answer, err := s.stream.Recv()
-		s.acks <- ack{answer, err}
+		resp, err := s.stream.Recv()
+		s.acks <- ack{resp, err}
 		if err != nil {
 			return
 		}
@@ -263,11 +263,11 @@ func (s *mutationStream) close(cancel context.CancelFunc) {
 	}
 }
 
-func (s *mutationStream) send(sequence uint64, b *batch, wait lianav1.Wait) {
-	if s.broken || len(b.mutations) == 0 {
+func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
+	if s.broken || len(b.Mutations) == 0 {
 		return
 	}
-	err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: sequence, Mutations: b.mutations, Wait: wait})
+	err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: sequence, Mutations: b.Mutations, Wait: wait})
 	s.broken = err != nil
 }
 
@@ -277,7 +277,7 @@ func (s *mutationStream) next(ctx context.Context, sequence uint64) (*lianav1.St
 	switch {
 	case errors.Is(a.err, io.EOF):
 		return nil, status.Error(codes.Unavailable, "the server ended the stream before all was answered")
-	case a.err != nil && errors.Is(context.Cause(ctx), errStalled):
+	case a.err != nil && errors.Is(context.Cause(ctx), ErrStalled):
 		return nil, status.Error(codes.Unavailable, context.Cause(ctx).Error())
 	case a.err != nil:
 		return nil, a.err

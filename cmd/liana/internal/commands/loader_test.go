@@ -65,7 +65,7 @@ func TestLoadGoesOnAfterTheServerWasAway(t *testing.T) {
 		return nil
 	})
 	got := importJSON(t, 0, importArgs(addr, write(t, bigFile(2000)), "--batch", "100")...)
-	if got.Read != 2000 || !got.addUp() || f.size() != 2000 || failures.Load() < 3 {
+	if got.Read != 2000 || !got.Balanced() || f.size() != 2000 || failures.Load() < 3 {
 		t.Errorf("%+v, %d edges, %d failures", got, f.size(), failures.Load())
 	}
 }
@@ -101,7 +101,7 @@ func TestLoadNoticesASilentServer(t *testing.T) {
 	})
 	got := importJSON(t, 0, importArgs(addr, write(t, bigFile(300)), "--batch", "100", "--timeout", "2s")...)
 	close(done)
-	if got.Read != 300 || !got.addUp() || f.size() != 300 {
+	if got.Read != 300 || !got.Balanced() || f.size() != 300 {
 		t.Errorf("%+v, %d edges", got, f.size())
 	}
 }

@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	// For all tests, since those that set variables themselves cannot run beside each other.
-	if err := os.Setenv(passwordVariable, sourcePassword); err != nil {
+	if err := os.Setenv(PasswordEnv, sourcePassword); err != nil {
 		panic(err)
 	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {

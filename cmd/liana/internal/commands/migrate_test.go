@@ -62,7 +62,7 @@ func importKilled(t *testing.T, n int, args []string) {
 		t.Fatal(err)
 	}
 	progress := filepath.Join(t.TempDir(), "progress")
-	began := time.Now()
+	start := time.Now()
 	for _, until := range []int{n / 6, n / 3, -1} {
 		all := append(slices.Clone(args), "--progress-file", progress)
 		if until >= 0 { // slow enough to be met on its way, also where there are few rows
@@ -99,7 +99,7 @@ func importKilled(t *testing.T, n int, args []string) {
 			t.Errorf("%d MB of memory", memory>>20)
 		}
 	}
-	t.Logf("%.0f rows a second over all", float64(n)/time.Since(began).Seconds())
+	t.Logf("%.0f rows a second over all", float64(n)/time.Since(start).Seconds())
 }
 
 // application writes likes to a source and to Liana, and takes some back, until it is stopped.
@@ -139,18 +139,18 @@ func application(t *testing.T, addr string, source func(add bool, user, note int
 	return func() { cancel(); <-done; _ = conn.Close() }
 }
 
-// migrate goes the way of docs/migration.md: write to both, import, verify.
-func migrate(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
+// runMigration goes the way of docs/migration.md: write to both, import, verify.
+func runMigration(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
 	t.Helper()
 	stop := application(t, addr, write)
 	importKilled(t, n, imports)
-	began := time.Now()
+	start := time.Now()
 	// While both sides are written: likes taken back in the moment of their import are
 	// there again; those are repaired.
 	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
-	t.Logf("verified under writes in %s: %+v", time.Since(began), v)
+	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()
-	if v = verifyJSON(t, 0, append(verifies, "--full")...); v.Source != v.Liana || v.Source < uint64(n)/2 {
+	if v = verifyJSON(t, 0, append(verifies, "--full")...); v.SourceEdges != v.LianaEdges || v.SourceEdges < uint64(n)/2 {
 		t.Errorf("got %+v", v)
 	}
 }
@@ -166,7 +166,7 @@ func TestMigrateMariaDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	real := startReal(t)
+	node := startReal(t)
 	write := func(add bool, user, note int) error {
 		statement := "INSERT INTO likes (user_id, post_id, created_at) VALUES (?, ?, NOW())"
 		if !add {
@@ -176,7 +176,7 @@ func TestMigrateMariaDB(t *testing.T) {
 		return err
 	}
 	columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at", "--tolerance", "5s"}
-	migrate(t, n, write, real.addr, tableArgs(s, "import", real.addr, columns[:2]...), tableArgs(s, "verify", real.addr, columns...))
+	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns[:2]...), tableArgs(s, "verify", node.addr, columns...))
 }
 
 func TestMigrateRedis(t *testing.T) {
@@ -237,9 +237,9 @@ func TestMigrateLongValuesOfRedis(t *testing.T) {
 // migrate moves n likes to a new server. Nobody else who asks the Redis is to notice.
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
 	s.t.Helper()
-	real := startReal(s.t)
-	args := []string{"import", "redis", "redis://" + s.addr, "--addr", real.addr}
-	migrate(s.t, n, write, real.addr, append(args, keys...), redisArgs(s.t, "verify", s, real.addr, keys...))
+	node := startReal(s.t)
+	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.addr}
+	runMigration(s.t, n, write, node.addr, append(args, keys...), redisArgs(s.t, "verify", s, node.addr, keys...))
 	if slow := s.slow(); slow != nil {
 		s.t.Errorf("the Redis was held up: %v", slow)
 	}

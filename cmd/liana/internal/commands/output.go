@@ -15,39 +15,39 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// printer is the one place through which results reach stdout: a table for
+// Printer is the one place through which results reach stdout: a table for
 // people, or one JSON document for machines.
-type printer struct {
-	w    io.Writer
-	json bool
+type Printer struct {
+	W    io.Writer
+	JSON bool
 }
 
-// message prints an answer: as JSON, or by table, which writes cells separated by tabs.
-func (p printer) message(m proto.Message, table func(w io.Writer)) error {
-	if !p.json {
-		return p.table(table)
+// Message prints an answer: as JSON, or by table, which writes cells separated by tabs.
+func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
+	if !p.JSON {
+		return p.Table(table)
 	}
-	text, err := messageJSON(m)
+	text, err := MarshalJSON(m)
 	if err != nil {
 		return err
 	}
-	return p.document(text)
+	return p.writeJSON(text)
 }
 
-// value is message for results that are not messages of the API.
-func (p printer) value(v any, table func(w io.Writer)) error {
-	if !p.json {
-		return p.table(table)
+// Value is message for results that are not messages of the API.
+func (p Printer) Value(v any, table func(w io.Writer)) error {
+	if !p.JSON {
+		return p.Table(table)
 	}
 	text, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("writing JSON: %w", err)
 	}
-	return p.document(text)
+	return p.writeJSON(text)
 }
 
-func (p printer) table(fill func(w io.Writer)) error {
-	tw := tabwriter.NewWriter(p.w, 0, 4, 2, ' ', 0)
+func (p Printer) Table(fill func(w io.Writer)) error {
+	tw := tabwriter.NewWriter(p.W, 0, 4, 2, ' ', 0)
 	fill(tw)
 	if err := tw.Flush(); err != nil {
 		return fmt.Errorf("writing output: %w", err)
@@ -55,22 +55,22 @@ func (p printer) table(fill func(w io.Writer)) error {
 	return nil
 }
 
-func (p printer) document(text []byte) error {
+func (p Printer) writeJSON(text []byte) error {
 	var indented bytes.Buffer
 	if err := json.Indent(&indented, text, "", "  "); err != nil {
 		return fmt.Errorf("writing JSON: %w", err)
 	}
 	indented.WriteByte('\n')
-	if _, err := p.w.Write(indented.Bytes()); err != nil {
+	if _, err := p.W.Write(indented.Bytes()); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil
 }
 
-// messageJSON is the compact protojson form of m, with the names of the .proto
+// MarshalJSON is the compact protojson form of m, with the names of the .proto
 // files and with empty fields. protojson varies its white space on purpose;
 // compacting makes the output the same each time.
-func messageJSON(m proto.Message) ([]byte, error) {
+func MarshalJSON(m proto.Message) ([]byte, error) {
 	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("writing JSON: %w", err)
@@ -82,21 +82,21 @@ func messageJSON(m proto.Message) ([]byte, error) {
 	return compact.Bytes(), nil
 }
 
-// edgePages prints the pages of one listing as they arrive, so that a listing of
+// edgePagePrinter prints the pages of one listing as they arrive, so that a listing of
 // any length is printed in bounded memory: as one table, or as one ListEdgesResponse.
-type edgePages struct {
-	printer
+type edgePagePrinter struct {
+	Printer
 	printed int
 }
 
-func (p *edgePages) page(edges []*lianav1.Edge) error {
-	if !p.json {
-		return p.table(func(w io.Writer) {
+func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
+	if !p.JSON {
+		return p.Table(func(w io.Writer) {
 			if p.printed == 0 {
 				fmt.Fprintln(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES")
 			}
 			for _, e := range edges {
-				fmt.Fprintln(w, edgeRow(e))
+				fmt.Fprintln(w, formatEdgeRow(e))
 			}
 			p.printed += len(edges)
 		})
@@ -108,22 +108,22 @@ func (p *edgePages) page(edges []*lianav1.Edge) error {
 		} else {
 			text.WriteString(",\n")
 		}
-		edge, err := messageJSON(e)
+		edge, err := MarshalJSON(e)
 		if err != nil {
 			return err
 		}
 		text.Write(edge)
 		p.printed++
 	}
-	if _, err := p.w.Write(text.Bytes()); err != nil {
+	if _, err := p.W.Write(text.Bytes()); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil
 }
 
 // end completes the document.
-func (p *edgePages) end(nextPageToken, token string) error {
-	if !p.json {
+func (p *edgePagePrinter) end(nextPageToken, token string) error {
+	if !p.JSON {
 		return nil
 	}
 	head := "\n]"
@@ -138,28 +138,28 @@ func (p *edgePages) end(nextPageToken, token string) error {
 	if err != nil {
 		return fmt.Errorf("writing JSON: %w", err)
 	}
-	if _, err := fmt.Fprintf(p.w, "%s,\"next_page_token\":%s,\"token\":%s}\n", head, next, seen); err != nil {
+	if _, err := fmt.Fprintf(p.W, "%s,\"next_page_token\":%s,\"token\":%s}\n", head, next, seen); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil
 }
 
-func edgeRow(e *lianav1.Edge) string {
-	return fmt.Sprintf("%s\t%s\t%s\t%s\t%s", vertexText(e.GetSrc()), e.GetType(), vertexText(e.GetDst()),
-		timeText(e.GetTime()), propertiesText(e.GetProperties()))
+func formatEdgeRow(e *lianav1.Edge) string {
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t%s", FormatVertex(e.GetSrc()), e.GetType(), FormatVertex(e.GetDst()),
+		FormatTime(e.GetTime()), FormatProperties(e.GetProperties()))
 }
 
-func vertexText(v *lianav1.Vertex) string {
+func FormatVertex(v *lianav1.Vertex) string {
 	return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10)
 }
 
-// timeText writes microseconds since 1970 as RFC 3339 in UTC.
-func timeText(micros int64) string {
+// FormatTime writes microseconds since 1970 as RFC 3339 in UTC.
+func FormatTime(micros int64) string {
 	return time.UnixMicro(micros).UTC().Format("2006-01-02T15:04:05.999999Z07:00")
 }
 
-// propertiesText is a JSON object with sorted names, or nothing where there are none.
-func propertiesText(properties map[string]string) string {
+// FormatProperties is a JSON object with sorted names, or nothing where there are none.
+func FormatProperties(properties map[string]string) string {
 	if len(properties) == 0 {
 		return ""
 	}

@@ -14,21 +14,21 @@ import (
 // maxID is the largest id of a vertex.
 const maxID = math.MaxUint64 - 1
 
-// parseVertex reads "user:42". name is the argument's name in messages.
-func parseVertex(name, text string) (*lianav1.Vertex, error) {
-	kind, number, found := strings.Cut(text, ":")
-	if !found || kind == "" {
-		return nil, usagef("%s: want type:id, such as user:42, got %q", name, text)
+// ParseVertex reads "user:42". name is the argument's name in messages.
+func ParseVertex(name, text string) (*lianav1.Vertex, error) {
+	vertexType, number, found := strings.Cut(text, ":")
+	if !found || vertexType == "" {
+		return nil, Usagef("%s: want type:id, such as user:42, got %q", name, text)
 	}
-	id, err := parseID(number)
+	id, err := ParseID(number)
 	if err != nil {
-		return nil, usagef("%s: want type:id, such as user:42, got %q: %v", name, text, err)
+		return nil, Usagef("%s: want type:id, such as user:42, got %q: %v", name, text, err)
 	}
-	return &lianav1.Vertex{Type: kind, Id: id}, nil
+	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
 }
 
-// parseID reads an id in decimal; leading zeros do not matter.
-func parseID(text string) (uint64, error) {
+// ParseID reads an id in decimal; leading zeros do not matter.
+func ParseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
@@ -39,20 +39,20 @@ func parseID(text string) (uint64, error) {
 	return id, nil
 }
 
-// parseInt reads a signed 64-bit number.
-func parseInt(name, text string) (int64, error) {
+// ParseInt reads a signed 64-bit number.
+func ParseInt(name, text string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case errors.Is(err, strconv.ErrRange):
-		return 0, usagef("%s: %s does not fit into 64 bits (%d to %d)", name, text, int64(math.MinInt64), int64(math.MaxInt64))
+		return 0, Usagef("%s: %s does not fit into 64 bits (%d to %d)", name, text, int64(math.MinInt64), int64(math.MaxInt64))
 	case err != nil:
-		return 0, usagef("%s: want an integer, such as 5 or -3, got %q", name, text)
+		return 0, Usagef("%s: want an integer, such as 5 or -3, got %q", name, text)
 	}
 	return n, nil
 }
 
-// timeForms tells what parseTime reads.
-const timeForms = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
+// timeFormats tells what parseTime reads.
+const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
 
 // parseTime reads a time into microseconds since 1970. Text with a sign and a unit
 // is relative to now; a bare integer counts microseconds, but for one of four digits, which is a year.
@@ -69,16 +69,16 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	unit := text[len(digits):]
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil {
-		return 0, usagef("%s: want %s, got %q", name, timeForms, text)
+		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
 	}
 	signed := digits[0] == '-' || digits[0] == '+'
-	scale, known := microseconds(unit, signed)
+	scale, known := UnitMicros(unit, signed)
 	if !known {
-		return 0, usagef("%s: want %s, got %q", name, timeForms, text)
+		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
 	}
 	micros := n * scale
 	if micros/scale != n {
-		return 0, usagef("%s: %q is out of range", name, text)
+		return 0, Usagef("%s: %q is out of range", name, text)
 	}
 	if signed && unit != "" {
 		micros += now.UnixMicro()
@@ -86,9 +86,9 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	return micros, nil
 }
 
-// microseconds returns the length of a unit. Minutes and longer only make sense
+// UnitMicros returns the length of a unit. Minutes and longer only make sense
 // relative to now.
-func microseconds(unit string, relative bool) (int64, bool) {
+func UnitMicros(unit string, relative bool) (int64, bool) {
 	switch unit {
 	case "", "us":
 		return 1, true
@@ -102,21 +102,21 @@ func microseconds(unit string, relative bool) (int64, bool) {
 	return length.Microseconds(), known && relative
 }
 
-// parseEdgeTime reads the time of an edge. 0 is refused: to the server it means
+// ParseEdgeTime reads the time of an edge. 0 is refused: to the server it means
 // now, which nobody who writes 0 (or 1970-01-01) has in mind.
-func parseEdgeTime(name, text string, now time.Time) (int64, error) {
+func ParseEdgeTime(name, text string, now time.Time) (int64, error) {
 	micros, err := parseTime(name, text, now)
 	if err != nil {
 		return 0, err
 	}
 	if micros <= 0 {
-		return 0, usagef("%s: an edge's time must be after 1970-01-01T00:00:00Z, got %q", name, text)
+		return 0, Usagef("%s: an edge's time must be after 1970-01-01T00:00:00Z, got %q", name, text)
 	}
 	return micros, nil
 }
 
-// parseProperties reads k=v pairs.
-func parseProperties(pairs []string) (map[string]string, error) {
+// ParseProperties reads k=v pairs.
+func ParseProperties(pairs []string) (map[string]string, error) {
 	if len(pairs) == 0 {
 		return nil, nil
 	}
@@ -124,19 +124,19 @@ func parseProperties(pairs []string) (map[string]string, error) {
 	for _, pair := range pairs {
 		key, value, found := strings.Cut(pair, "=")
 		if !found || key == "" {
-			return nil, usagef("--prop: want name=value, got %q", pair)
+			return nil, Usagef("--prop: want name=value, got %q", pair)
 		}
-		if _, twice := properties[key]; twice {
-			return nil, usagef("--prop: %q is given twice", key)
+		if _, duplicate := properties[key]; duplicate {
+			return nil, Usagef("--prop: %q is given twice", key)
 		}
 		properties[key] = value
 	}
 	return properties, nil
 }
 
-// parseWindow reads --since and --until; an empty text is an open bound, and nil
+// ParseWindow reads --since and --until; an empty text is an open bound, and nil
 // is no window at all.
-func parseWindow(since, until string, now time.Time) (*lianav1.Window, error) {
+func ParseWindow(since, until string, now time.Time) (*lianav1.Window, error) {
 	if since == "" && until == "" {
 		return nil, nil
 	}

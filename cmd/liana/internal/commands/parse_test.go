@@ -10,14 +10,14 @@ func TestParseVertex(t *testing.T) {
 	for text, want := range map[string]uint64{
 		"user:1": 1, "user:0042": 42, "user:18446744073709551614": maxID,
 	} {
-		v, err := parseVertex("SRC", text)
+		v, err := ParseVertex("SRC", text)
 		if err != nil || v.Type != "user" || v.Id != want {
 			t.Errorf("%s: got %v, %v", text, v, err)
 		}
 	}
 	for _, text := range []string{"", "user", ":1", "user:", "user:0", "user:-1", "user:+1", "user:x", "user:1:2", "user:1.5",
 		"user: 1", "user:0x10", "user:1_000", "user:18446744073709551615", "user:18446744073709551616", "user:99999999999999999999999"} {
-		if v, err := parseVertex("SRC", text); err == nil {
+		if v, err := ParseVertex("SRC", text); err == nil {
 			t.Errorf("%s: got %v, want an error", text, v)
 		}
 	}
@@ -57,19 +57,19 @@ func TestParseTime(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"0", "-1", "1970-01-01", "1969-12-31T23:59:59Z"} {
-		if got, err := parseEdgeTime("--time", text, now); err == nil {
+		if got, err := ParseEdgeTime("--time", text, now); err == nil {
 			t.Errorf("edge time %q: got %d, want an error", text, got)
 		}
 	}
 }
 
 func TestParseProperties(t *testing.T) {
-	got, err := parseProperties([]string{"device=phone", "note=a=b,c", "empty="})
+	got, err := ParseProperties([]string{"device=phone", "note=a=b,c", "empty="})
 	if want := (map[string]string{"device": "phone", "note": "a=b,c", "empty": ""}); err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
 	for _, pairs := range [][]string{{"x"}, {"=x"}, {"a=1", "a=2"}} {
-		if got, err := parseProperties(pairs); err == nil {
+		if got, err := ParseProperties(pairs); err == nil {
 			t.Errorf("%q: got %v, want an error", pairs, got)
 		}
 	}

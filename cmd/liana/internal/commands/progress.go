@@ -13,40 +13,40 @@ const (
 	logInterval = 10 * time.Second
 )
 
-// progress shows how far a long command is: a moving bar on a terminal, a line
+// Progress shows how far a long command is: a moving bar on a terminal, a line
 // every 10 seconds elsewhere, nothing with -o json.
-type progress struct {
+type Progress struct {
 	w        io.Writer
 	terminal bool
 	silent   bool
 	unit     string
 	now      func() time.Time
 
-	start, shown time.Time
+	start, lastShown time.Time
 	// Units that were done before this run (a resumed import): no part of the rate.
-	before uint64
-	drawn  bool
+	Resumed uint64
+	drawn   bool
 }
 
-func (c Console) newProgress(unit string) *progress {
+func (c Console) NewProgress(unit string) *Progress {
 	now := time.Now()
-	return &progress{w: c.stderr, terminal: isTerminal(c.stderr), silent: c.HideProgress, unit: unit,
-		now: time.Now, start: now, shown: now}
+	return &Progress{w: c.Stderr, terminal: IsTerminal(c.Stderr), silent: c.HideProgress, unit: unit,
+		now: time.Now, start: now, lastShown: now}
 }
 
-// update tells that `units` are done, which is the given share (0 to 1) of the whole;
+// Update tells that `units` are done, which is the given share (0 to 1) of the whole;
 // a share below 0 is unknown.
-func (p *progress) update(units uint64, share float64) {
+func (p *Progress) Update(units uint64, fraction float64) {
 	interval := logInterval
 	if p.terminal {
 		interval = barInterval
 	}
 	now := p.now()
-	if p.silent || now.Sub(p.shown) < interval {
+	if p.silent || now.Sub(p.lastShown) < interval {
 		return
 	}
-	p.shown = now
-	text := p.text(units, share, now.Sub(p.start))
+	p.lastShown = now
+	text := p.format(units, fraction, now.Sub(p.start))
 	if !p.terminal {
 		fmt.Fprintln(p.w, text)
 		return
@@ -55,25 +55,25 @@ func (p *progress) update(units uint64, share float64) {
 	p.drawn = true
 }
 
-func (p *progress) text(units uint64, share float64, elapsed time.Duration) string {
-	rate := float64(units-min(p.before, units)) / max(elapsed.Seconds(), 1e-3)
+func (p *Progress) format(units uint64, fraction float64, elapsed time.Duration) string {
+	rate := float64(units-min(p.Resumed, units)) / max(elapsed.Seconds(), 1e-3)
 	text := fmt.Sprintf("%d %s, %.0f/s", units, p.unit, rate)
-	if share < 0 {
+	if fraction < 0 {
 		return text
 	}
-	share = min(share, 1)
-	full := int(share * barWidth)
+	fraction = min(fraction, 1)
+	full := int(fraction * barWidth)
 	bar := strings.Repeat("=", full) + strings.Repeat(" ", barWidth-full)
-	text = fmt.Sprintf("[%s] %3.0f%%  %s", bar, share*100, text)
-	if share > 0 && share < 1 {
-		left := time.Duration(float64(elapsed) * (1 - share) / share)
+	text = fmt.Sprintf("[%s] %3.0f%%  %s", bar, fraction*100, text)
+	if fraction > 0 && fraction < 1 {
+		left := time.Duration(float64(elapsed) * (1 - fraction) / fraction)
 		text += fmt.Sprintf(", %s left", left.Round(time.Second))
 	}
 	return text
 }
 
-// clear takes the bar away so that other lines can be printed.
-func (p *progress) clear() {
+// Clear takes the bar away so that other lines can be printed.
+func (p *Progress) Clear() {
 	if p.drawn {
 		fmt.Fprint(p.w, "\r\x1b[K")
 		p.drawn = false

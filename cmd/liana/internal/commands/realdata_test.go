@@ -52,7 +52,7 @@ func TestGeneratedStreamAgreesWithItsFile(t *testing.T) {
 func generatedRatings(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
-	for _, l := range demoStream(11, demoLikes) {
+	for _, l := range generateLikes(11, demoLikes) {
 		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.user, l.note, l.time/1e6)
 	}
 	file := filepath.Join(t.TempDir(), "ratings.dat")
@@ -107,7 +107,7 @@ func agrees(t *testing.T, file string) (vertices int) {
 	r := liana(append([]string{"-o", "json"}, importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
-	var c counts
+	var c Counts
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil {
 		t.Fatal(err)
 	}
@@ -133,15 +133,15 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	work, ctx := errgroup.WithContext(ctx)
-	work.SetLimit(8)
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(8)
 	ids := slices.Sorted(maps.Keys(want))
 	for part := range slices.Chunk(ids, 1000) {
 		// Counts of all time, and of the time before some like of the part.
 		middle := want[part[len(part)/2]][0].time
-		work.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, math.MaxInt64) })
-		work.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
-		work.Go(func() error {
+		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, math.MaxInt64) })
+		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
+		workers.Go(func() error {
 			for _, id := range part {
 				if err := compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: id}, d, want[id]); err != nil {
 					return err
@@ -150,7 +150,7 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 			return nil
 		})
 	}
-	if err := work.Wait(); err != nil {
+	if err := workers.Wait(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -164,7 +164,7 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 	for _, id := range ids {
 		req.Vertices = append(req.Vertices, &lianav1.Vertex{Type: vertexType, Id: id})
 	}
-	answer, err := g.CountEdgesBatch(ctx, req)
+	resp, err := g.CountEdgesBatch(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -175,8 +175,8 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 				n++
 			}
 		}
-		if answer.Counts[i] != n {
-			return fmt.Errorf("%s:%d: count %d before %d, the file has %d", vertexType, id, answer.Counts[i], until, n)
+		if resp.Counts[i] != n {
+			return fmt.Errorf("%s:%d: count %d before %d, the file has %d", vertexType, id, resp.Counts[i], until, n)
 		}
 	}
 	return nil

@@ -105,9 +105,9 @@ func (s *redisServer) slow() (commands []string) {
 		}
 		again := entry.ClientName != testClient
 		for try := 0; again && try < 5; try++ {
-			began := time.Now()
+			start := time.Now()
 			_ = s.Do(s.t.Context(), args...).Err() // also what fails takes its time
-			again = time.Since(began) > 50*time.Millisecond
+			again = time.Since(start) > 50*time.Millisecond
 		}
 		if again {
 			commands = append(commands, fmt.Sprintf("%.200v took %s", entry.Args, entry.Duration))

@@ -17,7 +17,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) restoreCommand() *cobra.Command {
+func newRestoreCommand(env *Env) *cobra.Command {
 	var scratch string
 	var yes, skipSpaceCheck bool
 	cmd := &cobra.Command{
@@ -41,29 +41,29 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", c.Conn.addr)
+				return Usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", env.Conn.Addr)
 			}
 			dir, m, err := openBackup(args)
 			if err != nil {
 				return err
 			}
 			defer dir.Close()
-			a, err := c.unpack(cmd.Context(), dir, m, scratch)
+			a, err := unpackBackup(cmd.Context(), env, dir, m, scratch)
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
 			}
-			err = c.restore(cmd.Context(), a, m, skipSpaceCheck)
+			err = runRestore(cmd.Context(), env, a, m, skipSpaceCheck)
 			if err := errors.Join(err, a.close()); err != nil {
 				return err
 			}
-			info := infoOf(m)
+			info := newBackupInfo(m)
 			info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
-			return c.out.value(info, func(w io.Writer) {
+			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "restored\t%s\nlists\t%d\nedges\t%d\ncounters\t%d\n", info.Name, info.Lists, info.Edges, info.Counters)
 			})
 		},
 	}
-	scratchFlag(cmd, &scratch)
+	addScratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&yes, "yes", false, "replace what the cluster has")
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false, "do not check free disk space; a node that runs out cannot start until its disk is enlarged")
 	return cmd
@@ -72,16 +72,16 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 const (
 	// stageBytes is about the size of a part that is sent, far below what a server takes.
 	stageBytes = 1 << 20
-	// restoreEvery is the pause between looks at a restore that is being ended.
-	restoreEvery = 200 * time.Millisecond
-	// restoreTold is how often shards that wait for others are told that the restore goes on:
+	// restorePollInterval is the pause between looks at a restore that is being ended.
+	restorePollInterval = 200 * time.Millisecond
+	// restoreKeepAliveInterval is how often shards that wait for others are told that the restore goes on:
 	// one that hears nothing for ten minutes may give it up.
-	restoreTold = time.Minute
+	restoreKeepAliveInterval = time.Minute
 )
 
-// restore brings what is in the archive to the cluster, and has that change over.
-func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipSpaceCheck bool) error {
-	client := c.Backup()
+// runRestore brings what is in the archive to the cluster, and has that change over.
+func runRestore(ctx context.Context, env *Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
+	client := env.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
 		return err
@@ -92,16 +92,16 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 			return err
 		}
 	}
-	begun, err := client.BeginRestore(ctx, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
+	started, err := client.BeginRestore(ctx, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return err
 	}
-	id := begun.GetRestore()
-	bar := c.newProgress("MiB")
-	defer bar.clear()
-	s := staging{client: client, id: id, bar: bar, told: time.Now()}
-	for _, sh := range begun.GetShards() {
-		if err = s.shard(ctx, a, sh); err != nil {
+	id := started.GetRestore()
+	bar := env.NewProgress("MiB")
+	defer bar.Clear()
+	s := restoreUploader{client: client, id: id, bar: bar, lastKeepAlive: time.Now()}
+	for _, sh := range started.GetShards() {
+		if err = s.uploadShard(ctx, a, sh); err != nil {
 			break
 		}
 	}
@@ -115,23 +115,23 @@ func (c *cli) restore(ctx context.Context, a *archive, m *backup.Manifest, skipS
 	} else if err != nil {
 		return fmt.Errorf("whether the cluster changes over is not known: look at it in a minute: %w", err)
 	}
-	bar.clear()
+	bar.Clear()
 	for {
 		state, err := client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: id})
 		switch {
 		case err == nil && state.GetDone():
 			return nil
-		case err == nil && givenUp(state):
+		case err == nil && restoreAborted(state):
 			return errors.New("the restore was given up, nothing was changed: a shard was split meanwhile, or another restore was begun")
 		case ctx.Err() != nil:
 			return errors.New("the cluster changes over by itself; this command does not wait for it any more")
 		}
-		_ = retry.Sleep(ctx, restoreEvery) // The next iteration handles cancellation.
+		_ = retry.Sleep(ctx, restorePollInterval) // The next iteration handles cancellation.
 	}
 }
 
-// givenUp reports whether no shard knows the restore any more.
-func givenUp(state *lianav1.GetRestoreResponse) bool {
+// restoreAborted reports whether no shard knows the restore any more.
+func restoreAborted(state *lianav1.GetRestoreResponse) bool {
 	for _, s := range state.GetShards() {
 		if s.GetPhase() != graph.RestoreNone.String() {
 			return false
@@ -140,16 +140,16 @@ func givenUp(state *lianav1.GetRestoreResponse) bool {
 	return true
 }
 
-// staging brings rows to shards.
-type staging struct {
-	client lianav1.BackupClient
-	id     uint64
-	bar    *progress
-	sent   int
-	told   time.Time
+// restoreUploader brings rows to shards.
+type restoreUploader struct {
+	client        lianav1.BackupClient
+	id            uint64
+	bar           *Progress
+	sent          int
+	lastKeepAlive time.Time
 }
 
-func (s *staging) shard(ctx context.Context, a *archive, sh *lianav1.RestoreShard) error {
+func (s *restoreUploader) uploadShard(ctx context.Context, a *unpackedBackup, sh *lianav1.RestoreShard) error {
 	var b backup.Builder
 	part := uint64(0)
 	send := func(last bool) error {
@@ -158,12 +158,12 @@ func (s *staging) shard(ctx context.Context, a *archive, sh *lianav1.RestoreShar
 			_, err := s.client.StageRestore(ctx, req)
 			return err
 		})
-		if time.Since(s.told) > restoreTold {
-			s.told = time.Now()
+		if time.Since(s.lastKeepAlive) > restoreKeepAliveInterval {
+			s.lastKeepAlive = time.Now()
 			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // again in a minute
 		}
 		s.sent += len(b.Content)
-		s.bar.update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
+		s.bar.Update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
 		part, b = part+1, backup.Builder{}
 		return err
 	}

@@ -22,7 +22,7 @@ const (
 )
 
 const (
-	defaultAddr    = "127.0.0.1:7400"
+	DefaultAddr    = "127.0.0.1:7400"
 	defaultTimeout = 10 * time.Second
 )
 
@@ -39,24 +39,24 @@ type Config struct {
 
 // run executes one command line (without the program's name) and returns the exit code.
 func Run(ctx context.Context, args []string, cfg Config) int {
-	c := &cli{stdin: cfg.Stdin, stdout: cfg.Stdout, Console: Console{stderr: cfg.Stderr}}
-	defer c.Conn.Close()
+	env := &Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: Console{Stderr: cfg.Stderr}}
+	defer env.Conn.Close()
 	// Any error before the command starts is a usage error.
 	started := false
-	root := c.rootCommand(cfg, func() { started = true })
-	root.SetArgs(shieldNegatives(root, args))
+	root := newRootCommand(env, cfg, func() { started = true })
+	root.SetArgs(escapeNegativeArgs(root, args))
 	root.SetIn(cfg.Stdin)
 	root.SetOut(cfg.Stdout)
 	root.SetErr(cfg.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil && !started {
-		err = usagef("%v", err)
+		err = Usagef("%v", err)
 	}
-	return c.exitCode(cmd, err)
+	return exitCode(env, cmd, err)
 }
 
-// rootCommand builds the command tree. It calls onStart once the command line has been accepted.
-func (c *cli) rootCommand(cfg Config, onStart func()) *cobra.Command {
+// newRootCommand builds the command tree. It calls onStart once the command line has been accepted.
+func newRootCommand(env *Env, cfg Config, onStart func()) *cobra.Command {
 	var format string
 	root := &cobra.Command{
 		Use:     "liana",
@@ -78,13 +78,13 @@ skipped rows.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := errors.Join(c.checkRootFlags(format), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
+			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
-			c.out = printer{w: c.stdout, json: format == "json"}
-			c.HideProgress = c.out.json
+			env.Out = Printer{W: env.Stdout, JSON: format == "json"}
+			env.HideProgress = env.Out.JSON
 			if cmd.Flags().Changed("timeout") {
-				c.StallTimeout = c.Conn.timeout
+				env.StallTimeout = env.Conn.Timeout
 			}
 			onStart()
 			return nil
@@ -94,51 +94,51 @@ skipped rows.`,
 		// Its text shows all that stands behind the dash: a password, where clients of MySQL take -pPASSWORD.
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "" {
-			return usagef("unknown flag: -%s", unknown.GetSpecifiedName())
+			return Usagef("unknown flag: -%s", unknown.GetSpecifiedName())
 		}
 		return err
 	})
 	flags := root.PersistentFlags()
-	flags.StringVar(&c.Conn.addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), defaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
-	c.Conn.secure.register(flags)
-	flags.DurationVar(&c.Conn.timeout, "timeout", defaultTimeout, "longest wait for one call")
-	flags.StringVar(&c.Conn.keyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
+	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), DefaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
+	addTLSFlags(&env.Conn.TLS, flags)
+	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "longest wait for one call")
+	flags.StringVar(&env.Conn.KeyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
 	flags.StringVarP(&format, "output-format", "o", "table", "table or json (one JSON document)")
 	root.AddCommand(
-		c.edgeCommand(), c.vertexCommand(), c.counterCommand(), c.watchCommand(),
-		c.traverseCommand(), c.intersectCommand(), c.differenceCommand(), c.unionCommand(),
-		c.importCommand(), c.verifyCommand(), c.exportCommand(), c.backupCommand(), c.restoreCommand(),
-		c.statusCommand(), c.topCommand(), c.checkCommand(cfg.checkOffline), c.clusterCommand(), c.cacheCommand(),
-		c.schemaCommand(), c.authCommand(), c.demoCommand(), c.versionCommand(),
+		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newWatchCommand(env),
+		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
+		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env), newRestoreCommand(env),
+		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env), newCacheCommand(env),
+		newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
 	)
 	return root
 }
 
-func (c *cli) checkRootFlags(format string) error {
+func checkRootFlags(env *Env, format string) error {
 	if format != "table" && format != "json" {
-		return usagef("-o: want table or json, got %q", format)
+		return Usagef("-o: want table or json, got %q", format)
 	}
-	if strings.Contains(c.Conn.addr, "@") {
-		return usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
+	if strings.Contains(env.Conn.Addr, "@") {
+		return Usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
 	}
-	if c.Conn.timeout <= 0 {
-		return usagef("--timeout: want a duration above 0, such as 10s, got %s", c.Conn.timeout)
+	if env.Conn.Timeout <= 0 {
+		return Usagef("--timeout: want a duration above 0, such as 10s, got %s", env.Conn.Timeout)
 	}
 	return nil
 }
 
-// group makes a command that only holds others. Cobra would answer a wrong name
+// newGroup makes a command that only holds others. Cobra would answer a wrong name
 // below it with the help text and success.
-func group(use, short string, children ...*cobra.Command) *cobra.Command {
+func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   use,
 		Short: short,
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return usagef("unknown command %q for %q", args[0], cmd.CommandPath())
+				return Usagef("unknown command %q for %q", args[0], cmd.CommandPath())
 			}
-			return usagef("%q needs one of its commands", cmd.CommandPath())
+			return Usagef("%q needs one of its commands", cmd.CommandPath())
 		},
 	}
 	cmd.AddCommand(children...)
@@ -150,10 +150,10 @@ const takesNegatives = "liana.takes-negatives"
 
 var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 
-// shieldNegatives moves a negative number behind "--" where it is the argument of
+// escapeNegativeArgs moves a negative number behind "--" where it is the argument of
 // a command so marked: otherwise -3 would be read as a flag. The number is the last
 // argument of those commands, so the order of the arguments stays.
-func shieldNegatives(root *cobra.Command, args []string) []string {
+func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || cmd.Annotations[takesNegatives] == "" {
 		return args
@@ -190,24 +190,24 @@ func wantsValue(cmd *cobra.Command, arg string) bool {
 }
 
 // exitCode prints err, if there is one, and returns the exit code.
-func (c *cli) exitCode(cmd *cobra.Command, err error) int {
+func exitCode(env *Env, cmd *cobra.Command, err error) int {
 	if err == nil {
 		return 0
 	}
-	var exit *exitError
-	var usage *usageError
+	var exit *ExitError
+	var usage *UsageError
 	switch {
 	case errors.As(err, &exit):
-		if exit.err != nil {
-			c.printError(exit.err)
+		if exit.Err != nil {
+			env.PrintError(exit.Err)
 		}
-		return exit.code
+		return exit.Code
 	case errors.As(err, &usage):
-		c.complain("error: %v", err)
-		c.complain("run '%s --help' for usage", cmd.CommandPath())
+		env.Logf("error: %v", err)
+		env.Logf("run '%s --help' for usage", cmd.CommandPath())
 		return exitUsage
 	default:
-		c.printError(err)
+		env.PrintError(err)
 		return exitFailed
 	}
 }

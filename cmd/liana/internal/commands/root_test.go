@@ -31,7 +31,7 @@ func runnable(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
-	root := (&cli{}).rootCommand(Config{}, func() {})
+	root := newRootCommand((&Env{}), Config{}, func() {})
 	commands := runnable(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
@@ -123,7 +123,7 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 }
 
 func TestHints(t *testing.T) {
-	c := &Conn{addr: "a:1", timeout: time.Second}
+	c := &Conn{Addr: "a:1", Timeout: time.Second}
 	for reason, text := range map[string]string{
 		"DISK_FULL":       "disk.reserve_bytes",
 		"OUTCOME_UNKNOWN": "--request-id",
@@ -136,7 +136,7 @@ func TestHints(t *testing.T) {
 }
 
 func TestNegativeNumbersAreNoFlags(t *testing.T) {
-	root := (&cli{}).rootCommand(Config{}, func() {})
+	root := newRootCommand((&Env{}), Config{}, func() {})
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
 		"counter incr note:7 views -- -3":            "counter incr note:7 views -- -3",
@@ -150,7 +150,7 @@ func TestNegativeNumbersAreNoFlags(t *testing.T) {
 		"edge list user:1 like --limit -1":           "edge list user:1 like --limit -1",
 		"edge list user:1 like -1":                   "edge list user:1 like -1",
 	} {
-		if got := shieldNegatives(root, strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
+		if got := escapeNegativeArgs(root, strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}

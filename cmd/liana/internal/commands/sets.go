@@ -41,10 +41,10 @@ type setPage interface {
 	GetNextPageToken() string
 }
 
-const listForms = `A list is VERTEX TYPE[:in]: the edges that leave the vertex, or with ":in" those that
+const edgeListHelp = `A list is VERTEX TYPE[:in]: the edges that leave the vertex, or with ":in" those that
 reach it. What is combined are the vertices at their other ends.`
 
-func (c *cli) intersectCommand() *cobra.Command {
+func newIntersectCommand(env *Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:   "intersect VERTEX TYPE VERTEX [VERTEX...] TYPE",
@@ -52,15 +52,15 @@ func (c *cli) intersectCommand() *cobra.Command {
 		Long: `Vertices that two edge lists share, newest first by the shorter of the lists. With more
 than one vertex for the second list: those that each of these lists shares with the first.
 
-` + listForms,
+` + edgeListHelp,
 		Example: `  liana intersect user:42 follow note:7 like:in
   liana intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 4 {
-				return c.intersectMany(cmd.Context(), flags, args)
+				return intersectMany(cmd.Context(), env, flags, args)
 			}
-			a, b, err := flags.sides(args)
+			a, b, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -68,7 +68,7 @@ than one vertex for the second list: those that each of these lists shares with 
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, c.Graph().Intersect, &lianav1.IntersectRequest{
+			return printSetPage(cmd.Context(), env, env.Graph().Intersect, &lianav1.IntersectRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -77,16 +77,16 @@ than one vertex for the second list: those that each of these lists shares with 
 	return cmd
 }
 
-func (c *cli) differenceCommand() *cobra.Command {
+func newDifferenceCommand(env *Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "difference VERTEX TYPE VERTEX TYPE",
 		Short:   "Vertices of an edge list that another lacks: whom I follow who does not follow me",
-		Long:    "Vertices of the first edge list that the second does not have, newest first.\n\n" + listForms,
+		Long:    "Vertices of the first edge list that the second does not have, newest first.\n\n" + edgeListHelp,
 		Example: "  liana difference user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, err := flags.sides(args)
+			a, b, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -94,7 +94,7 @@ func (c *cli) differenceCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, c.Graph().Difference, &lianav1.DifferenceRequest{
+			return printSetPage(cmd.Context(), env, env.Graph().Difference, &lianav1.DifferenceRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -103,16 +103,16 @@ func (c *cli) differenceCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *cli) unionCommand() *cobra.Command {
+func newUnionCommand(env *Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "union VERTEX TYPE VERTEX TYPE",
 		Short:   "Vertices of either of two edge lists",
-		Long:    "Vertices that one or both of two edge lists have, by id.\n\n" + listForms,
+		Long:    "Vertices that one or both of two edge lists have, by id.\n\n" + edgeListHelp,
 		Example: "  liana union user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, err := flags.sides(args)
+			a, b, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func (c *cli) unionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return setCall(cmd.Context(), c, c.Graph().Union, &lianav1.UnionRequest{
+			return printSetPage(cmd.Context(), env, env.Graph().Union, &lianav1.UnionRequest{
 				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
 			})
 		},
@@ -130,68 +130,68 @@ func (c *cli) unionCommand() *cobra.Command {
 }
 
 // parseListKind reads TYPE[:in|:out].
-func parseListKind(text string) (kind string, dir lianav1.Direction, err error) {
-	kind, way, found := strings.Cut(text, ":")
-	if kind == "" || found && way != "in" && way != "out" {
-		return "", 0, usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", text)
+func parseListKind(text string) (typeName string, dir lianav1.Direction, err error) {
+	typeName, suffix, found := strings.Cut(text, ":")
+	if typeName == "" || found && suffix != "in" && suffix != "out" {
+		return "", 0, Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", text)
 	}
-	return kind, direction(way == "in"), nil
+	return typeName, direction(suffix == "in"), nil
 }
 
-func parseEdgeList(vertex, kind string) (*lianav1.EdgeList, error) {
+func parseEdgeList(vertex, typeName string) (*lianav1.EdgeList, error) {
 	l := new(lianav1.EdgeList)
 	var err error
-	if l.Vertex, err = parseVertex("VERTEX", vertex); err != nil {
+	if l.Vertex, err = ParseVertex("VERTEX", vertex); err != nil {
 		return nil, err
 	}
-	l.Type, l.Direction, err = parseListKind(kind)
+	l.Type, l.Direction, err = parseListKind(typeName)
 	return l, err
 }
 
-// sides reads the two lists of a command line.
-func (f *setFlags) sides(args []string) (a, b *lianav1.EdgeList, err error) {
+// parseLists reads the two lists of a command line.
+func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error) {
 	if a, err = parseEdgeList(args[0], args[1]); err != nil {
 		return nil, nil, err
 	}
 	if b, err = parseEdgeList(args[2], args[3]); err != nil {
 		return nil, nil, err
 	}
-	b.Window, err = parseWindow(f.since, f.until, time.Now())
+	b.Window, err = ParseWindow(f.since, f.until, time.Now())
 	return a, b, err
 }
 
-// setCall asks for a page and prints it.
-func setCall[Req proto.Message, Resp setPage](ctx context.Context, c *cli,
+// printSetPage asks for a page and prints it.
+func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *Env,
 	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
 	page, err := method(ctx, req)
 	if err != nil {
 		return err
 	}
-	err = c.out.message(page, func(w io.Writer) {
+	err = env.Out.Message(page, func(w io.Writer) {
 		fmt.Fprintln(w, "VERTEX\tTIME A\tTIME B")
 		for _, m := range page.GetMembers() {
-			fmt.Fprintf(w, "%s\n", memberRow(page.GetType(), m))
+			fmt.Fprintf(w, "%s\n", formatMemberRow(page.GetType(), m))
 		}
 	})
-	if next := page.GetNextPageToken(); err == nil && next != "" && !c.out.json {
-		fmt.Fprintf(c.stderr, "there may be more: --page-token %s\n", next)
+	if next := page.GetNextPageToken(); err == nil && next != "" && !env.Out.JSON {
+		fmt.Fprintf(env.Stderr, "there may be more: --page-token %s\n", next)
 	}
 	return err
 }
 
-func memberRow(kind string, m *lianav1.SetMember) string {
+func formatMemberRow(typeName string, m *lianav1.SetMember) string {
 	at := func(micros *int64) string {
 		if micros == nil {
 			return "-"
 		}
-		return timeText(*micros)
+		return FormatTime(*micros)
 	}
-	return kind + ":" + strconv.FormatUint(m.GetId(), 10) + "\t" + at(m.ATime) + "\t" + at(m.BTime)
+	return typeName + ":" + strconv.FormatUint(m.GetId(), 10) + "\t" + at(m.ATime) + "\t" + at(m.BTime)
 }
 
-func (c *cli) intersectMany(ctx context.Context, flags *setFlags, args []string) error {
+func intersectMany(ctx context.Context, env *Env, flags *setFlags, args []string) error {
 	if flags.pageToken != "" {
-		return usagef("--page-token: of one list only")
+		return Usagef("--page-token: of one list only")
 	}
 	last := len(args) - 1
 	req := &lianav1.IntersectManyRequest{Limit: flags.limit, MaxEdges: flags.maxEdges}
@@ -200,7 +200,7 @@ func (c *cli) intersectMany(ctx context.Context, flags *setFlags, args []string)
 		return err
 	}
 	for _, text := range args[2:last] {
-		v, err := parseVertex("VERTEX", text)
+		v, err := ParseVertex("VERTEX", text)
 		if err != nil {
 			return err
 		}
@@ -209,27 +209,27 @@ func (c *cli) intersectMany(ctx context.Context, flags *setFlags, args []string)
 	if req.Type, req.Direction, err = parseListKind(args[last]); err != nil {
 		return err
 	}
-	if req.Window, err = parseWindow(flags.since, flags.until, time.Now()); err != nil {
+	if req.Window, err = ParseWindow(flags.since, flags.until, time.Now()); err != nil {
 		return err
 	}
 	if req.Consistency, err = flags.consistency(); err != nil {
 		return err
 	}
-	answer, err := c.Graph().IntersectMany(ctx, req)
+	resp, err := env.Graph().IntersectMany(ctx, req)
 	if err != nil {
 		return err
 	}
-	if len(answer.GetResults()) != len(req.Vertices) {
-		return fmt.Errorf("the server answered %d of %d questions", len(answer.GetResults()), len(req.Vertices))
+	if len(resp.GetResults()) != len(req.Vertices) {
+		return fmt.Errorf("the server answered %d of %d questions", len(resp.GetResults()), len(req.Vertices))
 	}
-	return c.out.message(answer, func(w io.Writer) {
+	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
-		for i, r := range answer.GetResults() {
+		for i, r := range resp.GetResults() {
 			for _, m := range r.GetMembers() {
-				fmt.Fprintf(w, "%s\t%s\n", vertexText(req.Vertices[i]), memberRow(answer.GetType(), m))
+				fmt.Fprintf(w, "%s\t%s\n", FormatVertex(req.Vertices[i]), formatMemberRow(resp.GetType(), m))
 			}
 			if r.GetMore() {
-				fmt.Fprintf(w, "%s\tmore\t\t\n", vertexText(req.Vertices[i]))
+				fmt.Fprintf(w, "%s\tmore\t\t\n", FormatVertex(req.Vertices[i]))
 			}
 		}
 	})

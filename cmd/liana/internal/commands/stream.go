@@ -19,7 +19,7 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 	if err := CheckUTF8(req); err != nil {
 		return err
 	}
-	ctx, dog, cancel := newWatchdog(ctx, stallTimeout)
+	ctx, watchdog, cancel := NewWatchdog(ctx, stallTimeout)
 	defer cancel()
 	stream, err := method(ctx, req)
 	if err != nil {
@@ -30,15 +30,15 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case err != nil && errors.Is(context.Cause(ctx), errStalled):
+		case err != nil && errors.Is(context.Cause(ctx), ErrStalled):
 			return context.Cause(ctx)
 		case err != nil:
 			return err
 		}
-		dog.pause()
+		watchdog.Pause()
 		if err := handle(resp); err != nil {
 			return err
 		}
-		dog.feed()
+		watchdog.Reset()
 	}
 }

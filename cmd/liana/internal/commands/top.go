@@ -21,8 +21,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (c *cli) topCommand() *cobra.Command {
-	once, every := false, 5*time.Second
+func newTopCommand(env *Env) *cobra.Command {
+	once, interval := false, 5*time.Second
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show what the cluster is busy with: rates, times, hot vertices, jobs",
@@ -32,59 +32,59 @@ and where the output is no terminal, it looks once.`,
 		Example: "  liana top\n  liana top --once\n  liana top -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if every < time.Second {
-				return usagef("--every: want 1s or more, got %s", every)
+			if interval < time.Second {
+				return Usagef("--every: want 1s or more, got %s", interval)
 			}
-			screen, live := c.stdout.(*os.File)
-			if once || c.out.json || !live || !isTerminal(screen) {
-				seen, err := c.look(cmd.Context())
+			screen, live := env.Stdout.(*os.File)
+			if once || env.Out.JSON || !live || !IsTerminal(screen) {
+				snapshot, err := fetchTop(cmd.Context(), env)
 				if err != nil {
 					return err
 				}
-				return c.out.value(seen, seen.print)
+				return env.Out.Value(snapshot, snapshot.print)
 			}
-			return c.watchTop(cmd.Context(), screen, every)
+			return refreshTop(cmd.Context(), env, screen, interval)
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "look once")
-	cmd.Flags().DurationVar(&every, "every", every, "time between two looks")
+	cmd.Flags().DurationVar(&interval, "every", interval, "time between two looks")
 	return cmd
 }
 
-// top is what one look has seen.
-type top struct {
-	Activity answer[*lianav1.GetActivityResponse] `json:"activity"`
-	Hot      answer[*lianav1.ListHotKeysResponse] `json:"hot"` // empty without caches
-	Longest  answer[*lianav1.ListLongestResponse] `json:"longest"`
-	Jobs     answer[*lianav1.ListJobsResponse]    `json:"jobs"`
+// topSnapshot is what one look has seen.
+type topSnapshot struct {
+	Activity protoJSON[*lianav1.GetActivityResponse] `json:"activity"`
+	Hot      protoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty without caches
+	Longest  protoJSON[*lianav1.ListLongestResponse] `json:"longest"`
+	Jobs     protoJSON[*lianav1.ListJobsResponse]    `json:"jobs"`
 	noCache  bool
 }
 
-// answer is a message whose JSON is that of the API.
-type answer[M proto.Message] struct{ m M }
+// protoJSON is a message whose JSON is that of the API.
+type protoJSON[M proto.Message] struct{ m M }
 
 // MarshalJSON implements json.Marshaler.
-func (a answer[M]) MarshalJSON() ([]byte, error) { return messageJSON(a.m) }
+func (a protoJSON[M]) MarshalJSON() ([]byte, error) { return MarshalJSON(a.m) }
 
 // topRows is how many lines each table has at most.
 const topRows = 10
 
-func (c *cli) look(ctx context.Context) (seen top, err error) {
-	if seen.Activity.m, err = c.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
-		return seen, err
+func fetchTop(ctx context.Context, env *Env) (snapshot topSnapshot, err error) {
+	if snapshot.Activity.m, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
+		return snapshot, err
 	}
-	seen.Hot.m, err = c.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
-	if seen.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !seen.noCache {
-		return seen, err
+	snapshot.Hot.m, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
+	if snapshot.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !snapshot.noCache {
+		return snapshot, err
 	}
-	if seen.Longest.m, err = c.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
-		return seen, err
+	if snapshot.Longest.m, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
+		return snapshot, err
 	}
-	seen.Jobs.m, err = c.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
-	return seen, err
+	snapshot.Jobs.m, err = env.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
+	return snapshot, err
 }
 
-func (t top) print(w io.Writer) {
+func (t topSnapshot) print(w io.Writer) {
 	fmt.Fprintln(w, "NODE\tREADS/S\tP99\tWRITES/S\tP99\tREDIS/S\tFAILED/S\tCPU\tMEMORY\tDISK FREE")
 	for _, n := range t.Activity.m.GetNodes() {
 		last := &lianav1.ActivityPoint{}
@@ -92,25 +92,25 @@ func (t top) print(w io.Writer) {
 			last = points[len(points)-1]
 		}
 		r, wr := last.GetReads(), last.GetWrites()
-		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n", shortNode(n.GetNode(), "?"), r.GetRate(), seconds(r.GetP99()),
-			wr.GetRate(), seconds(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(), last.GetCpu(),
+		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n", shortNodeID(n.GetNode(), "?"), r.GetRate(), formatLatency(r.GetP99()),
+			wr.GetRate(), formatLatency(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(), last.GetCpu(),
 			float64(n.GetMemoryBytes())/1e9, float64(n.GetDiskFreeBytes())/1e9)
 	}
-	silentNodes(w, t.Activity.m.GetUnreachableNodes())
+	printUnreachable(w, t.Activity.m.GetUnreachableNodes())
 	t.printMethods(w)
 	if !t.noCache {
 		fmt.Fprintln(w)
-		hotTable(w, t.Hot.m)
+		printHotKeys(w, t.Hot.m)
 	}
 	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
 	for _, l := range t.Longest.m.GetLists() {
-		fmt.Fprintf(w, "%d\t%s\t%s %s\n", l.GetCount(), vertexText(l.GetVertex()), l.GetType(), strings.ToLower(l.GetDirection().String()))
+		fmt.Fprintf(w, "%d\t%s\t%s %s\n", l.GetCount(), FormatVertex(l.GetVertex()), l.GetType(), strings.ToLower(l.GetDirection().String()))
 	}
 	t.printJobs(w)
 }
 
 // printMethods shows the methods that are called most, over all nodes.
-func (t top) printMethods(w io.Writer) {
+func (t topSnapshot) printMethods(w io.Writer) {
 	all := map[string]*lianav1.CallActivity{}
 	for _, n := range t.Activity.m.GetNodes() {
 		for _, m := range n.GetMethods() {
@@ -133,26 +133,26 @@ func (t top) printMethods(w io.Writer) {
 	fmt.Fprintln(w, "\nMETHOD\tCALLS/S\tFAILED/S\tMEDIAN\tP99")
 	for _, name := range names[:min(len(names), topRows)] {
 		m := all[name]
-		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n", strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), seconds(m.GetP50()), seconds(m.GetP99()))
+		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n", strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()), formatLatency(m.GetP99()))
 	}
 }
 
-func (t top) printJobs(w io.Writer) {
+func (t topSnapshot) printJobs(w io.Writer) {
 	if len(t.Jobs.m.GetVertices())+len(t.Jobs.m.GetBackfills()) == 0 {
 		return
 	}
 	fmt.Fprintln(w, "\nJOB\tOF\tDONE")
 	for _, j := range t.Jobs.m.GetVertices() {
-		doing := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", doing, vertexText(j.GetVertex()), j.GetDone(), j.GetTotal())
+		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
+		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
 	}
 	for _, b := range t.Jobs.m.GetBackfills() {
 		fmt.Fprintf(w, "counting\t%s %s\t%.0f %%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}
 }
 
-// seconds is a time for people; 0 is none.
-func seconds(s float64) string {
+// formatLatency is a time for people; 0 is none.
+func formatLatency(s float64) string {
 	if s == 0 {
 		return "-"
 	}
@@ -163,30 +163,30 @@ func seconds(s float64) string {
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l"
 	leaveScreen = "\x1b[?25h\x1b[?1049l"
-	emptyScreen = "\x1b[H\x1b[2J"
+	clearScreen = "\x1b[H\x1b[2J"
 )
 
-// watchTop looks again and again until ctx ends. A look that fails is told, and the next one made.
-func (c *cli) watchTop(ctx context.Context, screen *os.File, every time.Duration) error {
+// refreshTop looks again and again until ctx ends. A look that fails is told, and the next one made.
+func refreshTop(ctx context.Context, env *Env, screen *os.File, interval time.Duration) error {
 	fmt.Fprint(screen, enterScreen)
 	defer fmt.Fprint(screen, leaveScreen)
 	for {
 		var text bytes.Buffer
-		seen, err := c.look(ctx)
+		snapshot, err := fetchTop(ctx, env)
 		if err != nil {
 			fmt.Fprintln(&text, "error:", status.Convert(err).Message())
-		} else if err := (printer{w: &text}).table(seen.print); err != nil {
+		} else if err := (Printer{W: &text}).Table(snapshot.print); err != nil {
 			return err
 		}
-		fmt.Fprint(screen, emptyScreen+fit(screen, time.Now().Format("15:04:05")+"  "+c.Conn.addr+"  (Ctrl-C ends)\n\n"+text.String()))
-		if retry.Sleep(ctx, every) != nil {
+		fmt.Fprint(screen, clearScreen+clipToScreen(screen, time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C ends)\n\n"+text.String()))
+		if retry.Sleep(ctx, interval) != nil {
 			return nil
 		}
 	}
 }
 
-// fit cuts what the terminal has no room for.
-func fit(screen *os.File, text string) string {
+// clipToScreen cuts what the terminal has no room for.
+func clipToScreen(screen *os.File, text string) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	size, err := unix.IoctlGetWinsize(int(screen.Fd()), unix.TIOCGWINSZ)
 	if err != nil || size.Row == 0 || size.Col == 0 {

@@ -13,16 +13,16 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// walkFlags are the flags of `traverse`.
-type walkFlags struct {
+// traverseFlags are the flags of `traverse`.
+type traverseFlags struct {
 	readFlags
 	oldest                 bool
 	since, until           string
 	depth, limit, maxEdges int32
 }
 
-func (c *cli) traverseCommand() *cobra.Command {
-	flags := new(walkFlags)
+func newTraverseCommand(env *Env) *cobra.Command {
+	flags := new(traverseFlags)
 	cmd := &cobra.Command{
 		Use:   "traverse VERTEX STEP [STEP...]",
 		Short: "Walk along edges: who is reached in how many steps",
@@ -40,11 +40,11 @@ is said, and how many of each vertex (1000). The last step is repeated up to --d
 			if err != nil {
 				return err
 			}
-			return c.traverse(cmd.Context(), c.Graph(), request)
+			return runTraverse(cmd.Context(), env, env.Graph(), request)
 		},
 	}
 	flags.register(cmd)
-	registerWindow(cmd, &flags.since, &flags.until)
+	addWindowFlags(cmd, &flags.since, &flags.until)
 	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "oldest edges of a vertex first (default: newest first)")
 	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "steps, at most 16 (default: as many as are given)")
 	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "vertices to reach, at most 100000 (default 10000)")
@@ -52,13 +52,13 @@ is said, and how many of each vertex (1000). The last step is repeated up to --d
 	return cmd
 }
 
-func (f *walkFlags) request(args []string) (*lianav1.TraverseRequest, error) {
-	start, err := parseVertex("VERTEX", args[0])
+func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error) {
+	start, err := ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, err
 	}
 	r := &lianav1.TraverseRequest{Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges}
-	window, err := parseWindow(f.since, f.until, time.Now())
+	window, err := ParseWindow(f.since, f.until, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -80,68 +80,68 @@ func (f *walkFlags) request(args []string) (*lianav1.TraverseRequest, error) {
 // parseStep reads TYPE[:in|:out][:LIMIT].
 func parseStep(text string) (*lianav1.Step, error) {
 	parts := strings.Split(text, ":")
-	kind, dir := parts[0], lianav1.Direction_OUT
+	edgeType, dir := parts[0], lianav1.Direction_OUT
 	parts = parts[1:]
 	if len(parts) > 0 && (parts[0] == "in" || parts[0] == "out") {
 		dir = direction(parts[0] == "in")
 		parts = parts[1:]
 	}
-	step := &lianav1.Step{Type: kind, Direction: dir}
+	step := &lianav1.Step{Type: edgeType, Direction: dir}
 	if len(parts) > 0 {
 		limit, err := strconv.ParseInt(parts[0], 10, 32)
 		if err != nil || limit < 1 {
-			return nil, usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
+			return nil, Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
 		}
 		step.Limit = int32(limit)
 		parts = parts[1:]
 	}
-	if kind == "" || len(parts) > 0 {
-		return nil, usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
+	if edgeType == "" || len(parts) > 0 {
+		return nil, Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
 	}
 	return step, nil
 }
 
-// traverse prints what is reached once the walk has ended: a table needs its widths.
-func (c *cli) traverse(ctx context.Context, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
-	whole := new(lianav1.TraverseResponse)
-	err := Receive(ctx, c.Conn.timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
-		whole.Vertices = append(whole.Vertices, part.GetVertices()...)
-		whole.End = part.GetEnd()
+// runTraverse prints what is reached once the walk has ended: a table needs its widths.
+func runTraverse(ctx context.Context, env *Env, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
+	result := new(lianav1.TraverseResponse)
+	err := Receive(ctx, env.Conn.Timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
+		result.Vertices = append(result.Vertices, part.GetVertices()...)
+		result.End = part.GetEnd()
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if err := c.out.message(whole, func(w io.Writer) { reachedTable(w, whole.GetVertices()) }); err != nil {
+	if err := env.Out.Message(result, func(w io.Writer) { printReached(w, result.GetVertices()) }); err != nil {
 		return err
 	}
-	if c.out.json {
+	if env.Out.JSON {
 		return nil
 	}
-	for _, cut := range whole.GetEnd().GetTruncations() {
-		fmt.Fprintln(c.stderr, cutText(cut, whole.GetEnd()))
+	for _, truncation := range result.GetEnd().GetTruncations() {
+		fmt.Fprintln(env.Stderr, formatTruncation(truncation, result.GetEnd()))
 	}
 	return nil
 }
 
-func reachedTable(w io.Writer, vertices []*lianav1.ReachedVertex) {
+func printReached(w io.Writer, vertices []*lianav1.ReachedVertex) {
 	fmt.Fprintln(w, "DEPTH\tVERTEX\tFROM")
 	for _, v := range vertices {
-		fmt.Fprintf(w, "%d\t%s\t%s\n", v.GetDepth(), vertexText(v.GetVertex()), vertexText(v.GetFrom()))
+		fmt.Fprintf(w, "%d\t%s\t%s\n", v.GetDepth(), FormatVertex(v.GetVertex()), FormatVertex(v.GetFrom()))
 	}
 }
 
-func cutText(cut *lianav1.TraverseTruncation, end *lianav1.TraverseEnd) string {
-	switch cut.GetLimit() {
+func formatTruncation(truncation *lianav1.TraverseTruncation, end *lianav1.TraverseEnd) string {
+	switch truncation.GetLimit() {
 	case lianav1.TraverseTruncation_STEP_LIMIT:
 		limits := end.GetStepLimits()
 		limit := int32(0)
 		if n := len(limits); n > 0 {
-			limit = limits[min(int(cut.GetDepth()), n)-1]
+			limit = limits[min(int(truncation.GetDepth()), n)-1]
 		}
-		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; the rest was left out", cut.GetDepth(), cut.GetVertices(), limit)
+		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; the rest was left out", truncation.GetDepth(), truncation.GetVertices(), limit)
 	case lianav1.TraverseTruncation_VERTICES:
-		return fmt.Sprintf("depth %d: ended at %d vertices; there may be more (--limit)", cut.GetDepth(), end.GetLimit())
+		return fmt.Sprintf("depth %d: ended at %d vertices; there may be more (--limit)", truncation.GetDepth(), end.GetLimit())
 	}
-	return fmt.Sprintf("depth %d: ended after %d edges; there may be more (--max-edges)", cut.GetDepth(), end.GetEdgesRead())
+	return fmt.Sprintf("depth %d: ended after %d edges; there may be more (--max-edges)", truncation.GetDepth(), end.GetEdgesRead())
 }

@@ -25,7 +25,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 	if e := edge(5, 1); e.GetTime() != 100e6 || e.GetProperties()["device"] != "phone" {
 		t.Errorf("after another time: %v", e)
 	}
-	if e := edge(6, 2); timeText(e.GetTime()) != "1970-01-02T00:00:00Z" {
+	if e := edge(6, 2); FormatTime(e.GetTime()) != "1970-01-02T00:00:00Z" {
 		t.Errorf("missing, from a set: %v", e)
 	}
 	if edge(8, 1) != nil {
@@ -35,7 +35,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 	// Members of likes:007 were read, but are not found under the key likes:7.
 	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
 	v := verifyJSON(t, exitFaults, samples...)
-	if edge(7, 1) == nil || edge(7, 2) == nil || v.Shown[0].Source != "not found again" {
+	if edge(7, 1) == nil || edge(7, 2) == nil || v.Differences[0].Source != "not found again" {
 		t.Errorf("edges of an id with leading zeros: %v %v, %+v", edge(7, 1), edge(7, 2), v)
 	}
 
@@ -54,41 +54,41 @@ func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
 	s := startRedis(t)
 	s.run("SADD likes:1 1")
 	f, addr := startFake(t)
-	for i := range uint64(maxSuspects + 1) {
+	for i := range uint64(MaxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
 	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
 	r.expect(t, exitFaults, "nothing is repaired")
-	if got := f.size(); got != maxSuspects+1 {
-		t.Errorf("%d edges are left of %d", got, maxSuspects+1)
+	if got := f.size(); got != MaxSuspects+1 {
+		t.Errorf("%d edges are left of %d", got, MaxSuspects+1)
 	}
 }
 
 func TestRemedies(t *testing.T) {
 	id := edgeID{0, 1, 2}
-	v := &verification{kinds: []comparedType{{mapping: &mapping{Type: "like"}}}, had: map[edgeID]bool{}}
+	v := &verifier{types: []comparedType{{Mapping: &Mapping{Type: "like"}}}, seenInSource: map[edgeID]bool{}}
 	row := func() *sourceEdge {
-		return &sourceEdge{fact{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
+		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
 	}
 	own := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
-	if m := v.remedy(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
+	if m := v.repairMutation(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
 		t.Errorf("other properties, no time in the source: %v", m)
 	}
-	if m := v.remedy(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
+	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
 		t.Errorf("missing: %v", m)
 	}
-	if m := v.remedy(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
+	if m := v.repairMutation(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
 		t.Errorf("extra: %v", m)
 	}
-	if v.had[id] = true; v.remedy(id, nil, own) != nil {
+	if v.seenInSource[id] = true; v.repairMutation(id, nil, own) != nil {
 		t.Error("an edge that the source had is deleted")
 	}
 }
 
 func TestPasswordsInURLsAreRefused(t *testing.T) {
 	for _, url := range []string{"postgres://a:secret@h/d", "postgres://a@h/d?password=secret", "postgres://a@h/d?sslpassword=secret"} {
-		_, _, err := new(sourceFlags).address("postgres", url)
-		if err == nil || !strings.Contains(err.Error(), passwordVariable) || strings.Contains(err.Error(), "secret") {
+		_, _, err := new(Credentials).parseURL("postgres", url)
+		if err == nil || !strings.Contains(err.Error(), PasswordEnv) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v", url, err)
 		}
 	}
@@ -119,7 +119,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 func TestRepairSkipsInactiveVertices(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", maxSuspects+1)
+	s.addMembers("likers:1", MaxSuspects+1)
 	s.run("SADD likers:2 1 2 3 4")
 	f, addr := startFake(t)
 	f.mu.Lock()
@@ -129,7 +129,7 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	}
 	f.mu.Unlock()
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
-	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != maxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
+	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != MaxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.size())
 	}
 	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {

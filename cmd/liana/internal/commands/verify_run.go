@@ -19,65 +19,65 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// verification is one comparison.
-type verification struct {
-	flags   verifyFlags
-	side    otherSide
+// verifier is one comparison.
+type verifier struct {
+	opts    VerifyOptions
+	source  LiveSource
 	target  Target
 	console Console
 	// defaultTime is the placeholder time of source rows without one. It is not compared.
 	defaultTime int64
-	counters    *counterLoader
+	counters    *CounterSync
 	inactive    *inactiveVertices
 	// The edge types that are compared, each once.
-	kinds   []comparedType
-	verdict verdict
-	// What differed so far, to be looked at again; at most maxSuspects.
+	types  []comparedType
+	report Report
+	// What differed so far, to be looked at again; at most MaxSuspects.
 	suspects []edgeID
 	// Suspects beyond those.
-	more uint64
+	overflow uint64
 	// Suspects that were read from the source.
-	had map[edgeID]bool
+	seenInSource map[edgeID]bool
 }
 
 const (
-	// maxSuspects bounds what is looked at again: who has more differences has not
+	// MaxSuspects bounds what is looked at again: who has more differences has not
 	// imported, or imported something else.
-	maxSuspects = 10_000
-	// looks is how often a difference is looked at again, and lookPause the time in which
+	MaxSuspects = 10_000
+	// maxRechecks is how often a difference is looked at again, and recheckDelay the time in which
 	// a write to both sides is surely over.
-	looks     = 3
-	lookPause = 500 * time.Millisecond
+	maxRechecks  = 3
+	recheckDelay = 500 * time.Millisecond
 )
 
 // comparedType is an edge type to verify, with its mapping from the source.
 type comparedType struct {
-	*mapping
+	*Mapping
 	symmetric bool
 }
 
-// identify names an edge as an export does: a symmetric edge has the smaller id as its source.
-func (v *verification) identify(kind, src, dst uint64) edgeID {
-	if v.kinds[kind].symmetric && src > dst {
+// canonicalID names an edge as an export does: a symmetric edge has the smaller id as its source.
+func (v *verifier) canonicalID(typeIndex, src, dst uint64) edgeID {
+	if v.types[typeIndex].symmetric && src > dst {
 		src, dst = dst, src
 	}
-	return edgeID{kind, src, dst}
+	return edgeID{typeIndex, src, dst}
 }
 
-func (v *verification) endpoints(id edgeID) []vertexID {
-	m := v.kinds[id.kind]
+func (v *verifier) endpoints(id edgeID) []vertexID {
+	m := v.types[id.typeIndex]
 	return []vertexID{{m.From, id.src}, {m.To, id.dst}}
 }
 
-func (v *verification) kind(m *mapping) int {
-	return slices.IndexFunc(v.kinds, func(k comparedType) bool { return k.Type == m.Type })
+func (v *verifier) typeIndex(m *Mapping) int {
+	return slices.IndexFunc(v.types, func(k comparedType) bool { return k.Type == m.Type })
 }
 
-// read hands the facts of rows to each. Counters are compared on the way.
-func (v *verification) read(ctx context.Context, rows rowReader, each func(fact, *lianav1.Mutation) error) error {
-	bar := v.console.newProgress("rows")
-	defer bar.clear()
-	var counters []*counterRow
+// readSource hands the facts of rows to each. Counters are compared on the way.
+func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error) error {
+	bar := v.console.NewProgress("rows")
+	defer bar.Clear()
+	var counters []*CounterRow
 	for n := uint64(1); ; n++ {
 		row, err := rows.next(ctx)
 		var bad *rowError
@@ -85,11 +85,11 @@ func (v *verification) read(ctx context.Context, rows rowReader, each func(fact,
 		case errors.Is(err, io.EOF):
 			return v.compareCounters(ctx, counters)
 		case errors.As(err, &bad):
-			v.verdict.Rejected++
+			v.report.Rejected++
 			continue
 		case err != nil:
 			return err
-		case row.gone:
+		case row.vanished:
 			continue
 		case row.counter != nil:
 			if counters = append(counters, row.counter); len(counters) == 1000 {
@@ -102,15 +102,15 @@ func (v *verification) read(ctx context.Context, rows rowReader, each func(fact,
 		}
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
-		id := v.identify(uint64(v.kind(row.mapping)), m.SrcId, m.DstId)
-		if err != nil || v.kinds[id.kind].symmetric && id.src == id.dst { // a symmetric type has no loops
-			v.verdict.Rejected++
-			if _, suspect := v.had[id]; suspect {
-				v.had[id] = true // the source has it, whatever an import makes of its time
+		id := v.canonicalID(uint64(v.typeIndex(row.mapping)), m.SrcId, m.DstId)
+		if err != nil || v.types[id.typeIndex].symmetric && id.src == id.dst { // a symmetric type has no loops
+			v.report.Rejected++
+			if _, suspect := v.seenInSource[id]; suspect {
+				v.seenInSource[id] = true // the source has it, whatever an import makes of its time
 			}
 			continue
 		}
-		f := fact{edgeID: id, time: m.Time}
+		f := edgeRecord{edgeID: id, time: m.Time}
 		if m.Time == v.defaultTime {
 			f.time = 0
 		}
@@ -120,61 +120,61 @@ func (v *verification) read(ctx context.Context, rows rowReader, each func(fact,
 		if err := each(f, m); err != nil {
 			return err
 		}
-		bar.update(n, rows.share())
+		bar.Update(n, rows.fraction())
 	}
 }
 
 func propertiesHash(properties map[string]string) uint64 {
-	return xxhash.Sum64String(propertiesText(properties)) | 1 // never 0, which says: not compared
+	return xxhash.Sum64String(FormatProperties(properties)) | 1 // never 0, which says: not compared
 }
 
 // compareAll sorts both sides and merges them.
-func (v *verification) compareAll(ctx context.Context) error {
+func (v *verifier) compareAll(ctx context.Context) error {
 	dir, err := os.MkdirTemp("", "liana-verify-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	source, own := &factSorter{dir: dir}, &factSorter{dir: dir}
+	source, stored := &edgeSorter{dir: dir}, &edgeSorter{dir: dir}
 	defer source.close()
-	defer own.close()
-	rows, err := v.side.rows(ctx, nil, 1000)
+	defer stored.close()
+	rows, err := v.source.rows(ctx, nil, 1000)
 	if err != nil {
 		return err
 	}
-	if err := v.read(ctx, rows, func(f fact, _ *lianav1.Mutation) error { return source.add(f) }); err != nil {
+	if err := v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error { return source.add(f) }); err != nil {
 		return err
 	}
-	a, err := source.sorted(v.flags.duplicates == "last")
+	a, err := source.sorted(v.opts.Duplicates == "last")
 	if err != nil {
 		return err
 	}
 	reader := Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
-	for kind, m := range v.kinds {
-		_, err := reader.Edges(ctx, m.Type, func(e *lianav1.Edge) error { return own.add(factOf(uint64(kind), e)) })
+	for typeIndex, m := range v.types {
+		_, err := reader.Edges(ctx, m.Type, func(e *lianav1.Edge) error { return stored.add(recordOf(uint64(typeIndex), e)) })
 		if err != nil {
 			return err
 		}
 	}
-	b, err := own.sorted(true)
+	b, err := stored.sorted(true)
 	if err != nil {
 		return err
 	}
 	if err := v.merge(ctx, a, b); err != nil {
 		return err
 	}
-	return v.lookAgain(ctx)
+	return v.resolveSuspects(ctx)
 }
 
-func factOf(kind uint64, e *lianav1.Edge) fact {
-	return fact{edgeID: edgeID{kind, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(), properties: propertiesHash(e.GetProperties())}
+func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
+	return edgeRecord{edgeID: edgeID{typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(), properties: propertiesHash(e.GetProperties())}
 }
 
 // merge walks through both sides in the order of edges.
-func (v *verification) merge(ctx context.Context, source, own *factMerger) error {
+func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 	var missing []edgeID
 	a, errA := source.next()
-	b, errB := own.next()
+	b, errB := stored.next()
 	for errA == nil || errB == nil {
 		order := 0
 		switch {
@@ -188,23 +188,23 @@ func (v *verification) merge(ctx context.Context, source, own *factMerger) error
 		switch {
 		case order < 0:
 			if missing = append(missing, a.edgeID); len(missing) == lookupBatch {
-				if err := v.suspectMissing(ctx, missing); err != nil {
+				if err := v.addMissing(ctx, missing); err != nil {
 					return err
 				}
 				missing = missing[:0]
 			}
 		case order > 0:
-			v.suspect(b.edgeID, false)
-		case v.differ(a, b) != "":
-			v.suspect(a.edgeID, true)
+			v.addSuspect(b.edgeID, false)
+		case v.differenceKind(a, b) != "":
+			v.addSuspect(a.edgeID, true)
 		}
 		if order <= 0 {
-			v.verdict.Source++
+			v.report.SourceEdges++
 			a, errA = source.next()
 		}
 		if order >= 0 {
-			v.verdict.Liana++
-			b, errB = own.next()
+			v.report.LianaEdges++
+			b, errB = stored.next()
 		}
 	}
 	for _, err := range []error{errA, errB} {
@@ -212,110 +212,110 @@ func (v *verification) merge(ctx context.Context, source, own *factMerger) error
 			return err
 		}
 	}
-	return v.suspectMissing(ctx, missing)
+	return v.addMissing(ctx, missing)
 }
 
-// suspectMissing notes edges that the export lacks. It skips those of inactive vertices first,
-// because one hidden vertex can have more than maxSuspects edges.
-func (v *verification) suspectMissing(ctx context.Context, ids []edgeID) (err error) {
+// addMissing notes edges that the export lacks. It skips those of inactive vertices first,
+// because one hidden vertex can have more than MaxSuspects edges.
+func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
-	if v.more > 0 { // The comparison has failed already, so further lookups are not worth their cost.
+	if v.overflow > 0 { // The comparison has failed already, so further lookups are not worth their cost.
 		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
 	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
 		return err
 	}
-	v.verdict.Skipped += uint64(all - len(ids))
+	v.report.Skipped += uint64(all - len(ids))
 	for _, id := range ids {
-		v.suspect(id, true)
+		v.addSuspect(id, true)
 	}
 	return nil
 }
 
-// suspect notes an edge to be looked at again, and whether the source had it.
-func (v *verification) suspect(id edgeID, had bool) {
-	if len(v.suspects) >= maxSuspects {
-		v.more++
+// addSuspect notes an edge to be looked at again, and whether the source had it.
+func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
+	if len(v.suspects) >= MaxSuspects {
+		v.overflow++
 		return
 	}
-	v.suspects, v.had[id] = append(v.suspects, id), had
+	v.suspects, v.seenInSource[id] = append(v.suspects, id), seenInSource
 }
 
-// differ says in what two facts of an edge differ; empty: in nothing.
-func (v *verification) differ(source, own fact) string {
-	apart := source.time - own.time
+// differenceKind says in what two facts of an edge differ; empty: in nothing.
+func (v *verifier) differenceKind(source, stored edgeRecord) string {
+	delta := source.time - stored.time
 	switch {
-	case source.time != 0 && max(apart, -apart) > v.flags.tolerance.Microseconds():
+	case source.time != 0 && max(delta, -delta) > v.opts.Tolerance.Microseconds():
 		return "time"
-	case source.properties != 0 && source.properties != own.properties:
+	case source.properties != 0 && source.properties != stored.properties:
 		return "properties"
 	}
 	return ""
 }
 
-// dispute is an edge on which the sides do not agree, and what would bring Liana to the
+// mismatch is an edge on which the sides do not agree, and what would bring Liana to the
 // source's side; nil where that is not sure.
-type dispute struct {
-	difference
+type mismatch struct {
+	Difference
 	id     edgeID
-	own    *lianav1.Edge // nil if Liana does not have the edge
-	remedy *lianav1.Mutation
+	stored *lianav1.Edge // nil if Liana does not have the edge
+	repair *lianav1.Mutation
 }
 
-// lookAgain asks both sides for the edges that differed, as they are now, and tells what
+// resolveSuspects asks both sides for the edges that differed, as they are now, and tells what
 // still differs. With --repair Liana is changed until nothing does, unless so much differs that
 // this is hardly what was meant: with the wrong source all edges would be deleted.
-func (v *verification) lookAgain(ctx context.Context) error {
-	repair := v.flags.repair && v.more == 0
-	if v.flags.repair && !repair {
-		v.console.complain("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", maxSuspects)
+func (v *verifier) resolveSuspects(ctx context.Context) error {
+	repair := v.opts.Repair && v.overflow == 0
+	if v.opts.Repair && !repair {
+		v.console.Logf("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", MaxSuspects)
 	}
-	found, settled, err := v.disputes(ctx)
-	v.verdict.Settled += settled
-	if repair && v.flags.dryRun {
-		v.verdict.Plan, repair = planRepair(found), false
+	found, resolved, err := v.recheck(ctx)
+	v.report.Resolved += resolved
+	if repair && v.opts.DryRun {
+		v.report.Plan, repair = planRepair(found), false
 	}
-	hasRemedy := func(d dispute) bool { return d.remedy != nil }
-	for attempt := 0; repair && err == nil && slices.ContainsFunc(found, hasRemedy) && attempt < looks; attempt++ {
+	isRepairable := func(d mismatch) bool { return d.repair != nil }
+	for attempt := 0; repair && err == nil && slices.ContainsFunc(found, isRepairable) && attempt < maxRechecks; attempt++ {
 		if err = v.repair(ctx, found); err == nil {
-			found, settled, err = v.disputes(ctx)
-			v.verdict.Repaired += settled
+			found, resolved, err = v.recheck(ctx)
+			v.report.Repaired += resolved
 		}
 	}
 	if err != nil {
 		return err
 	}
 	for _, d := range found {
-		v.tell(d.difference)
+		v.addDifference(d.Difference)
 	}
-	v.verdict.Different += v.more
+	v.report.DifferenceCount += v.overflow
 	return nil
 }
 
-// disputes looks at the suspects until both sides agree or they have been looked at often
+// recheck looks at the suspects until both sides agree or they have been looked at often
 // enough. It returns those that still differ, and the number on which the sides now agree.
-func (v *verification) disputes(ctx context.Context) (found []dispute, agreed uint64, err error) {
-	for look := 1; look <= looks && len(v.suspects) > 0; look++ {
-		if look > 1 {
-			if err := retry.Sleep(ctx, lookPause); err != nil {
+func (v *verifier) recheck(ctx context.Context) (found []mismatch, agreed uint64, err error) {
+	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
+		if attempt > 1 {
+			if err := retry.Sleep(ctx, recheckDelay); err != nil {
 				return nil, 0, err
 			}
 		}
 		found = nil
 		for part := range slices.Chunk(v.suspects, lookupBatch) {
-			some, err := v.look(ctx, part)
+			some, err := v.compareEdges(ctx, part)
 			if err != nil {
 				return nil, 0, err
 			}
 			agreed += uint64(len(part) - len(some))
 			found = append(found, some...)
 		}
-		if look == looks {
+		if attempt == maxRechecks {
 			all := len(found)
-			found, err = withoutInactive(ctx, v.inactive, found, func(d dispute) []vertexID { return v.endpoints(d.id) })
+			found, err = withoutInactive(ctx, v.inactive, found, func(d mismatch) []vertexID { return v.endpoints(d.id) })
 			if err != nil {
 				return nil, 0, err
 			}
-			v.verdict.Skipped += uint64(all - len(found))
+			v.report.Skipped += uint64(all - len(found))
 		}
 		v.suspects = nil
 		for _, d := range found {
@@ -325,42 +325,42 @@ func (v *verification) disputes(ctx context.Context) (found []dispute, agreed ui
 	return found, agreed, nil
 }
 
-func (v *verification) tell(d difference) {
-	v.verdict.Different++
-	if len(v.verdict.Shown) < v.flags.shown {
-		v.verdict.Shown = append(v.verdict.Shown, d)
+func (v *verifier) addDifference(d Difference) {
+	v.report.DifferenceCount++
+	if len(v.report.Differences) < v.opts.MaxListed {
+		v.report.Differences = append(v.report.Differences, d)
 	}
 }
 
-// look reads edges from both sides and returns those on which they do not agree.
-func (v *verification) look(ctx context.Context, ids []edgeID) ([]dispute, error) {
-	own := make([]*lianav1.Edge, len(ids))
-	work, inner := errgroup.WithContext(ctx)
-	work.SetLimit(lookupCalls)
+// compareEdges reads edges from both sides and returns those on which they do not agree.
+func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
+	stored := make([]*lianav1.Edge, len(ids))
+	workers, groupCtx := errgroup.WithContext(ctx)
+	workers.SetLimit(lookupConcurrency)
 	for i, id := range ids {
-		work.Go(func() (err error) { own[i], err = v.get(inner, id); return err })
+		workers.Go(func() (err error) { stored[i], err = v.getEdge(groupCtx, id); return err })
 	}
-	if err := work.Wait(); err != nil {
+	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
 	// Rejected rows were counted when they were first read.
-	defer func(n uint64) { v.verdict.Rejected = n }(v.verdict.Rejected)
+	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
 	source := make(map[edgeID][]*sourceEdge)
-	for kind, m := range v.kinds {
-		of := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.kind != uint64(kind) })
-		if len(of) == 0 {
+	for typeIndex, m := range v.types {
+		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != uint64(typeIndex) })
+		if len(ofType) == 0 {
 			continue
 		}
 		if m.symmetric {
-			for _, id := range slices.Clone(of) {
-				of = append(of, edgeID{id.kind, id.dst, id.src})
+			for _, id := range slices.Clone(ofType) {
+				ofType = append(ofType, edgeID{id.typeIndex, id.dst, id.src})
 			}
 		}
-		rows, err := v.side.look(ctx, m.mapping, of)
+		rows, err := v.source.lookup(ctx, m.Mapping, ofType)
 		if err != nil {
 			return nil, err
 		}
-		err = v.read(ctx, rows, func(f fact, row *lianav1.Mutation) error {
+		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
 			source[f.edgeID] = append(source[f.edgeID], &sourceEdge{f, row})
 			return nil
 		})
@@ -368,11 +368,11 @@ func (v *verification) look(ctx context.Context, ids []edgeID) ([]dispute, error
 			return nil, err
 		}
 	}
-	var out []dispute
+	var out []mismatch
 	for i, id := range ids {
-		row := v.chooseRow(source[id], own[i])
-		if d := v.judge(id, row, own[i]); d != nil {
-			out = append(out, dispute{*d, id, own[i], v.remedy(id, row, own[i])})
+		row := v.chooseRow(source[id], stored[i])
+		if d := v.describeDifference(id, row, stored[i]); d != nil {
+			out = append(out, mismatch{*d, id, stored[i], v.repairMutation(id, row, stored[i])})
 		}
 	}
 	return out, nil
@@ -381,15 +381,15 @@ func (v *verification) look(ctx context.Context, ids []edgeID) ([]dispute, error
 // chooseRow returns the row of an edge that --duplicates selects, or nil if there is none. If a
 // symmetric edge has rows in both directions, Liana may agree with either: Redis has no order
 // that would say which one an import read first.
-func (v *verification) chooseRow(rows []*sourceEdge, own *lianav1.Edge) *sourceEdge {
+func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEdge {
 	if len(rows) == 0 {
 		return nil
 	}
-	if v.flags.duplicates == "last" {
+	if v.opts.Duplicates == "last" {
 		slices.Reverse(rows)
 	}
 	i := slices.IndexFunc(rows, func(r *sourceEdge) bool { return r.row.SrcId != rows[0].row.SrcId })
-	if i >= 0 && own != nil && v.differ(rows[i].fact, factOf(rows[i].kind, own)) == "" {
+	if i >= 0 && stored != nil && v.differenceKind(rows[i].edgeRecord, recordOf(rows[i].typeIndex, stored)) == "" {
 		return rows[i]
 	}
 	return rows[0]
@@ -397,37 +397,37 @@ func (v *verification) chooseRow(rows []*sourceEdge, own *lianav1.Edge) *sourceE
 
 // sourceEdge is an edge as the source has it, and as an import would send it.
 type sourceEdge struct {
-	fact
+	edgeRecord
 	row *lianav1.Mutation
 }
 
-// remedy makes Liana have an edge as the source has it. What the source does not know of it
+// repairMutation makes Liana have an edge as the source has it. What the source does not know of it
 // stays as Liana has it.
-func (v *verification) remedy(id edgeID, source *sourceEdge, own *lianav1.Edge) *lianav1.Mutation {
+func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1.Edge) *lianav1.Mutation {
 	switch {
-	case source == nil && v.had[id]:
+	case source == nil && v.seenInSource[id]:
 		// It was read a moment ago. Maybe its row was deleted, maybe it has an id that is found
 		// under its own spelling only, such as 007.
 		return nil
 	case source == nil:
-		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.kinds[id.kind].Type, SrcId: id.src, DstId: id.dst}
-	case own == nil:
+		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.types[id.typeIndex].Type, SrcId: id.src, DstId: id.dst}
+	case stored == nil:
 		return source.row
 	}
 	source.row.Op = lianav1.MutationOp_UPDATE
 	if source.time == 0 {
-		source.row.Time = own.GetTime()
+		source.row.Time = stored.GetTime()
 	}
 	if source.properties == 0 {
-		source.row.Properties = own.GetProperties()
+		source.row.Properties = stored.GetProperties()
 	}
 	return source.row
 }
 
-// get asks Liana for one edge; nil: there is none.
-func (v *verification) get(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
-	m := v.kinds[id.kind]
-	answer, err := again(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
+// getEdge asks Liana for one edge; nil: there is none.
+func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
+	m := v.types[id.typeIndex]
+	resp, err := CallWithRetry(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.From, Id: id.src}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {
@@ -436,29 +436,29 @@ func (v *verification) get(ctx context.Context, id edgeID) (*lianav1.Edge, error
 	if err != nil {
 		return nil, err
 	}
-	return answer.GetEdge(), nil
+	return resp.GetEdge(), nil
 }
 
-// judge returns how the sides differ on an edge, or nil.
-func (v *verification) judge(id edgeID, source *sourceEdge, own *lianav1.Edge) *difference {
-	d := &difference{What: v.name(id), Source: "-", Liana: "-"}
+// describeDifference returns how the sides differ on an edge, or nil.
+func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lianav1.Edge) *Difference {
+	d := &Difference{Item: v.formatEdge(id), Source: "-", Liana: "-"}
 	if source != nil {
-		d.Source = momentText(source.time)
-	} else if v.had[id] {
+		d.Source = formatEdgeTime(source.time)
+	} else if v.seenInSource[id] {
 		d.Source = "not found again"
 	}
-	if own != nil {
-		d.Liana = momentText(own.GetTime())
+	if stored != nil {
+		d.Liana = formatEdgeTime(stored.GetTime())
 	}
 	switch {
-	case source == nil && own == nil:
+	case source == nil && stored == nil:
 		return nil
-	case own == nil:
+	case stored == nil:
 		d.Kind = "missing"
 	case source == nil:
 		d.Kind = "extra"
 	default:
-		d.Kind = v.differ(source.fact, factOf(id.kind, own))
+		d.Kind = v.differenceKind(source.edgeRecord, recordOf(id.typeIndex, stored))
 	}
 	if d.Kind == "" {
 		return nil
@@ -466,14 +466,14 @@ func (v *verification) judge(id edgeID, source *sourceEdge, own *lianav1.Edge) *
 	return d
 }
 
-func momentText(micros int64) string {
+func formatEdgeTime(micros int64) string {
 	if micros == 0 {
 		return "there"
 	}
-	return timeText(micros)
+	return FormatTime(micros)
 }
 
-func (v *verification) name(id edgeID) string {
-	m := v.kinds[id.kind]
+func (v *verifier) formatEdge(id edgeID) string {
+	m := v.types[id.typeIndex]
 	return fmt.Sprintf("%s:%d %s %s:%d", m.From, id.src, m.Type, m.To, id.dst)
 }

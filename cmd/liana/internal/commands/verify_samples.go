@@ -10,63 +10,63 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// countedVertices is of how many vertices the edges are counted.
-const countedVertices = 100
+// maxCountedLists is of how many vertices the edges are counted.
+const maxCountedLists = 100
 
-// maxNeighbors bounds the list that is read from the source to explain a count that differs.
-const maxNeighbors = 100_000
+// MaxNeighbors bounds the list that is read from the source to explain a count that differs.
+const MaxNeighbors = 100_000
 
 // compareSamples looks edges of the source up in Liana, and compares how many edges some
 // of their vertices have.
-func (v *verification) compareSamples(ctx context.Context) error {
-	rows, err := v.side.sample(ctx, v.flags.samples)
+func (v *verifier) compareSamples(ctx context.Context) error {
+	rows, err := v.source.sample(ctx, v.opts.Samples)
 	if err != nil {
 		return err
 	}
-	drawn := make(map[edgeID]bool)
-	err = v.read(ctx, rows, func(f fact, _ *lianav1.Mutation) error {
-		if !drawn[f.edgeID] {
-			drawn[f.edgeID] = true
-			v.suspects, v.had[f.edgeID] = append(v.suspects, f.edgeID), true // all are looked at
+	sampled := make(map[edgeID]bool)
+	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
+		if !sampled[f.edgeID] {
+			sampled[f.edgeID] = true
+			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true // all are looked at
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	v.verdict.Source = uint64(len(drawn))
+	v.report.SourceEdges = uint64(len(sampled))
 	ids := v.suspects
-	if err := v.lookAgain(ctx); err != nil {
+	if err := v.resolveSuspects(ctx); err != nil {
 		return err
 	}
-	v.verdict.Settled = 0 // they were not known to differ
+	v.report.Resolved = 0 // they were not known to differ
 	return v.compareCounts(ctx, ids)
 }
 
 // countedList is an edge list whose length both sides can tell.
 type countedList struct {
-	kind uint64
-	d    lianav1.Direction
-	id   uint64
+	typeIndex uint64
+	direction lianav1.Direction
+	id        uint64
 }
 
 // owner returns the vertex that a list belongs to.
-func (v *verification) owner(l countedList) vertexID {
-	if l.d == lianav1.Direction_IN {
-		return vertexID{v.kinds[l.kind].To, l.id}
+func (v *verifier) owner(l countedList) vertexID {
+	if l.direction == lianav1.Direction_IN {
+		return vertexID{v.types[l.typeIndex].To, l.id}
 	}
-	return vertexID{v.kinds[l.kind].From, l.id}
+	return vertexID{v.types[l.typeIndex].From, l.id}
 }
 
 // compareCounts compares how many edges vertices have, again where that differs.
-func (v *verification) compareCounts(ctx context.Context, ids []edgeID) error {
+func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	var lists []countedList
 	for _, id := range ids {
-		for _, l := range []countedList{{id.kind, lianav1.Direction_OUT, id.src}, {id.kind, lianav1.Direction_IN, id.dst}} {
-			if v.kinds[l.kind].symmetric {
-				l.d = lianav1.Direction_OUT // both directions are the same list
+		for _, l := range []countedList{{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst}} {
+			if v.types[l.typeIndex].symmetric {
+				l.direction = lianav1.Direction_OUT // both directions are the same list
 			}
-			if !slices.Contains(lists, l) && len(lists) < countedVertices {
+			if !slices.Contains(lists, l) && len(lists) < maxCountedLists {
 				lists = append(lists, l)
 			}
 		}
@@ -75,24 +75,24 @@ func (v *verification) compareCounts(ctx context.Context, ids []edgeID) error {
 	if err != nil {
 		return err
 	}
-	for look := 1; len(lists) > 0; look++ {
+	for attempt := 1; len(lists) > 0; attempt++ {
 		var left []countedList
 		for _, l := range lists {
-			d, err := v.compareCount(ctx, l, look == 1)
+			d, err := v.compareCount(ctx, l, attempt == 1)
 			if err != nil {
 				return err
 			}
 			if d != nil {
 				left = append(left, l)
 			}
-			if d != nil && look == looks {
-				v.tell(*d)
+			if d != nil && attempt == maxRechecks {
+				v.addDifference(*d)
 			}
 		}
-		if lists = left; look == looks || len(left) == 0 {
+		if lists = left; attempt == maxRechecks || len(left) == 0 {
 			return nil
 		}
-		if err := retry.Sleep(ctx, lookPause); err != nil {
+		if err := retry.Sleep(ctx, recheckDelay); err != nil {
 			return err
 		}
 	}
@@ -100,37 +100,37 @@ func (v *verification) compareCounts(ctx context.Context, ids []edgeID) error {
 }
 
 // compareCount returns how the sides differ on the length of a list, or nil.
-func (v *verification) compareCount(ctx context.Context, l countedList, first bool) (*difference, error) {
-	m := v.kinds[l.kind]
-	vertex := &lianav1.Vertex{Type: v.owner(l).kind, Id: l.id}
+func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
+	m := v.types[l.typeIndex]
+	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
 	var want uint64
-	for _, d := range m.directions(l.d) {
-		n, known, err := v.side.count(ctx, m.mapping, d, l.id)
+	for _, d := range m.directions(l.direction) {
+		n, known, err := v.source.count(ctx, m.Mapping, d, l.id)
 		if err != nil || !known {
 			return nil, err
 		}
 		want += n
 	}
 	if first {
-		v.verdict.Counts++
+		v.report.Counts++
 	}
-	answer, err := again(ctx, v.target.Graph.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.d,
+	resp, err := CallWithRetry(ctx, v.target.Graph.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.direction,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
-	if err != nil || answer.GetCount() == want {
+	if err != nil || resp.GetCount() == want {
 		return nil, err
 	}
 	// So far want is an upper bound. It includes hidden edges, and symmetric edges up to twice.
-	if want <= maxNeighbors {
-		if want, err = v.visibleCount(ctx, l); err != nil || answer.GetCount() == want {
+	if want <= MaxNeighbors {
+		if want, err = v.visibleCount(ctx, l); err != nil || resp.GetCount() == want {
 			return nil, err
 		}
-	} else if answer.GetCount() < want {
-		v.verdict.Counts--
-		v.verdict.SkippedCounts++
+	} else if resp.GetCount() < want {
+		v.report.Counts--
+		v.report.SkippedCounts++
 		return nil, nil
 	}
-	return &difference{"count", fmt.Sprintf("%s %s %s", vertexText(vertex), m.Type, l.d),
-		strconv.FormatUint(want, 10), strconv.FormatUint(answer.GetCount(), 10)}, nil
+	return &Difference{"count", fmt.Sprintf("%s %s %s", FormatVertex(vertex), m.Type, l.direction),
+		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
 }
 
 // directions returns the lists of the source that together make up Liana's list in direction d.
@@ -142,22 +142,22 @@ func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
 }
 
 // sourceList returns the distinct, valid edges that the source has in a list.
-func (v *verification) sourceList(ctx context.Context, l countedList) ([]edgeID, error) {
-	m := v.kinds[l.kind]
+func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, error) {
+	m := v.types[l.typeIndex]
 	var edges []edgeID
-	for _, d := range m.directions(l.d) {
-		neighbors, err := v.side.neighbors(ctx, m.mapping, d, l.id, maxNeighbors)
+	for _, d := range m.directions(l.direction) {
+		neighbors, err := v.source.neighbors(ctx, m.Mapping, d, l.id, MaxNeighbors)
 		if err != nil {
 			return nil, err
 		}
-		neighbor := m.column("dst")
+		neighbor := m.parserFor("dst")
 		if d == lianav1.Direction_IN {
-			neighbor = m.column("src")
+			neighbor = m.parserFor("src")
 		}
 		for _, text := range neighbors {
 			e := &lianav1.Mutation{SrcId: l.id, DstId: l.id}
 			if neighbor(e, []byte(text)) == nil && (!m.symmetric || e.SrcId != e.DstId) {
-				edges = append(edges, v.identify(l.kind, e.SrcId, e.DstId))
+				edges = append(edges, v.canonicalID(l.typeIndex, e.SrcId, e.DstId))
 			}
 		}
 	}
@@ -168,18 +168,18 @@ func (v *verification) sourceList(ctx context.Context, l countedList) ([]edgeID,
 // visibleCount returns how many edges of a list of the source Liana should count. It leaves out
 // edges that are absent because a vertex is inactive. Once it finds an edge that is really
 // missing, the count differs anyway, and the result is only an upper bound.
-func (v *verification) visibleCount(ctx context.Context, l countedList) (uint64, error) {
+func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, error) {
 	edges, err := v.sourceList(ctx, l)
 	if err != nil {
 		return 0, err
 	}
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
-		request := &lianav1.HasEdgesRequest{Type: v.kinds[l.kind].Type, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 		for _, e := range part {
 			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
 		}
-		response, err := again(ctx, v.target.Graph.HasEdges, request)
+		response, err := CallWithRetry(ctx, v.target.Graph.HasEdges, request)
 		if err != nil {
 			return 0, err
 		}
@@ -204,28 +204,28 @@ func (v *verification) visibleCount(ctx context.Context, l countedList) (uint64,
 }
 
 // compareCounters compares counters, again those that differ.
-func (v *verification) compareCounters(ctx context.Context, rows []*counterRow) error {
-	v.verdict.Counters += uint64(len(rows))
-	for look := 1; len(rows) > 0; look++ {
-		_, have, err := v.counters.compare(ctx, rows)
+func (v *verifier) compareCounters(ctx context.Context, rows []*CounterRow) error {
+	v.report.Counters += uint64(len(rows))
+	for attempt := 1; len(rows) > 0; attempt++ {
+		_, have, err := v.counters.ReadBoth(ctx, rows)
 		if err != nil {
 			return err
 		}
-		var left []*counterRow
+		var left []*CounterRow
 		for i, row := range rows {
-			if row.gone || row.fault != nil || row.value == have[i].GetValue() {
+			if row.Vanished || row.Err != nil || row.Value == have[i].GetValue() {
 				continue
 			}
 			left = append(left, row)
-			if look == looks {
-				v.tell(difference{"counter", counterText(row.ref), strconv.FormatInt(row.value, 10), strconv.FormatInt(have[i].GetValue(), 10)})
+			if attempt == maxRechecks {
+				v.addDifference(Difference{"counter", FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10), strconv.FormatInt(have[i].GetValue(), 10)})
 			}
 		}
-		if rows = left; look == looks {
+		if rows = left; attempt == maxRechecks {
 			return nil
 		}
 		if len(rows) > 0 {
-			if err := retry.Sleep(ctx, lookPause); err != nil {
+			if err := retry.Sleep(ctx, recheckDelay); err != nil {
 				return err
 			}
 		}

@@ -11,15 +11,15 @@ import (
 )
 
 // verifyJSON runs a comparison, checks its exit code and returns its verdict.
-func verifyJSON(t *testing.T, code int, args ...string) verdict {
+func verifyJSON(t *testing.T, code int, args ...string) Report {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
 	r.expect(t, code)
-	var v verdict
+	var v Report
 	if err := json.Unmarshal([]byte(r.stdout), &v); err != nil {
 		t.Fatalf("%v from %q; stderr %s", err, r.stdout, r.stderr)
 	}
-	slices.SortFunc(v.Shown, func(a, b difference) int { return strings.Compare(a.What, b.What) })
+	slices.SortFunc(v.Differences, func(a, b Difference) int { return strings.Compare(a.Item, b.Item) })
 	return v
 }
 
@@ -31,36 +31,36 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			s := start(t)
 			const n = 6000
 			s.fill(n)
-			real := startReal(t)
+			node := startReal(t)
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
-			verify := tableArgs(s, "verify", real.addr, columns...)
+			verify := tableArgs(s, "verify", node.addr, columns...)
 			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // nothing is there
-			must(t, tableArgs(s, "import", real.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
+			must(t, tableArgs(s, "import", node.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
 			if out := must(t, verify...); !strings.Contains(out, "no difference") || !strings.Contains(out, " 100 counts") {
 				t.Errorf("got %s", out)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != n || v.Liana != n || v.Different != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
-			real.do("edge delete user:2 like note:1")
-			real.do("edge add user:3 like note:777")
-			real.do("edge update user:4 like note:1 --time 2013-01-01")
+			node.do("edge delete user:2 like note:1")
+			node.do("edge add user:3 like note:777")
+			node.do("edge update user:4 like note:1 --time 2013-01-01")
 			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-			want := []difference{
+			want := []Difference{
 				{"missing", "user:2 like note:1", "2017-07-14T02:40:01Z", "-"},
 				{"extra", "user:3 like note:777", "-", ""},
 				{"time", "user:4 like note:1", "2017-07-14T02:40:03Z", "2013-01-01T00:00:00Z"},
 			}
-			if len(v.Shown) == 3 {
-				want[1].Liana = v.Shown[1].Liana // now
+			if len(v.Differences) == 3 {
+				want[1].Liana = v.Differences[1].Liana // now
 			}
-			if v.Different != 3 || !slices.Equal(v.Shown, want) {
+			if v.DifferenceCount != 3 || !slices.Equal(v.Differences, want) {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir", t.TempDir())...); v.Repaired != 3 || v.Different != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir", t.TempDir())...); v.Repaired != 3 || v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != n || v.Liana != n || v.Settled != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.Resolved != 0 {
 				t.Errorf("got %+v", v)
 			}
 			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
@@ -76,33 +76,33 @@ func TestVerifyRedis(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2), fmt.Sprintf("SET views:%d %d", i+1, i))
 	}
 	s.run(lines...)
-	real := startReal(t, "--replication", "1") // no node has all shards
-	other := startReal(t, "--join", real.peer)
+	node := startReal(t, "--replication", "1") // no node has all shards
+	other := startReal(t, "--join", node.peer)
 	eventually(t, "no node has all shards", func() bool {
-		real.do("cluster rebalance")
+		node.do("cluster rebalance")
 		partial := func(addr string) bool {
 			r := liana("status", "--addr", addr, "-o", "json")
 			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3
 		}
-		return partial(real.addr) && partial(other.addr)
+		return partial(node.addr) && partial(other.addr)
 	})
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
-	must(t, redisArgs(t, "import", s, real.addr, keys...)...)
-	verify := redisArgs(t, "verify", s, real.addr, keys...)
-	if v := verifyJSON(t, 0, append(verify, "--full")...); v.Source != 2000 || v.Liana != 2000 || v.Counters != 1000 {
+	must(t, redisArgs(t, "import", s, node.addr, keys...)...)
+	verify := redisArgs(t, "verify", s, node.addr, keys...)
+	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 || v.Counters != 1000 {
 		t.Errorf("got %+v", v)
 	}
-	if v := verifyJSON(t, 0, verify...); v.Source < 500 || v.Counts < 20 {
+	if v := verifyJSON(t, 0, verify...); v.SourceEdges < 500 || v.Counts < 20 {
 		t.Errorf("got %+v", v)
 	}
 	if out := other.do("export counters"); strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
 		t.Errorf("%d lines of counters", strings.Count(out, "\n"))
 	}
-	real.do("edge delete user:2 like note:2")
-	real.do("edge add user:3 like note:777")
-	real.do("counter incr note:9 views")
+	node.do("edge delete user:2 like note:2")
+	node.do("edge add user:3 like note:777")
+	node.do("counter incr note:9 views")
 	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-	if got := fmt.Sprint(v.Shown); v.Different != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 there -} {extra user:3 like note:777 - ") {
+	if got := fmt.Sprint(v.Differences); v.DifferenceCount != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 there -} {extra user:3 like note:777 - ") {
 		t.Errorf("got %+v", v)
 	}
 	r := liana(append(verify, "--full")...)
@@ -117,11 +117,11 @@ func TestVerifyRedis(t *testing.T) {
 func TestFactsAreSorted(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for _, last := range []bool{false, true} {
-		s := &factSorter{dir: t.TempDir()}
+		s := &edgeSorter{dir: t.TempDir()}
 		defer s.close()
 		want := map[edgeID]int64{}
 		for i := range 3000 {
-			f := fact{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
+			f := edgeRecord{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
 			if _, known := want[f.edgeID]; !known || last {
 				want[f.edgeID] = f.time
 			}
@@ -138,7 +138,7 @@ func TestFactsAreSorted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var before fact
+		var before edgeRecord
 		for f, err := m.next(); err == nil; f, err = m.next() {
 			if before.edgeID.compare(f.edgeID) > 0 || want[f.edgeID] != f.time {
 				t.Fatalf("%+v after %+v, want time %d", f, before, want[f.edgeID])
@@ -155,7 +155,7 @@ func TestFactsAreSorted(t *testing.T) {
 func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", maxNeighbors+1)
+	s.addMembers("likers:1", MaxNeighbors+1)
 	_, addr := startFake(t)
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
 	wantOutput(t, exitFaults, "not compared: 1 counts", verify...)

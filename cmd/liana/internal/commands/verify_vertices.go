@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// lookupBatch is how many edges are looked up together, by up to lookupCalls concurrent calls.
-	lookupBatch = 200
-	lookupCalls = 16
+	// lookupBatch is how many edges are looked up together, by up to lookupConcurrency concurrent calls.
+	lookupBatch       = 200
+	lookupConcurrency = 16
 	// maxInactive bounds the cache of inactive vertices to a few tens of MB.
 	maxInactive = 500_000
 )
 
 type vertexID struct {
-	kind string
-	id   uint64
+	vertexType string
+	id         uint64
 }
 
 // inactiveVertices finds the vertices that are hidden, or are being hidden, restored or deleted.
@@ -41,8 +41,8 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 		s.known = make(map[vertexID]bool)
 	}
 	states := make(map[vertexID]*lianav1.VertexState)
-	work, ctx := errgroup.WithContext(ctx)
-	work.SetLimit(lookupCalls)
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(lookupConcurrency)
 	for _, item := range items {
 		vertices := verticesOf(item)
 		for _, v := range vertices {
@@ -51,14 +51,14 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 			}
 			state := new(lianav1.VertexState)
 			states[v] = state
-			work.Go(func() error {
-				job, err := again(ctx, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.kind, Id: v.id}})
+			workers.Go(func() error {
+				job, err := CallWithRetry(ctx, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
 				*state = job.GetState()
 				return err
 			})
 		}
 	}
-	if err := work.Wait(); err != nil {
+	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
 	for v, state := range states {

@@ -17,10 +17,10 @@ import (
 // vertexCall begins a job on a vertex.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
-// vertexPause is the pause between looks at a job that is waited for.
-const vertexPause = 200 * time.Millisecond
+// jobPollInterval is the pause between looks at a job that is waited for.
+const jobPollInterval = 200 * time.Millisecond
 
-func (c *cli) vertexCommand() *cobra.Command {
+func newVertexCommand(env *Env) *cobra.Command {
 	begin := func(name, short, long string, call vertexCall) *cobra.Command {
 		wait := false
 		cmd := &cobra.Command{
@@ -28,7 +28,7 @@ func (c *cli) vertexCommand() *cobra.Command {
 			Example: fmt.Sprintf("  liana vertex %s user:42\n  liana vertex %s user:42 --wait", name, name),
 			Args:    cobra.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return c.changeVertex(cmd.Context(), args[0], wait, call)
+				return runVertexCall(cmd.Context(), env, args[0], wait, call)
 			},
 		}
 		cmd.Flags().BoolVar(&wait, "wait", false, "wait until the job has ended, and show how far it is")
@@ -38,7 +38,7 @@ func (c *cli) vertexCommand() *cobra.Command {
 		Use: "show VERTEX", Short: "Show the state of a vertex, and of the job on it",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return c.changeVertex(cmd.Context(), args[0], false, getVertexJob)
+			return runVertexCall(cmd.Context(), env, args[0], false, getVertexJob)
 		},
 	}
 	jobs := &cobra.Command{
@@ -46,14 +46,14 @@ func (c *cli) vertexCommand() *cobra.Command {
 		Long:    "List the jobs at work in the background: vertices that are being deleted, hidden\nor restored, and derived counters that are being counted.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := c.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
+			resp, err := env.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
 			if err != nil {
 				return err
 			}
-			return c.out.message(answer, func(w io.Writer) { jobsTable(w, answer) })
+			return env.Out.Message(resp, func(w io.Writer) { printJobs(w, resp) })
 		},
 	}
-	return group("vertex", "Delete, hide and restore vertices",
+	return newGroup("vertex", "Delete, hide and restore vertices",
 		begin("delete", "Delete a vertex: its edges in both directions, and its counters",
 			"Delete a vertex: its edges in both directions, and its counters. This begins a job and\nreturns. Until it has ended, edges to and from the vertex are refused.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
@@ -76,32 +76,32 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 	return g.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 }
 
-func (c *cli) changeVertex(ctx context.Context, name string, wait bool, begin vertexCall) error {
-	v, err := parseVertex("VERTEX", name)
+func runVertexCall(ctx context.Context, env *Env, name string, wait bool, begin vertexCall) error {
+	v, err := ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
 	}
-	job, err := begin(ctx, c.Graph(), v)
-	for err == nil && wait && atWork(job.GetState()) {
-		if err := retry.Sleep(ctx, vertexPause); err != nil {
+	job, err := begin(ctx, env.Graph(), v)
+	for err == nil && wait && isJobRunning(job.GetState()) {
+		if err := retry.Sleep(ctx, jobPollInterval); err != nil {
 			return err
 		}
-		job, err = getVertexJob(ctx, c.Graph(), v)
+		job, err = getVertexJob(ctx, env.Graph(), v)
 	}
 	if err != nil {
 		return err
 	}
-	return c.out.message(job, func(w io.Writer) {
+	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, "VERTEX\tSTATE\tEDGES TO DO\tDONE")
-		vertexRow(w, job)
+		printVertexJob(w, job)
 	})
 }
 
-func atWork(s lianav1.VertexState) bool {
+func isJobRunning(s lianav1.VertexState) bool {
 	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING || s == lianav1.VertexState_VERTEX_RESTORING
 }
 
-func vertexRow(w io.Writer, j *lianav1.VertexJob) {
+func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 	total, done := "-", "-" // a plain vertex has no job
 	if j.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
@@ -110,12 +110,12 @@ func vertexRow(w io.Writer, j *lianav1.VertexJob) {
 	fmt.Fprintf(w, "%s:%d\t%s\t%s\t%s\n", j.GetVertex().GetType(), j.GetVertex().GetId(), state, total, done)
 }
 
-func jobsTable(w io.Writer, answer *lianav1.ListJobsResponse) {
+func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
 	fmt.Fprintln(w, "VERTEX\tSTATE\tEDGES TO DO\tDONE")
-	for _, j := range answer.GetVertices() {
-		vertexRow(w, j)
+	for _, j := range resp.GetVertices() {
+		printVertexJob(w, j)
 	}
-	for _, b := range answer.GetBackfills() {
+	for _, b := range resp.GetBackfills() {
 		fmt.Fprintf(w, "%s %s\tcounting\t\t%.0f %%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}
 }

@@ -22,14 +22,14 @@ import (
 
 // watchFlags are the flags of `watch`.
 type watchFlags struct {
-	token, file            string
-	oldest, snapshot, once bool
-	tokens                 bool
-	kinds, edges, vertices []string
-	vertex                 string
+	token, resumeFile             string
+	oldest, snapshot, untilIdle   bool
+	printTokens                   bool
+	kinds, edgeTypes, vertexTypes []string
+	vertex                        string
 }
 
-func (c *cli) watchCommand() *cobra.Command {
+func newWatchCommand(env *Env) *cobra.Command {
 	flags := new(watchFlags)
 	cmd := &cobra.Command{
 		Use:   "watch",
@@ -57,22 +57,22 @@ last one with its data and begins again with --token; without any, with an empty
 			if err != nil {
 				return err
 			}
-			if flags.tokens && !c.out.json {
-				return usagef("--tokens: they are lines of JSON; add -o json")
+			if flags.printTokens && !env.Out.JSON {
+				return Usagef("--tokens: they are lines of JSON; add -o json")
 			}
-			return c.watch(cmd.Context(), flags, request)
+			return runWatch(cmd.Context(), env, flags, request)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&flags.token, "token", "", "go on behind this resume_token of an earlier watch")
-	f.StringVar(&flags.file, "resume-file", "", "file that keeps the token; where it exists the watch goes on behind it")
+	f.StringVar(&flags.resumeFile, "resume-file", "", "file that keeps the token; where it exists the watch goes on behind it")
 	f.BoolVar(&flags.oldest, "oldest", false, "begin with the oldest changes that are kept (default: with what comes now)")
 	f.BoolVar(&flags.snapshot, "snapshot", false, "print all edges first")
-	f.BoolVar(&flags.tokens, "tokens", false, "with -o json, print the token behind all that it stands for")
-	f.BoolVar(&flags.once, "until-idle", false, "end when everything up to now is printed")
+	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print the token behind all that it stands for")
+	f.BoolVar(&flags.untilIdle, "until-idle", false, "end when everything up to now is printed")
 	f.StringSliceVar(&flags.kinds, "kind", nil, "only these changes: added, deleted, updated, counter")
-	f.StringSliceVar(&flags.edges, "edge-type", nil, "only edges of these types")
-	f.StringSliceVar(&flags.vertices, "vertex-type", nil, "only with a vertex of one of these types")
+	f.StringSliceVar(&flags.edgeTypes, "edge-type", nil, "only edges of these types")
+	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "only with a vertex of one of these types")
 	f.StringVar(&flags.vertex, "vertex", "", "only with this vertex")
 	cmd.MarkFlagsMutuallyExclusive("token", "oldest", "snapshot")
 	cmd.MarkFlagsMutuallyExclusive("token", "resume-file")
@@ -85,27 +85,27 @@ var kindNames = map[string]lianav1.ChangeKind{
 }
 
 func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
-	r := &lianav1.WatchRequest{ResumeToken: f.token, EdgeTypes: f.edges, VertexTypes: f.vertices, HeartbeatMs: 1000}
+	r := &lianav1.WatchRequest{ResumeToken: f.token, EdgeTypes: f.edgeTypes, VertexTypes: f.vertexTypes, HeartbeatMs: 1000}
 	if f.oldest {
 		r.Start = lianav1.WatchStart_OLDEST
 	}
 	for _, name := range f.kinds {
 		kind, ok := kindNames[name]
 		if !ok {
-			return nil, usagef("--kind: want added, deleted, updated or counter, got %q", name)
+			return nil, Usagef("--kind: want added, deleted, updated or counter, got %q", name)
 		}
 		r.Kinds = append(r.Kinds, kind)
 	}
 	if f.vertex != "" {
 		var err error
-		if r.Vertex, err = parseVertex("--vertex", f.vertex); err != nil {
+		if r.Vertex, err = ParseVertex("--vertex", f.vertex); err != nil {
 			return nil, err
 		}
 	}
-	if f.file == "" {
+	if f.resumeFile == "" {
 		return r, nil
 	}
-	text, err := os.ReadFile(f.file)
+	text, err := os.ReadFile(f.resumeFile)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
@@ -116,51 +116,51 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	return r, nil
 }
 
-// unfinished stands behind the token of a file whose run was printing all edges. They are
+// snapshotPending stands behind the token of a file whose run was printing all edges. They are
 // printed again then, and the changes from that token on: of edges that were printed and are
 // gone since nothing else tells.
-const unfinished = "snapshot"
+const snapshotPending = "snapshot"
 
 // errIdle: everything up to now is printed.
 var errIdle = errors.New("idle")
 
-// watchPause is the time between attempts to go on.
-const watchPause = 200 * time.Millisecond
+// watchRetryDelay is the time between attempts to go on.
+const watchRetryDelay = 200 * time.Millisecond
 
-func (c *cli) watch(ctx context.Context, flags *watchFlags, request *lianav1.WatchRequest) error {
+func runWatch(ctx context.Context, env *Env, flags *watchFlags, request *lianav1.WatchRequest) error {
 	if err := CheckUTF8(request); err != nil {
 		return err
 	}
-	client := c.Changes()
-	if !c.out.json {
-		fmt.Fprintln(c.stdout, "CHANGE\tWHAT\tTIME OR VALUE\tSLOT\tPOSITION")
+	client := env.Changes()
+	if !env.Out.JSON {
+		fmt.Fprintln(env.Stdout, "CHANGE\tWHAT\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
-	for told := ""; ; {
-		err := c.watchOnce(ctx, client, flags, request)
+	for lastReason := ""; ; {
+		err := watchOnce(ctx, env, client, flags, request)
 		switch {
 		case errors.Is(err, errIdle), ctx.Err() != nil:
 			return nil
-		case !goesOn(err):
+		case !canResumeWatch(err):
 			return err
 		}
-		if why := status.Convert(err).Message(); why != told { // not at each attempt
-			told = why
-			fmt.Fprintf(c.stderr, "watch: %s; going on\n", why)
+		if reason := status.Convert(err).Message(); reason != lastReason { // not at each attempt
+			lastReason = reason
+			fmt.Fprintf(env.Stderr, "watch: %s; going on\n", reason)
 		}
-		if retry.Sleep(ctx, watchPause) != nil {
+		if retry.Sleep(ctx, watchRetryDelay) != nil {
 			return nil
 		}
 	}
 }
 
-// goesOn reports whether a watch that ended so can go on with its token.
-func goesOn(err error) bool {
-	return status.Code(err) == codes.Unavailable || errorInfo(err).GetReason() == "SLOW_WATCHER"
+// canResumeWatch reports whether a watch that ended so can go on with its token.
+func canResumeWatch(err error) bool {
+	return status.Code(err) == codes.Unavailable || ErrorInfo(err).GetReason() == "SLOW_WATCHER"
 }
 
 // watchOnce is one stream; the token of the request moves with what is printed.
-func (c *cli) watchOnce(all context.Context, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
-	ctx, cancel := context.WithCancel(all)
+func watchOnce(parent context.Context, env *Env, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
+	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	stream, err := client.Watch(ctx, request)
 	if err != nil {
@@ -174,21 +174,21 @@ func (c *cli) watchOnce(all context.Context, client lianav1.ChangesClient, flags
 		if first && flags.snapshot {
 			// The watch is open: what changes from now on comes behind the edges.
 			request.ResumeToken = m.GetResumeToken()
-			if err := flags.save(request.ResumeToken, unfinished); err != nil {
+			if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
 				return err
 			}
-			if err := c.printSnapshot(ctx, flags); err != nil {
+			if err := printSnapshot(ctx, env, flags); err != nil {
 				return err
 			}
 			flags.snapshot = false
-			if err := c.passed(flags, request.ResumeToken); err != nil {
+			if err := commitToken(env, flags, request.ResumeToken); err != nil {
 				return err
 			}
 			cancel() // nobody reads this one any more
-			return c.watchOnce(all, client, flags, request)
+			return watchOnce(parent, env, client, flags, request)
 		}
 		for _, change := range m.GetChanges() {
-			if err := c.printChange(change); err != nil {
+			if err := printChange(env, change); err != nil {
 				return err
 			}
 		}
@@ -196,19 +196,19 @@ func (c *cli) watchOnce(all context.Context, client lianav1.ChangesClient, flags
 			continue
 		}
 		request.ResumeToken = m.GetResumeToken()
-		if err := c.passed(flags, request.ResumeToken); err != nil {
+		if err := commitToken(env, flags, request.ResumeToken); err != nil {
 			return err
 		}
-		if flags.once && !first && len(m.GetChanges()) == 0 {
+		if flags.untilIdle && !first && len(m.GetChanges()) == 0 {
 			return errIdle
 		}
 	}
 }
 
-// passed takes note that all is printed up to a token.
-func (c *cli) passed(flags *watchFlags, token string) error {
-	if flags.tokens {
-		if _, err := fmt.Fprintf(c.stdout, "{\"resume_token\":%q}\n", token); err != nil {
+// commitToken takes note that all is printed up to a token.
+func commitToken(env *Env, flags *watchFlags, token string) error {
+	if flags.printTokens {
+		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q}\n", token); err != nil {
 			return err
 		}
 	}
@@ -217,29 +217,29 @@ func (c *cli) passed(flags *watchFlags, token string) error {
 
 // save writes the file, where there is to be one.
 func (f *watchFlags) save(words ...string) error {
-	if f.file == "" {
+	if f.resumeFile == "" {
 		return nil
 	}
-	return writeWhole(f.file, func(w io.Writer) error {
+	return WriteFileAtomic(f.resumeFile, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, strings.Join(words, " "))
 		return err
 	})
 }
 
 // printSnapshot prints all edges that the filters take.
-func (c *cli) printSnapshot(ctx context.Context, flags *watchFlags) error {
-	reader := c.exportReader()
+func printSnapshot(ctx context.Context, env *Env, flags *watchFlags) error {
+	reader := exportReader(env)
 	reader.Console.HideProgress = true
-	kinds := flags.edges
+	kinds := flags.edgeTypes
 	if len(kinds) == 0 {
 		kinds = []string{""}
 	}
 	for _, kind := range kinds {
 		_, err := reader.Edges(ctx, kind, func(e *lianav1.Edge) error {
-			if !flags.takes(e) {
+			if !flags.matches(e) {
 				return nil
 			}
-			return c.printChange(&lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
+			return printChange(env, &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
 		})
 		if err != nil {
 			return err
@@ -248,48 +248,48 @@ func (c *cli) printSnapshot(ctx context.Context, flags *watchFlags) error {
 	return nil
 }
 
-// takes applies the filters that an export does not have.
-func (f *watchFlags) takes(e *lianav1.Edge) bool {
+// matches applies the filters that an export does not have.
+func (f *watchFlags) matches(e *lianav1.Edge) bool {
 	ends := []*lianav1.Vertex{e.GetSrc(), e.GetDst()}
-	if f.vertex != "" && vertexText(ends[0]) != f.vertex && vertexText(ends[1]) != f.vertex {
+	if f.vertex != "" && FormatVertex(ends[0]) != f.vertex && FormatVertex(ends[1]) != f.vertex {
 		return false
 	}
-	return len(f.vertices) == 0 ||
-		slices.Contains(f.vertices, ends[0].GetType()) || slices.Contains(f.vertices, ends[1].GetType())
+	return len(f.vertexTypes) == 0 ||
+		slices.Contains(f.vertexTypes, ends[0].GetType()) || slices.Contains(f.vertexTypes, ends[1].GetType())
 }
 
-func (c *cli) printChange(change *lianav1.Change) error {
-	if c.out.json {
-		text, err := messageJSON(change)
+func printChange(env *Env, change *lianav1.Change) error {
+	if env.Out.JSON {
+		text, err := MarshalJSON(change)
 		if err != nil {
 			return err
 		}
-		_, err = c.stdout.Write(append(text, '\n'))
+		_, err = env.Stdout.Write(append(text, '\n'))
 		return err
 	}
 	what, value := "", ""
 	switch e := change.GetEdge(); {
 	case e != nil:
-		what = fmt.Sprintf("%s %s %s", vertexText(e.GetSrc()), e.GetType(), vertexText(e.GetDst()))
-		value = timeText(e.GetTime())
+		what = fmt.Sprintf("%s %s %s", FormatVertex(e.GetSrc()), e.GetType(), FormatVertex(e.GetDst()))
+		value = FormatTime(e.GetTime())
 	case change.GetCounter().GetKey() != "":
-		what, value = keyText(change.GetCounter().GetKey()), counterChange(change)
+		what, value = quoteKey(change.GetCounter().GetKey()), formatCounterChange(change)
 	default:
-		what, value = vertexText(change.GetCounter().GetVertex())+" "+change.GetCounter().GetMetric(), counterChange(change)
+		what, value = FormatVertex(change.GetCounter().GetVertex())+" "+change.GetCounter().GetMetric(), formatCounterChange(change)
 	}
-	_, err := fmt.Fprintf(c.stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), what, value, change.GetSlot(), change.GetPosition())
+	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), what, value, change.GetSlot(), change.GetPosition())
 	return err
 }
 
-// keyText is a key in one cell. Whoever counts chooses it, and a terminal would obey what it is told.
-func keyText(key string) string {
+// quoteKey is a key in one cell. Whoever counts chooses it, and a terminal would obey what it is told.
+func quoteKey(key string) string {
 	if strings.ContainsFunc(key, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(key)
 	}
 	return key
 }
 
-func counterChange(change *lianav1.Change) string {
+func formatCounterChange(change *lianav1.Change) string {
 	if change.GetDeleted() {
 		return "removed"
 	}

@@ -106,10 +106,10 @@ func TestWatchSaysOnceWhyItWaits(t *testing.T) {
 
 func TestWatchShowsKeysAsText(t *testing.T) {
 	var out bytes.Buffer
-	c := &cli{stdout: &out}
+	c := &Env{Stdout: &out}
 	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
 		out.Reset()
-		if err := c.printChange(&lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {
+		if err := printChange(c, &lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {
 			t.Fatal(err)
 		}
 		if got := strings.Split(out.String(), "\t")[1]; got != want {

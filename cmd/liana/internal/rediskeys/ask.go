@@ -24,22 +24,22 @@ func (i *Items) Next(context.Context) (*Item, error) {
 	return item, nil
 }
 
-// Members finds which of some members there are, by their keys and patterns, and returns
+// Lookup finds which of some members there are, by their keys and patterns, and returns
 // those with their values.
-func (s *Source) Members(ctx context.Context, patterns []Pattern, questions []Item) (Items, error) {
-	answers := make([]redis.Cmder, len(questions))
-	err := s.pipeline(ctx, s.client, func(pipe redis.Pipeliner) {
-		for i, q := range questions {
+func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item) (Items, error) {
+	replies := make([]redis.Cmder, len(queries))
+	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
+		for i, q := range queries {
 			switch patterns[q.Pattern].Kind {
 			case Set:
-				answers[i] = pipe.SIsMember(ctx, q.Key, q.Member)
+				replies[i] = pipe.SIsMember(ctx, q.Key, q.Member)
 			case SortedSet:
-				answers[i] = pipe.ZScore(ctx, q.Key, q.Member)
+				replies[i] = pipe.ZScore(ctx, q.Key, q.Member)
 			case Hash:
-				answers[i] = pipe.HGet(ctx, q.Key, q.Member)
+				replies[i] = pipe.HGet(ctx, q.Key, q.Member)
 			default:
 				bit, _ := strconv.ParseInt(q.Member, 10, 64)
-				answers[i] = pipe.GetBit(ctx, q.Key, min(max(bit, 0), maxBit))
+				replies[i] = pipe.GetBit(ctx, q.Key, min(max(bit, 0), maxBit))
 			}
 		}
 	})
@@ -47,23 +47,23 @@ func (s *Source) Members(ctx context.Context, patterns []Pattern, questions []It
 		return nil, err
 	}
 	var out Items
-	for i, q := range questions {
-		err := answers[i].Err()
+	for i, q := range queries {
+		err := replies[i].Err()
 		if err != nil && !errors.Is(err, redis.Nil) { // it may be there
 			return nil, fmt.Errorf("looking for %s in %s: %w", q.Member, q.Key, err)
 		}
-		there := err == nil
-		switch a := answers[i].(type) {
+		exists := err == nil
+		switch a := replies[i].(type) {
 		case *redis.BoolCmd:
-			there = there && a.Val()
+			exists = exists && a.Val()
 		case *redis.IntCmd:
-			there = there && a.Val() == 1
+			exists = exists && a.Val() == 1
 		case *redis.FloatCmd:
 			q.Value = strconv.FormatFloat(a.Val(), 'f', -1, 64)
 		case *redis.StringCmd:
 			q.Value = a.Val()
 		}
-		if there {
+		if exists {
 			q.ID, _ = patterns[q.Pattern].id(q.Key)
 			out = append(out, q)
 		}
@@ -75,9 +75,9 @@ func (s *Source) Members(ctx context.Context, patterns []Pattern, questions []It
 const maxBit = 1<<32 - 1
 
 // Size is how many members a value has.
-func (s *Source) Size(ctx context.Context, kind Kind, key string) (uint64, error) {
+func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error) {
 	var n *redis.IntCmd
-	err := s.pipeline(ctx, s.client, func(pipe redis.Pipeliner) {
+	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		switch kind {
 		case Set:
 			n = pipe.SCard(ctx, key)
@@ -98,10 +98,10 @@ func (s *Source) Size(ctx context.Context, kind Kind, key string) (uint64, error
 
 // Scan returns the members of one key. It reads in small steps, and stops once it has at least
 // limit members. As with SSCAN, a member can appear more than once.
-func (s *Source) Scan(ctx context.Context, kind Kind, key string, limit int) ([]string, error) {
+func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) ([]string, error) {
 	var names []string
-	for v := (&value{key: key}); ; {
-		err := s.read(ctx, []Pattern{{Kind: kind}}, []*value{v})
+	for v := (&keyScan{key: key}); ; {
+		err := c.readChunks(ctx, []Pattern{{Kind: kind}}, []*keyScan{v})
 		if err = errors.Join(err, v.err); err != nil {
 			return nil, fmt.Errorf("reading the members of %s: %w", key, err)
 		}
@@ -115,17 +115,17 @@ func (s *Source) Scan(ctx context.Context, kind Kind, key string, limit int) ([]
 }
 
 // Sample returns about n members of random keys. Where few keys fit a pattern, it finds fewer.
-func (s *Source) Sample(ctx context.Context, patterns []Pattern, n int) (Items, error) {
-	const ofEach = 3 // members of one key at most
-	nodes, err := s.nodes(ctx)
+func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, error) {
+	const maxPerKey = 3 // members of one key at most
+	nodes, err := c.nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := s.Read(patterns, nil)
-	var values []*value
+	r := c.Read(patterns, nil)
+	var values []*keyScan
 	for _, node := range nodes {
 		keys := make([]*redis.StringCmd, n)
-		err := s.pipeline(ctx, node, func(pipe redis.Pipeliner) {
+		err := c.pipeline(ctx, node, func(pipe redis.Pipeliner) {
 			for i := range keys {
 				keys[i] = pipe.RandomKey(ctx)
 			}
@@ -139,14 +139,14 @@ func (s *Source) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 			}
 		}
 	}
-	if err := s.read(ctx, patterns, values); err != nil {
+	if err := c.readChunks(ctx, patterns, values); err != nil {
 		return nil, err
 	}
 	var out Items
 	for _, v := range values {
 		rand.Shuffle(len(v.members), func(i, j int) { v.members[i], v.members[j] = v.members[j], v.members[i] })
-		v.members = v.members[:min(len(v.members), ofEach)]
-		r.take(v, nil, nil)
+		v.members = v.members[:min(len(v.members), maxPerKey)]
+		r.emit(v, nil, nil)
 		out = append(out, r.items...)
 	}
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })

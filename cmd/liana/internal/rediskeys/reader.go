@@ -23,16 +23,16 @@ type Item struct {
 	// When the key expires, in µs since 1970; 0: never.
 	ExpireAt int64
 	// The key was gone when its turn came.
-	Gone bool
+	Vanished bool
 	// The key cannot be read so, such as a list where a set was expected.
 	Err error
 	// Where reading goes on so that nothing is left out. Some items before may come again.
-	After *Place
+	After *Position
 }
 
-// Place is how far reading has come. Its cursors belong to a process of a Redis: after a
+// Position is how far reading has come. Its cursors belong to a process of a Redis: after a
 // restart of that the same keys have another order.
-type Place struct {
+type Position struct {
 	// The slots that are still to be read, after the first time through; nil: all.
 	Only slotMap `json:"only,omitempty"`
 	// Who had which slot when this time through began.
@@ -40,36 +40,36 @@ type Place struct {
 	Round int     `json:"round"`
 	// Processes that are through, and the one at work with its cursor.
 	Done   []string `json:"done,omitempty"`
-	Run    string   `json:"run,omitempty"`
+	RunID  string   `json:"run,omitempty"`
 	Cursor uint64   `json:"cursor"`
 	// A value in the middle, and the cursor in it.
-	Key   string `json:"key,omitempty"`
-	Inner uint64 `json:"inner,omitempty"`
+	Key          string `json:"key,omitempty"`
+	MemberCursor uint64 `json:"inner,omitempty"`
 }
 
 // Reader reads all keys of some patterns. Every key that is there from the beginning to
 // the end is read, whatever happens to others; SCAN may give some of them twice.
 type Reader struct {
-	source   *Source
+	client   *Client
 	patterns []Pattern
-	at       Place
+	pos      Position
 	started  bool
 	nodes    []*redis.Client
 
 	// Values of the page at work; the last is the next.
-	page []*value
+	page []*keyScan
 	// Where the page began, and where the one after it does.
-	pageAt, next Place
+	pageStart, nextPage Position
 	// The page is the last one of its node.
-	last  bool
-	items []Item
+	lastPage bool
+	items    []Item
 }
 
 // Read reads from a place on; nil is the beginning.
-func (s *Source) Read(patterns []Pattern, from *Place) *Reader {
-	r := &Reader{source: s, patterns: patterns}
+func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
+	r := &Reader{client: c, patterns: patterns}
 	if from != nil {
-		r.at, r.started = *from, from.Run != "" || len(from.Done) > 0
+		r.pos, r.started = *from, from.RunID != "" || len(from.Done) > 0
 	}
 	return r
 }
@@ -90,29 +90,29 @@ func (r *Reader) Next(ctx context.Context) (*Item, error) {
 func (r *Reader) fill(ctx context.Context) error {
 	if n := len(r.page); n > 0 {
 		v := r.page[n-1]
-		before, after := r.pageAt, r.pageAt
-		if v.from != 0 {
-			before.Key, before.Inner = v.key, v.from
+		before, after := r.pageStart, r.pageStart
+		if v.chunkStart != 0 {
+			before.Key, before.MemberCursor = v.key, v.chunkStart
 		}
 		if v.cursor != 0 {
-			after.Key, after.Inner = v.key, v.cursor
+			after.Key, after.MemberCursor = v.key, v.cursor
 		} else if r.page = r.page[:n-1]; n == 1 {
-			after = r.next
+			after = r.nextPage
 		}
-		r.take(v, &before, &after)
+		r.emit(v, &before, &after)
 		if v.cursor == 0 {
 			return nil
 		}
-		return r.source.read(ctx, r.patterns, []*value{v})
+		return r.client.readChunks(ctx, r.patterns, []*keyScan{v})
 	}
-	return r.turn(ctx)
+	return r.readPage(ctx)
 }
 
-// take makes items of the members that were read of a value in one step. Who goes on behind
+// emit makes items of the members that were read of a value in one step. Who goes on behind
 // one of them needs the others: the last alone has the place behind the step.
-func (r *Reader) take(v *value, before, after *Place) {
-	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Gone: v.gone, Err: v.err, After: after}
-	if v.gone || v.err != nil {
+func (r *Reader) emit(v *keyScan, before, after *Position) {
+	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after}
+	if v.vanished || v.err != nil {
 		r.items = []Item{item}
 		return
 	}
@@ -126,43 +126,43 @@ func (r *Reader) take(v *value, before, after *Place) {
 	}
 }
 
-// turn reads the next page of keys, and the first step of all their values.
-func (r *Reader) turn(ctx context.Context) error {
+// readPage reads the next page of keys, and the first step of all their values.
+func (r *Reader) readPage(ctx context.Context) error {
 	if !r.started {
-		if err := r.begin(ctx, nil); err != nil {
+		if err := r.startRound(ctx, nil); err != nil {
 			return err
 		}
 	}
 	if r.nodes == nil {
 		var err error
-		if r.nodes, err = r.source.nodes(ctx); err != nil {
+		if r.nodes, err = r.client.nodes(ctx); err != nil {
 			return err
 		}
 	}
 	if len(r.nodes) == 0 {
-		return r.finish(ctx)
+		return r.finishRound(ctx)
 	}
-	if r.last {
-		return r.leave(ctx)
+	if r.lastPage {
+		return r.finishNode(ctx)
 	}
 	keys, run, cursor, err := r.scan(ctx, r.nodes[0])
 	if err != nil {
-		return r.lost(ctx, err)
+		return r.handleNodeError(ctx, err)
 	}
-	if slices.Contains(r.at.Done, run) {
+	if slices.Contains(r.pos.Done, run) {
 		r.nodes = r.nodes[1:]
 		return nil
 	}
-	if r.at.Run != run {
-		stale := r.at.Cursor != 0 // so are the keys
-		r.restart(run)
+	if r.pos.RunID != run {
+		stale := r.pos.Cursor != 0 // so are the keys
+		r.restartNode(run)
 		if stale {
 			return nil
 		}
 	}
-	r.pageAt, r.next = r.at, r.at
-	if r.last = cursor == 0; !r.last {
-		r.next.Cursor, r.next.Key, r.next.Inner = cursor, "", 0
+	r.pageStart, r.nextPage = r.pos, r.pos
+	if r.lastPage = cursor == 0; !r.lastPage {
+		r.nextPage.Cursor, r.nextPage.Key, r.nextPage.MemberCursor = cursor, "", 0
 	}
 	r.page = r.page[:0]
 	for _, key := range keys {
@@ -170,38 +170,38 @@ func (r *Reader) turn(ctx context.Context) error {
 			r.page = append(r.page, v)
 		}
 	}
-	r.at = r.next
+	r.pos = r.nextPage
 	if len(r.page) == 0 {
 		return nil
 	}
-	return r.source.read(ctx, r.patterns, r.page)
+	return r.client.readChunks(ctx, r.patterns, r.page)
 }
 
-// restart begins the node at work anew, with the process that answers now.
-func (r *Reader) restart(run string) {
-	if r.at.Run != "" {
-		r.source.say("the Redis at %s has restarted, or is another one: its keys are read from the beginning", r.nodes[0].Options().Addr)
+// restartNode begins the node at work anew, with the process that answers now.
+func (r *Reader) restartNode(run string) {
+	if r.pos.RunID != "" {
+		r.client.logf("the Redis at %s has restarted, or is another one: its keys are read from the beginning", r.nodes[0].Options().Addr)
 	}
-	r.at.Run, r.at.Cursor, r.at.Key, r.at.Inner, r.last = run, 0, "", 0, false
+	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = run, 0, "", 0, false
 }
 
-// leave ends a node whose values are all read, if they came from one process: after a
+// finishNode ends a node whose values are all read, if they came from one process: after a
 // restart the cursors of long values have led through another order.
-func (r *Reader) leave(ctx context.Context) error {
+func (r *Reader) finishNode(ctx context.Context) error {
 	var info *redis.StringCmd
-	err := r.source.pipeline(ctx, r.nodes[0], func(pipe redis.Pipeliner) { info = pipe.Info(ctx, "server") })
+	err := r.client.pipeline(ctx, r.nodes[0], func(pipe redis.Pipeliner) { info = pipe.Info(ctx, "server") })
 	if err == nil {
 		err = info.Err()
 	}
 	if err != nil {
-		return r.lost(ctx, err)
+		return r.handleNodeError(ctx, err)
 	}
-	if run := runID(info); run != r.at.Run {
-		r.restart(run)
+	if run := runID(info); run != r.pos.RunID {
+		r.restartNode(run)
 		return nil
 	}
-	r.at.Done = append(slices.Clone(r.at.Done), r.at.Run)
-	r.at.Run, r.at.Cursor, r.at.Key, r.at.Inner, r.last = "", 0, "", 0, false
+	r.pos.Done = append(slices.Clone(r.pos.Done), r.pos.RunID)
+	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = "", 0, "", 0, false
 	r.nodes = r.nodes[1:]
 	return nil
 }
@@ -217,15 +217,15 @@ func runID(info *redis.StringCmd) string {
 }
 
 // match is a key as a value to read, or nil.
-func (r *Reader) match(key string) *value {
-	if r.at.Only != nil && !r.at.Only.has(slotOf(key)) {
+func (r *Reader) match(key string) *keyScan {
+	if r.pos.Only != nil && !r.pos.Only.has(slotOf(key)) {
 		return nil
 	}
 	for i := range r.patterns {
 		if id, ok := r.patterns[i].id(key); ok {
-			v := &value{key: key, id: id, pattern: i}
-			if key == r.at.Key {
-				v.cursor = r.at.Inner
+			v := &keyScan{key: key, id: id, pattern: i}
+			if key == r.pos.Key {
+				v.cursor = r.pos.MemberCursor
 			}
 			return v
 		}
@@ -241,9 +241,9 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	if len(r.patterns) == 1 {
 		match = r.patterns[0].glob()
 	}
-	err = r.source.pipeline(ctx, node, func(pipe redis.Pipeliner) {
+	err = r.client.pipeline(ctx, node, func(pipe redis.Pipeliner) {
 		info = pipe.Info(ctx, "server")
-		scan = pipe.Scan(ctx, r.at.Cursor, match, keysStep)
+		scan = pipe.Scan(ctx, r.pos.Cursor, match, keysPerScan)
 	})
 	if err == nil {
 		keys, cursor, err = scan.Result()
@@ -251,46 +251,46 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	return keys, runID(info), cursor, err
 }
 
-// lost begins anew where a node of a cluster does not come back: another one has its keys.
-func (r *Reader) lost(ctx context.Context, err error) error {
-	if r.source.cluster == nil || ctx.Err() != nil || !transient(err) || r.at.Round >= maxRounds {
+// handleNodeError begins anew where a node of a cluster does not come back: another one has its keys.
+func (r *Reader) handleNodeError(ctx context.Context, err error) error {
+	if r.client.cluster == nil || ctx.Err() != nil || !isTransient(err) || r.pos.Round >= maxRounds {
 		return err
 	}
-	r.source.say("%s does not answer (%v): the cluster is read again", r.nodes[0].Options().Addr, err)
-	return r.begin(ctx, r.at.Only)
+	r.client.logf("%s does not answer (%v): the cluster is read again", r.nodes[0].Options().Addr, err)
+	return r.startRound(ctx, r.pos.Only)
 }
 
-// begin starts a time through all nodes, for some slots or (nil) all keys.
-func (r *Reader) begin(ctx context.Context, only slotMap) error {
-	slots, err := r.source.slots(ctx)
+// startRound starts a time through all nodes, for some slots or (nil) all keys.
+func (r *Reader) startRound(ctx context.Context, only slotMap) error {
+	slots, err := r.client.slots(ctx)
 	if err != nil {
 		return err
 	}
-	r.at = Place{Only: only, Slots: slots, Round: r.at.Round + 1}
-	r.started, r.nodes, r.last = true, nil, false
+	r.pos = Position{Only: only, Slots: slots, Round: r.pos.Round + 1}
+	r.started, r.nodes, r.lastPage = true, nil, false
 	return nil
 }
 
 // maxRounds bounds how often moved slots are read again.
 const maxRounds = 50
 
-// finish ends a time through all nodes. Keys that moved from a node not yet read to one
+// finishRound ends a time through all nodes. Keys that moved from a node not yet read to one
 // that was are read in a further time, which is for their slots alone.
-func (r *Reader) finish(ctx context.Context) error {
-	now, err := r.source.slots(ctx)
+func (r *Reader) finishRound(ctx context.Context) error {
+	now, err := r.client.slots(ctx)
 	if err != nil {
 		return err
 	}
-	again := r.at.Slots.changed(now)
-	if r.at.Slots == nil || len(again) == 0 {
+	moved := r.pos.Slots.changed(now)
+	if r.pos.Slots == nil || len(moved) == 0 {
 		return io.EOF
 	}
-	if r.at.Round >= maxRounds {
-		return errKeepsMoving
+	if r.pos.Round >= maxRounds {
+		return errStillResharding
 	}
-	if err := retry.Sleep(ctx, min(time.Duration(r.at.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
+	if err := retry.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
 		return err
 	}
-	r.source.say("slots of the cluster have moved: their keys are read again")
-	return r.begin(ctx, again)
+	r.client.logf("slots of the cluster have moved: their keys are read again")
+	return r.startRound(ctx, moved)
 }

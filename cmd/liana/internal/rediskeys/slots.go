@@ -26,16 +26,16 @@ type slotRange struct {
 type slotMap []slotRange
 
 // nodes returns a client for each server that has keys of its own.
-func (s *Source) nodes(ctx context.Context) ([]*redis.Client, error) {
-	if single, ok := s.client.(*redis.Client); ok {
+func (c *Client) nodes(ctx context.Context) ([]*redis.Client, error) {
+	if single, ok := c.client.(*redis.Client); ok {
 		return []*redis.Client{single}, nil
 	}
 	var mu sync.Mutex
 	var out []*redis.Client
-	err := s.insist(ctx, func() error {
+	err := c.withRetry(ctx, func() error {
 		out = nil
-		s.cluster.ReloadState(ctx)
-		return s.cluster.ForEachMaster(ctx, func(_ context.Context, c *redis.Client) error {
+		c.cluster.ReloadState(ctx)
+		return c.cluster.ForEachMaster(ctx, func(_ context.Context, c *redis.Client) error {
 			mu.Lock()
 			defer mu.Unlock()
 			out = append(out, c)
@@ -47,36 +47,36 @@ func (s *Source) nodes(ctx context.Context) ([]*redis.Client, error) {
 }
 
 // slots reads the map; nil where there is no cluster.
-func (s *Source) slots(ctx context.Context) (slotMap, error) {
-	if s.cluster == nil {
+func (c *Client) slots(ctx context.Context) (slotMap, error) {
+	if c.cluster == nil {
 		return nil, nil
 	}
-	nodes, err := s.nodes(ctx)
+	nodes, err := c.nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var owners [slotCount]string
-	var way []int
+	var migrating []int
 	for _, node := range nodes {
 		var text string
-		if err := s.insist(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err }); err != nil {
+		if err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err }); err != nil {
 			return nil, fmt.Errorf("reading the map of the cluster: %w", err)
 		}
-		way = append(way, ownSlots(text, &owners)...)
+		migrating = append(migrating, parseOwnSlots(text, &owners)...)
 	}
-	for _, slot := range way {
-		owners[slot] += moved
+	for _, slot := range migrating {
+		owners[slot] += migratingMark
 	}
 	return newSlotMap(&owners), nil
 }
 
-// moved marks a slot whose keys are on their way.
-const moved = "*"
+// migratingMark marks a slot whose keys are on their way.
+const migratingMark = "*"
 
-// ownSlots takes what CLUSTER NODES says of the node that was asked, which knows itself
+// parseOwnSlots takes what CLUSTER NODES says of the node that was asked, which knows itself
 // best: the slots that it has, and those that it gives away or takes, [SLOT->-NODE] and
 // [SLOT-<-NODE], which are returned.
-func ownSlots(clusterNodes string, owners *[slotCount]string) (way []int) {
+func parseOwnSlots(clusterNodes string, owners *[slotCount]string) (migrating []int) {
 	for line := range strings.Lines(clusterNodes) {
 		f := strings.Fields(line)
 		if len(f) < 8 || !strings.Contains(f[2], "myself") {
@@ -85,7 +85,7 @@ func ownSlots(clusterNodes string, owners *[slotCount]string) (way []int) {
 		for _, word := range f[8:] {
 			first, last := 0, 0
 			if _, err := fmt.Sscanf(word, "[%d-", &first); err == nil && first >= 0 && first < slotCount {
-				way = append(way, first)
+				migrating = append(migrating, first)
 				continue
 			}
 			if n, _ := fmt.Sscanf(word, "%d-%d", &first, &last); n == 1 {
@@ -96,7 +96,7 @@ func ownSlots(clusterNodes string, owners *[slotCount]string) (way []int) {
 			}
 		}
 	}
-	return way
+	return migrating
 }
 
 func newSlotMap(owners *[slotCount]string) slotMap {
@@ -129,7 +129,7 @@ func (m slotMap) changed(later slotMap) slotMap {
 	var out slotMap
 	for slot := range slotCount {
 		before, after := m.owner(slot), later.owner(slot)
-		if before == after && !strings.HasSuffix(after, moved) {
+		if before == after && !strings.HasSuffix(after, migratingMark) {
 			continue
 		}
 		if n := len(out); n > 0 && out[n-1].Last == slot-1 {
@@ -165,4 +165,4 @@ func slotOf(key string) int {
 	return int(crc) % slotCount
 }
 
-var errKeepsMoving = errors.New("slots of the Redis Cluster keep moving: run the same command again when its resharding is over")
+var errStillResharding = errors.New("slots of the Redis Cluster keep moving: run the same command again when its resharding is over")

@@ -19,28 +19,28 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
-// patience is how long a Redis may be away before reading is given up.
-const patience = 2 * time.Minute
+// retryTimeout is how long a Redis may be away before reading is given up.
+const retryTimeout = 2 * time.Minute
 
 // maxReplyBytes limits the replies of one round trip. It allows about 2 KiB for each member when
-// membersStep members of keysStep keys are read together.
+// membersPerScan members of keysPerScan keys are read together.
 const maxReplyBytes = 256 << 20
 
 // dialTimeout applies if the URL has no dial_timeout.
 const dialTimeout = 5 * time.Second
 
-// Source is a Redis.
-type Source struct {
+// Client is a Redis.
+type Client struct {
 	// client reaches any key; cluster is the same where it is a cluster, else nil.
 	client  redis.UniversalClient
 	cluster *redis.ClusterClient
 	// Says what happens to the connection, for people.
-	say func(format string, args ...any)
+	logf func(format string, args ...any)
 }
 
 // Open connects to redis://host:port/db or rediss://… (TLS). A node of a cluster stands
 // for all of it.
-func Open(ctx context.Context, address *url.URL, password string, say func(string, ...any)) (*Source, error) {
+func Open(ctx context.Context, address *url.URL, password string, logf func(string, ...any)) (*Client, error) {
 	options, err := redis.ParseURL(address.String())
 	if err != nil {
 		return nil, err
@@ -56,25 +56,25 @@ func Open(ctx context.Context, address *url.URL, password string, say func(strin
 		return nil, errors.Join(fmt.Errorf("connecting to %s: %w", address.Host, err), single.Close())
 	}
 	if !strings.Contains(info, "cluster_enabled:1") {
-		return &Source{client: single, say: say}, nil
+		return &Client{client: single, logf: logf}, nil
 	}
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{options.Addr}, Username: options.Username,
 		Password: options.Password, TLSConfig: options.TLSConfig, Dialer: options.Dialer})
-	return &Source{client: cluster, cluster: cluster, say: say}, single.Close()
+	return &Client{client: cluster, cluster: cluster, logf: logf}, single.Close()
 }
 
 // Close ends all connections.
-func (s *Source) Close() error { return s.client.Close() }
+func (c *Client) Close() error { return c.client.Close() }
 
-// insist repeats what fails since a server is away or just changes its role.
-func (s *Source) insist(ctx context.Context, do func() error) error {
-	policy := retry.Policy{Retryable: transient, Timeout: patience, OnFirstRetry: func(err error) {
-		s.say("Redis is unavailable (%v); retrying for up to %s", err, patience)
+// withRetry repeats what fails since a server is away or just changes its role.
+func (c *Client) withRetry(ctx context.Context, do func() error) error {
+	policy := retry.Policy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
+		c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
 	}}
 	return policy.Do(ctx, do)
 }
 
-func transient(err error) bool {
+func isTransient(err error) bool {
 	var network net.Error
 	if errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, redis.ErrClosed) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return true
@@ -89,8 +89,8 @@ func transient(err error) bool {
 
 // pipeline sends commands at once and returns when all have an answer. An error that is
 // the answer to one command is left to who reads that answer.
-func (s *Source) pipeline(ctx context.Context, client redis.UniversalClient, fill func(redis.Pipeliner)) error {
-	return s.insist(ctx, func() error {
+func (c *Client) pipeline(ctx context.Context, client redis.UniversalClient, fill func(redis.Pipeliner)) error {
+	return c.withRetry(ctx, func() error {
 		pipe := client.Pipeline()
 		fill(pipe)
 		commands, err := pipe.Exec(ctx)
@@ -98,8 +98,8 @@ func (s *Source) pipeline(ctx context.Context, client redis.UniversalClient, fil
 			return nil
 		}
 		for _, command := range commands {
-			var answer redis.Error
-			if err := command.Err(); err != nil && (!errors.As(err, &answer) || transient(err)) {
+			var reply redis.Error
+			if err := command.Err(); err != nil && (!errors.As(err, &reply) || isTransient(err)) {
 				return err
 			}
 		}

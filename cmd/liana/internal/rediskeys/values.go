@@ -13,35 +13,35 @@ import (
 // Sizes of one step: each is a command that takes Redis about a millisecond, whatever the length
 // of the value.
 const (
-	keysStep    = 250
-	membersStep = 500
-	bytesStep   = 16 << 10 // of a bitmap
+	keysPerScan    = 250
+	membersPerScan = 500
+	bytesPerRead   = 16 << 10 // of a bitmap
 )
 
 // member is one of a value: of a sorted set with its score, of a hash with the field's value.
 type member struct{ name, value string }
 
-// value is one key with the members read so far.
-type value struct {
+// keyScan is one key with the members read so far.
+type keyScan struct {
 	key, id string
 	pattern int
 	// When the key expires, in µs since 1970; 0: never.
 	expireAt int64
 	members  []member
 	// Where the step with these members began, and where the next one does; 0: all is read.
-	from, cursor uint64
-	gone         bool
-	err          error // of this key alone, such as another type
+	chunkStart, cursor uint64
+	vanished           bool
+	err                error // of this key alone, such as another type
 }
 
-// read does the next step of each value, all in one round trip.
-func (s *Source) read(ctx context.Context, patterns []Pattern, values []*value) error {
+// readChunks does the next step of each value, all in one round trip.
+func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*keyScan) error {
 	ttls := make([]*redis.DurationCmd, len(values))
-	steps := make([]redis.Cmder, len(values))
-	err := s.pipeline(ctx, s.client, func(pipe redis.Pipeliner) {
+	replies := make([]redis.Cmder, len(values))
+	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		for i, v := range values {
 			ttls[i] = pipe.PTTL(ctx, v.key)
-			steps[i] = v.step(ctx, pipe, patterns[v.pattern].Kind)
+			replies[i] = v.queueRead(ctx, pipe, patterns[v.pattern].Kind)
 		}
 	})
 	if err != nil {
@@ -53,45 +53,45 @@ func (s *Source) read(ctx context.Context, patterns []Pattern, values []*value) 
 		if ttl := ttls[i].Val(); ttl > 0 {
 			v.expireAt = now.Add(ttl).UnixMicro()
 		}
-		v.take(steps[i])
+		v.parseReply(replies[i])
 	}
 	return nil
 }
 
-func (v *value) step(ctx context.Context, pipe redis.Pipeliner, kind Kind) redis.Cmder {
+func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind) redis.Cmder {
 	switch kind {
 	case Set:
-		return pipe.SScan(ctx, v.key, v.cursor, "", membersStep)
+		return pipe.SScan(ctx, v.key, v.cursor, "", membersPerScan)
 	case SortedSet:
-		return pipe.ZScan(ctx, v.key, v.cursor, "", membersStep)
+		return pipe.ZScan(ctx, v.key, v.cursor, "", membersPerScan)
 	case Hash:
-		return pipe.HScan(ctx, v.key, v.cursor, "", membersStep)
+		return pipe.HScan(ctx, v.key, v.cursor, "", membersPerScan)
 	case Bitmap:
-		return pipe.GetRange(ctx, v.key, int64(v.cursor), int64(v.cursor)+bytesStep-1)
+		return pipe.GetRange(ctx, v.key, int64(v.cursor), int64(v.cursor)+bytesPerRead-1)
 	default:
 		return pipe.Get(ctx, v.key)
 	}
 }
 
-// take reads the answer to a step. No value of Redis is empty but strings, and neither
+// parseReply reads the answer to a step. No value of Redis is empty but strings, and neither
 // bitmaps nor counters are: what has nothing at its beginning is gone.
-func (v *value) take(answer redis.Cmder) {
+func (v *keyScan) parseReply(reply redis.Cmder) {
 	v.members = nil
-	v.from, v.cursor = v.cursor, 0
-	first := v.from == 0
-	if v.err = answer.Err(); errors.Is(v.err, redis.Nil) {
-		v.gone, v.err = true, nil
+	v.chunkStart, v.cursor = v.cursor, 0
+	first := v.chunkStart == 0
+	if v.err = reply.Err(); errors.Is(v.err, redis.Nil) {
+		v.vanished, v.err = true, nil
 		return
 	}
 	if v.err != nil {
 		return
 	}
-	switch a := answer.(type) {
+	switch a := reply.(type) {
 	case *redis.ScanCmd:
 		var names []string
 		names, v.cursor = a.Val()
-		v.members = members(names, a.Args()[0] != "sscan")
-		v.gone = first && len(names) == 0 && v.cursor == 0
+		v.members = parseMembers(names, a.Args()[0] != "sscan")
+		v.vanished = first && len(names) == 0 && v.cursor == 0
 	case *redis.StringCmd:
 		if a.Args()[0] == "get" {
 			v.members = []member{{value: a.Val()}}
@@ -99,15 +99,15 @@ func (v *value) take(answer redis.Cmder) {
 		}
 		offset, _ := a.Args()[2].(int64)
 		v.members = setBits(a.Val(), uint64(offset)*8)
-		if len(a.Val()) == bytesStep {
-			v.cursor = uint64(offset) + bytesStep
+		if len(a.Val()) == bytesPerRead {
+			v.cursor = uint64(offset) + bytesPerRead
 		}
-		v.gone = first && len(a.Val()) == 0
+		v.vanished = first && len(a.Val()) == 0
 	}
 }
 
-// members pairs what HSCAN and ZSCAN answer.
-func members(names []string, pairs bool) []member {
+// parseMembers pairs what HSCAN and ZSCAN answer.
+func parseMembers(names []string, pairs bool) []member {
 	var out []member
 	if !pairs {
 		for _, name := range names {
@@ -134,18 +134,18 @@ func setBits(text string, from uint64) []member {
 	return out
 }
 
-// Reading is what a key that is a number holds now.
-type Reading struct {
+// CounterValue is what a key that is a number holds now.
+type CounterValue struct {
 	Value    string
 	ExpireAt int64 // µs since 1970; 0: never
-	Gone     bool
+	Vanished bool
 	Err      error // of this key alone, such as another type
 }
 
-// Numbers reads strings, or fields of hashes where fields has a name, in one round trip.
-func (s *Source) Numbers(ctx context.Context, keys, fields []string) ([]Reading, error) {
+// ReadCounters reads strings, or fields of hashes where fields has a name, in one round trip.
+func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]CounterValue, error) {
 	ttls, gets := make([]*redis.DurationCmd, len(keys)), make([]*redis.StringCmd, len(keys))
-	err := s.pipeline(ctx, s.client, func(pipe redis.Pipeliner) {
+	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		for i, key := range keys {
 			ttls[i] = pipe.PTTL(ctx, key)
 			if gets[i] = pipe.Get(ctx, key); fields[i] != "" {
@@ -153,11 +153,11 @@ func (s *Source) Numbers(ctx context.Context, keys, fields []string) ([]Reading,
 			}
 		}
 	})
-	out := make([]Reading, len(keys))
+	out := make([]CounterValue, len(keys))
 	now := time.Now()
 	for i := range out {
 		if out[i].Value, out[i].Err = gets[i].Result(); errors.Is(out[i].Err, redis.Nil) {
-			out[i].Gone, out[i].Err = true, nil
+			out[i].Vanished, out[i].Err = true, nil
 		}
 		if ttl := ttls[i].Val(); ttl > 0 {
 			out[i].ExpireAt = now.Add(ttl).UnixMicro()

@@ -7,16 +7,16 @@ import (
 
 // Rows that cannot be asked for may be there: an empty answer would say that they are not.
 func TestFindRefusesColumnsThatDoNotCompareExactly(t *testing.T) {
-	for kind, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "TEXT": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
-		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, kinds: []string{kind, kind}}
-		if _, err := table.Find(t.Context(), []int{0, 1}, [][]uint64{{1, 2}}); err == nil || !strings.Contains(err.Error(), kind) {
-			t.Errorf("%s: finding: got %v", kind, err)
+	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "TEXT": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
+		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, types: []string{sqlType, sqlType}}
+		if _, err := table.Find(t.Context(), []int{0, 1}, [][]uint64{{1, 2}}); err == nil || !strings.Contains(err.Error(), sqlType) {
+			t.Errorf("%s: finding: got %v", sqlType, err)
 		}
-		if _, err := table.Count(t.Context(), 0, 1, 2); err == nil || !strings.Contains(err.Error(), kind) {
-			t.Errorf("%s: counting: got %v", kind, err)
+		if _, err := table.Count(t.Context(), 0, 1, 2); err == nil || !strings.Contains(err.Error(), sqlType) {
+			t.Errorf("%s: counting: got %v", sqlType, err)
 		}
 	}
-	small := &Table{db: &Database{dialect: postgresDialect{}}, names: []string{"a"}, kinds: []string{"INT2"}}
+	small := &Table{db: &Database{dialect: postgresDialect{}}, names: []string{"a"}, types: []string{"INT2"}}
 	if rows, err := small.Find(t.Context(), []int{0}, [][]uint64{{1 << 20}}); len(rows) > 0 || err != nil {
 		t.Errorf("a number beyond the column: got %v, %v", rows, err)
 	}

@@ -53,53 +53,53 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 
 func (mysqlDialect) quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
-func (mysqlDialect) parameter(int) string { return "?" }
+func (mysqlDialect) placeholder(int) string { return "?" }
 
-// behind is written out column by column: MySQL compares rows, (a, b) > (?, ?), without
+// keyAfter is written out column by column: MySQL compares rows, (a, b) > (?, ?), without
 // the index.
-func (mysqlDialect) behind(key []string, values []any) (string, []any) {
-	var ways []string
+func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
+	var alternatives []string
 	var args []any
 	for i := range key {
 		var terms []string
 		for _, column := range key[:i] {
 			terms = append(terms, column+" = ?")
 		}
-		ways = append(ways, "("+strings.Join(append(terms, key[i]+" > ?"), " AND ")+")")
+		alternatives = append(alternatives, "("+strings.Join(append(terms, key[i]+" > ?"), " AND ")+")")
 		args = append(args, values[:i+1]...)
 	}
-	return strings.Join(ways, " OR "), args
+	return strings.Join(alternatives, " OR "), args
 }
 
-// micros lets the server do it: UNIX_TIMESTAMP takes a TIMESTAMP as the moment that it is,
+// toMicros lets the server do it: UNIX_TIMESTAMP takes a TIMESTAMP as the moment that it is,
 // and a DATETIME in the time zone of the session. A zero date comes out as 0 or NULL.
-func (mysqlDialect) micros(column, kind string) (string, bool) {
-	switch kind {
+func (mysqlDialect) toMicros(column, sqlType string) (string, bool) {
+	switch sqlType {
 	case "DATETIME", "TIMESTAMP", "DATE":
-		return "CAST(UNIX_TIMESTAMP(" + column + ") * 1000000 AS SIGNED)", kind != "TIMESTAMP"
+		return "CAST(UNIX_TIMESTAMP(" + column + ") * 1000000 AS SIGNED)", sqlType != "TIMESTAMP"
 	}
 	return column, false
 }
 
 // argument makes numbers of integers: as text they would be compared as floating-point
 // numbers, which are exact up to 2^53 only.
-func (mysqlDialect) argument(kind string, value []byte) (any, error) {
-	kind = strings.ToUpper(kind)
+func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
+	sqlType = strings.ToUpper(sqlType)
 	switch {
-	case strings.HasSuffix(kind, "INT"):
+	case strings.HasSuffix(sqlType, "INT"):
 		if len(value) > 0 && value[0] == '-' {
 			return strconv.ParseInt(string(value), 10, 64)
 		}
 		return strconv.ParseUint(string(value), 10, 64)
-	case strings.Contains(kind, "BINARY"):
+	case strings.Contains(sqlType, "BINARY"):
 		return value, nil
-	case strings.Contains(kind, "CHAR"), strings.HasPrefix(kind, "DATE"), strings.HasPrefix(kind, "TIMESTAMP"), kind == "UUID":
+	case strings.Contains(sqlType, "CHAR"), strings.HasPrefix(sqlType, "DATE"), strings.HasPrefix(sqlType, "TIMESTAMP"), sqlType == "UUID":
 		return string(value), nil
 	}
-	return nil, errNoKeyType
+	return nil, errInexactType
 }
 
-func (mysqlDialect) uniqueKeys() string {
+func (mysqlDialect) uniqueKeysQuery() string {
 	return `SELECT s.index_name, s.column_name, c.data_type, c.is_nullable = 'YES' OR s.sub_part IS NOT NULL
 		FROM information_schema.statistics s
 		LEFT JOIN information_schema.columns c
@@ -108,23 +108,23 @@ func (mysqlDialect) uniqueKeys() string {
 		ORDER BY s.index_name <> 'PRIMARY', s.index_name, s.seq_in_index`
 }
 
-func (mysqlDialect) rows() string {
+func (mysqlDialect) rowEstimateQuery() string {
 	return `SELECT table_rows FROM information_schema.tables WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
 }
 
-func (mysqlDialect) zone() string {
+func (mysqlDialect) timeZoneQuery() string {
 	return `SELECT IF(@@session.time_zone = 'SYSTEM', CONCAT('that of the server''s system, ', @@system_time_zone), @@session.time_zone)`
 }
 
-// transient: the server stops, starts, is full of connections, or ended this one.
-func (mysqlDialect) transient(err error) bool {
-	var answer *mysql.MySQLError
-	if errors.As(err, &answer) {
-		switch answer.Number {
+// isTransient: the server stops, starts, is full of connections, or ended this one.
+func (mysqlDialect) isTransient(err error) bool {
+	var serverErr *mysql.MySQLError
+	if errors.As(err, &serverErr) {
+		switch serverErr.Number {
 		case 1040, 1053, 1077, 1152, 1158, 1159, 1160, 1161, 1203, 1205, 1213, 1317, 1927, 3169:
 			return true
 		}
 		return false
 	}
-	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || connectionLost(err)
+	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
 }

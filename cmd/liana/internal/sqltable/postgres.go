@@ -33,29 +33,29 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 
 func (postgresDialect) quote(name string) string { return pgx.Identifier{name}.Sanitize() }
 
-func (postgresDialect) parameter(n int) string { return "$" + strconv.Itoa(n) }
+func (postgresDialect) placeholder(n int) string { return "$" + strconv.Itoa(n) }
 
-func (d postgresDialect) behind(key []string, values []any) (string, []any) {
-	places := make([]string, len(key))
+func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
+	placeholders := make([]string, len(key))
 	for i := range key {
-		places[i] = d.parameter(i + 1)
+		placeholders[i] = d.placeholder(i + 1)
 	}
-	return "(" + strings.Join(key, ", ") + ") > (" + strings.Join(places, ", ") + ")", values
+	return "(" + strings.Join(key, ", ") + ") > (" + strings.Join(placeholders, ", ") + ")", values
 }
 
-// micros takes a timestamp without time zone in that of the session. Infinite ones
+// toMicros takes a timestamp without time zone in that of the session. Infinite ones
 // cannot be told.
-func (postgresDialect) micros(column, kind string) (string, bool) {
-	switch kind {
+func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
+	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
-		return "CASE WHEN isfinite(" + column + ") THEN (extract(epoch FROM " + column + "::timestamptz) * 1000000)::bigint END", kind != "TIMESTAMPTZ"
+		return "CASE WHEN isfinite(" + column + ") THEN (extract(epoch FROM " + column + "::timestamptz) * 1000000)::bigint END", sqlType != "TIMESTAMPTZ"
 	}
 	return column, false
 }
 
 // argument refuses numbers that the column cannot hold: the server would refuse the query.
-func (postgresDialect) argument(kind string, value []byte) (any, error) {
-	switch strings.ToLower(kind) {
+func (postgresDialect) argument(sqlType string, value []byte) (any, error) {
+	switch strings.ToLower(sqlType) {
 	case "bigint", "int8":
 		return strconv.ParseInt(string(value), 10, 64)
 	case "integer", "int4":
@@ -65,12 +65,12 @@ func (postgresDialect) argument(kind string, value []byte) (any, error) {
 	case "bytea":
 		return value, nil
 	case "real", "double precision", "float4", "float8":
-		return nil, errNoKeyType
+		return nil, errInexactType
 	}
 	return string(value), nil
 }
 
-func (postgresDialect) uniqueKeys() string {
+func (postgresDialect) uniqueKeysQuery() string {
 	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''), NOT coalesce(a.attnotnull, false)
 		FROM pg_index i
 		CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY k(number, place)
@@ -80,27 +80,27 @@ func (postgresDialect) uniqueKeys() string {
 		ORDER BY NOT i.indisprimary, 1, k.place`
 }
 
-func (postgresDialect) rows() string {
+func (postgresDialect) rowEstimateQuery() string {
 	return `SELECT reltuples::bigint FROM pg_class WHERE oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
 }
 
-func (postgresDialect) zone() string { return `SELECT current_setting('TimeZone')` }
+func (postgresDialect) timeZoneQuery() string { return `SELECT current_setting('TimeZone')` }
 
-// transient: the server stops, starts, is full of connections, or ended this one.
-func (postgresDialect) transient(err error) bool {
-	var answer *pgconn.PgError
-	if errors.As(err, &answer) {
-		switch answer.Code[:2] {
+// isTransient: the server stops, starts, is full of connections, or ended this one.
+func (postgresDialect) isTransient(err error) bool {
+	var serverErr *pgconn.PgError
+	if errors.As(err, &serverErr) {
+		switch serverErr.Code[:2] {
 		case "08", "53", "57", "40":
 			return true
 		}
 		return false
 	}
-	return connectionLost(err)
+	return isConnectionError(err)
 }
 
-// connectionLost says whether the way to the server failed, not the server.
-func connectionLost(err error) bool {
+// isConnectionError says whether the way to the server failed, not the server.
+func isConnectionError(err error) bool {
 	var network *net.OpError
 	var connect *pgconn.ConnectError
 	return errors.As(err, &network) || errors.As(err, &connect) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)

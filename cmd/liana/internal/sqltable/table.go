@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// errNoKeyType is the answer for columns whose values do not compare exactly when
+// errInexactType is the answer for columns whose values do not compare exactly when
 // they are sent back.
-var errNoKeyType = errors.New("not a type to read in the order of")
+var errInexactType = errors.New("not a type to read in the order of")
 
 // Column is a column to read.
 type Column struct {
 	Name string
 	// A moment: dates come out as microseconds since 1970 in UTC, 0 or NULL where they
 	// cannot be told ('0000-00-00', infinity, before 1970).
-	Moment bool
+	IsTime bool
 }
 
 // Row is a row of a table. Its values are text as the server writes it; nil is NULL.
@@ -38,9 +38,9 @@ type Table struct {
 	schema sql.NullString
 	name   string
 	// Of the key: quoted columns, their names and their types.
-	key, keyNames, keyKinds []string
+	key, keyNames, keyTypes []string
 	// Of the columns to read: quoted, their types, and how they are asked for.
-	names, kinds, expressions []string
+	names, types, expressions []string
 	// Zoneless are the moments whose columns do not know their time zone.
 	Zoneless []string
 }
@@ -60,8 +60,8 @@ func (d *Database) Table(ctx context.Context, name string, columns []Column) (*T
 	return t, nil
 }
 
-// from is the table in a statement.
-func (t *Table) from() string {
+// qualifiedName is the table in a statement.
+func (t *Table) qualifiedName() string {
 	if t.schema.Valid {
 		return t.db.quote(t.schema.String) + "." + t.db.quote(t.name)
 	}
@@ -74,7 +74,7 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) error {
 	for i, column := range columns {
 		quoted[i] = t.db.quote(column.Name)
 	}
-	rows, err := t.db.db.QueryContext(ctx, "SELECT "+strings.Join(quoted, ", ")+" FROM "+t.from()+" WHERE 1 = 0")
+	rows, err := t.db.db.QueryContext(ctx, "SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
 	if err != nil {
 		return err
 	}
@@ -85,11 +85,11 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) error {
 	}
 	t.names = quoted
 	for i, column := range columns {
-		t.kinds = append(t.kinds, types[i].DatabaseTypeName())
+		t.types = append(t.types, types[i].DatabaseTypeName())
 		expression := quoted[i]
-		if column.Moment {
+		if column.IsTime {
 			var zoneless bool
-			if expression, zoneless = t.db.micros(quoted[i], t.kinds[i]); zoneless {
+			if expression, zoneless = t.db.toMicros(quoted[i], t.types[i]); zoneless {
 				t.Zoneless = append(t.Zoneless, column.Name)
 			}
 		}
@@ -104,8 +104,8 @@ func (t *Table) findKey(ctx context.Context) error {
 	type part struct{ name, kind string }
 	keys := make(map[string][]part)
 	var order []string
-	unfit := make(map[string]bool)
-	begin := func() { clear(keys); clear(unfit); order = nil }
+	unusable := make(map[string]bool)
+	reset := func() { clear(keys); clear(unusable); order = nil }
 	each := func(v []sql.RawBytes) error {
 		index := string(v[0])
 		if _, known := keys[index]; !known {
@@ -114,21 +114,21 @@ func (t *Table) findKey(ctx context.Context) error {
 		keys[index] = append(keys[index], part{string(v[1]), string(v[2])})
 		_, err := t.db.argument(string(v[2]), []byte("1"))
 		nullable := string(v[3]) == "1" || string(v[3]) == "true"
-		if nullable || len(v[1]) == 0 || errors.Is(err, errNoKeyType) {
-			unfit[index] = true
+		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
+			unusable[index] = true
 		}
 		return nil
 	}
-	if err := t.db.query(ctx, begin, each, t.db.uniqueKeys(), t.schema, t.name); err != nil {
+	if err := t.db.query(ctx, reset, each, t.db.uniqueKeysQuery(), t.schema, t.name); err != nil {
 		return err
 	}
 	for _, index := range order {
-		if unfit[index] {
+		if unusable[index] {
 			continue
 		}
 		for _, p := range keys[index] {
 			t.key = append(t.key, t.db.quote(p.name))
-			t.keyNames, t.keyKinds = append(t.keyNames, p.name), append(t.keyKinds, p.kind)
+			t.keyNames, t.keyTypes = append(t.keyNames, p.name), append(t.keyTypes, p.kind)
 		}
 		return nil
 	}
@@ -144,7 +144,7 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 		if err != nil {
 			return nil, err
 		}
-		where, args = t.db.behind(t.key, key)
+		where, args = t.db.keyAfter(t.key, key)
 		where = " WHERE " + where
 	}
 	return t.read(ctx, where+" ORDER BY "+strings.Join(t.key, ", ")+fmt.Sprintf(" LIMIT %d", limit), args)
@@ -154,7 +154,7 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error) {
 	columns := strings.Join(append(t.key[:len(t.key):len(t.key)], t.expressions...), ", ")
 	var rows []Row
-	begin := func() { rows = rows[:0] }
+	reset := func() { rows = rows[:0] }
 	each := func(values []sql.RawBytes) error {
 		all := make([][]byte, len(values))
 		for i, v := range values {
@@ -163,7 +163,7 @@ func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error
 		rows = append(rows, Row{Key: all[:len(t.key):len(t.key)], Values: all[len(t.key):]})
 		return nil
 	}
-	err := t.db.query(ctx, begin, each, "SELECT "+columns+" FROM "+t.from()+tail, args...)
+	err := t.db.query(ctx, reset, each, "SELECT "+columns+" FROM "+t.qualifiedName()+tail, args...)
 	if err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 	}
@@ -177,7 +177,7 @@ func (t *Table) arguments(key Key) ([]any, error) {
 	out := make([]any, len(key))
 	for i, value := range key {
 		var err error
-		if out[i], err = t.db.argument(t.keyKinds[i], value); err != nil {
+		if out[i], err = t.db.argument(t.keyTypes[i], value); err != nil {
 			return nil, fmt.Errorf("table %s: column %s: %w", t.name, t.keyNames[i], err)
 		}
 	}
@@ -186,7 +186,7 @@ func (t *Table) arguments(key Key) ([]any, error) {
 
 // Estimate is about how many rows there are, or 0 where the server does not know.
 func (t *Table) Estimate(ctx context.Context) (uint64, error) {
-	text, err := t.db.text(ctx, t.db.rows(), t.schema, t.name)
+	text, err := t.db.queryValue(ctx, t.db.rowEstimateQuery(), t.schema, t.name)
 	if err != nil {
 		return 0, fmt.Errorf("table %s: %w", t.name, err)
 	}
