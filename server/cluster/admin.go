@@ -18,13 +18,13 @@ import (
 
 var _ backend.Cluster = (*Member)(nil)
 
-// Overview implements server.Cluster: the map, and what the nodes tell of themselves.
+// Overview polls all nodes. It returns the cluster's layout and the input of the health model.
 func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := m.Map()
 	reports := m.poll(ctx, mp)
 	groups := raftGroups(reports)
 	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
-	for _, rep := range reports { // of the catalog's leader, and of each node about itself
+	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
 	}
 	slices.Sort(out.Warnings)
@@ -89,7 +89,7 @@ func describeShard(s catalog.Shard, group raftGroup, reports map[string]*peerv1.
 
 func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 	if rep == nil {
-		return "the node does not answer"
+		return "node is unreachable"
 	}
 	for _, r := range rep.GetReplicas() {
 		if r.GetShard() == id {
@@ -99,7 +99,7 @@ func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 	return ""
 }
 
-// editForOperator is Edit for operators: a refusal of the catalog is one of theirs.
+// editForOperator is like edit, but wraps catalog rejections in backend.ErrOperationRejected.
 func (m *Member) editForOperator(ctx context.Context, version uint64, e catalog.Edit) error {
 	err := m.Edit(ctx, version, e)
 	for _, reason := range rejectionReasons() {
@@ -110,8 +110,7 @@ func (m *Member) editForOperator(ctx context.Context, version uint64, e catalog.
 	return err
 }
 
-// retryIfStale does what an operator asks by the map that this node knows, and does it again where the
-// catalog has a newer one: what was changed may have nothing to do with it.
+// retryIfStale calls do again with a newer map whenever it fails with catalog.ErrStale.
 func (m *Member) retryIfStale(ctx context.Context, do func() error) error {
 	for {
 		version := m.Map().Version
@@ -129,7 +128,7 @@ func (m *Member) retryIfStale(ctx context.Context, do func() error) error {
 
 func rejectOperation(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
 
-// Drain implements server.Cluster.
+// Drain starts moving all replicas off a node.
 func (m *Member) Drain(ctx context.Context, node string) error {
 	return m.retryIfStale(ctx, func() error {
 		mp, status := m.clusterStatus(ctx)
@@ -140,14 +139,14 @@ func (m *Member) Drain(ctx context.Context, node string) error {
 	})
 }
 
-// clusterStatus returns the map and what can be seen of its nodes now.
+// clusterStatus polls all nodes and returns the planner's input.
 func (m *Member) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := m.Map()
 	reports := m.poll(ctx, mp)
 	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
-		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID) // it was replaced, or is no room to count on yet
+		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID) // An empty unreachable node is not spare capacity.
 	}
 	for id, s := range raftGroups(reports) {
 		status.Leaders[id] = s.leader
@@ -155,15 +154,15 @@ func (m *Member) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Clust
 	return mp, status
 }
 
-// Activate implements server.Cluster.
+// Activate lets a draining node receive replicas again.
 func (m *Member) Activate(ctx context.Context, node string) error {
 	return m.retryIfStale(ctx, func() error {
 		return m.editForOperator(ctx, m.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
 	})
 }
 
-// Remove implements server.Cluster. A node that does not answer and still holds copies
-// leaves: they are made anew elsewhere at once, and then it is removed.
+// Remove permanently removes a node. If the node is unreachable and still has replicas, it is
+// marked as leaving and is removed after they have been rebuilt elsewhere.
 func (m *Member) Remove(ctx context.Context, node string) error {
 	return m.retryIfStale(ctx, func() error {
 		mp, status := m.clusterStatus(ctx)
@@ -178,18 +177,17 @@ func (m *Member) Remove(ctx context.Context, node string) error {
 	})
 }
 
-// SetReplication implements server.Cluster.
+// SetReplication sets the desired number of replicas per shard.
 func (m *Member) SetReplication(ctx context.Context, replicas int) error {
 	return m.retryIfStale(ctx, func() error {
 		return m.editForOperator(ctx, m.Map().Version, catalog.SetReplication{Replicas: replicas})
 	})
 }
 
-// rebalancePollInterval is the pause between looks at moves that are under way.
 const rebalancePollInterval = time.Second
 
-// Rebalance implements server.Cluster. The catalog's leader begins and makes the moves
-// by itself; this shows them.
+// Rebalance reports progress until no moves remain. The reconciler performs the moves whether or
+// not Rebalance is called.
 func (m *Member) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error {
 	done := uint32(0)
 	wasMoving := map[uint32]bool{}
@@ -228,7 +226,7 @@ func describeMoves(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
 	var out []string
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		if mv := s.Moving; mv != nil {
-			out = append(out, describeMove(s.ID, mv.From, mv.To, "under way"))
+			out = append(out, describeMove(s.ID, mv.From, mv.To, "in progress"))
 		}
 	}
 	if dryRun {
@@ -249,14 +247,13 @@ func describeMove(id uint32, from, to, reason string) string {
 	}
 	switch {
 	case from == "":
-		return fmt.Sprintf("%s: a copy on %s (%s)", name, to, reason)
+		return fmt.Sprintf("%s: add a replica on %s (%s)", name, to, reason)
 	case to == "":
-		return fmt.Sprintf("%s: no copy on %s any more (%s)", name, from, reason)
+		return fmt.Sprintf("%s: remove the replica on %s (%s)", name, from, reason)
 	}
-	return fmt.Sprintf("%s: from %s to %s (%s)", name, from, to, reason)
+	return fmt.Sprintf("%s: move from %s to %s (%s)", name, from, to, reason)
 }
 
-// report is what this node tells of its replicas.
 func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
 	replicas, err := m.replicas.report()
 	if err != nil {

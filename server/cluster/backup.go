@@ -18,40 +18,41 @@ import (
 
 var _ backend.Backup = (*Member)(nil)
 
-// Times of the beginning of a backup.
 const (
-	maxSnapshotAttempts = 20 // while leaders change, or a split is under way
+	maxSnapshotAttempts = 20 // Attempts fail during elections and splits.
 	snapshotRetryDelay  = 100 * time.Millisecond
-	// maxWritePause is how long writes and deliveries rest at most, where nobody ends that.
+	// maxWritePause is how long a write barrier lasts if it is not released.
 	maxWritePause = time.Second
-	// A try in which they rested for long counts as slowAttemptWeight, and they go on for retryDelayFactor times
-	// as long before the next: one slow shard does not hold up all the others.
+	// An attempt that paused writes for a long time counts as slowAttemptWeight attempts. The next
+	// one waits retryDelayFactor times as long as it took, so that one slow shard cannot keep the
+	// whole cluster paused.
 	slowAttemptWeight = 5
 	retryDelayFactor  = 10
 )
 
 var errNoLeader = errors.New("no leader")
 
-// BeginBackup implements server.Backup.
+// BeginBackup takes a consistent snapshot of all shards.
 func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
 	return m.snapshot(ctx, func(id uint32, f graph.Frozen) error {
 		if f.Counting {
-			return fmt.Errorf("%w: shard %d is counting a derived counter that is new (liana status shows how far it is)", graph.ErrSnapshotUnavailable, id)
+			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
 		}
 		return nil
 	})
 }
 
-// snapshot keeps a view of each shard, taken while writes and deliveries rest on all nodes:
-// graph.CheckCut tells why, and whether they fit. fit may refuse one for good.
+// snapshot pins a view of every shard while writes and deliveries are paused on all leaders, so
+// that the views form a consistent cut. It retries transient failures. validate can reject a shard.
 func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
-		backupID := rand.Uint64() // a view of the try before that comes late takes the place of none
+		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
+		backupID := rand.Uint64()
 		attemptStart := time.Now()
 		res, err := m.trySnapshot(ctx, backupID, validate)
 		elapsed := time.Since(attemptStart)
-		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or frozen.
+		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or pinned.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 			}
@@ -90,7 +91,7 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 		leaders[node] = true
 		res.Shards = append(res.Shards, &pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
 	}
-	// Nobody's writes may go on at one leader while another's view is taken already.
+	// Every leader must pause writes before the first snapshot is taken.
 	start := time.Now()
 	defer m.pauseWrites(context.WithoutCancel(ctx), leaders, backupID, 0)
 	if err := m.pauseWrites(ctx, leaders, backupID, maxWritePause); err != nil {
@@ -118,7 +119,7 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 		return nil, err
 	}
 	if elapsed := time.Since(start); elapsed > maxWritePause {
-		return nil, fmt.Errorf("the views of all shards took %v, and writes rest for %v", elapsed, maxWritePause)
+		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v", elapsed, maxWritePause)
 	}
 	cut := map[uint32]graph.Frozen{}
 	for i, s := range res.Shards {
@@ -135,10 +136,10 @@ func (m *Member) keeper(node string) (peer.BackupSource, error) {
 	return m.cfg.Pool.Client(node)
 }
 
-// forEachNode has nodes do something at once.
+// forEachNode calls fn for all nodes concurrently and joins the errors.
 func (m *Member) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) error) error {
 	errs := make(chan error, len(nodes))
-	for node := range nodes { // any order: at once
+	for node := range nodes { // any order: the calls are concurrent
 		go func() {
 			source, err := m.keeper(node)
 			if err == nil {
@@ -154,14 +155,14 @@ func (m *Member) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) e
 	return all
 }
 
-// pauseWrites has writes and deliveries rest at nodes for a backup, or go on.
+// pauseWrites pauses writes and deliveries on the nodes for d. A duration of 0 resumes them.
 func (m *Member) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWritePause/2)
 	defer cancel()
 	return m.forEachNode(nodes, func(source peer.BackupSource) error { return source.Rest(ctx, backupID, d) })
 }
 
-// retain keeps the states of a backup, or lets them go: by themselves they go a minute later.
+// retain renews or releases the snapshots of a backup. They expire a minute after the last renewal.
 func (m *Member) retain(ctx context.Context, backupID uint64, keep bool) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -171,16 +172,16 @@ func (m *Member) retain(ctx context.Context, backupID uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = m.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // who is away has none
+	_ = m.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // Renewal is best effort.
 }
 
-// KeepBackup implements server.Backup.
+// KeepBackup renews the snapshots of a backup, or releases them if the backup is done.
 func (m *Member) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error {
 	m.retain(ctx, req.GetBackup(), !req.GetDone())
 	return nil
 }
 
-// ReadBackup implements server.Backup.
+// ReadBackup reads one block from the node that holds the shard's snapshot.
 func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
 	source, err := m.keeper(req.GetNode())
 	if err != nil {

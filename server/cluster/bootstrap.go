@@ -8,8 +8,8 @@ import (
 )
 
 // Bootstrapped returns nil once every shard has had all its voters. Until then it returns
-// server.ErrBootstrapping with what the cluster is waiting for. The node must then report
-// that it is not ready and reject data writes, which would be stored on too few nodes.
+// backend.ErrBootstrapping with what the cluster is waiting for. The node must then report that it
+// is not ready and reject data writes, which would be stored on too few nodes.
 func (m *Member) Bootstrapped() error {
 	mp := m.Map()
 	if mp.Version == 0 {

@@ -15,7 +15,7 @@ import (
 
 const catalogShard = catalog.CatalogShard
 
-// catalogReplica is this node's replica of the catalog, where it has one.
+// catalogReplica manages this node's replica of the catalog, which may not exist.
 type catalogReplica struct {
 	node  *shard.Node
 	store kv.Store
@@ -23,11 +23,11 @@ type catalogReplica struct {
 	mu      sync.Mutex
 	machine *catalog.Machine
 	raft    *shard.Shard
-	failure error // why the replica that is here cannot run
+	failure error // why the stored replica cannot run
 }
 
-// start starts the replica; see shard.Config.Join. One whose stored data is damaged
-// is set aside.
+// start starts the replica. If join is true, it waits to be added to the Raft group. A corrupt
+// existing replica is marked as failed and does not prevent the node from starting.
 func (c *catalogReplica) start(join bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +57,6 @@ func (c *catalogReplica) stop() error {
 	return c.stopLocked()
 }
 
-// stopLocked is stop with c.mu held.
 func (c *catalogReplica) stopLocked() error {
 	if c.raft == nil {
 		return nil
@@ -67,7 +66,7 @@ func (c *catalogReplica) stopLocked() error {
 	return err
 }
 
-// destroy removes the replica for good if it is the one that is meant.
+// destroy deletes the replica if it has the given ID.
 func (c *catalogReplica) destroy(replica string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +80,7 @@ func (c *catalogReplica) destroy(replica string) error {
 	}
 	if err := c.stopLocked(); err != nil {
 		c.failure = errors.Join(err, fault)
-		return fmt.Errorf("catalog: stop the replica %s: %w", replica, err)
+		return fmt.Errorf("catalog: stop replica %s: %w", replica, err)
 	}
 	if err := c.node.DestroyReplica(catalogShard, catalog.Parts(), shard.IsCorrupt(fault)); err != nil {
 		return err
@@ -90,7 +89,7 @@ func (c *catalogReplica) destroy(replica string) error {
 	return nil
 }
 
-// reportCorruption tells that what the store holds of a span is damaged.
+// reportCorruption fails the replica if the span overlaps its data and it is not the only replica.
 func (c *catalogReplica) reportCorruption(span kv.Span, err error) {
 	s, _ := c.group()
 	if s != nil && catalog.Parts().Data.Overlaps(span) && len(s.Members()) > 1 {
@@ -111,7 +110,7 @@ func (c *catalogReplica) group() (*shard.Shard, error) {
 	return nil, &graph.MovedError{Shard: catalogShard}
 }
 
-// mapCache shows what the replica applies; nil where there is none.
+// mapCache returns the replica's applied map, or nil if no replica is running.
 func (c *catalogReplica) mapCache() *catalog.MapCache {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +120,7 @@ func (c *catalogReplica) mapCache() *catalog.MapCache {
 	return c.machine.MapCache()
 }
 
-// hasLeaderContact reports whether the replica knows its leader, and has heard of it lately.
+// hasLeaderContact reports whether the replica has recently heard from a leader.
 func (c *catalogReplica) hasLeaderContact() bool {
 	s, err := c.group()
 	if err != nil {
@@ -131,16 +130,15 @@ func (c *catalogReplica) hasLeaderContact() bool {
 	return leader != "" && age < livenessTimeout
 }
 
-// isLeader reports whether this node leads the catalog.
 func (c *catalogReplica) isLeader() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machine != nil && c.machine.IsLeader()
 }
 
-// propose has the catalog apply a command, where this node leads it.
+// propose proposes a command and waits for its result. This node must be the catalog leader.
 func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
-	if _, _, err := catalog.DecodeCommand(cmd); err != nil { // it may come from another node
+	if _, _, err := catalog.DecodeCommand(cmd); err != nil { // A malformed command would stop every replica.
 		return catalog.Result{Err: fmt.Errorf("%w: %v", catalog.ErrRejected, err)}, nil
 	}
 	s, err := c.group()
@@ -158,14 +156,14 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 	return res.(catalog.Result), nil
 }
 
-// rejectionReasons are the reasons of the catalog by their numbers in the protocol, from 1.
+// rejectionReasons lists the catalog's errors in the order of their protocol codes, starting at 1.
 func rejectionReasons() []error {
 	return []error{
 		catalog.ErrRejected, catalog.ErrStale, catalog.ErrUninitialized, catalog.ErrNotFound, catalog.ErrWiped, catalog.ErrRemoved,
 	}
 }
 
-// remoteRejection is a reason that came from another node.
+// remoteRejection is a catalog error returned by another node.
 type remoteRejection struct {
 	text   string
 	reason error

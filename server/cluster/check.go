@@ -18,25 +18,23 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Patience of a check.
 const (
-	maxRechecks           = 50 // looks at ends that differ and do not stand still
+	maxRechecks           = 50 // for a mismatched edge that keeps changing
 	recheckInterval       = 50 * time.Millisecond
-	repairDeliveryTimeout = 30 * time.Second // for mends to arrive
+	repairDeliveryTimeout = 30 * time.Second
 	maxFindings           = 1000
-	// maxPasses bounds the checks of one repair that find no less wrong than those before: edges
-	// come first, then sums, then nothing is wrong. Writes that meet what is being mended may ask
-	// for one more.
+	// maxPasses limits the passes of a repair that make no progress. Normally one pass repairs
+	// edges, one repairs counters and one verifies the result. Concurrent writes can require
+	// another.
 	maxPasses = 5
 )
 
-// Check implements server.Cluster. Every node proves what it has replicas of, then the
-// replicas of each shard are compared, then edges whose ends no node has both of. With
-// repair, what is wrong is put right and looked at again.
+// Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
+// faults that it finds and checks again. progress, if non-nil, reports on the local node.
 func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
 	if repair {
 		if !m.repairing.TryLock() {
-			return graph.CheckReport{}, fmt.Errorf("%w: this node repairs the cluster already", backend.ErrOperationRejected)
+			return graph.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
 		}
 		defer m.repairing.Unlock()
 	}
@@ -48,7 +46,7 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.Che
 			return c.report, err
 		}
 		if c.report.Faults < minFaults && attempt > 1 {
-			attempt-- // a long list is filled by many
+			attempt-- // Refilling a long list can take many passes.
 		}
 		minFaults = min(minFaults, c.report.Faults)
 		if repair && c.report.Faults > 0 && attempt < maxPasses {
@@ -67,19 +65,19 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.Che
 	}
 }
 
-// pass is one check of the cluster.
+// pass holds the state of one check of the cluster.
 type pass struct {
 	m              *Member
 	mp             *catalog.Map
 	seed           uint64
-	nodes          map[uint32][]string // with a replica, by shard
+	nodes          map[uint32][]string // nodes with a replica, by shard
 	leaders        map[uint32]string
 	crossNodeEdges uint64
 	node           func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
 	report  graph.CheckReport
-	corrupt []replicaLocation // replicas that say what the others do not, or cannot be read
+	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
 }
 
 func (m *Member) newCheck() *pass {
@@ -130,7 +128,7 @@ func (c *pass) addFinding(format string, args ...any) {
 	}
 }
 
-// checkNodes has all nodes check what they have; progress tells of this one.
+// checkNodes runs the local check on all nodes concurrently.
 func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
@@ -155,7 +153,6 @@ func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress
 	return errors.Join(errs...)
 }
 
-// mergeReport adds what a node has found.
 func (c *pass) mergeReport(node string, r graph.CheckReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,7 +171,6 @@ func (c *pass) mergeReport(node string, r graph.CheckReport) {
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
 }
 
-// shardIDs returns the shards that have replicas, in order.
 func (c *pass) shardIDs() []uint32 {
 	var out []uint32
 	for id := range c.nodes {
@@ -184,7 +180,6 @@ func (c *pass) shardIDs() []uint32 {
 	return out
 }
 
-// checkReplicas compares the replicas of each shard.
 func (c *pass) checkReplicas(ctx context.Context) error {
 	for _, id := range c.shardIDs() {
 		if err := c.compareReplicas(ctx, id); err != nil {
@@ -194,8 +189,8 @@ func (c *pass) checkReplicas(ctx context.Context) error {
 	return nil
 }
 
-// compareReplicas compares what the replicas of a shard say at one entry of its log. Those
-// that say something else than most are damaged.
+// compareReplicas compares the checksums of a shard's replicas at the same log index. A replica
+// that differs from the majority is corrupt.
 func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	nodes := c.nodes[id]
 	if len(nodes) < 2 {
@@ -218,7 +213,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 			votes[checksums[i].Hash]++
 		case ctx.Err() != nil:
 			return fmt.Errorf("node %s: %w", node, errs[i])
-		default: // it is sent the state, or has stopped, which its node tells
+		default: // The replica is receiving a snapshot, or it has failed and its node reports that.
 			c.report.Skipped++
 		}
 	}
@@ -229,7 +224,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(nodes) {
 			continue
 		}
-		c.addFinding("shard %d: at entry %d the replica of node %s says something else than others", id, checksums[i].Applied, node)
+		c.addFinding("shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas", id, checksums[i].Applied, node)
 		if 2*slices.Max(slices.Collect(maps.Values(votes))) > len(nodes) {
 			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}
@@ -237,7 +232,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	return nil
 }
 
-// checksum asks a node for what its replica says. One that is behind is waited for.
+// checksum returns the checksum of a node's replica. It waits for a lagging replica to catch up.
 func (c *pass) checksum(ctx context.Context, node string, id uint32) (graph.Digest, error) {
 	a, err := c.node(node)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// checkDerivedCounters compares derived counters with sums over all shards, where no node has all.
+// checkDerivedCounters verifies derived counters whose inputs are spread over several nodes.
 func (c *pass) checkDerivedCounters(ctx context.Context) error {
 	if c.crossNodeEdges == 0 {
 		return nil
@@ -23,7 +23,7 @@ func (c *pass) checkDerivedCounters(ctx context.Context) error {
 		c.report.Skipped++
 	}
 	for i := range wrong {
-		c.addFinding("%v, over all shards", &wrong[i])
+		c.addFinding("%v (summed over all shards)", &wrong[i])
 	}
 	c.report.Mends.Derived = append(c.report.Mends.Derived, wrong...)
 	return err

@@ -9,11 +9,11 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// derivedStub is an auditor of a shard that knows parts of one derived counter.
+// derivedStub is a shard that stores or contributes to one derived counter.
 type derivedStub struct {
 	peer.Checker
-	own      graph.DerivedParts // what it knows of its own counters
-	others   graph.DerivedParts // what it gives to others
+	own      graph.DerivedParts // the counters that the shard stores
+	others   graph.DerivedParts // its contributions to other shards
 	requests []graph.DerivedWant
 }
 
@@ -29,8 +29,7 @@ func (s *derivedStub) FindDerived(_ context.Context, want graph.DerivedWant) (*g
 	return &s.own, nil
 }
 
-// A derived counter is compared with what all shards give to it, as its own shard had
-// received that.
+// Contributions must be read at the stream positions that the counter's shard has received.
 func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 	part := func(sum, value int64) []graph.DerivedPart {
 		return []graph.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 1, Sum: sum, Value: value}}
@@ -56,10 +55,10 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 				t.Fatal(err)
 			}
 			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || len(k.report.Mends.Derived) != int(c.faults) {
-				t.Errorf("%d faults, %d passed over: %s", k.report.Faults, k.report.Skipped, fmt.Sprint(k.report.Findings))
+				t.Errorf("unexpected report: %d faults, %d skipped: %s", k.report.Faults, k.report.Skipped, fmt.Sprint(k.report.Findings))
 			}
 			if got := c.notes.requests[1].Received[2]; got != 77 {
-				t.Errorf("the notes' shard was asked as of %d, want 77", got)
+				t.Errorf("contributions were read at position %d, want 77", got)
 			}
 		})
 	}

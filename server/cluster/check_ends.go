@@ -9,13 +9,13 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// suspectEdge is an edge whose ends seem to differ: that at the source, and the other.
+// suspectEdge is an edge whose forward (index 0) and inverse (index 1) entries appear to differ.
 type suspectEdge struct {
 	ends   [2]graph.EdgeEnd
 	shards [2]uint32
 }
 
-// checkEdges compares the ends of edges that no node has both of.
+// checkEdges compares forward and inverse edges that are stored on different nodes.
 func (c *pass) checkEdges(ctx context.Context) error {
 	if c.crossNodeEdges == 0 {
 		return nil
@@ -31,7 +31,7 @@ func (c *pass) checkEdges(ctx context.Context) error {
 	return c.recheck(ctx, edges)
 }
 
-// suspectBuckets returns the numbers of the sums that are not 0 over all shards.
+// suspectBuckets adds up the hash buckets of all shards and returns those with a nonzero total.
 func (c *pass) suspectBuckets(sum func(a peer.Checker, id uint32) ([]uint64, error)) ([]uint32, error) {
 	var sums []uint64
 	for _, id := range c.shardIDs() {
@@ -43,7 +43,7 @@ func (c *pass) suspectBuckets(sum func(a peer.Checker, id uint32) ([]uint64, err
 			sums = make([]uint64, len(part))
 		}
 		if len(part) != len(sums) {
-			return nil, fmt.Errorf("shard %d: %d sums, another has %d: the nodes run different versions", id, len(part), len(sums))
+			return nil, fmt.Errorf("shard %d returned %d hash buckets, but another shard returned %d: the nodes run different versions", id, len(part), len(sums))
 		}
 		for i := range part {
 			sums[i] += part[i]
@@ -52,7 +52,7 @@ func (c *pass) suspectBuckets(sum func(a peer.Checker, id uint32) ([]uint64, err
 	return graph.SuspectSums(sums), nil
 }
 
-// callShard asks the leader of a shard, or another node with a replica of it.
+// callShard calls the leader of a shard, and falls back to its other replicas on error.
 func callShard[T any](c *pass, id uint32, call func(peer.Checker) (T, error)) (out T, err error) {
 	nodes := slices.Clone(c.nodes[id])
 	if i := slices.Index(nodes, c.leaders[id]); i > 0 {
@@ -69,7 +69,7 @@ func callShard[T any](c *pass, id uint32, call func(peer.Checker) (T, error)) (o
 	return out, fmt.Errorf("shard %d: %w", id, err)
 }
 
-// findSuspectEdges are the edges of the suspected sums whose ends differ.
+// findSuspectEdges returns the mismatched edges in the given buckets.
 func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspectEdge, error) {
 	seen := map[graph.EdgeName]*[2]uint64{}
 	var order []graph.EdgeName
@@ -79,7 +79,7 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 			return nil, err
 		}
 		if len(ends) == graph.MaxFoundEnds {
-			c.report.Skipped++ // there may be more
+			c.report.Skipped++ // The result may be truncated.
 		}
 		for _, e := range ends {
 			both := seen[e.EdgeName]
@@ -125,16 +125,16 @@ func (c *pass) shardOf(slot graph.Slot) uint32 {
 	return catalogShard
 }
 
-// observedEdge is what a look has seen of the ends of an edge.
+// observedEdge is the state of a forward edge and its inverse.
 type observedEdge [2]graph.SeenEnd
 
-// observation is one look at doubtful edges.
+// observation is one reading of all suspect edges and of their shards' stream positions.
 type observation struct {
 	edges  []observedEdge
 	shards map[uint32]*graph.SeenEnds
 }
 
-// recheck looks at edges until each agrees, or is proven to be a fault: see graph.Passed.
+// recheck observes the edges until each one matches or its mismatch is confirmed.
 func (c *pass) recheck(ctx context.Context, edges []suspectEdge) error {
 	prev, err := c.observe(ctx, edges)
 	for attempt := 0; err == nil && len(edges) > 0; attempt++ {
@@ -154,7 +154,7 @@ func (c *pass) recheck(ctx context.Context, edges []suspectEdge) error {
 				c.report.Skipped++
 			case e[0].Content == e[1].Content:
 			case d.isConfirmed(prev, cur, i):
-				c.addFinding("edge type %d, %d -> %d: its ends in shards %d and %d %s", d.ends[0].Type, d.ends[0].Src, d.ends[0].Dst,
+				c.addFinding("edge type %d, %d -> %d (shards %d and %d): %s", d.ends[0].Type, d.ends[0].Src, d.ends[0].Dst,
 					d.shards[0], d.shards[1], describeMismatch(e))
 				c.report.Mends.Edges = append(c.report.Mends.Edges, d.ends[0].EdgeName)
 			default:
@@ -173,14 +173,14 @@ func (c *pass) recheck(ctx context.Context, edges []suspectEdge) error {
 func describeMismatch(e observedEdge) string {
 	switch {
 	case e[0].Content == 0:
-		return "differ: only the other end is there"
+		return "the inverse edge has no forward edge"
 	case e[1].Content == 0:
-		return "differ: only the source's is there"
+		return "the inverse edge is missing"
 	}
-	return "differ in time or properties"
+	return "the forward and inverse edges differ in time or properties"
 }
 
-// observe looks at both ends of edges, with one call a shard.
+// observe reads the forward and inverse entries of the edges with one request per shard.
 func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, error) {
 	endsByShard := map[uint32][]graph.EdgeEnd{}
 	index := make([][2]int, len(edges))
@@ -191,7 +191,7 @@ func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, 
 		}
 	}
 	out := &observation{edges: make([]observedEdge, len(edges)), shards: map[uint32]*graph.SeenEnds{}}
-	for id, ends := range endsByShard { // any order: the rule of graph.Passed asks for none
+	for id, ends := range endsByShard { // any order: isConfirmed does not depend on the order of the reads
 		seen, err := callShard(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
 		if err != nil {
 			return nil, err
@@ -206,8 +206,8 @@ func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, 
 	return out, nil
 }
 
-// isConfirmed reports whether edge i, which was seen to differ twice, is a fault: neither end
-// changed, and what was on its way has arrived.
+// isConfirmed reports whether the mismatch of edge i is a fault. It is if neither entry changed
+// between the two observations and all deliveries that were in flight have arrived.
 func (d *suspectEdge) isConfirmed(prev, cur *observation, i int) bool {
 	for j := range d.ends {
 		if prev.edges[i][j].Before != cur.edges[i][j].After {

@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// scriptedNode is an auditor that answers as a test says, each time the next.
+// scriptedNode returns its responses in order and then repeats the last one.
 type scriptedNode struct {
 	peer.Checker
 	checksums    []graph.Digest
@@ -42,7 +42,7 @@ func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string)
 	return &pass{mp: &catalog.Map{Level: catalog.CurrentLevel}, nodes: shards, leaders: map[uint32]string{}, node: func(node string) (peer.Checker, error) { return nodes[node], nil }}
 }
 
-// checkpointRecorder seals shards as a member does.
+// checkpointRecorder records the shards for which a checksum was requested.
 type checkpointRecorder struct {
 	Shards
 	shards []uint32
@@ -53,20 +53,19 @@ func (s *checkpointRecorder) Seal(_ context.Context, id uint32, _ uint64) error 
 	return nil
 }
 
-// Replicas are compared at the entry that sealed their shard. Those against most are damaged;
-// where there is no most, nobody can say which.
+// A replica that differs from the majority is corrupt. Without a majority, none is marked corrupt.
 func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 	for name, c := range map[string]struct {
-		says            []uint64 // 0: it cannot say
+		says            []uint64 // 0 makes the request fail
 		faults, skipped uint64
 		damaged         string
 	}{
-		"all agree":       {[]uint64{1, 1, 1}, 0, 0, "[]"},
-		"one differs":     {[]uint64{1, 2, 1}, 1, 0, "[{3 b}]"},
-		"one cannot say":  {[]uint64{1, 0, 1}, 0, 1, "[]"},
-		"two of two":      {[]uint64{1, 2}, 2, 0, "[]"},
-		"one of two left": {[]uint64{1, 2, 0}, 2, 1, "[]"},
-		"all differ":      {[]uint64{1, 2, 3}, 3, 0, "[]"},
+		"all agree":                      {[]uint64{1, 1, 1}, 0, 0, "[]"},
+		"one differs":                    {[]uint64{1, 2, 1}, 1, 0, "[{3 b}]"},
+		"one is unavailable":             {[]uint64{1, 0, 1}, 0, 1, "[]"},
+		"two replicas differ":            {[]uint64{1, 2}, 2, 0, "[]"},
+		"two differ, one is unavailable": {[]uint64{1, 2, 0}, 2, 1, "[]"},
+		"all differ":                     {[]uint64{1, 2, 3}, 3, 0, "[]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,14 +80,14 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 				t.Fatal(err)
 			}
 			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged || len(s.shards) != 1 {
-				t.Errorf("%d faults, %d passed over, damaged %v: %q", k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
+				t.Errorf("unexpected report: %d faults, %d skipped, corrupt replicas %v: %q", k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
 			}
 		})
 	}
 }
 
-// endState is what a shard with one end says: the end, the position of its slot, and how
-// far its streams have come.
+// endState returns a shard's response with one edge entry, its slot's position and the positions of
+// the streams to and from the other shard.
 func endState(content, slot, given, received uint64, other uint32) graph.SeenEnds {
 	return graph.SeenEnds{
 		Ends:  []graph.SeenEnd{{Content: content, Before: slot, After: slot}},
@@ -96,7 +95,7 @@ func endState(content, slot, given, received uint64, other uint32) graph.SeenEnd
 	}
 }
 
-// An edge whose ends differ is a fault where both stand still and nothing is on its way.
+// A mismatch is a fault only if neither entry is changing and no delivery is in flight.
 func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 	moved := endState(0, 0, 0, 0, 1)
 	moved.Ends[0].Away = true
@@ -105,14 +104,14 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 		faults, skipped uint64
 		says            string
 	}{
-		"lost":               {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 5, 1)}, 1, 0, "only the source's"},
-		"left over":          {[]graph.SeenEnds{endState(0, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 1, 0, "only the other"},
-		"another time":       {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
-		"on its way":         {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1), endState(0, 9, 0, 4, 1), endState(7, 10, 0, 5, 1)}, 0, 0, ""},
-		"a sender that lags": {[]graph.SeenEnds{endState(0, 4, 4, 0, 2), endState(0, 4, 4, 0, 2), endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 0, 0, ""},
-		"never delivered":    {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
-		"always changing":    {alwaysChanging(), []graph.SeenEnds{endState(0, 9, 0, 100, 1)}, 0, 1, ""},
-		"moved away":         {[]graph.SeenEnds{moved}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"lost":             {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 5, 1)}, 1, 0, "inverse edge is missing"},
+		"orphaned inverse": {[]graph.SeenEnds{endState(0, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 1, 0, "has no forward edge"},
+		"different time":   {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
+		"in flight":        {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1), endState(0, 9, 0, 4, 1), endState(7, 10, 0, 5, 1)}, 0, 0, ""},
+		"lagging sender":   {[]graph.SeenEnds{endState(0, 4, 4, 0, 2), endState(0, 4, 4, 0, 2), endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(7, 9, 0, 5, 1)}, 0, 0, ""},
+		"never delivered":  {[]graph.SeenEnds{endState(7, 5, 5, 0, 2)}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"always changing":  {alwaysChanging(), []graph.SeenEnds{endState(0, 9, 0, 100, 1)}, 0, 1, ""},
+		"slot moved":       {[]graph.SeenEnds{moved}, []graph.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -125,7 +124,7 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 				t.Fatal(err)
 			}
 			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || !strings.Contains(strings.Join(k.report.Findings, "\n"), c.says) {
-				t.Errorf("%d faults, %d passed over: %q", k.report.Faults, k.report.Skipped, k.report.Findings)
+				t.Errorf("unexpected report: %d faults, %d skipped: %q", k.report.Faults, k.report.Skipped, k.report.Findings)
 			}
 		})
 	}
@@ -138,8 +137,7 @@ func alwaysChanging() (out []graph.SeenEnds) {
 	return out
 }
 
-// Damaged replicas are given up node by node, and never so many that a shard has no majority
-// of sound ones.
+// Corrupt replicas are rebuilt one node at a time, and only if their shard has a healthy majority.
 func TestRepairsLeaveAMajority(t *testing.T) {
 	three := map[uint32][]string{1: {"a", "b", "c"}, 2: {"a", "b", "c"}, 3: {"a"}}
 	for want, corrupt := range map[string][]replicaLocation{
@@ -150,7 +148,7 @@ func TestRepairsLeaveAMajority(t *testing.T) {
 	} {
 		c := &pass{nodes: three, corrupt: corrupt}
 		if got := fmt.Sprint(c.replicasToRebuild()); got != want {
-			t.Errorf("of %v it gives up %s, want %s", corrupt, got, want)
+			t.Errorf("replicasToRebuild(%v) = %s, want %s", corrupt, got, want)
 		}
 	}
 }

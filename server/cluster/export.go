@@ -10,15 +10,14 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Times of an export.
 const (
-	renewInterval     = 15 * time.Second // between calls that keep the state of the cluster for it
-	maxExportAttempts = 4                // of a part, while a node does not answer
+	renewInterval     = 15 * time.Second // for the snapshots of a running export
+	maxExportAttempts = 4                // per page
 	exportRetryDelay  = 200 * time.Millisecond
 )
 
-// Export implements server.Backup: it reads the state of each shard at the node that keeps it,
-// as a backup does.
+// Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
+// emit along with the progress, from 0 to 1.
 func (m *Member) Export(ctx context.Context, q graph.ExportQuery, emit func(part graph.Exported, done float64) error) error {
 	state, err := m.snapshot(ctx, func(uint32, graph.Frozen) error { return nil })
 	if err != nil {

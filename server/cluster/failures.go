@@ -9,26 +9,21 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// A replica that has stopped on its node stays so until the process is started again, and
-// one whose stored data is damaged for good. It is removed from its group, destroyed, and
-// another is made in its place from the leader's state: at once where it is damaged, else
-// after the delay of dead nodes, since whoever looks after the node may start it again.
-
-// replicaLocation is a shard on a node.
 type replicaLocation struct {
 	shard uint32
 	node  string
 }
 
-// failureTracker knows, on the node that leads the catalog, which replicas have stopped.
+// failureTracker decides when failed replicas are rebuilt. A corrupt replica is rebuilt
+// immediately. Any other failure waits for the dead node delay, because a restart may fix it.
 type failureTracker struct {
-	since map[string]time.Time // by replica: when it was first seen to have stopped
+	since map[string]time.Time // when each replica was first seen to have failed
 }
 
-// update returns the replicas that are to be given up now, and what operators should know.
-// dead is how many nodes are taken for dead, most how many may be dead or have replicas
-// that have stopped at once: where there are more it is not single disks that fail. One without
-// a vote is given up in any case: nobody counts on it, and it may be what is to replace the dead.
+// update returns the replicas that are due for replacement, and warnings for operators. If more
+// than limit nodes are dead or have failed voters, a common cause is likely and no voter is
+// replaced. Learners are always replaced: no quorum depends on them, and they may be needed to
+// replace a dead node.
 func (m *failureTracker) update(reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time) (due map[string]bool, warnings []string) {
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
@@ -39,8 +34,8 @@ func (m *failureTracker) update(reports map[string]*peerv1.GetReplicasResponse, 
 	}
 	m.since = since
 	if nodes+dead > limit && nodes > 0 {
-		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d are dead, more than are replaced at once (cluster.max_dead: %d), "+
-			"so none of these replicas is made anew: look for what they have in common", nodes, dead, limit))
+		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, which exceeds cluster.max_dead (%d); "+
+			"automatic rebuilds are suspended: look for a common cause", nodes, dead, limit))
 		limit = -1
 	}
 	due = map[string]bool{}
@@ -54,8 +49,8 @@ func (m *failureTracker) update(reports map[string]*peerv1.GetReplicasResponse, 
 	return due, warnings
 }
 
-// remainingDelay is how long a replica that has stopped is still waited for. Where one was damaged
-// that had been made a short time ago, the cause likely goes on.
+// remainingDelay returns the time until a failed replica is replaced. A new replica that is already
+// corrupt also waits, because the cause probably persists.
 func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
 	switch {
 	case !s.corrupt:
@@ -66,17 +61,16 @@ func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, no
 	return 0
 }
 
-// failedReplica is one that its node has told of.
 type failedReplica struct {
 	replicaLocation
 	replica string
-	learner bool // it has no vote
+	learner bool
 	corrupt bool
-	age     time.Duration // ago; 0: not known, long ago
+	age     time.Duration // 0 if unknown
 	cause   string
 }
 
-// failedReplicas returns those that have stopped, and on how many nodes such that had a vote.
+// failedReplicas returns all failed replicas and the number of nodes that have a failed voter.
 func failedReplicas(reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup) (out []failedReplica, nodes int) {
 	for node, rep := range reports {
 		voterFailed := false
@@ -103,31 +97,29 @@ func (s failedReplica) warning(remaining time.Duration, replaceable bool) string
 		name = "the catalog"
 	}
 	if s.corrupt {
-		state = "is damaged"
+		state = "is corrupt"
 	}
-	action := "another is made in its place"
+	action := "will be rebuilt"
 	switch {
 	case !replaceable:
-		action = "it stays so"
+		action = "will not be rebuilt automatically"
 	case remaining > 0:
 		action = fmt.Sprintf("after %v %s", remaining.Round(time.Second), action)
 	}
-	return fmt.Sprintf("%s: the replica on node %s %s, %s: %s", name, s.node, state, action, s.cause)
+	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s", name, s.node, state, action, s.cause)
 }
 
-// hasReplica reports whether a node tells of a replica of a shard.
+// hasReplica reports whether a node lists the replica. An unreadable replica ID counts as a match.
 func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool {
 	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool {
 		return r.GetShard() == id && (r.GetReplica() == replica || r.GetReplica() == "")
 	})
 }
 
-// hasFailedReplica reports whether a node tells that its replica of a shard has stopped.
 func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
 	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
 }
 
-// isReplicaFailed reports whether a replica has stopped on its node.
 func isReplicaFailed(reports map[string]*peerv1.GetReplicasResponse, id uint32, replica string) bool {
 	rep := reports[shard.NodeOf(replica)]
 	return hasFailedReplica(rep, id) && hasReplica(rep, id, replica)

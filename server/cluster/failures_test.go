@@ -9,9 +9,10 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// reports of nodes by what has stopped on them: of shard 7 the replica NODE-1.
+// reportsWithFailures returns reports in which the replica of shard 7 has failed on the given
+// nodes.
 func reportsWithFailures(corrupt bool, nodes ...string) map[string]*peerv1.GetReplicasResponse {
-	out := map[string]*peerv1.GetReplicasResponse{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "the disk is sick"}}}}
+	out := map[string]*peerv1.GetReplicasResponse{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}}}
 	for _, n := range nodes {
 		out[n] = &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{
 			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: corrupt, Fault: "because"}, {Shard: 8, Replica: n + "-1"},
@@ -20,8 +21,8 @@ func reportsWithFailures(corrupt bool, nodes ...string) map[string]*peerv1.GetRe
 	return out
 }
 
-// A damaged replica is given up at once, one that has stopped for another reason after
-// the delay of dead nodes, and none where too many are in trouble.
+// A corrupt replica is replaced immediately, and any other failed replica after a delay. None is
+// replaced if too many nodes are affected.
 func TestFailedReplicasAreReplaced(t *testing.T) {
 	const delay = time.Minute
 	for _, c := range []struct {
@@ -29,32 +30,31 @@ func TestFailedReplicasAreReplaced(t *testing.T) {
 		damaged    bool
 		nodes      []string
 		dead, most int
-		first      int // given up at first sight
-		later      int // after the delay
+		first      int // replicas due immediately
+		later      int // replicas due after the delay
 		says       string
 	}{
-		{"a damaged one", true, []string{"b"}, 0, 1, 1, 1, "is damaged, another is made in its place: because"},
-		{"a failed one", false, []string{"b"}, 0, 1, 0, 1, "has failed, after 1m0s another is made in its place: because"},
-		{"two nodes, one may be", true, []string{"b", "c"}, 0, 1, 0, 0, "failed on 2 nodes"},
-		{"two nodes, two may be", true, []string{"b", "c"}, 0, 2, 2, 2, "is damaged"},
-		{"a node is dead already", true, []string{"b"}, 1, 1, 0, 0, "it stays so"},
-		{"dead nodes alone", true, nil, 3, 1, 0, 0, ""},
+		{"corrupt", true, []string{"b"}, 0, 1, 1, 1, "is corrupt and will be rebuilt: because"},
+		{"failed", false, []string{"b"}, 0, 1, 0, 1, "has failed and will be rebuilt after 1m0s: because"},
+		{"two nodes, limit 1", true, []string{"b", "c"}, 0, 1, 0, 0, "failed on 2 nodes"},
+		{"two nodes, limit 2", true, []string{"b", "c"}, 0, 2, 2, 2, "is corrupt"},
+		{"another node is dead", true, []string{"b"}, 1, 1, 0, 0, "will not be rebuilt automatically"},
+		{"only dead nodes", true, nil, 3, 1, 0, 0, ""},
 	} {
 		m := failureTracker{}
 		reports := reportsWithFailures(c.damaged, c.nodes...)
 		start := time.Now()
 		due, warnings := m.update(reports, raftGroups(reports), c.dead, c.most, delay, start)
 		if n := countDue(due); n != c.first || !strings.Contains(strings.Join(warnings, "\n"), c.says) || (len(warnings) == 0) != (c.says == "") {
-			t.Errorf("%s: %d are given up: %q", c.name, n, warnings)
+			t.Errorf("%s: unexpected result: %d replicas due, warnings %q", c.name, n, warnings)
 		}
 		if due, _ = m.update(reports, raftGroups(reports), c.dead, c.most, delay, start.Add(delay)); countDue(due) != c.later {
-			t.Errorf("%s: later %d are given up", c.name, countDue(due))
+			t.Errorf("%s: unexpected number of replicas due after the delay: %d", c.name, countDue(due))
 		}
 	}
 }
 
-// A replica without a vote that is to replace a dead node's has failed: it is given up, or the dead node
-// would be missed for ever, and nothing else be mended.
+// The learner may be the replacement for the dead node. Keeping it would block all repairs.
 func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 	const delay = time.Minute
 	reports := reportsWithFailures(false, "b")
@@ -65,14 +65,13 @@ func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 		m := failureTracker{}
 		m.update(reports, raftGroups(reports), 1, 1, delay, now)
 		if due, warnings := m.update(reports, raftGroups(reports), 1, 1, delay, now.Add(delay)); due["b-1"] == member.Voter {
-			t.Errorf("voter %v: given up %v, %q", member.Voter, due["b-1"], warnings)
+			t.Errorf("voter = %v: due = %v, want the opposite; warnings: %q", member.Voter, due["b-1"], warnings)
 		}
 	}
 }
 
-// One that is given up stays so until it is gone. What was made a short time ago and is
-// damaged waits for the delay, whoever leads the catalog: a disk that damages all that it is
-// given would have the cluster copy without end.
+// Without the delay, a disk that corrupts all writes would cause endless rebuilds. The delay must
+// also hold under a new catalog leader.
 func TestNewCorruptReplicaIsRebuiltAfterDelay(t *testing.T) {
 	const delay = time.Minute
 	now := time.Now()
@@ -80,7 +79,7 @@ func TestNewCorruptReplicaIsRebuiltAfterDelay(t *testing.T) {
 	for _, m := range []*failureTracker{{}, {}} {
 		for range 3 {
 			if due, _ := m.update(reports, raftGroups(reports), 0, 1, delay, now); !due["b-1"] {
-				t.Fatal("not given up until it is gone")
+				t.Fatal("an old corrupt replica is not due for replacement")
 			}
 			now = now.Add(time.Second)
 		}
@@ -89,23 +88,22 @@ func TestNewCorruptReplicaIsRebuiltAfterDelay(t *testing.T) {
 	for _, *age = range []uint32{1, 59} {
 		m := failureTracker{}
 		if due, warnings := m.update(reports, raftGroups(reports), 0, 1, delay, now); due["b-1"] || !strings.Contains(warnings[0], fmt.Sprintf("after %ds", 60-*age)) {
-			t.Errorf("made %d s ago and given up at once: %q", *age, warnings)
+			t.Errorf("a replica created %d s ago should wait for the delay; warnings: %q", *age, warnings)
 		}
 	}
 	*age = 60
 	if due, _ := (&failureTracker{}).update(reports, raftGroups(reports), 0, 1, delay, now); !due["b-1"] {
-		t.Error("not given up after the delay")
+		t.Error("the replica is not due after the delay")
 	}
 }
 
-// A restart of the node mends what had only failed, and begins the delay anew.
 func TestEachFailureRestartsTheDelay(t *testing.T) {
 	const delay = time.Minute
 	m, now := failureTracker{}, time.Now()
 	m.update(reportsWithFailures(false, "b"), raftGroups(reportsWithFailures(false, "b")), 0, 1, delay, now)
 	m.update(reportsWithFailures(false), raftGroups(reportsWithFailures(false)), 0, 1, delay, now.Add(30*time.Second))
 	if due, _ := m.update(reportsWithFailures(false, "b"), raftGroups(reportsWithFailures(false, "b")), 0, 1, delay, now.Add(delay)); countDue(due) != 0 {
-		t.Error("the time before the restart counts")
+		t.Error("the delay includes time before the replica recovered")
 	}
 }
 

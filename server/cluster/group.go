@@ -7,18 +7,13 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// The catalog says on which nodes the replicas of a shard are wanted, the
-// configuration of its Raft group says where they are (RULES F4). Reconciling is to
-// compare the two and to make the one next change; it begins from what is seen, so it
-// goes on after any crash of any node, and making a change twice does no harm.
-
-// raftMember is a member of a shard's group, as its leader tells.
+// raftMember is a voter or learner of a Raft group.
 type raftMember struct {
 	replica, node string
 	voter         bool
-	lag           uint64 // entries that the leader has and it has not
-	failed        bool   // it has stopped on its node
-	empty         bool   // it has applied nothing yet, so a small lag may still be a large snapshot
+	lag           uint64 // applied entries behind the leader
+	failed        bool
+	empty         bool // it has applied nothing yet, so a small lag may still be a large snapshot
 }
 
 // caughtUp reports whether m, a learner, can be promoted.
@@ -27,45 +22,45 @@ func (m raftMember) caughtUp() bool { return m.lag <= maxPromotionLag && !m.fail
 // canLead reports whether m can be given the leadership.
 func (m raftMember) canLead() bool { return m.voter && !m.failed && m.lag <= maxTransferLag }
 
-// raftGroup is a shard as its leader shows it.
+// raftGroup is the Raft configuration of a shard as reported by its leader.
 type raftGroup struct {
 	id      uint32
-	leader  string // node; "": none is known
+	leader  string // node ID, or empty if unknown
 	term    uint64
 	members []raftMember
 }
 
-// change is what to do next about a shard.
+// change is one step toward a shard's desired placement.
 type change struct {
 	kind    changeKind
 	shard   uint32
-	node    string // whose replica it is about
+	node    string
 	replica string
-	second  string       // for promote: another learner to promote immediately afterward
-	edit    catalog.Edit // where nothing is to be changed but the map
+	second  string       // for changePromote: another learner to promote immediately afterward
+	edit    catalog.Edit // for changeNone: the edit that updates the map
 }
 
 type changeKind uint8
 
 const (
 	changeNone           changeKind = iota
-	changeWait                      // a replica is catching up
-	changeAddLearner                // make a replica on node, and add it as a learner
+	changeWait                      // wait for a replica to catch up
+	changeAddLearner                // create a replica on node and add it as a learner
 	changePromote                   // make the learner a voter
-	changeTransferLeader            // give the leadership to replica
+	changeTransferLeader            // make replica the leader
 	changeRemove                    // remove the replica from the group
-	changeBlocked                   // a change is wanted, and would cost the quorum
+	changeBlocked                   // the next change would lose quorum
 )
 
 // maxPromotionLag is how many entries a learner may be behind when it becomes a voter.
 const maxPromotionLag = 1000
 
-// maxTransferLag is how many entries a voter may be behind when it is given the leadership: the shard
-// takes no writes until it has them.
+// maxTransferLag is how many entries the target of a leadership transfer may be behind. The shard
+// accepts no writes until the target has caught up.
 const maxTransferLag = 100
 
-// nextChange returns the one next change of a shard towards the nodes where replicas are
-// wanted. alive tells of each node whether it answers.
+// nextChange returns the next step toward having voters on exactly the nodes in want. It adds
+// members before it removes any, and it never gives up quorum.
 func nextChange(s raftGroup, want []string, alive func(node string) bool) change {
 	if s.leader == "" {
 		return change{kind: changeNone, shard: s.id}
@@ -76,9 +71,9 @@ func nextChange(s raftGroup, want []string, alive func(node string) bool) change
 	return s.removeSurplus(want, alive)
 }
 
-// addMissing brings a wanted node without a voter one step on: the one that has a
-// learner already before any other. A single voter that grows to three or more waits
-// until two learners have caught up, because two voters tolerate no failure.
+// addMissing returns the next step for a desired node that has no voter, preferring a node that
+// already has a learner. A single voter that grows to three or more waits until two learners have
+// caught up, because two voters tolerate no failure.
 func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
 	missing, waiting := "", false
 	needsPair := s.voters() == 1 && len(want) >= 3
@@ -88,7 +83,7 @@ func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 		switch {
 		case ok && m.voter:
 		case !alive(node):
-			waiting = true // its turn comes when it is back, or it is replaced
+			waiting = true // Wait until the node returns or is replaced.
 		case ok && m.caughtUp() && needsPair && partner == "":
 			partner, waiting = m.replica, true
 		case ok && m.caughtUp():
@@ -115,8 +110,8 @@ func (s raftGroup) voters() int {
 	return n
 }
 
-// removeSurplus takes a member off a node where none is wanted: those first whose
-// nodes do not answer, the leader last.
+// removeSurplus returns the next step toward removing unwanted members. Learners go first, then
+// unavailable voters, and the leader last.
 func (s raftGroup) removeSurplus(want []string, alive func(string) bool) change {
 	var surplus []raftMember
 	for _, m := range s.members {
@@ -162,7 +157,7 @@ func (s raftGroup) removalRank(m raftMember, alive func(string) bool) int {
 	return 3
 }
 
-// memberOn returns the member of a node: the voter where it has an outdated learner too.
+// memberOn returns the member on a node, preferring a voter to a superseded learner.
 func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 	for _, m := range s.members {
 		if m.node == node && (!ok || m.voter) {
@@ -172,19 +167,17 @@ func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 	return found, ok
 }
 
-// isLearner reports whether a replica is known to have no vote.
 func (s raftGroup) isLearner(replica string) bool {
 	return slices.ContainsFunc(s.members, func(m raftMember) bool { return m.replica == replica && !m.voter })
 }
 
-// isSuperseded reports whether m is a learner beside a voter on its node.
+// isSuperseded reports whether another member on the same node takes precedence over m.
 func (s raftGroup) isSuperseded(m raftMember) bool {
 	v, _ := s.memberOn(m.node)
 	return v.replica != m.replica
 }
 
-// hasQuorumWithout reports whether the voters that answer are a majority of the group
-// without one of them.
+// hasQuorumWithout reports whether a majority of voters would be available after removing replica.
 func (s raftGroup) hasQuorumWithout(replica string, alive func(string) bool) bool {
 	voters, available := 0, 0
 	for _, m := range s.members {

@@ -35,33 +35,33 @@ func TestNextChange(t *testing.T) {
 		kind    changeKind
 		node    string
 	}{
-		{"as wanted", "a", []raftMember{voter("a")}, []string{"a"}, all, changeNone, ""},
+		{"already converged", "a", []raftMember{voter("a")}, []string{"a"}, all, changeNone, ""},
 		{"no leader", "", []raftMember{voter("a")}, []string{"a", "b"}, all, changeNone, ""},
 		{"grow", "a", []raftMember{voter("a")}, []string{"a", "b"}, all, changeAddLearner, "b"},
 		{"catching up", "a", []raftMember{voter("a"), behind}, []string{"a", "c"}, all, changeWait, "c"},
 		{"caught up", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c"}, all, changePromote, "c"},
-		{"a wanted node is away", "a", []raftMember{voter("a")}, []string{"a", "b"}, without("b"), changeWait, ""},
-		{"another is not held up by it", "a", []raftMember{voter("a")}, []string{"a", "b", "c"}, without("b"), changeAddLearner, "c"},
+		{"desired node is down", "a", []raftMember{voter("a")}, []string{"a", "b"}, without("b"), changeWait, ""},
+		{"a down node does not block others", "a", []raftMember{voter("a")}, []string{"a", "b", "c"}, without("b"), changeAddLearner, "c"},
 		{"one to three: the second learner before any promotion", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c", "b"}, all, changeAddLearner, "b"},
 		{"one to three: the second learner is behind", "a", []raftMember{voter("a"), learner("b"), behind}, []string{"a", "b", "c"}, all, changeWait, "c"},
 		{"one to three: the second learner awaits its snapshot", "a", []raftMember{voter("a"), learner("b"), {node: "c", empty: true}}, []string{"a", "b", "c"}, all, changeWait, "c"},
 		{"one to three: the second learner is down", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, without("c"), changeWait, ""},
 		{"one to three: both have caught up", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
 		{"one to three: interrupted between promotions", "a", []raftMember{voter("a"), voter("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
-		{"move: the new one first", "a", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"}, all, changeAddLearner, "d"},
-		{"move: the old one then", "b", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeRemove, "a"},
-		{"the leader hands over first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "b"},
-		{"to one that answers", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, without("b"), changeTransferLeader, "c"},
-		{"to one that has kept up", "a", []raftMember{voter("a"), lagging(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
-		{"which is waited for", "a", []raftMember{voter("a"), lagging(voter("b"))}, []string{"b"}, all, changeWait, "b"},
-		{"the dead first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"c", "d"}, without("b"), changeRemove, "b"},
-		{"not at the price of the quorum", "b", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c"}, without("c"), changeBlocked, "a"},
-		{"a learner that has stopped is not promoted", "a", []raftMember{voter("a"), failed(caughtUp)}, []string{"a", "c"}, all, changeWait, "c"},
-		{"to one that has not stopped", "a", []raftMember{voter("a"), failed(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
-		{"those that have stopped first", "a", []raftMember{voter("a"), voter("b"), failed(voter("c")), voter("d")}, []string{"a", "d"}, all, changeRemove, "c"},
-		{"not at the price of the quorum of those that have not stopped", "b", []raftMember{voter("a"), voter("b"), failed(voter("c"))}, []string{"b", "c"}, all, changeBlocked, "a"},
-		{"a learner goes at once", "a", []raftMember{voter("a"), behind}, []string{"a"}, all, changeRemove, "c"},
-		{"a learner beside a voter", "a", []raftMember{voter("a"), voter("c"), {replica: "c-0", node: "c", lag: 9}}, []string{"a", "c"}, all, changeRemove, "c"},
+		{"move adds first", "a", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"}, all, changeAddLearner, "d"},
+		{"move then removes", "b", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeRemove, "a"},
+		{"leadership is transferred before removal", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "b"},
+		{"transfer skips an unreachable voter", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, without("b"), changeTransferLeader, "c"},
+		{"transfer skips a lagging voter", "a", []raftMember{voter("a"), lagging(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
+		{"transfer waits for the only candidate", "a", []raftMember{voter("a"), lagging(voter("b"))}, []string{"b"}, all, changeWait, "b"},
+		{"dead voters are removed first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"c", "d"}, without("b"), changeRemove, "b"},
+		{"removal keeps quorum", "b", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c"}, without("c"), changeBlocked, "a"},
+		{"failed learner is not promoted", "a", []raftMember{voter("a"), failed(caughtUp)}, []string{"a", "c"}, all, changeWait, "c"},
+		{"transfer skips a failed voter", "a", []raftMember{voter("a"), failed(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
+		{"failed voters are removed first", "a", []raftMember{voter("a"), voter("b"), failed(voter("c")), voter("d")}, []string{"a", "d"}, all, changeRemove, "c"},
+		{"failed voters do not count toward quorum", "b", []raftMember{voter("a"), voter("b"), failed(voter("c"))}, []string{"b", "c"}, all, changeBlocked, "a"},
+		{"unwanted learner is removed", "a", []raftMember{voter("a"), behind}, []string{"a"}, all, changeRemove, "c"},
+		{"superseded learner is removed", "a", []raftMember{voter("a"), voter("c"), {replica: "c-0", node: "c", lag: 9}}, []string{"a", "c"}, all, changeRemove, "c"},
 	} {
 		got := nextChange(raftGroup{id: 7, leader: c.leader, members: c.members}, c.want, c.alive)
 		if got.kind != c.kind || got.node != c.node || got.shard != 7 {
@@ -70,9 +70,8 @@ func TestNextChange(t *testing.T) {
 	}
 }
 
-// From any members to any wanted nodes, with nodes that come and go: the changes end
-// where they should, never leave a group without a quorum of nodes that answer, and
-// never have more than one learner in the making.
+// With random placements and node outages, a group must converge, keep quorum and add only one
+// learner at a time.
 func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 	for seed := range int64(300) {
 		rng := rand.New(rand.NewSource(seed))
@@ -91,7 +90,7 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 		alive := func(n string) bool { return !dead[n] }
 		for step := 0; ; step++ {
 			if step > 200 {
-				t.Fatalf("seed %d: %v does not become %v: %+v", seed, s.members, want, nextChange(s, want, alive))
+				t.Fatalf("seed %d: %v did not converge to %v; next change: %+v", seed, s.members, want, nextChange(s, want, alive))
 			}
 			if step < 20 && rng.Intn(4) == 0 {
 				clear(dead)
@@ -118,7 +117,7 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 	}
 }
 
-// apply does to the model what a change does to a group.
+// apply simulates a change.
 func (s *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed int64) {
 	t.Helper()
 	at := slices.IndexFunc(s.members, func(m raftMember) bool { return m.replica == c.replica })
@@ -126,7 +125,7 @@ func (s *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed 
 	case changeAddLearner:
 		for _, m := range s.members {
 			if !m.voter && alive(m.node) {
-				t.Fatalf("seed %d: a second learner: %+v", seed, s.members)
+				t.Fatalf("seed %d: a second learner was added to %+v", seed, s.members)
 			}
 		}
 		s.members = append(s.members, raftMember{replica: fmt.Sprintf("%s-%d", c.node, len(s.members)), node: c.node, lag: 3000})

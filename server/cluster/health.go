@@ -38,7 +38,7 @@ func (m *Member) pollHealth(ctx context.Context) {
 	}
 }
 
-// LastPoll implements server.Cluster.
+// LastPoll returns the result of the last background poll, or nil if there is no recent one.
 func (m *Member) LastPoll() *health.Cluster {
 	if p := m.lastPoll.Load(); p != nil && time.Now().Before(p.expires) {
 		return p.cluster

@@ -11,7 +11,7 @@ import (
 // The API keys are the catalog's, as the schema is: every node follows the map and lets in
 // whom it names, also while the catalog has no leader.
 
-// EditKeys implements server.Cluster.
+// EditKeys replaces the API keys with the result of edit. It calls edit again after a conflict.
 func (m *Member) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
 	for {
 		mp := m.Map()
@@ -42,8 +42,8 @@ func (m *Member) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key
 	}
 }
 
-// waitForKeys returns when this node knows newer keys than those of a version: who made one
-// uses it at once.
+// waitForKeys applies keys newer than version as soon as they arrive, so that a caller can use a
+// new key on this node immediately.
 func (m *Member) waitForKeys(ctx context.Context, version uint64) {
 	mp := m.Map()
 	for ; mp.KeysVersion <= version; mp = m.Map() {
@@ -70,6 +70,6 @@ func (m *Member) followKeys(ctx context.Context) {
 
 func (m *Member) applyKeys(mp *catalog.Map) {
 	if err := m.cfg.Guard.UpdateKeys(mp.KeysVersion, mp.Keys); err != nil {
-		m.cfg.Log.Error("API keys: they cannot be read, so nobody is let in", "error", err)
+		m.cfg.Log.Error("cannot parse the API keys; rejecting all clients", "error", err)
 	}
 }

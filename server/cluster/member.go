@@ -24,35 +24,33 @@ import (
 
 // Config configures a Member.
 type Config struct {
-	// Self is this node as it is to stand in the map.
+	// Self is the entry that this node registers in the cluster map.
 	Self  catalog.RegisterNode
 	Node  *shard.Node
 	State kv.Store
 	// Disk, if non-nil, provides the free space that this node reports to others.
 	Disk *diskspace.Monitor
-	// Maps holds the newest map known, at first the one this node was stopped with.
+	// Maps holds the latest known cluster map. Initially that is the map loaded from File.
 	Maps *catalog.MapCache
-	// File keeps the newest map for the next start.
+	// File persists the cluster map across restarts.
 	File *catalog.File
 	Pool *peer.Pool
-	// DeadAfter is how long a node may be away before its replicas are made anew.
+	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration
-	// MaxDead is how many nodes may be away for so long at once and still be replaced: more
-	// are a sign that the network is cut. 0: a quarter of the storage nodes, at least one.
+	// MaxDead is the largest number of dead nodes that are replaced automatically. More suggest a
+	// network partition. If 0, it is a quarter of the storage nodes, but at least one.
 	MaxDead int
-	// MaxConcurrentMoves bounds the shards that change their members at the same time, and with
-	// that what the cluster copies beside its work.
+	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
-	// Guard is told of the API keys.
+	// Guard receives updates of the API keys.
 	Guard *auth.Authenticator
-	// ScrubInterval is the time between two checks of the whole cluster in the background; 0:
-	// there are none.
+	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
 	ScrubInterval time.Duration
-	// Schema, where set, is to be put into force.
+	// Schema, if non-nil, is applied to the cluster at startup.
 	Schema *graph.Schema
 
-	// OnExpelled is called once where this node may not be one of the cluster any more: it
-	// was removed, or its program is too old. The node is to end.
+	// OnExpelled is called once if this node is removed or its binary becomes too old for the
+	// cluster. The node must then shut down.
 	OnExpelled func(error)
 	Log        *slog.Logger
 }
@@ -95,7 +93,7 @@ func (m *Member) ReplicasOf(id uint32) []string {
 	if s := mp.Shard(id); s != nil {
 		return desiredNodes(s)
 	}
-	for i := range mp.Shards { // one that is being split off lies where its parent does
+	for i := range mp.Shards { // During a split, the child is on the same nodes as its parent.
 		if v := mp.Shards[i].Splitting; v != nil && v.New == id {
 			return desiredNodes(&mp.Shards[i])
 		}
@@ -103,7 +101,7 @@ func (m *Member) ReplicasOf(id uint32) []string {
 	return nil
 }
 
-// desiredNodes returns the nodes where copies of a shard are to be.
+// desiredNodes returns the nodes that will have a replica once the shard's current move finishes.
 func desiredNodes(s *catalog.Shard) []string {
 	var out []string
 	for _, r := range s.Replicas {
@@ -121,17 +119,16 @@ func desiredNodes(s *catalog.Shard) []string {
 	return out
 }
 
-// deliveryTimeout is how long a delivery waits for a node before it queries other nodes for the leader.
-// A node can respond to liveness probes while its disk is stalled and its shards have new leaders.
-// If no other leader is known, the delivery waits for slowDeliveryTimeout, because a retry would lose its
-// place in the queue. Deliveries are idempotent.
+// deliveryTimeout is how long a delivery waits for a node before it queries other nodes for the
+// leader. A node can respond to liveness probes while its disk is stalled and its shards have new
+// leaders. If no other leader is known, the delivery waits for slowDeliveryTimeout, because a retry
+// would lose its place in the queue. Deliveries are idempotent.
 const (
 	deliveryTimeout     = 3 * time.Second
 	slowDeliveryTimeout = time.Minute
 )
 
-// Deliver implements graph.Remote: at the node that leads the shard, which the ones
-// asked know.
+// Deliver sends a delivery to the leader of a shard, following redirects from other replicas.
 func (m *Member) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	var lastErr error = &graph.MovedError{Shard: to}
 	nodes := m.ReplicasOf(to)
@@ -143,7 +140,7 @@ func (m *Member) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 	if leader, known := m.leaders.Load(to); known {
 		tryNext(leader.(string))
 	}
-	timedOut, leaderChanged := "", false // the node that did not answer, and whether another knows better
+	timedOut, leaderChanged := "", false // the node that timed out, and whether a redirect names another
 	for range 2 * len(nodes) {
 		node := nodes[0]
 		nodes = append(nodes[1:], node)
@@ -168,7 +165,7 @@ func (m *Member) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 		if errors.As(err, &moved) {
 			tryNext(moved.Leader)
 			leaderChanged = moved.Leader != timedOut
-		} else if time.Since(start) > timeout/2 { // it may tell that the time is over before that is seen here
+		} else if time.Since(start) > timeout/2 { // The remote deadline can expire before the local one.
 			timedOut, leaderChanged = node, false
 		}
 	}
@@ -247,23 +244,22 @@ func (m *Member) Stop() {
 	}
 }
 
-// Pauses of the member's loops.
 const (
 	watchRetryDelay    = 500 * time.Millisecond
-	remoteWatchTimeout = time.Second // by a node that has a replica of the catalog itself
+	remoteWatchTimeout = time.Second // for a node that has its own catalog replica
 	registerRetryDelay = time.Second
 	proposeTimeout     = 5 * time.Second
 	saveInterval       = 100 * time.Millisecond
 )
 
-// follow keeps the map up to date: from the replica of the catalog where this node
-// has one that hears its leader, else from other nodes. One that was removed while its
-// node was cut off hears none for ever, and would never tell of it.
+// follow keeps the cluster map current. It uses the local catalog replica while that has contact
+// with a leader, and other nodes otherwise. A replica that was removed during a partition would
+// never learn of its removal by itself.
 func (m *Member) follow(ctx context.Context) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		timeout := time.Duration(math.MaxInt64)
 		if local := m.replicas.catalog.mapCache(); local != nil {
-			timeout = remoteWatchTimeout // the own one may hear its leader again
+			timeout = remoteWatchTimeout // The local replica may regain contact.
 			m.copyFromReplica(ctx, local)
 			if m.replicas.catalog.hasLeaderContact() {
 				continue
@@ -271,29 +267,29 @@ func (m *Member) follow(ctx context.Context) {
 		}
 		if node := m.candidateNode(attempt); node != "" {
 			if err := m.watch(ctx, node, timeout); err != nil && ctx.Err() == nil {
-				m.cfg.Log.Debug("map: watching ended", "node", node, "error", err)
+				m.cfg.Log.Debug("cluster map watch ended", "node", node, "error", err)
 			}
 		}
 		sleep(ctx, watchRetryDelay)
 	}
 }
 
-// copyFromReplica shows what the replica of the catalog applies, for some time.
+// copyFromReplica waits briefly for the local replica to apply a newer map, and caches it.
 func (m *Member) copyFromReplica(ctx context.Context, local *catalog.MapCache) {
 	have := m.Map().Version
 	select {
 	case <-local.NewerThan(have):
 	case <-ctx.Done():
 		return
-	case <-time.After(watchRetryDelay): // the replica may be gone
+	case <-time.After(watchRetryDelay): // The replica may have been destroyed.
 		return
 	}
 	if err := m.cfg.Maps.Apply(local.Map().Since(have)); err != nil {
-		m.cfg.Log.Error("map: not taken over from the catalog", "error", err)
+		m.cfg.Log.Error("failed to update the cluster map from the local catalog replica", "error", err)
 	}
 }
 
-// candidateNode returns the node to watch at the n-th attempt: those with the catalog first.
+// candidateNode returns the node to contact on attempt n. Nodes with a catalog replica come first.
 func (m *Member) candidateNode(n int) string {
 	mp := m.Map()
 	var nodes []string
@@ -370,12 +366,12 @@ func (m *Member) watchOwn(ctx context.Context) {
 	}
 }
 
-// CheckMembership returns why a node of a level may not be one of the cluster of a map, nil
-// where it may.
+// CheckMembership returns an error if the node was removed from the cluster, or if its feature
+// level is incompatible with the cluster's.
 func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
-		return fmt.Errorf("%w from cluster %s: node %s does not come back under its id; with an empty data directory and --join it "+
-			"becomes a new one", catalog.ErrRemoved, mp.ClusterID, node)
+		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; start with an empty data directory and --join "+
+			"to add a new node", catalog.ErrRemoved, mp.ClusterID, node)
 	}
 	if mp.Version > 0 && mp.Level < catalog.MinLevel {
 		return fmt.Errorf("cluster %s runs an incompatible earlier version (feature level %d, minimum %d): "+
@@ -394,7 +390,6 @@ func (m *Member) registered(mp *catalog.Map) bool {
 		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
 }
 
-// waitForInitialMap waits for the first map of the cluster.
 func (m *Member) waitForInitialMap(ctx context.Context) error {
 	select {
 	case <-m.cfg.Maps.NewerThan(0):
@@ -404,9 +399,8 @@ func (m *Member) waitForInitialMap(ctx context.Context) error {
 	}
 }
 
-// Edit has the catalog make an edit, wherever it is led. While the cluster is being
-// founded it waits for its first map. Who asked for the edit looks here for what came of it: so
-// it returns when this node has the map, or hears of no newer one.
+// edit proposes an edit to the catalog leader, waiting for the initial map if necessary. It then
+// waits up to proposeTimeout for the resulting map, so that callers can read their own writes.
 func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -414,7 +408,7 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 		return err
 	}
 	if need, have := catalog.RequiredLevel(e), m.Map().Level; need > have {
-		return fmt.Errorf("%w: this needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
+		return fmt.Errorf("%w: the operation requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			catalog.ErrRejected, need, have)
 	}
 	cmd, err := catalog.EncodeCommand(expected, e)
@@ -434,8 +428,7 @@ func (m *Member) Edit(ctx context.Context, expected uint64, e catalog.Edit) erro
 	return res.Err
 }
 
-// propose asks the nodes with a replica of the catalog until one leads it, for up to
-// graph.LeaderTimeout.
+// propose tries nodes until it finds the catalog leader or the leader timeout expires.
 func (m *Member) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
 	res, err := m.replicas.catalog.propose(ctx, cmd)
 	start := time.Now()
@@ -457,8 +450,7 @@ func (m *Member) propose(ctx context.Context, cmd []byte) (catalog.Result, error
 	return res, err
 }
 
-// isSafeToRetry reports whether a command was certainly not proposed, so that another node
-// may be asked.
+// isSafeToRetry reports whether err guarantees that the command was not proposed.
 func isSafeToRetry(err error) bool {
 	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
 }

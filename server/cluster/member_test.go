@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// memberWithPeers returns a member that knows a map and reaches other nodes.
+// memberWithPeers returns a member that has the given map and can reach the given nodes.
 func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Member {
 	t.Helper()
 	addrs := map[string]string{}
@@ -40,7 +40,7 @@ func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Me
 	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
 }
 
-// deliveryStub takes deliveries, or stands still.
+// deliveryStub accepts deliveries, or blocks if it is stalled.
 type deliveryStub struct {
 	peer.Local
 	stalled bool
@@ -56,7 +56,7 @@ func (k *deliveryStub) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte,
 	return []byte("taken"), nil
 }
 
-// The node that led a shard stands still: deliveries go to another, and soon without asking it.
+// After one timeout, deliveries go directly to the new leader.
 func TestDeliverySkipsStalledNode(t *testing.T) {
 	nodes := map[string]*deliveryStub{"a": {stalled: true}, "b": {}}
 	shard := catalog.Shard{ID: 7, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}}
@@ -69,14 +69,14 @@ func TestDeliverySkipsStalledNode(t *testing.T) {
 		}
 	}
 	if n := nodes["a"].calls.Load(); n != 1 {
-		t.Errorf("the node that stands still was asked %d times", n)
+		t.Errorf("the stalled node received %d requests, want 1", n)
 	}
 }
 
-// catalogLeaderStub is a node that leads the catalog. What it has decided others hear a moment later.
+// catalogLeaderStub accepts one proposal without publishing the resulting map.
 type catalogLeaderStub struct {
 	peerv1.UnimplementedClusterServer
-	version   uint64 // of the map then
+	version   uint64 // map version after the proposal
 	committed chan struct{}
 }
 
@@ -85,7 +85,6 @@ func (e catalogLeaderStub) Propose(context.Context, *peerv1.ProposeRequest) (*pe
 	return &peerv1.ProposeResponse{MapVersion: e.version, Changed: true}, nil
 }
 
-// Who removes a node looks for what has become of it at the same one of the others.
 func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
 	before := testMapWithReplication(t, 1, 1)
 	e := catalogLeaderStub{version: before.Version + 1, committed: make(chan struct{})}
@@ -100,11 +99,11 @@ func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
 		}
 	}()
 	if err := m.Edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Replicas: 3}); err != nil || m.Map().Version != e.version {
-		t.Errorf("%v; the map is of version %d", err, m.Map().Version)
+		t.Errorf("edit returned %v with map version %d, want success and the new version", err, m.Map().Version)
 	}
 }
 
-// slowLeader takes deliveries when their turn comes, and none that was given up.
+// slowLeader accepts a delivery after a delay, unless the deadline expires first.
 type slowLeader struct {
 	peer.Local
 	delay time.Duration
@@ -115,12 +114,12 @@ func (b slowLeader) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, er
 	select {
 	case <-time.After(b.delay):
 		return []byte("taken"), nil
-	case <-time.After(time.Until(end) - 20*time.Millisecond): // heard before the asking node's own clock says so
+	case <-time.After(time.Until(end) - 20*time.Millisecond): // Time out just before the caller does.
 		return nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, context.DeadlineExceeded)
 	}
 }
 
-// follower knows who leads.
+// follower redirects deliveries to the leader.
 type follower struct {
 	peer.Local
 	leader string
@@ -130,15 +129,14 @@ func (f follower) Deliver(context.Context, uint32, []byte) ([]byte, error) {
 	return nil, &graph.MovedError{Shard: 7, Leader: f.leader}
 }
 
-// A node with a long queue leads still. Deliveries that were given up and sent again would be at the
-// end of it for ever.
+// If a delivery to a slow leader were always retried, it would never reach the front of the queue.
 func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 	b := peer.Services{NodeID: "b", Local: follower{leader: "a"}}
 	for name, c := range map[string]struct {
 		replicas []string
 		others   []peer.Services
 	}{
-		"another knows": {[]string{"self", "a", "b"}, []peer.Services{b}}, "another is away": {[]string{"self", "a", "b"}, nil}, "it is alone": {[]string{"a"}, nil},
+		"follower confirms leader": {[]string{"self", "a", "b"}, []peer.Services{b}}, "follower is down": {[]string{"self", "a", "b"}, nil}, "single replica": {[]string{"a"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -8,8 +8,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// poll returns what the nodes of the map tell of their replicas; those that do not
-// answer are absent.
+// poll returns the reports of all nodes by node ID. Unreachable nodes are omitted.
 func (m *Member) poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

@@ -7,10 +7,11 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// moveLimits bound what the cluster copies beside its work.
+// moveLimits caps the background load of copying replicas.
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
-// clusterStatus is what the leader of the catalog knows of the nodes beside the map.
+// clusterStatus returns the planner's input. If too many nodes are dead, it reports them only as
+// unreachable, so that they are not replaced.
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
 	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Blocked: l.tasks.blockedShards(now)}
 	for i := range mp.Nodes {
@@ -30,7 +31,7 @@ func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup,
 	return status
 }
 
-// unreachableFor is how long a node has not been heard of.
+// unreachableFor returns the time since the node's last report to this leader.
 func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
 	last := l.lastSeen[node]
 	if last.IsZero() {
@@ -39,8 +40,7 @@ func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
 	return now.Sub(last)
 }
 
-// nodesToReplace returns the dead nodes that copies are wanted of: not those that somebody gave
-// up or drains, nor those that were replaced already.
+// nodesToReplace returns the dead nodes that are active and still have replicas.
 func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
@@ -52,9 +52,8 @@ func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	return out
 }
 
-// maxDead is how many nodes may be taken for dead at once. If more are silent, they are
-// likely well, and it is this part of the cluster that is cut off: to copy all that they
-// hold would fill what is left of it.
+// maxDead returns how many nodes may be considered dead at once. If more are unreachable, the
+// likely cause is a network partition, and copying all their data could fill the remaining disks.
 func maxDead(mp *catalog.Map, configured int) int {
 	if configured > 0 {
 		return configured
@@ -68,7 +67,7 @@ func maxDead(mp *catalog.Map, configured int) int {
 	return max(1, storage/4)
 }
 
-// hasReplicas reports whether a node has a copy, or is about to.
+// hasReplicas reports whether a node has a replica or is the target of a move.
 func hasReplicas(mp *catalog.Map, node string) bool {
 	on := func(s *catalog.Shard) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
 	for i := range mp.Shards {
@@ -79,8 +78,8 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 	return on(&mp.Catalog)
 }
 
-// maintenanceEdits returns the edits that the map alone calls for: the level that all nodes have
-// reached, and the end of nodes that were given up and hold nothing any more.
+// maintenanceEdits raises the feature level once all nodes support it, and removes leaving nodes
+// that have no replicas left.
 func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	var edits []catalog.Edit
 	if lowest := mp.LowestLevel(); lowest > mp.Level {
@@ -94,10 +93,10 @@ func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	return edits
 }
 
-// moveCompletionEdit returns the next edit of a shard whose members are where they are wanted: the
-// replica that was made for a move is named, then the move is finished. nil: the map knows.
-// It is named once: one that was made anew since would be refused under its own id, and the
-// move never end.
+// moveCompletionEdit returns the next edit for a shard whose Raft group has the desired members, or
+// nil if it is not moving. The first edit records the new replica's ID, and the second finishes the
+// move. The ID is recorded only once: the catalog would reject the ID of a rebuilt replica, and the
+// move would never finish.
 func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	v := s.Moving
 	if v == nil {
@@ -109,8 +108,7 @@ func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	return catalog.FinishMove{Shard: s.ID}
 }
 
-// plannedEdits returns the edits that the state of the cluster calls for now: what the map
-// itself calls for, moves given up, and moves to begin.
+// plannedEdits returns the maintenance edits and the edits that cancel or start moves.
 func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit {
 	plan := catalog.MakePlan(mp, status)
 	edits := maintenanceEdits(mp)
@@ -123,8 +121,7 @@ func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit 
 	return edits
 }
 
-// correctiveEdits returns the edits of shards whose map is at odds with their groups in a way that no
-// change of members ends.
+// correctiveEdits updates the map for shards whose Raft group cannot reach the desired placement.
 func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -141,8 +138,8 @@ func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalo
 	return edits
 }
 
-// waitsForLostNode reports whether a copy was to be made anew on a node that is lost since. Moves would wait
-// for it; without it in the map another is made.
+// waitsForLostNode reports whether the map expects a missing replica on a node that is now lost.
+// That entry blocks all moves of the shard until it is removed from the map.
 func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status catalog.ClusterStatus) bool {
 	return slices.ContainsFunc(s.Replicas, func(r catalog.Replica) bool {
 		_, isMember := group.memberOn(r.Node)
@@ -152,7 +149,7 @@ func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status
 	})
 }
 
-// actualReplicas returns the copies that a group has: its voters, and learners that the map wants.
+// actualReplicas returns the group's voters, and those of its learners that are in the map.
 func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	for _, m := range group.members {
 		if best, _ := group.memberOn(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
@@ -162,9 +159,9 @@ func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	return out
 }
 
-// wasRecovered reports whether a group has a leader although most of the copies in the map are
-// silent: it was recovered from the loss of its majority, and the catalog, which had kept its own, does
-// not know.
+// wasRecovered reports whether a group has a leader even though at least half of its replicas in
+// the map are unreachable non-members. This happens after an offline recovery that did not involve
+// the catalog.
 func wasRecovered(s *catalog.Shard, group raftGroup, status catalog.ClusterStatus) bool {
 	unreachable := 0
 	for _, r := range s.Replicas {

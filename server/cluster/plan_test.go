@@ -14,10 +14,9 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// testMap has n nodes of level 2 and three copies of each of n shards and the catalog.
+// testMap returns a map with n nodes, n shards and a replication factor of 3.
 func testMap(t *testing.T, n int) *catalog.Map { return testMapWithReplication(t, n, 3) }
 
-// testMapWithReplication is the same with so many copies.
 func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 	t.Helper()
 	m := catalog.Map{ClusterID: "c", Replication: replication}
@@ -41,8 +40,8 @@ func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 	return first
 }
 
-// testReconciler is a leader that has heard of all nodes just now, but of the silent ones an
-// hour ago.
+// testReconciler returns a reconciler that last saw the unreachable nodes an hour ago, and all
+// other nodes just now.
 func testReconciler(m *catalog.Map, now time.Time, maxDead int, unreachable ...int) *reconciler {
 	l := newReconciler(&Member{cfg: Config{DeadAfter: 5 * time.Minute, MaxDead: maxDead}})
 	l.leaderSince = now.Add(-2 * time.Hour)
@@ -55,7 +54,7 @@ func testReconciler(m *catalog.Map, now time.Time, maxDead int, unreachable ...i
 	return l
 }
 
-// A cut that takes many nodes away is not answered by copying all that they hold.
+// A network partition must not cause all data on the other side to be copied.
 func TestTooManyUnreachableNodesAreNotReplaced(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
@@ -76,13 +75,13 @@ func TestTooManyUnreachableNodesAreNotReplaced(t *testing.T) {
 		l := testReconciler(m, now, c.most, c.silent...)
 		status := l.clusterStatus(m, nil, now)
 		if countTrue(status.Dead) != c.dead {
-			t.Errorf("%+v: dead %v", c, status.Dead)
+			t.Errorf("%+v: unexpected dead nodes %v", c, status.Dead)
 		}
 		if n := countTrue(status.Unreachable); n != len(c.silent) {
-			t.Errorf("%+v: away %v", c, status.Unreachable)
+			t.Errorf("%+v: unexpected unreachable nodes %v", c, status.Unreachable)
 		}
 		warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-		if c.dead == 0 != strings.Contains(warnings, "so none is") || c.dead > 0 != strings.Contains(warnings, "taken for dead") {
+		if c.dead == 0 != strings.Contains(warnings, "so none will be replaced") || c.dead > 0 != strings.Contains(warnings, "considered dead") {
 			t.Errorf("%+v: %s", c, warnings)
 		}
 	}
@@ -97,34 +96,33 @@ func countTrue(m map[string]bool) (n int) {
 	return n
 }
 
-// Nodes that were given up, or hold nothing any more, do not use up the bound.
+// Nodes without replicas do not count either.
 func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 	now, m := time.Now(), testMap(t, 8)
 	m.Nodes[0].State, m.Nodes[1].State = catalog.Leaving, catalog.Draining
-	m.Nodes = append(m.Nodes, catalog.Node{ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1}) // holds nothing
+	m.Nodes = append(m.Nodes, catalog.Node{ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1}) // has no replicas
 	l := testReconciler(m, now, 0, 0, 1, 2, 3, 8)
 	status := l.clusterStatus(m, nil, now)
 	for i, want := range []bool{true, true, true, true, false} {
 		if status.Dead[m.Nodes[i].ID] != want {
-			t.Errorf("node %d: dead %v", i, status.Dead[m.Nodes[i].ID])
+			t.Errorf("node %d: dead = %v, want the opposite", i, status.Dead[m.Nodes[i].ID])
 		}
 	}
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-	for _, want := range []string{"node n00 does not answer: its copies are being made elsewhere, as it is leaving", "as it is draining", "node n02 is taken for dead"} {
+	for _, want := range []string{"node n00 is unreachable and leaving: its replicas are being rebuilt on other nodes", "is unreachable and draining", "node n02 is considered dead"} {
 		if !strings.Contains(warnings, want) {
 			t.Errorf("%q is missing in:\n%s", want, warnings)
 		}
 	}
 }
 
-// Before the delay is over the remark says when it is.
 func TestWarningForUnreachableNode(t *testing.T) {
 	now, m := time.Now(), testMap(t, 5)
 	l := testReconciler(m, now, 0)
 	l.lastSeen["n01"] = now.Add(-40 * time.Second)
 	status := l.clusterStatus(m, nil, now)
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-	if want := "node n01 has not answered for 40s: after 5m0s its copies are made elsewhere"; warnings != want {
+	if want := "node n01 has been unreachable for 40s: its replicas will be rebuilt on other nodes after 5m0s"; warnings != want {
 		t.Errorf("%q", warnings)
 	}
 	if status.Dead["n01"] || !status.Unreachable["n01"] {
@@ -132,8 +130,8 @@ func TestWarningForUnreachableNode(t *testing.T) {
 	}
 }
 
-// Where a group goes on without most of its copies in the map, it was recovered, and the map follows. A
-// move that waits for a copy on a lost node is given up, so that this one is replaced.
+// The map must follow a group that was recovered offline, and must drop a missing replica on a dead
+// node so that it can be replaced.
 func TestCorrectiveEdits(t *testing.T) {
 	unreachable := func(nodes ...string) catalog.ClusterStatus {
 		status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}}
@@ -152,15 +150,15 @@ func TestCorrectiveEdits(t *testing.T) {
 		sit    catalog.ClusterStatus
 		want   string
 	}{
-		{"all is well", []string{"n02", "n03", "n04"}, nil, unreachable(), "[]"},
-		{"two are silent and its members: it is a leader that does not know yet", []string{"n02", "n03", "n04"}, nil, unreachable("n03", "n04"), "[]"},
-		{"one is made anew on a silent node", []string{"n02", "n04"}, nil, unreachable("n03"), "[]"},
-		{"it was recovered", []string{"n02"}, nil, unreachable("n03", "n04"), "[{2 [{n02 n02-1}]}]"},
-		{"it was recovered while it moved", []string{"n02"}, moving, unreachable("n03", "n04"), "[{2}]"},
+		{"healthy", []string{"n02", "n03", "n04"}, nil, unreachable(), "[]"},
+		{"stale leader with two unreachable members", []string{"n02", "n03", "n04"}, nil, unreachable("n03", "n04"), "[]"},
+		{"rebuild on an unreachable node", []string{"n02", "n04"}, nil, unreachable("n03"), "[]"},
+		{"recovered", []string{"n02"}, nil, unreachable("n03", "n04"), "[{2 [{n02 n02-1}]}]"},
+		{"recovered during a move", []string{"n02"}, moving, unreachable("n03", "n04"), "[{2}]"},
 		{"a move", []string{"n02", "n03", "n04"}, moving, dead, "[]"},
-		{"a move, and another copy is made anew on a silent node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), "[]"},
-		{"on a dead node", []string{"n02", "n04", "n01"}, moving, dead, "[{2}]"},
-		{"the map goes on without it, and with what has moved", []string{"n02", "n04", "n01"}, nil, dead, "[{2 [{n02 n02-1} {n04 n04-1} {n01 n01-1}]}]"},
+		{"move and rebuild on an unreachable node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), "[]"},
+		{"move and rebuild on a dead node", []string{"n02", "n04", "n01"}, moving, dead, "[{2}]"},
+		{"rebuild on a dead node after the move is canceled", []string{"n02", "n04", "n01"}, nil, dead, "[{2 [{n02 n02-1} {n04 n04-1} {n01 n01-1}]}]"},
 		{"a dead voter is replaced by a move", []string{"n02", "n03", "n04"}, nil, dead, "[]"},
 	} {
 		m := testMap(t, 5)
@@ -183,7 +181,7 @@ func TestMaintenanceEdits(t *testing.T) {
 	m.Level = 1
 	m.Nodes[3].State = catalog.Leaving
 	if got := fmt.Sprint(maintenanceEdits(m)); got != fmt.Sprintf("[{%d}]", catalog.CurrentLevel) {
-		t.Errorf("a node that still holds copies: %v", got)
+		t.Errorf("leaving node with replicas: got edits %v, want only a level increase", got)
 	}
 	for i := range m.Shards {
 		m.Shards[i].Replicas = m.Catalog.Replicas // n00, n01, n02
@@ -193,18 +191,16 @@ func TestMaintenanceEdits(t *testing.T) {
 	}
 }
 
-// What an older program cannot read is not proposed before all nodes can.
 func TestEditRequiresFeatureLevel(t *testing.T) {
 	m := testMap(t, 3)
 	m.Level = catalog.MinLevel - 1
 	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
 	err := mb.Edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
-	if err == nil || !strings.Contains(err.Error(), "every node has to run the newer program first") {
+	if err == nil || !strings.Contains(err.Error(), "upgrade all nodes first") {
 		t.Errorf("%v", err)
 	}
 }
 
-// What an operator asks is not refused because something else was changed in the map.
 func TestStaleOperationIsRetriedWithNewerMap(t *testing.T) {
 	m := testMap(t, 3)
 	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
@@ -221,14 +217,14 @@ func TestStaleOperationIsRetriedWithNewerMap(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		return rejectOperation(fmt.Errorf("%w: it is newer", catalog.ErrStale))
+		return rejectOperation(fmt.Errorf("%w: injected conflict", catalog.ErrStale))
 	})
 	if err != nil || fmt.Sprint(seen) != "[1 2]" {
-		t.Errorf("%v, decided by the maps %v", err, seen)
+		t.Errorf("got error %v and map versions %v, want nil and [1 2]", err, seen)
 	}
 }
 
-// mapStream takes what a node is told of the map.
+// mapStream counts the updates sent to a watcher.
 type mapStream struct {
 	peerv1.Cluster_WatchMapServer
 	ctx  context.Context
@@ -242,26 +238,24 @@ func (s *mapStream) Send(*peerv1.WatchMapResponse) error {
 	return nil
 }
 
-// Two nodes lose the catalog, or are cut off from it together, and follow it from each other:
-// neither would look elsewhere, as long as both are up.
+// Two nodes that are partitioned from the catalog must not watch each other forever.
 func TestWatchMapEndsWithoutLeaderContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Member{cfg: Config{Maps: catalog.NewMapCache(testMap(t, 3))}, replicas: &localReplicas{catalog: &catalogReplica{}}}
 		stream := &mapStream{ctx: t.Context()}
 		if err := m.Service().WatchMap(&peerv1.WatchMapRequest{}, stream); err == nil || stream.sent != 1 {
-			t.Errorf("told of %d maps, and then %v", stream.sent, err)
+			t.Errorf("got %d updates and error %v, want 1 update and an error", stream.sent, err)
 		}
 	})
 }
 
-// An operator may put a schema as soon as the nodes answer, while they found the cluster yet.
 func TestPutSchemaWaitsForInitialMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, schema := &Member{cfg: Config{Maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, _, err := m.PutSchema(short, schema); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("no cluster: %v", err)
+			t.Errorf("before initialization: got %v, want a deadline error", err)
 		}
 		time.AfterFunc(time.Minute, func() {
 			first := testMap(t, 3)
@@ -271,20 +265,19 @@ func TestPutSchemaWaitsForInitialMap(t *testing.T) {
 			}
 		})
 		if now, changed, err := m.PutSchema(t.Context(), schema); err != nil || changed || now == nil {
-			t.Errorf("once it is founded: %v, %v, %v", now, changed, err)
+			t.Errorf("after initialization: got %v, %v, %v; want the unchanged schema", now, changed, err)
 		}
 	})
 }
 
-// Bytes that cannot be applied would stop the catalog on every node.
+// A malformed command would stop the catalog on every node.
 func TestMalformedCommandIsNotProposed(t *testing.T) {
 	if res, err := (&catalogReplica{}).propose(t.Context(), []byte{2, 99, 0}); err != nil || !errors.Is(res.Err, catalog.ErrRejected) {
 		t.Errorf("%+v, %v", res, err)
 	}
 }
 
-// The leader of the catalog ends between the two edits that end a move, and the replica that
-// has arrived is made anew before another one leads. The move ends in any case.
+// The new replica is rebuilt under another ID between the two edits that finish a move.
 func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 	machine := newTestCatalog(t, testMap(t, 4))
 	edit := func(e catalog.Edit) {
@@ -301,7 +294,7 @@ func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 	edit(catalog.StartMove{Shard: 0, From: "n00", To: "n03"})
 	for number := uint64(1); machine.MapCache().Map().Shard(0).Moving != nil; number++ {
 		if number > 2 {
-			t.Fatal("two edits did not end the move")
+			t.Fatal("the move did not finish after two edits")
 		}
 		group := raftGroup{id: 0, leader: "n01", members: []raftMember{{replica: catalog.ReplicaID("n03", number), node: "n03", voter: true}}}
 		edit(moveCompletionEdit(machine.MapCache().Map().Shard(0), group))

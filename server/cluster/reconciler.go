@@ -12,13 +12,12 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Times of the node that leads the catalog.
 const (
 	roundInterval      = 500 * time.Millisecond
-	minRoundInterval   = 50 * time.Millisecond // at least, between rounds
-	initializeInterval = 10 * time.Millisecond // while the cluster is not founded
-	pollTimeout        = time.Second           // for a node to tell of its replicas
-	livenessTimeout    = 3 * time.Second       // since the last report of a node
+	minRoundInterval   = 50 * time.Millisecond
+	initializeInterval = 10 * time.Millisecond // until the cluster has its first map
+	pollTimeout        = time.Second
+	livenessTimeout    = 3 * time.Second // A node is unreachable after this long without a report.
 )
 
 // reconciler does, on the node that leads the catalog, what the map wants.
@@ -55,7 +54,7 @@ func (l *reconciler) run(ctx context.Context) {
 	}
 }
 
-// waitForNextRound waits for the next round: a change that has ended calls for it early.
+// waitForNextRound waits for the round interval, or less if a task finishes.
 func (l *reconciler) waitForNextRound(ctx context.Context) {
 	select {
 	case <-ctx.Done():
@@ -65,7 +64,8 @@ func (l *reconciler) waitForNextRound(ctx context.Context) {
 	}
 }
 
-// checkLeadership reports whether this node leads the catalog, and notes since when.
+// checkLeadership reports whether this node is the catalog leader. It resets the reconciler's state
+// when the node becomes the leader.
 func (l *reconciler) checkLeadership() bool {
 	leading := l.m.replicas.catalog.isLeader()
 	if !leading {
@@ -82,7 +82,7 @@ func (l *reconciler) checkLeadership() bool {
 	return leading
 }
 
-// runRound looks at the cluster and makes what changes are due.
+// runRound polls all nodes and starts the next change of each shard.
 func (l *reconciler) runRound(ctx context.Context) {
 	mp := l.m.replicas.catalog.mapCache().Map()
 	if mp.Version == 0 {
@@ -104,7 +104,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		warnings = append(warnings, r)
 	}
 	l.tell(warnings)
-	if now.Sub(l.leaderSince) > livenessTimeout { // all that are up have been heard of
+	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
 		l.proposeEdits(ctx, mp, groups, status)
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 	}
@@ -120,21 +120,20 @@ func (l *reconciler) runRound(ctx context.Context) {
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
-			c.kind = changeWait // until it is destroyed
+			c.kind = changeWait // The failed replica must be destroyed first.
 		}
 		l.schedule(ctx, mp, &s, group, c)
 	}
 	l.destroyStaleReplicas(ctx, mp, reports, groups)
 }
 
-// missingReplicaTimeout is how long a node has to tell of its replicas without one before that is
-// taken to be lost.
+// missingReplicaTimeout is how long a replica may be absent from its node's reports before it is
+// considered lost.
 const missingReplicaTimeout = 10 * time.Second
 
-// findLostMember returns a member that is of no use any more: its node, which answers, does not have
-// it, or it has stopped there and is due. It is removed from the group; another one is made
-// then. A node does not have a replica of a child where it was sent the parent's state of
-// after a split that it had not applied.
+// findLostMember returns a member that must be removed and rebuilt, because it has failed and is
+// due for replacement or because its node does not have it. A node lacks the child of a split if it
+// received a snapshot of the parent instead of applying the split.
 func (l *reconciler) findLostMember(s raftGroup, reports map[string]*peerv1.GetReplicasResponse, due map[string]bool, now time.Time) (raftMember, bool) {
 	for _, m := range s.members {
 		if due[m.replica] {
@@ -154,7 +153,7 @@ func (l *reconciler) findLostMember(s raftGroup, reports map[string]*peerv1.GetR
 	return raftMember{}, false
 }
 
-// initializeCluster puts the first map into the catalog.
+// initializeCluster proposes the initial map if this node is creating the cluster.
 func (l *reconciler) initializeCluster(ctx context.Context) {
 	if l.initialMap == nil {
 		return
@@ -164,12 +163,12 @@ func (l *reconciler) initializeCluster(ctx context.Context) {
 		_, err = l.m.replicas.catalog.propose(ctx, cmd)
 	}
 	if err != nil {
-		l.m.cfg.Log.Error("catalog: the cluster is not founded yet", "error", err)
+		l.m.cfg.Log.Error("failed to initialize the cluster; retrying", "error", err)
 	}
 }
 
-// raftGroups puts the reports together: of each shard what its leader of the newest term
-// says.
+// raftGroups returns each shard's Raft group as reported by the leader with the highest term.
+// Shards without a leader are omitted.
 func raftGroups(reports map[string]*peerv1.GetReplicasResponse) map[uint32]raftGroup {
 	out := map[uint32]raftGroup{}
 	for node, rep := range reports {
@@ -191,8 +190,8 @@ func raftGroups(reports map[string]*peerv1.GetReplicasResponse) map[uint32]raftG
 	return out
 }
 
-// lagOf returns how many entries a replica has applied less than the leader; one that
-// does not tell lacks all.
+// lagOf returns how many entries a replica is behind the leader. A replica without a report is
+// treated as too far behind to be promoted.
 func lagOf(reports map[string]*peerv1.GetReplicasResponse, leader *peerv1.Replica, replica string) uint64 {
 	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
 		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
@@ -202,8 +201,8 @@ func lagOf(reports map[string]*peerv1.GetReplicasResponse, leader *peerv1.Replic
 	return leader.GetApplied() + maxPromotionLag + 1
 }
 
-// schedule makes one change of a shard, or records that a move has been made. It goes on
-// beside the rounds.
+// schedule starts a change in the background. If the Raft group needs no change, it records the
+// completion of the shard's move, if any.
 func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.Shard, group raftGroup, c change) {
 	switch {
 	case c.kind == changeWait:
@@ -216,7 +215,7 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 			return
 		}
 	case c.kind == changeBlocked:
-		l.m.cfg.Log.Warn("shard: a replica cannot be removed without losing the quorum", "shard", c.shard, "replica", c.replica)
+		l.m.cfg.Log.Warn("cannot remove a replica without losing quorum", "shard", c.shard, "replica", c.replica)
 		return
 	}
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
@@ -224,9 +223,9 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 	})
 }
 
-// execute makes a change: nothing stands for a move that has been made, which the map is told.
+// execute applies a change to the Raft group or, for changeNone, to the cluster map.
 func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
-	l.m.cfg.Log.Info("shard: changing its members", "shard", c.shard, "change", c.String())
+	l.m.cfg.Log.Info("changing shard membership", "shard", c.shard, "change", c.String())
 	at := l.m.at(leader)
 	switch c.kind {
 	case changeNone:
@@ -248,7 +247,7 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 	case changeRemove:
 		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
 	}
-	return fmt.Errorf("change %d", c.kind)
+	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
 
 func (c change) String() string {
@@ -263,17 +262,17 @@ func (c change) String() string {
 		}
 		return "promote " + c.replica
 	case changeTransferLeader:
-		return "hand the leadership to " + c.replica
+		return "transfer leadership to " + c.replica
 	case changeRemove:
 		return "remove " + c.replica
 	case changeBlocked:
-		return "stuck with " + c.replica
+		return "cannot remove " + c.replica
 	}
 	return "wait"
 }
 
-// destroyStaleReplicas destroys replicas that are no members of their groups and wanted nowhere, or have
-// stopped.
+// destroyStaleReplicas destroys replicas that are not members of their Raft group and are either
+// unwanted or failed.
 func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
@@ -290,19 +289,18 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 	}
 }
 
-// proposeEdits begins the moves that the state of the cluster calls for.
+// proposeEdits updates the desired placement in the cluster map.
 func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
 		if err := l.m.Edit(ctx, mp.Version, e); err != nil {
-			l.m.cfg.Log.Debug("catalog: a planned edit was refused", "edit", fmt.Sprintf("%T", e), "error", err)
+			l.m.cfg.Log.Debug("catalog rejected a planned edit", "edit", fmt.Sprintf("%T", e), "error", err)
 		}
 	}
 }
 
-// balanceLeaders hands over the leadership of shards that are at rest, one a round, so that
-// the nodes lead about as many each. One that has failed, or whose disk is sick, has
-// just given way and is not asked to lead. Transfers from a node that is low on disk space
-// are not limited to one per round, because that node rejects writes.
+// balanceLeaders transfers one leadership per round to even out the number of leaders per node. It
+// skips shards that are moving, and targets that have failed or have a slow disk. Transfers from a
+// node that is low on disk space are not limited, because that node rejects writes.
 func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
 		s, group := mp.Shard(id), groups[id]

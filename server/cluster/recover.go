@@ -11,44 +11,45 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Survivor is what a stopped node has, as it tells for a recovery.
+// Survivor describes the stored state of a stopped node that takes part in a recovery.
 type Survivor struct {
 	ClusterID string                `json:"cluster_id"`
 	Node      string                `json:"node"`
-	Map       []byte                `json:"map"` // the last map it knew
+	Map       []byte                `json:"map"` // the node's last known cluster map, encoded
 	Shards    []shard.StoredReplica `json:"shards"`
 }
 
-// Recovery is what to do about a cluster of which only some nodes are left. It follows
-// from what they tell alone, so each of them comes to the same.
+// Recovery is a plan for restoring quorum after a permanent loss of nodes. It depends only on the
+// list of survivors, so each node computes the same plan offline.
 type Recovery struct {
-	LostNodes []string // nodes that are given up
+	LostNodes []string
 	Shards    []RecoveredShard
-	Owners    []graph.ShardDescriptor // to all slots, as the newest map has them
-	// Edits bring the catalog to what is left. Its own group takes them first, where it is recovered
-	// too; else its leader finds out what has become of the shards (corrections).
+	Owners    []graph.ShardDescriptor // slot owners according to the newest map
+	// Edits update the map to match the recovered shards. They are appended to the catalog's log if
+	// the catalog is recovered too. Otherwise its leader detects the recovery (see
+	// correctiveEdits).
 	Edits []catalog.Edit
 }
 
-// RecoveredShard is a shard that has a majority no more.
+// RecoveredShard is a shard that has lost quorum.
 type RecoveredShard struct {
 	ID uint32
-	// Newest is the replica that becomes the only one; Others are to be destroyed.
+	// Newest becomes the only voter. Others must be destroyed.
 	Newest     shard.StoredReplica
 	Node       string
 	Others     []shard.StoredReplica
-	LostVoters int // voters that are lost
+	LostVoters int
 }
 
-// Reasons why there is nothing to recover, or no way.
 var (
-	// ErrQuorumIntact: every shard has a majority among the nodes that are left.
+	// ErrQuorumIntact means that no shard needs recovery.
 	ErrQuorumIntact = errors.New("every shard has a majority among these nodes: start them, and remove the lost ones with `liana cluster remove-node`")
-	// ErrUnrecoverable: the nodes do not belong together, or lack a shard.
+	// ErrUnrecoverable means that the survivors are inconsistent or have no replica of some shard.
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
-// PlanRecovery says how the nodes that are left become a cluster again.
+// PlanRecovery returns the plan that makes the survivors a working cluster again. It fails if no
+// catalog replica survives, because a saved map may be older than one that other nodes have seen.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	mp, surviving, err := newestMap(survivors)
 	if err != nil {
@@ -78,7 +79,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	}
 	for _, s := range r.Shards {
 		if mp.Shard(s.ID) == nil {
-			continue // the map has it when its split has ended
+			continue // The child of an unfinished split is not in the map yet.
 		}
 		r.Edits = append(r.Edits, catalog.CancelMove{Shard: s.ID},
 			catalog.SetReplicas{Shard: s.ID, Replicas: []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}})
@@ -89,21 +90,21 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	return r, nil
 }
 
-// newestMap returns the newest map that the survivors know, and their ids.
+// newestMap returns the newest map among the survivors, and their node IDs.
 func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	var newest *catalog.Map
 	var surviving []string
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: the map of node %s: %w", ErrUnrecoverable, s.Node, err)
+			return nil, nil, fmt.Errorf("%w: decode the map of node %s: %w", ErrUnrecoverable, s.Node, err)
 		}
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:
-			return nil, nil, fmt.Errorf("%w: node %s is of cluster %s, node %s of cluster %s",
+			return nil, nil, fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
 				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
 		case slices.Contains(surviving, s.Node):
-			return nil, nil, fmt.Errorf("%w: node %s is there twice", ErrUnrecoverable, s.Node)
+			return nil, nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)
 		}
 		surviving = append(surviving, s.Node)
 		if newest == nil || m.Version > newest.Version {
@@ -111,17 +112,17 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 		}
 	}
 	if newest == nil || newest.Version == 0 {
-		return nil, nil, fmt.Errorf("%w: no node knows the map of its cluster", ErrUnrecoverable)
+		return nil, nil, fmt.Errorf("%w: no node has a cluster map", ErrUnrecoverable)
 	}
 	for _, id := range surviving {
 		if n := newest.Node(id); n == nil || n.State == catalog.Removed {
-			return nil, nil, fmt.Errorf("%w: node %s is not one of the cluster's any more", ErrUnrecoverable, id)
+			return nil, nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, id)
 		}
 	}
 	return newest, surviving, nil
 }
 
-// survivingReplicas returns what the survivors have of a shard, the newest first.
+// survivingReplicas returns the nonempty replicas of a shard, newest first.
 func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.StoredReplica) {
 	for _, s := range survivors {
 		for _, replica := range s.Shards {
@@ -142,7 +143,7 @@ func noCopy(id uint32) error {
 	return fmt.Errorf("%w: none has a copy of %s. Find a node that has, or its data directory", ErrUnrecoverable, name)
 }
 
-// addShard adds what to do about a shard, if it has lost its majority. have are its copies.
+// addShard adds a shard to the plan if it has lost quorum. replicas must be sorted newest first.
 func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) {
 	newest := replicas[0]
 	if shard.HasQuorum(newest.Members, surviving) {
@@ -159,13 +160,13 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) 
 	})
 }
 
-// newerFirst orders replicas by their logs, as an election would. One without a vote yet counts as
-// much: what was acknowledged is in the newer log in any case.
+// newerFirst orders replicas by their logs, as a Raft election does. Learners are included, because
+// the newest log has the most acknowledged writes.
 func newerFirst(a, b shard.StoredReplica) int {
 	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Replica, b.Replica))
 }
 
-// CatalogCommands are what the catalog's group applies first.
+// CatalogCommands encodes Edits for the log of the recovered catalog.
 func (r *Recovery) CatalogCommands() ([][]byte, error) {
 	var out [][]byte
 	for _, e := range r.Edits {

@@ -13,7 +13,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// survivorsOf tells what some nodes of a cluster have; ends gives the last entry of each copy.
+// survivorsOf builds the survivors for the given nodes. lastEntry returns the end of each replica's
+// log.
 func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, node string) (term, last uint64)) []Survivor {
 	var out []Survivor
 	for _, node := range nodes {
@@ -34,7 +35,7 @@ func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, no
 	return out
 }
 
-// The newest copy of each shard without a majority stays; shards with one are left alone.
+// Shards that still have quorum are not recovered.
 func TestRecoveryKeepsNewestReplica(t *testing.T) {
 	m := testMap(t, 5) // shard i on i, i+1, i+2; the catalog on 0, 1, 2
 	same := func(uint32, string) (uint64, uint64) { return 8, 60 }
@@ -43,17 +44,17 @@ func TestRecoveryKeepsNewestReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	if fmt.Sprint(r.LostNodes) != "[n00 n01 n03]" {
-		t.Errorf("lost %v", r.LostNodes)
+		t.Errorf("lost nodes = %v, want [n00 n01 n03]", r.LostNodes)
 	}
 	got := map[uint32]string{}
 	for _, s := range r.Shards {
 		got[s.ID] = s.Node
 	}
-	// Shard 2 has two of three left, the others one.
+	// Shard 2 has two surviving replicas. The others have one.
 	if want := (map[uint32]string{0: "n02", 1: "n02", 3: "n04", 4: "n04", catalogShard: "n02"}); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("recovered %v, want %v", got, want)
 	}
-	// Two of five are left: the one of the later term has the newer log, be it shorter.
+	// With two of five replicas left, a higher term wins over a longer log.
 	r, err = PlanRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"}, func(id uint32, node string) (uint64, uint64) {
 		switch {
 		case node == "n03":
@@ -73,8 +74,7 @@ func TestRecoveryKeepsNewestReplica(t *testing.T) {
 	}
 }
 
-// A replica that was catching up, without a vote yet, has what the lost voters had acknowledged
-// and the one that is left had not. It has the newer log, and is kept.
+// A learner can have acknowledged writes that the surviving voter lacks.
 func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	m := testMap(t, 5)
 	survivors := survivorsOf(m, []string{"n02", "n04"}, func(_ uint32, node string) (uint64, uint64) {
@@ -96,7 +96,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	}
 }
 
-// A shard was born, and the majority lost before the map had it. Its data is only there.
+// Quorum is lost after the child was created but before it was added to the map.
 func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 	m := testMap(t, 5)
 	parent := &m.Shards[0]
@@ -109,7 +109,7 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 		}
 		for _, e := range r.Edits {
 			if e, ok := e.(catalog.SetReplicas); ok && e.Shard == 99 {
-				t.Error("the map is told of replicas of a shard that it does not have")
+				t.Error("the plan edits a shard that is not in the map")
 			}
 		}
 		out := map[uint32]string{}
@@ -118,8 +118,8 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 		}
 		return out
 	}
-	if got := plan(); got[99] != "" { // the split had not begun
-		t.Errorf("recovered %v", got)
+	if got := plan(); got[99] != "" { // The child does not exist yet.
+		t.Errorf("unexpected recovered shards: %v", got)
 	}
 	for _, s := range survivors[0].Shards {
 		if s.Shard == parent.ID {
@@ -129,12 +129,11 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 		}
 	}
 	if got := plan(); got[99] != "n02" {
-		t.Errorf("recovered %v", got)
+		t.Errorf("unexpected recovered shards: %v", got)
 	}
 }
 
-// The edits make a sound map of a catalog that is left: copies where they are, and the
-// lost nodes on their way out.
+// After the recovery edits, the map lists only surviving replicas, and the lost nodes are leaving.
 func TestRecoveryUpdatesCatalog(t *testing.T) {
 	m := testMap(t, 3)
 	survivors := survivorsOf(m, []string{"n01"}, func(uint32, string) (uint64, uint64) { return 3, 9 })
@@ -159,7 +158,7 @@ func TestRecoveryUpdatesCatalog(t *testing.T) {
 		}
 	}
 	if got := fmt.Sprintf("%+v", maintenanceEdits(after)); got != "[{ID:n00 State:removed} {ID:n02 State:removed}]" {
-		t.Errorf("upkeep %s", got)
+		t.Errorf("maintenance edits = %s, want the removal of n00 and n02", got)
 	}
 }
 
@@ -176,14 +175,14 @@ func TestPlanRecoveryErrors(t *testing.T) {
 	removed.Catalog.Replicas = []catalog.Replica{{Node: "n00"}}
 	removed.Nodes[2].State = catalog.Removed
 	for want, survivors := range map[string][]Survivor{
-		"every shard has a majority":      survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
-		"none has a copy of the catalog":  survivorsOf(m, []string{"n03", "n04"}, same),
-		"none has a copy of shard 3":      survivorsOf(m, []string{"n01", "n02"}, same),
-		"is there twice":                  survivorsOf(m, []string{"n02", "n02"}, same),
-		"of cluster other":                append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
-		"knows the map":                   {},
-		"not one of the cluster's any mo": survivorsOf(removed, []string{"n00", "n02"}, same),
-		"the map of node n02":             {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
+		"every shard has a majority":        survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
+		"none has a replica of the catalog": survivorsOf(m, []string{"n03", "n04"}, same),
+		"none has a replica of shard 3":     survivorsOf(m, []string{"n01", "n02"}, same),
+		"is listed twice":                   survivorsOf(m, []string{"n02", "n02"}, same),
+		"belongs to cluster other":          append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
+		"no node has a cluster map":         {},
+		"no longer a member":                survivorsOf(removed, []string{"n00", "n02"}, same),
+		"the map of node n02":               {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
 		if err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {

@@ -11,19 +11,18 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// rebuildTimeout bounds how long a repair waits for a replica to be made anew. That goes on by
-// itself.
+// rebuildTimeout limits how long a repair waits for a replica to be rebuilt. The rebuild continues
+// after the timeout.
 const rebuildTimeout = 10 * time.Minute
 
-// repair puts right what the check has found, and reports whether it is to be looked at
-// again. Damaged replicas come first and alone: they are made anew of the others, which takes
-// a while, and what they say of edges and sums counts for nothing.
+// repair fixes the faults of this pass and reports whether another pass is needed. Corrupt replicas
+// are rebuilt in a pass of their own, because their other findings cannot be trusted.
 func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if rebuild := c.replicasToRebuild(); len(rebuild) > 0 {
 		for _, p := range rebuild {
 			a, err := c.node(p.node)
 			if err == nil {
-				err = a.Condemn(ctx, p.shard, "a check has found it damaged")
+				err = a.Condemn(ctx, p.shard, "a consistency check found the replica to be corrupt")
 			}
 			if err != nil {
 				return false, fmt.Errorf("shard %d on node %s: %w", p.shard, p.node, err)
@@ -36,8 +35,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if outboxStuck(c.m.poll(ctx, c.mp)) {
 		return false, nil // Repairs travel through the outboxes, so they would not arrive.
 	}
-	// Where others have the list, they are what the replica is made of: its shard cannot do
-	// with less than a majority.
+	// An unreadable list is cleared and refilled only if its shard has a single replica. Otherwise
+	// the list is restored by rebuilding the replica.
 	c.report.Mends.Lists = slices.DeleteFunc(c.report.Mends.Lists, func(l graph.ListKey) bool {
 		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
 	})
@@ -52,8 +51,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	})
 }
 
-// replicasToRebuild chooses damaged replicas to be given up now: those of one node, and none of a shard
-// that has no majority of sound ones.
+// replicasToRebuild returns the corrupt replicas of one node. It skips shards that lack a healthy
+// majority.
 func (c *pass) replicasToRebuild() (out []replicaLocation) {
 	corrupt := map[replicaLocation]bool{}
 	for _, p := range c.corrupt {
@@ -73,7 +72,7 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 	return out
 }
 
-// waitForRebuild waits until all shards have their replicas again, and none has stopped.
+// waitForRebuild waits until every shard has all its voters and no replica has failed.
 func (c *pass) waitForRebuild(ctx context.Context) error {
 	for {
 		sleep(ctx, roundInterval)
@@ -89,7 +88,7 @@ func (c *pass) waitForRebuild(ctx context.Context) error {
 	}
 }
 
-// fullyReplicated reports whether each shard has all replicas that the map wants, as voters.
+// fullyReplicated reports whether every shard has its desired number of voters.
 func fullyReplicated(mp *catalog.Map, groups map[uint32]raftGroup) bool {
 	for i := range mp.Shards {
 		s := &mp.Shards[i]

@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Shards are this node's replicas of the data shards. graph.Graph implements it.
+// Shards is the store of this node's data shard replicas.
 type Shards interface {
 	StartReplica(id uint32, join bool) error
 	DestroyReplica(id uint32, replica string) error
@@ -33,15 +33,14 @@ type Shards interface {
 	Restorer
 }
 
-// localReplicas makes, changes and removes the replicas of this node, those of the
-// catalog included.
+// localReplicas manages the replicas on this node, including the catalog's.
 type localReplicas struct {
 	node    *shard.Node
 	shards  Shards
 	catalog *catalogReplica
 
 	mu        sync.Mutex
-	createdAt map[string]time.Time // replicas that were made to join since the process runs
+	createdAt map[string]time.Time // by replica ID, for replicas that this process created
 }
 
 func (r *localReplicas) group(id uint32) (*shard.Shard, error) {
@@ -51,7 +50,7 @@ func (r *localReplicas) group(id uint32) (*shard.Shard, error) {
 	return r.shards.Group(id)
 }
 
-// prepare makes a replica of a shard that waits to be added, and starts it.
+// prepare creates and starts a replica that waits to be added to its Raft group.
 func (r *localReplicas) prepare(id uint32) (replica string, err error) {
 	replica, err = r.node.NewReplica(id)
 	if err != nil {
@@ -65,7 +64,7 @@ func (r *localReplicas) prepare(id uint32) (replica string, err error) {
 	return replica, r.start(id, true)
 }
 
-// ageSeconds is how long ago a replica was made, rounded up; 0 where that is not known.
+// ageSeconds returns the age of a replica, rounded up, or 0 if it is unknown.
 func (r *localReplicas) ageSeconds(replica string) uint32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +82,7 @@ func (r *localReplicas) start(id uint32, join bool) error {
 	return r.shards.StartReplica(id, join)
 }
 
-// destroy removes this node's replica of a shard if it is the one that is meant.
+// destroy deletes this node's replica of a shard if it has the given ID.
 func (r *localReplicas) destroy(id uint32, replica string) error {
 	destroy := r.shards.DestroyReplica
 	if id == catalogShard {
@@ -98,7 +97,7 @@ func (r *localReplicas) destroy(id uint32, replica string) error {
 	return nil
 }
 
-// changeMembers makes one change of the members of a shard that this node leads.
+// changeMembers applies a membership change to a shard that this node leads.
 func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) error {
 	g, err := r.group(req.GetShard())
 	if err != nil {
@@ -108,7 +107,7 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	case peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER:
 		if req.GetShard() != catalogShard {
 			if err := r.shards.Fault(req.GetShard()); err != nil {
-				return fmt.Errorf("the new replica would get damaged data; liana check --repair comes first: %w", err)
+				return fmt.Errorf("the new replica would receive corrupt data; run liana check --repair first: %w", err)
 			}
 		}
 		return g.AddLearner(ctx, req.GetReplica())
@@ -119,10 +118,10 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	case peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP:
 		return g.TransferLeadership(ctx, req.GetReplica())
 	}
-	return fmt.Errorf("change %v is unknown to this version of the program", req.GetChange())
+	return fmt.Errorf("this version does not support membership change %v", req.GetChange())
 }
 
-// report tells what this node's replicas are doing.
+// report returns the status of all local replicas.
 func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 	ids, err := r.node.Replicas()
 	if err != nil {
@@ -133,7 +132,7 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 		rep := &peerv1.Replica{Shard: id}
 		g, err := r.group(id)
 		if err != nil {
-			rep.Replica, _ = r.node.ReplicaOf(id) // "" is told where it cannot be read
+			rep.Replica, _ = r.node.ReplicaOf(id) // An unreadable ID is reported as empty.
 			setFault(rep, err)
 			rep.Failed = errors.Is(err, kv.ErrReplicaFailed)
 		} else {
@@ -146,7 +145,7 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 }
 
 func setFault(rep *peerv1.Replica, err error) {
-	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // a bug has its stack behind it
+	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // Omit the stack trace of a panic.
 	rep.Failed, rep.Corrupt = true, shard.IsCorrupt(err)
 }
 
@@ -158,7 +157,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	case st.Fault != nil:
 		setFault(rep, st.Fault)
 	case st.DiskProblem != "":
-		rep.Fault = "the disk is sick: " + st.DiskProblem
+		rep.Fault = "unhealthy disk: " + st.DiskProblem
 	}
 	if !st.IsLeader {
 		return

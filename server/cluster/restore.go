@@ -13,8 +13,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Restorer gives the shards of the cluster the state of a backup, wherever they are led.
-// graph.Graph implements it.
+// Restorer sends the steps of a restore to the shard leaders.
 type Restorer interface {
 	BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error)
 	StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error
@@ -23,8 +22,8 @@ type Restorer interface {
 	DropRestore(ctx context.Context, id uint64) error
 }
 
-// BeginRestore implements server.Backup. The schema in force has to know all that the rows
-// are of: where that of the backup says more, it is put into force first.
+// BeginRestore starts a restore. If the backup's schema has types that the cluster lacks, it
+// applies that schema first.
 func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
 	if err := m.Bootstrapped(); err != nil {
 		return nil, err
@@ -34,7 +33,7 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 			graph.ErrRestore, level, catalog.MinLevel)
 	}
 	if have, need := m.Map().Level, req.GetLevel(); have < need {
-		return nil, fmt.Errorf("%w: it needs feature level %d, and the cluster is at %d: every node has to run the newer program first",
+		return nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
 	}
 	backupSchema, err := graph.DecodeSchema(req.GetSchema())
@@ -46,11 +45,11 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 	}
 	if m.replicas.shards.Schema().Extends(backupSchema) != nil {
 		if _, _, err := m.PutSchema(ctx, backupSchema); err != nil {
-			return nil, fmt.Errorf("%w: the cluster's schema and the backup's do not go together: %w", graph.ErrRestore, err)
+			return nil, fmt.Errorf("%w: the backup's schema is incompatible with the cluster's: %w", graph.ErrRestore, err)
 		}
 	}
 	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
-		id := rand.Uint64() // one that was refused is not begun again
+		id := rand.Uint64() // A rejected ID cannot be reused.
 		shards, err := m.replicas.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
 		if err == nil {
 			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
@@ -61,7 +60,7 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 	}
 }
 
-// Shards have a new schema a moment after the catalog: so long a restore is tried again.
+// Shards apply a new schema shortly after the catalog does, so a rejected start is retried.
 const (
 	restoreRetryTimeout = 5 * time.Second
 	restoreRetryDelay   = 200 * time.Millisecond
@@ -75,12 +74,13 @@ func restoreShardsToProto(shards []graph.RestoreShard) []*pb.RestoreShard {
 	return out
 }
 
-// StageRestore implements server.Backup.
+// StageRestore writes one part of a backup to a shard's staging area.
 func (m *Member) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error {
 	return m.replicas.shards.StageRestore(ctx, req.GetRestore(), req.GetShard(), req.GetPart(), req.GetLast(), req.GetRows())
 }
 
-// CommitRestore implements server.Backup. What is refused would be refused again: it goes.
+// CommitRestore makes the staged data visible. It drops a rejected restore, which could never
+// succeed.
 func (m *Member) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
 	restore := req.GetRestore()
 	if noSpace := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {
@@ -94,12 +94,12 @@ func (m *Member) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest
 	}
 	err := m.replicas.shards.CommitRestore(ctx, restore)
 	if errors.Is(err, graph.ErrRestore) {
-		_ = m.replicas.shards.DropRestore(ctx, restore) // else it is left, and ends by itself
+		_ = m.replicas.shards.DropRestore(ctx, restore) // If this fails, the restore expires.
 	}
 	return err
 }
 
-// GetRestore implements server.Backup.
+// GetRestore returns the progress of a restore.
 func (m *Member) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error) {
 	shards, err := m.replicas.shards.LookAtRestore(ctx, restore)
 	if err != nil {
@@ -112,7 +112,7 @@ func (m *Member) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestore
 	return res, nil
 }
 
-// DropRestore implements server.Backup.
+// DropRestore aborts an uncommitted restore.
 func (m *Member) DropRestore(ctx context.Context, restore uint64) error {
 	return m.replicas.shards.DropRestore(ctx, restore)
 }

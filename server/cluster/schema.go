@@ -15,10 +15,10 @@ import (
 // says; the leader of each shard puts it into the shard's log, and what is applied goes by
 // that alone.
 
-// schemaRetryDelay is the pause before a change of the schema is tried again.
 const schemaRetryDelay = time.Second
 
-// PutSchema implements server.Cluster. While the cluster is being founded it waits.
+// PutSchema applies a schema that extends the current one. It returns the resulting schema and
+// whether it changed. In a new cluster it waits for the initial map.
 func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Schema, bool, error) {
 	if err := m.waitForInitialMap(ctx); err != nil {
 		return nil, false, err
@@ -52,7 +52,8 @@ func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Sche
 func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	s, err := graph.ParseSchema(mp.Schema)
 	if err != nil {
-		return nil, fmt.Errorf("the schema in the map of version %d: %v", mp.Version, err) // not the caller's fault
+		// Do not wrap err, which would be reported as an invalid request.
+		return nil, fmt.Errorf("invalid schema in cluster map version %d: %v", mp.Version, err)
 	}
 	return s, nil
 }
@@ -76,8 +77,8 @@ func (m *Member) followSchema(ctx context.Context) {
 	}
 }
 
-// adopt adopts the catalog's schema; or tells it the shards', which was put into force
-// before the catalog was asked.
+// adopt passes the catalog's schema to the shards. If the shards have a newer one, it updates the
+// catalog.
 func (m *Member) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
 	m.replicas.shards.ObserveSchema(s)
 	local := m.replicas.shards.Schema()
@@ -85,25 +86,25 @@ func (m *Member) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
 		return
 	}
 	if err := m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(local.YAML())}); err != nil {
-		m.cfg.Log.Warn("schema: the catalog has an older one than the shards", "error", err)
+		m.cfg.Log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
 	}
 }
 
-// applyConfigured puts the schema that this node was started with into force, once it can.
+// applyConfigured applies the schema from the node's configuration, retrying transient errors.
 func (m *Member) applyConfigured(ctx context.Context, s *graph.Schema) {
 	for ctx.Err() == nil {
 		current, changed, err := m.PutSchema(ctx, s)
 		switch {
 		case errors.Is(err, graph.ErrSchema) && current != nil && current.Extends(s) == nil:
-			m.cfg.Log.Info("schema: the one of the configuration is of before the present one", "present_version", current.Version)
+			m.cfg.Log.Info("ignoring the configured schema because the cluster has a newer one", "present_version", current.Version)
 			return
 		case err == nil && changed:
-			m.cfg.Log.Info("schema: put into force", "version", current.Version)
+			m.cfg.Log.Info("applied the configured schema", "version", current.Version)
 			return
 		case err == nil:
 			return
 		case errors.Is(err, graph.ErrSchema):
-			m.cfg.Log.Error("schema: the one of the configuration is refused", "error", err)
+			m.cfg.Log.Error("the configured schema was rejected", "error", err)
 			return
 		}
 		sleep(ctx, schemaRetryDelay)

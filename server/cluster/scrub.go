@@ -21,10 +21,9 @@ type Scrubber struct {
 	last backend.ScrubStats
 }
 
-// Pauses of the scrubber.
 const (
-	scrubPollInterval = 10 * time.Second // whether one is due
-	scrubRetryDelay   = 10 * time.Minute // after one that could not be ended
+	scrubPollInterval = 10 * time.Second
+	scrubRetryDelay   = 10 * time.Minute
 	firstScrubDelay   = 10 * time.Minute
 )
 
@@ -32,7 +31,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	if s.interval <= 0 {
 		return
 	}
-	var due time.Time // zero: another node leads the catalog
+	var due time.Time // zero while this node is not the catalog leader
 	for ctx.Err() == nil {
 		sleep(ctx, min(scrubPollInterval, s.interval))
 		switch {
@@ -46,44 +45,44 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// scrub makes one check, and returns when the next is due.
+// scrub checks and repairs the cluster once, and returns the delay until the next scrub.
 func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	start := time.Now()
 	r, err := s.m.Check(graph.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.m.cfg.Log.Warn("the cluster was not checked to the end; it is tried again", "error", err, "after", scrubRetryDelay)
+			s.m.cfg.Log.Warn("scrub failed; will retry", "error", err, "after", scrubRetryDelay)
 		}
 		return min(scrubRetryDelay, s.interval)
 	}
 	log := s.m.cfg.Log
 	for _, f := range r.Mended {
-		log.Warn("a check has put right what was wrong", "finding", f)
+		log.Warn("scrub repaired a fault", "finding", f)
 	}
 	for _, f := range r.Findings {
-		log.Error("a check has found what it could not put right", "finding", f)
+		log.Error("scrub found a fault that it could not repair", "finding", f)
 	}
-	log.Info("the cluster was checked", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(start).Round(time.Millisecond))
+	log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = backend.ScrubStats{Ended: time.Now(), Took: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
 	return s.interval
 }
 
-// Scrubbed implements server.Cluster.
+// Scrubbed returns the stats of the scrubs that this node has run.
 func (m *Member) Scrubbed() backend.ScrubStats {
 	m.scrub.mu.Lock()
 	defer m.scrub.mu.Unlock()
 	return m.scrub.last
 }
 
-// Warning says what operators should know of the last check; "": nothing.
+// Warning describes the unrepaired faults of the last scrub. It is empty if there were none.
 func (s *Scrubber) Warning() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last.Faults == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the check that ended at %s found %d faults that it could not put right: see `liana check --cluster`",
+	return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: run `liana check --cluster` for details",
 		s.last.Ended.UTC().Format(time.RFC3339), s.last.Faults)
 }

@@ -28,12 +28,12 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}
-	// This node may not have seen the edit yet; the map need not show it.
+	// The caller does not require the returned map to include its registration.
 	return &peerv1.JoinResponse{Map: s.m.Map().Encode()}, nil
 }
 
-// WatchMap ends where the catalog is not heard of here any more: nodes that follow it from each
-// other would never learn of a newer map.
+// WatchMap streams map updates. It fails if this node has no contact with the catalog leader.
+// Otherwise two nodes could watch each other forever without seeing an update.
 func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	have := req.GetHaveVersion()
 	for {
@@ -41,7 +41,7 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 		case <-s.m.cfg.Maps.NewerThan(have):
 		case <-time.After(livenessTimeout):
 			if !s.m.replicas.catalog.hasLeaderContact() {
-				return peer.ToStatus(fmt.Errorf("%w: it does not hear of the catalog itself", graph.ErrUnreachable))
+				return peer.ToStatus(fmt.Errorf("%w: the node has no contact with the catalog leader", graph.ErrUnreachable))
 			}
 			continue
 		case <-stream.Context().Done():
@@ -95,7 +95,7 @@ func (s *service) SplitShard(ctx context.Context, req *peerv1.SplitShardRequest)
 
 func (s *service) GetReplicas(context.Context, *peerv1.GetReplicasRequest) (*peerv1.GetReplicasResponse, error) {
 	if s.m.left.Load() {
-		return nil, peer.ToStatus(fmt.Errorf("%w: it is stopping", graph.ErrUnreachable))
+		return nil, peer.ToStatus(fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable))
 	}
 	rep, err := s.m.report()
 	if err != nil {

@@ -12,15 +12,15 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// A split is an intent in the map first (StartSplit). The node that leads the catalog has
-// the shard's leader split it, as often as it takes; when the child is led, the map gives
-// it its slots (FinishSplit). Until then the child's replicas are looked for where the
-// parent's are.
+// A split is first recorded in the map (StartSplit). The reconciler then requests it from the
+// shard's leader until the child has a leader, and finally assigns the slots to the child
+// (FinishSplit). Shards also learn of the split from each other. Descriptors are compared by
+// generation, so it does not matter which source comes first.
 
-// splitPollInterval is the pause between looks at a split that is under way.
 const splitPollInterval = 100 * time.Millisecond
 
-// FinishSplit implements server.Cluster.
+// SplitShard splits a shard and reports progress until it is done. at is the child's first slot, or
+// 0 to divide the data in half.
 func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
 	var v catalog.Split
 	err := m.retryIfStale(ctx, func() (err error) {
@@ -33,7 +33,7 @@ func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress 
 	for {
 		mp := m.Map()
 		res := &pb.SplitShardResponse{NewShard: v.New, At: uint32(v.At), Done: mp.Shard(v.New) != nil}
-		res.Phase = fmt.Sprintf("shard %d: slots from %d on go to shard %d", id, v.At, v.New)
+		res.Phase = fmt.Sprintf("shard %d: moving slots %d and above to shard %d", id, v.At, v.New)
 		if res.Done {
 			res.Phase = fmt.Sprintf("shard %d has slots %d to %d", v.New, v.At, mp.Shard(v.New).Last)
 		}
@@ -47,7 +47,7 @@ func (m *Member) SplitShard(ctx context.Context, id uint32, at uint16, progress 
 	}
 }
 
-// startSplit notes the split in the map. One that is under way already is gone on with.
+// startSplit records a split in the map. It is idempotent.
 func (m *Member) startSplit(ctx context.Context, id uint32, at uint16) (catalog.Split, error) {
 	mp := m.Map()
 	s := mp.Shard(id)
@@ -58,7 +58,7 @@ func (m *Member) startSplit(ctx context.Context, id uint32, at uint16) (catalog.
 		return *s.Splitting, nil
 	}
 	if child := mp.ShardOf(at); at > 0 && child != nil && child.First == at && s.Last == at-1 {
-		return catalog.Split{At: at, New: child.ID}, nil // done before
+		return catalog.Split{At: at, New: child.ID}, nil // The split has already finished.
 	}
 	if at == 0 {
 		var err error
@@ -70,7 +70,7 @@ func (m *Member) startSplit(ctx context.Context, id uint32, at uint16) (catalog.
 	return v, m.editForOperator(ctx, mp.Version, catalog.StartSplit{Shard: id, At: v.At, New: v.New})
 }
 
-// findSplitPoint asks a shard's leader where its data has the middle.
+// findSplitPoint returns the slot that divides a shard's data in half.
 func (m *Member) findSplitPoint(ctx context.Context, id uint32) (uint16, error) {
 	_, status := m.clusterStatus(ctx)
 	leader := status.Leaders[id]
@@ -84,14 +84,14 @@ func (m *Member) findSplitPoint(ctx context.Context, id uint32) (uint16, error) 
 	return at, err
 }
 
-// advanceSplit brings a split that is under way one step on.
+// advanceSplit starts the next step of a split.
 func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups map[uint32]raftGroup) {
 	v, parent := *s.Splitting, groups[s.ID]
 	if parent.leader == "" {
 		return
 	}
 	id, childHasLeader := s.ID, groups[v.New].leader != ""
-	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
+	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
 		if childHasLeader {
 			return l.m.Edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
 		}
@@ -116,7 +116,7 @@ func (m *Member) teach(ctx context.Context) {
 	}
 }
 
-// ShardDescriptors says who owns slots, as a map tells it.
+// ShardDescriptors returns the slot range and generation of every shard in the map.
 func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
 	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
@@ -138,7 +138,8 @@ func (r remote) split(ctx context.Context, id, child uint32, at uint16) (uint16,
 	return uint16(res.GetAt()), err
 }
 
-// split splits a shard that this node leads, or tells where its middle is.
+// split splits a shard that this node leads. If the request has no child, it only returns the split
+// point.
 func (r *localReplicas) split(ctx context.Context, req *peerv1.SplitShardRequest) (uint16, error) {
 	if req.GetChild() == 0 {
 		at, err := r.shards.SplitPoint(req.GetShard())

@@ -8,9 +8,8 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// A member is taken for lost when its node answers without it for long, and not while the
-// node is silent, tells of it, or has only just begun not to. A learner that its node does
-// not have would be waited for without end.
+// A member is lost only if its node has responded without it for the whole timeout. Learners are
+// included, because the reconciler would otherwise wait for them forever.
 func TestMissingReplicaIsConsideredLost(t *testing.T) {
 	reportOf := func(shards ...uint32) *peerv1.GetReplicasResponse {
 		r := &peerv1.GetReplicasResponse{}
@@ -28,20 +27,20 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 		early, late *peerv1.GetReplicasResponse
 		gone        bool
 	}{
-		{"it is there", reportOf(7), reportOf(7), false},
-		{"it failed to start", reportOf(1, 7), reportOf(7), false},
-		{"the node is silent", reportOf(1), nil, false},
-		{"it came late", reportOf(1), reportOf(1, 7), false},
-		{"it never came", reportOf(1), reportOf(1), true},
-		{"it has vanished just now", reportOf(1, 7), reportOf(1), false},
-		{"the node has another one", another, another, true},
+		{"present", reportOf(7), reportOf(7), false},
+		{"failed to start", reportOf(1, 7), reportOf(7), false},
+		{"node is unreachable", reportOf(1), nil, false},
+		{"appears late", reportOf(1), reportOf(1, 7), false},
+		{"never appears", reportOf(1), reportOf(1), true},
+		{"just disappeared", reportOf(1, 7), reportOf(1), false},
+		{"different replica ID", another, another, true},
 	} {
 		for _, third := range []raftMember{voter("c"), learner} {
 			s := raftGroup{id: 7, leader: "a", members: []raftMember{voter("a"), voter("b"), third}}
 			l := newReconciler(&Member{})
 			reports := map[string]*peerv1.GetReplicasResponse{"a": reportOf(7), "b": reportOf(7), "c": c.early}
 			if _, lost := l.findLostMember(s, reports, nil, start); lost {
-				t.Errorf("%s: lost at first sight", c.name)
+				t.Errorf("%s: the member was considered lost before the timeout", c.name)
 			}
 			reports["c"] = c.late
 			if m, lost := l.findLostMember(s, reports, nil, start.Add(missingReplicaTimeout+time.Second)); lost != c.gone || lost && m.node != "c" {
@@ -51,8 +50,7 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 	}
 }
 
-// Replicas of a shard that is being split off are looked for where its parent's are, and
-// the claims of a map are those of its shards.
+// During a split, the child is looked up on the nodes of its parent.
 func TestLookupsDuringSplit(t *testing.T) {
 	mp := &catalog.Map{Version: 5, Shards: []catalog.Shard{
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
@@ -61,13 +59,13 @@ func TestLookupsDuringSplit(t *testing.T) {
 	board := catalog.NewMapCache(mp)
 	m := &Member{cfg: Config{Maps: board}}
 	if got := m.ReplicasOf(2); len(got) != 2 || got[0] != "a" {
-		t.Errorf("replicas of the child: %v", got)
+		t.Errorf("replicas of the child = %v, want [a b]", got)
 	}
 	if got := m.ReplicasOf(9); got != nil {
-		t.Errorf("replicas of no shard: %v", got)
+		t.Errorf("replicas of an unknown shard = %v, want none", got)
 	}
 	claims := ShardDescriptors(mp)
 	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Gen != 3 || claims[1].First != 100 || claims[1].Last != 4095 {
-		t.Errorf("claims %+v", claims)
+		t.Errorf("descriptors do not match the map: %+v", claims)
 	}
 }

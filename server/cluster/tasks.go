@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// taskRunner is what the leader does about shards beside its rounds: so many things at once, one for a
-// shard. What has failed is tried again after a pause that grows, since others wait for their turn.
+// taskRunner runs a limited number of background tasks, at most one per shard. A failing task backs
+// off so that it does not starve the others.
 type taskRunner struct {
 	limit    int
 	log      *slog.Logger
-	finished chan struct{} // of capacity 1: something has ended, and another thing may be due
+	finished chan struct{} // signaled when a task finishes; capacity 1
 	wg       sync.WaitGroup
 
 	mu     sync.Mutex
@@ -22,24 +22,24 @@ type taskRunner struct {
 	failed map[task]failure
 }
 
-// task is something to do about a shard.
+// task identifies an operation on a shard across retries.
 type task struct {
 	shard       uint32
 	description string
-	addsReplica bool // it begins a copy on another node
+	addsReplica bool
 }
 
 type failure struct {
-	count   int       // one after the other
-	retryAt time.Time // it is not tried again before
+	count   int // consecutive failures
+	retryAt time.Time
 	err     error
 }
 
 const (
-	taskTimeout = 30 * time.Second // for a task
-	// A task that has failed once is tried again at once: the map had changed, or a leader.
+	taskTimeout = 30 * time.Second
+	// The first retry is immediate, because the usual cause is a new map or a new leader.
 	minTaskBackoff, maxTaskBackoff = 500 * time.Millisecond, 30 * time.Second
-	// blockAfterFailures is after how many failures a copy is not planned for a while.
+	// blockAfterFailures is how often adding a replica may fail before the planner skips the shard.
 	blockAfterFailures = 5
 )
 
@@ -47,7 +47,8 @@ func newTaskRunner(limit int, log *slog.Logger) *taskRunner {
 	return &taskRunner{limit: max(1, limit), log: log, finished: make(chan struct{}, 1), busy: map[uint32]bool{}, failed: map[task]failure{}}
 }
 
-// start begins a task, if its turn has come.
+// start runs f in the background, unless the shard or the runner is busy or the task is backing
+// off.
 func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) error) {
 	if !w.acquire(t, time.Now()) {
 		return
@@ -57,10 +58,10 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 		defer cancel()
 		err := f(taskCtx)
 		if ctx.Err() != nil {
-			err = nil // the node stops
+			err = nil // The node is shutting down.
 		}
 		if err != nil {
-			w.log.Warn("shard: a change failed and is tried again", "shard", t.shard, "change", t.description, "error", err)
+			w.log.Warn("shard change failed; will retry", "shard", t.shard, "change", t.description, "error", err)
 		}
 		w.release(t, err, time.Now())
 	})
@@ -81,7 +82,7 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	defer w.mu.Unlock()
 	delete(w.busy, t.shard)
 	if err == nil {
-		// That a copy could be removed does not say that one can be begun.
+		// Only adding a replica successfully clears earlier failures to add one.
 		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
 	} else {
 		times := w.failed[t].count + 1
@@ -97,20 +98,19 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	}
 }
 
-// blockedShards returns the shards of which no copy can be begun for now, and why.
+// blockedShards returns the shards that repeatedly failed to add a replica, with an explanation.
 func (w *taskRunner) blockedShards(now time.Time) map[uint32]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := map[uint32]string{}
 	for t, f := range w.failed {
 		if t.addsReplica && f.count >= blockAfterFailures && now.Before(f.retryAt) {
-			out[t.shard] = fmt.Sprintf("%s failed %d times, and is tried again in %v: %v", t.description, f.count, f.retryAt.Sub(now).Round(time.Second), f.err)
+			out[t.shard] = fmt.Sprintf("the attempt to %s failed %d times and will be retried in %v: %v", t.description, f.count, f.retryAt.Sub(now).Round(time.Second), f.err)
 		}
 	}
 	return out
 }
 
-// resetFailures begins anew: another node has led meanwhile.
 func (w *taskRunner) resetFailures() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -8,31 +8,29 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// clusterWarnings says, on the node that leads the catalog, what operators should know about the
-// cluster: nodes that are silent and what becomes of them, and shards that cannot be
-// helped.
+// clusterWarnings describes unreachable nodes and stuck shards for `liana cluster status`.
 func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStatus, now time.Time) []string {
 	var out []string
-	var notReplaced []string // silent for too long, and not taken for dead
+	var notReplaced []string // past the deadline, but too many to replace
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
 		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasReplicas(mp, n.ID):
 		case n.IsDraining():
-			out = append(out, fmt.Sprintf("node %s does not answer: its copies are being made elsewhere, as it is %s", n.ID, n.State))
+			out = append(out, fmt.Sprintf("node %s is unreachable and %s: its replicas are being rebuilt on other nodes", n.ID, n.State))
 		case status.Dead[n.ID]:
-			out = append(out, fmt.Sprintf("node %s is taken for dead: its copies are being made elsewhere", n.ID))
+			out = append(out, fmt.Sprintf("node %s is considered dead: its replicas are being rebuilt on other nodes", n.ID))
 		case downtime > l.m.cfg.DeadAfter:
 			notReplaced = append(notReplaced, n.ID)
 		default:
-			out = append(out, fmt.Sprintf("node %s has not answered for %v: after %v its copies are made elsewhere",
+			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: its replicas will be rebuilt on other nodes after %v",
 				n.ID, downtime, l.m.cfg.DeadAfter))
 		}
 	}
 	if len(notReplaced) > 0 {
-		out = append(out, fmt.Sprintf("%d nodes do not answer, more than are replaced at once (cluster.max_dead: %d), so none is: bring them "+
-			"back, or give up those that are lost with `liana cluster remove-node`: %s", len(notReplaced), maxDead(mp, l.m.cfg.MaxDead), notReplaced[0]+andMore(notReplaced[1:])))
+		out = append(out, fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead (%d), so none will be replaced; "+
+			"restart them, or remove lost nodes with `liana cluster remove-node`: %s", len(notReplaced), maxDead(mp, l.m.cfg.MaxDead), notReplaced[0]+andMore(notReplaced[1:])))
 	}
 	for _, s := range catalog.MakePlan(mp, status).Stuck {
 		out = append(out, s.Message)
