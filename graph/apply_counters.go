@@ -46,7 +46,7 @@ func (m *Machine) refOf(c *CounterRef) counter.Ref {
 }
 
 func AppendCounterRowRef(c *CounterRef, b []byte) counter.Ref {
-	row := appendCounterKey(b, c)
+	row := AppendCounterKey(b, c)
 	r := counter.Ref{Slot: binary.BigEndian.Uint16(row[len(b):]), Row: row} // a row's key begins with its slot
 	if c.Key == "" {
 		r.Field = uint16(c.Metric) - 1
@@ -54,7 +54,7 @@ func AppendCounterRowRef(c *CounterRef, b []byte) counter.Ref {
 	return r
 }
 
-func appendCounterKey(b []byte, c *CounterRef) []byte {
+func AppendCounterKey(b []byte, c *CounterRef) []byte {
 	if c.Key == "" {
 		return append(AppendVertexKey(b, c.Vertex), familyCounter)
 	}

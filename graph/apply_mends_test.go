@@ -203,7 +203,7 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 	}{
 		"an update of a lost inverse":  {[]Mutation{add}, true, update, "[9]"},
 		"a delete of a lost inverse":   {[]Mutation{add}, true, del, "[]"},
-		"an add whose inverse is left": {[]Mutation{add}, false, update.as(OpAdd), "[9]"},
+		"an add whose inverse is left": {[]Mutation{add}, false, withOp(update, OpAdd), "[9]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newShards(t, 2)
@@ -243,7 +243,7 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 	}
 }
 
-func (mu Mutation) as(op Op) Mutation {
+func withOp(mu Mutation, op Op) Mutation {
 	mu.Op = op
 	return mu
 }

@@ -39,8 +39,8 @@ func (p VertexPrefix) compare(q VertexPrefix) int { return bytes.Compare(p[:], q
 
 func (p VertexPrefix) slot() Slot { return Slot(binary.BigEndian.Uint16(p[:])) }
 
-// beforeSlot is a place before, and afterSlot one behind, all vertices of a slot.
-func beforeSlot(s Slot) (p VertexPrefix) {
+// BeforeSlot is a place before, and afterSlot one behind, all vertices of a slot.
+func BeforeSlot(s Slot) (p VertexPrefix) {
 	binary.BigEndian.PutUint16(p[:], uint16(s))
 	return p
 }
@@ -268,7 +268,7 @@ func (m *Machine) ownedBetween(d *Derived, from, to VertexPrefix) ([]Vertex, err
 
 // ClampTo leaves out of a range that begins at p the slots before a shard's own.
 func (p VertexPrefix) ClampTo(own *ShardDescriptor) VertexPrefix {
-	if first := beforeSlot(own.First); p.compare(first) < 0 {
+	if first := BeforeSlot(own.First); p.compare(first) < 0 {
 		return first
 	}
 	return p

@@ -16,11 +16,8 @@ import (
 // were always there: how often an author's notes are favourites.
 func withFavorites(t testing.TB) *Schema {
 	t.Helper()
-	doc := defaultDoc()
-	doc.Version = 2
-	doc.Vertices[0].Metrics = append(doc.Vertices[0].Metrics,
-		metricDoc{Name: "favorites_received", ID: 2, Derived: &derivedDoc{Sum: "favorite", Over: "published"}})
-	s, err := newSchema(doc)
+	const version = 2
+	s, err := extendedSchema(version, false, true)
 	must(t, err)
 	return s
 }

@@ -225,7 +225,7 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 	flipped[len(flipped)/2] ^= 1
 	other := q
 	other.List.Vertex.ID = 2
-	foreign, err := parseCursor(testKey, &ListQuery{List: q.List, Window: AllTime(), PageToken: page.Next})
+	foreign, err := ParsePageCursor(testKey, &ListQuery{List: q.List, Window: AllTime(), PageToken: page.Next})
 	must(t, err)
 	bad := map[string]func(*ListQuery){
 		"page_size -1":        func(q *ListQuery) { q.PageSize = -1 },
@@ -237,7 +237,7 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 		"other vertex":        func(q *ListQuery) { q.List.Vertex.ID = 2; q.PageToken = page.Next },
 		"other order":         func(q *ListQuery) { q.Order = OldestFirst; q.PageToken = page.Next },
 		"other window":        func(q *ListQuery) { q.Window.Since = 1; q.PageToken = page.Next },
-		"other cluster":       func(q *ListQuery) { q.PageToken = foreign.encode([]byte("another key of sufficient length"), q) },
+		"other cluster":       func(q *ListQuery) { q.PageToken = foreign.Encode([]byte("another key of sufficient length"), q) },
 		"very long":           func(q *ListQuery) { q.PageToken = string(make([]byte, 1<<20)) },
 		"skip with token":     func(q *ListQuery) { q.PageToken, q.Skip = page.Next, 1 },
 		"window with by id":   func(q *ListQuery) { q.Order = IDAscending; q.Window.Since = 1 },

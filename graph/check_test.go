@@ -68,7 +68,7 @@ func (d *damaged) exchange(l ListKey) {
 }
 
 func (d *damaged) counterKey() []byte {
-	return appendCounterKey(nil, &CounterRef{Vertex: Vertex{d.like.From, author}, Metric: 1})
+	return AppendCounterKey(nil, &CounterRef{Vertex: Vertex{d.like.From, author}, Metric: 1})
 }
 
 // answersIn has a slot count answers to requests that it does not have.

@@ -39,7 +39,7 @@ func queryPrint(q *ListQuery) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (c PageCursor) encode(key []byte, q *ListQuery) string {
+func (c PageCursor) Encode(key []byte, q *ListQuery) string {
 	b := make([]byte, 0, cursorHead+len(c.Token)+PageTokenMACSize)
 	b = append(b, cursorVersion)
 	b = binary.BigEndian.AppendUint64(b, queryPrint(q))
@@ -76,7 +76,7 @@ func VerifyPageToken(key []byte, text string, version byte, head int) ([]byte, e
 	return body, nil
 }
 
-func parseCursor(key []byte, q *ListQuery) (*PageCursor, error) {
+func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
@@ -104,8 +104,8 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	if err := NormalizeListQuery(q); err != nil {
 		return nil, err
 	}
-	return parseCursor(md.PageKey(), q)
+	return ParsePageCursor(md.PageKey(), q)
 }
 
 // PageToken is the token of the page of q that begins at c.
-func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.encode(md.PageKey(), q) }
+func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }

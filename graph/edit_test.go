@@ -167,7 +167,7 @@ func TestSession(t *testing.T) {
 	if tok.Overflow || len(tok.Seen) != 2 || tok.position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
 		t.Errorf("the token for two: %+v", tok)
 	}
-	if tok, err = ParseToken(s.Token()); err != nil || !tok.Overflow || len(tok.Seen) != maxTokenSlots {
+	if tok, err = ParseToken(s.Token()); err != nil || !tok.Overflow || len(tok.Seen) != MaxTokenSlots {
 		t.Errorf("the token of all: %+v, %v", tok, err)
 	}
 	if got := s.TokenFor([]CounterRef{{Key: "elsewhere"}}); got != "" {

@@ -32,8 +32,8 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("slots", []byte(fmt.Sprint(SlotOf(user), SlotOf(note), SlotOfKey("hits"), SlotOfKey(""))))
 	line("key head", appendHeadKey(nil, l))
 	line("key page", appendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, Num: 0x01020304}))
-	line("key counter row", appendCounterKey(nil, &CounterRef{Vertex: user, Metric: 1}))
-	line("key free counter", appendCounterKey(nil, &CounterRef{Key: "hits"}))
+	line("key counter row", AppendCounterKey(nil, &CounterRef{Vertex: user, Metric: 1}))
+	line("key free counter", AppendCounterKey(nil, &CounterRef{Key: "hits"}))
 	line("key meta", AppendLocalKey(nil, 3, localMeta))
 	line("key change", changeKey(nil, 3, 0x0102))
 	line("key outbox", outboxKey(nil, 3, 4, 0x0102))
@@ -68,7 +68,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("cmd remove", encodeRemoveCounter(&CounterRef{Vertex: user, Metric: 2}))
 	line("cmd edit", encodeEdits(sampleEdits(), []int{0, 1, 2}))
 	line("cmd init", encodeInit(99, DefaultSchema(), 4))
-	line("cmd backfill", backfillStep{derivedName{1, 2}, beforeSlot(3), afterSlot(700)}.encode())
+	line("cmd backfill", backfillStep{derivedName{1, 2}, BeforeSlot(3), afterSlot(700)}.encode())
 	line("backfills", BackfillCursors{{derivedName{1, 2}, PrefixOf(note)}, {derivedName{3, 4}, VertexPrefix{}}}.encode())
 	line("cmd mark", markCommand{VertexHide, note}.encode())
 	line("cmd step", JobStep{note, 77, JobCursor{3, HiddenIn, 1 << 40}, 128}.encode())
@@ -101,7 +101,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	tok := sampleToken()
 	line("token", []byte(tok.Encode()))
 	q := ListQuery{List: l, Order: OldestFirst, Window: AllTime()}
-	line("page token", []byte(PageCursor{Time: -1, ID: 2, Token: "x"}.encode(testKey, &q)))
+	line("page token", []byte(PageCursor{Time: -1, ID: 2, Token: "x"}.Encode(testKey, &q)))
 
 	golden(t, "formats.txt", b.String())
 }
@@ -266,7 +266,7 @@ func TestKeysSortBySlotThenVertex(t *testing.T) {
 	for id := uint64(1); id < 200; id++ {
 		l := ListKey{Vertex: Vertex{2, id}, Type: 1}
 		keys = append(keys, appendHeadKey(nil, l), appendPageKey(nil, l, edgelist.PageID{Num: 1}),
-			appendCounterKey(nil, &CounterRef{Vertex: l.Vertex, Metric: 1}), appendCounterKey(nil, &CounterRef{Key: fmt.Sprint(id)}))
+			AppendCounterKey(nil, &CounterRef{Vertex: l.Vertex, Metric: 1}), AppendCounterKey(nil, &CounterRef{Key: fmt.Sprint(id)}))
 	}
 	slices.SortFunc(keys, bytes.Compare)
 	for i := 1; i < len(keys); i++ {
@@ -333,14 +333,14 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = decodeSkip(b)
 		_, _, _, _ = decodeInit(b)
 		_, _ = decodeOwners(b)
-		_, _, _ = decodeStream(b)
+		_, _, _ = DecodeStream(b)
 		if m, err := DecodeProps(b); err == nil && len(b) <= MaxProps {
 			if back, err := EncodeProps(m); err == nil && len(back) > len(b) {
 				t.Fatal("properties grew")
 			}
 		}
 		_, _ = ParseToken(string(b))
-		_, _ = parseCursor(testKey, &ListQuery{PageToken: string(b)})
+		_, _ = ParsePageCursor(testKey, &ListQuery{PageToken: string(b)})
 	})
 }
 

@@ -2,7 +2,9 @@ package graph
 
 import (
 	"context"
+	"fmt"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -259,4 +261,19 @@ func (w *world) setDelivering(on bool) {
 			mb.outbox.Stop()
 		}
 	}
+}
+
+// extendedSchema returns the default schema, optionally with the symmetric edge type "friend" and
+// the derived counter "favorites_received".
+func extendedSchema(version uint64, friends, favorites bool) (*Schema, error) {
+	text := string(DefaultSchema().encode())
+	text = strings.Replace(text, `"version":1`, fmt.Sprintf(`"version":%d`, version), 1)
+	if friends {
+		text = strings.TrimSuffix(text, "]}") + `,{"name":"friend","id":5,"from":"user","to":"user","symmetric":true}]}`
+	}
+	if favorites {
+		const last = `"over":"published"}}`
+		text = strings.Replace(text, last, last+`,{"name":"favorites_received","id":2,"derived":{"sum":"favorite",`+last, 1)
+	}
+	return DecodeSchema([]byte(text))
 }

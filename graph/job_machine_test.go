@@ -23,10 +23,8 @@ type lots struct {
 
 // withFriends is the default schema with a symmetric edge type.
 func withFriends() *Schema {
-	doc := defaultDoc()
-	doc.Version = 2
-	doc.Edges = append(doc.Edges, edgeDoc{Name: "friend", ID: 5, From: "user", To: "user", Symmetric: true})
-	s, err := newSchema(doc)
+	const version = 2
+	s, err := extendedSchema(version, true, false)
 	if err != nil {
 		panic(err)
 	}
@@ -417,7 +415,7 @@ func (m *Machine) outboxRowsTo(t *testing.T, to uint32) [][]byte {
 	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
-	rows, _, err := v.outboxRows(to, m.stream(to).Last, 1<<62, deliveryBytes)
+	rows, _, err := v.outboxRows(to, m.stream(to).Last, 1<<62, MaxDeliveryBytes)
 	must(t, err)
 	return rows
 }

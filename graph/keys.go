@@ -69,8 +69,8 @@ const (
 	localStreamIn    = 'd'
 )
 
-// localFamilies are all that there are.
-var localFamilies = []byte{
+// LocalFamilies are all that there are.
+var LocalFamilies = []byte{
 	localMeta, localSchema, localOwners, LocalLineage, LocalSplitOrigin, localTotals, localRecoveries, LocalRetention, localBackfills,
 	localRestore, localStaged, localTree, localChange, localOutbox, localStreamOut, localStreamIn,
 }
@@ -183,7 +183,7 @@ func IsKnownKey(k []byte) bool {
 	kind := binary.BigEndian.Uint16(k[2:])
 	switch first := binary.BigEndian.Uint16(k); {
 	case first == localPrefix:
-		return len(k) > 6 && bytes.IndexByte(localFamilies, k[6]) >= 0
+		return len(k) > 6 && bytes.IndexByte(LocalFamilies, k[6]) >= 0
 	case first >= NumSlots:
 		return false
 	case kind == typeMark:

@@ -233,12 +233,8 @@ func (r *reopenTest) randomCommand(m *Machine, peer uint32) []byte {
 }
 
 func withFriendsAndFavorites(t *testing.T) *Schema {
-	doc := defaultDoc()
-	doc.Version = 3
-	doc.Edges = append(doc.Edges, edgeDoc{Name: "friend", ID: 5, From: "user", To: "user", Symmetric: true})
-	doc.Vertices[0].Metrics = append(doc.Vertices[0].Metrics,
-		metricDoc{Name: "favorites_received", ID: 2, Derived: &derivedDoc{Sum: "favorite", Over: "published"}})
-	s, err := newSchema(doc)
+	const version = 3
+	s, err := extendedSchema(version, true, true)
 	must(t, err)
 	return s
 }

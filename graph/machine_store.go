@@ -173,7 +173,7 @@ func EncodeOutgoing(epoch uint64, s *Stream) []byte {
 
 func (s *Stream) DecodeOutgoing(b []byte) (err error) {
 	if len(b) == streamSize {
-		_, s.Trimmed, err = decodeStream(b)
+		_, s.Trimmed, err = DecodeStream(b)
 		s.Last = s.Trimmed
 		return err
 	}
@@ -187,12 +187,12 @@ func (s *Stream) DecodeOutgoing(b []byte) (err error) {
 }
 
 func (s *Stream) DecodeIncoming(b []byte) (err error) {
-	_, s.Cursor, err = decodeStream(b)
+	_, s.Cursor, err = DecodeStream(b)
 	s.HasCursor = true
 	return err
 }
 
-func decodeStream(b []byte) (epoch, pos uint64, err error) {
+func DecodeStream(b []byte) (epoch, pos uint64, err error) {
 	if len(b) != streamSize || b[0] != streamVersion {
 		return 0, 0, kv.Corruptionf("stream row of %d bytes", len(b))
 	}

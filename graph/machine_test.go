@@ -2,6 +2,7 @@ package graph
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -148,9 +149,28 @@ func outboxTo(t *testing.T, m *Machine, to uint32) [][]byte {
 	v, err := m.views.Acquire()
 	must(t, err)
 	defer v.release()
-	rows, _, err := v.outboxRows(to, 0, 1<<62, deliveryBytes)
+	rows, _, err := v.outboxRows(to, 0, 1<<62, MaxDeliveryBytes)
 	must(t, err)
 	return rows
+}
+
+// recordingTransport acknowledges every delivery and passes it to the channel.
+type recordingTransport chan []byte
+
+func (r recordingTransport) deliver(_ context.Context, _ uint32, cmd []byte) (Future, bool, error) {
+	r <- cmd
+	return arrived{deliverResult{Cursor: deliveryEnd(cmd)}}, false, nil
+}
+func (recordingTransport) propose(uint32, []byte) error { return nil }
+func (recordingTransport) ObserveOwners(Owners)         {}
+
+// deliveryEnd returns the position of the last record in a delivery.
+func deliveryEnd(cmd []byte) (last uint64) {
+	d, _ := decodeDelivery(cmd[0], cmd[1:])
+	for _, row := range d.rows {
+		_ = ForEachRecordAfter(0, row, func(r *record) { last = r.pos })
+	}
+	return last
 }
 
 // What one log entry makes for another shard can be larger than the largest command. It is sent in parts.
@@ -169,13 +189,15 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 	a.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 2, Src: src, Dst: src + 1, Time: 1}))
 	a.mustApply(t, 2, append(cmds, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
 	st := (*a.streams.Load())[1]
-	s := &sender{o: &outbox{views: a.views}, to: 1, scanTo: st.Last, given: st.Last}
+	commands := make(recordingTransport, 100)
+	o := newOutbox(a.views, commands)
+	o.Start(0, []*Stream{&st.Stream})
+	defer o.Stop()
 	sent, parts, size := uint64(0), 0, 0
 	for ; sent < st.Last; parts++ {
-		rows, last, _, version, err := s.take(sent)
-		must(t, err)
-		cmd := (&delivery{after: sent, SchemaVersion: version, rows: rows}).encode()
-		if len(cmd) > 2*outboxMemory || last <= sent {
+		cmd := <-commands
+		last := deliveryEnd(cmd)
+		if len(cmd) > 2*MaxQueueBytes || last <= sent {
 			t.Fatalf("a delivery of %d bytes, from %d to %d", len(cmd), sent, last)
 		}
 		for range 2 { // an answer is lost, and it is sent again

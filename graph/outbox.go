@@ -48,12 +48,12 @@ type Future interface {
 
 // Bounds of a stream.
 const (
-	outboxMemory   = 1 << 20                // bytes of rows kept beside the store
-	deliveryBytes  = 256 << 10              // of rows in one deliver command
-	deliveryFlying = 4                      // deliver commands of a stream at once, within a node
-	trimEvery      = time.Second            // between trims
-	resendFirst    = 5 * time.Millisecond   // after a failed delivery, doubling
-	resendLast     = 500 * time.Millisecond // up to this
+	MaxQueueBytes    = 1 << 20                // bytes of rows kept beside the store
+	MaxDeliveryBytes = 256 << 10              // of rows in one deliver command
+	deliveryFlying   = 4                      // deliver commands of a stream at once, within a node
+	trimEvery        = time.Second            // between trims
+	resendFirst      = 5 * time.Millisecond   // after a failed delivery, doubling
+	resendLast       = 500 * time.Millisecond // up to this
 )
 
 // newOutbox returns an outbox that reads rows through views. It sends nothing before Start.
@@ -196,7 +196,7 @@ type unackedRow struct {
 	at    time.Time
 }
 
-// push takes the next row of the stream. Past outboxMemory the store is the queue.
+// push takes the next row of the stream. Past MaxQueueBytes the store is the queue.
 func (s *sender) push(last uint64, row []byte) {
 	s.mu.Lock()
 	if last <= s.given && s.scanTo >= last {
@@ -206,7 +206,7 @@ func (s *sender) push(last uint64, row []byte) {
 	}
 	s.extend(last)
 	s.owe(last, len(row), time.Now())
-	if s.memory+len(row) > outboxMemory {
+	if s.memory+len(row) > MaxQueueBytes {
 		s.queue, s.memory, s.scanTo = nil, 0, last
 	} else {
 		s.queue = append(s.queue, outRow{last, row})
@@ -356,7 +356,7 @@ func (s *sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, 
 	reach = s.reach // never past scanTo
 	if sent >= scanTo {
 		n, size := 0, 0
-		for n < len(s.queue) && (n == 0 || size+len(s.queue[n].row) <= deliveryBytes) {
+		for n < len(s.queue) && (n == 0 || size+len(s.queue[n].row) <= MaxDeliveryBytes) {
 			size += len(s.queue[n].row)
 			last = s.queue[n].last
 			rows = append(rows, s.queue[n].row)
@@ -372,9 +372,9 @@ func (s *sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, 
 	}
 	defer v.release()
 	if sent < scanTo {
-		rows, last, err = v.outboxRows(s.to, sent, scanTo, deliveryBytes)
-		if len(rows) == 1 && len(rows[0]) > outboxMemory { // never in the queue
-			rows[0], last, err = partOf(rows[0], sent, outboxMemory)
+		rows, last, err = v.outboxRows(s.to, sent, scanTo, MaxDeliveryBytes)
+		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // never in the queue
+			rows[0], last, err = partOf(rows[0], sent, MaxQueueBytes)
 		}
 	}
 	return rows, last, reach, v.schema.Version, err

@@ -56,7 +56,7 @@ func (w *world) streamRow(shard uint32, family byte, peer uint32) (epoch, pos ui
 		return 0, 1<<64 - 1
 	}
 	must(w.t, err)
-	epoch, pos, err = decodeStream(row)
+	epoch, pos, err = DecodeStream(row)
 	must(w.t, err)
 	return epoch, pos
 }

@@ -143,7 +143,12 @@ func TestAWatchGoesOnAtAGatewayThatDoesNotKnowOfARestore(t *testing.T) {
 	if err := r.Watch(context.Background(), WatchQuery{}, first); !errors.Is(err, enough) {
 		t.Fatal(err)
 	}
-	w.g.timeline.Store(founding)
+	gateway := newWorld(t, true, func(c *Config) { c.Timeline, c.Replicas = founding, []uint32{} })
+	r = NewRouter(RouterConfig{
+		Local: gateway.g, Self: gateway.node.ID(),
+		Replicas: func(uint32) []string { return []string{w.node.ID()} },
+		Service:  func(string) (Service, error) { return w.g, nil },
+	})
 	if err := r.Watch(context.Background(), WatchQuery{Token: token}, first); !errors.Is(err, enough) {
 		t.Error(err)
 	}

@@ -47,10 +47,10 @@ type LogRetention struct {
 
 // Marks lie no closer than this, so that one range tombstone covers many rows.
 const (
-	marksWithin  = 64
-	leastEntries = 1024
-	leastBytes   = 64 << 10
-	leastAge     = time.Second
+	MarksPerBound  = 64
+	MinMarkEntries = 1024
+	MinMarkBytes   = 64 << 10
+	leastAge       = time.Second
 )
 
 // step is the distance of marks within a bound.
@@ -58,7 +58,7 @@ func step(bound, least uint64) uint64 {
 	if bound == 0 {
 		return math.MaxUint64
 	}
-	return max(bound/marksWithin, least)
+	return max(bound/MarksPerBound, least)
 }
 
 // markInterval is the longest time between a change and the mark behind it, in µs.
@@ -77,7 +77,7 @@ func (r *LogRetention) beyond(m logMark, pos uint64, now int64) bool {
 // reach back to any more, and reports whether it changed anything.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.marks[len(r.marks)-1], &r.bounds
-	if pos > last.pos && (pos-last.pos >= step(b.Entries, leastEntries) || r.written-last.written >= step(b.Bytes, leastBytes) ||
+	if pos > last.pos && (pos-last.pos >= step(b.Entries, MinMarkEntries) || r.written-last.written >= step(b.Bytes, MinMarkBytes) ||
 		now-last.Time >= markInterval(b)) {
 		r.marks, changed = append(r.marks, logMark{pos, now, r.written}), true
 	}

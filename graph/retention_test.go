@@ -72,7 +72,7 @@ func compareLog(t *testing.T, m *Machine, told []logged, before uint64, now int6
 		e := told[i]
 		past := func(slack uint64) bool {
 			entries, size, age := m.pos-e.pos, bytes, uint64(now-e.at)
-			return b.Entries > 0 && entries >= b.Entries+slack*2*leastEntries || b.Bytes > 0 && size >= b.Bytes+slack*2*leastBytes ||
+			return b.Entries > 0 && entries >= b.Entries+slack*2*MinMarkEntries || b.Bytes > 0 && size >= b.Bytes+slack*2*MinMarkBytes ||
 				b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
 		}
 		switch gone := e.pos <= m.changeFloor; {

@@ -31,7 +31,7 @@ func edgesFromOneSource(edgeType EdgeType, n int) []Mutation {
 }
 
 func TestEveryWriteNeedsAdmission(t *testing.T) {
-	for _, r := range []*Router{newWorld(t, true, nil).router(), newTown(t).routers[0]} {
+	for _, r := range []*Router{newRouters(t, 1, nil)[0], newRouters(t, 2, nil)[0]} {
 		like, _ := r.Meta().Schema().EdgeTypeByID(1)
 		ctx, key := noTimeToQueue{t.Context()}, CounterRef{Key: "k"}
 		errs := map[string]error{}
@@ -62,7 +62,7 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 }
 
 func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
-	r := newWorld(t, true, nil).router()
+	r := newRouters(t, 1, nil)[0]
 	var inFlight []int
 	_, _, err := r.batch(t.Context(), 100, toWrite, func(int) uint32 { return 0 }, func(context.Context, Service, []int) (string, []int, error) {
 		if inFlight = append(inFlight, r.admission.batch.Stats().InFlight); len(inFlight) == 1 {
@@ -77,10 +77,10 @@ func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
 }
 
 func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
-	w := newWorld(t, true, nil)
-	r := w.router()
-	follow, _ := w.g.Schema().EdgeTypeByID(w.edgeType("follow"))
-	w.mutate(edgesFromOneSource(follow.ID, 500)...)
+	r := newRouters(t, 1, nil)[0]
+	follow, _ := r.meta.Schema().EdgeType("follow")
+	_, _, err := r.Mutate(t.Context(), edgesFromOneSource(follow.ID, 500), WaitBoth)
+	must(t, err)
 	traverse := func(ctx context.Context, depth int) error {
 		q := TraverseQuery{Start: Vertex{follow.From, 1}, Steps: []Step{{Type: follow.ID, Window: AllTime()}}, Depth: depth}
 		_, err := r.Traverse(ctx, ReadOptions{}, q, func([]Reached) error { return nil })

@@ -17,6 +17,7 @@ import (
 type town struct {
 	nodes   [2]*world
 	routers [2]*Router
+	configs [2]RouterConfig
 	// open are the graphs of the nodes once all are: one delivers until it is closed, which the
 	// other may be before.
 	open [2]atomic.Pointer[Store]
@@ -91,7 +92,7 @@ func newTown(t *testing.T, change ...func(node int, c *Config)) *town {
 	for i := range tn.routers {
 		tn.open[i].Store(tn.nodes[i].g)
 		other := tn.nodes[1-i]
-		tn.routers[i] = NewRouter(RouterConfig{
+		tn.configs[i] = RouterConfig{
 			Local: tn.nodes[i].g, Self: tn.nodes[i].node.ID(), Timeout: time.Minute,
 			Replicas: func(id uint32) []string { return []string{tn.nodes[id%2].node.ID()} },
 			Service: func(node string) (Service, error) {
@@ -100,7 +101,8 @@ func newTown(t *testing.T, change ...func(node int, c *Config)) *town {
 				}
 				return link{Service: other.g, town: tn, to: 1 - i}, nil
 			},
-		})
+		}
+		tn.routers[i] = NewRouter(tn.configs[i])
 	}
 	return tn
 }
@@ -306,10 +308,9 @@ func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
 	m.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
 	founding := InitialOwners(1)
-	g.owners.Store(&founding)
-	g.schema.Store(DefaultSchema())
+	g.Metadata = NewMetadata(77, founding, nil, time.Now)
+	g.ObserveSchema(DefaultSchema())
 	g.cfg.Node = &shard.Node{}
-	g.timeline.Store(m.timeline)
 	var exists [1]bool
 	if _, err := g.HasEdges(t.Context(), ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("answered %v, %v", exists, err)
@@ -326,11 +327,11 @@ func TestAReadOfAReplicaThatIsClosedIsMadeElsewhere(t *testing.T) {
 	m.mustApply(t, 1, mutateCommand(Mutation{Op: OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
 	founding := InitialOwners(1)
-	g.owners.Store(&founding)
-	g.schema.Store(DefaultSchema())
+	g.Metadata = NewMetadata(77, founding, nil, time.Now)
+	g.ObserveSchema(DefaultSchema())
 	m.Close()
 	var exists [1]bool
-	if _, err := g.HasEdges(t.Context(), ReadOptions{Level: AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); !again(err, toReadHere) {
+	if _, err := g.HasEdges(t.Context(), ReadOptions{Level: AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); !CanRetryRead(err) {
 		t.Errorf("answered %v, %v", exists, err)
 	}
 }
@@ -357,11 +358,11 @@ func TestRule8_AReadDuringAnInstallIsMadeElsewhere(t *testing.T) {
 	if err == nil {
 		_, err = r.end()
 	}
-	if !again(err, toReadHere) {
+	if !CanRetryRead(err) {
 		t.Errorf("answered %v, %v", is, err)
 	}
 	err = r.excerpts(t.Context(), []FillRequest{{Kind: FillNewest, List: ListKey{Vertex: Vertex{1, 1}, Type: 1}, Edges: 10}}, make([]Fill, 1))
-	if !again(err, toReadHere) {
+	if !CanRetryRead(err) {
 		t.Errorf("a cache was answered: %v", err)
 	}
 }
@@ -377,7 +378,7 @@ func TestRule8_ChangesDuringAnInstallAreReadAnew(t *testing.T) {
 		told++
 		w.g.members[0].Load().machine.BeforeReplace()
 	})
-	if told == 0 || through != b.Floor || !again(err, toReadHere) {
+	if told == 0 || through != b.Floor || !CanRetryRead(err) {
 		t.Errorf("%d changes, told up to %d: %v", told, through, err)
 	}
 }

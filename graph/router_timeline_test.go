@@ -11,8 +11,8 @@ import (
 
 // newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
 // state of a gateway, and of a node that has just joined.
-func newTownAfterRestore(t *testing.T) *town {
-	return newTown(t, func(node int, c *Config) {
+func newTownAfterRestore(t *testing.T) []*Router {
+	return newRouters(t, 2, func(node int, c *Config) {
 		if node == 1 {
 			c.Timeline = nextTimeline(c.Timeline)
 		}
@@ -20,9 +20,9 @@ func newTownAfterRestore(t *testing.T) *town {
 }
 
 // keyLedBy returns a counter in a shard that the node leads.
-func keyLedBy(tn *town, node int) CounterRef {
+func keyLedBy(tn []*Router, node int) CounterRef {
 	for i := 0; ; i++ {
-		if c := (CounterRef{Key: fmt.Sprint(i)}); int(tn.nodes[0].g.shardOf(c.Slot()))%2 == node {
+		if c := (CounterRef{Key: fmt.Sprint(i)}); int(tn[0].meta.shardOf(c.Slot()))%2 == node {
 			return c
 		}
 	}
@@ -30,13 +30,13 @@ func keyLedBy(tn *town, node int) CounterRef {
 
 func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	tn := newTownAfterRestore(t)
-	r, key := tn.routers[0], keyLedBy(tn, 1)
+	r, key := tn[0], keyLedBy(tn, 1)
 	r.leaders[r.Meta().shardOf(key.Slot())].Store(&r.cfg.Self)
 	results, token, err := r.IncrBy(t.Context(), []Increment{{Counter: key, Delta: 1}}, "")
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
-	empty := Token{Timeline: tn.nodes[0].cfg.Timeline} // as returned if all mutations are rejected
+	empty := Token{Timeline: 77} // as returned if all mutations are rejected
 	for _, token := range []string{token, empty.Encode()} {
 		if _, _, err := r.GetCounters(t.Context(), ReadOptions{Level: AtLeastAsFresh, Token: token}, []CounterRef{key}); err != nil {
 			t.Errorf("read with token %s: %v", token, err)
@@ -46,7 +46,7 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 
 func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	tn := newTownAfterRestore(t)
-	r, keys := tn.routers[0], []CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
+	r, keys := tn[0], []CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
 	_, _, err := r.IncrBy(t.Context(), []Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
@@ -58,7 +58,7 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 
 func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	tn := newTownAfterRestore(t)
-	r, keys, old := tn.routers[0], []CounterRef{keyLedBy(tn, 1)}, tn.nodes[0].g.Timeline()
+	r, keys, old := tn[0], []CounterRef{keyLedBy(tn, 1)}, tn[0].meta.Timeline()
 	results, err := r.EditCounters(t.Context(), []CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}})
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -108,7 +109,7 @@ func (s *Schema) Extends(old *Schema) error {
 		}
 	}
 	for _, d := range old.derived {
-		if n := FindDerivedCounter(s, DerivedNameOf(d)); n == nil || *n != *d {
+		if !slices.ContainsFunc(s.derived, func(n *Derived) bool { return *n == *d }) {
 			return fmt.Errorf("%w: a derived metric may not be removed or turned", ErrSchema)
 		}
 	}

@@ -127,7 +127,7 @@ func (c *combination) end(more bool) (SetPage, error) {
 		if first == "" {
 			first = c.page.Token
 		}
-		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.encode(g.PageKey(), &c.q)
+		c.page.Next = SetCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(g.PageKey(), &c.q)
 	}
 	return c.page, nil
 }
@@ -224,7 +224,7 @@ func (c *combination) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	}
 	times := make(map[uint64]int64, len(found[0].At))
 	for i, at := range found[0].At {
-		if t := found[0].Times[i]; inWindow(s.Window, t) {
+		if t := found[0].Times[i]; InWindow(s.Window, t) {
 			times[sorted[at]] = t
 		}
 	}
@@ -232,8 +232,8 @@ func (c *combination) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	return times, nil
 }
 
-// inWindow reports whether a time lies in the window.
-func inWindow(w Window, t int64) bool {
+// InWindow reports whether a time lies in the window.
+func InWindow(w Window, t int64) bool {
 	return t >= w.Since && (t < w.Until || w.Until == AllTime().Until)
 }
 
@@ -292,7 +292,7 @@ func checkSides(s *Schema, q *SetQuery) error {
 	if q.B.List, err = s.Resolve(q.B.List); err != nil {
 		return below("b", err)
 	}
-	a, b := peerTypeOf(s, q.A.List.Type, q.A.List.Dir), peerTypeOf(s, q.B.List.Type, q.B.List.Dir)
+	a, b := PeerTypeOf(s, q.A.List.Type, q.A.List.Dir), PeerTypeOf(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
 		return Invalidf("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
 	}

@@ -6,11 +6,11 @@ import (
 	"encoding/binary"
 )
 
-// setCursor is what a page token of a set query says: how far the driving list was dealt
+// SetCursor is what a page token of a set query says: how far the driving list was dealt
 // with. Its text is bound to its query and signed as that of a listing is, and is none of one:
 //
 //	base64url( version [1] | query [8] | by b [1] | time [8] | id [8] | read token | MAC [12] )
-type setCursor struct {
+type SetCursor struct {
 	ByB   bool
 	Time  int64
 	ID    uint64
@@ -37,7 +37,7 @@ func (q *SetQuery) print() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (c setCursor) encode(key []byte, q *SetQuery) string {
+func (c SetCursor) Encode(key []byte, q *SetQuery) string {
 	b := make([]byte, 0, setCursorHead+len(c.Token)+PageTokenMACSize)
 	b = append(b, setCursorVersion)
 	b = binary.BigEndian.AppendUint64(b, q.print())
@@ -52,7 +52,7 @@ func (c setCursor) encode(key []byte, q *SetQuery) string {
 	return base64.RawURLEncoding.EncodeToString(append(b, SignPageToken(key, b)...))
 }
 
-func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
+func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
@@ -63,7 +63,7 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if binary.BigEndian.Uint64(body[1:]) != q.print() {
 		return nil, InvalidPageToken("belongs to another operation, list or window")
 	}
-	return &setCursor{
+	return &SetCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
 		Token: string(body[setCursorHead:]),
 	}, nil
@@ -71,9 +71,9 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 
 // setStart checks a query, fills in what it leaves out, and returns where its page begins;
 // nil: at the beginning.
-func setStart(g *Metadata, q *SetQuery) (*setCursor, error) {
+func setStart(g *Metadata, q *SetQuery) (*SetCursor, error) {
 	if err := checkSet(g.Schema(), q); err != nil {
 		return nil, err
 	}
-	return parseSetCursor(g.PageKey(), q)
+	return ParseSetCursor(g.PageKey(), q)
 }

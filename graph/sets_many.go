@@ -142,7 +142,7 @@ func (m *many) byLists(ctx context.Context, pick []int) error {
 		}
 		m.tokens = append(m.tokens, token)
 		for i, at := range found[0].At {
-			if t := found[0].Times[i]; inWindow(m.q.A.Window, t) {
+			if t := found[0].Times[i]; InWindow(m.q.A.Window, t) {
 				times[peers[at]] = t
 			}
 		}
@@ -246,7 +246,7 @@ func (m *many) lookForA(ctx context.Context, pick []int, lists []ListKey, run Li
 		times := make(map[int]int64, len(found[i].At)) // by place in the run
 		var places []int
 		for k, at := range found[i].At {
-			if t := found[i].Times[k]; inWindow(m.q.Window, t) {
+			if t := found[i].Times[k]; InWindow(m.q.Window, t) {
 				times[order[at]] = t
 				places = append(places, order[at])
 			}

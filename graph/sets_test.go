@@ -168,7 +168,7 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 	// A token of another query, or of a listing, is none of this one.
 	q := SetQuery{Op: Intersect, A: a, B: a}
 	key := wd.nodes[0].g.PageKey()
-	token := setCursor{ID: 7}.encode(key, &q)
+	token := SetCursor{ID: 7}.Encode(key, &q)
 	q.PageToken = token
 	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err != nil {
 		t.Errorf("its own: %v", err)
@@ -178,7 +178,7 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 		t.Error("the token of an intersection went on with a union")
 	}
 	lq := ListQuery{List: a.List, Window: AllTime()}
-	q.PageToken = PageCursor{ID: 7}.encode(key, &lq)
+	q.PageToken = PageCursor{ID: 7}.Encode(key, &lq)
 	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err == nil {
 		t.Error("the token of a listing went on with a union")
 	}
@@ -186,16 +186,16 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 
 func FuzzSetCursor(f *testing.F) {
 	q := SetQuery{Op: Intersect, A: SetSide{Window: AllTime()}, B: SetSide{Window: AllTime()}}
-	f.Add(setCursor{ByB: true, Time: -1, ID: 9, Token: "abc"}.encode(testKey, &q))
+	f.Add(SetCursor{ByB: true, Time: -1, ID: 9, Token: "abc"}.Encode(testKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q
 		q.PageToken = text
-		c, err := parseSetCursor(testKey, &q)
+		c, err := ParseSetCursor(testKey, &q)
 		if err != nil || c == nil {
 			return
 		}
-		if again := c.encode(testKey, &q); again != text {
+		if again := c.Encode(testKey, &q); again != text {
 			t.Fatalf("%q was read as %+v, which is %q", text, *c, again)
 		}
 	})

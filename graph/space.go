@@ -35,9 +35,9 @@ func (s Space) ChangeLogBytes() (bytes uint64) {
 	return bytes
 }
 
-// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
+// MinChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
 // do not miss changes.
-const minChangeLogBytes = 1 << 20
+const MinChangeLogBytes = 1 << 20
 
 // TrimChangeLogs proposes to drop the oldest fraction (0 to 1) of the change log of every shard
 // that this node leads. It returns the number of proposals and does not wait for them.
@@ -67,6 +67,6 @@ func (r *LogRetention) reduced(fraction float64) (Retention, bool) {
 	}
 	size, afterNextMark := r.written-r.marks[0].written, r.written-r.marks[1].written
 	bounds := r.bounds
-	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
-	return bounds, bounds.Bytes >= minChangeLogBytes
+	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), MinChangeLogBytes), afterNextMark)
+	return bounds, bounds.Bytes >= MinChangeLogBytes
 }

@@ -133,7 +133,7 @@ func (s *shards) next(from, to uint32, n int) *delivery {
 	must(s.t, err)
 	defer v.release()
 	acked := s.acked[[2]uint32{from, to}]
-	rows, last, err := v.outboxRows(to, acked, st.Last, deliveryBytes)
+	rows, last, err := v.outboxRows(to, acked, st.Last, MaxDeliveryBytes)
 	must(s.t, err)
 	d := &delivery{from: from, epoch: m.restore.epoch, after: acked, SchemaVersion: m.schema.Version, rows: rows}
 	if len(rows) > n {

@@ -152,7 +152,7 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 		}
 	}
 	must(t, it.Error())
-	for _, f := range localFamilies {
+	for _, f := range LocalFamilies {
 		if !families[f] {
 			t.Errorf("no row of family %c: the test is wrong", f)
 		}

@@ -59,7 +59,7 @@ func (t *Token) Observe(slot Slot, pos uint64) {
 			return
 		}
 	}
-	if len(t.Seen) >= maxTokenSlots {
+	if len(t.Seen) >= MaxTokenSlots {
 		t.Overflow = true
 		return
 	}
@@ -73,7 +73,7 @@ func (t *Token) AddPending(p PendingInverse) {
 			return
 		}
 	}
-	if len(t.Pending) >= maxTokenSlots {
+	if len(t.Pending) >= MaxTokenSlots {
 		t.Overflow = true
 		return
 	}
@@ -184,7 +184,7 @@ func ParseToken(text string) (*Token, error) {
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), decodeSlot(&d)})
 	}
-	if d.Finish() != nil || len(t.Seen) > maxTokenSlots || len(t.Pending) > maxTokenSlots {
+	if d.Finish() != nil || len(t.Seen) > MaxTokenSlots || len(t.Pending) > MaxTokenSlots {
 		return nil, bad("malformed")
 	}
 	return t, nil

@@ -13,7 +13,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	ctx := context.Background()
 	user, note := apart()
 	var ms []Mutation
-	for i := range 4 * maxTokenSlots {
+	for i := range 4 * MaxTokenSlots {
 		note = at(2, half, NumSlots-1, i+1)
 		ms = append(ms, Mutation{Op: OpAdd, Type: 1, Src: user, Dst: note})
 	}

@@ -140,7 +140,7 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 	must(t, err)
 	tok, err := ParseToken(text)
 	must(t, err)
-	if !tok.Overflow || len(tok.Seen) > maxTokenSlots {
+	if !tok.Overflow || len(tok.Seen) > MaxTokenSlots {
 		t.Fatalf("token %+v", tok)
 	}
 	before := w.g.Status()

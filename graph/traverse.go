@@ -133,7 +133,7 @@ func checkTraverse(s *Schema, q *TraverseQuery) error {
 		if err := ValidateOrder(st.Order, st.Window); err != nil {
 			return underStep(i, len(q.Steps), err)
 		}
-		at.Type = peerTypeOf(s, st.Type, st.Dir)
+		at.Type = PeerTypeOf(s, st.Type, st.Dir)
 	}
 	return nil
 }
@@ -166,8 +166,8 @@ func underStep(i, steps int, err error) error {
 	return &InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), bad.Field), Limit: bad.Limit, Msg: bad.Msg}
 }
 
-// peerTypeOf is the type of the vertices at the other end of lists.
-func peerTypeOf(s *Schema, t EdgeType, d Direction) VertexType {
+// PeerTypeOf is the type of the vertices at the other end of lists.
+func PeerTypeOf(s *Schema, t EdgeType, d Direction) VertexType {
 	def, _ := s.EdgeTypeByID(t)
 	if d == In {
 		return def.From
@@ -207,7 +207,7 @@ type strand struct {
 func (w *walk) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
 	from := w.at
-	w.at = peerTypeOf(w.schema, step.Type, step.Dir)
+	w.at = PeerTypeOf(w.schema, step.Type, step.Dir)
 	queue := make([]strand, len(w.ends))
 	for i, id := range w.ends {
 		queue[i] = strand{id: id, left: step.Limit}
@@ -228,7 +228,7 @@ func (w *walk) hop(ctx context.Context, depth int) error {
 		if err != nil {
 			return err
 		}
-		if w.tokens = append(w.tokens, token); len(w.tokens) > maxTokenSlots {
+		if w.tokens = append(w.tokens, token); len(w.tokens) > MaxTokenSlots {
 			if token, err = mergeTokens(w.timeline, w.tokens); err != nil {
 				return err
 			}
@@ -246,16 +246,16 @@ func (w *walk) hop(ctx context.Context, depth int) error {
 // Edges that are read at once. The lists of a hop share what a round may read, between leastRun
 // and mostRun each: most lists are short, and so one round is enough for them.
 const (
-	leastRound = 256 // however few vertices are wanted yet
-	leastRun   = 16
-	mostRun    = 4096
+	MinRoundEdges = 256 // however few vertices are wanted yet
+	leastRun      = 16
+	mostRun       = 4096
 )
 
 // ask makes a round of reads for the first strands of a queue.
 func (w *walk) ask(step Step, from VertexType, queue []strand) (n int, reads []ListRead) {
 	// A round reads no more than the limits let it use: of edges read at once some may lead
 	// to what was seen already.
-	left := min(MaxRunEdges, w.q.MaxEdges-w.edges, max(leastRound, 4*(w.q.Limit-w.reached)))
+	left := min(MaxRunEdges, w.q.MaxEdges-w.edges, max(MinRoundEdges, 4*(w.q.Limit-w.reached)))
 	share := min(mostRun, max(leastRun, left/len(queue)))
 	for n < len(queue) && n < MaxBatch && left > 0 {
 		s := &queue[n]

@@ -47,12 +47,13 @@ func newWander(t *testing.T, edges int, seed int64) *wander {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: model{}, rng: rand.New(rand.NewSource(seed))}
-	for i, r := range wd.routers {
-		plain, mu, rng := r.cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
-		r.cfg.Service = func(node string) (Service, error) {
+	for i, cfg := range wd.configs {
+		plain, mu, rng := cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
+		cfg.Service = func(node string) (Service, error) {
 			s, err := plain(node)
 			return stingy{s, mu, rng}, err
 		}
+		wd.routers[i] = NewRouter(cfg)
 	}
 	wd.like, wd.follow = wd.nodes[0].edgeType("like"), wd.nodes[0].edgeType("follow")
 	for edges > 0 {
@@ -82,7 +83,7 @@ func (wd *wander) vertex(name string, id uint64) Vertex {
 
 // list is a list of the model in an order and a window.
 func (wd *wander) list(l ListKey, o Order, w Window) []edgelist.Edge {
-	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !inWindow(w, e.Time) })
+	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !InWindow(w, e.Time) })
 	if o >= IDAscending {
 		slices.SortFunc(es, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
 	}
@@ -108,7 +109,7 @@ func (wd *wander) reach(q TraverseQuery) (depths map[Vertex]int, cut int) {
 				cut++
 			}
 			for _, e := range es {
-				y := Vertex{peerTypeOf(s, st.Type, st.Dir), e.Peer}
+				y := Vertex{PeerTypeOf(s, st.Type, st.Dir), e.Peer}
 				if _, ok := depths[y]; !ok {
 					depths[y] = d
 					next = append(next, y)
@@ -357,7 +358,7 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 		{"complete graph", 1, 6, 0, 199, 200 * 200, 1},
 		{"ring", 1001, 6, 0, 1, 2, 1},
 		{"self-loop", 1003, 6, 0, 0, 1, 0},
-		{"one of a million", 2000, 10, 1, 1, leastRound, 1},
+		{"one of a million", 2000, 10, 1, 1, MinRoundEdges, 1},
 	} {
 		seen := map[uint64]bool{}
 		begun := time.Now()

@@ -167,7 +167,7 @@ const (
 	MaxRequestID      = 64       // bytes
 	MaxClockAhead     = 5 * 60e6 // µs that a client's time may lie ahead of the server's
 	DefaultPageSize   = 100      // edges
-	maxTokenSlots     = 32       // positions in a token
+	MaxTokenSlots     = 32       // positions in a token
 	maxTokenTextBytes = 2048     // characters of a token or page token
 )
 

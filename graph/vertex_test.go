@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"math"
 	"math/rand"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
 )
 
 // change begins an operation on a vertex.
@@ -267,21 +271,73 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 	if _, err := r.CountEdges(ctx, ReadOptions{Level: Linearizable}, []ListKey{{note, like, In}}, AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
 	}
-	// Nothing waits for a shard without a leader but what it must.
-	tn.open[1].Store(nil)
-	s, m := tn.nodes[0].g.Schema(), []Mutation{{Op: OpAdd, Type: like, Src: 1, Dst: n}}
-	eventually(t, "the leader's last answer to grow old", func() bool { _, far := r.suspects(s, m); return len(far) == 1 })
+}
+
+// Only one writer at a time checks a remote shard for hidden vertices, and the result is cached.
+func TestVertexStateChecksAreShared(t *testing.T) {
+	r, note := newRouters(t, 2, nil)[0], Vertex{2, 1}
+	for r.meta.shardOf(SlotOf(note))%2 != 1 {
+		note.ID++
+	}
+	r.plain[r.meta.shardOf(SlotOf(note))].Store(1) // The cached result has expired.
+	s, m := r.meta.Schema(), []Mutation{{Op: OpAdd, Type: 1, Src: 1, Dst: note.ID}}
+	if _, far := r.suspects(s, m); len(far) != 1 {
+		t.Fatalf("the first writer checks %v, want %v", far, note)
+	}
 	if _, far := r.suspects(s, m); len(far) > 0 {
-		t.Error("a second caller asks beside the first")
+		t.Error("a second writer checks concurrently with the first")
 	}
 	states := map[Vertex]VertexState{}
-	if r.look(ctx, []Vertex{note}, states); len(states) > 0 {
-		t.Errorf("%v without a leader", states)
+	if r.look(t.Context(), []Vertex{note}, states); len(states) > 0 {
+		t.Errorf("got states %v, want none", states)
 	}
 	if _, far := r.suspects(s, m); len(far) > 0 {
-		t.Error("a shard that has not answered is asked at once again")
+		t.Error("the shard is checked again at once")
 	}
-	tn.open[1].Store(tn.nodes[1].g)
+}
+
+// storeLink delivers to a store that may not be open yet.
+type storeLink struct{ atomic.Pointer[Store] }
+
+func (l *storeLink) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
+	if s := l.Load(); s != nil {
+		return s.Deliver(ctx, to, cmd)
+	}
+	return nil, ErrUnreachable
+}
+
+// newRouters returns the routers of one or two nodes. Shard i is stored on node i%n.
+func newRouters(t *testing.T, n int, change func(node int, c *Config)) []*Router {
+	links, ids, routers := make([]storeLink, n), make([]string, n), make([]*Router, n)
+	for i := range n {
+		state := kv.NewMem(Merger())
+		node, err := shard.OpenNode(shard.NodeConfig{
+			State: state, Log: kv.NewMem(nil), StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
+		})
+		must(t, err)
+		t.Cleanup(func() { must(t, node.Close()) })
+		cfg := Config{Node: node, Store: state, Timeline: 77, PageKey: make([]byte, 32), Remote: &links[n-1-i]}
+		for id := i; id < 4; id += n {
+			cfg.Replicas = append(cfg.Replicas, uint32(id))
+		}
+		if change != nil {
+			change(i, &cfg)
+		}
+		local, err := Open(cfg)
+		must(t, err)
+		t.Cleanup(local.Close)
+		for local.Ready() != nil {
+			time.Sleep(time.Millisecond)
+		}
+		links[i].Store(local)
+		ids[i] = node.ID()
+		routers[i] = NewRouter(RouterConfig{
+			Local: links[i].Load(), Self: ids[i], Timeout: time.Minute,
+			Replicas: func(id uint32) []string { return []string{ids[int(id)%n]} },
+			Service:  func(id string) (Service, error) { return links[slices.Index(ids, id)].Load(), nil },
+		})
+	}
+	return routers
 }
 
 // CASES 14: a note with very many likes from all shards is deleted while others are

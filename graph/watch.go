@@ -31,7 +31,7 @@ type WatchQuery struct {
 
 // Timeline returns the timeline of the resume token, or false if the query has no valid token.
 func (q *WatchQuery) Timeline() (uint64, bool) {
-	t, err := parseWatchToken(q.Token)
+	t, err := ParseResumeToken(q.Token)
 	if err != nil || t == nil {
 		return 0, false
 	}
@@ -99,8 +99,8 @@ func (fs *Hub) watch(ctx context.Context, q WatchQuery, tell func(Watched) error
 }
 
 // begin returns the places at which a watch begins: those of its token, or one for each shard.
-func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error) {
-	t, err := parseWatchToken(q.Token)
+func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]RangePosition, error) {
+	t, err := ParseResumeToken(q.Token)
 	if err != nil {
 		return nil, err
 	}
@@ -133,8 +133,8 @@ func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]watchPlace, error) {
 var errOwnersMoved = fmt.Errorf("slots are moving: %w", ErrUnreachable)
 
 // ends asks all shards how far their logs are, or where they begin.
-func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]watchPlace, error) {
-	var places []watchPlace
+func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]RangePosition, error) {
+	var places []RangePosition
 	for _, c := range fs.graph.Owners() {
 		rows, err := fs.read(ctx, ChangesRequest{Shard: c.Shard, After: ChangesNow})
 		if err != nil {
@@ -144,7 +144,7 @@ func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]watchPlace, error)
 		if own := Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
 			return nil, errOwnersMoved
 		}
-		p := watchPlace{First: c.First, Last: c.Last, Pos: rows.Through}
+		p := RangePosition{First: c.First, Last: c.Last, Pos: rows.Through}
 		if start == WatchOldest {
 			if p.Pos, err = fs.oldest(ctx, rows); err != nil {
 				return nil, err
@@ -179,7 +179,7 @@ type watch struct {
 	tell      func(Watched) error
 	heartbeat time.Duration
 
-	places  []*watchPlace // by first slot; owned by run
+	places  []*RangePosition // by first slot; owned by run
 	pieces  chan piece
 	failed  chan error
 	strands sync.WaitGroup
@@ -188,15 +188,15 @@ type watch struct {
 // piece is what a strand hands on: changes of its place, and where it is then.
 type piece struct {
 	Watched
-	place *watchPlace
-	now   []watchPlace // what the place becomes: one, or parts of it
+	place *RangePosition
+	now   []RangePosition // what the place becomes: one, or parts of it
 }
 
 // start begins to follow a place.
-func (w *watch) start(ctx context.Context, at watchPlace) *watchPlace {
+func (w *watch) start(ctx context.Context, at RangePosition) *RangePosition {
 	p := &at
 	w.places = append(w.places, p)
-	slices.SortFunc(w.places, func(a, b *watchPlace) int { return int(a.First) - int(b.First) })
+	slices.SortFunc(w.places, func(a, b *RangePosition) int { return int(a.First) - int(b.First) })
 	s := strandOf{watch: w, place: p, at: at}
 	w.strands.Go(func() {
 		if err := s.run(ctx); err != nil && ctx.Err() == nil {
@@ -277,18 +277,18 @@ func (w *watch) move(ctx context.Context, p piece) {
 }
 
 func (w *watch) token() string {
-	t := watchToken{Timeline: w.feeds.graph.Timeline()}
+	t := ResumeToken{Timeline: w.feeds.graph.Timeline()}
 	for _, p := range w.places {
 		t.Places = append(t.Places, *p)
 	}
-	return t.encode()
+	return t.Encode()
 }
 
 // strandOf follows one place.
 type strandOf struct {
 	*watch
-	place *watchPlace // the watch's; only named here
-	at    watchPlace
+	place *RangePosition // the watch's; only named here
+	at    RangePosition
 	feed  *feed
 	leave func()
 }
@@ -321,7 +321,7 @@ func (s *strandOf) run(ctx context.Context) error {
 		}
 		was := s.at
 		s.at.Pos = min(b.through, upTo)
-		now := []watchPlace{s.at}
+		now := []RangePosition{s.at}
 		if upTo == ChangesNow {
 			if now, err = s.lost(ctx, id, b, was); err != nil {
 				return err
@@ -334,7 +334,7 @@ func (s *strandOf) run(ctx context.Context) error {
 }
 
 // hand gives the watch what was read.
-func (s *strandOf) hand(ctx context.Context, what Watched, now []watchPlace) error {
+func (s *strandOf) hand(ctx context.Context, what Watched, now []RangePosition) error {
 	s.at = now[0]
 	select {
 	case s.pieces <- piece{what, s.place, now}:
@@ -360,8 +360,8 @@ func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err erro
 	for {
 		c := s.feeds.graph.Owners().OfSlot(s.at.First)
 		if c.Last < s.at.Last { // several own it by now
-			rest := watchPlace{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
-			if err := s.hand(ctx, Watched{}, []watchPlace{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
+			rest := RangePosition{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
+			if err := s.hand(ctx, Watched{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
 				return 0, 0, err
 			}
 			continue
@@ -382,16 +382,16 @@ func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err erro
 
 // lost returns what the place becomes where a shard has given some of its slots away since
 // it was at was: each part goes on where its new owner was born.
-func (s *strandOf) lost(ctx context.Context, id uint32, b *changeBatch, was watchPlace) ([]watchPlace, error) {
+func (s *strandOf) lost(ctx context.Context, id uint32, b *changeBatch, was RangePosition) ([]RangePosition, error) {
 	own := b.owners.OfShard(id)
 	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
-		return []watchPlace{s.at}, nil
+		return []RangePosition{s.at}, nil
 	}
 	s.feeds.graph.ObserveOwners(b.owners)
-	var now []watchPlace
+	var now []RangePosition
 	for i := range b.owners {
 		c := &b.owners[i]
-		part := watchPlace{First: max(c.First, s.at.First), Last: min(c.Last, s.at.Last), Pos: s.at.Pos}
+		part := RangePosition{First: max(c.First, s.at.First), Last: min(c.Last, s.at.Last), Pos: s.at.Pos}
 		if part.First > part.Last {
 			continue
 		}

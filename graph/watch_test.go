@@ -120,7 +120,7 @@ func (f *replay) follow(ctx context.Context, rng *rand.Rand, q WatchQuery, from 
 		f.mu.Unlock()
 		err := from[n%len(from)].Watch(short, q, f.take)
 		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && !again(err, toReadHere) {
+		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && !CanRetryRead(err) {
 			f.t.Errorf("watch: %v", err)
 			return
 		}
@@ -332,16 +332,16 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 		t.Errorf("%v, the log begins past %d", err, b.Floor)
 	}
 	// Another timeline, and what is no token.
-	other := watchToken{Timeline: 1, Places: []watchPlace{{0, NumSlots - 1, 0}}}
-	if err := w.router().Watch(ctx, WatchQuery{Token: other.encode()}, nil); !errors.Is(err, ErrOldTimeline) {
+	other := ResumeToken{Timeline: 1, Places: []RangePosition{{0, NumSlots - 1, 0}}}
+	if err := w.router().Watch(ctx, WatchQuery{Token: other.Encode()}, nil); !errors.Is(err, ErrOldTimeline) {
 		t.Error(err)
 	}
 	var bad *InvalidError
-	slots := watchToken{Timeline: w.g.Timeline()}
+	slots := ResumeToken{Timeline: w.g.Timeline()}
 	for s := range Slot(NumSlots) {
-		slots.Places = append(slots.Places, watchPlace{s, s, 1 << 40})
+		slots.Places = append(slots.Places, RangePosition{s, s, 1 << 40})
 	}
-	if err := w.router().Watch(ctx, WatchQuery{Token: slots.encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.router().Watch(ctx, WatchQuery{Token: slots.Encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
 		t.Errorf("a token with a place for each slot: %v", err)
 	}
 	if err := w.router().Watch(ctx, WatchQuery{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
@@ -387,15 +387,15 @@ func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
 }
 
 func FuzzWatchToken(f *testing.F) {
-	t := watchToken{Timeline: 3, Places: []watchPlace{{0, 7, 5}, {8, NumSlots - 1, 1 << 40}}}
-	f.Add(t.encode())
+	t := ResumeToken{Timeline: 3, Places: []RangePosition{{0, 7, 5}, {8, NumSlots - 1, 1 << 40}}}
+	f.Add(t.Encode())
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := parseWatchToken(text)
+		got, err := ParseResumeToken(text)
 		if err != nil || got == nil {
 			return
 		}
-		again, err := parseWatchToken(got.encode())
+		again, err := ParseResumeToken(got.Encode())
 		if err != nil || fmt.Sprint(*again) != fmt.Sprint(*got) {
 			t.Fatalf("%q: %+v, %+v, %v", text, got, again, err)
 		}

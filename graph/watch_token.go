@@ -8,20 +8,20 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// watchPlace is how far a watch is with a range of slots: both ends included, all told up
+// RangePosition is how far a watch is with a range of slots: both ends included, all told up
 // to a position.
-type watchPlace struct {
+type RangePosition struct {
 	First, Last Slot
 	Pos         uint64
 }
 
-// watchToken is the token of a watch: a place for each range of slots, ascending, all slots
+// ResumeToken is the token of a watch: a place for each range of slots, ascending, all slots
 // together. Positions are inherited when shards split, so a token needs no shards. Its text is
 //
 //	base64url( version [1] timeline [8] | n × (slots, position) (uvarint) | CRC-32C [4] )
-type watchToken struct {
+type ResumeToken struct {
 	Timeline uint64
-	Places   []watchPlace
+	Places   []RangePosition
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 	maxWatchToken     = 96 << 10 // characters: places of single slots with the longest positions
 )
 
-func (t *watchToken) encode() string {
+func (t *ResumeToken) Encode() string {
 	b := []byte{watchTokenVersion}
 	b = binary.BigEndian.AppendUint64(b, t.Timeline)
 	for _, p := range t.Places {
@@ -40,8 +40,8 @@ func (t *watchToken) encode() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// parseWatchToken reads a token's text. The empty text is none: nil.
-func parseWatchToken(text string) (*watchToken, error) {
+// ParseResumeToken reads a token's text. The empty text is none: nil.
+func ParseResumeToken(text string) (*ResumeToken, error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -60,7 +60,7 @@ func parseWatchToken(text string) (*watchToken, error) {
 	if body[0] != watchTokenVersion {
 		return nil, bad("of another version")
 	}
-	t := &watchToken{Timeline: binary.BigEndian.Uint64(body[1:])}
+	t := &ResumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
 	d := wire.Decoder{Rest: body[9:]}
 	next := uint64(0)
 	for len(d.Rest) > 0 && d.Err == nil {
@@ -68,7 +68,7 @@ func parseWatchToken(text string) (*watchToken, error) {
 		if n == 0 || n > NumSlots-next || pos >= 1<<63 {
 			return nil, bad("malformed")
 		}
-		t.Places = append(t.Places, watchPlace{First: Slot(next), Last: Slot(next + n - 1), Pos: pos})
+		t.Places = append(t.Places, RangePosition{First: Slot(next), Last: Slot(next + n - 1), Pos: pos})
 		next += n
 	}
 	if d.Err != nil || next != NumSlots {
