@@ -9,10 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newSchemaCommand(env *Env) *cobra.Command {
+func newSchemaCommand(env *cli.Env) *cobra.Command {
 	show := &cobra.Command{
 		Use:   "show",
 		Short: "Print the schema as YAML, in the form that lianad start --schema reads",
@@ -64,7 +65,7 @@ func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-func newStatusCommand(env *Env) *cobra.Command {
+func newStatusCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster and the shards of one node",
@@ -106,7 +107,7 @@ type buildVersion struct {
 	API     string `json:"api"`
 }
 
-func newVersionCommand(env *Env) *cobra.Command {
+func newVersionCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version of this client",

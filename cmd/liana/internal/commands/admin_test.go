@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -174,7 +175,7 @@ func TestExportedEdgesComeBackByImport(t *testing.T) {
 		t.Errorf("%d edges came back", len(to.edges))
 	}
 	for key, e := range from.edges {
-		if got := to.edges[key]; got.GetTime() != e.Time || FormatProperties(got.GetProperties()) != FormatProperties(e.Properties) {
+		if got := to.edges[key]; got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
 			t.Errorf("%v: got %v, want %v", key, got, e)
 		}
 	}

@@ -13,11 +13,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
 
-func newAuthCommand(env *Env) *cobra.Command {
+func newAuthCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the API keys, without their secrets",
 		Example: "  liana auth list", Args: cobra.NoArgs,
@@ -45,7 +46,7 @@ func newAuthCommand(env *Env) *cobra.Command {
 	return newGroup("auth", "Make, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
 }
 
-func newCreateKeyCommand(env *Env) *cobra.Command {
+func newCreateKeyCommand(env *cli.Env) *cobra.Command {
 	req := &lianav1.CreateKeyRequest{}
 	cmd := &cobra.Command{
 		Use:   "create-key NAME",
@@ -81,9 +82,9 @@ works. Otherwise create another key, in a different file.
 `
 
 // createKey generates a secret, prints it, and only then registers its hash with the cluster.
-func createKey(ctx context.Context, env *Env, req *lianav1.CreateKeyRequest) error {
+func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest) error {
 	if _, err := auth.ParseRole(req.Role); err != nil {
-		return Usagef("--role: want read, write or admin, got %q", req.Role)
+		return cli.Usagef("--role: want read, write or admin, got %q", req.Role)
 	}
 	// Print nothing if the server is unreachable or the caller is not an admin.
 	if _, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
@@ -119,6 +120,6 @@ func printKeys(w io.Writer, keys []*lianav1.ApiKey) {
 		if k.GetRate() > 0 {
 			rate = strconv.Itoa(int(k.GetRate())) + "/s"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, FormatTime(k.GetCreated()))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, cli.FormatTime(k.GetCreated()))
 	}
 }

@@ -9,13 +9,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newBackupCommand(env *Env) *cobra.Command {
+func newBackupCommand(env *cli.Env) *cobra.Command {
 	return newGroup("backup", "Make, prove, list and prune backups of a cluster",
 		newBackupCreateCommand(env), newBackupVerifyCommand(env), newBackupListCommand(env), newBackupPruneCommand(env))
 }
@@ -44,7 +46,7 @@ func newBackupInfo(m *backup.Manifest) backupInfo {
 	return i
 }
 
-func newBackupCreateCommand(env *Env) *cobra.Command {
+func newBackupCreateCommand(env *cli.Env) *cobra.Command {
 	var rateMiB int
 	var full bool
 	cmd := &cobra.Command{
@@ -60,14 +62,14 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if rateMiB < 0 {
-				return Usagef("--rate: want 0 or more, got %d", rateMiB)
+				return cli.Usagef("--rate: want 0 or more, got %d", rateMiB)
 			}
 			dir, err := backup.Create(args[0])
 			if err != nil {
 				return err
 			}
 			defer dir.Close()
-			s := backupWriter{client: env.Backup(), dir: dir, throttle: NewThrottle(rateMiB << 20),
+			s := backupWriter{client: env.Backup(), dir: dir, throttle: load.NewThrottle(rateMiB << 20),
 				known: map[string]backup.Block{}, bar: env.NewProgress("MiB")}
 			if !full {
 				s.loadKnownBlocks()
@@ -104,8 +106,8 @@ func formatSize(n int64) string {
 type backupWriter struct {
 	client   lianav1.BackupClient
 	dir      *backup.Dir
-	throttle Throttle // in bytes
-	bar      *Progress
+	throttle load.Throttle // in bytes
+	bar      *cli.Progress
 	known    map[string]backup.Block // of the backup before, by shard and the key that they follow
 
 	bytesRead    int   // bytes of rows
@@ -177,7 +179,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 
 // retryTransfer runs a call that transfers one block, and retries temporary errors a few times.
 func retryTransfer(ctx context.Context, call func() error) error {
-	return retry.Policy{Retryable: IsRetryable, MaxAttempts: 5}.Do(ctx, call)
+	return retry.Policy{Retryable: load.IsRetryable, MaxAttempts: 5}.Do(ctx, call)
 }
 
 func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
@@ -237,7 +239,7 @@ func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []
 	s.bar.Update(uint64(s.bytesRead>>20), float64(done)/graph.NumSlots)
 }
 
-func newBackupListCommand(env *Env) *cobra.Command {
+func newBackupListCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list DIR",
 		Short:   "List the backups in a directory",
@@ -276,7 +278,7 @@ func newBackupListCommand(env *Env) *cobra.Command {
 	}
 }
 
-func newBackupPruneCommand(env *Env) *cobra.Command {
+func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 	var keep int
 	cmd := &cobra.Command{
 		Use:   "prune DIR --keep N",
@@ -287,7 +289,7 @@ needs. Any backup can go: none depends on another.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if keep < 1 {
-				return Usagef("--keep: want 1 or more, got %d", keep)
+				return cli.Usagef("--keep: want 1 or more, got %d", keep)
 			}
 			dir, err := backup.Open(args[0], backup.ReadWrite)
 			if err != nil {

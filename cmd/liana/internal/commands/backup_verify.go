@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
@@ -21,7 +22,7 @@ func openScratchStore(dir string) (kv.Store, error) {
 	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 }
 
-func newBackupVerifyCommand(env *Env) *cobra.Command {
+func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 	var scratch string
 	var quick bool
 	cmd := &cobra.Command{
@@ -98,11 +99,11 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 
 // blockReader tells how far a backup was read.
 type blockReader struct {
-	bar        *Progress
+	bar        *cli.Progress
 	done, size uint64
 }
 
-func newBlockReader(env *Env, m *backup.Manifest) *blockReader {
+func newBlockReader(env *cli.Env, m *backup.Manifest) *blockReader {
 	r := &blockReader{bar: env.NewProgress("MiB")}
 	_, r.size, _ = m.Size()
 	return r
@@ -126,12 +127,12 @@ func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block
 		err = kv.Corruptionf("block %s has other rows than its manifest says", b.Digest)
 	}
 	r.done += uint64(len(content))
-	r.bar.Update(r.done>>20, Fraction(r.done, r.size))
+	r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))
 	return err
 }
 
 // verifyChecksums compares all checksums of a backup.
-func verifyChecksums(ctx context.Context, env *Env, dir *backup.Dir, m *backup.Manifest) error {
+func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest) error {
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
@@ -162,7 +163,7 @@ func (a *unpackedBackup) close() error {
 
 // unpackBackup puts a backup together in a store of its own, and proves it. Whatever is wrong with
 // it shows here, before a cluster is touched.
-func unpackBackup(ctx context.Context, env *Env, dir *backup.Dir, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
+func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
 	a = &unpackedBackup{}
 	defer func() {
 		if err != nil {

@@ -9,15 +9,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newCacheCommand(env *Env) *cobra.Command {
+func newCacheCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cache", "Show and change what is cached before the storage",
 		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheDropCommand(env))
 }
 
-func newCacheHotCommand(env *Env) *cobra.Command {
+func newCacheHotCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:   "hot",
@@ -64,7 +65,7 @@ func printUnreachable(w io.Writer, nodes []string) {
 	}
 }
 
-func newCacheWarmCommand(env *Env) *cobra.Command {
+func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:     "warm",
@@ -87,7 +88,7 @@ func newCacheWarmCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newCacheStatsCommand(env *Env) *cobra.Command {
+func newCacheStatsCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats",
 		Short: "Show the figures of the caches, by node",
@@ -133,7 +134,7 @@ func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-func newCacheDropCommand(env *Env) *cobra.Command {
+func newCacheDropCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "drop VERTEX",
 		Short: "Have all that is cached of a vertex read anew",
@@ -142,7 +143,7 @@ that were changed in Redis by hand. In Redis the whole slot of the vertex is emp
 		Example: "  liana cache drop note:7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := ParseVertex("VERTEX", args[0])
+			v, err := cli.ParseVertex("VERTEX", args[0])
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -27,7 +28,7 @@ const checkStallTimeout = 10 * time.Minute
 // An error says that the directory could not be checked; faults are no error.
 type offlineChecker func(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error)
 
-func newCheckCommand(env *Env, checkOffline offlineChecker) *cobra.Command {
+func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 	if checkOffline == nil {
 		checkOffline = checkDirectoryOffline
 	}
@@ -66,14 +67,16 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 			offline := cmd.Flags().Changed("data-dir")
 			switch {
 			case offline && (cluster || repair):
-				return Usagef("--data-dir excludes --cluster and --repair: these need the servers")
+				return cli.Usagef("--data-dir excludes --cluster and --repair: these need the servers")
 			case offline && cmd.Flags().Changed("addr"):
-				return Usagef("--data-dir and --addr exclude each other")
+				return cli.Usagef("--data-dir and --addr exclude each other")
 			case offline && dir == "":
-				return Usagef("--data-dir: is empty; name a directory")
+				return cli.Usagef("--data-dir: is empty; name a directory")
 			}
 			bar := env.NewProgress("lists")
-			report := func(r *lianav1.CheckResponse) { bar.Update(r.GetLists(), Fraction(r.GetLists(), r.GetListsTotal())) }
+			report := func(r *lianav1.CheckResponse) {
+				bar.Update(r.GetLists(), cli.Fraction(r.GetLists(), r.GetListsTotal()))
+			}
 			var last *lianav1.CheckResponse
 			var err error
 			if offline {
@@ -83,7 +86,7 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 			}
 			bar.Clear()
 			if err != nil {
-				return &ExitError{Code: exitNotChecked, Err: err}
+				return &cli.ExitError{Code: exitNotChecked, Err: err}
 			}
 			return printCheck(env, last)
 		},
@@ -94,18 +97,11 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 	return cmd
 }
 
-func Fraction(done, total uint64) float64 {
-	if total == 0 {
-		return -1
-	}
-	return float64(done) / float64(total)
-}
-
-func checkServer(ctx context.Context, env *Env, req *lianav1.CheckRequest,
+func checkServer(ctx context.Context, env *cli.Env, req *lianav1.CheckRequest,
 	report func(*lianav1.CheckResponse),
 ) (last *lianav1.CheckResponse, err error) {
 	timeout := cmp.Or(env.StallTimeout, checkStallTimeout)
-	err = Receive(ctx, timeout, env.Admin().Check, req, func(resp *lianav1.CheckResponse) error {
+	err = cli.Receive(ctx, timeout, env.Admin().Check, req, func(resp *lianav1.CheckResponse) error {
 		last = resp
 		report(resp)
 		return nil
@@ -116,7 +112,7 @@ func checkServer(ctx context.Context, env *Env, req *lianav1.CheckRequest,
 	return nil, cmp.Or(err, errors.New("the server closed the stream before the check finished"))
 }
 
-func printCheck(env *Env, last *lianav1.CheckResponse) error {
+func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 	err := env.Out.Message(last, func(w io.Writer) {
 		for _, finding := range last.GetRepaired() {
 			fmt.Fprintln(w, "repaired:", finding)
@@ -142,13 +138,13 @@ func printCheck(env *Env, last *lianav1.CheckResponse) error {
 		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
 	})
 	if err != nil {
-		return &ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: exitNotChecked, Err: err}
 	}
 	if last.GetFaults() > 0 {
-		return &ExitError{Code: exitFaults}
+		return &cli.ExitError{Code: exitFaults}
 	}
 	if last.GetSkipped() > 0 {
-		return &ExitError{Code: exitNotChecked, Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
+		return &cli.ExitError{Code: exitNotChecked, Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil
 }

@@ -14,17 +14,18 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newClusterCommand(env *Env) *cobra.Command {
+func newClusterCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cluster", "Show and change the nodes of the cluster",
 		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env), newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env), newClusterReplicationCommand(env))
 }
 
-func newClusterStatusCommand(env *Env) *cobra.Command {
+func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster, its nodes and the placement of its shards",
@@ -108,7 +109,7 @@ func shortNodeID(id, absent string) string {
 	return short
 }
 
-func newClusterAddCommand(env *Env) *cobra.Command {
+func newClusterAddCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
 		Short: "Tell how a new node joins this cluster",
@@ -135,8 +136,8 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 }
 
 // newNodeCommand is a command that changes one node.
-func newNodeCommand(env *Env, use, short, long string,
-	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *Env, string) error,
+func newNodeCommand(env *cli.Env, use, short, long string,
+	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *cli.Env, string) error,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use:     use + " NODE",
@@ -161,7 +162,7 @@ func newNodeCommand(env *Env, use, short, long string,
 }
 
 // findNode returns the id of the one node whose id begins with text.
-func findNode(ctx context.Context, env *Env, text string) (string, error) {
+func findNode(ctx context.Context, env *cli.Env, text string) (string, error) {
 	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
 	if err != nil {
 		return "", err
@@ -172,18 +173,18 @@ func findNode(ctx context.Context, env *Env, text string) (string, error) {
 		case n.GetId() == text:
 			return text, nil
 		case strings.HasPrefix(n.GetId(), text) && found != "":
-			return "", Usagef("NODE: more than one node id begins with %q", text)
+			return "", cli.Usagef("NODE: more than one node id begins with %q", text)
 		case strings.HasPrefix(n.GetId(), text):
 			found = n.GetId()
 		}
 	}
 	if found == "" {
-		return "", Usagef("NODE: no node id begins with %q; see liana cluster status", text)
+		return "", cli.Usagef("NODE: no node id begins with %q; see liana cluster status", text)
 	}
 	return found, nil
 }
 
-func newClusterDrainCommand(env *Env) *cobra.Command {
+func newClusterDrainCommand(env *cli.Env) *cobra.Command {
 	return newNodeCommand(env, "drain", "Move all replicas off a node, and wait until it is empty",
 		`Move all replicas off a node, and wait until it is empty. Breaking off the wait
 does not end the drain; calling it again waits on. "liana cluster activate" ends it.`,
@@ -196,14 +197,14 @@ does not end the drain; calling it again waits on. "liana cluster activate" ends
 // nodePollInterval is the pause between looks at a node that is being drained.
 const nodePollInterval = 500 * time.Millisecond
 
-func awaitEmpty(ctx context.Context, env *Env, node string) error {
+func awaitEmpty(ctx context.Context, env *cli.Env, node string) error {
 	return pollNode(ctx, env, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
 		return replicasOn(resp, node) == 0, nil
 	})
 }
 
 // awaitRemoved waits until the replicas of a node have been rebuilt on other nodes.
-func awaitRemoved(ctx context.Context, env *Env, node string) error {
+func awaitRemoved(ctx context.Context, env *cli.Env, node string) error {
 	return pollNode(ctx, env, node, "replicas rebuilt", "node removed", func(resp *lianav1.GetClusterResponse) (bool, error) {
 		state := ""
 		for _, n := range resp.GetNodes() {
@@ -220,7 +221,7 @@ func awaitRemoved(ctx context.Context, env *Env, node string) error {
 
 // pollNode shows how many replicas have left a node until isDone returns true, and then prints
 // message.
-func pollNode(ctx context.Context, env *Env, node, unit, message string,
+func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 	isDone func(*lianav1.GetClusterResponse) (bool, error),
 ) error {
 	bar := env.NewProgress(unit)
@@ -239,7 +240,7 @@ func pollNode(ctx context.Context, env *Env, node, unit, message string,
 		}
 		remaining := uint64(replicasOn(resp, node))
 		total = max(total, remaining)
-		bar.Update(total-remaining, Fraction(total-remaining, total))
+		bar.Update(total-remaining, cli.Fraction(total-remaining, total))
 		if err := retry.Sleep(ctx, nodePollInterval); err != nil {
 			return err
 		}
@@ -258,7 +259,7 @@ func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	return n
 }
 
-func newClusterActivateCommand(env *Env) *cobra.Command {
+func newClusterActivateCommand(env *cli.Env) *cobra.Command {
 	return newNodeCommand(env, "activate", "End the drain of a node: it takes replicas again", "",
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
 			_, err := client.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: node})
@@ -266,7 +267,7 @@ func newClusterActivateCommand(env *Env) *cobra.Command {
 		}, nil)
 }
 
-func newClusterRemoveCommand(env *Env) *cobra.Command {
+func newClusterRemoveCommand(env *cli.Env) *cobra.Command {
 	return newNodeCommand(env, "remove-node", "Remove a node that is empty, or lost, for good",
 		`Remove a node from the cluster for good: its id never comes back. A node that
 answers is drained first. One that is lost needs no more than this: what it held is
@@ -278,7 +279,7 @@ to do, where a shard has no majority without the node, or no room.`,
 		}, awaitRemoved)
 }
 
-func newClusterReplicationCommand(env *Env) *cobra.Command {
+func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 	var replicas uint32
 	cmd := &cobra.Command{
 		Use:     "replication --replicas N",
@@ -298,7 +299,7 @@ func newClusterReplicationCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newClusterRebalanceCommand(env *Env) *cobra.Command {
+func newClusterRebalanceCommand(env *cli.Env) *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "rebalance",
@@ -315,7 +316,7 @@ cluster makes them by itself; breaking off the wait ends none of them.`,
 			}
 			return awaitDone(env, stream, "moves made", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
 				done := uint64(resp.GetMovesDone())
-				return done, Fraction(done, done+uint64(resp.GetMovesLeft()))
+				return done, cli.Fraction(done, done+uint64(resp.GetMovesLeft()))
 			}, printRebalance)
 		},
 	}
@@ -323,7 +324,7 @@ cluster makes them by itself; breaking off the wait ends none of them.`,
 	return cmd
 }
 
-func newClusterSplitCommand(env *Env) *cobra.Command {
+func newClusterSplitCommand(env *cli.Env) *cobra.Command {
 	var at uint32
 	cmd := &cobra.Command{
 		Use:   "split SHARD",
@@ -337,7 +338,7 @@ wait does not end the split; made again, the command waits for it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 32)
 			if err != nil {
-				return Usagef("shard %q: want a number as liana cluster status shows it", args[0])
+				return cli.Usagef("shard %q: want a number as liana cluster status shows it", args[0])
 			}
 			stream, err := env.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
@@ -362,7 +363,7 @@ type progressResponse interface {
 
 // awaitDone shows how far an operation is, as units and a share of the whole, and then
 // its last answer.
-func awaitDone[T progressResponse](env *Env, stream interface{ Recv() (T, error) }, unit string, progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
+func awaitDone[T progressResponse](env *cli.Env, stream interface{ Recv() (T, error) }, unit string, progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
 	bar := env.NewProgress(unit)
 	defer bar.Clear()
 	for {

@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newCounterCommand(env *Env) *cobra.Command {
+func newCounterCommand(env *cli.Env) *cobra.Command {
 	return newGroup("counter", "Increment, read, set and delete counters",
 		newCounterIncrCommand(env), newCounterGetCommand(env), newCounterSetCommand(env), newCounterDeleteCommand(env))
 }
@@ -27,14 +28,14 @@ func (f *keyFlag) register(cmd *cobra.Command) {
 func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRef, []string, error) {
 	if cmd.Flags().Changed("key") {
 		if f.key == "" {
-			return nil, nil, Usagef("--key: want a name of 1 to 512 bytes")
+			return nil, nil, cli.Usagef("--key: want a name of 1 to 512 bytes")
 		}
 		return &lianav1.CounterRef{Key: f.key}, args, nil
 	}
 	if len(args) < 2 {
-		return nil, nil, Usagef("want VERTEX METRIC, such as note:7 views, or --key KEY")
+		return nil, nil, cli.Usagef("want VERTEX METRIC, such as note:7 views, or --key KEY")
 	}
-	vertex, err := ParseVertex("VERTEX", args[0])
+	vertex, err := cli.ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, nil, err
 	}
@@ -63,10 +64,10 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	}
 	increment := &lianav1.Increment{Counter: counter, Delta: 1}
 	if len(rest) > 1 {
-		return nil, Usagef("DELTA: want one number, got %q", rest)
+		return nil, cli.Usagef("DELTA: want one number, got %q", rest)
 	}
 	if len(rest) == 1 {
-		if increment.Delta, err = ParseInt("DELTA", rest[0]); err != nil {
+		if increment.Delta, err = cli.ParseInt("DELTA", rest[0]); err != nil {
 			return nil, err
 		}
 	}
@@ -87,10 +88,10 @@ func parseExpiry(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
-	return ParseEdgeTime("--expire-at", text, time.Now())
+	return cli.ParseEdgeTime("--expire-at", text, time.Now())
 }
 
-func newCounterIncrCommand(env *Env) *cobra.Command {
+func newCounterIncrCommand(env *cli.Env) *cobra.Command {
 	flags := new(incrFlags)
 	cmd := &cobra.Command{
 		Use:   "incr VERTEX METRIC [DELTA] | --key KEY [DELTA]",
@@ -127,7 +128,7 @@ With --request-id a repeated call applies once, if it is the same in all else: g
 	return cmd
 }
 
-func newCounterGetCommand(env *Env) *cobra.Command {
+func newCounterGetCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
 		keyFlag
 		readFlags
@@ -147,10 +148,10 @@ func newCounterGetCommand(env *Env) *cobra.Command {
 					return err
 				}
 				if len(rest) > 0 {
-					return Usagef("--key goes without VERTEX and METRIC, got %q", rest)
+					return cli.Usagef("--key goes without VERTEX and METRIC, got %q", rest)
 				}
 			} else {
-				vertex, err := ParseVertex("VERTEX", args[0])
+				vertex, err := cli.ParseVertex("VERTEX", args[0])
 				if err != nil {
 					return err
 				}
@@ -171,28 +172,21 @@ func newCounterGetCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func printCounters(env *Env, resp *lianav1.GetCounterResponse) error {
+func printCounters(env *cli.Env, resp *lianav1.GetCounterResponse) error {
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "COUNTER\tVALUE\tEXISTS\tEXPIRES")
 		for _, counter := range resp.GetCounters() {
 			expires := "never"
 			if counter.GetExpireAt() != 0 {
-				expires = FormatTime(counter.GetExpireAt())
+				expires = cli.FormatTime(counter.GetExpireAt())
 			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", FormatCounter(counter.GetCounter()), counter.GetValue(),
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", cli.FormatCounter(counter.GetCounter()), counter.GetValue(),
 				yesNo(counter.GetExists()), expires)
 		}
 	})
 }
 
-func FormatCounter(ref *lianav1.CounterRef) string {
-	if ref.GetVertex() == nil {
-		return ref.GetKey()
-	}
-	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
-}
-
-func newCounterSetCommand(env *Env) *cobra.Command {
+func newCounterSetCommand(env *cli.Env) *cobra.Command {
 	flags := new(keyFlag)
 	var expireAt string
 	cmd := &cobra.Command{
@@ -208,10 +202,10 @@ func newCounterSetCommand(env *Env) *cobra.Command {
 				return err
 			}
 			if len(rest) != 1 {
-				return Usagef("VALUE: want one number, got %q", rest)
+				return cli.Usagef("VALUE: want one number, got %q", rest)
 			}
 			request := &lianav1.SetCounterRequest{Counter: counter}
-			if request.Value, err = ParseInt("VALUE", rest[0]); err != nil {
+			if request.Value, err = cli.ParseInt("VALUE", rest[0]); err != nil {
 				return err
 			}
 			if request.ExpireAt, err = parseExpiry(expireAt); err != nil {
@@ -229,7 +223,7 @@ func newCounterSetCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newCounterDeleteCommand(env *Env) *cobra.Command {
+func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 	flags := new(keyFlag)
 	cmd := &cobra.Command{
 		Use:   "delete VERTEX METRIC | --key KEY",
@@ -243,7 +237,7 @@ func newCounterDeleteCommand(env *Env) *cobra.Command {
 				return err
 			}
 			if len(rest) > 0 {
-				return Usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
+				return cli.Usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
 			}
 			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter})
 			return printWrite(env, resp, err)

@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 // demoResult is what the demo loaded, and ids worth a look.
@@ -21,9 +25,9 @@ type demoResult struct {
 	Liker string `json:"liker"`
 }
 
-func newDemoCommand(env *Env) *cobra.Command {
+func newDemoCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
-		BatchOptions
+		load.BatchOptions
 		waitFlag
 		seed  uint64
 		likes int
@@ -42,14 +46,14 @@ notes over half a year of 2013. One seed always makes the same likes.`,
 				return err
 			}
 			if flags.likes < 1 || flags.likes > demoLikes {
-				return Usagef("--likes: want 1 to %d, got %d", demoLikes, flags.likes)
+				return cli.Usagef("--likes: want 1 to %d, got %d", demoLikes, flags.likes)
 			}
 			wait, err := flags.wait()
 			if err != nil {
 				return err
 			}
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
-			opts := Options{Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight, StallTimeout: env.StallTimeout}
+			opts := load.Options{Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight, StallTimeout: env.StallTimeout}
 			return runDemo(cmd.Context(), env, opts, source.likes)
 		},
 	}
@@ -60,14 +64,14 @@ notes over half a year of 2013. One seed always makes the same likes.`,
 	return cmd
 }
 
-func runDemo(ctx context.Context, env *Env, opts Options, likes []demoLike) error {
+func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
 	// A first call shows at once whether there is a server, and whether its schema fits.
-	if err := CheckSchema(ctx, opts.Client, &Mapping{Type: "like", From: "user", To: "note"}); err != nil {
+	if err := migrate.CheckSchema(ctx, opts.Client, &migrate.Mapping{Type: "like", From: "user", To: "note"}); err != nil {
 		return err
 	}
 	result := pickDemoVertices(likes)
 	bar := env.NewProgress("likes")
-	opts.OnBatch = func(b *Batch, s Result) error {
+	opts.OnBatch = func(b *load.Batch, s load.Result) error {
 		result.Created += s.Created
 		result.Existing += s.Existing
 		if len(s.Rejected) > 0 {
@@ -77,7 +81,7 @@ func runDemo(ctx context.Context, env *Env, opts Options, likes []demoLike) erro
 		return nil
 	}
 	start := time.Now()
-	err := runLoad(ctx, opts)
+	err := load.Run(ctx, opts)
 	bar.Clear()
 	if err != nil {
 		return err
@@ -110,9 +114,9 @@ func pickDemoVertices(likes []demoLike) *demoResult {
 		BusiestNote: fmt.Sprintf("note:%d", note), Liker: fmt.Sprintf("user:%d", liker)}
 }
 
-func printDemoSuggestions(env *Env, w io.Writer, r *demoResult) {
+func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	addr := ""
-	if env.Conn.Addr != DefaultAddr {
+	if env.Conn.Addr != cli.DefaultAddr {
 		addr = " --addr " + env.Conn.Addr
 	}
 	fmt.Fprintf(w, "%d likes loaded in %.1f s (created %d, already there %d). Try:\n\n",

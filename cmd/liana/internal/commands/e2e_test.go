@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
@@ -254,7 +255,7 @@ func TestImportIntoARealServerThatIsKilled(t *testing.T) {
 	if !strings.HasPrefix(first.stdout, fmt.Sprintf("read %d = ", n)) || !strings.HasSuffix(first.stdout, " + rejected 3\n") {
 		t.Errorf("got %q", first.stdout)
 	}
-	if again := importJSON(t, exitPartial, args...); again != (Counts{n, 0, n - 3, 3}) {
+	if again := importJSON(t, exitPartial, args...); again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
 		t.Errorf("again: %+v", again)
 	}
 	if out := s.do("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {

@@ -8,10 +8,11 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newEdgeCommand(env *Env) *cobra.Command {
+func newEdgeCommand(env *cli.Env) *cobra.Command {
 	return newGroup("edge", "Add, delete, test, count and list edges",
 		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeHasCommand(env),
 		newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
@@ -38,11 +39,11 @@ func (f *edgeFlags) edge(args []string) (*lianav1.Edge, lianav1.Wait, error) {
 	}
 	e := &lianav1.Edge{Src: src, Type: args[1], Dst: dst}
 	if f.time != "" {
-		if e.Time, err = ParseEdgeTime("--time", f.time, time.Now()); err != nil {
+		if e.Time, err = cli.ParseEdgeTime("--time", f.time, time.Now()); err != nil {
 			return nil, 0, err
 		}
 	}
-	if e.Properties, err = ParseProperties(f.properties); err != nil {
+	if e.Properties, err = cli.ParseProperties(f.properties); err != nil {
 		return nil, 0, err
 	}
 	wait, err := f.wait()
@@ -51,10 +52,10 @@ func (f *edgeFlags) edge(args []string) (*lianav1.Edge, lianav1.Wait, error) {
 
 // parseEndpoints reads the vertices of the arguments SRC TYPE DST.
 func parseEndpoints(args []string) (src, dst *lianav1.Vertex, err error) {
-	if src, err = ParseVertex("SRC", args[0]); err != nil {
+	if src, err = cli.ParseVertex("SRC", args[0]); err != nil {
 		return nil, nil, err
 	}
-	if dst, err = ParseVertex("DST", args[2]); err != nil {
+	if dst, err = cli.ParseVertex("DST", args[2]); err != nil {
 		return nil, nil, err
 	}
 	return src, dst, nil
@@ -68,7 +69,7 @@ type writeResponse interface {
 }
 
 // printWrite prints the answer of a write that had no error.
-func printWrite(env *Env, resp writeResponse, err error) error {
+func printWrite(env *cli.Env, resp writeResponse, err error) error {
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func printWrite(env *Env, resp writeResponse, err error) error {
 	})
 }
 
-func newEdgeAddCommand(env *Env) *cobra.Command {
+func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "add SRC TYPE DST",
@@ -98,7 +99,7 @@ func newEdgeAddCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newEdgeUpdateCommand(env *Env) *cobra.Command {
+func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "update SRC TYPE DST",
@@ -120,7 +121,7 @@ func newEdgeUpdateCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newEdgeDeleteCommand(env *Env) *cobra.Command {
+func newEdgeDeleteCommand(env *cli.Env) *cobra.Command {
 	flags := new(waitFlag)
 	cmd := &cobra.Command{
 		Use:     "delete SRC TYPE DST",
@@ -144,7 +145,7 @@ func newEdgeDeleteCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newEdgeGetCommand(env *Env) *cobra.Command {
+func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:     "get SRC TYPE DST",
@@ -174,7 +175,7 @@ func newEdgeGetCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newEdgeCountCommand(env *Env) *cobra.Command {
+func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	var in bool
 	var since, until string
@@ -185,12 +186,12 @@ func newEdgeCountCommand(env *Env) *cobra.Command {
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			vertex, err := ParseVertex("VERTEX", args[0])
+			vertex, err := cli.ParseVertex("VERTEX", args[0])
 			if err != nil {
 				return err
 			}
 			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in)}
-			if request.Window, err = ParseWindow(since, until, time.Now()); err != nil {
+			if request.Window, err = cli.ParseWindow(since, until, time.Now()); err != nil {
 				return err
 			}
 			if request.Consistency, err = flags.consistency(); err != nil {
@@ -209,18 +210,16 @@ func newEdgeCountCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func addDirectionFlag(cmd *cobra.Command, in *bool) {
-	cmd.Flags().BoolVar(in, "in", false, "the edges that reach the vertex (default: those that leave it)")
-}
-
-func addWindowFlags(cmd *cobra.Command, since, until *string) {
-	cmd.Flags().StringVar(since, "since", "", "only edges at this time or later")
-	cmd.Flags().StringVar(until, "until", "", "only edges before this time")
-}
-
 func direction(in bool) lianav1.Direction {
 	if in {
 		return lianav1.Direction_IN
 	}
 	return lianav1.Direction_OUT
+}
+
+func yesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -19,25 +20,25 @@ type hasQuery struct {
 }
 
 func parseHasQuery(args []string) (*hasQuery, error) {
-	src, err := ParseVertex("SRC", args[0])
+	src, err := cli.ParseVertex("SRC", args[0])
 	if err != nil {
 		return nil, err
 	}
 	m := &hasQuery{src: src, edgeType: args[1]}
 	for _, arg := range args[2:] {
-		dst, err := ParseVertex("DST", arg)
+		dst, err := cli.ParseVertex("DST", arg)
 		if err != nil {
 			return nil, err
 		}
 		if len(m.dsts) > 0 && dst.Type != m.dsts[0].Type {
-			return nil, Usagef("DST: want vertices of one type, got %s and %s", m.dsts[0].Type, dst.Type)
+			return nil, cli.Usagef("DST: want vertices of one type, got %s and %s", m.dsts[0].Type, dst.Type)
 		}
 		m.dsts = append(m.dsts, dst)
 	}
 	return m, nil
 }
 
-func newEdgeHasCommand(env *Env) *cobra.Command {
+func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:   "has SRC TYPE DST [DST...]",
@@ -62,7 +63,7 @@ func newEdgeHasCommand(env *Env) *cobra.Command {
 
 // printHasEdges asks for one edge, or for many at once. The call for many carries ids only, so
 // the call for one goes first in any case: it checks the types of the vertices.
-func printHasEdges(ctx context.Context, env *Env, client lianav1.GraphClient, m *hasQuery) error {
+func printHasEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, m *hasQuery) error {
 	one, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
 	if err != nil {
@@ -85,7 +86,7 @@ func printHasEdges(ctx context.Context, env *Env, client lianav1.GraphClient, m 
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
 		for i, exists := range many.GetExists() {
-			fmt.Fprintf(w, "%s\t%s\n", FormatVertex(m.dsts[i]), yesNo(exists))
+			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), yesNo(exists))
 		}
 	})
 }

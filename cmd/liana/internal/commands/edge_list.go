@@ -1,12 +1,16 @@
 package commands
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -45,21 +49,21 @@ func (f *listFlags) register(cmd *cobra.Command) {
 
 // request builds the request for the first page.
 func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
-	vertex, err := ParseVertex("VERTEX", args[0])
+	vertex, err := cli.ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, err
 	}
 	if f.limit < 1 {
-		return nil, Usagef("--limit: want 1 or more, got %d", f.limit)
+		return nil, cli.Usagef("--limit: want 1 or more, got %d", f.limit)
 	}
 	if f.descending && !f.byID {
-		return nil, Usagef("--descending goes with --by-id (newest first is the default, --oldest turns it round)")
+		return nil, cli.Usagef("--descending goes with --by-id (newest first is the default, --oldest turns it round)")
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
 		Skip: f.skip, PageToken: f.pageToken,
 	}
-	if request.Window, err = ParseWindow(f.since, f.until, time.Now()); err != nil {
+	if request.Window, err = cli.ParseWindow(f.since, f.until, time.Now()); err != nil {
 		return nil, err
 	}
 	request.Consistency, err = f.consistency()
@@ -79,7 +83,7 @@ func (f *listFlags) order() lianav1.Order {
 	}
 }
 
-func newEdgeListCommand(env *Env) *cobra.Command {
+func newEdgeListCommand(env *cli.Env) *cobra.Command {
 	flags := new(listFlags)
 	cmd := &cobra.Command{
 		Use:   "list VERTEX TYPE",
@@ -107,7 +111,7 @@ func newEdgeListCommand(env *Env) *cobra.Command {
 
 // listEdges prints up to limit edges (all for -1), page after page: the server also cuts
 // pages by bytes, so even a small limit may take several.
-func listEdges(ctx context.Context, env *Env, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
+func listEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
 	pages := &edgePagePrinter{Printer: env.Out}
 	for {
 		request.PageSize = maxPageSize
@@ -130,4 +134,71 @@ func listEdges(ctx context.Context, env *Env, client lianav1.GraphClient, reques
 		}
 		request.PageToken, request.Skip = next, 0
 	}
+}
+
+// edgePagePrinter prints the pages of one listing as they arrive, so that a listing of
+// any length is printed in bounded memory: as one table, or as one ListEdgesResponse.
+type edgePagePrinter struct {
+	cli.Printer
+	printed int
+}
+
+func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
+	if !p.JSON {
+		return p.Table(func(w io.Writer) {
+			if p.printed == 0 {
+				fmt.Fprintln(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES")
+			}
+			for _, e := range edges {
+				fmt.Fprintln(w, formatEdgeRow(e))
+			}
+			p.printed += len(edges)
+		})
+	}
+	var text bytes.Buffer
+	for _, e := range edges {
+		if p.printed == 0 {
+			text.WriteString("{\"edges\":[\n")
+		} else {
+			text.WriteString(",\n")
+		}
+		edge, err := cli.MarshalJSON(e)
+		if err != nil {
+			return err
+		}
+		text.Write(edge)
+		p.printed++
+	}
+	if _, err := p.W.Write(text.Bytes()); err != nil {
+		return fmt.Errorf("writing output: %w", err)
+	}
+	return nil
+}
+
+// end completes the document.
+func (p *edgePagePrinter) end(nextPageToken, token string) error {
+	if !p.JSON {
+		return nil
+	}
+	head := "\n]"
+	if p.printed == 0 {
+		head = "{\"edges\":[]"
+	}
+	next, err := json.Marshal(nextPageToken)
+	if err != nil {
+		return fmt.Errorf("writing JSON: %w", err)
+	}
+	seen, err := json.Marshal(token)
+	if err != nil {
+		return fmt.Errorf("writing JSON: %w", err)
+	}
+	if _, err := fmt.Fprintf(p.W, "%s,\"next_page_token\":%s,\"token\":%s}\n", head, next, seen); err != nil {
+		return fmt.Errorf("writing output: %w", err)
+	}
+	return nil
+}
+
+func formatEdgeRow(e *lianav1.Edge) string {
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t%s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()),
+		cli.FormatTime(e.GetTime()), cli.FormatProperties(e.GetProperties()))
 }

@@ -1,14 +1,14 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 )
 
 // exportFlags are the flags of all exports.
@@ -23,7 +23,7 @@ func (f *exportFlags) register(cmd *cobra.Command) {
 
 func (f *exportFlags) check() error {
 	if !slices.Contains([]string{"csv", "jsonl", "parquet"}, f.format) {
-		return Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
+		return cli.Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
 	}
 	return nil
 }
@@ -37,11 +37,11 @@ asked. The state is kept for the export while it lasts, so writes go on.
 With --output the data goes to a temporary file that gets its name when it is
 complete; otherwise to the standard output.`
 
-func newExportCommand(env *Env) *cobra.Command {
+func newExportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("export", "Write edges or counters to a file", newExportEdgesCommand(env), newExportCountersCommand(env))
 }
 
-func newExportEdgesCommand(env *Env) *cobra.Command {
+func newExportEdgesCommand(env *cli.Env) *cobra.Command {
 	flags, edgeType := new(exportFlags), ""
 	cmd := &cobra.Command{
 		Use:   "edges",
@@ -60,7 +60,7 @@ hidden vertices are not exported; only a backup keeps them.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runExport(env, flags, "edges", func(w io.Writer) (uint64, error) {
-				rows := NewEdgeWriter(flags.format, w)
+				rows := export.NewEdgeWriter(flags.format, w)
 				n, err := exportReader(env).Edges(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
@@ -74,7 +74,7 @@ hidden vertices are not exported; only a backup keeps them.
 	return cmd
 }
 
-func newExportCountersCommand(env *Env) *cobra.Command {
+func newExportCountersCommand(env *cli.Env) *cobra.Command {
 	flags := new(exportFlags)
 	cmd := &cobra.Command{
 		Use:   "counters",
@@ -93,7 +93,7 @@ those of the very last moment may not be in them.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runExport(env, flags, "counters", func(w io.Writer) (uint64, error) {
-				rows := NewCounterWriter(flags.format, w)
+				rows := export.NewCounterWriter(flags.format, w)
 				n, err := exportReader(env).Counters(cmd.Context(), rows.Write)
 				if err != nil {
 					return n, err
@@ -106,13 +106,13 @@ those of the very last moment may not be in them.
 	return cmd
 }
 
-func exportReader(env *Env) Reader {
-	return Reader{Admin: env.Admin(), StallTimeout: env.StallTimeout, Console: env.Console}
+func exportReader(env *cli.Env) export.Reader {
+	return export.Reader{Admin: env.Admin(), StallTimeout: env.StallTimeout, Console: env.Console}
 }
 
 // runExport has write fill the file that the flags name, or the standard output, and tells how
 // many rows there were.
-func runExport(env *Env, flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
+func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
 	if err := flags.check(); err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func runExport(env *Env, flags *exportFlags, unit string, write func(w io.Writer
 		return err
 	}
 	var n uint64
-	err := WriteFileAtomic(flags.file, func(w io.Writer) (err error) {
+	err := cli.WriteFileAtomic(flags.file, func(w io.Writer) (err error) {
 		n, err = write(w)
 		return err
 	})
@@ -134,37 +134,4 @@ func runExport(env *Env, flags *exportFlags, unit string, write func(w io.Writer
 	return env.Out.Value(map[string]any{unit: n, "file": flags.file}, func(w io.Writer) {
 		fmt.Fprintf(w, "%d %s exported to %s\n", n, unit, flags.file)
 	})
-}
-
-// WriteFileAtomic writes a file under a temporary name beside it and renames it once it is
-// complete and durable: nobody sees half of it, and an older file stays until then.
-func WriteFileAtomic(name string, fill func(w io.Writer) error) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.tmp")
-	if err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	defer func() {
-		if err != nil {
-			_ = f.Close()
-			_ = os.Remove(f.Name())
-		}
-	}()
-	if err := fill(f); err != nil {
-		return err
-	}
-	if err := errors.Join(f.Chmod(0o644), f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	if err := os.Rename(f.Name(), name); err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	// The new name survives a power loss only after the directory is synced.
-	dir, err := os.Open(filepath.Dir(name))
-	if err == nil {
-		err = errors.Join(dir.Sync(), dir.Close())
-	}
-	if err != nil {
-		return fmt.Errorf("writing %s: %w", name, err)
-	}
-	return nil
 }

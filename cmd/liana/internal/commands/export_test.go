@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 )
 
 func TestExportParquet(t *testing.T) {
@@ -16,8 +18,8 @@ func TestExportParquet(t *testing.T) {
 	must(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time", "2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
 	must(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
-	rows, err := parquet.ReadFile[ParquetEdge](name)
-	want := ParquetEdge{"user", 18446744073709551614, "like", "note", 7, 1378036800500000, `{"device":"phone"}`}
+	rows, err := parquet.ReadFile[export.ParquetEdge](name)
+	want := export.ParquetEdge{SrcType: "user", SrcID: 18446744073709551614, Type: "like", DstType: "note", DstID: 7, Time: 1378036800500000, Properties: `{"device":"phone"}`}
 	if err != nil || len(rows) != 1 || rows[0] != want {
 		t.Errorf("%v: got %+v", err, rows)
 	}
@@ -37,7 +39,7 @@ func TestExportCounters(t *testing.T) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)
 	}
 	must(t, "--addr", addr, "export", "counters", "--output", name, "--format", "parquet")
-	rows, err := parquet.ReadFile[ParquetCounter](name)
+	rows, err := parquet.ReadFile[export.ParquetCounter](name)
 	if err != nil || len(rows) != 2 {
 		t.Fatalf("%v: got %+v", err, rows)
 	}

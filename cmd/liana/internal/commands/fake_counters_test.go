@@ -10,12 +10,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func (f *fakeServer) counter(ref *lianav1.CounterRef) *lianav1.Counter {
-	name := FormatCounter(ref)
+	name := cli.FormatCounter(ref)
 	if f.counters[name] == nil {
 		f.counters[name] = &lianav1.Counter{Counter: ref}
 	}
@@ -104,7 +105,7 @@ func (f *fakeServer) Delete(_ context.Context, r *lianav1.DeleteCounterRequest) 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	there := f.counter(r.GetCounter()).Exists
-	delete(f.counters, FormatCounter(r.GetCounter()))
+	delete(f.counters, cli.FormatCounter(r.GetCounter()))
 	f.writes++
 	return &lianav1.DeleteCounterResponse{Changed: there, Token: f.token()}, nil
 }

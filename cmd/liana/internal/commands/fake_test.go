@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -99,7 +100,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 // refuse is an INVALID_ARGUMENT in the form of the real server.
 func refuse(reason, field, limit, message string) error {
 	st, err := status.New(codes.InvalidArgument, message).WithDetails(&errdetails.ErrorInfo{
-		Reason: reason, Domain: ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
+		Reason: reason, Domain: cli.ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
 	if err != nil {
 		panic(err)
 	}

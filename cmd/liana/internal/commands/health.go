@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
@@ -36,7 +37,7 @@ func healthExit(h *lianav1.Health) error {
 	case health.Healthy.String():
 		return nil
 	case health.Degraded.String():
-		return &ExitError{Code: exitDegraded}
+		return &cli.ExitError{Code: exitDegraded}
 	}
-	return &ExitError{Code: exitFailed}
+	return &cli.ExitError{Code: exitFailed}
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
@@ -43,7 +45,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"edge count note:31 like --in":                         "3",
 		"counter get note:7 views":                             "1000",
 		"counter get note:7 shares":                            "12",
-		"counter get --key quota:a:1":                          FormatTime(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
+		"counter get --key quota:a:1":                          cli.FormatTime(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
 	} {
 		if got := node.do(line); !strings.Contains(got, want) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)

@@ -14,6 +14,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 // failAt lets a stream fail for good at its n-th batch.
@@ -136,7 +138,7 @@ func TestImportNoResume(t *testing.T) {
 	}
 	f.calm()
 	got := importJSON(t, 0, append(args, "--no-resume")...)
-	if _, received := f.counts(); got != (Counts{300, 200, 100, 0}) || received != 300 {
+	if _, received := f.counts(); got != (migrate.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
 		t.Errorf("got %+v, %d received", got, received)
 	}
 }
@@ -161,7 +163,7 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var saved checkpoint
+	var saved savedProgress
 	for deadline := time.Now().Add(time.Minute); saved.LastRow < 1000; time.Sleep(20 * time.Millisecond) {
 		if text, err := os.ReadFile(progress); err == nil {
 			_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
@@ -222,7 +224,7 @@ func TestImportInterrupted(t *testing.T) {
 	}
 	f.calm()
 	close(ended)
-	if got := importJSON(t, 0, args...); got != (Counts{5000, got.Created, got.Existing, 0}) || !got.Balanced() {
+	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) || !got.Balanced() {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -244,4 +246,10 @@ func TestAnImportThatIsDoneAsksAgain(t *testing.T) {
 	if f.busy > 0 {
 		t.Error("nothing was asked in the end")
 	}
+}
+
+// savedProgress is the part of a progress file that tests read.
+type savedProgress struct {
+	LastRow uint64         `json:"last"`
+	Counts  migrate.Counts `json:"counts"`
 }

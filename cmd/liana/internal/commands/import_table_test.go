@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // databases starts each kind of server, or passes over it where it is not installed.
@@ -49,7 +51,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			check := func(src, dst uint64, at, name string) {
 				t.Helper()
 				e := f.edges[edgeKey{"like", src, dst}]
-				if e == nil || FormatTime(e.Time) != at || e.Properties["name"] != name {
+				if e == nil || cli.FormatTime(e.Time) != at || e.Properties["name"] != name {
 					t.Errorf("%d likes %d: got %v", src, dst, e)
 				}
 			}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -31,11 +32,11 @@ func importArgs(addr, file string, more ...string) []string {
 }
 
 // importJSON runs an import, checks its exit code and returns what it counted.
-func importJSON(t *testing.T, code int, args ...string) Counts {
+func importJSON(t *testing.T, code int, args ...string) migrate.Counts {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
 	r.expect(t, code)
-	var c Counts
+	var c migrate.Counts
 	decoder := json.NewDecoder(strings.NewReader(r.stdout))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&c); err != nil {
@@ -54,7 +55,7 @@ func TestImportRatings(t *testing.T) {
 	if e := f.edges[edgeKey{"like", 2, 104257}]; e == nil || e.Time != 1364690142e6 {
 		t.Errorf("got %v", e)
 	}
-	if got := importJSON(t, 0, args...); got != (Counts{Read: 3, Existing: 3}) {
+	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 3, Existing: 3}) {
 		t.Errorf("again: %+v", got)
 	}
 	if files, _ := filepath.Glob(name + ".*"); len(files) != 0 {
@@ -67,29 +68,29 @@ func TestImportFileForms(t *testing.T) {
 	for name, c := range map[string]struct {
 		text, columns string
 		flags         []string
-		want          Counts
+		want          migrate.Counts
 	}{
-		"plain":                   {text: "1,2\n3,4\n", want: Counts{2, 2, 0, 0}},
-		"no newline at the end":   {text: "1,2\n3,4", want: Counts{2, 2, 0, 0}},
-		"CRLF":                    {text: "1,2\r\n3,4\r\n", want: Counts{2, 2, 0, 0}},
-		"byte order mark":         {text: bom + "1,2\n3,4\n", want: Counts{2, 2, 0, 0}},
-		"mark before a quote":     {text: bom + "\"1\",2\n", want: Counts{1, 1, 0, 0}},
-		"blank lines":             {text: "\n1,2\n\n\r\n3,4\n\n", want: Counts{2, 2, 0, 0}},
-		"empty file":              {text: "", want: Counts{}},
-		"only a header":           {text: "a,b\n", flags: []string{"--header"}, want: Counts{}},
-		"header":                  {text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"}, want: Counts{1, 1, 0, 0}},
-		"quoted":                  {text: "\"1\",\"2\"\r\n\"3\",4\n", want: Counts{2, 2, 0, 0}},
-		"quoted newline, quote":   {text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", want: Counts{2, 2, 0, 0}},
-		"quoted delimiter":        {text: "1,\"a,b\",2\n", columns: "src,-,dst", want: Counts{1, 1, 0, 0}},
-		"other column order":      {text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src", want: Counts{1, 1, 0, 0}},
-		"tab":                     {text: "1\t2\n", flags: []string{"--delimiter", `\t`}, want: Counts{1, 1, 0, 0}},
-		"semicolon":               {text: "1;\"2\"\n", flags: []string{"--delimiter", ";"}, want: Counts{1, 1, 0, 0}},
-		"long delimiter":          {text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"}, want: Counts{2, 2, 0, 0}},
-		"repeated pairs":          {text: "1,2\n1,2\n1,2\n", want: Counts{3, 1, 2, 0}},
-		"leading zeros":           {text: "0001,0104257\n", want: Counts{1, 1, 0, 0}},
-		"largest id":              {text: "18446744073709551614,9223372036854775808\n", want: Counts{1, 1, 0, 0}},
-		"ids as an export writes": {text: "user:1,note:2\n", want: Counts{1, 1, 0, 0}},
-		"one a batch":             {text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"}, want: Counts{3, 3, 0, 0}},
+		"plain":                   {text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"no newline at the end":   {text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"CRLF":                    {text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"byte order mark":         {text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"mark before a quote":     {text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"blank lines":             {text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"empty file":              {text: "", want: migrate.Counts{}},
+		"only a header":           {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
+		"header":                  {text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"quoted":                  {text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"quoted newline, quote":   {text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"quoted delimiter":        {text: "1,\"a,b\",2\n", columns: "src,-,dst", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"other column order":      {text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"tab":                     {text: "1\t2\n", flags: []string{"--delimiter", `\t`}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"semicolon":               {text: "1;\"2\"\n", flags: []string{"--delimiter", ";"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"long delimiter":          {text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"}, want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"repeated pairs":          {text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0}},
+		"leading zeros":           {text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"largest id":              {text: "18446744073709551614,9223372036854775808\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"ids as an export writes": {text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"one a batch":             {text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"}, want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, addr := startFake(t)
@@ -164,17 +165,17 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	}
 	// Nothing closes it within the longest record.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
-	text = "1,1,\"a\n" + strings.Repeat(filler, MaxRecordBytes/1000) + "1,3,c\"\n"
+	text = "1,1,\"a\n" + strings.Repeat(filler, migrate.MaxRecordBytes/1000) + "1,3,c\"\n"
 	r = liana(importArgs(addr, write(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
-	if want := fmt.Sprintf("read %d = ", MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
+	if want := fmt.Sprintf("read %d = ", migrate.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
 		t.Errorf("got %q", r.stdout)
 	}
 }
 
 func TestImportOverlongLine(t *testing.T) {
 	_, addr := startFake(t)
-	text := "1,1\n1," + strings.Repeat("2", 3*MaxRecordBytes) + "\n1,3\n"
+	text := "1,1\n1," + strings.Repeat("2", 3*migrate.MaxRecordBytes) + "\n1,3\n"
 	r := liana(importArgs(addr, write(t, text), "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: the line is longer than")
 	if r.stdout != "read 3 = created 2 + already there 0 + rejected 1\n" {
@@ -250,7 +251,7 @@ func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	name := write(t, bigFile(n, 1, n/2, n))
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	got := importJSON(t, exitPartial, importArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)
-	if want := (Counts{uint64(n), uint64(n - 3), 0, 3}); got != want {
+	if want := (migrate.Counts{Read: uint64(n), Created: uint64(n - 3), Existing: 0, Rejected: 3}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	text, err := os.ReadFile(rejects)
@@ -282,7 +283,7 @@ func TestImportGzip(t *testing.T) {
 	whole := packed(t, bigFile(6_000))
 	for _, flag := range []string{"--gzip", "--gzip=false"} { // known by itself, too
 		f.edges = map[edgeKey]*lianav1.Edge{}
-		if got := importJSON(t, 0, importArgs(addr, write(t, whole), flag)...); got != (Counts{6_000, 6_000, 0, 0}) {
+		if got := importJSON(t, 0, importArgs(addr, write(t, whole), flag)...); got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 // asCommand makes the test binary behave as the command itself, so that tests can kill it.
@@ -24,7 +26,7 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	// For all tests, since those that set variables themselves cannot run beside each other.
-	if err := os.Setenv(PasswordEnv, sourcePassword); err != nil {
+	if err := os.Setenv(migrate.PasswordEnv, sourcePassword); err != nil {
 		panic(err)
 	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {

@@ -82,7 +82,7 @@ func importKilled(t *testing.T, n int, args []string) {
 				t.Fatalf("it ended before it could be killed: %v\n%s", err, &out)
 			case <-time.After(10 * time.Millisecond):
 			}
-			var saved checkpoint
+			var saved savedProgress
 			if text, err := os.ReadFile(progress); err == nil {
 				_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
 			}

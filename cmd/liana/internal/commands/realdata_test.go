@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -107,7 +108,7 @@ func agrees(t *testing.T, file string) (vertices int) {
 	r := liana(append([]string{"-o", "json"}, importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
-	var c Counts
+	var c migrate.Counts
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil {
 		t.Fatal(err)
 	}

@@ -11,13 +11,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newRestoreCommand(env *Env) *cobra.Command {
+func newRestoreCommand(env *cli.Env) *cobra.Command {
 	var scratch string
 	var yes, skipSpaceCheck bool
 	cmd := &cobra.Command{
@@ -41,7 +42,7 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return Usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", env.Conn.Addr)
+				return cli.Usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", env.Conn.Addr)
 			}
 			dir, m, err := openBackup(args)
 			if err != nil {
@@ -80,7 +81,7 @@ const (
 )
 
 // runRestore brings what is in the archive to the cluster, and has that change over.
-func runRestore(ctx context.Context, env *Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
+func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
 	client := env.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
@@ -144,7 +145,7 @@ func restoreAborted(state *lianav1.GetRestoreResponse) bool {
 type restoreUploader struct {
 	client        lianav1.BackupClient
 	id            uint64
-	bar           *Progress
+	bar           *cli.Progress
 	sent          int
 	lastKeepAlive time.Time
 }

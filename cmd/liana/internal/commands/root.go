@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // Exit codes, beside 0 for success. `liana check` has its own (see check.go).
@@ -21,10 +23,7 @@ const (
 	exitPartial = 3 // an import under policy skip rejected rows
 )
 
-const (
-	DefaultAddr    = "127.0.0.1:7400"
-	defaultTimeout = 10 * time.Second
-)
+const defaultTimeout = 10 * time.Second
 
 // Config holds what a command needs from its process.
 type Config struct {
@@ -39,7 +38,7 @@ type Config struct {
 
 // run executes one command line (without the program's name) and returns the exit code.
 func Run(ctx context.Context, args []string, cfg Config) int {
-	env := &Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: Console{Stderr: cfg.Stderr}}
+	env := &cli.Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: cli.Console{Stderr: cfg.Stderr}}
 	defer env.Conn.Close()
 	// Any error before the command starts is a usage error.
 	started := false
@@ -50,13 +49,13 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 	root.SetErr(cfg.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil && !started {
-		err = Usagef("%v", err)
+		err = cli.Usagef("%v", err)
 	}
 	return exitCode(env, cmd, err)
 }
 
 // newRootCommand builds the command tree. It calls onStart once the command line has been accepted.
-func newRootCommand(env *Env, cfg Config, onStart func()) *cobra.Command {
+func newRootCommand(env *cli.Env, cfg Config, onStart func()) *cobra.Command {
 	var format string
 	root := &cobra.Command{
 		Use:     "liana",
@@ -81,7 +80,7 @@ skipped rows.`,
 			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
-			env.Out = Printer{W: env.Stdout, JSON: format == "json"}
+			env.Out = cli.Printer{W: env.Stdout, JSON: format == "json"}
 			env.HideProgress = env.Out.JSON
 			if cmd.Flags().Changed("timeout") {
 				env.StallTimeout = env.Conn.Timeout
@@ -94,12 +93,12 @@ skipped rows.`,
 		// Its text shows all that stands behind the dash: a password, where clients of MySQL take -pPASSWORD.
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "" {
-			return Usagef("unknown flag: -%s", unknown.GetSpecifiedName())
+			return cli.Usagef("unknown flag: -%s", unknown.GetSpecifiedName())
 		}
 		return err
 	})
 	flags := root.PersistentFlags()
-	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), DefaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
+	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "longest wait for one call")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
@@ -114,15 +113,15 @@ skipped rows.`,
 	return root
 }
 
-func checkRootFlags(env *Env, format string) error {
+func checkRootFlags(env *cli.Env, format string) error {
 	if format != "table" && format != "json" {
-		return Usagef("-o: want table or json, got %q", format)
+		return cli.Usagef("-o: want table or json, got %q", format)
 	}
 	if strings.Contains(env.Conn.Addr, "@") {
-		return Usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
+		return cli.Usagef("--addr: want host:port without a user name or password; give an API key with --key-file")
 	}
 	if env.Conn.Timeout <= 0 {
-		return Usagef("--timeout: want a duration above 0, such as 10s, got %s", env.Conn.Timeout)
+		return cli.Usagef("--timeout: want a duration above 0, such as 10s, got %s", env.Conn.Timeout)
 	}
 	return nil
 }
@@ -136,9 +135,9 @@ func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return Usagef("unknown command %q for %q", args[0], cmd.CommandPath())
+				return cli.Usagef("unknown command %q for %q", args[0], cmd.CommandPath())
 			}
-			return Usagef("%q needs one of its commands", cmd.CommandPath())
+			return cli.Usagef("%q needs one of its commands", cmd.CommandPath())
 		},
 	}
 	cmd.AddCommand(children...)
@@ -190,12 +189,12 @@ func wantsValue(cmd *cobra.Command, arg string) bool {
 }
 
 // exitCode prints err, if there is one, and returns the exit code.
-func exitCode(env *Env, cmd *cobra.Command, err error) int {
+func exitCode(env *cli.Env, cmd *cobra.Command, err error) int {
 	if err == nil {
 		return 0
 	}
-	var exit *ExitError
-	var usage *UsageError
+	var exit *cli.ExitError
+	var usage *cli.UsageError
 	switch {
 	case errors.As(err, &exit):
 		if exit.Err != nil {

@@ -6,12 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // runnable returns all commands that do something.
@@ -31,7 +30,7 @@ func runnable(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
-	root := newRootCommand((&Env{}), Config{}, func() {})
+	root := newRootCommand((&cli.Env{}), Config{}, func() {})
 	commands := runnable(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
@@ -122,21 +121,8 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 	liana("check", "--data-dir", "").expect(t, exitUsage, "--data-dir: is empty")
 }
 
-func TestHints(t *testing.T) {
-	c := &Conn{Addr: "a:1", Timeout: time.Second}
-	for reason, text := range map[string]string{
-		"DISK_FULL":       "disk.reserve_bytes",
-		"OUTCOME_UNKNOWN": "--request-id",
-		"INVERSE_PENDING": "nothing needs to be done",
-	} {
-		if hint := c.hint(codes.Unknown, "", &errdetails.ErrorInfo{Reason: reason}); !strings.Contains(hint, text) {
-			t.Errorf("%s: hint %q", reason, hint)
-		}
-	}
-}
-
 func TestNegativeNumbersAreNoFlags(t *testing.T) {
-	root := newRootCommand((&Env{}), Config{}, func() {})
+	root := newRootCommand((&cli.Env{}), Config{}, func() {})
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
 		"counter incr note:7 views -- -3":            "counter incr note:7 views -- -3",

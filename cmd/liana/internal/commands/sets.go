@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -44,7 +45,7 @@ type setPage interface {
 const edgeListHelp = `A list is VERTEX TYPE[:in]: the edges that leave the vertex, or with ":in" those that
 reach it. What is combined are the vertices at their other ends.`
 
-func newIntersectCommand(env *Env) *cobra.Command {
+func newIntersectCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:   "intersect VERTEX TYPE VERTEX [VERTEX...] TYPE",
@@ -77,7 +78,7 @@ than one vertex for the second list: those that each of these lists shares with 
 	return cmd
 }
 
-func newDifferenceCommand(env *Env) *cobra.Command {
+func newDifferenceCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "difference VERTEX TYPE VERTEX TYPE",
@@ -103,7 +104,7 @@ func newDifferenceCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-func newUnionCommand(env *Env) *cobra.Command {
+func newUnionCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "union VERTEX TYPE VERTEX TYPE",
@@ -133,7 +134,7 @@ func newUnionCommand(env *Env) *cobra.Command {
 func parseListKind(text string) (typeName string, dir lianav1.Direction, err error) {
 	typeName, suffix, found := strings.Cut(text, ":")
 	if typeName == "" || found && suffix != "in" && suffix != "out" {
-		return "", 0, Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", text)
+		return "", 0, cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", text)
 	}
 	return typeName, direction(suffix == "in"), nil
 }
@@ -141,7 +142,7 @@ func parseListKind(text string) (typeName string, dir lianav1.Direction, err err
 func parseEdgeList(vertex, typeName string) (*lianav1.EdgeList, error) {
 	l := new(lianav1.EdgeList)
 	var err error
-	if l.Vertex, err = ParseVertex("VERTEX", vertex); err != nil {
+	if l.Vertex, err = cli.ParseVertex("VERTEX", vertex); err != nil {
 		return nil, err
 	}
 	l.Type, l.Direction, err = parseListKind(typeName)
@@ -156,12 +157,12 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error)
 	if b, err = parseEdgeList(args[2], args[3]); err != nil {
 		return nil, nil, err
 	}
-	b.Window, err = ParseWindow(f.since, f.until, time.Now())
+	b.Window, err = cli.ParseWindow(f.since, f.until, time.Now())
 	return a, b, err
 }
 
 // printSetPage asks for a page and prints it.
-func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *Env,
+func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli.Env,
 	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
 	page, err := method(ctx, req)
 	if err != nil {
@@ -184,14 +185,14 @@ func formatMemberRow(typeName string, m *lianav1.SetMember) string {
 		if micros == nil {
 			return "-"
 		}
-		return FormatTime(*micros)
+		return cli.FormatTime(*micros)
 	}
 	return typeName + ":" + strconv.FormatUint(m.GetId(), 10) + "\t" + at(m.ATime) + "\t" + at(m.BTime)
 }
 
-func intersectMany(ctx context.Context, env *Env, flags *setFlags, args []string) error {
+func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []string) error {
 	if flags.pageToken != "" {
-		return Usagef("--page-token: of one list only")
+		return cli.Usagef("--page-token: of one list only")
 	}
 	last := len(args) - 1
 	req := &lianav1.IntersectManyRequest{Limit: flags.limit, MaxEdges: flags.maxEdges}
@@ -200,7 +201,7 @@ func intersectMany(ctx context.Context, env *Env, flags *setFlags, args []string
 		return err
 	}
 	for _, text := range args[2:last] {
-		v, err := ParseVertex("VERTEX", text)
+		v, err := cli.ParseVertex("VERTEX", text)
 		if err != nil {
 			return err
 		}
@@ -209,7 +210,7 @@ func intersectMany(ctx context.Context, env *Env, flags *setFlags, args []string
 	if req.Type, req.Direction, err = parseListKind(args[last]); err != nil {
 		return err
 	}
-	if req.Window, err = ParseWindow(flags.since, flags.until, time.Now()); err != nil {
+	if req.Window, err = cli.ParseWindow(flags.since, flags.until, time.Now()); err != nil {
 		return err
 	}
 	if req.Consistency, err = flags.consistency(); err != nil {
@@ -226,10 +227,10 @@ func intersectMany(ctx context.Context, env *Env, flags *setFlags, args []string
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
 		for i, r := range resp.GetResults() {
 			for _, m := range r.GetMembers() {
-				fmt.Fprintf(w, "%s\t%s\n", FormatVertex(req.Vertices[i]), formatMemberRow(resp.GetType(), m))
+				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices[i]), formatMemberRow(resp.GetType(), m))
 			}
 			if r.GetMore() {
-				fmt.Fprintf(w, "%s\tmore\t\t\n", FormatVertex(req.Vertices[i]))
+				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(req.Vertices[i]))
 			}
 		}
 	})

@@ -17,11 +17,12 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newTopCommand(env *Env) *cobra.Command {
+func newTopCommand(env *cli.Env) *cobra.Command {
 	once, interval := false, 5*time.Second
 	cmd := &cobra.Command{
 		Use:   "top",
@@ -33,10 +34,10 @@ and where the output is no terminal, it looks once.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if interval < time.Second {
-				return Usagef("--every: want 1s or more, got %s", interval)
+				return cli.Usagef("--every: want 1s or more, got %s", interval)
 			}
 			screen, live := env.Stdout.(*os.File)
-			if once || env.Out.JSON || !live || !IsTerminal(screen) {
+			if once || env.Out.JSON || !live || !cli.IsTerminal(screen) {
 				snapshot, err := fetchTop(cmd.Context(), env)
 				if err != nil {
 					return err
@@ -64,12 +65,12 @@ type topSnapshot struct {
 type protoJSON[M proto.Message] struct{ m M }
 
 // MarshalJSON implements json.Marshaler.
-func (a protoJSON[M]) MarshalJSON() ([]byte, error) { return MarshalJSON(a.m) }
+func (a protoJSON[M]) MarshalJSON() ([]byte, error) { return cli.MarshalJSON(a.m) }
 
 // topRows is how many lines each table has at most.
 const topRows = 10
 
-func fetchTop(ctx context.Context, env *Env) (snapshot topSnapshot, err error) {
+func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err error) {
 	if snapshot.Activity.m, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
 		return snapshot, err
 	}
@@ -104,7 +105,7 @@ func (t topSnapshot) print(w io.Writer) {
 	}
 	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
 	for _, l := range t.Longest.m.GetLists() {
-		fmt.Fprintf(w, "%d\t%s\t%s %s\n", l.GetCount(), FormatVertex(l.GetVertex()), l.GetType(), strings.ToLower(l.GetDirection().String()))
+		fmt.Fprintf(w, "%d\t%s\t%s %s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()), l.GetType(), strings.ToLower(l.GetDirection().String()))
 	}
 	t.printJobs(w)
 }
@@ -144,7 +145,7 @@ func (t topSnapshot) printJobs(w io.Writer) {
 	fmt.Fprintln(w, "\nJOB\tOF\tDONE")
 	for _, j := range t.Jobs.m.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
+		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
 	}
 	for _, b := range t.Jobs.m.GetBackfills() {
 		fmt.Fprintf(w, "counting\t%s %s\t%.0f %%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
@@ -167,7 +168,7 @@ const (
 )
 
 // refreshTop looks again and again until ctx ends. A look that fails is told, and the next one made.
-func refreshTop(ctx context.Context, env *Env, screen *os.File, interval time.Duration) error {
+func refreshTop(ctx context.Context, env *cli.Env, screen *os.File, interval time.Duration) error {
 	fmt.Fprint(screen, enterScreen)
 	defer fmt.Fprint(screen, leaveScreen)
 	for {
@@ -175,7 +176,7 @@ func refreshTop(ctx context.Context, env *Env, screen *os.File, interval time.Du
 		snapshot, err := fetchTop(ctx, env)
 		if err != nil {
 			fmt.Fprintln(&text, "error:", status.Convert(err).Message())
-		} else if err := (Printer{W: &text}).Table(snapshot.print); err != nil {
+		} else if err := (cli.Printer{W: &text}).Table(snapshot.print); err != nil {
 			return err
 		}
 		fmt.Fprint(screen, clearScreen+clipToScreen(screen, time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C ends)\n\n"+text.String()))

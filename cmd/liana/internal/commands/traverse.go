@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,7 +22,7 @@ type traverseFlags struct {
 	depth, limit, maxEdges int32
 }
 
-func newTraverseCommand(env *Env) *cobra.Command {
+func newTraverseCommand(env *cli.Env) *cobra.Command {
 	flags := new(traverseFlags)
 	cmd := &cobra.Command{
 		Use:   "traverse VERTEX STEP [STEP...]",
@@ -53,12 +54,12 @@ is said, and how many of each vertex (1000). The last step is repeated up to --d
 }
 
 func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error) {
-	start, err := ParseVertex("VERTEX", args[0])
+	start, err := cli.ParseVertex("VERTEX", args[0])
 	if err != nil {
 		return nil, err
 	}
 	r := &lianav1.TraverseRequest{Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges}
-	window, err := ParseWindow(f.since, f.until, time.Now())
+	window, err := cli.ParseWindow(f.since, f.until, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -90,21 +91,21 @@ func parseStep(text string) (*lianav1.Step, error) {
 	if len(parts) > 0 {
 		limit, err := strconv.ParseInt(parts[0], 10, 32)
 		if err != nil || limit < 1 {
-			return nil, Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
+			return nil, cli.Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
 		}
 		step.Limit = int32(limit)
 		parts = parts[1:]
 	}
 	if edgeType == "" || len(parts) > 0 {
-		return nil, Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
+		return nil, cli.Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
 	}
 	return step, nil
 }
 
 // runTraverse prints what is reached once the walk has ended: a table needs its widths.
-func runTraverse(ctx context.Context, env *Env, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
+func runTraverse(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
 	result := new(lianav1.TraverseResponse)
-	err := Receive(ctx, env.Conn.Timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
+	err := cli.Receive(ctx, env.Conn.Timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
 		result.Vertices = append(result.Vertices, part.GetVertices()...)
 		result.End = part.GetEnd()
 		return nil
@@ -127,7 +128,7 @@ func runTraverse(ctx context.Context, env *Env, client lianav1.GraphClient, requ
 func printReached(w io.Writer, vertices []*lianav1.ReachedVertex) {
 	fmt.Fprintln(w, "DEPTH\tVERTEX\tFROM")
 	for _, v := range vertices {
-		fmt.Fprintf(w, "%d\t%s\t%s\n", v.GetDepth(), FormatVertex(v.GetVertex()), FormatVertex(v.GetFrom()))
+		fmt.Fprintf(w, "%d\t%s\t%s\n", v.GetDepth(), cli.FormatVertex(v.GetVertex()), cli.FormatVertex(v.GetFrom()))
 	}
 }
 

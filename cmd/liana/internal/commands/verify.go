@@ -8,23 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// VerifyOptions are the flags of all comparisons.
-type VerifyOptions struct {
-	Full       bool
-	Repair     bool
-	DryRun     bool
-	SaveDir    string
-	Samples    int
-	Tolerance  time.Duration
-	Duplicates string
-	MaxListed  int
-}
-
-func addVerifyFlags(f *VerifyOptions, cmd *cobra.Command) {
+func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge, both ways, instead of samples")
 	flags.BoolVar(&f.Repair, "repair", false, "change the edges of Liana that still differ to what the source has")
@@ -35,20 +23,6 @@ func addVerifyFlags(f *VerifyOptions, cmd *cobra.Command) {
 	flags.StringVar(&f.Duplicates, "duplicates", "first", "of several rows of one edge, the one that counts: first, or last")
 	flags.IntVar(&f.MaxListed, "limit", 100, "differences to show; all are counted")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
-}
-
-// Validate returns a usage error for invalid options.
-func (o *VerifyOptions) Validate() error {
-	if !o.Repair && (o.DryRun || o.SaveDir != "") {
-		return Usagef("--dry-run and --save-dir require --repair")
-	}
-	if o.Duplicates != "first" && o.Duplicates != "last" {
-		return Usagef("--duplicates: want first or last, got %q", o.Duplicates)
-	}
-	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
-		return Usagef("--samples: want 1 or more; --tolerance and --limit: 0 or more")
-	}
-	return nil
 }
 
 const verifyHelp = `Without --full, edges at random places are looked up in Liana, and for some of their
@@ -75,15 +49,15 @@ are hidden, or are being hidden, restored or deleted, are neither compared nor r
 
 Exit codes: 0 no difference, 1 differences found, 2 could not compare.`
 
-func newVerifyCommand(env *Env) *cobra.Command {
+func newVerifyCommand(env *cli.Env) *cobra.Command {
 	return newGroup("verify", "Compare a database or a Redis with Liana",
 		newVerifyTableCommand(env, "mysql"), newVerifyTableCommand(env, "postgres"), newVerifyRedisCommand(env))
 }
 
-func newVerifyTableCommand(env *Env, scheme string) *cobra.Command {
+func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	flags := new(struct {
-		VerifyOptions
-		TableOptions
+		migrate.VerifyOptions
+		migrate.TableOptions
 	})
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
@@ -101,9 +75,9 @@ func newVerifyTableCommand(env *Env, scheme string) *cobra.Command {
 			if err := flags.TableOptions.Compile(time.Now()); err != nil {
 				return err
 			}
-			table, err := OpenTable(cmd.Context(), scheme, args[0], &flags.TableOptions, env.Logf)
+			table, err := migrate.OpenTable(cmd.Context(), scheme, args[0], &flags.TableOptions, env.Logf)
 			if err != nil {
-				return &ExitError{Code: exitNotChecked, Err: err}
+				return &cli.ExitError{Code: exitNotChecked, Err: err}
 			}
 			defer table.Close()
 			return runVerify(cmd.Context(), env, table, flags.VerifyOptions)
@@ -114,10 +88,10 @@ func newVerifyTableCommand(env *Env, scheme string) *cobra.Command {
 	return cmd
 }
 
-func newVerifyRedisCommand(env *Env) *cobra.Command {
+func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
-		VerifyOptions
-		RedisOptions
+		migrate.VerifyOptions
+		migrate.RedisOptions
 	})
 	cmd := &cobra.Command{
 		Use:   "redis URL",
@@ -136,14 +110,14 @@ func newVerifyRedisCommand(env *Env) *cobra.Command {
 				return err
 			}
 			if !flags.Full && !flags.HasEdges() {
-				return Usagef("counters are not sampled: add --full to compare them")
+				return cli.Usagef("counters are not sampled: add --full to compare them")
 			}
 			if !flags.Full && flags.HasCounters() {
 				env.Logf("warning: counters are not sampled: add --full to compare them")
 			}
-			keys, err := OpenRedis(cmd.Context(), args[0], &flags.RedisOptions, env.Logf)
+			keys, err := migrate.OpenRedis(cmd.Context(), args[0], &flags.RedisOptions, env.Logf)
 			if err != nil {
-				return &ExitError{Code: exitNotChecked, Err: err}
+				return &cli.ExitError{Code: exitNotChecked, Err: err}
 			}
 			defer keys.Close()
 			return runVerify(cmd.Context(), env, keys, flags.VerifyOptions)
@@ -154,105 +128,21 @@ func newVerifyRedisCommand(env *Env) *cobra.Command {
 	return cmd
 }
 
-// Difference is one thing on which the sides do not agree.
-type Difference struct {
-	// missing (Liana has it not), extra (only Liana has it), time, properties, count or
-	// counter.
-	Kind string `json:"kind"`
-	Item string `json:"what"`
-	// What each side says.
-	Source string `json:"source"`
-	Liana  string `json:"liana"`
-}
-
-// Report is the result of a comparison.
-type Report struct {
-	Full bool `json:"full"`
-	// Edges that the source and Liana were found to have; without --full those drawn.
-	SourceEdges uint64 `json:"source_edges"`
-	LianaEdges  uint64 `json:"liana_edges"`
-	Counts      uint64 `json:"counts"`
-	Counters    uint64 `json:"counters"`
-	// Rows of the source that are no edges.
-	Rejected uint64 `json:"rejected_rows"`
-	// Found at first, and settled when looked at again.
-	Resolved        uint64       `json:"settled"`
-	Repaired        uint64       `json:"repaired"`
-	DifferenceCount uint64       `json:"different"`
-	Differences     []Difference `json:"differences"`
-	// Edges of the source that were not compared because one of their vertices is inactive.
-	Skipped uint64 `json:"skipped_edges"`
-	// Counts that were not compared because their lists are longer than MaxNeighbors.
-	SkippedCounts uint64 `json:"skipped_counts"`
-	// What a repair would change; set only by --dry-run.
-	Plan *RepairPlan `json:"plan,omitempty"`
-	// Files with the edges that the repair deleted or overwrote.
-	Saved []string `json:"saved_files,omitempty"`
-}
-
-func runVerify(ctx context.Context, env *Env, source LiveSource, opts VerifyOptions) error {
-	report, err := Verify(ctx, source, migrationTarget(env), opts, env.Console)
+func runVerify(ctx context.Context, env *cli.Env, source migrate.LiveSource, opts migrate.VerifyOptions) error {
+	report, err := migrate.Verify(ctx, source, migrationTarget(env), opts, env.Console)
 	if err != nil {
-		return &ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: exitNotChecked, Err: err}
 	}
 	if err := env.Out.Value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {
 		return err
 	}
 	if report.DifferenceCount > 0 {
-		return &ExitError{Code: exitFaults}
+		return &cli.ExitError{Code: exitFaults}
 	}
 	return nil
 }
 
-// Verify compares source with target, and repairs the target's edges if opts.Repair is set. The
-// options must be valid. Differences are returned in the report, not as errors.
-func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console Console) (Report, error) {
-	info := source.info()
-	v := &verifier{
-		source: source, target: target, opts: opts, console: console, defaultTime: info.defaultTime,
-		counters:     &CounterSync{Client: target.Counters, ReadSource: info.readCounters},
-		inactive:     &inactiveVertices{client: target.Graph},
-		seenInSource: make(map[edgeID]bool),
-		report:       Report{Full: opts.Full, Differences: []Difference{}},
-	}
-	if err := v.addTypes(ctx, info.mappings); err != nil {
-		return Report{}, err
-	}
-	compare := v.compareSamples
-	if opts.Full {
-		compare = v.compareAll
-	}
-	err := compare(ctx)
-	return v.report, err
-}
-
-// addTypes checks the edge types to compare against the schema, and notes which are symmetric.
-func (v *verifier) addTypes(ctx context.Context, mappings []*Mapping) error {
-	response, err := v.target.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
-	if err != nil {
-		return err
-	}
-	// An option that this client does not know could change what counts as a difference.
-	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
-	if err != nil {
-		return fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
-	}
-	for _, m := range mappings {
-		if err := CheckSchema(ctx, v.target.Graph, m); err != nil {
-			return err
-		}
-		def, ok := schema.EdgeType(m.Type)
-		if !ok {
-			return fmt.Errorf("edge type %q was added to the schema just now; run the command again", m.Type)
-		}
-		if v.typeIndex(m) < 0 {
-			v.types = append(v.types, comparedType{m, def.Symmetric})
-		}
-	}
-	return nil
-}
-
-func printVerifyReport(w io.Writer, v Report) {
+func printVerifyReport(w io.Writer, v migrate.Report) {
 	if len(v.Differences) > 0 {
 		fmt.Fprintln(w, "DIFFERENCE\tWHAT\tSOURCE\tLIANA")
 		for _, d := range v.Differences {
@@ -290,23 +180,9 @@ func printVerifyReport(w io.Writer, v Report) {
 		fmt.Fprintf(w, "not compared: %d edges of vertices that are hidden, or are being hidden, restored or deleted\n", v.Skipped)
 	}
 	if v.SkippedCounts > 0 {
-		fmt.Fprintf(w, "not compared: %d counts of lists with more than %d edges; use --full\n", v.SkippedCounts, MaxNeighbors)
+		fmt.Fprintf(w, "not compared: %d counts of lists with more than %d edges; use --full\n", v.SkippedCounts, migrate.MaxNeighbors)
 	}
 	if p := v.Plan; p != nil {
 		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %d edges\n", p.Add, p.Update, p.Delete)
 	}
-}
-
-// LiveSource is what Liana is compared with.
-type LiveSource interface {
-	Source
-	// sample reads about n rows at random places.
-	sample(ctx context.Context, n int) (rowReader, error)
-	// lookup reads the rows of some edges as they are now; there may be none.
-	lookup(ctx context.Context, m *Mapping, edges []edgeID) (rowReader, error)
-	// count is how many edges a vertex has now, or false where that is not cheap to say.
-	count(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64) (n uint64, known bool, err error)
-	// neighbors returns the ids at the other ends of a list whose count is known. It may stop
-	// after limit ids, and may repeat some.
-	neighbors(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
 }

@@ -1,9 +1,10 @@
 package commands
 
 import (
-	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -25,7 +26,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 	if e := edge(5, 1); e.GetTime() != 100e6 || e.GetProperties()["device"] != "phone" {
 		t.Errorf("after another time: %v", e)
 	}
-	if e := edge(6, 2); FormatTime(e.GetTime()) != "1970-01-02T00:00:00Z" {
+	if e := edge(6, 2); cli.FormatTime(e.GetTime()) != "1970-01-02T00:00:00Z" {
 		t.Errorf("missing, from a set: %v", e)
 	}
 	if edge(8, 1) != nil {
@@ -54,43 +55,13 @@ func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
 	s := startRedis(t)
 	s.run("SADD likes:1 1")
 	f, addr := startFake(t)
-	for i := range uint64(MaxSuspects + 1) {
+	for i := range uint64(migrate.MaxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
 	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
 	r.expect(t, exitFaults, "nothing is repaired")
-	if got := f.size(); got != MaxSuspects+1 {
-		t.Errorf("%d edges are left of %d", got, MaxSuspects+1)
-	}
-}
-
-func TestRemedies(t *testing.T) {
-	id := edgeID{0, 1, 2}
-	v := &verifier{types: []comparedType{{Mapping: &Mapping{Type: "like"}}}, seenInSource: map[edgeID]bool{}}
-	row := func() *sourceEdge {
-		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
-	}
-	own := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
-	if m := v.repairMutation(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
-		t.Errorf("other properties, no time in the source: %v", m)
-	}
-	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
-		t.Errorf("missing: %v", m)
-	}
-	if m := v.repairMutation(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
-		t.Errorf("extra: %v", m)
-	}
-	if v.seenInSource[id] = true; v.repairMutation(id, nil, own) != nil {
-		t.Error("an edge that the source had is deleted")
-	}
-}
-
-func TestPasswordsInURLsAreRefused(t *testing.T) {
-	for _, url := range []string{"postgres://a:secret@h/d", "postgres://a@h/d?password=secret", "postgres://a@h/d?sslpassword=secret"} {
-		_, _, err := new(Credentials).parseURL("postgres", url)
-		if err == nil || !strings.Contains(err.Error(), PasswordEnv) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: got %v", url, err)
-		}
+	if got := f.size(); got != migrate.MaxSuspects+1 {
+		t.Errorf("%d edges are left of %d", got, migrate.MaxSuspects+1)
 	}
 }
 
@@ -119,7 +90,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 func TestRepairSkipsInactiveVertices(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", MaxSuspects+1)
+	s.addMembers("likers:1", migrate.MaxSuspects+1)
 	s.run("SADD likers:2 1 2 3 4")
 	f, addr := startFake(t)
 	f.mu.Lock()
@@ -129,7 +100,7 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	}
 	f.mu.Unlock()
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
-	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != MaxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
+	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != migrate.MaxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.size())
 	}
 	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {

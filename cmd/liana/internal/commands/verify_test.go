@@ -3,23 +3,24 @@ package commands
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 // verifyJSON runs a comparison, checks its exit code and returns its verdict.
-func verifyJSON(t *testing.T, code int, args ...string) Report {
+func verifyJSON(t *testing.T, code int, args ...string) migrate.Report {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
 	r.expect(t, code)
-	var v Report
+	var v migrate.Report
 	if err := json.Unmarshal([]byte(r.stdout), &v); err != nil {
 		t.Fatalf("%v from %q; stderr %s", err, r.stdout, r.stderr)
 	}
-	slices.SortFunc(v.Differences, func(a, b Difference) int { return strings.Compare(a.Item, b.Item) })
+	slices.SortFunc(v.Differences, func(a, b migrate.Difference) int { return strings.Compare(a.Item, b.Item) })
 	return v
 }
 
@@ -46,7 +47,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			node.do("edge add user:3 like note:777")
 			node.do("edge update user:4 like note:1 --time 2013-01-01")
 			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-			want := []Difference{
+			want := []migrate.Difference{
 				{"missing", "user:2 like note:1", "2017-07-14T02:40:01Z", "-"},
 				{"extra", "user:3 like note:777", "-", ""},
 				{"time", "user:4 like note:1", "2017-07-14T02:40:03Z", "2013-01-01T00:00:00Z"},
@@ -113,49 +114,10 @@ func TestVerifyRedis(t *testing.T) {
 	}
 }
 
-// Facts come back sorted, one an edge, whatever fits into memory at once.
-func TestFactsAreSorted(t *testing.T) {
-	rng := rand.New(rand.NewPCG(3, 3))
-	for _, last := range []bool{false, true} {
-		s := &edgeSorter{dir: t.TempDir()}
-		defer s.close()
-		want := map[edgeID]int64{}
-		for i := range 3000 {
-			f := edgeRecord{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
-			if _, known := want[f.edgeID]; !known || last {
-				want[f.edgeID] = f.time
-			}
-			if err := s.add(f); err != nil {
-				t.Fatal(err)
-			}
-			if rng.IntN(500) == 0 {
-				if err := s.spill(); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		m, err := s.sorted(last)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var before edgeRecord
-		for f, err := m.next(); err == nil; f, err = m.next() {
-			if before.edgeID.compare(f.edgeID) > 0 || want[f.edgeID] != f.time {
-				t.Fatalf("%+v after %+v, want time %d", f, before, want[f.edgeID])
-			}
-			delete(want, f.edgeID)
-			before = f
-		}
-		if len(want) > 0 {
-			t.Errorf("%d edges are missing", len(want))
-		}
-	}
-}
-
 func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", MaxNeighbors+1)
+	s.addMembers("likers:1", migrate.MaxNeighbors+1)
 	_, addr := startFake(t)
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
 	wantOutput(t, exitFaults, "not compared: 1 counts", verify...)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -20,7 +21,7 @@ type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*li
 // jobPollInterval is the pause between looks at a job that is waited for.
 const jobPollInterval = 200 * time.Millisecond
 
-func newVertexCommand(env *Env) *cobra.Command {
+func newVertexCommand(env *cli.Env) *cobra.Command {
 	begin := func(name, short, long string, call vertexCall) *cobra.Command {
 		wait := false
 		cmd := &cobra.Command{
@@ -76,8 +77,8 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 	return g.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 }
 
-func runVertexCall(ctx context.Context, env *Env, name string, wait bool, begin vertexCall) error {
-	v, err := ParseVertex("VERTEX", name)
+func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, begin vertexCall) error {
+	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
 	}

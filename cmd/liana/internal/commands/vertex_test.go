@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,7 +22,7 @@ func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest)
 	f.keep("hide vertex", r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.states[FormatVertex(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
+	f.states[cli.FormatVertex(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_HIDING, Total: 7}, nil
 }
 
@@ -34,7 +35,7 @@ func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequ
 	f.keep("vertex job", r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	state := cmp.Or(f.states[FormatVertex(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
+	state := cmp.Or(f.states[cli.FormatVertex(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: state, Total: 7, Done: 7}, nil
 }
 

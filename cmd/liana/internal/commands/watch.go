@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -29,7 +30,7 @@ type watchFlags struct {
 	vertex                        string
 }
 
-func newWatchCommand(env *Env) *cobra.Command {
+func newWatchCommand(env *cli.Env) *cobra.Command {
 	flags := new(watchFlags)
 	cmd := &cobra.Command{
 		Use:   "watch",
@@ -58,7 +59,7 @@ last one with its data and begins again with --token; without any, with an empty
 				return err
 			}
 			if flags.printTokens && !env.Out.JSON {
-				return Usagef("--tokens: they are lines of JSON; add -o json")
+				return cli.Usagef("--tokens: they are lines of JSON; add -o json")
 			}
 			return runWatch(cmd.Context(), env, flags, request)
 		},
@@ -92,13 +93,13 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	for _, name := range f.kinds {
 		kind, ok := kindNames[name]
 		if !ok {
-			return nil, Usagef("--kind: want added, deleted, updated or counter, got %q", name)
+			return nil, cli.Usagef("--kind: want added, deleted, updated or counter, got %q", name)
 		}
 		r.Kinds = append(r.Kinds, kind)
 	}
 	if f.vertex != "" {
 		var err error
-		if r.Vertex, err = ParseVertex("--vertex", f.vertex); err != nil {
+		if r.Vertex, err = cli.ParseVertex("--vertex", f.vertex); err != nil {
 			return nil, err
 		}
 	}
@@ -127,8 +128,8 @@ var errIdle = errors.New("idle")
 // watchRetryDelay is the time between attempts to go on.
 const watchRetryDelay = 200 * time.Millisecond
 
-func runWatch(ctx context.Context, env *Env, flags *watchFlags, request *lianav1.WatchRequest) error {
-	if err := CheckUTF8(request); err != nil {
+func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
+	if err := cli.CheckUTF8(request); err != nil {
 		return err
 	}
 	client := env.Changes()
@@ -155,11 +156,11 @@ func runWatch(ctx context.Context, env *Env, flags *watchFlags, request *lianav1
 
 // canResumeWatch reports whether a watch that ended so can go on with its token.
 func canResumeWatch(err error) bool {
-	return status.Code(err) == codes.Unavailable || ErrorInfo(err).GetReason() == "SLOW_WATCHER"
+	return status.Code(err) == codes.Unavailable || cli.ErrorInfo(err).GetReason() == "SLOW_WATCHER"
 }
 
 // watchOnce is one stream; the token of the request moves with what is printed.
-func watchOnce(parent context.Context, env *Env, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
+func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	stream, err := client.Watch(ctx, request)
@@ -206,7 +207,7 @@ func watchOnce(parent context.Context, env *Env, client lianav1.ChangesClient, f
 }
 
 // commitToken takes note that all is printed up to a token.
-func commitToken(env *Env, flags *watchFlags, token string) error {
+func commitToken(env *cli.Env, flags *watchFlags, token string) error {
 	if flags.printTokens {
 		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q}\n", token); err != nil {
 			return err
@@ -220,14 +221,14 @@ func (f *watchFlags) save(words ...string) error {
 	if f.resumeFile == "" {
 		return nil
 	}
-	return WriteFileAtomic(f.resumeFile, func(w io.Writer) error {
+	return cli.WriteFileAtomic(f.resumeFile, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, strings.Join(words, " "))
 		return err
 	})
 }
 
 // printSnapshot prints all edges that the filters take.
-func printSnapshot(ctx context.Context, env *Env, flags *watchFlags) error {
+func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
 	reader := exportReader(env)
 	reader.Console.HideProgress = true
 	kinds := flags.edgeTypes
@@ -251,16 +252,16 @@ func printSnapshot(ctx context.Context, env *Env, flags *watchFlags) error {
 // matches applies the filters that an export does not have.
 func (f *watchFlags) matches(e *lianav1.Edge) bool {
 	ends := []*lianav1.Vertex{e.GetSrc(), e.GetDst()}
-	if f.vertex != "" && FormatVertex(ends[0]) != f.vertex && FormatVertex(ends[1]) != f.vertex {
+	if f.vertex != "" && cli.FormatVertex(ends[0]) != f.vertex && cli.FormatVertex(ends[1]) != f.vertex {
 		return false
 	}
 	return len(f.vertexTypes) == 0 ||
 		slices.Contains(f.vertexTypes, ends[0].GetType()) || slices.Contains(f.vertexTypes, ends[1].GetType())
 }
 
-func printChange(env *Env, change *lianav1.Change) error {
+func printChange(env *cli.Env, change *lianav1.Change) error {
 	if env.Out.JSON {
-		text, err := MarshalJSON(change)
+		text, err := cli.MarshalJSON(change)
 		if err != nil {
 			return err
 		}
@@ -270,12 +271,12 @@ func printChange(env *Env, change *lianav1.Change) error {
 	what, value := "", ""
 	switch e := change.GetEdge(); {
 	case e != nil:
-		what = fmt.Sprintf("%s %s %s", FormatVertex(e.GetSrc()), e.GetType(), FormatVertex(e.GetDst()))
-		value = FormatTime(e.GetTime())
+		what = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
+		value = cli.FormatTime(e.GetTime())
 	case change.GetCounter().GetKey() != "":
 		what, value = quoteKey(change.GetCounter().GetKey()), formatCounterChange(change)
 	default:
-		what, value = FormatVertex(change.GetCounter().GetVertex())+" "+change.GetCounter().GetMetric(), formatCounterChange(change)
+		what, value = cli.FormatVertex(change.GetCounter().GetVertex())+" "+change.GetCounter().GetMetric(), formatCounterChange(change)
 	}
 	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), what, value, change.GetSlot(), change.GetPosition())
 	return err

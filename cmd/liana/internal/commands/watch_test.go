@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -106,7 +107,7 @@ func TestWatchSaysOnceWhyItWaits(t *testing.T) {
 
 func TestWatchShowsKeysAsText(t *testing.T) {
 	var out bytes.Buffer
-	c := &Env{Stdout: &out}
+	c := &cli.Env{Stdout: &out}
 	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
 		out.Reset()
 		if err := printChange(c, &lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Conn is a gRPC connection that is created on first use, so that offline commands need no valid
+// address or credentials. Its fields must not change after that. It is safe for concurrent use.
+type Conn struct {
+	Addr    string
+	Timeout time.Duration // deadline of each unary call
+	KeyFile string
+	TLS     TLSOptions
+
+	once sync.Once
+	conn *grpc.ClientConn
+	err  error
+}
+
+// Invoke implements grpc.ClientConnInterface. It applies CheckUTF8 and Timeout to each call.
+func (c *Conn) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+	if err := cmp.Or(c.connect(), CheckUTF8(req.(proto.Message))); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return c.conn.Invoke(ctx, method, req, resp, opts...)
+}
+
+// NewStream implements grpc.ClientConnInterface. Streams have no deadline; see Watchdog.
+func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if err := c.connect(); err != nil {
+		return nil, err
+	}
+	return c.conn.NewStream(ctx, desc, method, opts...)
+}
+
+// Close closes the connection, if it was used. All calls must have returned.
+func (c *Conn) Close() error {
+	if c.conn == nil {
+		return nil
+	}
+	return c.conn.Close()
+}
+
+func (c *Conn) connect() error {
+	c.once.Do(func() { c.conn, c.err = c.dial() })
+	return c.err
+}
+
+func (c *Conn) dial() (*grpc.ClientConn, error) {
+	if _, port, err := net.SplitHostPort(c.Addr); err != nil || port == "" {
+		return nil, Usagef("--addr: want host:port, such as %s, got %q", DefaultAddr, c.Addr)
+	}
+	key, err := c.loadKey()
+	if err != nil {
+		return nil, err
+	}
+	transport, err := c.TLS.credentials(c.Addr, key)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := grpc.NewClient("passthrough:///"+c.Addr,
+		grpc.WithTransportCredentials(transport), grpc.WithNoProxy(), grpc.WithPerRPCCredentials(key))
+	if err != nil {
+		return nil, Usagef("--addr: %v", err)
+	}
+	return conn, nil
+}
+
+// CheckUTF8 returns a usage error that names a field of req with invalid UTF-8, if there is one.
+// gRPC would reject the request without naming the field.
+func CheckUTF8(req proto.Message) error {
+	if field := invalidUTF8Field(req.ProtoReflect()); field != "" {
+		return Usagef("%s: must be valid UTF-8", field)
+	}
+	return nil
+}
+
+// invalidUTF8Field names a field of m that holds bytes which are no text. gRPC would send none
+// of the message, and not say where.
+func invalidUTF8Field(m protoreflect.Message) (field string) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		name := string(f.Name())
+		switch {
+		case f.IsMap():
+			v.Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
+				if !utf8.ValidString(k.String()) || !utf8.ValidString(v.String()) {
+					field = name
+				}
+				return field == ""
+			})
+		case f.IsList() && f.Kind() == protoreflect.StringKind:
+			for i := range v.List().Len() {
+				if !utf8.ValidString(v.List().Get(i).String()) {
+					field = fmt.Sprintf("%s[%d]", name, i)
+				}
+			}
+		case f.IsList():
+		case f.Kind() == protoreflect.MessageKind:
+			if nested := invalidUTF8Field(v.Message()); nested != "" {
+				field = name + "." + nested
+			}
+		case f.Kind() == protoreflect.StringKind && !utf8.ValidString(v.String()):
+			field = name
+		}
+		return field == ""
+	})
+	return field
+}
+
+// DefaultAddr is the gRPC address of a local server with the default configuration.
+const DefaultAddr = "127.0.0.1:7400"

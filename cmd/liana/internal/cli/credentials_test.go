@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
+	dir := t.TempDir()
+	file := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	good := file("good", "liana_a_B\n")
+	for _, c := range []struct {
+		flag, env, envFile string
+		want               apiKey
+		wrong              bool
+	}{
+		{"", "", "", "", false}, {good, "other", "nothing", "liana_a_B", false}, {"", "other", good, "other", false}, {"", "", good, "liana_a_B", false},
+		{"nothing", "", "", "", true}, {file("empty", "\n"), "", "", "", true}, {file("two", "a\nb\n"), "", "", "", true},
+	} {
+		t.Setenv("LIANA_KEY", c.env)
+		t.Setenv("LIANA_KEY_FILE", c.envFile)
+		got, err := (&Conn{KeyFile: c.flag}).loadKey()
+		if got != c.want || (err != nil) != c.wrong {
+			t.Errorf("%+v: %q, %v", c, got, err)
+		}
+	}
+}
+
+func TestNoKeyGoesInTheClearToAnotherMachine(t *testing.T) {
+	for _, c := range []struct {
+		flags TLSOptions
+		addr  string
+		key   apiKey
+		wrong bool
+	}{
+		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false}, {TLSOptions{}, "10.0.0.1:7400", "k", true},
+		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
+	} {
+		if _, err := c.flags.credentials(c.addr, c.key); (err != nil) != c.wrong {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

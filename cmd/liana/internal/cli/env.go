@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+// Env is the environment of one command: its standard streams and its connection to the server.
+type Env struct {
+	Console
+	Stdin  io.Reader
+	Stdout io.Writer
+	// Out prints the command's result to Stdout.
+	Out  Printer
+	Conn Conn
+	// StallTimeout is the value of --timeout if the user set it, and otherwise 0. Streaming
+	// commands have longer defaults, because one message can take a long time to produce.
+	StallTimeout time.Duration
+}
+
+// Activity returns a client for the Activity service.
+func (env *Env) Activity() lianav1.ActivityClient { return lianav1.NewActivityClient(&env.Conn) }
+
+// Admin returns a client for the Admin service.
+func (env *Env) Admin() lianav1.AdminClient { return lianav1.NewAdminClient(&env.Conn) }
+
+// Auth returns a client for the Auth service.
+func (env *Env) Auth() lianav1.AuthClient { return lianav1.NewAuthClient(&env.Conn) }
+
+// Backup returns a client for the Backup service.
+func (env *Env) Backup() lianav1.BackupClient { return lianav1.NewBackupClient(&env.Conn) }
+
+// Cache returns a client for the Cache service.
+func (env *Env) Cache() lianav1.CacheClient { return lianav1.NewCacheClient(&env.Conn) }
+
+// Changes returns a client for the Changes service.
+func (env *Env) Changes() lianav1.ChangesClient { return lianav1.NewChangesClient(&env.Conn) }
+
+// Cluster returns a client for the Cluster service.
+func (env *Env) Cluster() lianav1.ClusterClient { return lianav1.NewClusterClient(&env.Conn) }
+
+// Counters returns a client for the Counters service.
+func (env *Env) Counters() lianav1.CountersClient { return lianav1.NewCountersClient(&env.Conn) }
+
+// Graph returns a client for the Graph service.
+func (env *Env) Graph() lianav1.GraphClient { return lianav1.NewGraphClient(&env.Conn) }
+
+// Console writes diagnostics and progress to standard error.
+type Console struct {
+	Stderr       io.Writer
+	HideProgress bool
+}
+
+// Logf prints one line. It redacts passwords and API keys, because the output may be logged.
+func (c Console) Logf(format string, args ...any) {
+	fmt.Fprintln(c.Stderr, auth.Redact(fmt.Sprintf(format, args...)))
+}
+
+// IsTerminal reports whether w is a terminal.
+func IsTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	return err == nil
+}

@@ -1,0 +1,23 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+)
+
+func TestHints(t *testing.T) {
+	c := &Conn{Addr: "a:1", Timeout: time.Second}
+	for reason, text := range map[string]string{
+		"DISK_FULL":       "disk.reserve_bytes",
+		"OUTCOME_UNKNOWN": "--request-id",
+		"INVERSE_PENDING": "nothing needs to be done",
+	} {
+		if hint := c.hint(codes.Unknown, "", &errdetails.ErrorInfo{Reason: reason}); !strings.Contains(hint, text) {
+			t.Errorf("%s: hint %q", reason, hint)
+		}
+	}
+}

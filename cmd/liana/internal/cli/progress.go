@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+)
+
+const (
+	barWidth    = 24
+	barInterval = 200 * time.Millisecond
+	logInterval = 10 * time.Second
+)
+
+// Progress shows how far a long command is: a moving bar on a terminal, a line
+// every 10 seconds elsewhere, nothing with -o json.
+type Progress struct {
+	w        io.Writer
+	terminal bool
+	silent   bool
+	unit     string
+	now      func() time.Time
+
+	start, lastShown time.Time
+	// Units that were done before this run (a resumed import): no part of the rate.
+	Resumed uint64
+	drawn   bool
+}
+
+func (c Console) NewProgress(unit string) *Progress {
+	now := time.Now()
+	return &Progress{w: c.Stderr, terminal: IsTerminal(c.Stderr), silent: c.HideProgress, unit: unit,
+		now: time.Now, start: now, lastShown: now}
+}
+
+// Update tells that `units` are done, which is the given share (0 to 1) of the whole;
+// a share below 0 is unknown.
+func (p *Progress) Update(units uint64, fraction float64) {
+	interval := logInterval
+	if p.terminal {
+		interval = barInterval
+	}
+	now := p.now()
+	if p.silent || now.Sub(p.lastShown) < interval {
+		return
+	}
+	p.lastShown = now
+	text := p.format(units, fraction, now.Sub(p.start))
+	if !p.terminal {
+		fmt.Fprintln(p.w, text)
+		return
+	}
+	fmt.Fprintf(p.w, "\r\x1b[K%s", text)
+	p.drawn = true
+}
+
+func (p *Progress) format(units uint64, fraction float64, elapsed time.Duration) string {
+	rate := float64(units-min(p.Resumed, units)) / max(elapsed.Seconds(), 1e-3)
+	text := fmt.Sprintf("%d %s, %.0f/s", units, p.unit, rate)
+	if fraction < 0 {
+		return text
+	}
+	fraction = min(fraction, 1)
+	full := int(fraction * barWidth)
+	bar := strings.Repeat("=", full) + strings.Repeat(" ", barWidth-full)
+	text = fmt.Sprintf("[%s] %3.0f%%  %s", bar, fraction*100, text)
+	if fraction > 0 && fraction < 1 {
+		left := time.Duration(float64(elapsed) * (1 - fraction) / fraction)
+		text += fmt.Sprintf(", %s left", left.Round(time.Second))
+	}
+	return text
+}
+
+// Clear takes the bar away so that other lines can be printed.
+func (p *Progress) Clear() {
+	if p.drawn {
+		fmt.Fprint(p.w, "\r\x1b[K")
+		p.drawn = false
+	}
+}
+
+func Fraction(done, total uint64) float64 {
+	if total == 0 {
+		return -1
+	}
+	return float64(done) / float64(total)
+}

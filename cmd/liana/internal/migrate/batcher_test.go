@@ -1,0 +1,88 @@
+package migrate
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+)
+
+// sourceOf reads a file of src,dst,time_s in batches.
+func sourceOf(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
+	t.Helper()
+	m := &Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
+	if err := m.compile(testNow); err != nil {
+		t.Fatal(err)
+	}
+	rows := fileRows{newRecordReader(newLineReader(file, filePosition{}), delimiter), m, new(inputFile)}
+	return &batcher{rows: rows, batchRows: batchRows}
+}
+
+// repeated is a file of n copies of a row, which lies nowhere whole.
+type repeated struct {
+	row  string
+	n    int
+	left string
+}
+
+func (r *repeated) Read(p []byte) (int, error) {
+	if r.left == "" {
+		if r.n == 0 {
+			return 0, io.EOF
+		}
+		r.n--
+		r.left = r.row
+	}
+	n := copy(p, r.left)
+	r.left = r.left[n:]
+	return n, nil
+}
+
+func TestSourceHoldsOneBatchAtATime(t *testing.T) {
+	const n = 2500
+	source := sourceOf(t, &repeated{row: "1::0104257::8::1364690142\n", n: n}, "::", 1000)
+	var sizes []int
+	for {
+		b, err := source.Next(t.Context())
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		sizes = append(sizes, len(b.Mutations))
+		last := b.RowNumbers[len(b.RowNumbers)-1]
+		if b.Rows != uint64(len(b.Mutations)) || b.LastRow != last || !strings.Contains(string(b.Position), fmt.Sprintf(`"line":%d}`, last)) {
+			t.Errorf("%d rows, %d mutations, at %s", b.Rows, len(b.Mutations), b.Position)
+		}
+	}
+	if len(sizes) != 3 || sizes[0] != 1000 || sizes[2] != 500 {
+		t.Errorf("got %d", sizes)
+	}
+}
+
+func BenchmarkSource(b *testing.B) {
+	for name, row := range map[string]string{
+		"plain":  "12345::1074638::7::1365029107\n",
+		"csv":    "12345,1074638,7,1365029107\n",
+		"quoted": "\"12345\",\"1074638\",\"7\",\"1365029107\"\n",
+	} {
+		delimiter := ","
+		if strings.Contains(row, "::") {
+			delimiter = "::"
+		}
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			source := sourceOf(b, &repeated{row: row, n: b.N}, delimiter, 1000)
+			for {
+				if _, err := source.Next(b.Context()); err != nil {
+					break
+				}
+			}
+		})
+	}
+}
+
+var testNow = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

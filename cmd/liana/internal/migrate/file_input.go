@@ -1,0 +1,175 @@
+package migrate
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+)
+
+// fingerprintBytes is how much of a file's beginning its identity covers.
+const fingerprintBytes = 64 << 10
+
+// inputFile is an open file to import, unpacked where it is gzip.
+type inputFile struct {
+	name       string
+	file       *os.File // nil for the standard input
+	size       int64    // on disk
+	identity   string   // tells whether it is the file an earlier import began with
+	compressed bool
+	raw        *countingReader // the bytes as they lie on disk
+	data       io.Reader
+}
+
+type countingReader struct {
+	r io.Reader
+	n int64
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.n += int64(n)
+	return n, err
+}
+
+// openInput opens a file, or the standard input for "-". gzip is recognised by its
+// first bytes; packed demands it.
+func openInput(name string, stdin io.Reader, compressed bool) (*inputFile, error) {
+	f := &inputFile{name: name, compressed: compressed}
+	if name == "-" {
+		f.raw = &countingReader{r: stdin}
+		return f, f.detectGzip(bufio.NewReaderSize(f.raw, fingerprintBytes))
+	}
+	var err error
+	if f.file, err = os.Open(name); err != nil {
+		return nil, err
+	}
+	f.raw = &countingReader{r: f.file}
+	buffered := bufio.NewReaderSize(f.raw, fingerprintBytes)
+	if err = f.fingerprint(buffered); err == nil {
+		err = f.detectGzip(buffered)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.close())
+	}
+	return f, nil
+}
+
+func (f *inputFile) fingerprint(r *bufio.Reader) error {
+	info, err := f.file.Stat()
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		return fmt.Errorf("%s is a directory", f.name)
+	}
+	head, err := r.Peek(fingerprintBytes)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("reading %s: %w", f.name, err)
+	}
+	sum := sha256.Sum256(head)
+	f.size = info.Size()
+	f.identity = fmt.Sprintf("%d bytes, changed at %d ns, beginning with SHA-256 %s",
+		f.size, info.ModTime().UnixNano(), hex.EncodeToString(sum[:]))
+	return nil
+}
+
+func (f *inputFile) detectGzip(r *bufio.Reader) error {
+	magic, _ := r.Peek(2) // a file shorter than that is no gzip
+	if !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
+		if f.compressed {
+			return fmt.Errorf("%s is not gzip, although --gzip says so", f.name)
+		}
+		f.data = r
+		return nil
+	}
+	f.compressed = true
+	unpacked, err := gzip.NewReader(r)
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", f.name, err)
+	}
+	f.data = gzipErrorReader{unpacked, f.name}
+	return nil
+}
+
+// gzipErrorReader says what the bare error of a cut gzip file means.
+type gzipErrorReader struct {
+	r    io.Reader
+	name string
+}
+
+func (c gzipErrorReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	switch {
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		err = fmt.Errorf("reading %s: the gzip data is cut short: %w", c.name, err)
+	case err != nil && !errors.Is(err, io.EOF):
+		err = fmt.Errorf("reading %s: %w", c.name, err)
+	}
+	return n, err
+}
+
+// skip passes over the first bytes of the unpacked data.
+func (f *inputFile) skip(offset int64) error {
+	if f.file != nil && !f.compressed {
+		if _, err := f.file.Seek(offset, io.SeekStart); err != nil {
+			return fmt.Errorf("reading %s: %w", f.name, err)
+		}
+		f.raw.n = offset
+		f.data = f.raw
+		return nil
+	}
+	if _, err := io.CopyN(io.Discard, f.data, offset); err != nil {
+		return fmt.Errorf("reading %s up to byte %d: %w", f.name, offset, err)
+	}
+	return nil
+}
+
+// checkOutputPaths rejects output files that would overwrite the input file or each other.
+func checkOutputPaths(input, rejects string, progress progressFile) error {
+	switch {
+	case sameFile(rejects, input):
+		return cli.Usagef("--rejects: %s is the input file; choose another path", rejects)
+	case sameFile(progress.name, input), sameFile(progress.tempName(), input):
+		return cli.Usagef("--progress-file: would overwrite the input file %s; choose another path", input)
+	case sameFile(rejects, progress.name):
+		return cli.Usagef("--rejects: %s is the progress file; choose another path", rejects)
+	}
+	return nil
+}
+
+// sameFile reports whether two names are of one file, whether it is there or not.
+func sameFile(a, b string) bool {
+	if a == "" || b == "" {
+		return false
+	}
+	if filepath.Clean(a) == filepath.Clean(b) {
+		return true
+	}
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// fraction is how much of the file has been read, or -1.
+func (f *inputFile) fraction() float64 {
+	if f.file == nil || f.size == 0 {
+		return -1
+	}
+	return float64(f.raw.n) / float64(f.size)
+}
+
+func (f *inputFile) close() error {
+	if f.file == nil {
+		return nil
+	}
+	return f.file.Close()
+}

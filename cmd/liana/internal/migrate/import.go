@@ -1,0 +1,186 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// ImportOptions are the flags that all imports have.
+type ImportOptions struct {
+	load.BatchOptions
+	Wait         lianav1.Wait
+	Policy       string
+	Duplicates   string
+	RejectsFile  string
+	NoResume     bool
+	ProgressFile string
+	Rate         int
+}
+
+// Validate returns a usage error for invalid options.
+func (o *ImportOptions) Validate() error {
+	if o.Policy != "stop" && o.Policy != "skip" {
+		return cli.Usagef("--policy: want stop or skip, got %q", o.Policy)
+	}
+	if o.Duplicates != "first" && o.Duplicates != "last" {
+		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
+	}
+	if o.Rate < 0 {
+		return cli.Usagef("--rate: want rows a second, or 0 for no limit, got %d", o.Rate)
+	}
+	return o.BatchOptions.Validate()
+}
+
+// Target is the Liana cluster to import into or to verify. Its clients must apply a deadline to
+// each unary call.
+type Target struct {
+	Graph    lianav1.GraphClient
+	Counters lianav1.CountersClient
+	Admin    lianav1.AdminClient
+	// Addr is the server address. It appears in commands that are suggested to the user.
+	Addr string
+	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
+	StallTimeout time.Duration
+}
+
+// Source is data to import. See OpenFile, OpenTable and OpenRedis.
+type Source interface {
+	io.Closer
+	info() sourceInfo
+	// rows reads from a position that an earlier row reported, or from the start if after is nil.
+	// pageRows is a hint for how many rows to fetch at once.
+	rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error)
+}
+
+// sourceInfo describes a Source.
+type sourceInfo struct {
+	// An import resumes only if identity and the JSON encoding of settings have not changed.
+	identity string
+	settings any
+	// noun and rowNoun name the source and one of its rows in messages, such as "file" and "line".
+	noun, rowNoun string
+	// path is the input file, if there is one. The import must not overwrite it.
+	path string
+	// ProgressFile is the default checkpoint file. It is empty if the source cannot be resumed.
+	progressFile string
+	// defaultTime is the time given to rows without one, in microseconds, or 0.
+	defaultTime int64
+	mappings    []*Mapping
+	// readCounters is nil if the source cannot contain counters.
+	readCounters func(context.Context, []*load.CounterRow) error
+}
+
+// Summary is the result of an import. It includes the rows of the runs that it resumed.
+type Summary struct {
+	Counts
+	// Warnings maps each warning to the number of rows that it applies to.
+	Warnings map[string]uint64 `json:"warnings,omitempty"`
+}
+
+// Import copies the rows of source to target. The options must be valid. The summary is nil if
+// the import failed during setup. Otherwise it is returned even if there is an error.
+func Import(ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console) (*Summary, error) {
+	info := source.info()
+	r := &importer{target: target, source: info, stderr: console.Stderr, stopAtBadRow: opts.Policy == "stop",
+		bar: console.NewProgress("rows")}
+	if info.progressFile != "" {
+		r.progress.name = cmp.Or(opts.ProgressFile, info.progressFile)
+	}
+	var err error
+	if r.checkpoint, err = newCheckpoint(ctx, target, info); err != nil {
+		return nil, err
+	}
+	if err := checkOutputPaths(info.path, opts.RejectsFile, r.progress); err != nil {
+		return nil, err
+	}
+	if !opts.NoResume {
+		if err := r.resume(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.openRejects(opts.RejectsFile); err != nil {
+		return nil, err
+	}
+	err = r.finish(r.loadRows(ctx, source, opts))
+	return &Summary{r.counts, r.checkpoint.Warnings}, err
+}
+
+func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptions) error {
+	batchRows := opts.BatchSize
+	if opts.Rate > 0 {
+		// Responses are not processed during a throttle delay, so keep each delay near 100 ms.
+		batchRows = min(batchRows, max(1, opts.Rate/10))
+	}
+	rows, err := source.rows(ctx, r.checkpoint.Position, batchRows)
+	if err != nil {
+		return err
+	}
+	var firstRetry sync.Once
+	err = load.Run(ctx, load.Options{
+		Client:       r.target.Graph,
+		Source:       &batcher{rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate)},
+		Counters:     &load.CounterSync{Client: r.target.Counters, ReadSource: r.source.readCounters},
+		Wait:         opts.Wait,
+		InFlight:     opts.InFlight,
+		Overwrite:    opts.Duplicates == "last",
+		StallTimeout: r.target.StallTimeout,
+		OnBatch:      r.recordBatch,
+		OnRetry: func(cause error) {
+			firstRetry.Do(func() { r.logf("retrying for up to %s: %s", load.DefaultRetryTimeout, status.Convert(cause).Message()) })
+		},
+	})
+	if err != nil {
+		return err
+	}
+	return r.checkNotRestored(ctx)
+}
+
+// newCheckpoint checks the source against the schema, and returns the checkpoint of a new import.
+func newCheckpoint(ctx context.Context, target Target, info sourceInfo) (checkpoint, error) {
+	settings, err := json.Marshal(info.settings)
+	if err != nil {
+		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
+	}
+	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err != nil {
+		return checkpoint{}, err
+	}
+	for _, m := range info.mappings {
+		if err := CheckSchema(ctx, target.Graph, m); err != nil {
+			return checkpoint{}, err
+		}
+	}
+	resp, err := target.Counters.Get(ctx, tokenRequest(""))
+	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: node.GetClusterId(), Token: resp.GetToken()}, err
+}
+
+// tokenRequest returns a read that makes the server validate a consistency token, if one is given,
+// and return a current one. The counter does not need to exist.
+func tokenRequest(token string) *lianav1.GetCounterRequest {
+	return &lianav1.GetCounterRequest{
+		Counter:     &lianav1.CounterRef{Key: "import"},
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE, Token: token},
+	}
+}
+
+// CheckSchema asks the server whether the types fit its schema before the first row is sent:
+// rows carry ids only.
+func CheckSchema(ctx context.Context, client lianav1.GraphClient, m *Mapping) error {
+	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
+		Src: &lianav1.Vertex{Type: m.From, Id: 1}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: 1}})
+	if err != nil && load.IsRejected(err) {
+		return cli.Annotate(err, fmt.Sprintf("--type %s --from %s --to %s", m.Type, m.From, m.To))
+	}
+	return err
+}

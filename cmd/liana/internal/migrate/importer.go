@@ -1,0 +1,261 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+)
+
+// importer is the state of one import.
+type importer struct {
+	target       Target
+	source       sourceInfo
+	stderr       io.Writer
+	stopAtBadRow bool
+	bar          *cli.Progress
+	progress     progressFile
+	// What is settled so far; the newest of it is on disk.
+	checkpoint checkpoint
+	counts     Counts
+	// Under policy stop, the checkpoint stays before the first bad row.
+	stopped        bool
+	inversePending uint64
+	earliest       int64 // the earliest time sent that came from a row, or 0
+
+	rejectsFile *os.File
+	rejects     *csv.Writer // nil: standard error
+}
+
+// resume takes over the checkpoint of an earlier run where it fits.
+func (r *importer) resume(ctx context.Context) error {
+	if r.progress.name == "" {
+		return nil
+	}
+	earlier, err := loadCheckpoint(r.progress.name)
+	if earlier == nil && err == nil {
+		return nil
+	}
+	reason := ""
+	if err != nil {
+		reason = err.Error()
+	} else if reason = earlier.mismatch(&r.checkpoint, r.source.noun); reason == "" {
+		restored, err := r.restoredSince(ctx, earlier.Token)
+		if err != nil {
+			return err
+		}
+		if restored {
+			reason = "the cluster was restored from a backup since"
+		}
+	}
+	if reason != "" {
+		r.logf("%s is not used: %s; starting from the beginning", r.progress.name, reason)
+		return nil
+	}
+	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
+	r.logf("going on behind %s %d (%d rows read before)", r.source.rowNoun, r.checkpoint.LastRow, r.counts.Read)
+	return nil
+}
+
+// restoredSince reports whether the cluster was restored from a backup since it gave a token.
+func (r *importer) restoredSince(ctx context.Context, token string) (bool, error) {
+	_, err := load.CallWithRetry(ctx, r.target.Counters.Get, tokenRequest(token))
+	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
+		return true, nil
+	}
+	return false, err
+}
+
+// checkNotRestored fails where what the import has written may be gone. Its progress then does not fit
+// the cluster any more, so that the next run begins anew.
+func (r *importer) checkNotRestored(ctx context.Context) error {
+	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
+	if restored {
+		return errors.New("the cluster was restored from a backup meanwhile, and rows written before may be gone: run the same command again, which begins anew")
+	}
+	return err
+}
+
+// logf tells something beside the result.
+func (r *importer) logf(format string, args ...any) {
+	r.bar.Clear()
+	fmt.Fprintf(r.stderr, format+"\n", args...)
+}
+
+// openRejects opens the rejects file and takes away what an interrupted run wrote to
+// it behind its last checkpoint.
+func (r *importer) openRejects(name string) error {
+	if name == "" {
+		return nil
+	}
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
+	if err != nil {
+		return err
+	}
+	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
+	size := r.checkpoint.RejectsSize
+	if info, err := f.Stat(); err != nil || info.Size() < size {
+		return errors.Join(fmt.Errorf("%s is not the rejects file of the interrupted import: use --no-resume", name), err, f.Close())
+	}
+	if err := f.Truncate(size); err != nil {
+		return err
+	}
+	if _, err := f.Seek(size, io.SeekStart); err != nil {
+		return err
+	}
+	if size == 0 {
+		return r.rejects.Write([]string{r.source.rowNoun, "reason", "row"})
+	}
+	return nil
+}
+
+// recordBatch accounts for a batch and now and then writes the checkpoint.
+func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
+	gone := slices.Concat(b.Vanished, s.Vanished)
+	r.counts.Read += b.Rows - uint64(len(gone))
+	b.AddWarning(load.ReasonVanished, uint64(len(gone)))
+	r.counts.Created += s.Created
+	r.counts.Existing += s.Existing
+	r.inversePending += s.InversePending
+	for _, m := range b.Mutations {
+		if m.Time != 0 && m.Time != r.source.defaultTime && (r.earliest == 0 || m.Time < r.earliest) {
+			r.earliest = m.Time
+		}
+	}
+	rejects := slices.Concat(b.Rejected, s.Rejected)
+	slices.SortFunc(rejects, func(a, b load.RejectedRow) int { return cmp.Compare(a.Number, b.Number) })
+	for _, reject := range rejects {
+		if err := r.reportRejected(reject); err != nil {
+			return err
+		}
+	}
+	for _, row := range gone {
+		if err := r.writeRejected(row); err != nil {
+			return err
+		}
+	}
+	r.bar.Update(r.counts.Read, b.Fraction)
+	if len(rejects) > 0 && r.stopAtBadRow {
+		r.stopped = true
+		return &badRowError{rejects[0]}
+	}
+	if r.stopped {
+		return nil
+	}
+	r.checkpoint.Position, r.checkpoint.Counts = b.Position, r.counts
+	r.checkpoint.LastRow = b.LastRow
+	for text, times := range b.Warnings { // any order: sums
+		if r.checkpoint.Warnings == nil {
+			r.checkpoint.Warnings = make(map[string]uint64)
+		}
+		r.checkpoint.Warnings[text] += times
+	}
+	if r.progress.due() {
+		return r.save()
+	}
+	return nil
+}
+
+// reportRejected counts a rejected row and writes it to the rejects file or the standard error.
+func (r *importer) reportRejected(bad load.RejectedRow) error {
+	r.counts.Rejected++
+	switch {
+	case r.rejects == nil && r.stopAtBadRow:
+		return nil // the error with which the import ends says it
+	case r.rejects == nil:
+		r.logf("%s %d: %s: %q", r.source.rowNoun, bad.Number, bad.Reason, bad.Text)
+		return nil
+	}
+	return r.writeRejected(bad)
+}
+
+// writeRejected writes a row to the rejects file, if there is one.
+func (r *importer) writeRejected(bad load.RejectedRow) error {
+	if r.rejects == nil {
+		return nil
+	}
+	err := r.rejects.Write([]string{strconv.FormatUint(bad.Number, 10), bad.Reason, string(bad.Text)})
+	if err != nil {
+		return fmt.Errorf("writing the rejects file: %w", err)
+	}
+	return nil
+}
+
+func (r *importer) save() error {
+	if r.rejects != nil && !r.stopped {
+		r.rejects.Flush()
+		size, err := r.rejectsFile.Seek(0, io.SeekCurrent)
+		if err := errors.Join(r.rejects.Error(), err); err != nil {
+			return fmt.Errorf("writing the rejects file: %w", err)
+		}
+		r.checkpoint.RejectsSize = size
+	}
+	return r.progress.save(&r.checkpoint)
+}
+
+// finish closes the import: it writes or removes the progress, prints the summary and
+// turns err into the exit code.
+func (r *importer) finish(err error) error {
+	r.bar.Clear()
+	var bad *badRowError
+	if errors.As(err, &bad) && !r.stopped {
+		// The source stopped at this row: it was read, and rejected, but comes again.
+		r.stopped = true
+		r.counts.Read++
+		if reportErr := r.reportRejected(bad.RejectedRow); reportErr != nil {
+			err = errors.Join(err, reportErr)
+		}
+	}
+	closeErr := r.closeFiles(err == nil)
+	r.printWarnings()
+	switch {
+	case !r.counts.Balanced():
+		return fmt.Errorf("bug: the rows do not add up: %+v", r.counts)
+	case bad != nil:
+		return fmt.Errorf("stopped at a bad row (those before it are in): %s %w", r.source.rowNoun, err)
+	case errors.Is(err, context.Canceled):
+		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.source.rowNoun, r.checkpoint.LastRow)
+	}
+	return cmp.Or(err, closeErr)
+}
+
+// closeFiles removes the progress of a complete import, or else saves it, and closes the
+// rejects file.
+func (r *importer) closeFiles(complete bool) error {
+	var err error
+	if complete {
+		err = r.progress.remove()
+	} else {
+		err = r.save()
+	}
+	if r.rejectsFile == nil {
+		return err
+	}
+	r.rejects.Flush()
+	return errors.Join(err, r.rejects.Error(), r.rejectsFile.Close())
+}
+
+// minPlausibleTime is a time before which likes hardly were: an unit mistaken shows by it.
+const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
+
+func (r *importer) printWarnings() {
+	if r.inversePending > 0 {
+		r.logf("of the rows created, the inverse of %d follows later by itself", r.inversePending)
+	}
+	if r.earliest != 0 && r.earliest < minPlausibleTime {
+		r.logf("warning: the earliest time is %s; is the unit right (time_s, time_ms, time_us)?", cli.FormatTime(r.earliest))
+	}
+	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
+		r.logf("warning: %d rows: %s", r.checkpoint.Warnings[text], text)
+	}
+}

@@ -1,0 +1,240 @@
+package migrate
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// RedisOptions say which keys of a Redis are read, and what they hold.
+type RedisOptions struct {
+	Credentials
+	Sets, SortedSets, Hashes, Bitmaps, Counters []string
+	ScoreUnit, NoTime, Expiring                 string
+
+	// Read from the above.
+	keys        []*keyMapping
+	defaultTime int64
+	scoreMicros float64 // microseconds of a score's unit; 0: scores are no times
+}
+
+// HasEdges reports whether any compiled pattern holds edges.
+func (o *RedisOptions) HasEdges() bool {
+	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges != nil })
+}
+
+// HasCounters reports whether any compiled pattern holds counters.
+func (o *RedisOptions) HasCounters() bool {
+	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges == nil })
+}
+
+// Compile validates and parses the options. It must be called once, before they are used.
+func (o *RedisOptions) Compile(now time.Time) error {
+	for _, group := range []struct {
+		flag  string
+		kind  rediskeys.Kind
+		texts []string
+	}{{"--set", rediskeys.Set, o.Sets}, {"--zset", rediskeys.SortedSet, o.SortedSets}, {"--hash", rediskeys.Hash, o.Hashes},
+		{"--bitmap", rediskeys.Bitmap, o.Bitmaps}, {"--counter", rediskeys.Counter, o.Counters}} {
+		for _, text := range group.texts {
+			var key *keyMapping
+			var err error
+			if group.kind == rediskeys.Counter {
+				key, err = parseCounterKeys(group.flag, group.kind, text)
+			} else {
+				key, err = parseEdgeKeys(group.flag, group.kind, text, now)
+			}
+			if err != nil {
+				return err
+			}
+			o.keys = append(o.keys, key)
+		}
+	}
+	if len(o.keys) == 0 {
+		return cli.Usagef("one of --set, --zset, --hash, --bitmap and --counter is needed: they say which keys are read")
+	}
+	if o.Expiring != "keep" && o.Expiring != "skip" {
+		return cli.Usagef("--expiring: want keep or skip, got %q", o.Expiring)
+	}
+	if o.ScoreUnit != "none" {
+		unit, known := cli.UnitMicros(o.ScoreUnit, false)
+		if !known || o.ScoreUnit == "" {
+			return cli.Usagef("--score: want s, ms, us or none, got %q", o.ScoreUnit)
+		}
+		o.scoreMicros = float64(unit)
+	}
+	var err error
+	o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now)
+	return err
+}
+
+// redisSource is a Redis in use.
+type redisSource struct {
+	client  *rediskeys.Client
+	opts    *RedisOptions
+	address string
+}
+
+// OpenRedis connects to the Redis server or cluster at a redis:// or rediss:// URL. The options
+// must have been compiled. logf receives notices about retries and rescans.
+func OpenRedis(ctx context.Context, address string, opts *RedisOptions, logf func(string, ...any)) (LiveSource, error) {
+	u, password, err := opts.parseURL("redis", address)
+	if err != nil {
+		return nil, err
+	}
+	source, err := rediskeys.Open(ctx, u, password, logf)
+	if err != nil {
+		return nil, err
+	}
+	return &redisSource{client: source, opts: opts, address: u.Host + u.Path}, nil
+}
+
+func (s *redisSource) Close() error { return s.client.Close() }
+
+func (s *redisSource) info() sourceInfo {
+	opts := s.opts
+	info := sourceInfo{
+		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
+		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
+		defaultTime: opts.defaultTime, readCounters: s.readCounters,
+	}
+	for _, key := range opts.keys {
+		if key.edges != nil {
+			info.mappings = append(info.mappings, key.edges)
+		}
+	}
+	return info
+}
+
+// redisPosition is behind a member, and how many there were up to it.
+type redisPosition struct {
+	Members  uint64              `json:"members"`
+	Position *rediskeys.Position `json:"place"`
+}
+
+func (s *redisSource) patterns() []rediskeys.Pattern {
+	var out []rediskeys.Pattern
+	for _, key := range s.opts.keys {
+		out = append(out, key.Pattern)
+	}
+	return out
+}
+
+func (s *redisSource) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
+	at, err := decodePosition[redisPosition](after)
+	if err != nil {
+		return nil, err
+	}
+	return &redisRows{opts: s.opts, members: at.Members, reader: s.client.Read(s.patterns(), at.Position)}, nil
+}
+
+// redisRows are the members of all values as rows.
+type redisRows struct {
+	reader interface {
+		Next(ctx context.Context) (*rediskeys.Item, error)
+	}
+	opts    *RedisOptions
+	members uint64
+}
+
+func (r *redisRows) fraction() float64 { return -1 } // nobody knows how many members there are
+
+func (r *redisRows) next(ctx context.Context) (row, error) {
+	for {
+		item, err := r.reader.Next(ctx)
+		if err != nil {
+			return row{}, err
+		}
+		key := r.opts.keys[item.Pattern]
+		if key.edges == nil && key.Kind == rediskeys.Hash && !slices.Contains(key.metrics, item.Member) && !item.Vanished && item.Err == nil {
+			continue // a field that is no metric
+		}
+		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
+			continue
+		}
+		r.members++
+		out := row{number: r.members, after: redisPosition{r.members, item.After}, text: []byte(item.Key + " " + item.Member), vanished: item.Vanished}
+		switch {
+		case item.Err != nil:
+			return out, rejectf("%s: %v", item.Key, item.Err)
+		case item.Vanished:
+			return out, nil
+		case key.edges == nil:
+			out.counter, err = key.counter(item)
+			return out, err
+		}
+		r.fillEdge(&out, key, item)
+		return out, nil
+	}
+}
+
+// fillEdge fills in what the mapping reads: source, destination and time.
+func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
+	src, dst := []byte(item.ID), []byte(item.Member)
+	if key.inbound {
+		src, dst = dst, src
+	}
+	timestamp := []byte(item.Value)
+	if score, err := strconv.ParseFloat(item.Value, 64); err == nil && r.opts.scoreMicros != 0 && math.Abs(score) < 1e18/r.opts.scoreMicros {
+		timestamp = strconv.AppendInt(nil, int64(math.Round(score*r.opts.scoreMicros)), 10)
+	}
+	if item.Value == "" || r.opts.scoreMicros == 0 {
+		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
+		out.warning = "they have no time of their own: the edge has the time " + cli.FormatTime(r.opts.defaultTime)
+	}
+	if item.ExpireAt != 0 {
+		out.warning = "their key expires, which edges do not: they stay (--expiring skip leaves them out)"
+	}
+	out.mapping, out.fields = key.edges, [][]byte{src, dst, timestamp}
+}
+
+// counter is a number of Redis as a counter. Its value is read when its turn comes.
+func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
+	out := &load.CounterRow{Key: item.Key, Ref: &lianav1.CounterRef{Key: item.Key}}
+	if k.Kind == rediskeys.Hash {
+		out.Field = item.Member
+	}
+	if k.vertex == "" {
+		return out, nil
+	}
+	id, err := cli.ParseID(item.ID)
+	if err != nil {
+		return nil, rejectf("%s: %v", item.Key, err)
+	}
+	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0]}
+	if out.Field != "" {
+		out.Ref.Metric = out.Field
+	}
+	return out, nil
+}
+
+// readCounters asks the Redis for the values of counters as they are now.
+func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+	keys, fields := make([]string, len(rows)), make([]string, len(rows))
+	for i, row := range rows {
+		keys[i], fields[i] = row.Key, row.Field
+	}
+	readings, err := s.client.ReadCounters(ctx, keys, fields)
+	if err != nil {
+		return err
+	}
+	for i, row := range rows {
+		row.Vanished, row.ExpireAt, row.Err = readings[i].Vanished, readings[i].ExpireAt, readings[i].Err
+		if row.Vanished || row.Err != nil {
+			continue
+		}
+		if row.Value, err = strconv.ParseInt(readings[i].Value, 10, 64); err != nil {
+			row.Err = fmt.Errorf("%q is no integer of 64 bits", readings[i].Value)
+		}
+	}
+	return nil
+}

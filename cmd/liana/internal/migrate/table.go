@@ -1,0 +1,192 @@
+package migrate
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+)
+
+// TableOptions say which table is read, and how its rows become edges.
+type TableOptions struct {
+	Credentials
+	Mapping  Mapping
+	Table    string
+	Columns  []string
+	TimeZone string
+	NoTime   string
+
+	// Read from columns: the table's columns in the order of mapping.Columns.
+	sqlColumns []sqltable.Column
+	// In microseconds; 0: rows without a time are rejected.
+	defaultTime int64
+}
+
+// timeColumn is the place of the column that is a date, or -1.
+func (o *TableOptions) timeColumn() int {
+	return slices.IndexFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime })
+}
+
+const TableColumnRoles = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
+
+// Compile validates and parses the options. It must be called once, before they are used.
+func (o *TableOptions) Compile(now time.Time) error {
+	if o.Table == "" || len(o.Columns) == 0 {
+		return cli.Usagef("--table and --columns are needed: --table likes --columns src=user_id,dst=note_id,time=created_at")
+	}
+	var roles []string
+	for _, pair := range o.Columns {
+		role, name, found := strings.Cut(pair, "=")
+		if !found || name == "" {
+			return cli.Usagef("--columns: want MEANING=COLUMN, such as src=user_id, got %q", pair)
+		}
+		roles = append(roles, role)
+		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time"})
+	}
+	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
+		return cli.Usagef("--columns: meanings are %s", TableColumnRoles)
+	}
+	o.Mapping.Columns, o.Mapping.Delimiter = strings.Join(roles, ","), ","
+	if o.NoTime != "reject" {
+		var err error
+		if o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now); err != nil {
+			return err
+		}
+	}
+	return o.Mapping.compile(now)
+}
+
+// tableSource is a table of a database in use.
+type tableSource struct {
+	*sqltable.Table
+	database *sqltable.Database
+	opts     *TableOptions
+	address  string
+}
+
+// OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
+// options must have been compiled. logf receives notices about retries and time zones.
+func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, logf func(string, ...any)) (LiveSource, error) {
+	u, password, err := opts.parseURL(scheme, address)
+	if err != nil {
+		return nil, err
+	}
+	database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
+	if err != nil {
+		return nil, err
+	}
+	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
+	if s.Table, err = database.Table(ctx, opts.Table, opts.sqlColumns); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	if len(s.Zoneless) > 0 {
+		zone, err := database.Zone(ctx)
+		if err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		logf("%s has no time zone: its times are taken as %s", strings.Join(s.Zoneless, ", "), zone)
+	}
+	return s, nil
+}
+
+func (s *tableSource) Close() error { return s.database.Close() }
+
+func (s *tableSource) info() sourceInfo {
+	opts := s.opts
+	return sourceInfo{
+		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
+		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime},
+		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping},
+	}
+}
+
+// tablePosition is behind a row: its key, and how many rows there were up to it.
+type tablePosition struct {
+	Rows uint64       `json:"rows"`
+	Key  sqltable.Key `json:"key"`
+}
+
+func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
+	at, err := decodePosition[tablePosition](after)
+	if err != nil {
+		return nil, err
+	}
+	r := &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), pos: at}
+	r.estimate, err = s.Estimate(ctx)
+	return r, err
+}
+
+// tableRows are the rows of a table, read a page at a time.
+type tableRows struct {
+	table    *sqltable.Table
+	opts     *TableOptions
+	pageRows int
+	estimate uint64
+	// Which column is a date, or -1.
+	timeColumn int
+
+	pos  tablePosition
+	page []sqltable.Row
+	// The table ended with the page.
+	lastPage bool
+	text     bytes.Buffer
+}
+
+func (r *tableRows) next(ctx context.Context) (row, error) {
+	if len(r.page) == 0 {
+		if r.lastPage {
+			return row{}, io.EOF
+		}
+		page, err := r.table.Page(ctx, r.pos.Key, r.pageRows)
+		if err != nil {
+			return row{}, err
+		}
+		r.page, r.lastPage = page, len(page) < r.pageRows
+		if len(page) == 0 {
+			return row{}, io.EOF
+		}
+	}
+	read := r.page[0]
+	r.page = r.page[1:]
+	r.pos = tablePosition{r.pos.Rows + 1, read.Key}
+	out := row{number: r.pos.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.pos}
+	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
+		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
+		out.warning = fmt.Sprintf("%s is NULL, zero or impossible: the edge has the time %s", r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
+	}
+	out.text = r.describe(read)
+	return out, nil
+}
+
+// isInvalidTime says whether a time, in microseconds, is none.
+func isInvalidTime(micros []byte) bool {
+	return len(micros) == 0 || string(micros) == "0" || micros[0] == '-'
+}
+
+// describe is a row as the rejects show it.
+func (r *tableRows) describe(read sqltable.Row) []byte {
+	r.text.Reset()
+	r.text.WriteString(r.table.Describe(read.Key))
+	for i, value := range read.Values {
+		for _, part := range [][]byte{{' '}, []byte(r.opts.sqlColumns[i].Name), {'='}, value} {
+			r.text.Write(part)
+		}
+	}
+	return r.text.Bytes()
+}
+
+func (r *tableRows) fraction() float64 {
+	if r.estimate == 0 {
+		return -1
+	}
+	return min(float64(r.pos.Rows)/float64(r.estimate), 1)
+}

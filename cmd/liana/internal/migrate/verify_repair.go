@@ -1,0 +1,83 @@
+package migrate
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// RepairPlan counts the edges that a repair would change.
+type RepairPlan struct {
+	Add    int `json:"add"`
+	Update int `json:"update"`
+	Delete int `json:"delete"`
+}
+
+func planRepair(found []mismatch) *RepairPlan {
+	ops := make(map[lianav1.MutationOp]int)
+	for _, d := range found {
+		ops[d.repair.GetOp()]++
+	}
+	return &RepairPlan{ops[lianav1.MutationOp_ADD], ops[lianav1.MutationOp_UPDATE], ops[lianav1.MutationOp_DELETE]}
+}
+
+// repair makes Liana agree with the source. It changes nothing until all edges that it will
+// delete or overwrite are on disk.
+func (v *verifier) repair(ctx context.Context, found []mismatch) error {
+	var mutations []*lianav1.Mutation
+	replaced := make([][]*lianav1.Edge, len(v.types))
+	for _, d := range found {
+		if d.repair == nil {
+			continue
+		}
+		mutations = append(mutations, d.repair)
+		if d.stored != nil {
+			replaced[d.id.typeIndex] = append(replaced[d.id.typeIndex], d.stored)
+		}
+	}
+	for typeIndex, edges := range replaced {
+		if len(edges) == 0 {
+			continue
+		}
+		m := v.types[typeIndex]
+		name, err := saveEdges(v.opts.SaveDir, m.Type, edges)
+		if err != nil {
+			return fmt.Errorf("repair stopped because the edges to delete or overwrite cannot be saved (choose another --save-dir): %w", err)
+		}
+		v.report.Saved = append(v.report.Saved, name)
+		v.console.Logf("saved %d edges before deleting or overwriting them; to bring them back, run:\n"+
+			"  liana import edges '%s' --addr %s --type %s --from %s --to %s --columns %s --header --duplicates last",
+			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.Type, m.From, m.To, export.EdgeColumns)
+	}
+	for part := range slices.Chunk(mutations, 1000) {
+		if _, err := load.CallWithRetry(ctx, v.target.Graph.MutateEdges, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// saveEdges writes edges to a new, synced file in the CSV format of an export, and returns its
+// path. A file holds one edge type, because an import reads one.
+func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
+	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv", edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
+	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {
+		rows := export.NewEdgeWriter("csv", w)
+		for _, e := range edges {
+			if err := rows.Write(e); err != nil {
+				return err
+			}
+		}
+		return rows.Flush()
+	})
+}

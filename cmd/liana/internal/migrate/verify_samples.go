@@ -1,0 +1,236 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// maxCountedLists is of how many vertices the edges are counted.
+const maxCountedLists = 100
+
+// MaxNeighbors bounds the list that is read from the source to explain a count that differs.
+const MaxNeighbors = 100_000
+
+// compareSamples looks edges of the source up in Liana, and compares how many edges some
+// of their vertices have.
+func (v *verifier) compareSamples(ctx context.Context) error {
+	rows, err := v.source.sample(ctx, v.opts.Samples)
+	if err != nil {
+		return err
+	}
+	sampled := make(map[edgeID]bool)
+	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
+		if !sampled[f.edgeID] {
+			sampled[f.edgeID] = true
+			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true // all are looked at
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	v.report.SourceEdges = uint64(len(sampled))
+	ids := v.suspects
+	if err := v.resolveSuspects(ctx); err != nil {
+		return err
+	}
+	v.report.Resolved = 0 // they were not known to differ
+	return v.compareCounts(ctx, ids)
+}
+
+// countedList is an edge list whose length both sides can tell.
+type countedList struct {
+	typeIndex uint64
+	direction lianav1.Direction
+	id        uint64
+}
+
+// owner returns the vertex that a list belongs to.
+func (v *verifier) owner(l countedList) vertexID {
+	if l.direction == lianav1.Direction_IN {
+		return vertexID{v.types[l.typeIndex].To, l.id}
+	}
+	return vertexID{v.types[l.typeIndex].From, l.id}
+}
+
+// compareCounts compares how many edges vertices have, again where that differs.
+func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
+	var lists []countedList
+	for _, id := range ids {
+		for _, l := range []countedList{{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst}} {
+			if v.types[l.typeIndex].symmetric {
+				l.direction = lianav1.Direction_OUT // both directions are the same list
+			}
+			if !slices.Contains(lists, l) && len(lists) < maxCountedLists {
+				lists = append(lists, l)
+			}
+		}
+	}
+	lists, err := withoutInactive(ctx, v.inactive, lists, func(l countedList) []vertexID { return []vertexID{v.owner(l)} })
+	if err != nil {
+		return err
+	}
+	for attempt := 1; len(lists) > 0; attempt++ {
+		var left []countedList
+		for _, l := range lists {
+			d, err := v.compareCount(ctx, l, attempt == 1)
+			if err != nil {
+				return err
+			}
+			if d != nil {
+				left = append(left, l)
+			}
+			if d != nil && attempt == maxRechecks {
+				v.addDifference(*d)
+			}
+		}
+		if lists = left; attempt == maxRechecks || len(left) == 0 {
+			return nil
+		}
+		if err := retry.Sleep(ctx, recheckDelay); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compareCount returns how the sides differ on the length of a list, or nil.
+func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
+	m := v.types[l.typeIndex]
+	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
+	var want uint64
+	for _, d := range m.directions(l.direction) {
+		n, known, err := v.source.count(ctx, m.Mapping, d, l.id)
+		if err != nil || !known {
+			return nil, err
+		}
+		want += n
+	}
+	if first {
+		v.report.Counts++
+	}
+	resp, err := load.CallWithRetry(ctx, v.target.Graph.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.direction,
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
+	if err != nil || resp.GetCount() == want {
+		return nil, err
+	}
+	// So far want is an upper bound. It includes hidden edges, and symmetric edges up to twice.
+	if want <= MaxNeighbors {
+		if want, err = v.visibleCount(ctx, l); err != nil || resp.GetCount() == want {
+			return nil, err
+		}
+	} else if resp.GetCount() < want {
+		v.report.Counts--
+		v.report.SkippedCounts++
+		return nil, nil
+	}
+	return &Difference{"count", fmt.Sprintf("%s %s %s", cli.FormatVertex(vertex), m.Type, l.direction),
+		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
+}
+
+// directions returns the lists of the source that together make up Liana's list in direction d.
+func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
+	if t.symmetric {
+		return []lianav1.Direction{lianav1.Direction_OUT, lianav1.Direction_IN}
+	}
+	return []lianav1.Direction{d}
+}
+
+// sourceList returns the distinct, valid edges that the source has in a list.
+func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, error) {
+	m := v.types[l.typeIndex]
+	var edges []edgeID
+	for _, d := range m.directions(l.direction) {
+		neighbors, err := v.source.neighbors(ctx, m.Mapping, d, l.id, MaxNeighbors)
+		if err != nil {
+			return nil, err
+		}
+		neighbor := m.parserFor("dst")
+		if d == lianav1.Direction_IN {
+			neighbor = m.parserFor("src")
+		}
+		for _, text := range neighbors {
+			e := &lianav1.Mutation{SrcId: l.id, DstId: l.id}
+			if neighbor(e, []byte(text)) == nil && (!m.symmetric || e.SrcId != e.DstId) {
+				edges = append(edges, v.canonicalID(l.typeIndex, e.SrcId, e.DstId))
+			}
+		}
+	}
+	slices.SortFunc(edges, edgeID.compare)
+	return slices.Compact(edges), nil
+}
+
+// visibleCount returns how many edges of a list of the source Liana should count. It leaves out
+// edges that are absent because a vertex is inactive. Once it finds an edge that is really
+// missing, the count differs anyway, and the result is only an upper bound.
+func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, error) {
+	edges, err := v.sourceList(ctx, l)
+	if err != nil {
+		return 0, err
+	}
+	count := len(edges)
+	for part := range slices.Chunk(edges, lookupBatch) {
+		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+		for _, e := range part {
+			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
+		}
+		response, err := load.CallWithRetry(ctx, v.target.Graph.HasEdges, request)
+		if err != nil {
+			return 0, err
+		}
+		if len(response.GetExists()) != len(part) {
+			return 0, fmt.Errorf("the server returned %d results for %d edges", len(response.GetExists()), len(part))
+		}
+		var absent []edgeID
+		for i, exists := range response.GetExists() {
+			if !exists {
+				absent = append(absent, part[i])
+			}
+		}
+		missing, err := withoutInactive(ctx, v.inactive, absent, v.endpoints)
+		if err != nil {
+			return 0, err
+		}
+		if count -= len(absent) - len(missing); len(missing) > 0 {
+			break
+		}
+	}
+	return uint64(count), nil
+}
+
+// compareCounters compares counters, again those that differ.
+func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
+	v.report.Counters += uint64(len(rows))
+	for attempt := 1; len(rows) > 0; attempt++ {
+		_, have, err := v.counters.ReadBoth(ctx, rows)
+		if err != nil {
+			return err
+		}
+		var left []*load.CounterRow
+		for i, row := range rows {
+			if row.Vanished || row.Err != nil || row.Value == have[i].GetValue() {
+				continue
+			}
+			left = append(left, row)
+			if attempt == maxRechecks {
+				v.addDifference(Difference{"counter", cli.FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10), strconv.FormatInt(have[i].GetValue(), 10)})
+			}
+		}
+		if rows = left; attempt == maxRechecks {
+			return nil
+		}
+		if len(rows) > 0 {
+			if err := retry.Sleep(ctx, recheckDelay); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package migrate
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func TestRemedies(t *testing.T) {
+	id := edgeID{0, 1, 2}
+	v := &verifier{types: []comparedType{{Mapping: &Mapping{Type: "like"}}}, seenInSource: map[edgeID]bool{}}
+	row := func() *sourceEdge {
+		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
+	}
+	own := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
+	if m := v.repairMutation(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
+		t.Errorf("other properties, no time in the source: %v", m)
+	}
+	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
+		t.Errorf("missing: %v", m)
+	}
+	if m := v.repairMutation(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
+		t.Errorf("extra: %v", m)
+	}
+	if v.seenInSource[id] = true; v.repairMutation(id, nil, own) != nil {
+		t.Error("an edge that the source had is deleted")
+	}
+}
+
+// Facts come back sorted, one an edge, whatever fits into memory at once.
+func TestFactsAreSorted(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 3))
+	for _, last := range []bool{false, true} {
+		s := &edgeSorter{dir: t.TempDir()}
+		defer s.close()
+		want := map[edgeID]int64{}
+		for i := range 3000 {
+			f := edgeRecord{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
+			if _, known := want[f.edgeID]; !known || last {
+				want[f.edgeID] = f.time
+			}
+			if err := s.add(f); err != nil {
+				t.Fatal(err)
+			}
+			if rng.IntN(500) == 0 {
+				if err := s.spill(); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		m, err := s.sorted(last)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var before edgeRecord
+		for f, err := m.next(); err == nil; f, err = m.next() {
+			if before.edgeID.compare(f.edgeID) > 0 || want[f.edgeID] != f.time {
+				t.Fatalf("%+v after %+v, want time %d", f, before, want[f.edgeID])
+			}
+			delete(want, f.edgeID)
+			before = f
+		}
+		if len(want) > 0 {
+			t.Errorf("%d edges are missing", len(want))
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package migrate
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	// lookupBatch is how many edges are looked up together, by up to lookupConcurrency concurrent calls.
+	lookupBatch       = 200
+	lookupConcurrency = 16
+	// maxInactive bounds the cache of inactive vertices to a few tens of MB.
+	maxInactive = 500_000
+)
+
+type vertexID struct {
+	vertexType string
+	id         uint64
+}
+
+// inactiveVertices finds the vertices that are hidden, or are being hidden, restored or deleted.
+// Reads do not return their edges, so these cannot be compared with a source. Only inactive
+// vertices are cached: an active one may be hidden at any moment.
+type inactiveVertices struct {
+	client lianav1.GraphClient
+	known  map[vertexID]bool
+}
+
+// cached reports whether any of the vertices was found to be inactive earlier.
+func (s *inactiveVertices) cached(vertices []vertexID) bool {
+	return slices.ContainsFunc(vertices, func(v vertexID) bool { return s.known[v] })
+}
+
+// withoutInactive removes, in place, the items that have an inactive vertex.
+func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID) ([]T, error) {
+	if s.known == nil || len(s.known) > maxInactive {
+		s.known = make(map[vertexID]bool)
+	}
+	states := make(map[vertexID]*lianav1.VertexState)
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(lookupConcurrency)
+	for _, item := range items {
+		vertices := verticesOf(item)
+		for _, v := range vertices {
+			if states[v] != nil || s.cached(vertices) {
+				continue
+			}
+			state := new(lianav1.VertexState)
+			states[v] = state
+			workers.Go(func() error {
+				job, err := load.CallWithRetry(ctx, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
+				*state = job.GetState()
+				return err
+			})
+		}
+	}
+	if err := workers.Wait(); err != nil {
+		return nil, err
+	}
+	for v, state := range states {
+		if *state != lianav1.VertexState_VERTEX_ACTIVE {
+			s.known[v] = true
+		}
+	}
+	return slices.DeleteFunc(items, func(item T) bool { return s.cached(verticesOf(item)) }), nil
+}
