@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
+func TestLoadKey(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -33,7 +33,7 @@ func TestTheKeyComesFromAFileOrTheEnvironment(t *testing.T) {
 	}
 }
 
-func TestNoKeyGoesInTheClearToAnotherMachine(t *testing.T) {
+func TestKeyRequiresTLSForRemoteHosts(t *testing.T) {
 	for _, c := range []struct {
 		flags TLSOptions
 		addr  string

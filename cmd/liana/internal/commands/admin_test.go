@@ -24,32 +24,32 @@ import (
 
 func TestSchemaAndStatus(t *testing.T) {
 	_, addr := startFake(t)
-	if out := must(t, "schema", "show", "--addr", addr); out != graph.DefaultSchema().YAML() {
+	if out := mustRun(t, "schema", "show", "--addr", addr); out != graph.DefaultSchema().YAML() {
 		t.Errorf("got %q", out)
 	}
-	if s := asMessage(t, new(lianav1.GetSchemaResponse), "schema", "show", "--addr", addr); s.Version != 1 {
+	if s := runJSON(t, new(lianav1.GetSchemaResponse), "schema", "show", "--addr", addr); s.Version != 1 {
 		t.Errorf("got %v", s)
 	}
-	out := must(t, "status", "--addr", addr)
+	out := mustRun(t, "status", "--addr", addr)
 	for _, text := range []string{"cluster  c1", "0-2047", "unhealthy", "unknown"} {
 		if !strings.Contains(out, text) {
 			t.Errorf("status lacks %q:\n%s", text, out)
 		}
 	}
-	asMessage(t, new(lianav1.GetStatusResponse), "status", "--addr", addr)
+	runJSON(t, new(lianav1.GetStatusResponse), "status", "--addr", addr)
 }
 
 func TestCheckExitCodes(t *testing.T) {
 	f, addr := startFake(t)
 	f.check = []*lianav1.CheckResponse{{Lists: 1, ListsTotal: 2}, {Lists: 2, Edges: 5, ListsTotal: 2, Done: true}}
-	if out := must(t, "check", "--addr", addr); out != "2 lists, 5 edges: clean\n" {
+	if out := mustRun(t, "check", "--addr", addr); out != "2 lists, 5 edges: clean\n" {
 		t.Errorf("got %q", out)
 	}
-	asMessage(t, new(lianav1.CheckResponse), "check", "--addr", addr)
+	runJSON(t, new(lianav1.CheckResponse), "check", "--addr", addr)
 	if f.wholeCluster {
 		t.Error("the whole cluster was checked unasked")
 	}
-	if must(t, "check", "--addr", addr, "--cluster"); !f.wholeCluster {
+	if mustRun(t, "check", "--addr", addr, "--cluster"); !f.wholeCluster {
 		t.Error("--cluster was not asked for")
 	}
 	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "excludes --cluster")
@@ -62,7 +62,7 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 
 	f.check = []*lianav1.CheckResponse{{Lists: 2, Edges: 5, RepairedFaults: 3, Repaired: []string{"note:7 lacked an edge"}, Done: true}}
-	if out := must(t, "check", "--repair", "--addr", addr); out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: clean, 3 repaired\n" {
+	if out := mustRun(t, "check", "--repair", "--addr", addr); out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: clean, 3 repaired\n" {
 		t.Errorf("got %q", out)
 	}
 	f.check = []*lianav1.CheckResponse{{Lists: 1}}
@@ -72,11 +72,11 @@ func TestCheckExitCodes(t *testing.T) {
 
 func TestCheckOffline(t *testing.T) {
 	var dir string
-	resp, fault := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
+	resp, checkErr := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
 	s := Config{checkOffline: func(_ context.Context, d string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error) {
 		dir = d
 		progress(&lianav1.CheckResponse{Lists: 1, ListsTotal: 3})
-		return resp, fault
+		return resp, checkErr
 	}}
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, 0)
 	if dir != "/data" {
@@ -84,12 +84,12 @@ func TestCheckOffline(t *testing.T) {
 	}
 	resp.Faults = 1
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitFaults)
-	resp, fault = nil, errors.New("the directory is in use")
+	resp, checkErr = nil, errors.New("the directory is in use")
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitNotChecked, "in use")
 }
 
-// TestCheckOfALostState: an empty store is clean, but not where a node has run.
-func TestCheckOfALostState(t *testing.T) {
+// TestCheckOfflineDetectsLostState: an empty store is clean, but not where a node has run.
+func TestCheckOfflineDetectsLostState(t *testing.T) {
 	dir := t.TempDir()
 	d, err := datadir.Open(dir, datadir.Options{Shards: 1})
 	if err != nil {
@@ -108,10 +108,10 @@ func TestCheckOfALostState(t *testing.T) {
 
 func TestExport(t *testing.T) {
 	f, addr := startFake(t)
-	likesOf(f, 3)
+	addLikes(f, 3)
 	f.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend"})
 	f.put("follow", 1, 2, 6, nil)
-	rows, err := csv.NewReader(strings.NewReader(must(t, "export", "edges", "--addr", addr))).ReadAll()
+	rows, err := csv.NewReader(strings.NewReader(mustRun(t, "export", "edges", "--addr", addr))).ReadAll()
 	if err != nil || len(rows) != 6 || strings.Join(rows[0], ",") != "src,type,dst,time,properties" {
 		t.Fatalf("got %q, %v", rows, err)
 	}
@@ -119,7 +119,7 @@ func TestExport(t *testing.T) {
 	if !slices.ContainsFunc(rows, func(row []string) bool { return slices.Equal(row, want) }) {
 		t.Errorf("no row %q in %q", want, rows)
 	}
-	out := must(t, "export", "edges", "--type", "follow", "--format", "jsonl", "--addr", addr)
+	out := mustRun(t, "export", "edges", "--type", "follow", "--format", "jsonl", "--addr", addr)
 	if strings.Contains(out, " ") {
 		t.Errorf("not compact: %q", out) // protojson alone may put spaces in, build by build
 	}
@@ -129,16 +129,16 @@ func TestExport(t *testing.T) {
 	}
 }
 
-func TestExportToAFileIsWholeOrAbsent(t *testing.T) {
+func TestExportToFileIsAtomic(t *testing.T) {
 	f, addr := startFake(t)
-	likesOf(f, 3)
+	addLikes(f, 3)
 	dir := t.TempDir()
 	name := filepath.Join(dir, "edges.csv")
 	var summary struct {
 		Edges int
 		File  string
 	}
-	out := must(t, "export", "edges", "--output", name, "-o", "json", "--addr", addr)
+	out := mustRun(t, "export", "edges", "--output", name, "-o", "json", "--addr", addr)
 	if err := json.Unmarshal([]byte(out), &summary); err != nil || summary.Edges != 3 || summary.File != name {
 		t.Errorf("got %q, %v", out, err)
 	}
@@ -146,7 +146,7 @@ func TestExportToAFileIsWholeOrAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.fault(func(n int) error {
+	f.setBatchHook(func(n int) error {
 		if n == 2 {
 			return status.Error(codes.Internal, "a page is damaged")
 		}
@@ -162,14 +162,14 @@ func TestExportToAFileIsWholeOrAbsent(t *testing.T) {
 	}
 }
 
-func TestExportedEdgesComeBackByImport(t *testing.T) {
+func TestExportImportRoundTrip(t *testing.T) {
 	from, addr := startFake(t)
-	likesOf(from, 50)
+	addLikes(from, 50)
 	from.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend", "empty": ""})
 	name := filepath.Join(t.TempDir(), "edges.csv")
-	must(t, "export", "edges", "--output", name, "--addr", addr)
+	mustRun(t, "export", "edges", "--output", name, "--addr", addr)
 	to, addr := startFake(t)
-	must(t, "import", "edges", name, "--type", "like", "--from", "user", "--to", "note",
+	mustRun(t, "import", "edges", name, "--type", "like", "--from", "user", "--to", "note",
 		"--columns", "src,type,dst,time,properties", "--header", "--addr", addr)
 	if len(to.edges) != 51 {
 		t.Errorf("%d edges came back", len(to.edges))
@@ -221,14 +221,14 @@ func TestCacheCommands(t *testing.T) {
 		{[]string{"stats"}, []string{"TIER    FIGURE", "redis   hits           12345678  1", "redis   misses: stale  2         -", "feeder  lag_seconds    -         0.25"}},
 		{[]string{"drop", "note:7"}, []string{"dropped"}},
 	} {
-		out := must(t, append([]string{"cache", "--addr", addr}, c.args...)...)
+		out := mustRun(t, append([]string{"cache", "--addr", addr}, c.args...)...)
 		for _, text := range c.says {
 			if !strings.Contains(out, text) {
 				t.Errorf("%v lacks %q:\n%s", c.args, text, out)
 			}
 		}
 	}
-	if m := asMessage(t, new(lianav1.GetCacheStatsResponse), "cache", "stats", "--addr", addr); len(m.GetNodes()) != 2 {
+	if m := runJSON(t, new(lianav1.GetCacheStatsResponse), "cache", "stats", "--addr", addr); len(m.GetNodes()) != 2 {
 		t.Errorf("stats as JSON: %v", m)
 	}
 	liana("cache", "drop", "--addr", addr, "seven").expect(t, exitUsage, "VERTEX: want type:id")

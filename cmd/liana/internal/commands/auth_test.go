@@ -15,17 +15,17 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// keyFake makes one key.
-type keyFake struct {
+// fakeAuthServer makes one key.
+type fakeAuthServer struct {
 	lianav1.UnimplementedAuthServer
 	created atomic.Pointer[lianav1.CreateKeyRequest]
 }
 
-func (*keyFake) ListKeys(context.Context, *lianav1.ListKeysRequest) (*lianav1.ListKeysResponse, error) {
+func (*fakeAuthServer) ListKeys(context.Context, *lianav1.ListKeysRequest) (*lianav1.ListKeysResponse, error) {
 	return &lianav1.ListKeysResponse{}, nil
 }
 
-func (f *keyFake) CreateKey(_ context.Context, req *lianav1.CreateKeyRequest) (*lianav1.CreateKeyResponse, error) {
+func (f *fakeAuthServer) CreateKey(_ context.Context, req *lianav1.CreateKeyRequest) (*lianav1.CreateKeyResponse, error) {
 	f.created.Store(req)
 	if req.GetName() == "lost" {
 		return nil, status.Error(codes.Unavailable, "connection reset")
@@ -33,17 +33,17 @@ func (f *keyFake) CreateKey(_ context.Context, req *lianav1.CreateKeyRequest) (*
 	return &lianav1.CreateKeyResponse{Key: &lianav1.ApiKey{Id: req.GetId()}}, nil
 }
 
-// full is a file on a disk without room.
-type full struct{}
+// fullDiskWriter is a file on a disk without room.
+type fullDiskWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // Once there is a first key, nobody gets in who does not have it.
 func TestAKeyThatCannotBeSavedIsNotCreated(t *testing.T) {
 	f, addr := startFake(t)
 	args := []string{"auth", "create-key", "ops", "--role", "admin", "--addr", addr}
 	var stderr bytes.Buffer
-	code := Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: full{}, Stderr: &stderr})
+	code := Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: fullDiskWriter{}, Stderr: &stderr})
 	if code != exitFailed || f.keys.created.Load() != nil {
 		t.Errorf("exit code %d, created %v:\n%s", code, f.keys.created.Load(), &stderr)
 	}

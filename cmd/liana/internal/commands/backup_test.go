@@ -15,9 +15,9 @@ import (
 )
 
 // dump is all edges of a server, in an order that does not depend on its shards.
-func (s *realServer) dump() string {
+func (s *lianadProcess) dump() string {
 	s.t.Helper()
-	lines := strings.Split(s.do("export edges"), "\n")
+	lines := strings.Split(s.run("export edges"), "\n")
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }
@@ -26,21 +26,21 @@ func (s *realServer) dump() string {
 // shards, gets the last state, and is what the first one was.
 func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	testenv.Integration(t)
-	first := startReal(t, "--replication", "3")
+	first := startLianad(t, "--replication", "3")
 	for range 2 {
-		startReal(t, "--join", first.peer)
+		startLianad(t, "--join", first.peer)
 	}
 	// The other cluster does not have this counter; it comes with the backup, counted.
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
-	text := strings.Replace(first.do("schema show"), "  metrics:\n", derived, 1)
+	text := strings.Replace(first.run("schema show"), "  metrics:\n", derived, 1)
 	if err := os.WriteFile(schema, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	first.do("schema put " + schema)
-	first.do("demo --likes 3000")
-	first.do("edge add user:5 published note:88888888")
-	first.do("edge add user:6 favorite note:88888888")
+	first.run("schema put " + schema)
+	first.run("demo --likes 3000")
+	first.run("edge add user:5 published note:88888888")
+	first.run("edge add user:6 favorite note:88888888")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 
 	ctx, stop := context.WithCancel(context.Background())
@@ -58,23 +58,23 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	}
 	stop()
 	writers.Wait()
-	last := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
-	again := asInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
+	last := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
+	again := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	if *again.WrittenBytes*10 > last.StoredBytes {
 		t.Errorf("a backup of what did not change has written %d bytes of %d", *again.WrittenBytes, last.StoredBytes)
 	}
 
-	to := startReal(t, "--shards", "3")
-	to.do("edge add user:1 like note:99999999")
+	to := startLianad(t, "--shards", "3")
+	to.run("edge add user:1 like note:99999999")
 	liana("--addr", to.addr, "restore", dir, "--scratch", scratch).expect(t, exitUsage, "--yes")
 	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes").expect(t, 0)
 	if got, want := to.dump(), first.dump(); got != want {
 		t.Errorf("%d bytes were restored of %d", len(got), len(want))
 	}
-	if out := to.do("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
+	if out := to.run("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
 		t.Errorf("favourites received: %s", out)
 	}
-	if out := to.do("check --cluster"); !strings.Contains(out, "clean") {
+	if out := to.run("check --cluster"); !strings.Contains(out, "clean") {
 		t.Errorf("check: %s", out)
 	}
 	liana("backup", "prune", dir, "--keep", "1").expect(t, 0)
@@ -84,7 +84,7 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	}
 }
 
-func asInfo(t *testing.T, r result) (i backupInfo) {
+func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 	t.Helper()
 	r.expect(t, 0)
 	if err := json.Unmarshal([]byte(r.stdout), &i); err != nil {
@@ -94,11 +94,11 @@ func asInfo(t *testing.T, r result) (i backupInfo) {
 }
 
 // What a broken off import had written before a restore may be gone: it begins anew.
-func TestAnImportBeginsAnewAfterARestore(t *testing.T) {
-	s := startReal(t)
+func TestImportRestartsAfterRestore(t *testing.T) {
+	s := startLianad(t)
 	dir := filepath.Join(t.TempDir(), "backups")
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
-	args := importArgs(s.addr, write(t, "1,1\n1,2\nno number,3\n"))
+	args := importArgs(s.addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
 	liana(args...).expect(t, exitFailed, "stopped at a bad row")
 	liana(args...).expect(t, exitFailed, "going on behind line 2")
 	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", t.TempDir()).expect(t, 0)
@@ -111,8 +111,8 @@ func TestAnImportBeginsAnewAfterARestore(t *testing.T) {
 // (CASES 24) A backup that breaks off is none, and one that is damaged is refused before the
 // cluster is touched.
 func TestBrokenBackupsChangeNothing(t *testing.T) {
-	s := startReal(t)
-	s.do("demo --likes 20000")
+	s := startLianad(t)
+	s.run("demo --likes 20000")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	done := make(chan result, 1)
 	go func() { done <- liana("--addr", s.addr, "--timeout", "2s", "backup", "create", dir, "--rate", "1") }()
@@ -128,7 +128,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	}
 	s.start()
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
-	s.do("edge add user:1 like note:99999999")
+	s.run("edge add user:1 like note:99999999")
 	before := s.dump()
 	blocks, err := filepath.Glob(filepath.Join(dir, "blocks", "*", "*"))
 	if err != nil || len(blocks) == 0 {

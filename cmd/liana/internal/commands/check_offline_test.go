@@ -9,8 +9,8 @@ import (
 )
 
 func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
-	s := startReal(t)
-	s.do("edge add user:1 like note:1")
+	s := startLianad(t)
+	s.run("edge add user:1 like note:1")
 	s.kill()
 	d, err := datadir.Open(s.dir, datadir.Options{ReadOnly: true})
 	if err != nil {

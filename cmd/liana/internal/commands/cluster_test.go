@@ -29,7 +29,7 @@ func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*l
 }
 
 func (f *fakeServer) SplitShard(req *lianav1.SplitShardRequest, stream grpc.ServerStreamingServer[lianav1.SplitShardResponse]) error {
-	f.note("split", req)
+	f.record("split", req)
 	for i := range 3 {
 		done := i == 2
 		if done && req.GetShard() == 9 {
@@ -43,7 +43,7 @@ func (f *fakeServer) SplitShard(req *lianav1.SplitShardRequest, stream grpc.Serv
 }
 
 func (f *fakeServer) Rebalance(req *lianav1.RebalanceRequest, stream grpc.ServerStreamingServer[lianav1.RebalanceResponse]) error {
-	f.note("rebalance", req)
+	f.record("rebalance", req)
 	for i := range uint32(3) {
 		if err := stream.Send(&lianav1.RebalanceResponse{MovesDone: i, MovesLeft: 2 - i, Done: i == 2, Moves: []string{"shard 1: bbbb to aaaa"}}); err != nil {
 			return err
@@ -55,15 +55,15 @@ func (f *fakeServer) Rebalance(req *lianav1.RebalanceRequest, stream grpc.Server
 // PutSchema takes each text but "bad", and knows the one that it has.
 func (f *fakeServer) PutSchema(_ context.Context, req *lianav1.PutSchemaRequest) (*lianav1.PutSchemaResponse, error) {
 	old, _ := f.last["schema"].(*lianav1.PutSchemaRequest)
-	f.note("schema", req)
+	f.record("schema", req)
 	if strings.HasPrefix(req.GetYaml(), "bad") {
 		return nil, status.Error(codes.InvalidArgument, "edge type like is missing")
 	}
 	return &lianav1.PutSchemaResponse{Version: 2, Changed: old.GetYaml() != req.GetYaml()}, nil
 }
 
-// note keeps the newest request of a call.
-func (f *fakeServer) note(call string, req any) {
+// record keeps the newest request of a call.
+func (f *fakeServer) record(call string, req any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.last[call] = req
@@ -71,7 +71,7 @@ func (f *fakeServer) note(call string, req any) {
 
 func TestClusterStatus(t *testing.T) {
 	_, addr := startFake(t)
-	out := must(t, "cluster", "status", "--addr", addr)
+	out := mustRun(t, "cluster", "status", "--addr", addr)
 	for _, text := range []string{
 		"version 7, level 2", "draining, UNREACHABLE",
 		"aaaa, splitting: slots from 1024 on go to shard 5",
@@ -81,14 +81,14 @@ func TestClusterStatus(t *testing.T) {
 			t.Errorf("status lacks %q:\n%s", text, out)
 		}
 	}
-	s := asMessage(t, new(lianav1.GetClusterResponse), "cluster", "status", "--addr", addr).GetShards()[0]
+	s := runJSON(t, new(lianav1.GetClusterResponse), "cluster", "status", "--addr", addr).GetShards()[0]
 	if s.GetSplittingInto() != 5 || s.GetSplittingAt() != 1024 {
 		t.Errorf("a split in JSON: %v", s)
 	}
 }
 
 // A drained node can be removed once the moves of its replicas are over, not only its replicas gone.
-func TestANodeIsEmptyWhenNothingMovesFromIt(t *testing.T) {
+func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
 	a := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{{MovingFrom: "a", Replicas: []*lianav1.ClusterReplica{{Node: "b"}}}}}
 	for node, want := range map[string]int{"a": 1, "b": 1, "c": 0} {
 		if got := replicasOn(a, node); got != want {
@@ -97,20 +97,20 @@ func TestANodeIsEmptyWhenNothingMovesFromIt(t *testing.T) {
 	}
 }
 
-func TestClusterSplitAndRebalanceWaitForTheEnd(t *testing.T) {
+func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	f, addr := startFake(t)
-	if out := must(t, "cluster", "split", "0", "--at", "1024", "--addr", addr); out != "shard 5 has slots 1024 to 2047\n" {
+	if out := mustRun(t, "cluster", "split", "0", "--at", "1024", "--addr", addr); out != "shard 5 has slots 1024 to 2047\n" {
 		t.Errorf("split says %q", out)
 	}
 	if req := f.last["split"].(*lianav1.SplitShardRequest); req.GetShard() != 0 || req.GetAt() != 1024 {
 		t.Errorf("asked for %v", req)
 	}
-	if s := asMessage(t, new(lianav1.SplitShardResponse), "cluster", "split", "0", "--addr", addr); s.GetNewShard() != 5 {
+	if s := runJSON(t, new(lianav1.SplitShardResponse), "cluster", "split", "0", "--addr", addr); s.GetNewShard() != 5 {
 		t.Errorf("split in JSON: %v", s)
 	}
 	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before it was done")
 	liana("cluster", "split", "x", "--addr", addr).expect(t, exitUsage, "want a number")
-	if out := must(t, "cluster", "rebalance", "--dry-run", "--addr", addr); out != "shard 1: bbbb to aaaa\nmoves made: 2, left: 0\n" {
+	if out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr); out != "shard 1: bbbb to aaaa\nmoves made: 2, left: 0\n" {
 		t.Errorf("rebalance says %q", out)
 	}
 	if !f.last["rebalance"].(*lianav1.RebalanceRequest).GetDryRun() {
@@ -120,20 +120,20 @@ func TestClusterSplitAndRebalanceWaitForTheEnd(t *testing.T) {
 
 func TestSchemaPut(t *testing.T) {
 	f, addr := startFake(t)
-	file := write(t, "vertex_types: []\n")
-	if out := must(t, "schema", "put", file, "--addr", addr); out != "version 2 is in force\n" {
+	file := writeTempFile(t, "vertex_types: []\n")
+	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "version 2 is in force\n" {
 		t.Errorf("put says %q", out)
 	}
 	if got := f.last["schema"].(*lianav1.PutSchemaRequest).GetYaml(); got != "vertex_types: []\n" {
 		t.Errorf("the server was sent %q", got)
 	}
-	if out := must(t, "schema", "put", file, "--addr", addr); out != "version 2 says the same already\n" {
+	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "version 2 says the same already\n" {
 		t.Errorf("put again says %q", out)
 	}
-	if a := asMessage(t, new(lianav1.PutSchemaResponse), "schema", "put", file, "--addr", addr); a.GetChanged() || a.GetVersion() != 2 {
+	if a := runJSON(t, new(lianav1.PutSchemaResponse), "schema", "put", file, "--addr", addr); a.GetChanged() || a.GetVersion() != 2 {
 		t.Errorf("put in JSON: %v", a)
 	}
-	liana("schema", "put", write(t, "bad"), "--addr", addr).expect(t, 1, "edge type like is missing")
+	liana("schema", "put", writeTempFile(t, "bad"), "--addr", addr).expect(t, 1, "edge type like is missing")
 	liana("schema", "put", file+".none", "--addr", addr).expect(t, 1, "no such file")
 	liana("schema", "put", "--addr", addr).expect(t, exitUsage)
 }

@@ -11,7 +11,7 @@ func TestCounterCommands(t *testing.T) {
 	f, addr := startFake(t)
 	incr := func(line string) *lianav1.IncrByResponse {
 		t.Helper()
-		return asMessage(t, new(lianav1.IncrByResponse), strings.Fields("--addr "+addr+" counter incr "+line)...)
+		return runJSON(t, new(lianav1.IncrByResponse), strings.Fields("--addr "+addr+" counter incr "+line)...)
 	}
 	for _, step := range []struct {
 		line    string
@@ -41,22 +41,22 @@ func TestCounterCommands(t *testing.T) {
 	}
 	liana("counter", "incr", "--key", "daily", "9", "--addr", addr).expect(t, exitFailed, "overflow")
 
-	one := asMessage(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "views", "shares", "--addr", addr)
+	one := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "views", "shares", "--addr", addr)
 	if len(one.Counters) != 2 || one.Counters[0].Value != -5 || one.Counters[1].Exists {
 		t.Errorf("got %v", one)
 	}
-	if all := asMessage(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr); len(all.Counters) != 3 {
+	if all := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr); len(all.Counters) != 3 {
 		t.Errorf("got %v", all)
 	}
-	asMessage(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at", "2030-01-01", "--addr", addr)
+	runJSON(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at", "2030-01-01", "--addr", addr)
 	want := "COUNTER  VALUE  EXISTS  EXPIRES\ndaily    -25    yes     2030-01-01T00:00:00Z\n"
-	if got := must(t, "counter", "get", "--key", "daily", "--addr", addr); got != want {
+	if got := mustRun(t, "counter", "get", "--key", "daily", "--addr", addr); got != want {
 		t.Errorf("got\n%s", got)
 	}
-	if d := asMessage(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr); !d.Changed {
+	if d := runJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr); !d.Changed {
 		t.Errorf("got %v", d)
 	}
-	if got := must(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "held back by a cap") {
+	if got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "held back by a cap") {
 		t.Errorf("got %q", got)
 	}
 }

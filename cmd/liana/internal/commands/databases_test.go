@@ -73,11 +73,11 @@ func startMariaDB(t *testing.T) *databaseServer {
 	t.Helper()
 	binary := testenv.Program(t, "mariadbd")
 	dir := databaseDir(t)
-	as := serviceAccount(t, dir)
+	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	install := exec.Command("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal",
 		"--skip-test-db", "--datadir="+data, "--tmpdir="+dir) // a server that starts removes others' tables from its own
-	install.SysProcAttr, install.Dir = as, dir
+	install.SysProcAttr, install.Dir = attrs, dir
 	runTool(t, install)
 	s := &databaseServer{t: t, scheme: "mysql", addr: freeport.Addr()}
 	_, port, _ := strings.Cut(s.addr, ":")
@@ -85,7 +85,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 		c := exec.Command(binary, "--no-defaults", "--datadir="+data, "--socket="+filepath.Join(dir, "socket"), "--port="+port,
 			"--bind-address=127.0.0.1", "--default-time-zone=+05:30", "--innodb-flush-log-at-trx-commit=1", "--sql-mode=",
 			"--innodb-buffer-pool-size=64M", "--performance-schema=off", "--skip-log-bin", "--tmpdir="+dir)
-		c.SysProcAttr, c.Dir = as, dir
+		c.SysProcAttr, c.Dir = attrs, dir
 		return c
 	}
 	s.start()
@@ -107,7 +107,7 @@ func startPostgres(t *testing.T) *databaseServer {
 		t.Skip("PostgreSQL is not installed (package postgresql)")
 	}
 	bin, dir := filepath.Dir(found[len(found)-1]), databaseDir(t)
-	as := serviceAccount(t, dir)
+	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	password := filepath.Join(dir, "password")
 	if err := os.WriteFile(password, []byte(sourcePassword), 0o644); err != nil {
@@ -115,14 +115,14 @@ func startPostgres(t *testing.T) *databaseServer {
 	}
 	install := exec.Command(filepath.Join(bin, "initdb"), "-D", data, "-U", "root", "-A", "scram-sha-256", "--pwfile="+password,
 		"-E", "UTF8", "--locale=C", "--no-sync")
-	install.SysProcAttr, install.Dir = as, dir
+	install.SysProcAttr, install.Dir = attrs, dir
 	runTool(t, install)
 	s := &databaseServer{t: t, scheme: "postgres", addr: freeport.Addr()}
 	_, port, _ := strings.Cut(s.addr, ":")
 	s.command = func() *exec.Cmd {
 		c := exec.Command(filepath.Join(bin, "postgres"), "-D", data, "-p", port, "-c", "listen_addresses=127.0.0.1",
 			"-c", "unix_socket_directories=", "-c", "fsync=off", "-c", "timezone=Asia/Kolkata")
-		c.SysProcAttr, c.Dir = as, dir
+		c.SysProcAttr, c.Dir = attrs, dir
 		return c
 	}
 	s.start()
@@ -173,7 +173,7 @@ func (s *databaseServer) open(account, database string) (*sql.DB, error) {
 			return nil, err
 		}
 		config.Password = sourcePassword
-		return answering(stdlib.OpenDB(*config))
+		return pingOrClose(stdlib.OpenDB(*config))
 	}
 	config := mysql.NewConfig()
 	config.User, config.Net, config.Addr, config.DBName = account, "tcp", s.addr, database
@@ -182,10 +182,10 @@ func (s *databaseServer) open(account, database string) (*sql.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	return answering(sql.OpenDB(connector))
+	return pingOrClose(sql.OpenDB(connector))
 }
 
-func answering(db *sql.DB) (*sql.DB, error) {
+func pingOrClose(db *sql.DB) (*sql.DB, error) {
 	if err := db.Ping(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}

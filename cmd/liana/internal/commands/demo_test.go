@@ -10,7 +10,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func TestDemoStreamHasTheShapeOfTheRealOne(t *testing.T) {
+func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 	likes := generateLikes(1, demoLikes)
 	users, notes, pairs := map[uint64]int{}, map[uint64]int{}, map[[2]uint64]bool{}
 	for _, like := range likes {
@@ -38,8 +38,8 @@ func TestDemoStreamHasTheShapeOfTheRealOne(t *testing.T) {
 		top += n
 	}
 	// The real stream: the top note has 1,812 likes, the top 1 % of notes 41 % of all.
-	if most := degrees[len(degrees)-1]; most < 900 || most > 5000 {
-		t.Errorf("the top note has %d likes", most)
+	if largest := degrees[len(degrees)-1]; largest < 900 || largest > 5000 {
+		t.Errorf("the top note has %d likes", largest)
 	}
 	if fraction := float64(top) / demoLikes; fraction < 0.3 || fraction > 0.6 {
 		t.Errorf("the top notes have %.2f of the likes", fraction)
@@ -52,26 +52,26 @@ func TestDemoStreamHasTheShapeOfTheRealOne(t *testing.T) {
 func TestDemo(t *testing.T) {
 	f, addr := startFake(t)
 	var result demoResult
-	if err := json.Unmarshal([]byte(must(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result); err != nil {
+	if err := json.Unmarshal([]byte(mustRun(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result); err != nil {
 		t.Fatal(err)
 	}
 	if result.Created != 5000 || result.Existing != 0 || f.size() != 5000 {
 		t.Errorf("%+v, %d edges", result, f.size())
 	}
-	has := asMessage(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote, "--addr", addr)
+	has := runJSON(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote, "--addr", addr)
 	if !has.Exists {
 		t.Error("the shown liker does not like the shown note")
 	}
 	// All the commands it shows work, also when it is loaded twice.
 	f.check = []*lianav1.CheckResponse{{Done: true}}
-	tour := must(t, "demo", "--likes", "5000", "--addr", addr)
-	if !strings.Contains(tour, "already there 5000") {
-		t.Errorf("got %s", tour)
+	output := mustRun(t, "demo", "--likes", "5000", "--addr", addr)
+	if !strings.Contains(output, "already there 5000") {
+		t.Errorf("got %s", output)
 	}
 	shown := 0
-	for line := range strings.Lines(tour) {
+	for line := range strings.Lines(output) {
 		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "liana "); ok {
-			must(t, strings.Fields(command)...)
+			mustRun(t, strings.Fields(command)...)
 			shown++
 		}
 	}

@@ -77,7 +77,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 		compareReplica(t, g, "user", lianav1.Direction_OUT, model.out)
 		compareReplica(t, g, "note", lianav1.Direction_IN, model.in)
 	}
-	if out := nodes[0].do("check --cluster"); !strings.Contains(out, "clean") {
+	if out := nodes[0].run("check --cluster"); !strings.Contains(out, "clean") {
 		t.Errorf("check: %s", out)
 	}
 }
@@ -112,7 +112,7 @@ func (m *likeModel) delete(user, note uint64) {
 }
 
 // send repeats the pending mutations until all of them are acknowledged.
-func (m *likeModel) send(t *testing.T, s *realServer) {
+func (m *likeModel) send(t *testing.T, s *lianadProcess) {
 	t.Helper()
 	g := lianav1.NewGraphClient(s.dial())
 	err := retryFor(time.Minute, func() error {
@@ -155,10 +155,10 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 }
 
 // startThreeNodes starts a cluster and waits until every shard has a leader and three voters.
-func startThreeNodes(t *testing.T) []*realServer {
+func startThreeNodes(t *testing.T) []*lianadProcess {
 	t.Helper()
-	first := startReal(t, "--replication", "3")
-	nodes := []*realServer{first, startReal(t, "--join", first.peer), startReal(t, "--join", first.peer)}
+	first := startLianad(t, "--replication", "3")
+	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
 	client := lianav1.NewClusterClient(first.dial())
 	eventually(t, "every shard has three voters", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -173,21 +173,21 @@ func startThreeNodes(t *testing.T) []*realServer {
 }
 
 // crashAll kills all nodes and restarts them together, because none becomes ready without a quorum.
-func crashAll(t *testing.T, nodes []*realServer) {
+func crashAll(t *testing.T, nodes []*lianadProcess) {
 	t.Helper()
 	for _, node := range nodes {
 		node.kill()
 	}
 	var starts errgroup.Group
 	for _, node := range nodes {
-		starts.Go(node.listen)
+		starts.Go(node.launch)
 	}
 	if err := starts.Wait(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (s *realServer) dial() *grpc.ClientConn {
+func (s *lianadProcess) dial() *grpc.ClientConn {
 	s.t.Helper()
 	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -198,7 +198,7 @@ func (s *realServer) dial() *grpc.ClientConn {
 }
 
 // retry is do for an idempotent command that may fail while leaders change.
-func (s *realServer) retry(line string) string {
+func (s *lianadProcess) retry(line string) string {
 	s.t.Helper()
 	var r result
 	err := retryFor(time.Minute, func() error {

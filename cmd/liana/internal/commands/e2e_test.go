@@ -37,8 +37,8 @@ var buildServer = sync.OnceValues(func() (binary string, err error) {
 	return binary, nil
 })
 
-// realServer is a running lianad.
-type realServer struct {
+// lianadProcess is a running lianad.
+type lianadProcess struct {
 	t         *testing.T
 	binary    string
 	dir, addr string
@@ -50,9 +50,9 @@ type realServer struct {
 	awaitReady func()
 }
 
-// startReal starts lianad over a new data directory and waits until it serves. Where it founds a
+// startLianad starts lianad over a new data directory and waits until it serves. Where it founds a
 // cluster, that has four shards on any machine.
-func startReal(t *testing.T, flags ...string) *realServer {
+func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	t.Helper()
 	binary, err := buildServer()
 	if err != nil {
@@ -61,12 +61,12 @@ func startReal(t *testing.T, flags ...string) *realServer {
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	s := &realServer{t: t, binary: binary, dir: t.TempDir(), flags: flags}
+	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: flags}
 	for try := 1; ; try++ {
 		// Fixed ports, so that the server comes back under the same addresses. Until it listens
 		// somebody else may take them.
 		s.addr, s.peer = freeport.Addr(), freeport.Addr()
-		err := s.listen()
+		err := s.launch()
 		if err == nil {
 			break
 		}
@@ -78,18 +78,18 @@ func startReal(t *testing.T, flags ...string) *realServer {
 	return s
 }
 
-// startLimit is how long a server may take until it serves.
-const startLimit = 2 * time.Minute
+// startTimeout is how long a server may take until it serves.
+const startTimeout = 2 * time.Minute
 
-func (s *realServer) start() {
+func (s *lianadProcess) start() {
 	s.t.Helper()
-	if err := s.listen(); err != nil {
+	if err := s.launch(); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// listen starts the server and returns once it serves.
-func (s *realServer) listen() error {
+// launch starts the server and returns once it serves.
+func (s *lianadProcess) launch() error {
 	s.command = exec.Command(s.binary, append([]string{"start", "--data-dir", s.dir, "--grpc-addr", s.addr,
 		"--http-addr", "127.0.0.1:0", "--resp-addr", "127.0.0.1:0", "--peer-addr", s.peer}, s.flags...)...)
 	var log bytes.Buffer
@@ -101,7 +101,7 @@ func (s *realServer) listen() error {
 	if err := s.command.Start(); err != nil {
 		return err
 	}
-	limit := time.AfterFunc(startLimit, func() { _ = s.command.Process.Kill() }) // ends the read below
+	limit := time.AfterFunc(startTimeout, func() { _ = s.command.Process.Kill() }) // ends the read below
 	lines := bufio.NewReader(stdout)
 	line, err := lines.ReadString('\n')
 	if !limit.Stop() || err != nil || !strings.Contains(line, "grpc="+s.addr) {
@@ -110,7 +110,7 @@ func (s *realServer) listen() error {
 	}
 	s.awaitReady = sync.OnceFunc(func() {
 		if strings.HasPrefix(line, "liana waiting ") {
-			limit.Reset(startLimit)
+			limit.Reset(startTimeout)
 			defer limit.Stop()
 			if _, err := lines.ReadString('\n'); err != nil {
 				s.t.Errorf("the server did not become ready: %v", err)
@@ -121,20 +121,20 @@ func (s *realServer) listen() error {
 }
 
 // kill ends the server as kill -9 does.
-func (s *realServer) kill() {
+func (s *lianadProcess) kill() {
 	_ = s.command.Process.Kill() // it may have ended already
 	_ = s.command.Wait()         // it was killed
 }
 
-// do runs a command line against the server, once it is ready.
-func (s *realServer) do(line string) string {
+// run runs a command line against the server, once it is ready.
+func (s *lianadProcess) run(line string) string {
 	s.t.Helper()
 	s.awaitReady()
-	return must(s.t, strings.Fields("--addr "+s.addr+" "+line)...)
+	return mustRun(s.t, strings.Fields("--addr "+s.addr+" "+line)...)
 }
 
-func TestTourOfARealServer(t *testing.T) {
-	s := startReal(t)
+func TestCommandsAgainstRealServer(t *testing.T) {
+	s := startLianad(t)
 	for _, step := range []struct{ line, want string }{
 		{"edge add user:42 like note:7 --time 2013-09-01", "yes"},
 		{"edge add user:42 like note:7", "no"},
@@ -164,7 +164,7 @@ func TestTourOfARealServer(t *testing.T) {
 		{"status", "LEADER"},
 		{"check", "clean"},
 	} {
-		if out := s.do(step.line); !strings.Contains(out, step.want) {
+		if out := s.run(step.line); !strings.Contains(out, step.want) {
 			t.Errorf("liana %s: no %q in\n%s", step.line, step.want, out)
 		}
 	}
@@ -185,16 +185,16 @@ func TestTourOfARealServer(t *testing.T) {
 	}
 }
 
-func TestPagesOfARealServerHoldEachEdgeOnce(t *testing.T) {
-	s := startReal(t)
+func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
+	s := startLianad(t)
 	const n, page = 200, 7
 	var text strings.Builder
 	for i := range n {
 		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // one time for all, ids in no order
 	}
-	must(t, importArgs(s.addr, write(t, text.String()), "--columns", "src,dst,time_s")...)
+	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
-		return asMessage(t, new(lianav1.ListEdgesResponse), append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
+		return runJSON(t, new(lianav1.ListEdgesResponse), append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
 	}
 	newest := list("--all").Edges
 	oldest := list("--all", "--oldest").Edges
@@ -228,20 +228,20 @@ func srcIDs(edges []*lianav1.Edge) string {
 }
 
 func TestReadYourWriteByToken(t *testing.T) {
-	s := startReal(t)
+	s := startLianad(t)
 	for i := range 20 {
-		added := asMessage(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1), "like", "note:1")
-		count := asMessage(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1", "like", "--in", "--token", added.Token)
+		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1), "like", "note:1")
+		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1", "like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
 			t.Errorf("after %d adds: %d", i+1, count.Count)
 		}
 	}
 }
 
-func TestImportIntoARealServerThatIsKilled(t *testing.T) {
-	s := startReal(t)
+func TestImportSurvivesServerCrashes(t *testing.T) {
+	s := startLianad(t)
 	const n = 30_000
-	name := write(t, bigFile(n, 1, n/2, n))
+	name := writeTempFile(t, bigFile(n, 1, n/2, n))
 	args := importArgs(s.addr, name, "--policy", "skip", "--batch", "200")
 	done := make(chan result, 1)
 	go func() { done <- liana(args...) }()
@@ -258,28 +258,28 @@ func TestImportIntoARealServerThatIsKilled(t *testing.T) {
 	if again := importJSON(t, exitPartial, args...); again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
 		t.Errorf("again: %+v", again)
 	}
-	if out := s.do("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {
+	if out := s.run("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {
 		t.Errorf("check: %s", out)
 	}
 }
 
-func TestExportOfARealServerComesBack(t *testing.T) {
-	s := startReal(t)
-	s.do("demo --likes 3000")
-	s.do("edge add user:1 like note:1000000 --time 2013-01-01 --prop device=phone")
-	s.do("edge add user:1 follow user:1")
+func TestExportImportRoundTripOnRealServer(t *testing.T) {
+	s := startLianad(t)
+	s.run("demo --likes 3000")
+	s.run("edge add user:1 like note:1000000 --time 2013-01-01 --prop device=phone")
+	s.run("edge add user:1 follow user:1")
 	name := filepath.Join(t.TempDir(), "likes.csv")
-	s.do("export edges --type like --output " + name)
-	to := startReal(t)
-	import1 := "import edges " + name + " --type like --from user --to note --columns src,type,dst,time,properties --header"
-	if out := to.do(import1); out != "read 3001 = created 3001 + already there 0 + rejected 0\n" {
+	s.run("export edges --type like --output " + name)
+	to := startLianad(t)
+	importLine := "import edges " + name + " --type like --from user --to note --columns src,type,dst,time,properties --header"
+	if out := to.run(importLine); out != "read 3001 = created 3001 + already there 0 + rejected 0\n" {
 		t.Errorf("got %s", out)
 	}
-	if a, b := s.do("export edges --type like"), to.do("export edges"); a != b {
+	if a, b := s.run("export edges --type like"), to.run("export edges"); a != b {
 		t.Errorf("the exports differ: %d and %d bytes", len(a), len(b))
 	}
 	for _, line := range []string{"edge list user:1 like --all -o json", "edge get user:1 like note:1000000"} {
-		a, b := s.do(line), to.do(line)
+		a, b := s.run(line), to.run(line)
 		if cut, _, found := strings.Cut(a, `"next_page_token"`); found {
 			a, b = cut, strings.SplitN(b, `"next_page_token"`, 2)[0] // tokens belong to their cluster
 		}
@@ -289,12 +289,12 @@ func TestExportOfARealServerComesBack(t *testing.T) {
 	}
 }
 
-func TestImportFindsTheRowThatARealServerRefuses(t *testing.T) {
-	s := startReal(t)
-	name := write(t, futureRows(500, 1, 77, 78, 300, 500))
+func TestImportIsolatesRowsRejectedByRealServer(t *testing.T) {
+	s := startLianad(t)
+	name := writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500))
 	r := liana(importArgs(s.addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: time: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
-	if !strings.Contains(r.stdout, "rejected 5") || s.do("check") != "990 lists, 990 edges: clean\n" {
-		t.Errorf("got %s\n%s", r.stdout, s.do("check"))
+	if !strings.Contains(r.stdout, "rejected 5") || s.run("check") != "990 lists, 990 edges: clean\n" {
+		t.Errorf("got %s\n%s", r.stdout, s.run("check"))
 	}
 }

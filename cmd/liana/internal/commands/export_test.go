@@ -15,9 +15,9 @@ import (
 
 func TestExportParquet(t *testing.T) {
 	_, addr := startFake(t)
-	must(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time", "2013-09-01T12:00:00.5Z", "--prop", "device=phone")
+	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time", "2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
-	must(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
+	mustRun(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
 	want := export.ParquetEdge{SrcType: "user", SrcID: 18446744073709551614, Type: "like", DstType: "note", DstID: 7, Time: 1378036800500000, Properties: `{"device":"phone"}`}
 	if err != nil || len(rows) != 1 || rows[0] != want {
@@ -27,10 +27,10 @@ func TestExportParquet(t *testing.T) {
 
 func TestExportCounters(t *testing.T) {
 	_, addr := startFake(t)
-	must(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
-	must(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
+	mustRun(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
+	mustRun(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	name := filepath.Join(t.TempDir(), "counters")
-	must(t, "--addr", addr, "export", "counters", "--output", name)
+	mustRun(t, "--addr", addr, "export", "counters", "--output", name)
 	text, err := os.ReadFile(name)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	slices.Sort(lines)
@@ -38,7 +38,7 @@ func TestExportCounters(t *testing.T) {
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)
 	}
-	must(t, "--addr", addr, "export", "counters", "--output", name, "--format", "parquet")
+	mustRun(t, "--addr", addr, "export", "counters", "--output", name, "--format", "parquet")
 	rows, err := parquet.ReadFile[export.ParquetCounter](name)
 	if err != nil || len(rows) != 2 {
 		t.Fatalf("%v: got %+v", err, rows)

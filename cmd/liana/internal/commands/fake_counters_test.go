@@ -69,12 +69,12 @@ func (f *fakeServer) BatchGet(_ context.Context, r *lianav1.BatchGetCountersRequ
 func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lianav1.GetCounterResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.busy > 0 {
-		f.busy--
+	if f.failingCounterReads > 0 {
+		f.failingCounterReads--
 		return nil, status.Error(codes.Unavailable, "the shard has no leader")
 	}
 	if n, err := strconv.ParseUint(strings.TrimPrefix(r.GetConsistency().GetToken(), "t"), 10, 64); err == nil && n < f.restored {
-		return nil, refuse("OLD_TIMELINE", "", "", "token is from before a restore")
+		return nil, invalidArgument("OLD_TIMELINE", "", "", "token is from before a restore")
 	}
 	resp := &lianav1.GetCounterResponse{Token: f.token()}
 	ref := r.GetCounter()

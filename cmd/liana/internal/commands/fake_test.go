@@ -23,7 +23,7 @@ import (
 // fakeServer is a small honest model of the API over maps, with switches for faults.
 // Only user -like-> note and user -follow-> user exist.
 type fakeServer struct {
-	keys keyFake
+	keys fakeAuthServer
 
 	lianav1.UnimplementedGraphServer
 	lianav1.UnimplementedCountersServer
@@ -32,15 +32,15 @@ type fakeServer struct {
 	lianav1.UnimplementedCacheServer
 	lianav1.UnimplementedActivityServer
 
-	mu       sync.Mutex
-	edges    map[edgeKey]*lianav1.Edge
-	counters map[string]*lianav1.Counter
-	writes   uint64 // the token
-	restored uint64 // tokens below it are of before a restore
-	busy     int    // reads of counters that fail yet
-	received int    // mutations that came in
-	pageCap  int    // edges in a page at most, as if cut by bytes
-	cluster  string
+	mu                  sync.Mutex
+	edges               map[edgeKey]*lianav1.Edge
+	counters            map[string]*lianav1.Counter
+	writes              uint64 // the token
+	restored            uint64 // tokens below it are of before a restore
+	failingCounterReads int    // reads of counters that fail yet
+	received            int    // mutations that came in
+	pageCap             int    // edges in a page at most, as if cut by bytes
+	cluster             string
 	// states holds the vertices that are not plain, by type:id.
 	states map[string]lianav1.VertexState
 	check  []*lianav1.CheckResponse
@@ -50,9 +50,9 @@ type fakeServer struct {
 	changes      lianav1.ChangesServer // nil: not served
 
 	// Refusals of a batch do not name the row.
-	anonymous bool
+	omitRowIndex bool
 	// Streams answer a refused batch by failed outcomes instead of ending.
-	softRefusal bool
+	failWithOutcomes bool
 	// Called for each streamed batch; an error ends the stream before it is applied.
 	onBatch func(n int) error
 	// Called for each mutation; a non-zero outcome is answered instead of applying it.
@@ -65,7 +65,7 @@ type edgeKey struct {
 	src, dst uint64
 }
 
-var fakeEnds = map[string][2]string{"like": {"user", "note"}, "follow": {"user", "user"}}
+var fakeEdgeTypes = map[string][2]string{"like": {"user", "note"}, "follow": {"user", "user"}}
 
 func startFake(t *testing.T) (*fakeServer, string) {
 	t.Helper()
@@ -97,8 +97,8 @@ func (f *fakeServer) serve(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// refuse is an INVALID_ARGUMENT in the form of the real server.
-func refuse(reason, field, limit, message string) error {
+// invalidArgument is an INVALID_ARGUMENT in the form of the real server.
+func invalidArgument(reason, field, limit, message string) error {
 	st, err := status.New(codes.InvalidArgument, message).WithDetails(&errdetails.ErrorInfo{
 		Reason: reason, Domain: cli.ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
 	if err != nil {
@@ -120,15 +120,15 @@ func (f *fakeServer) size() int {
 	return edges
 }
 
-// fault sets what happens to each batch from now on.
-func (f *fakeServer) fault(onBatch func(n int) error) {
+// setBatchHook sets what happens to each batch from now on.
+func (f *fakeServer) setBatchHook(onBatch func(n int) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onBatch, f.batches = onBatch, 0
 }
 
-// calm takes the fault away and counts what comes in from now on.
-func (f *fakeServer) calm() {
+// clearBatchHook takes the fault away and counts what comes in from now on.
+func (f *fakeServer) clearBatchHook() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onBatch, f.received = nil, 0
@@ -136,13 +136,13 @@ func (f *fakeServer) calm() {
 
 func (f *fakeServer) token() string { return fmt.Sprintf("t%d", f.writes) }
 
-func checkEnds(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
-	ends, known := fakeEnds[kind]
+func checkEdgeType(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
+	ends, known := fakeEdgeTypes[kind]
 	if !known {
-		return refuse("UNKNOWN_TYPE", "edge.type", "", fmt.Sprintf("unknown edge type %q", kind))
+		return invalidArgument("UNKNOWN_TYPE", "edge.type", "", fmt.Sprintf("unknown edge type %q", kind))
 	}
 	if src.GetType() != ends[0] || dst.GetType() != ends[1] {
-		return refuse("WRONG_ENDS", "edge.src.type", "", fmt.Sprintf("%s goes from %s to %s", kind, ends[0], ends[1]))
+		return invalidArgument("WRONG_ENDS", "edge.src.type", "", fmt.Sprintf("%s goes from %s to %s", kind, ends[0], ends[1]))
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (f *fakeServer) put(kind string, src, dst uint64, at int64, properties map[
 	if at == 0 {
 		at = time.Now().UnixMicro()
 	}
-	ends := fakeEnds[kind]
+	ends := fakeEdgeTypes[kind]
 	f.edges[key] = &lianav1.Edge{Src: &lianav1.Vertex{Type: ends[0], Id: src}, Type: kind,
 		Dst: &lianav1.Vertex{Type: ends[1], Id: dst}, Time: at, Properties: properties}
 	return true
@@ -167,11 +167,11 @@ func (f *fakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lia
 	defer f.mu.Unlock()
 	f.last["add"] = r
 	e := r.GetEdge()
-	if err := checkEnds(e.GetSrc(), e.GetType(), e.GetDst()); err != nil {
+	if err := checkEdgeType(e.GetSrc(), e.GetType(), e.GetDst()); err != nil {
 		return nil, err
 	}
 	if e.Time > time.Now().Add(5*time.Minute).UnixMicro() {
-		return nil, refuse("TIME_IN_FUTURE", "edge.time", "5m", "the time lies more than 5 minutes ahead")
+		return nil, invalidArgument("TIME_IN_FUTURE", "edge.time", "5m", "the time lies more than 5 minutes ahead")
 	}
 	changed := f.put(e.Type, e.Src.Id, e.Dst.Id, e.Time, e.Properties)
 	return &lianav1.AddEdgeResponse{Changed: changed, Token: f.token()}, nil
@@ -215,7 +215,7 @@ func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lia
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.last["has"] = r
-	if err := checkEnds(r.GetSrc(), r.GetType(), r.GetDst()); err != nil {
+	if err := checkEdgeType(r.GetSrc(), r.GetType(), r.GetDst()); err != nil {
 		return nil, err
 	}
 	e := f.edges[edgeKey{r.GetType(), r.GetSrc().GetId(), r.GetDst().GetId()}]
@@ -269,7 +269,7 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	defer f.mu.Unlock()
 	f.last["list"] = r
 	if r.GetPageSize() < 1 || r.GetPageSize() > maxPageSize {
-		return nil, refuse("PAGE_SIZE", "page_size", "1 to 10000", "bad page size")
+		return nil, invalidArgument("PAGE_SIZE", "page_size", "1 to 10000", "bad page size")
 	}
 	all := f.list(r.GetVertex(), r.GetType(), r.GetDirection(), r.GetWindow())
 	if r.GetOrder() == lianav1.Order_ID_ASCENDING || r.GetOrder() == lianav1.Order_ID_DESCENDING {
@@ -280,12 +280,12 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	}
 	from := int(r.GetSkip())
 	if r.GetPageToken() != "" && r.GetSkip() > 0 {
-		return nil, refuse("INVALID_FIELD", "skip", "not with page_token", "skip and page_token exclude each other")
+		return nil, invalidArgument("INVALID_FIELD", "skip", "not with page_token", "skip and page_token exclude each other")
 	}
 	if r.GetPageToken() != "" {
 		var err error
 		if from, err = strconv.Atoi(r.GetPageToken()); err != nil {
-			return nil, refuse("BAD_PAGE_TOKEN", "page_token", "", "the page token is damaged")
+			return nil, invalidArgument("BAD_PAGE_TOKEN", "page_token", "", "the page token is damaged")
 		}
 	}
 	from = min(from, len(all))
@@ -305,10 +305,10 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 	for i, m := range batch {
 		if m.Time > time.Now().Add(5*time.Minute).UnixMicro() {
 			field := fmt.Sprintf("mutations[%d].time", i)
-			if f.anonymous {
+			if f.omitRowIndex {
 				field = ""
 			}
-			return nil, nil, refuse("INVALID_FIELD", field, "5m", field+": the time lies more than 5 minutes ahead")
+			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m", field+": the time lies more than 5 minutes ahead")
 		}
 	}
 	outcomes := make([]lianav1.Outcome, len(batch))
@@ -370,7 +370,7 @@ func (f *fakeServer) StreamMutations(stream grpc.BidiStreamingServer[lianav1.Str
 			}
 		}
 		outcomes, failures, err := f.mutate(r.GetMutations())
-		if err != nil && f.softRefusal {
+		if err != nil && f.failWithOutcomes {
 			outcomes = slices.Repeat([]lianav1.Outcome{lianav1.Outcome_FAILED}, len(r.GetMutations()))
 		} else if err != nil {
 			return err

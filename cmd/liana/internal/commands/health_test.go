@@ -12,7 +12,7 @@ import (
 func TestStatusExitCodes(t *testing.T) {
 	for state, code := range map[string]int{"healthy": 0, "degraded": 3, "unhealthy": 1, "unknown": 1, "": 1} {
 		f, addr := startFake(t)
-		f.note("health", &lianav1.Health{State: state, Problems: []*lianav1.HealthProblem{
+		f.record("health", &lianav1.Health{State: state, Problems: []*lianav1.HealthProblem{
 			{Condition: "replica_failed", Node: "bbbb-2", Message: "shard 2: corrupt page"},
 		}})
 		want := regexp.MustCompile(`(?s)health +` + cmp.Or(state, "unknown") + `\n.*replica_failed +bbbb +shard 2: corrupt page`)

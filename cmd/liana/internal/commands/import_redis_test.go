@@ -26,7 +26,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"ZADD likers:21 1378036800.5 1 1378036801 2", "ZADD {likers:22} 1378036802 3",
 		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1", "SETBIT reads:31 1000003 1",
 		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EX 5000", "SADD likes:9 91", "EXPIRE likes:9 1000")
-	node := startReal(t)
+	node := startLianad(t)
 	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
 		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
 		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
@@ -47,19 +47,19 @@ func TestImportRedisKinds(t *testing.T) {
 		"counter get note:7 shares":                            "12",
 		"counter get --key quota:a:1":                          cli.FormatTime(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
 	} {
-		if got := node.do(line); !strings.Contains(got, want) {
+		if got := node.run(line); !strings.Contains(got, want) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)
 		}
 	}
 	// Counters follow the source; increments on both sides are no difference.
 	s.run("INCRBY views:7 5", "DEL views:9", "DEL likes:3", "SREM likes:2 x")
-	node.do("counter incr note:7 views 5")
-	if out := must(t, args...); out != "read 17 = created 0 + already there 17 + rejected 0\n" {
+	node.run("counter incr note:7 views 5")
+	if out := mustRun(t, args...); out != "read 17 = created 0 + already there 17 + rejected 0\n" {
 		t.Errorf("again: %s", out)
 	}
-	node.do("counter incr note:7 views 40")
-	must(t, args...)
-	if out := node.do("counter get note:7 views"); !strings.Contains(out, "1005") {
+	node.run("counter incr note:7 views 40")
+	mustRun(t, args...)
+	if out := node.run("counter get note:7 views"); !strings.Contains(out, "1005") {
 		t.Errorf("got %s", out)
 	}
 }
@@ -80,7 +80,7 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 	s.addMembers("likes:999999999", n)
 	f, addr := startFake(t)
 	added := 1_000_000
-	f.fault(func(batch int) error {
+	f.setBatchHook(func(batch int) error {
 		lines = lines[:0]
 		for range min(n/20, 5000) {
 			added++
@@ -109,14 +109,14 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 			t.Fatalf("member %d of the long set is missing", i+1)
 		}
 	}
-	if slow := s.slow(); slow != nil {
+	if slow := s.slowCommands(); slow != nil {
 		t.Errorf("the Redis was held up: %v", slow)
 	}
 }
 
 func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 	t.Parallel()
-	nodes := startCluster(t)
+	nodes := startRedisCluster(t)
 	n := 6000
 	args := redisArgs(t, "import", nodes[1], "", "--batch", "100", "--set", "likes:{user}=user:like:note")
 	f, addr := startFake(t)
@@ -134,11 +134,11 @@ func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The first slots of each node go to the one before it, which has been read by then.
-	f.fault(func(batch int) error {
+	f.setBatchHook(func(batch int) error {
 		if batch == 25 || batch == 45 {
 			from := batch / 20
 			for slot := from * 16384 / 3; slot < from*16384/3+40; slot++ {
-				move(t, slot, nodes[from], nodes[from-1])
+				moveSlot(t, slot, nodes[from], nodes[from-1])
 			}
 		}
 		return nil
@@ -151,17 +151,17 @@ func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 }
 
 // An import that ends within a step of a long value takes up the rest of that step.
-func TestImportRedisGoesOnWithinAStep(t *testing.T) {
+func TestImportRedisResumesWithinChunk(t *testing.T) {
 	s := startRedis(t)
 	const n = 3000
 	s.addMembers("likes:1", n)
 	f, addr := startFake(t)
 	args := redisArgs(t, "import", s, addr, "--batch", "100", "--set", "likes:{user}=user:like:note")
 	for _, batches := range []int{3, 8, 14} {
-		f.fault(failAt(batches))
+		f.setBatchHook(failAt(batches))
 		liana(args...).expect(t, exitFailed)
 	}
-	f.calm()
+	f.clearBatchHook()
 	liana(args...).expect(t, 0, "going on behind member")
 	if edges, received := f.counts(); edges != n || received >= n {
 		t.Errorf("%d of %d edges, %d of them sent at last", edges, n, received)
@@ -174,7 +174,7 @@ func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 	const n = 20_000
 	s.addMembers("likes:1", n)
 	f, addr := startFake(t)
-	f.fault(func(batch int) error {
+	f.setBatchHook(func(batch int) error {
 		if batch == 15 {
 			s.kill()
 			s.start()
@@ -187,7 +187,7 @@ func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 	}
 }
 
-func TestImportOfCountersAloneKnowsItsCluster(t *testing.T) {
+func TestCounterOnlyImportChecksClusterID(t *testing.T) {
 	s := startRedis(t)
 	s.run("SET views:1 x")
 	f, addr := startFake(t)

@@ -28,25 +28,25 @@ func failAt(n int) func(int) error {
 	}
 }
 
-func TestImportGoesOnWhereItEnded(t *testing.T) {
+func TestImportResumes(t *testing.T) {
 	for _, form := range []string{"plain", "gzip"} {
 		t.Run(form, func(t *testing.T) {
 			f, addr := startFake(t)
 			const n = 5000
 			text := bigFile(n, 40, 2600)
 			if form == "gzip" {
-				text = packed(t, text)
+				text = gzipText(t, text)
 			}
-			name := write(t, text)
+			name := writeTempFile(t, text)
 			rejects := filepath.Join(t.TempDir(), "rejects")
 			args := importArgs(addr, name, "--batch", "100", "--policy", "skip", "--rejects", rejects)
-			f.fault(failAt(31))
+			f.setBatchHook(failAt(31))
 			first := importJSON(t, exitFailed, args...)
 			// 30 batches of 100 good rows, and the 2 bad ones among them.
 			if first.Read != 3002 || first.Rejected != 2 || !first.Balanced() {
 				t.Errorf("first: %+v", first)
 			}
-			f.calm()
+			f.clearBatchHook()
 			r := liana(args...)
 			r.expect(t, exitPartial, "going on behind line 3002 (3002 rows read before)")
 			if want := fmt.Sprintf("read %d = created %d + already there 0 + rejected 2\n", n, n-2); r.stdout != want {
@@ -65,14 +65,14 @@ func TestImportGoesOnWhereItEnded(t *testing.T) {
 	}
 }
 
-func TestImportStartsAnewWhereTheProgressDoesNotFit(t *testing.T) {
+func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 	f, addr := startFake(t)
-	name := write(t, bigFile(300))
+	name := writeTempFile(t, bigFile(300))
 	base := importArgs(addr, name, "--batch", "100")
 	progress := name + ".liana-progress"
-	f.fault(failAt(3))
+	f.setBatchHook(failAt(3))
 	importJSON(t, exitFailed, base...)
-	f.fault(failAt(1))
+	f.setBatchHook(failAt(1))
 	saved, err := os.ReadFile(progress)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestImportStartsAnewWhereTheProgressDoesNotFit(t *testing.T) {
 	if err := os.WriteFile(progress, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.calm()
+	f.clearBatchHook()
 	liana(base...).expect(t, 0, "it cannot be read", "starting from the beginning")
 	if f.size() != 300 {
 		t.Errorf("%d edges", f.size())
@@ -105,10 +105,10 @@ func TestImportStartsAnewWhereTheProgressDoesNotFit(t *testing.T) {
 }
 
 // The cluster is restored from a backup while an import runs: what was written before may be gone.
-func TestAnImportNoticesARestoreMeanwhile(t *testing.T) {
+func TestImportDetectsConcurrentRestore(t *testing.T) {
 	f, addr := startFake(t)
-	args := importArgs(addr, write(t, bigFile(300)), "--batch", "100", "--in-flight", "1")
-	f.fault(func(batch int) error {
+	args := importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--in-flight", "1")
+	f.setBatchHook(func(batch int) error {
 		if batch == 2 {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -119,7 +119,7 @@ func TestAnImportNoticesARestoreMeanwhile(t *testing.T) {
 		return nil
 	})
 	liana(args...).expect(t, exitFailed, "restored from a backup meanwhile")
-	f.calm()
+	f.clearBatchHook()
 	liana(args...).expect(t, 0, "starting from the beginning")
 	if f.size() != 300 {
 		t.Errorf("%d edges", f.size())
@@ -128,28 +128,28 @@ func TestAnImportNoticesARestoreMeanwhile(t *testing.T) {
 
 func TestImportNoResume(t *testing.T) {
 	f, addr := startFake(t)
-	name := write(t, bigFile(300))
+	name := writeTempFile(t, bigFile(300))
 	other := filepath.Join(t.TempDir(), "progress")
 	args := importArgs(addr, name, "--batch", "100", "--progress-file", other)
-	f.fault(failAt(2))
+	f.setBatchHook(failAt(2))
 	importJSON(t, exitFailed, args...)
 	if _, err := os.Stat(other); err != nil {
 		t.Error(err)
 	}
-	f.calm()
+	f.clearBatchHook()
 	got := importJSON(t, 0, append(args, "--no-resume")...)
 	if _, received := f.counts(); got != (migrate.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
 		t.Errorf("got %+v, %d received", got, received)
 	}
 }
 
-func TestImportSurvivesItsOwnKill(t *testing.T) {
+func TestImportResumesAfterKill(t *testing.T) {
 	f, addr := startFake(t)
 	const n = 20_000
-	name := write(t, bigFile(n))
+	name := writeTempFile(t, bigFile(n))
 	progress := name + ".liana-progress"
 	killed := make(chan struct{})
-	f.fault(func(n int) error {
+	f.setBatchHook(func(n int) error {
 		if n > 300 { // it cannot be done before it is killed
 			<-killed
 			return errors.New("its client is gone")
@@ -159,7 +159,7 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 	})
 	args := importArgs(addr, name, "--batch", "50")
 	command := exec.Command(os.Args[0], args...)
-	command.Env = append(os.Environ(), asCommand+"=1")
+	command.Env = append(os.Environ(), runAsCommandEnv+"=1")
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = command.Wait() // it was killed
-	f.calm()
+	f.clearBatchHook()
 	close(killed)
 	got := importJSON(t, 0, args...)
 	if got.Read != n || got.Created+got.Existing != n || got.Existing == 0 {
@@ -190,9 +190,9 @@ func TestImportSurvivesItsOwnKill(t *testing.T) {
 
 func TestImportInterrupted(t *testing.T) {
 	f, addr := startFake(t)
-	name := write(t, bigFile(5000))
+	name := writeTempFile(t, bigFile(5000))
 	ended := make(chan struct{})
-	f.fault(func(n int) error {
+	f.setBatchHook(func(n int) error {
 		if n > 10 { // it cannot be done before it is interrupted
 			<-ended
 			return errors.New("its client is gone")
@@ -201,7 +201,7 @@ func TestImportInterrupted(t *testing.T) {
 	})
 	args := importArgs(addr, name, "--batch", "50")
 	command := exec.Command(os.Args[0], args...)
-	command.Env = append(os.Environ(), asCommand+"=1")
+	command.Env = append(os.Environ(), runAsCommandEnv+"=1")
 	stderr, err := command.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -215,14 +215,14 @@ func TestImportInterrupted(t *testing.T) {
 	if err := command.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	var told string
+	var output string
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
-		told += lines.Text()
+		output += lines.Text()
 	}
-	if err := command.Wait(); command.ProcessState.ExitCode() != exitFailed || !strings.Contains(told, "run the same command again") {
-		t.Errorf("%v: %s", err, told)
+	if err := command.Wait(); command.ProcessState.ExitCode() != exitFailed || !strings.Contains(output, "run the same command again") {
+		t.Errorf("%v: %s", err, output)
 	}
-	f.calm()
+	f.clearBatchHook()
 	close(ended)
 	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) || !got.Balanced() {
 		t.Errorf("got %+v", got)
@@ -230,20 +230,20 @@ func TestImportInterrupted(t *testing.T) {
 }
 
 // All rows are in when the last question is asked: a moment without a leader makes no failure of it.
-func TestAnImportThatIsDoneAsksAgain(t *testing.T) {
+func TestImportRetriesFinalRestoreCheck(t *testing.T) {
 	f, addr := startFake(t)
-	f.fault(func(batch int) error {
+	f.setBatchHook(func(batch int) error {
 		if batch == 2 {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.busy = 2
+			f.failingCounterReads = 2
 		}
 		return nil
 	})
-	liana(importArgs(addr, write(t, bigFile(300)), "--batch", "100", "--in-flight", "1")...).expect(t, 0, "")
+	liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--in-flight", "1")...).expect(t, 0, "")
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.busy > 0 {
+	if f.failingCounterReads > 0 {
 		t.Error("nothing was asked in the end")
 	}
 }

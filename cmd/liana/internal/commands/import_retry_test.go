@@ -15,29 +15,29 @@ import (
 
 // futureRows is a file whose given rows only the server can refuse.
 func futureRows(n int, bad ...int) string {
-	ahead := time.Now().Add(time.Hour).Unix()
+	future := time.Now().Add(time.Hour).Unix()
 	var text string
 	for i := 1; i <= n; i++ {
 		at := int64(1365029107)
 		if len(bad) > 0 && bad[0] == i {
-			at, bad = ahead, bad[1:]
+			at, bad = future, bad[1:]
 		}
 		text += fmt.Sprintf("%d,%d,%d\n", i, i, at)
 	}
 	return text
 }
 
-func TestLoadFindsTheRowThatTheServerRefuses(t *testing.T) {
+func TestImportIsolatesRejectedRows(t *testing.T) {
 	for name, set := range map[string]func(*fakeServer){
 		"by the field's name":           func(*fakeServer) {},
-		"by halving":                    func(f *fakeServer) { f.anonymous = true },
-		"with the batch failed":         func(f *fakeServer) { f.softRefusal = true },
-		"with the batch failed, halved": func(f *fakeServer) { f.softRefusal, f.anonymous = true, true },
+		"by halving":                    func(f *fakeServer) { f.omitRowIndex = true },
+		"with the batch failed":         func(f *fakeServer) { f.failWithOutcomes = true },
+		"with the batch failed, halved": func(f *fakeServer) { f.failWithOutcomes, f.omitRowIndex = true, true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, addr := startFake(t)
 			set(f)
-			args := importArgs(addr, write(t, futureRows(500, 1, 77, 78, 300, 500)), "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")
+			args := importArgs(addr, writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500)), "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")
 			r := liana(args...)
 			r.expect(t, exitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 			if strings.Contains(r.stderr, "mutations[") {
@@ -46,23 +46,23 @@ func TestLoadFindsTheRowThatTheServerRefuses(t *testing.T) {
 			if f.size() != 495 {
 				t.Errorf("%d edges", f.size())
 			}
-			if f.softRefusal && r.stdout != "read 500 = created 495 + already there 0 + rejected 5\n" {
+			if f.failWithOutcomes && r.stdout != "read 500 = created 495 + already there 0 + rejected 5\n" {
 				t.Errorf("got %q", r.stdout)
 			}
 		})
 	}
 }
 
-func TestLoadGoesOnAfterTheServerWasAway(t *testing.T) {
+func TestImportRetriesUnavailableServer(t *testing.T) {
 	f, addr := startFake(t)
 	var failures atomic.Int32
-	f.fault(func(n int) error {
+	f.setBatchHook(func(n int) error {
 		if n%7 == 0 && failures.Add(1) <= 3 {
 			return status.Error(codes.Unavailable, "restarting")
 		}
 		return nil
 	})
-	got := importJSON(t, 0, importArgs(addr, write(t, bigFile(2000)), "--batch", "100")...)
+	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, bigFile(2000)), "--batch", "100")...)
 	if got.Read != 2000 || !got.Balanced() || f.size() != 2000 || failures.Load() < 3 {
 		t.Errorf("%+v, %d edges, %d failures", got, f.size(), failures.Load())
 	}
@@ -71,23 +71,23 @@ func TestLoadGoesOnAfterTheServerWasAway(t *testing.T) {
 func TestImportReportsRetryReasonOnce(t *testing.T) {
 	f, addr := startFake(t)
 	var failures atomic.Int32
-	f.fault(func(int) error {
+	f.setBatchHook(func(int) error {
 		if failures.Add(1) <= 2 {
 			return status.Error(codes.Unavailable, "bootstrapping")
 		}
 		return nil
 	})
-	r := liana(importArgs(addr, write(t, bigFile(10)))...)
+	r := liana(importArgs(addr, writeTempFile(t, bigFile(10)))...)
 	if r.code != 0 || strings.Count(r.stderr, "bootstrapping") != 1 {
 		t.Errorf("exit code %d: %s", r.code, r.stderr)
 	}
 }
 
-func TestLoadNoticesASilentServer(t *testing.T) {
+func TestImportDetectsStalledStream(t *testing.T) {
 	f, addr := startFake(t)
 	var stalled atomic.Bool
 	done := make(chan struct{})
-	f.fault(func(int) error {
+	f.setBatchHook(func(int) error {
 		if stalled.CompareAndSwap(false, true) {
 			select {
 			case <-done:
@@ -97,14 +97,14 @@ func TestLoadNoticesASilentServer(t *testing.T) {
 		}
 		return nil
 	})
-	got := importJSON(t, 0, importArgs(addr, write(t, bigFile(300)), "--batch", "100", "--timeout", "2s")...)
+	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--timeout", "2s")...)
 	close(done)
 	if got.Read != 300 || !got.Balanced() || f.size() != 300 {
 		t.Errorf("%+v, %d edges", got, f.size())
 	}
 }
 
-func TestLoadInsistsOnRowsThatMaySucceedLater(t *testing.T) {
+func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 	f, addr := startFake(t)
 	seen := map[uint64]int{}
 	f.onMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError) {
@@ -121,20 +121,20 @@ func TestLoadInsistsOnRowsThatMaySucceedLater(t *testing.T) {
 		}
 		return 0, nil
 	}
-	r := liana(importArgs(addr, write(t, bigFile(300)), "--policy", "skip")...)
+	r := liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 99: never", "the inverse of 1 follows later")
 	if r.stdout != "read 300 = created 299 + already there 0 + rejected 1\n" || f.size() != 298 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
 	}
 }
 
-func TestLoadCutsBatchesByBytes(t *testing.T) {
+func TestImportLimitsBatchBytes(t *testing.T) {
 	f, addr := startFake(t)
 	var text strings.Builder
 	for i := range 4000 {
 		fmt.Fprintf(&text, "%d,1,%01000d\n", i+1, i)
 	}
-	got := importJSON(t, 0, importArgs(addr, write(t, text.String()), "--columns", "src,dst,prop:p", "--batch", "10000")...)
+	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,prop:p", "--batch", "10000")...)
 	if got.Created != 4000 || f.batches < 4 {
 		t.Errorf("%+v in %d batches", got, f.batches)
 	}

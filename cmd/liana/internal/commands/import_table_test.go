@@ -70,7 +70,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			r.expect(t, exitPartial, "time: it is NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
 			// A moment that knows its time zone is exact under any.
-			must(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone", "+09:00", "--progress-file", progress)...)
+			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone", "+09:00", "--progress-file", progress)...)
 			check(4, 4, "2020-06-30T18:30:00Z", "")
 		})
 	}
@@ -125,7 +125,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 			f, addr := startFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
 			writes := 0
-			f.fault(func(batch int) error {
+			f.setBatchHook(func(batch int) error {
 				if batch%20 == 5 { // a row more, while rows are read
 					writes++
 					s.exec("root", "shop", fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) VALUES (%d, 9999999, '2020-01-01')", writes))

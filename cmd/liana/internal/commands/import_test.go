@@ -16,8 +16,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// write makes a file of the given text.
-func write(t *testing.T, text string) string {
+// writeTempFile makes a file of the given text.
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "edges.csv")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -47,9 +47,9 @@ func importJSON(t *testing.T, code int, args ...string) migrate.Counts {
 
 func TestImportRatings(t *testing.T) {
 	f, addr := startFake(t)
-	name := write(t, "1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
+	name := writeTempFile(t, "1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
 	args := importArgs(addr, name, "--columns", "src,dst,-,time_s", "--delimiter", "::")
-	if out := must(t, args...); out != "read 3 = created 2 + already there 1 + rejected 0\n" {
+	if out := mustRun(t, args...); out != "read 3 = created 2 + already there 1 + rejected 0\n" {
 		t.Errorf("got %q", out)
 	}
 	if e := f.edges[edgeKey{"like", 2, 104257}]; e == nil || e.Time != 1364690142e6 {
@@ -63,7 +63,7 @@ func TestImportRatings(t *testing.T) {
 	}
 }
 
-func TestImportFileForms(t *testing.T) {
+func TestImportFileFormats(t *testing.T) {
 	const bom = "\ufeff"
 	for name, c := range map[string]struct {
 		text, columns string
@@ -97,7 +97,7 @@ func TestImportFileForms(t *testing.T) {
 			if c.columns == "" {
 				c.columns = "src,dst"
 			}
-			args := importArgs(addr, write(t, c.text), append(c.flags, "--columns", c.columns)...)
+			args := importArgs(addr, writeTempFile(t, c.text), append(c.flags, "--columns", c.columns)...)
 			if got := importJSON(t, 0, args...); got != c.want {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
@@ -107,7 +107,7 @@ func TestImportFileForms(t *testing.T) {
 
 func TestImportRejectsBadRows(t *testing.T) {
 	_, addr := startFake(t)
-	ahead := time.Now().Add(time.Hour).UnixMicro() // within a day: only the server refuses it
+	future := time.Now().Add(time.Hour).UnixMicro() // within a day: only the server refuses it
 	rows := []struct{ row, reason string }{
 		{"1,1,5,", ""},
 		{"1,2", "2 fields where 4 columns are expected"},
@@ -125,7 +125,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"1,2,1.5,", "not an integer"},
 		{"1,2,9223372036854775807,", "out of range"},
 		{"1,2,9000000000,", "lies in the future"},
-		{fmt.Sprintf("1,2,%d,", ahead/1e6), "more than 5 minutes ahead"},
+		{fmt.Sprintf("1,2,%d,", future/1e6), "more than 5 minutes ahead"},
 		{"1,2,5," + strings.Repeat("p", 1020), "the properties are 1026 bytes long"},
 		{"1,2,5,\xff", "not valid UTF-8"},
 		{`1,2,5,a"b`, "a quote inside a field that is not quoted"},
@@ -136,21 +136,21 @@ func TestImportRejectsBadRows(t *testing.T) {
 	for _, r := range rows {
 		text.WriteString(r.row + "\n")
 	}
-	args := importArgs(addr, write(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--policy", "skip")
+	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--policy", "skip")
 	r := liana(args...)
 	r.expect(t, exitPartial)
 	if want := fmt.Sprintf("read %d = created 2 + already there 0 + rejected %d\n", len(rows), len(rows)-2); r.stdout != want {
 		t.Errorf("got %q, want %q", r.stdout, want)
 	}
-	told := strings.Split(strings.TrimSpace(r.stderr), "\n")
+	output := strings.Split(strings.TrimSpace(r.stderr), "\n")
 	for i, row := range rows {
 		if row.reason == "" {
 			continue
 		}
-		if len(told) == 0 || !strings.HasPrefix(told[0], fmt.Sprintf("line %d: ", i+1)) || !strings.Contains(told[0], row.reason) {
-			t.Fatalf("row %q: want %q, got %q", row.row, row.reason, told)
+		if len(output) == 0 || !strings.HasPrefix(output[0], fmt.Sprintf("line %d: ", i+1)) || !strings.Contains(output[0], row.reason) {
+			t.Fatalf("row %q: want %q, got %q", row.row, row.reason, output)
 		}
-		told = told[1:]
+		output = output[1:]
 	}
 }
 
@@ -158,7 +158,7 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	_, addr := startFake(t)
 	// The quote of line 2 would close on line 4, before more text: only line 2 is at fault.
 	text := "1,1,a\n1,2,\"b\n1,3,c\n1,4,\"d\"\n1,5,e\n"
-	r := liana(importArgs(addr, write(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
+	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: ")
 	if r.stdout != "read 5 = created 4 + already there 0 + rejected 1\n" {
 		t.Errorf("got %q\n%s", r.stdout, r.stderr)
@@ -166,7 +166,7 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	// Nothing closes it within the longest record.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
 	text = "1,1,\"a\n" + strings.Repeat(filler, migrate.MaxRecordBytes/1000) + "1,3,c\"\n"
-	r = liana(importArgs(addr, write(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
+	r = liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
 	if want := fmt.Sprintf("read %d = ", migrate.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
 		t.Errorf("got %q", r.stdout)
@@ -176,7 +176,7 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 func TestImportOverlongLine(t *testing.T) {
 	_, addr := startFake(t)
 	text := "1,1\n1," + strings.Repeat("2", 3*migrate.MaxRecordBytes) + "\n1,3\n"
-	r := liana(importArgs(addr, write(t, text), "--policy", "skip")...)
+	r := liana(importArgs(addr, writeTempFile(t, text), "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: the line is longer than")
 	if r.stdout != "read 3 = created 2 + already there 0 + rejected 1\n" {
 		t.Errorf("got %q", r.stdout)
@@ -185,7 +185,7 @@ func TestImportOverlongLine(t *testing.T) {
 
 func TestImportPolicyStop(t *testing.T) {
 	f, addr := startFake(t)
-	name := write(t, "1,1\n1,2\n\n1,x\n1,4\n")
+	name := writeTempFile(t, "1,1\n1,2\n\n1,x\n1,4\n")
 	r := liana(importArgs(addr, name)...)
 	r.expect(t, exitFailed, "stopped at a bad row", "line 4: dst: ")
 	if r.stdout != "read 3 = created 2 + already there 0 + rejected 1\n" {
@@ -200,9 +200,9 @@ func TestImportPolicyStop(t *testing.T) {
 	}
 }
 
-func TestImportPolicyStopTellsARejectOnce(t *testing.T) {
+func TestImportPolicyStopRecordsRejectedRowOnce(t *testing.T) {
 	_, addr := startFake(t)
-	name := write(t, "1,1\n1,x\n1,3\n")
+	name := writeTempFile(t, "1,1\n1,x\n1,3\n")
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	for range 2 {
 		liana(importArgs(addr, name, "--rejects", rejects)...).expect(t, exitFailed, "line 2: dst: ")
@@ -213,10 +213,10 @@ func TestImportPolicyStopTellsARejectOnce(t *testing.T) {
 	}
 }
 
-func TestImportPolicyStopAtARowThatTheServerRefuses(t *testing.T) {
+func TestImportPolicyStopOnServerRejection(t *testing.T) {
 	f, addr := startFake(t)
 	text := fmt.Sprintf("1,1,5\n1,2,5\n1,3,%d\n1,4,5\n", time.Now().Add(time.Hour).Unix())
-	r := liana(importArgs(addr, write(t, text), "--columns", "src,dst,time_s")...)
+	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,time_s")...)
 	r.expect(t, exitFailed, "stopped at a bad row", "line 3: ")
 	if r.stdout != "read 4 = created 3 + already there 0 + rejected 1\n" || f.size() != 3 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
@@ -248,7 +248,7 @@ func scale(n int) int {
 func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	_, addr := startFake(t)
 	n := scale(1_000_000)
-	name := write(t, bigFile(n, 1, n/2, n))
+	name := writeTempFile(t, bigFile(n, 1, n/2, n))
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	got := importJSON(t, exitPartial, importArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)
 	if want := (migrate.Counts{Read: uint64(n), Created: uint64(n - 3), Existing: 0, Rejected: 3}); got != want {
@@ -265,7 +265,7 @@ func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	}
 }
 
-func packed(t *testing.T, text string) string {
+func gzipText(t *testing.T, text string) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
@@ -280,31 +280,31 @@ func packed(t *testing.T, text string) string {
 
 func TestImportGzip(t *testing.T) {
 	f, addr := startFake(t)
-	whole := packed(t, bigFile(6_000))
+	whole := gzipText(t, bigFile(6_000))
 	for _, flag := range []string{"--gzip", "--gzip=false"} { // known by itself, too
 		f.edges = map[edgeKey]*lianav1.Edge{}
-		if got := importJSON(t, 0, importArgs(addr, write(t, whole), flag)...); got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
+		if got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...); got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
 		}
 	}
 	f.edges = map[edgeKey]*lianav1.Edge{}
-	got := importJSON(t, exitFailed, importArgs(addr, write(t, whole[:len(whole)/2]))...)
+	got := importJSON(t, exitFailed, importArgs(addr, writeTempFile(t, whole[:len(whole)/2]))...)
 	if got.Created == 0 || got.Created >= 6_000 || got.Created != uint64(f.size()) || !got.Balanced() {
 		t.Errorf("cut: %+v with %d edges", got, f.size())
 	}
-	r := liana(importArgs(addr, write(t, whole[:len(whole)/2]), "--policy", "skip")...)
+	r := liana(importArgs(addr, writeTempFile(t, whole[:len(whole)/2]), "--policy", "skip")...)
 	r.expect(t, exitFailed, "the gzip data is cut short")
-	liana(importArgs(addr, write(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "cut short")
-	damaged := []byte(whole)
-	damaged[len(damaged)-6] ^= 1 // the checksum
-	liana(importArgs(addr, write(t, string(damaged)))...).expect(t, exitFailed, "invalid checksum")
-	liana(importArgs(addr, write(t, "1,2\n"), "--gzip")...).expect(t, exitFailed, "is not gzip")
+	liana(importArgs(addr, writeTempFile(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "cut short")
+	corrupt := []byte(whole)
+	corrupt[len(corrupt)-6] ^= 1 // the checksum
+	liana(importArgs(addr, writeTempFile(t, string(corrupt)))...).expect(t, exitFailed, "invalid checksum")
+	liana(importArgs(addr, writeTempFile(t, "1,2\n"), "--gzip")...).expect(t, exitFailed, "is not gzip")
 }
 
-func TestImportCutQuotedField(t *testing.T) {
+func TestImportTruncatedQuotedField(t *testing.T) {
 	for _, policy := range []string{"stop", "skip"} {
 		_, addr := startFake(t)
-		r := liana(importArgs(addr, write(t, "1,1\n1,2\n1,\"3\n\n"), "--policy", policy)...)
+		r := liana(importArgs(addr, writeTempFile(t, "1,1\n1,2\n1,\"3\n\n"), "--policy", policy)...)
 		r.expect(t, exitFailed, "line 3: a quoted field is not closed before the end of the file")
 		if r.stdout != "read 2 = created 2 + already there 0 + rejected 0\n" {
 			t.Errorf("%s: got %q", policy, r.stdout)
@@ -323,7 +323,7 @@ func TestImportStandardInput(t *testing.T) {
 
 func TestImportUsage(t *testing.T) {
 	_, addr := startFake(t)
-	name := write(t, "1,2\n")
+	name := writeTempFile(t, "1,2\n")
 	for flags, text := range map[string]string{
 		"--columns src":                 "want src and dst once each",
 		"--columns src,dst,src":         `"src" is given twice`,
@@ -345,11 +345,11 @@ func TestImportUsage(t *testing.T) {
 		expect(t, exitFailed, "--type like --from note --to user: like goes from user to note")
 	liana("import", "edges", name, "--addr", addr, "--type", "love", "--from", "user", "--to", "note").
 		expect(t, exitFailed, `unknown edge type "love"`)
-	liana(importArgs(addr, write(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us")...).
+	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us")...).
 		expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")
 }
 
-func TestImportSparesItsFile(t *testing.T) {
+func TestImportDoesNotOverwriteInput(t *testing.T) {
 	_, addr := startFake(t)
 	const text = "1,2\nbad\n"
 	name := filepath.Join(t.TempDir(), "edges.tmp")

@@ -15,11 +15,11 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// asCommand makes the test binary behave as the command itself, so that tests can kill it.
-const asCommand = "LIANA_TEST_AS_COMMAND"
+// runAsCommandEnv makes the test binary behave as the command itself, so that tests can kill it.
+const runAsCommandEnv = "LIANA_TEST_AS_COMMAND"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asCommand) != "" {
+	if os.Getenv(runAsCommandEnv) != "" {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		code := Run(ctx, os.Args[1:], Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr})
 		stop()
@@ -57,8 +57,8 @@ func lianaWith(s Config, args ...string) result {
 	return result{code, stdout.String(), stderr.String()}
 }
 
-// must runs a command line that has to succeed and returns its stdout.
-func must(t *testing.T, args ...string) string {
+// mustRun runs a command line that has to succeed and returns its stdout.
+func mustRun(t *testing.T, args ...string) string {
 	t.Helper()
 	r := liana(args...)
 	if r.code != 0 {

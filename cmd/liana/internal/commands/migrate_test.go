@@ -40,8 +40,8 @@ var buildClient = sync.OnceValues(func() (binary string, err error) {
 // maxImportMemory is the promise about imports of any size.
 const maxImportMemory = 300 << 20
 
-// migrated is how many rows a migration has: LIANA_ROWS, or a size that suits the run.
-func migrated(t *testing.T) int {
+// migrationRows is how many rows a migration has: LIANA_ROWS, or a size that suits the run.
+func migrationRows(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv("LIANA_ROWS")
 	if text == "" {
@@ -54,8 +54,8 @@ func migrated(t *testing.T) int {
 	return n
 }
 
-// importKilled runs an import that is killed twice on its way.
-func importKilled(t *testing.T, n int, args []string) {
+// importWithKills runs an import that is killed twice on its way.
+func importWithKills(t *testing.T, n int, args []string) {
 	t.Helper()
 	binary, err := buildClient()
 	if err != nil {
@@ -102,8 +102,8 @@ func importKilled(t *testing.T, n int, args []string) {
 	t.Logf("%.0f rows a second over all", float64(n)/time.Since(start).Seconds())
 }
 
-// application writes likes to a source and to Liana, and takes some back, until it is stopped.
-func application(t *testing.T, addr string, source func(add bool, user, note int) error) (stop func()) {
+// startDualWriter writes likes to a source and to Liana, and takes some back, until it is stopped.
+func startDualWriter(t *testing.T, addr string, source func(add bool, user, note int) error) (stop func()) {
 	t.Helper()
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -142,8 +142,8 @@ func application(t *testing.T, addr string, source func(add bool, user, note int
 // runMigration goes the way of docs/migration.md: write to both, import, verify.
 func runMigration(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
 	t.Helper()
-	stop := application(t, addr, write)
-	importKilled(t, n, imports)
+	stop := startDualWriter(t, addr, write)
+	importWithKills(t, n, imports)
 	start := time.Now()
 	// While both sides are written: likes taken back in the moment of their import are
 	// there again; those are repaired.
@@ -159,14 +159,14 @@ func runMigration(t *testing.T, n int, write func(add bool, user, note int) erro
 func TestMigrateMariaDB(t *testing.T) {
 	t.Parallel()
 	s := startMariaDB(t)
-	n := migrated(t)
+	n := migrationRows(t)
 	s.fill(n)
 	db, err := s.open("root", "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	node := startReal(t)
+	node := startLianad(t)
 	write := func(add bool, user, note int) error {
 		statement := "INSERT INTO likes (user_id, post_id, created_at) VALUES (?, ?, NOW())"
 		if !add {
@@ -182,7 +182,7 @@ func TestMigrateMariaDB(t *testing.T) {
 func TestMigrateRedis(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	n := migrated(t)
+	n := migrationRows(t)
 	for from := 0; from < n; from += 10_000 {
 		var lines []string
 		for i := from; i < min(n, from+10_000); i++ {
@@ -200,10 +200,10 @@ func TestMigrateRedis(t *testing.T) {
 }
 
 // (CASES 43) All likes of a note are in one set, or in one sorted set, however many there are.
-func TestMigrateLongValuesOfRedis(t *testing.T) {
+func TestMigrateLargeRedisValues(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	n := migrated(t)
+	n := migrationRows(t)
 	for from := 0; from < n; from += 10_000 {
 		var set []any
 		var ranked []redis.Z
@@ -237,10 +237,10 @@ func TestMigrateLongValuesOfRedis(t *testing.T) {
 // migrate moves n likes to a new server. Nobody else who asks the Redis is to notice.
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
 	s.t.Helper()
-	node := startReal(s.t)
+	node := startLianad(s.t)
 	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.addr}
 	runMigration(s.t, n, write, node.addr, append(args, keys...), redisArgs(s.t, "verify", s, node.addr, keys...))
-	if slow := s.slow(); slow != nil {
+	if slow := s.slowCommands(); slow != nil {
 		s.t.Errorf("the Redis was held up: %v", slow)
 	}
 }

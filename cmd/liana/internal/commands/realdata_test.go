@@ -29,24 +29,24 @@ import (
 // it is not set. Each line is user::item::rating::unix seconds.
 func ratingsFile() string { return os.Getenv("LIANA_RATINGS") }
 
-// TestRealStreamAgreesWithItsFile imports the real stream and compares every count, list
+// TestImportedRatingsMatchFile imports the real stream and compares every count, list
 // and order, of every vertex and in both directions, with what the file says.
-func TestRealStreamAgreesWithItsFile(t *testing.T) {
+func TestImportedRatingsMatchFile(t *testing.T) {
 	testenv.Integration(t)
 	file := ratingsFile()
 	if file == "" {
 		t.Skip("no ratings.dat: set LIANA_RATINGS to the file of MovieTweetings 100k. TestGeneratedStreamAgreesWithItsFile does the same with a stream of that shape.")
 	}
-	vertices := agrees(t, file)
+	vertices := importAndCompare(t, file)
 	if vertices != 27_060 {
 		t.Errorf("%d vertices compared, the file has 27,060", vertices)
 	}
 }
 
-// TestGeneratedStreamAgreesWithItsFile is the same with the demo's stream, which has the
+// TestGeneratedRatingsMatchFile is the same with the demo's stream, which has the
 // shape of the real one.
-func TestGeneratedStreamAgreesWithItsFile(t *testing.T) {
-	agrees(t, generatedRatings(t))
+func TestGeneratedRatingsMatchFile(t *testing.T) {
+	importAndCompare(t, generatedRatings(t))
 }
 
 // generatedRatings writes the demo's stream in the format of ratingsFile and returns the path.
@@ -101,10 +101,10 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 	return out, in
 }
 
-// agrees imports a file into a new server, by the command line, and compares all of it.
-func agrees(t *testing.T, file string) (vertices int) {
+// importAndCompare imports a file into a new server, by the command line, and compares all of it.
+func importAndCompare(t *testing.T, file string) (vertices int) {
 	t.Helper()
-	s := startReal(t)
+	s := startLianad(t)
 	r := liana(append([]string{"-o", "json"}, importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
@@ -124,7 +124,7 @@ func agrees(t *testing.T, file string) (vertices int) {
 	g := lianav1.NewGraphClient(conn)
 	compareLists(t, g, "user", lianav1.Direction_OUT, out)
 	compareLists(t, g, "note", lianav1.Direction_IN, in)
-	if text := s.do("check"); !strings.Contains(text, "clean") {
+	if text := s.run("check"); !strings.Contains(text, "clean") {
 		t.Errorf("check: %s", text)
 	}
 	return len(out) + len(in)
@@ -214,10 +214,10 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 
 // The directory of a server is checked offline once the server is gone, and damage is told
 // from an absent directory.
-func TestCheckOfADataDirectory(t *testing.T) {
-	s := startReal(t)
-	s.do("edge add user:1 like note:1")
-	s.do("edge add user:2 like note:1 --wait forward")
+func TestCheckOfflineAfterCrash(t *testing.T) {
+	s := startLianad(t)
+	s.run("edge add user:1 like note:1")
+	s.run("edge add user:2 like note:1 --wait forward")
 	offline := func(dir string) result {
 		return liana("check", "--data-dir", dir)
 	}
@@ -229,5 +229,5 @@ func TestCheckOfADataDirectory(t *testing.T) {
 	}
 	offline(filepath.Join(s.dir, "nothing")).expect(t, exitNotChecked)
 	s.start()
-	s.do("check")
+	s.run("check")
 }

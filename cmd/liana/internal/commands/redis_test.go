@@ -54,9 +54,9 @@ func (s *redisServer) kill() {
 }
 
 // eventually waits until something holds.
-func eventually(t *testing.T, what string, holds func() bool) {
+func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("not within a minute: %s", what)
 		}
@@ -94,9 +94,9 @@ func (s *redisServer) addMembers(key string, n int) {
 // testClient is the name under which a test fills a Redis.
 const testClient = "test"
 
-// slow returns the commands of others than the test that take the server more than 50 ms. One that
+// slowCommands returns the commands of others than the test that take the server more than 50 ms. One that
 // does so once only has met a machine with other work.
-func (s *redisServer) slow() (commands []string) {
+func (s *redisServer) slowCommands() (commands []string) {
 	s.t.Helper()
 	for _, entry := range s.SlowLogGet(s.t.Context(), -1).Val() {
 		args := make([]any, len(entry.Args))
@@ -116,8 +116,8 @@ func (s *redisServer) slow() (commands []string) {
 	return commands
 }
 
-// startCluster starts three masters that share the slots.
-func startCluster(t *testing.T) []*redisServer {
+// startRedisCluster starts three masters that share the slots.
+func startRedisCluster(t *testing.T) []*redisServer {
 	t.Helper()
 	var nodes []*redisServer
 	for range 3 {
@@ -141,8 +141,8 @@ func startCluster(t *testing.T) []*redisServer {
 	return nodes
 }
 
-// move gives a slot with all its keys to another node, as redis-cli does.
-func move(t *testing.T, slot int, from, to *redisServer) {
+// moveSlot gives a slot with all its keys to another node, as redis-cli does.
+func moveSlot(t *testing.T, slot int, from, to *redisServer) {
 	t.Helper()
 	source, target := from.ClusterMyID(t.Context()).Val(), to.ClusterMyID(t.Context()).Val()
 	to.run(fmt.Sprintf("CLUSTER SETSLOT %d IMPORTING %s", slot, source))

@@ -13,15 +13,15 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// runnable returns all commands that do something.
-func runnable(cmd *cobra.Command) []*cobra.Command {
+// leafCommands returns all commands that do something.
+func leafCommands(cmd *cobra.Command) []*cobra.Command {
 	var out []*cobra.Command
 	for _, child := range cmd.Commands() {
 		if child.Name() == "help" || child.Name() == "completion" {
 			continue
 		}
 		if child.HasSubCommands() {
-			out = append(out, runnable(child)...)
+			out = append(out, leafCommands(child)...)
 		} else {
 			out = append(out, child)
 		}
@@ -31,13 +31,13 @@ func runnable(cmd *cobra.Command) []*cobra.Command {
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
 	root := newRootCommand((&cli.Env{}), Config{}, func() {})
-	commands := runnable(root)
+	commands := leafCommands(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
 	}
 	for _, cmd := range commands {
 		path := strings.Fields(cmd.CommandPath())[1:]
-		help := must(t, append(path, "--help")...)
+		help := mustRun(t, append(path, "--help")...)
 		for _, part := range []string{"Usage:", "Examples:", "--addr", "--timeout", "liana " + strings.Join(path, " ")} {
 			if !strings.Contains(help, part) {
 				t.Errorf("help of %q lacks %q", path, part)
@@ -100,7 +100,7 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestBytesThatAreNoTextAreUsageErrors(t *testing.T) {
+func TestInvalidUTF8IsUsageError(t *testing.T) {
 	_, addr := startFake(t)
 	for line, field := range map[string]string{
 		"edge add user\xff:1 like note:1":                    "edge.src.type",
@@ -121,7 +121,7 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 	liana("check", "--data-dir", "").expect(t, exitUsage, "--data-dir: is empty")
 }
 
-func TestNegativeNumbersAreNoFlags(t *testing.T) {
+func TestNegativeNumbersAreNotFlags(t *testing.T) {
 	root := newRootCommand((&cli.Env{}), Config{}, func() {})
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
@@ -142,7 +142,7 @@ func TestNegativeNumbersAreNoFlags(t *testing.T) {
 	}
 }
 
-func TestServerAwayGivesAHint(t *testing.T) {
+func TestUnreachableServerHint(t *testing.T) {
 	for _, line := range []string{"edge add user:1 like note:1", "edge list user:1 like", "status", "schema show", "export edges", "demo"} {
 		r := liana(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
 		r.expect(t, exitFailed, "error: ", "hint: no server answers at 127.0.0.1:1", "lianad start")
@@ -153,7 +153,7 @@ func TestServerAwayGivesAHint(t *testing.T) {
 	liana("check", "--addr", "127.0.0.1:1").expect(t, exitNotChecked, "hint: no server answers")
 }
 
-func TestAnotherPortGivesAHint(t *testing.T) {
+func TestWrongPortHint(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -167,7 +167,7 @@ func TestAnotherPortGivesAHint(t *testing.T) {
 	}
 }
 
-func TestServerErrorsTellReasonFieldAndLimit(t *testing.T) {
+func TestServerErrorsShowReasonFieldAndLimit(t *testing.T) {
 	_, addr := startFake(t)
 	r := liana("edge", "add", "user:1", "like", "note:1", "--time", "+1h", "--addr", addr)
 	r.expect(t, exitFailed, "error: the time lies more than 5 minutes ahead", "reason: TIME_IN_FUTURE", "field: edge.time", "limit: 5m")
@@ -176,17 +176,17 @@ func TestServerErrorsTellReasonFieldAndLimit(t *testing.T) {
 }
 
 func TestVersionAndCompletion(t *testing.T) {
-	if out := must(t, "--version"); !strings.HasPrefix(out, "liana version ") {
+	if out := mustRun(t, "--version"); !strings.HasPrefix(out, "liana version ") {
 		t.Errorf("--version prints %q", out)
 	}
-	if out := must(t, "version"); !strings.HasPrefix(out, "liana ") || !strings.Contains(out, "liana.v1") {
+	if out := mustRun(t, "version"); !strings.HasPrefix(out, "liana ") || !strings.Contains(out, "liana.v1") {
 		t.Errorf("got %q", out)
 	}
 	var v buildVersion
-	if err := json.Unmarshal([]byte(must(t, "version", "-o", "json")), &v); err != nil || v.API != "liana.v1" {
+	if err := json.Unmarshal([]byte(mustRun(t, "version", "-o", "json")), &v); err != nil || v.API != "liana.v1" {
 		t.Errorf("got %+v, %v", v, err)
 	}
-	if out := must(t, "completion", "bash"); !strings.Contains(out, "liana") {
+	if out := mustRun(t, "completion", "bash"); !strings.Contains(out, "liana") {
 		t.Error("no completion for bash")
 	}
 }

@@ -28,16 +28,16 @@ edges:
   - {name: friend, id: 4, from: user, to: user, symmetric: true}
 `
 
-func startWithAllOptions(t *testing.T) *realServer {
+func startWithAllOptions(t *testing.T) *lianadProcess {
 	t.Helper()
 	testenv.Integration(t)
-	return startReal(t, "--schema", write(t, allOptionsSchema))
+	return startLianad(t, "--schema", writeTempFile(t, allOptionsSchema))
 }
 
 // sortedEdges returns the exported edges in an order that does not depend on the shards.
-func (s *realServer) sortedEdges() string {
+func (s *lianadProcess) sortedEdges() string {
 	s.t.Helper()
-	return strings.Join(slices.Sorted(strings.Lines(s.do("export edges"))), "")
+	return strings.Join(slices.Sorted(strings.Lines(s.run("export edges"))), "")
 }
 
 // wantOutput runs a command and checks its exit code and standard output.
@@ -72,20 +72,20 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				}
 			}
 			verifyAll("no difference")
-			s.do("vertex hide user:2 --wait")
+			s.run("vertex hide user:2 --wait")
 			verifyAll("not compared: 2 edges")
-			s.do("vertex restore user:2 --wait")
+			s.run("vertex restore user:2 --wait")
 			if after := s.sortedEdges(); after != before {
 				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)
 			}
 
 			// Real differences are still found next to a hidden vertex.
-			s.do("vertex hide user:2 --wait")
-			s.do("edge add user:3 follow user:8")
-			s.do("edge add user:3 follow user:9")
+			s.run("vertex hide user:2 --wait")
+			s.run("edge add user:3 follow user:8")
+			s.run("edge add user:3 follow user:9")
 			wantOutput(t, exitFaults, "user:3 follow OUT", args("verify", "follow")...)
-			s.do("edge delete user:1 friend user:3")
-			s.do("edge add user:9 friend user:8")
+			s.run("edge delete user:1 friend user:3")
+			s.run("edge add user:9 friend user:8")
 			wantOutput(t, 0, "2 repaired", args("verify", "friend", "--full", "--repair", "--save-dir", t.TempDir())...)
 		})
 	}
@@ -119,9 +119,9 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	t.Parallel()
 	s, source, dir := startWithAllOptions(t), startRedis(t), t.TempDir()
 	source.run("ZADD likes:1 100 1 100 2")
-	s.do("edge add user:1 like note:1 --time 2013-01-01")
-	s.do(`edge add user:2 like note:1 --prop text=a,"b"`)
-	s.do("edge add user:9 friend user:8")
+	s.run("edge add user:1 like note:1 --time 2013-01-01")
+	s.run(`edge add user:2 like note:1 --prop text=a,"b"`)
+	s.run("edge add user:9 friend user:8")
 	before := s.sortedEdges()
 	repair := func(more ...string) []string {
 		return append(redisArgs(t, "verify", source, s.addr, "--zset", "likes:{user}=user:like:note",
@@ -138,10 +138,10 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	}
 	for line := range strings.Lines(r.stderr) {
 		if command, ok := strings.CutPrefix(line, "  liana "); ok {
-			s.do(strings.ReplaceAll(command, "'", ""))
+			s.run(strings.ReplaceAll(command, "'", ""))
 		}
 	}
-	s.do("edge delete user:1 like note:2")
+	s.run("edge delete user:1 like note:2")
 	if after := s.sortedEdges(); after != before {
 		t.Errorf("after importing the saved edges:\n%s\nwant:\n%s", after, before)
 	}
@@ -159,40 +159,40 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 			fmt.Fprintf(&rows, "%d,%d\n%d,%d\n", base+user, base+10+peer, base-peer, base+user)
 		}
 	}
-	file := write(t, rows.String())
+	file := writeTempFile(t, rows.String())
 	ends := map[string]string{"like": "note", "published": "note", "follow": "user", "friend": "user"}
 	for kind, to := range ends {
-		s.do("import edges " + file + " --from user --type " + kind + " --to " + to)
+		s.run("import edges " + file + " --from user --type " + kind + " --to " + to)
 	}
-	s.do("counter set note:1 views 100")
-	s.do("vertex hide user:1000001 --wait")
-	s.do("vertex hide user:1000002 --wait")
-	s.do("demo --likes 100")
+	s.run("counter set note:1 views 100")
+	s.run("vertex hide user:1000001 --wait")
+	s.run("vertex hide user:1000002 --wait")
+	s.run("demo --likes 100")
 
 	// An export holds the visible edges, each once, and can be imported.
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
-		name := write(t, s.do("export edges --type "+kind))
+		name := writeTempFile(t, s.run("export edges --type "+kind))
 		wantOutput(t, 0, "already there 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
 			"--type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
 	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {
 		t.Error("the imported export differs from the visible edges")
 	}
-	liana(importArgs(s.addr, write(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
+	liana(importArgs(s.addr, writeTempFile(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
 
 	// At one edge per second, these jobs outlast the test.
 	s.kill()
-	s.flags = append(s.flags, "--config", write(t, "storage: {job_edges_per_second: 1}\n"))
+	s.flags = append(s.flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
 	s.start()
-	s.do("vertex restore user:1000002")
-	s.do("vertex hide user:1000003")
-	s.do("vertex delete user:1000004")
+	s.run("vertex restore user:1000002")
+	s.run("vertex hide user:1000003")
+	s.run("vertex delete user:1000004")
 	backups := t.TempDir()
 	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check")
 	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check", "--repair")
 	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.addr, "export", "counters")
-	s.do("backup create " + backups)
+	s.run("backup create " + backups)
 	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
 	for _, state := range []string{"restoring", "hiding", "deleting"} {
 		wantOutput(t, 0, state, "--addr", s.addr, "vertex", "jobs")
@@ -200,10 +200,10 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 
 	// A backup keeps hidden edges, and the jobs finish after a restore.
 	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes")
-	copied.do("vertex restore user:1000001 --wait")
-	eventually(t, "the vertex jobs finish", func() bool { return !strings.Contains(copied.do("vertex jobs"), "user:") })
+	copied.run("vertex restore user:1000001 --wait")
+	eventually(t, "the vertex jobs finish", func() bool { return !strings.Contains(copied.run("vertex jobs"), "user:") })
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
-		if got := copied.do(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
+		if got := copied.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
 			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)
 		}
 	}

@@ -8,10 +8,10 @@ import (
 )
 
 // Whoever puts a secret where something else belongs does not find it in the logs of a script.
-func TestMisplacedSecretsAreNotTold(t *testing.T) {
+func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 	const password = "hunter2x"
 	_, key := auth.GenerateKey(auth.Key{})
-	keyed := strings.ToLower(key[strings.LastIndex(key, "_")+1:])
+	secret := strings.ToLower(key[strings.LastIndex(key, "_")+1:])
 	table := "--table likes --columns src=a,dst=b --type like --from user --to note"
 	for _, line := range []string{
 		"import mysql mysql://app:hunter2x@127.0.0.1:1/shop " + table,
@@ -31,8 +31,8 @@ func TestMisplacedSecretsAreNotTold(t *testing.T) {
 		"auth revoke " + key + " --addr 127.0.0.1:1 --timeout 1s",
 	} {
 		r := liana(strings.Fields(line)...)
-		told := strings.ToLower(r.stdout + r.stderr)
-		if r.code == 0 || told == "" || strings.Contains(told, password) || strings.Contains(told, keyed) {
+		output := strings.ToLower(r.stdout + r.stderr)
+		if r.code == 0 || output == "" || strings.Contains(output, password) || strings.Contains(output, secret) {
 			t.Errorf("%s: code %d\n%s%s", line, r.code, r.stdout, r.stderr)
 		}
 	}

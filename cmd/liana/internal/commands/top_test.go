@@ -28,7 +28,7 @@ func (f *fakeServer) ListLongest(context.Context, *lianav1.ListLongestRequest) (
 
 func TestTop(t *testing.T) {
 	_, addr := startFake(t)
-	out := must(t, "top", "--once", "--addr", addr)
+	out := mustRun(t, "top", "--once", "--addr", addr)
 	for _, text := range []string{
 		"aaaa ", "1234", "2.1ms", "node cccc-3 did not answer", "Graph/HasEdge", "1400.0", "98765", "like in", "10 of 1000 edges", "user likes_received  25 %",
 	} {
@@ -37,7 +37,7 @@ func TestTop(t *testing.T) {
 		}
 	}
 	var seen map[string]map[string]any
-	if err := json.Unmarshal([]byte(must(t, "top", "-o", "json", "--addr", addr)), &seen); err != nil || len(seen["activity"]["nodes"].([]any)) != 2 {
+	if err := json.Unmarshal([]byte(mustRun(t, "top", "-o", "json", "--addr", addr)), &seen); err != nil || len(seen["activity"]["nodes"].([]any)) != 2 {
 		t.Errorf("json: %v, %v", seen, err)
 	}
 	liana("top", "--every", "1ms", "--addr", addr).expect(t, exitUsage, "--every")

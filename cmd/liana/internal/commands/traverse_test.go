@@ -52,7 +52,7 @@ func (f *fakeServer) Union(_ context.Context, r *lianav1.UnionRequest) (*lianav1
 	return &lianav1.UnionResponse{Type: "user"}, nil
 }
 
-func TestWalkCommandsAskForWhatIsWritten(t *testing.T) {
+func TestQueryCommandsBuildRequests(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
 		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --token x", "traverse",
@@ -69,7 +69,7 @@ func TestWalkCommandsAskForWhatIsWritten(t *testing.T) {
 		{"union user:1 follow user:1 follow:in", "union",
 			`a:{vertex:{type:"user" id:1} type:"follow" direction:OUT} b:{vertex:{type:"user" id:1} type:"follow" direction:IN}`, "VERTEX"},
 	} {
-		out := must(t, append(strings.Fields(c.line), "--addr", addr)...)
+		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		f.mu.Lock()
 		got := strings.Join(strings.Fields(fmt.Sprint(f.last[c.name])), " ")
 		f.mu.Unlock()
@@ -80,14 +80,14 @@ func TestWalkCommandsAskForWhatIsWritten(t *testing.T) {
 			t.Errorf("%s shows\n%s", c.line, out)
 		}
 	}
-	asMessage(t, new(lianav1.TraverseResponse), "traverse", "user:1", "follow", "--addr", addr)
-	page := asMessage(t, new(lianav1.IntersectResponse), "intersect", "user:1", "follow", "note:7", "like:in", "--addr", addr)
+	runJSON(t, new(lianav1.TraverseResponse), "traverse", "user:1", "follow", "--addr", addr)
+	page := runJSON(t, new(lianav1.IntersectResponse), "intersect", "user:1", "follow", "note:7", "like:in", "--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
 	}
 }
 
-func TestBadWalksAreUsageErrors(t *testing.T) {
+func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 	for _, line := range []string{
 		"traverse user:42", "traverse 42 follow", "traverse user:42 follow:up", "traverse user:42 follow:in:0", "traverse user:42 :in",
 		"traverse user:42 a:in:5:6", "intersect user:1 follow note:7", "intersect user:1 follow note:7 like:up", "difference user:1 follow 7 like",

@@ -8,13 +8,13 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
+func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	s.run("ZADD likers:1 100 5", "SADD likes:6 1 2", "SADD likes:007 1 2")
 	f, addr := startFake(t)
 	keys := []string{"--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note"}
-	must(t, redisArgs(t, "import", s, addr, keys...)...)
+	mustRun(t, redisArgs(t, "import", s, addr, keys...)...)
 	edge := func(src, dst uint64) *lianav1.Edge { return f.edges[edgeKey{"like", src, dst}] }
 	edge(5, 1).Time, edge(5, 1).Properties = 5e6, map[string]string{"device": "phone"}
 	delete(f.edges, edgeKey{"like", 6, 2})
@@ -50,7 +50,7 @@ func TestRepairKeepsWhatTheSourceDoesNotKnow(t *testing.T) {
 }
 
 // A source that knows next to nothing of what Liana has is the wrong one.
-func TestRepairDeletesNoOtherSourcesEdges(t *testing.T) {
+func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	s.run("SADD likes:1 1")

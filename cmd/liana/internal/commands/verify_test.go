@@ -32,20 +32,20 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			s := start(t)
 			const n = 6000
 			s.fill(n)
-			node := startReal(t)
+			node := startLianad(t)
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
 			verify := tableArgs(s, "verify", node.addr, columns...)
 			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // nothing is there
-			must(t, tableArgs(s, "import", node.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
-			if out := must(t, verify...); !strings.Contains(out, "no difference") || !strings.Contains(out, " 100 counts") {
+			mustRun(t, tableArgs(s, "import", node.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
+			if out := mustRun(t, verify...); !strings.Contains(out, "no difference") || !strings.Contains(out, " 100 counts") {
 				t.Errorf("got %s", out)
 			}
 			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
-			node.do("edge delete user:2 like note:1")
-			node.do("edge add user:3 like note:777")
-			node.do("edge update user:4 like note:1 --time 2013-01-01")
+			node.run("edge delete user:2 like note:1")
+			node.run("edge add user:3 like note:777")
+			node.run("edge update user:4 like note:1 --time 2013-01-01")
 			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
 			want := []migrate.Difference{
 				{"missing", "user:2 like note:1", "2017-07-14T02:40:01Z", "-"},
@@ -77,10 +77,10 @@ func TestVerifyRedis(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2), fmt.Sprintf("SET views:%d %d", i+1, i))
 	}
 	s.run(lines...)
-	node := startReal(t, "--replication", "1") // no node has all shards
-	other := startReal(t, "--join", node.peer)
+	node := startLianad(t, "--replication", "1") // no node has all shards
+	other := startLianad(t, "--join", node.peer)
 	eventually(t, "no node has all shards", func() bool {
-		node.do("cluster rebalance")
+		node.run("cluster rebalance")
 		partial := func(addr string) bool {
 			r := liana("status", "--addr", addr, "-o", "json")
 			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3
@@ -88,7 +88,7 @@ func TestVerifyRedis(t *testing.T) {
 		return partial(node.addr) && partial(other.addr)
 	})
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
-	must(t, redisArgs(t, "import", s, node.addr, keys...)...)
+	mustRun(t, redisArgs(t, "import", s, node.addr, keys...)...)
 	verify := redisArgs(t, "verify", s, node.addr, keys...)
 	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 || v.Counters != 1000 {
 		t.Errorf("got %+v", v)
@@ -96,12 +96,12 @@ func TestVerifyRedis(t *testing.T) {
 	if v := verifyJSON(t, 0, verify...); v.SourceEdges < 500 || v.Counts < 20 {
 		t.Errorf("got %+v", v)
 	}
-	if out := other.do("export counters"); strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
+	if out := other.run("export counters"); strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
 		t.Errorf("%d lines of counters", strings.Count(out, "\n"))
 	}
-	node.do("edge delete user:2 like note:2")
-	node.do("edge add user:3 like note:777")
-	node.do("counter incr note:9 views")
+	node.run("edge delete user:2 like note:2")
+	node.run("edge add user:3 like note:777")
+	node.run("counter incr note:9 views")
 	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
 	if got := fmt.Sprint(v.Differences); v.DifferenceCount != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 there -} {extra user:3 like note:777 - ") {
 		t.Errorf("got %+v", v)

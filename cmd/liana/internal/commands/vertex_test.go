@@ -55,7 +55,7 @@ func TestVertexCommands(t *testing.T) {
 		{"vertex show user:42", "vertex job", "hidden"},
 		{"vertex jobs", "", "25 %"},
 	} {
-		out := must(t, append(strings.Fields(c.line), "--addr", addr)...)
+		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		if !strings.Contains(out, c.shown) {
 			t.Errorf("%s shows %q, want %q", c.line, out, c.shown)
 		}
@@ -63,10 +63,10 @@ func TestVertexCommands(t *testing.T) {
 			continue
 		}
 		f.mu.Lock()
-		asked := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
+		request := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
 		f.mu.Unlock()
-		if asked != `vertex:{type:"user" id:42}` {
-			t.Errorf("%s asks %s", c.line, asked)
+		if request != `vertex:{type:"user" id:42}` {
+			t.Errorf("%s asks %s", c.line, request)
 		}
 	}
 	liana("vertex", "delete", "nobody", "--addr", addr).expect(t, exitUsage, "VERTEX")

@@ -24,14 +24,14 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// changeFake tells three changes, one by one, cut after the first as by a server that stops.
-type changeFake struct {
+// fakeChangesServer tells three changes, one by one, cut after the first as by a server that stops.
+type fakeChangesServer struct {
 	lianav1.UnimplementedChangesServer
-	asked []*lianav1.WatchRequest
+	requests []*lianav1.WatchRequest
 }
 
-func (f *changeFake) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
-	f.asked = append(f.asked, r)
+func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	f.requests = append(f.requests, r)
 	at := len(r.ResumeToken) // one more letter a change
 	if err := s.Send(&lianav1.WatchResponse{ResumeToken: r.ResumeToken + strings.Repeat("x", 1-min(at, 1))}); err != nil {
 		return err
@@ -49,14 +49,14 @@ func (f *changeFake) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer
 	return s.Send(&lianav1.WatchResponse{ResumeToken: "xxxx"})
 }
 
-func TestWatchPrintsLinesAndGoesOn(t *testing.T) {
-	fake, changes := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{}}, new(changeFake)
+func TestWatchPrintsChangesAndResumes(t *testing.T) {
+	fake, changes := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{}}, new(fakeChangesServer)
 	fake.changes = changes
 	fake.put("like", 90, 7, 1, nil)
 	fake.put("like", 91, 8, 1, nil)
 	addr := fake.serve(t)
 	file := filepath.Join(t.TempDir(), "token")
-	out := must(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7", "-o", "json", "--addr", addr)
+	out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7", "-o", "json", "--addr", addr)
 	var users []string
 	for line := range strings.Lines(out) {
 		var c struct {
@@ -73,39 +73,39 @@ func TestWatchPrintsLinesAndGoesOn(t *testing.T) {
 	if token, err := os.ReadFile(file); err != nil || strings.TrimSpace(string(token)) != "xxxx" {
 		t.Errorf("the file has %q, %v", token, err)
 	}
-	n := len(changes.asked)
-	if last := changes.asked[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != 7 {
+	n := len(changes.requests)
+	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != 7 {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
-	if out := must(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
+	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
 		t.Errorf("printed again: %s", out)
 	}
 	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
 	liana("watch", "--vertex", "7").expect(t, exitUsage, "--help")
 }
 
-// awayFake is away at first, and left tells for how many calls.
-type awayFake struct {
+// startingChangesServer is away at first, and left tells for how many calls.
+type startingChangesServer struct {
 	lianav1.UnimplementedChangesServer
-	left int
+	failuresLeft int
 }
 
-func (f *awayFake) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
-	if f.left--; f.left >= 0 {
+func (f *startingChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	if f.failuresLeft--; f.failuresLeft >= 0 {
 		return status.Error(codes.Unavailable, "the server is starting")
 	}
 	return errors.Join(s.Send(&lianav1.WatchResponse{ResumeToken: "x"}), s.Send(&lianav1.WatchResponse{ResumeToken: "x"}))
 }
 
-func TestWatchSaysOnceWhyItWaits(t *testing.T) {
-	fake := &fakeServer{changes: &awayFake{left: 3}}
+func TestWatchReportsRetryReasonOnce(t *testing.T) {
+	fake := &fakeServer{changes: &startingChangesServer{failuresLeft: 3}}
 	r := liana("watch", "--until-idle", "--addr", fake.serve(t))
 	if n := strings.Count(r.stderr, "the server is starting; going on"); r.code != 0 || n != 1 {
 		t.Errorf("exit code %d, told %d times:\n%s", r.code, n, r.stderr)
 	}
 }
 
-func TestWatchShowsKeysAsText(t *testing.T) {
+func TestWatchEscapesControlCharacters(t *testing.T) {
 	var out bytes.Buffer
 	c := &cli.Env{Stdout: &out}
 	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
@@ -122,13 +122,13 @@ func TestWatchShowsKeysAsText(t *testing.T) {
 // indexer reads what a watch prints, and keeps it with the token behind it, as one transaction.
 // It dies after some lines, and what it was given since is lost.
 type indexer struct {
-	t     *testing.T
-	kept  map[string]bool
-	token string
+	t         *testing.T
+	committed map[string]bool
+	token     string
 
-	lines  int // that it lives for
-	unread []byte
-	work   map[string]bool
+	linesLeft int // that it lives for
+	unread    []byte
+	pending   map[string]bool
 }
 
 func (x *indexer) Write(p []byte) (int, error) {
@@ -138,17 +138,17 @@ func (x *indexer) Write(p []byte) (int, error) {
 		if !whole {
 			return len(p), nil
 		}
-		if x.lines--; x.lines < 0 {
+		if x.linesLeft--; x.linesLeft < 0 {
 			return 0, syscall.EPIPE
 		}
 		x.unread = rest
-		if err := x.take(line); err != nil {
+		if err := x.applyLine(line); err != nil {
 			x.t.Error(err)
 		}
 	}
 }
 
-func (x *indexer) take(line []byte) error {
+func (x *indexer) applyLine(line []byte) error {
 	var c struct {
 		Token string `json:"resume_token"`
 		Kind  string
@@ -160,22 +160,22 @@ func (x *indexer) take(line []byte) error {
 	edge := c.Edge.Src.ID + " " + c.Edge.Dst.ID
 	switch {
 	case c.Token != "":
-		x.kept, x.token = maps.Clone(x.work), c.Token
+		x.committed, x.token = maps.Clone(x.pending), c.Token
 	case c.Kind == "EDGE_DELETED":
-		delete(x.work, edge)
+		delete(x.pending, edge)
 	default:
-		x.work[edge] = true
+		x.pending[edge] = true
 	}
 	return nil
 }
 
 // follow has a watch go on with what is kept, for some lines.
 func (x *indexer) follow(addr string, lines int, more ...string) {
-	x.lines, x.unread, x.work = lines, nil, maps.Clone(x.kept)
+	x.linesLeft, x.unread, x.pending = lines, nil, maps.Clone(x.committed)
 	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--tokens", "-o", "json"}, more...)
 	if x.token == "" {
 		args = append(args, "--snapshot")
-		x.work = map[string]bool{}
+		x.pending = map[string]bool{}
 	} else {
 		args = append(args, "--token", x.token)
 	}
@@ -184,8 +184,8 @@ func (x *indexer) follow(addr string, lines int, more ...string) {
 
 // A search index is built from zero, and followed, while likes come and go and its reader
 // dies again and again: at the end it has exactly what there is.
-func TestAReaderThatDiesBuildsAnExactIndex(t *testing.T) {
-	s := startReal(t)
+func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
+	s := startLianad(t)
 	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -235,33 +235,33 @@ func TestAReaderThatDiesBuildsAnExactIndex(t *testing.T) {
 	close(stop)
 	writing.Wait()
 	x.follow(s.addr, 1<<30, "--until-idle")
-	if !maps.Equal(x.kept, want) {
-		t.Errorf("the index has %d likes, there are %d", len(x.kept), len(want))
+	if !maps.Equal(x.committed, want) {
+		t.Errorf("the index has %d likes, there are %d", len(x.committed), len(want))
 	}
 }
 
 // A run that dies while it prints all edges leaves a file with which the next one prints them
 // again, and tells of those that are gone since.
-func TestABrokenSnapshotBeginsAgain(t *testing.T) {
-	s := startReal(t)
-	s.do("edge add user:1 like note:7")
-	s.do("edge add user:2 like note:7")
+func TestInterruptedSnapshotRestarts(t *testing.T) {
+	s := startLianad(t)
+	s.run("edge add user:1 like note:7")
+	s.run("edge add user:2 like note:7")
 	file := filepath.Join(t.TempDir(), "token")
-	x := &indexer{t: t, lines: 1, work: map[string]bool{}}
+	x := &indexer{t: t, linesLeft: 1, pending: map[string]bool{}}
 	args := []string{"watch", "--addr", s.addr, "--snapshot", "--resume-file", file, "-o", "json", "--until-idle"}
 	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
-	if len(x.work) != 1 {
-		t.Fatalf("printed %v", x.work)
+	if len(x.pending) != 1 {
+		t.Fatalf("printed %v", x.pending)
 	}
-	for edge := range x.work {
-		s.do("edge delete user:" + strings.Replace(edge, " ", " like note:", 1))
+	for edge := range x.pending {
+		s.run("edge delete user:" + strings.Replace(edge, " ", " like note:", 1))
 	}
-	x.lines, x.unread = 1<<30, nil
+	x.linesLeft, x.unread = 1<<30, nil
 	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
-	if len(x.work) != 1 || x.work["1 7"] == x.work["2 7"] {
-		t.Errorf("the copy has %v", x.work)
+	if len(x.pending) != 1 || x.pending["1 7"] == x.pending["2 7"] {
+		t.Errorf("the copy has %v", x.pending)
 	}
-	if out := must(t, args...); out != "" {
+	if out := mustRun(t, args...); out != "" {
 		t.Errorf("printed again: %s", out)
 	}
 }

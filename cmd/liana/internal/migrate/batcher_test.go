@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// sourceOf reads a file of src,dst,time_s in batches.
-func sourceOf(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
+// newTestBatcher reads a file of src,dst,time_s in batches.
+func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
 	t.Helper()
 	m := &Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
 	if err := m.compile(testNow); err != nil {
@@ -20,14 +20,14 @@ func sourceOf(t testing.TB, file io.Reader, delimiter string, batchRows int) *ba
 	return &batcher{rows: rows, batchRows: batchRows}
 }
 
-// repeated is a file of n copies of a row, which lies nowhere whole.
-type repeated struct {
+// repeatReader is a file of n copies of a row, which lies nowhere whole.
+type repeatReader struct {
 	row  string
 	n    int
 	left string
 }
 
-func (r *repeated) Read(p []byte) (int, error) {
+func (r *repeatReader) Read(p []byte) (int, error) {
 	if r.left == "" {
 		if r.n == 0 {
 			return 0, io.EOF
@@ -40,9 +40,9 @@ func (r *repeated) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func TestSourceHoldsOneBatchAtATime(t *testing.T) {
+func TestBatcherSplitsRows(t *testing.T) {
 	const n = 2500
-	source := sourceOf(t, &repeated{row: "1::0104257::8::1364690142\n", n: n}, "::", 1000)
+	source := newTestBatcher(t, &repeatReader{row: "1::0104257::8::1364690142\n", n: n}, "::", 1000)
 	var sizes []int
 	for {
 		b, err := source.Next(t.Context())
@@ -63,7 +63,7 @@ func TestSourceHoldsOneBatchAtATime(t *testing.T) {
 	}
 }
 
-func BenchmarkSource(b *testing.B) {
+func BenchmarkBatcher(b *testing.B) {
 	for name, row := range map[string]string{
 		"plain":  "12345::1074638::7::1365029107\n",
 		"csv":    "12345,1074638,7,1365029107\n",
@@ -75,7 +75,7 @@ func BenchmarkSource(b *testing.B) {
 		}
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
-			source := sourceOf(b, &repeated{row: row, n: b.N}, delimiter, 1000)
+			source := newTestBatcher(b, &repeatReader{row: row, n: b.N}, delimiter, 1000)
 			for {
 				if _, err := source.Next(b.Context()); err != nil {
 					break

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPasswordsInURLsAreRefused(t *testing.T) {
+func TestPasswordsInURLsAreRejected(t *testing.T) {
 	for _, url := range []string{"postgres://a:secret@h/d", "postgres://a@h/d?password=secret", "postgres://a@h/d?sslpassword=secret"} {
 		_, _, err := new(Credentials).parseURL("postgres", url)
 		if err == nil || !strings.Contains(err.Error(), PasswordEnv) || strings.Contains(err.Error(), "secret") {

@@ -92,11 +92,11 @@ func (f *inputFile) detectGzip(r *bufio.Reader) error {
 		return nil
 	}
 	f.compressed = true
-	unpacked, err := gzip.NewReader(r)
+	decompressed, err := gzip.NewReader(r)
 	if err != nil {
 		return fmt.Errorf("reading %s: %w", f.name, err)
 	}
-	f.data = gzipErrorReader{unpacked, f.name}
+	f.data = gzipErrorReader{decompressed, f.name}
 	return nil
 }
 

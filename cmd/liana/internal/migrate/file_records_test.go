@@ -32,8 +32,8 @@ func readAll(file string, at filePosition, delimiter string) (texts []string, en
 	}
 }
 
-// checkRestart proves that reading can go on behind any record, as a resumed import does.
-func checkRestart(t *testing.T, file, delimiter string) {
+// checkResume proves that reading can go on behind any record, as a resumed import does.
+func checkResume(t *testing.T, file, delimiter string) {
 	t.Helper()
 	texts, ends := readAll(file, filePosition{}, delimiter)
 	for i, end := range ends {
@@ -56,20 +56,20 @@ func randomFile(rng *rand.Rand, n int) string {
 	return file.String()
 }
 
-func TestRecordsCanBeReadOnBehindAny(t *testing.T) {
+func TestResumeAfterAnyRecord(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for range 500 {
 		file := randomFile(rng, 40)
-		checkRestart(t, file, ",")
-		checkRestart(t, file, "::")
+		checkResume(t, file, ",")
+		checkResume(t, file, "::")
 	}
 }
 
-func TestLongLinesKeepTheirPlaces(t *testing.T) {
+func TestResumeAfterLongLines(t *testing.T) {
 	long := strings.Repeat("x", 100_000) // beyond the reader's buffer
-	checkRestart(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
+	checkResume(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
 }
 
 func FuzzRecords(f *testing.F) {
@@ -78,12 +78,12 @@ func FuzzRecords(f *testing.F) {
 	f.Add("\ufeff\"\n\"\n\"x", ",")
 	f.Fuzz(func(t *testing.T, file, delimiter string) {
 		if (&Mapping{Type: "a", From: "b", To: "c", Columns: "src,dst", Delimiter: delimiter}).compile(testNow) == nil {
-			checkRestart(t, file, delimiter)
+			checkResume(t, file, delimiter)
 		}
 	})
 }
 
-func TestRecordsAsTheStandardLibraryWritesThem(t *testing.T) {
+func TestReadsEncodingCSVOutput(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	for range 500 {
 		var want [][]string

@@ -272,22 +272,22 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 	if v.opts.Repair && !repair {
 		v.console.Logf("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", MaxSuspects)
 	}
-	found, resolved, err := v.recheck(ctx)
+	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved
 	if repair && v.opts.DryRun {
-		v.report.Plan, repair = planRepair(found), false
+		v.report.Plan, repair = planRepair(mismatches), false
 	}
 	isRepairable := func(d mismatch) bool { return d.repair != nil }
-	for attempt := 0; repair && err == nil && slices.ContainsFunc(found, isRepairable) && attempt < maxRechecks; attempt++ {
-		if err = v.repair(ctx, found); err == nil {
-			found, resolved, err = v.recheck(ctx)
+	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) && attempt < maxRechecks; attempt++ {
+		if err = v.repair(ctx, mismatches); err == nil {
+			mismatches, resolved, err = v.recheck(ctx)
 			v.report.Repaired += resolved
 		}
 	}
 	if err != nil {
 		return err
 	}
-	for _, d := range found {
+	for _, d := range mismatches {
 		v.addDifference(d.Difference)
 	}
 	v.report.DifferenceCount += v.overflow
@@ -296,36 +296,36 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 
 // recheck looks at the suspects until both sides agree or they have been looked at often
 // enough. It returns those that still differ, and the number on which the sides now agree.
-func (v *verifier) recheck(ctx context.Context) (found []mismatch, agreed uint64, err error) {
+func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, agreed uint64, err error) {
 	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
 		if attempt > 1 {
 			if err := retry.Sleep(ctx, recheckDelay); err != nil {
 				return nil, 0, err
 			}
 		}
-		found = nil
+		mismatches = nil
 		for part := range slices.Chunk(v.suspects, lookupBatch) {
-			some, err := v.compareEdges(ctx, part)
+			differing, err := v.compareEdges(ctx, part)
 			if err != nil {
 				return nil, 0, err
 			}
-			agreed += uint64(len(part) - len(some))
-			found = append(found, some...)
+			agreed += uint64(len(part) - len(differing))
+			mismatches = append(mismatches, differing...)
 		}
 		if attempt == maxRechecks {
-			all := len(found)
-			found, err = withoutInactive(ctx, v.inactive, found, func(d mismatch) []vertexID { return v.endpoints(d.id) })
+			all := len(mismatches)
+			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, func(d mismatch) []vertexID { return v.endpoints(d.id) })
 			if err != nil {
 				return nil, 0, err
 			}
-			v.report.Skipped += uint64(all - len(found))
+			v.report.Skipped += uint64(all - len(mismatches))
 		}
 		v.suspects = nil
-		for _, d := range found {
+		for _, d := range mismatches {
 			v.suspects = append(v.suspects, d.id)
 		}
 	}
-	return found, agreed, nil
+	return mismatches, agreed, nil
 }
 
 func (v *verifier) addDifference(d Difference) {

@@ -33,10 +33,10 @@ func planRepair(found []mismatch) *RepairPlan {
 
 // repair makes Liana agree with the source. It changes nothing until all edges that it will
 // delete or overwrite are on disk.
-func (v *verifier) repair(ctx context.Context, found []mismatch) error {
+func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	var mutations []*lianav1.Mutation
 	replaced := make([][]*lianav1.Edge, len(v.types))
-	for _, d := range found {
+	for _, d := range mismatches {
 		if d.repair == nil {
 			continue
 		}

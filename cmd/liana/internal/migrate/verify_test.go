@@ -7,29 +7,29 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func TestRemedies(t *testing.T) {
+func TestRepairMutation(t *testing.T) {
 	id := edgeID{0, 1, 2}
 	v := &verifier{types: []comparedType{{Mapping: &Mapping{Type: "like"}}}, seenInSource: map[edgeID]bool{}}
 	row := func() *sourceEdge {
 		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
 	}
-	own := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
-	if m := v.repairMutation(id, row(), own); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
+	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
+	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
 		t.Errorf("other properties, no time in the source: %v", m)
 	}
 	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
 		t.Errorf("missing: %v", m)
 	}
-	if m := v.repairMutation(id, nil, own); m.Op != lianav1.MutationOp_DELETE {
+	if m := v.repairMutation(id, nil, stored); m.Op != lianav1.MutationOp_DELETE {
 		t.Errorf("extra: %v", m)
 	}
-	if v.seenInSource[id] = true; v.repairMutation(id, nil, own) != nil {
+	if v.seenInSource[id] = true; v.repairMutation(id, nil, stored) != nil {
 		t.Error("an edge that the source had is deleted")
 	}
 }
 
 // Facts come back sorted, one an edge, whatever fits into memory at once.
-func TestFactsAreSorted(t *testing.T) {
+func TestEdgeSorter(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for _, last := range []bool{false, true} {
 		s := &edgeSorter{dir: t.TempDir()}

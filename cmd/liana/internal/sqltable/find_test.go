@@ -6,7 +6,7 @@ import (
 )
 
 // Rows that cannot be asked for may be there: an empty answer would say that they are not.
-func TestFindRefusesColumnsThatDoNotCompareExactly(t *testing.T) {
+func TestFindRejectsInexactColumnTypes(t *testing.T) {
 	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "TEXT": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
 		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, types: []string{sqlType, sqlType}}
 		if _, err := table.Find(t.Context(), []int{0, 1}, [][]uint64{{1, 2}}); err == nil || !strings.Contains(err.Error(), sqlType) {
