@@ -28,6 +28,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // fortress is a node with TLS on every port, and keys.
@@ -48,7 +49,7 @@ func newFortress(t *testing.T) *fortress {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := writeFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n", conf, f.a.file("server.pem"), f.a.file("server.key")))
+	path := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n", conf, f.a.file("server.pem"), f.a.file("server.key")))
 	f.daemon = startDaemon(t, t.TempDir(), "--config", path)
 	f.conn = f.dial()
 	f.graph, f.counters, f.daemon.admin = pb.NewGraphClient(f.conn), pb.NewCountersClient(f.conn), pb.NewAdminClient(f.conn)
@@ -66,17 +67,17 @@ func newFortress(t *testing.T) *fortress {
 }
 
 // secure is the configuration of a client that shows a certificate, "" for none.
-func (f *fortress) secure(certificate string) *tls.Config {
-	f.t.Helper()
-	roots, err := auth.LoadCertPool(f.a.file("ca.pem"))
+func (a *authority) clientConfig(certificate string) *tls.Config {
+	a.t.Helper()
+	roots, err := auth.LoadCertPool(a.file("ca.pem"))
 	if err != nil {
-		f.t.Fatal(err)
+		a.t.Fatal(err)
 	}
 	conf := &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
 	if certificate != "" {
-		pair, err := tls.LoadX509KeyPair(f.a.file(certificate+".pem"), f.a.file(certificate+".key"))
+		pair, err := tls.LoadX509KeyPair(a.file(certificate+".pem"), a.file(certificate+".key"))
 		if err != nil {
-			f.t.Fatal(err)
+			a.t.Fatal(err)
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
@@ -85,7 +86,7 @@ func (f *fortress) secure(certificate string) *tls.Config {
 
 func (f *fortress) dial() *grpc.ClientConn {
 	f.t.Helper()
-	conn, err := grpc.NewClient(f.ready["grpc"], grpc.WithTransportCredentials(credentials.NewTLS(f.secure(""))))
+	conn, err := grpc.NewClient(f.ready["grpc"], grpc.WithTransportCredentials(credentials.NewTLS(f.a.clientConfig(""))))
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -175,14 +176,14 @@ func (f *fortress) strangers(t *testing.T) {
 	for what, want := range map[string]string{
 		"GET /metrics": "401", "GET /debug/pprof/heap": "401", "GET /v1/schema": "401", "POST /v1/counters:incr": "40",
 	} {
-		if got := f.refused("http", f.secure(""), fmt.Appendf(nil, request, what, 2, "{}")); !strings.HasPrefix(got, "HTTP/1.1 "+want) {
+		if got := f.refused("http", f.a.clientConfig(""), fmt.Appendf(nil, request, what, 2, "{}")); !strings.HasPrefix(got, "HTTP/1.1 "+want) {
 			t.Errorf("%s: %.200s", what, got)
 		}
 	}
-	if got := f.refused("resp", f.secure(""), []byte("INCRBY k 1\r\nAUTH "+f.reader+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
+	if got := f.refused("resp", f.a.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+f.reader+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
 		t.Errorf("the Redis port: %q", got)
 	}
-	if got := f.refused("resp", f.secure(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
+	if got := f.refused("resp", f.a.clientConfig(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
 		t.Errorf("a page of a browser: %q", got)
 	}
 	for _, port := range []string{"grpc", "http", "resp", "peer"} {
@@ -197,7 +198,7 @@ func (f *fortress) forgers(t *testing.T) {
 	hello := append([]byte(shard.HandshakeMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	for _, sent := range [][]byte{hello, preface} {
-		for who, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": f.secure(""), "a client": f.secure("client")} {
+		for who, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": f.a.clientConfig(""), "a client": f.a.clientConfig("client")} {
 			if conf != nil {
 				conf.ServerName = "liana-node"
 			}
@@ -210,7 +211,7 @@ func (f *fortress) forgers(t *testing.T) {
 		t.Error("the log does not tell who was refused at the peer port")
 	}
 	// A node's certificate opens the port, and noise behind it does no harm.
-	conf := f.secure("node")
+	conf := f.a.clientConfig("node")
 	conf.ServerName = "liana-node"
 	junk := make([]byte, 4096)
 	_, _ = rand.Read(junk)
@@ -228,7 +229,7 @@ func (f *fortress) noise(t *testing.T) {
 			for i := range rounds {
 				junk := make([]byte, 1+i*37%2000)
 				_, _ = rand.Read(junk)
-				conf := f.secure("")
+				conf := f.a.clientConfig("")
 				if port == "peer" || i%2 == 0 {
 					conf = nil
 				}
@@ -266,12 +267,12 @@ func (f *fortress) bulk(t *testing.T) {
 			t.Fatalf("3 MiB without a key: %v", err)
 		}
 	}
-	got := f.refused("http", f.secure(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
+	got := f.refused("http", f.a.clientConfig(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
 	if !strings.HasPrefix(got, "HTTP/1.1 401") {
 		t.Errorf("4 MB announced without a key: %.200s", got)
 	}
 	for _, sent := range []string{"*60000\r\n", "*2\r\n$1000000\r\n"} {
-		if got := f.refused("resp", f.secure(""), []byte(sent)); !strings.Contains(got, "-ERR Protocol error") {
+		if got := f.refused("resp", f.a.clientConfig(""), []byte(sent)); !strings.Contains(got, "-ERR Protocol error") {
 			t.Errorf("%q without a key: %q", sent, got)
 		}
 	}
@@ -282,7 +283,7 @@ func (f *fortress) bulk(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, port := range []string{"grpc", "http", "resp", "peer"} { // half a greeting, and nothing more
 		wg.Go(func() { f.refused(port, nil, []byte{22, 3, 1}) })
-		wg.Go(func() { f.refused(port, f.secure("node"), nil) })
+		wg.Go(func() { f.refused(port, f.a.clientConfig("node"), nil) })
 	}
 	wg.Wait()
 	if took := time.Since(began); took > 20*time.Second {
@@ -303,7 +304,7 @@ func (f *fortress) idlers(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	before, conf := f.memory(), f.secure("")
+	before, conf := f.memory(), f.a.clientConfig("")
 	conf.NextProtos = []string{"h2"}
 	for i := range n {
 		port := []string{"grpc", "http", "resp", "peer"}[i%4]
@@ -366,7 +367,7 @@ func (f *fortress) p99(calls int) time.Duration {
 func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	f := newFortress(t)
 	shown := func(port string) string {
-		conn, err := tls.Dial("tcp", f.ready[port], f.secure(""))
+		conn, err := tls.Dial("tcp", f.ready[port], f.a.clientConfig(""))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -399,7 +400,7 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	if got := f.asked(f.reader); got != codes.OK {
 		t.Errorf("a connection from before: %v", got)
 	}
-	conn, err := tls.Dial("tcp", f.ready["resp"], f.secure(""))
+	conn, err := tls.Dial("tcp", f.ready["resp"], f.a.clientConfig(""))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -420,16 +421,16 @@ func TestClientsNeedACertificateWhereToldSo(t *testing.T) {
 	f.a.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
 	other := newAuthority(t)
 	other.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
-	f.daemon = startDaemon(t, t.TempDir(), "--config", writeFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
+	f.daemon = startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
 		f.a.file("server.pem"), f.a.file("server.key"), f.a.file("ca.pem"))))
-	stranger := f.secure("")
+	stranger := f.a.clientConfig("")
 	pair, err := tls.LoadX509KeyPair(other.file("client.pem"), other.file("client.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	stranger.Certificates = []tls.Certificate{pair}
 	for port, hello := range map[string]string{"http": "GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n", "resp": "PING\r\nQUIT\r\n", "grpc": ""} {
-		for who, conf := range map[string]*tls.Config{"no certificate": f.secure(""), "another authority's": stranger} {
+		for who, conf := range map[string]*tls.Config{"no certificate": f.a.clientConfig(""), "another authority's": stranger} {
 			if got := f.refused(port, conf, []byte(hello)); got != "" {
 				t.Errorf("%s with %s: %q", port, who, got)
 			}
@@ -437,7 +438,7 @@ func TestClientsNeedACertificateWhereToldSo(t *testing.T) {
 		if hello == "" {
 			continue
 		}
-		if got := f.refused(port, f.secure("client"), []byte(hello)); !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
+		if got := f.refused(port, f.a.clientConfig("client"), []byte(hello)); !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
 			t.Errorf("%s with a client's certificate: %q", port, got)
 		}
 	}

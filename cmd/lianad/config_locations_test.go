@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server/node"
 )
 
 // wantSettingRejected sets a dotted key and checks that the error names it without its secret.
@@ -20,7 +22,7 @@ func wantSettingRejected(t *testing.T, key, value, want string) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	code := run(host{}, []string{"config", "--config", file}, &out, &out)
+	code := run(node.Host{}, []string{"config", "--config", file}, &out, &out)
 	if got := out.String(); code != exitUsage || !strings.Contains(got, want) || strings.Contains(got, "s3cr") {
 		t.Errorf("%s: exit code %d: %.200s", text, code, got)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // checkAll has a node check the whole cluster.
@@ -202,7 +203,7 @@ func (f *fleet) repairedUnderLoad() {
 
 // A node checks itself now and then, and puts right what it finds; nobody has to ask.
 func TestWhatIsWrongIsRepairedInTheBackground(t *testing.T) {
-	conf := writeFile(t, "scrub.yaml", "cluster: {scrub_every: 1s}\n")
+	conf := testenv.WriteFile(t, "scrub.yaml", "cluster: {scrub_interval: 1s}\n")
 	f := newFleetOf(t, 1, 1, "--config", conf)
 	for i := range uint64(30) {
 		f.node(0).add(i+1, i%3+1)

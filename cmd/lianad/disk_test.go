@@ -103,7 +103,7 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	t.Parallel()
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
+	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
 	d := launchWith(t, []string{simulateDisk + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
@@ -132,7 +132,7 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	t.Parallel()
 	const batches, changeLog = 75, 1 << 20
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := writeFile(t, "liana.yaml", fmt.Sprintf("storage:\n  memtable_bytes: 8388608\n  change_log_bytes: %d\n", changeLog))
+	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("storage:\n  memtable_bytes: 8388608\n  change_log_bytes: %d\n", changeLog))
 	d := startDaemon(t, dir, "--shards", "2", "--config", cfg)
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
@@ -167,7 +167,7 @@ func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	setDiskFree(t, f.places[low].dir, 400<<20)
 	waitFor(t, "the node leads no shard", func() bool { return !leads() })
 	// The writes span several rounds of the balancer and go through every node.
-	for i, end := uint64(1), time.Now().Add(leaderTransferGrace); i < 50 || time.Now().Before(end); i++ {
+	for i, end := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(end); i++ {
 		_, err := f.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
 		if back := leads(); (err != nil || back) && !f.deposed() {
 			t.Fatalf("write %d: error %v, the node leads again: %t", i, err, back)

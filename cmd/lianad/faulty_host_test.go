@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/node"
 )
 
 // A process under test finds its faults here: the address of the switchboard, and the
@@ -23,17 +24,17 @@ const (
 
 // faultyHost is the computer of a process under test: its clock, disk and network
 // have the faults that the test's switchboard tells. Without one they have none.
-func faultyHost() host {
+func faultyHost() node.Host {
 	f := &faults{board: os.Getenv(boardAddress), name: os.Getenv(boardName)}
 	if f.board == "" {
-		return host{}
+		return node.Host{}
 	}
 	f.open.Store(closedChannel())
 	if err := f.follow(); err != nil {
 		fmt.Fprintf(os.Stderr, "faults: %v\n", err)
 		os.Exit(exitFailed)
 	}
-	return host{clock: f.clock(), fs: pebblekv.HookedFS(f.write), wire: f.dial}
+	return node.Host{Clock: f.clock(), FS: pebblekv.HookedFS(f.write), Dial: f.dial}
 }
 
 // faults are those of this process.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,7 +19,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/lianadb/liana/edgelist"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
 )
 
 // asDaemon makes the test binary behave as lianad, so that the tests start real
@@ -30,14 +31,21 @@ const asDaemon = "LIANAD_TEST_AS_DAEMON"
 // atLevel makes it a program of another feature level.
 const atLevel = "LIANAD_TEST_AT_LEVEL"
 
+// smallPagesEnv makes a process under test split even short edge lists into trees.
+const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
+
 func TestMain(m *testing.M) {
 	if os.Getenv(asDaemon) != "" {
 		h := faultyHost()
 		if os.Getenv(simulateDisk) != "" {
-			h.diskFree = simulatedDiskFree
+			h.DiskFree = simulatedDiskFree
 		}
 		if level, err := strconv.ParseUint(os.Getenv(atLevel), 10, 32); err == nil {
-			h.level = uint32(level)
+			h.FeatureLevel = uint32(level)
+		}
+		if os.Getenv(smallPagesEnv) != "" {
+			h.Lists = edgelist.DefaultOptions()
+			h.Lists.SplitEntries, h.Lists.MaxChildren, h.Lists.MaxDeltas = 4, 4, 2
 		}
 		os.Exit(run(h, os.Args[1:], os.Stdout, os.Stderr))
 	}
@@ -279,19 +287,10 @@ func (d *daemon) countIn(id uint64) uint64 {
 	return resp.Count
 }
 
-func writeFile(t *testing.T, name, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 // silent runs a command line in this process.
 func silent(args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
-	code = run(host{}, args, &out, &errs)
+	code = run(node.Host{}, args, &out, &errs)
 	return code, out.String(), errs.String()
 }
 

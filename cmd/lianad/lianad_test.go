@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestItServesStopsAndServesAgain(t *testing.T) {
@@ -125,15 +126,6 @@ func TestABusyPortLeavesNoDataDirectory(t *testing.T) {
 
 // A cluster begins with a shard for each processor that its founder may use.
 func TestTheFounderChoosesTheNumberOfShards(t *testing.T) {
-	for _, c := range []struct{ processors, replication, want int }{
-		{1, 0, 2}, {2, 0, 2}, {2, 3, 3}, {8, 3, 8}, {96, 1, 32},
-	} {
-		cfg := defaults()
-		cfg.Cluster.Replication = c.replication
-		if got := cfg.foundingShards(c.processors); got != c.want {
-			t.Errorf("%d processors, %d replicas: %d shards, not %d", c.processors, c.replication, got, c.want)
-		}
-	}
 	d := launchWith(t, []string{"GOMAXPROCS=5"}, startArgs(t.TempDir())...).daemon()
 	if d.ready["shards"] != "5" {
 		t.Errorf("ready line %v", d.ready)
@@ -194,7 +186,7 @@ vertices:
 edges:
   - {name: like, id: 1, from: user, to: note}
 `
-	good := writeFile(t, "schema.yaml", schema)
+	good := testenv.WriteFile(t, "schema.yaml", schema)
 	d := startDaemon(t, dir, "--schema", good)
 	got, err := d.admin.GetSchema(testCtx(t), &pb.GetSchemaRequest{})
 	if err != nil || strings.Contains(got.Yaml, "favorite") || !strings.Contains(got.Yaml, "like") {
@@ -203,9 +195,9 @@ edges:
 	d.signal(syscall.SIGTERM)
 	d.wantEnd(exitOK)
 
-	renamed := writeFile(t, "renamed.yaml", strings.Replace(schema, "name: like", "name: likes", 1))
+	renamed := testenv.WriteFile(t, "renamed.yaml", strings.Replace(schema, "name: like", "name: likes", 1))
 	launch(t, startArgs(dir, "--schema", renamed)...).wantEnd(exitFailed, "edge type like (id 1) may not be removed")
-	broken := writeFile(t, "broken.yaml", schema+"colour: red\n")
+	broken := testenv.WriteFile(t, "broken.yaml", schema+"colour: red\n")
 	launch(t, startArgs(dir, "--schema", broken)...).wantEnd(exitUsage, "colour", "broken.yaml")
 	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantEnd(exitUsage, "/does/not/exist.yaml")
 }
@@ -282,11 +274,11 @@ func TestASecondSignalEndsItAtOnce(t *testing.T) {
 		select {
 		case <-d.exited:
 			ended = true
-		case <-time.After(2 * signalEcho):
+		case <-time.After(2 * duplicateSignalWindow):
 			_ = d.cmd.Process.Signal(syscall.SIGTERM)
 		}
 	}
-	d.wantEnd(exitForced, "ending at once")
+	d.wantEnd(exitForced, "exiting immediately")
 	write.Wait()
 }
 
@@ -305,7 +297,7 @@ func TestAFullDiskRefusesWritesOnly(t *testing.T) {
 	d.wantEnd(exitOK)
 
 	// No disk has this much free.
-	cfg := writeFile(t, "liana.yaml", "disk:\n  reserve_bytes: 4611686018427387904\n")
+	cfg := testenv.WriteFile(t, "liana.yaml", "disk:\n  reserve_bytes: 4611686018427387904\n")
 	d = startDaemon(t, dir, "--config", cfg)
 	ctx := testCtx(t)
 	_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)})

@@ -11,13 +11,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // A node with all that there is tells exactly the metrics of docs/metrics.md, and the
 // dashboard and the alerts ask for no others. Its console shows what it holds.
 func TestMetricsAreDocumentedAndAskedFor(t *testing.T) {
 	redis := startRedis(t)
-	conf := writeFile(t, "sink.yaml", "sink: {redis: {addrs: '"+redis.addr+"'}}\n")
+	conf := testenv.WriteFile(t, "sink.yaml", "sink: {redis: {addrs: '"+redis.addr+"'}}\n")
 	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
 	d.add(1, 7)
 	waitFor(t, "the change log has its bounds, and a stream", func() bool {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // await looks at the cluster until it is as wanted.
@@ -75,7 +76,7 @@ func remarked(a *pb.GetClusterResponse, text string) bool {
 // A node that stays away is replaced after the delay, by itself; before, the cluster
 // says when.
 func TestALostNodeIsReplacedAfterTheDelay(t *testing.T) {
-	conf := writeFile(t, "liana.yaml", "cluster:\n  dead_after: 12s\n")
+	conf := testenv.WriteFile(t, "liana.yaml", "cluster:\n  dead_after: 12s\n")
 	f := newTrio(t, "--config", conf)
 	for i := range uint64(50) {
 		f.node(0).add(i+1, i%5+1)
@@ -426,7 +427,7 @@ func TestACatalogThatKeptItsMajorityLearnsOfARecovery(t *testing.T) {
 		return out
 	}
 	for _, p := range left {
-		reports = append(reports, writeFile(t, "report.json", run("report", "--data-dir", p.dir)))
+		reports = append(reports, testenv.WriteFile(t, "report.json", run("report", "--data-dir", p.dir)))
 	}
 	for _, p := range left {
 		told := run(append([]string{"apply", "--yes", "--data-dir", p.dir}, reports...)...)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // cacheOracle is two gateways before a storage and a Redis that has faults, with writers
@@ -37,8 +38,8 @@ func newCacheOracle(t *testing.T, w *redisWorld, addrs string) *cacheOracle {
 		t.Fatalf("%v:\n%s", err, text)
 	}
 	// More patience with Redis than in service, where a busy machine is not the rule.
-	conf := writeFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
-	w.f = newFleetOf(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", writeFile(t, "schema.yaml", text))
+	conf := testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
+	w.f = newFleetOf(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", testenv.WriteFile(t, "schema.yaml", text))
 	o := &cacheOracle{t: t, world: w, schema: schema, stop: make(chan struct{})}
 	for range 2 {
 		o.gateways = append(o.gateways, w.f.add("--join", w.f.places[0].peer, "--roles", "gateway").daemon())

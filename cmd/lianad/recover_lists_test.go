@@ -42,9 +42,9 @@ func TestAListThatCannotBeReadIsRecovered(t *testing.T) {
 	again.signal(syscall.SIGKILL)
 	again.wait()
 
-	known := fmt.Sprintf("user:%d like: cannot be read; %d edges are known", user, likes)
+	known := fmt.Sprintf("user:%d like: unreadable; %d edges can be recovered", user, likes)
 	for _, step := range []struct{ flag, says string }{
-		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known}, {"--yes", "all lists of outgoing edges can be read"},
+		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known}, {"--yes", "All lists of outgoing edges are readable"},
 	} {
 		code, told, stderr := silent("recover", "lists", step.flag, "--data-dir", p.dir)
 		if code != exitOK || !strings.Contains(told, step.says) {

@@ -14,13 +14,16 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // securedRedis makes servers that speak TLS only, ask for a certificate, and know a user.
 type securedRedis struct {
 	t    *testing.T
 	a    *authority
-	tls  redisTLSConfig
+	tls  node.RedisTLSConfig
 	pass string // file
 }
 
@@ -39,8 +42,8 @@ func newSecuredRedis(t *testing.T) *securedRedis {
 	a.issue("redis", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	a.issue("client", &x509.Certificate{})
 	return &securedRedis{
-		t: t, a: a, pass: writeFile(t, "password", redisSecret+"\n"),
-		tls: redisTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
+		t: t, a: a, pass: testenv.WriteFile(t, "password", redisSecret+"\n"),
+		tls: node.RedisTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
 	}
 }
 
@@ -57,22 +60,18 @@ func (r *securedRedis) start(rights string, args []string, lines ...string) *red
 		r.t.Fatal(err)
 	}
 	s.args = append([]string{conf}, args...)
-	tls, err := r.tls.read()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	s.options = redis.Options{TLSConfig: tls, Password: redisSecret}
+	s.options = redis.Options{TLSConfig: r.a.clientConfig("client"), Password: redisSecret}
 	s.start()
 	return s
 }
 
 // config is a configuration file of a node that uses it.
-func (r *securedRedis) config(c redisConfig) string {
+func (r *securedRedis) config(c node.RedisConfig) string {
 	r.t.Helper()
-	return writeFile(r.t, "liana.yaml", c.text())
+	return testenv.WriteFile(r.t, "liana.yaml", redisYAML(c))
 }
 
-func (c redisConfig) text() string {
+func redisYAML(c node.RedisConfig) string {
 	return fmt.Sprintf(`redis:
   addrs: %s
   sentinel_master: %q
@@ -91,8 +90,8 @@ const sinkRights = "~liana:changes:* resetchannels -@all +xadd +xinfo +@scriptin
 func TestStreamsOverTLSByAUser(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(sinkRights, nil)
-	text := redisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls}.text()
-	d := startDaemon(t, t.TempDir(), "--config", writeFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
+	text := redisYAML(node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls})
+	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
 	d.add(1, 1)
 	c := s.client()
 	defer c.Close()
@@ -104,7 +103,7 @@ func TestStreamsOverTLSByAUser(t *testing.T) {
 		return n > 0
 	})
 	waitFor(t, "the metrics tell of it", func() bool { return strings.Contains(d.get("/metrics"), "liana_sink_entries_total") })
-	if strings.Contains(d.stderr.String(), "changes do not come to the streams") {
+	if strings.Contains(d.stderr.String(), "cannot write changes to Redis streams") {
 		t.Errorf("the log has:\n%s", d.stderr)
 	}
 }
@@ -116,17 +115,17 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 	s := r.start(redisRights, nil)
 	admin := s.client()
 	defer admin.Close()
-	good := redisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls}
+	good := node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls}
 	for name, c := range map[string]struct {
-		change func(*redisConfig)
+		change func(*node.RedisConfig)
 		used   bool
 	}{
-		"as it should be":       {func(*redisConfig) {}, true},
-		"another password":      {func(c *redisConfig) { c.PasswordFile = writeFile(t, "other", "guess\n") }, false},
-		"no certificate":        {func(c *redisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
-		"an authority unknown":  {func(c *redisConfig) { c.TLS.CA = newAuthority(t).file("ca.pem") }, false},
-		"in the clear":          {func(c *redisConfig) { c.TLS = redisTLSConfig{} }, false},
-		"the user of all nodes": {func(c *redisConfig) { c.Username = "" }, true},
+		"as it should be":       {func(*node.RedisConfig) {}, true},
+		"another password":      {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
+		"no certificate":        {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
+		"an authority unknown":  {func(c *node.RedisConfig) { c.TLS.CA = newAuthority(t).file("ca.pem") }, false},
+		"in the clear":          {func(c *node.RedisConfig) { c.TLS = node.RedisTLSConfig{} }, false},
+		"the user of all nodes": {func(c *node.RedisConfig) { c.Username = "" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			conf := good
@@ -140,7 +139,7 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 				if hits := d.figure("redis", "hits_total", ""); hits > 0 {
 					t.Errorf("%v hits", hits)
 				}
-				waitFor(t, "the log tells of it", func() bool { return strings.Contains(d.stderr.String(), "changes do not come to Redis") })
+				waitFor(t, "the log tells of it", func() bool { return strings.Contains(d.stderr.String(), "cannot push changes to Redis") })
 			} else {
 				waitFor(t, "Redis answers", func() bool {
 					some()
@@ -169,7 +168,7 @@ func TestARedisBehindSentinelsWithTLS(t *testing.T) {
 	master := r.start(redisRights, nil, repl...)
 	_, port, _ := net.SplitHostPort(master.addr)
 	r.start(redisRights, nil, append(repl, "replicaof 127.0.0.1 "+port)...)
-	c := redisConfig{SentinelMaster: "liana", Username: redisUser, PasswordFile: r.pass, SentinelUsername: redisUser, SentinelPasswordFile: r.pass, TLS: r.tls}
+	c := node.RedisConfig{SentinelMaster: "liana", Username: redisUser, PasswordFile: r.pass, SentinelUsername: redisUser, SentinelPasswordFile: r.pass, TLS: r.tls}
 	var sentinels []*redisServer
 	for range 3 {
 		s := r.start(sentinelRights, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2", "sentinel auth-pass liana "+redisSecret,

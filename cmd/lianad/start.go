@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,197 +18,97 @@ import (
 	"unicode"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/node"
 )
 
-// forcedError is an end with calls unanswered.
-type forcedError struct{ error }
+// errForcedStop means that the shutdown was not graceful. The reason has already been logged.
+var errForcedStop = errors.New("forced stop")
 
-// start runs a node until a signal, or until it cannot go on.
-func start(h host, cfg config, stdout, stderr io.Writer) error {
-	schema, err := readSchema(cfg.Schema)
-	if err != nil {
-		return usageError{err}
-	}
-	// From here on a signal is an orderly end, also while the data is being opened.
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
-	defer signal.Stop(signals)
+// duplicateSignalWindow is the time within which two signals count as one. Programs such as
+// timeout(1) signal both the process and its process group.
+const duplicateSignalWindow = 50 * time.Millisecond
 
-	log := newLogger(cfg, stderr)
-	redis.SetLogger(redisLog{log}) // of all clients: there is no other way
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{log}))
-	if err := fitConnections(&cfg.Config, log); err != nil {
-		return err
+func newStartCommand(host node.Host) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "start",
+		Short: "Start the node and run until SIGINT or SIGTERM",
+		Long: `Start the node. It prints "liana ready" to standard output when it can serve
+requests, and logs to standard error. On SIGINT or SIGTERM it finishes in-flight
+requests and exits. A second signal exits immediately. Acknowledged writes are
+safe in both cases.
+
+A new cluster with --replication 3 is not ready and rejects writes until three
+nodes have joined and hold every shard. Its nodes print "liana waiting" first.
+
+Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
+3 forced shutdown.`,
+		Example: "  lianad start\n  lianad start --data-dir /var/lib/liana --grpc-addr 127.0.0.1:0 --log-format json",
+		Args:    noArguments,
 	}
-	// The ports first: when one is taken, no data directory is touched.
-	srv, err := server.Listen(cfg.Config, log)
-	if err != nil {
-		return err
-	}
-	ports, err := listenPeers(cfg, srv, log)
-	if err != nil {
-		stopNow(srv)
-		return err
-	}
-	log.Info("starting", "version", version, "data_dir", cfg.DataDir, "grpc", srv.GRPCAddr(), "http", srv.HTTPAddr(), "peer", ports.peerAddr())
-	n, err := openUnlessStopped(cfg.StopTimeout, signals, log, func() (*node, error) {
-		return openNode(h, cfg, schema, ports, log, func(err error) {
-			log.Error("the process ends: an engine cannot go on", "error", err)
-			os.Exit(exitFailed)
+	return withConfig(cmd, func(cfg node.Config) error {
+		signals := make(chan os.Signal, 2)
+		signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+		defer signal.Stop(signals)
+
+		log := node.NewLogger(cfg, cmd.ErrOrStderr())
+		cfg.Host = processHost(host, log)
+		redis.SetLogger(libraryLog{log})
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, libraryLog{log}))
+		defer runtime.KeepAlive(tuneGC(cfg))
+
+		return supervise(cfg.StopTimeout, signals, log, func(ctx context.Context, stopping func()) error {
+			return runNode(ctx, stopping, cfg, cmd.OutOrStdout())
 		})
 	})
-	if n == nil {
-		stopNow(srv)
-		return err
-	}
-	srv.Attach(n.attachment())
-	cause := serve(srv, n, signals, stdout, log)
-	return stop(srv, n, cause, signals, log)
 }
 
-// openUnlessStopped opens the node. A signal meanwhile is a stop: no node, and the
-// error of the stop. Opening takes long where there is much to replay, and does not
-// end at all while the disk is full.
-func openUnlessStopped(limit time.Duration, signals <-chan os.Signal, log *slog.Logger, open func() (*node, error)) (*node, error) {
-	type opened struct {
-		n   *node
-		err error
+// processHost adds this process's version, logger and fatal error handler to host.
+func processHost(host node.Host, log *slog.Logger) node.Host {
+	host.Version, host.Logger = version, log
+	host.OnFatal = func(err error) {
+		log.Error("exiting after a fatal storage error", "error", err)
+		os.Exit(exitFailed)
 	}
-	opening := make(chan opened, 1)
+	return host
+}
+
+// tuneGC sets the soft memory limit, without which the heap would grow to twice the size of the
+// caches. The caller must keep the returned ballast alive.
+func tuneGC(cfg node.Config) (ballast []byte) {
+	if !cfg.Cluster.HasRole(node.RoleStorage) {
+		// A gateway's live heap is so small that it would be collected 20 times per second. The
+		// ballast is never written, so it uses no physical memory.
+		ballast = make([]byte, 64<<20)
+	}
+	if limit := cfg.Storage.MemoryLimitBytes; limit > 0 {
+		debug.SetMemoryLimit(limit + int64(len(ballast)))
+	}
+	return ballast
+}
+
+// supervise runs task and cancels its context on the first signal. A task that shuts down on its own
+// calls stopping. In both cases supervise abandons the task after the timeout or on a further signal,
+// because opening or closing the stores can block forever on a full disk.
+func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger,
+	task func(ctx context.Context, stopping func()) error,
+) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan error, 1)
 	go func() {
-		n, err := open()
-		opening <- opened{n, err}
+		defer cancel()
+		done <- task(ctx, cancel)
 	}()
 	select {
-	case o := <-opening:
-		return o.n, o.err
 	case s := <-signals:
-		log.Info("stopping before the data is open", "signal", s.String())
+		log.Info("stopping", "signal", s.String())
+		cancel()
+	case <-ctx.Done():
 	}
-	done := make(chan error, 1)
-	go func() {
-		o := <-opening
-		if o.n != nil {
-			o.err = o.n.close()
-		}
-		done <- o.err
-	}()
-	return nil, finish(done, limit, signals, log)
-}
-
-// stopNow ends a server that never had anything to serve.
-func stopNow(srv *server.Server) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = srv.Stop(ctx) // no call is in flight: the error that counts is another
-}
-
-// notReadyInterval is the time between two log lines about a node that is not
-// ready.
-const notReadyInterval = 10 * time.Second
-
-// serve announces the node when it is ready and returns when it is to stop: nil
-// after a signal, else why it cannot go on.
-func serve(srv *server.Server, n *node, signals <-chan os.Signal, stdout io.Writer, log *slog.Logger) error {
-	ready, firstMap := srv.Ready(), n.cluster.board.NewerThan(0)
-	waiting := time.NewTicker(notReadyInterval)
-	defer waiting.Stop()
-	for {
-		select {
-		case <-firstMap:
-			firstMap = nil
-			if n.cluster.board.Map().Bootstrapping {
-				// The node cannot become ready until others join, and they need its address.
-				printAddresses("waiting", srv, n, stdout)
-				log.Info("not ready yet", "reason", n.cluster.member.Bootstrapped())
-			}
-		case <-ready:
-			ready = nil // announced once
-			waiting.Stop()
-			announce(srv, n, stdout)
-		case <-waiting.C:
-			log.Warn("not ready yet", "reason", srv.Readiness())
-		case err := <-srv.Failed():
-			return err
-		case err := <-n.expelled:
-			return err
-		case s := <-signals:
-			log.Info("stopping", "signal", s.String())
-			return nil
-		}
-	}
-}
-
-// printAddresses prints a start-up line: the state of the node and where it listens.
-func printAddresses(state string, srv *server.Server, n *node, stdout io.Writer) {
-	id := n.dir.Identity()
-	fmt.Fprintf(stdout, "liana %s grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
-		state, srv.GRPCAddr(), srv.HTTPAddr(), srv.RESPAddr(), n.cluster.ports.peerAddr(), word(n.dir.Path()), id.Shards, os.Getpid())
-}
-
-// announce prints the line that says that the node serves, and hints on a terminal.
-func announce(srv *server.Server, n *node, stdout io.Writer) {
-	printAddresses("ready", srv, n, stdout)
-	if !isTerminal(stdout) {
-		return
-	}
-	addr := ""
-	if srv.GRPCAddr() != server.Defaults().GRPCAddr {
-		addr = " --addr " + srv.GRPCAddr()
-	}
-	if n.cfg.TLS.Cert != "" {
-		fmt.Fprintf(stdout, "\n  Look: https://%s/console/\n", srv.HTTPAddr())
-		return
-	}
-	fmt.Fprintf(stdout, "\n  Try:  liana edge add user:42 like note:7%s\n        liana edge list note:7 like --in%s\n  Look: http://%s/console/\n",
-		addr, addr, srv.HTTPAddr())
-}
-
-// word quotes a value that a reader who splits at spaces would take for several.
-func word(s string) string {
-	if strings.ContainsFunc(s, unicode.IsSpace) {
-		return strconv.Quote(s)
-	}
-	return s
-}
-
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
-}
-
-// stop ends the node within its stop timeout, whatever hangs: the log has all
-// that was acknowledged. cause is why it stops.
-func stop(srv *server.Server, n *node, cause error, signals <-chan os.Signal, log *slog.Logger) error {
-	limit := n.cfg.StopTimeout
-	// A fifth is left for closing what calls were using.
-	ctx, cancel := context.WithTimeout(context.Background(), limit-limit/5)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() {
-		unanswered := srv.Stop(ctx)
-		err := errors.Join(cause, n.close())
-		if err == nil && unanswered != nil {
-			log.Warn("stopped", "error", unanswered)
-			err = forcedError{unanswered}
-		}
-		done <- err
-	}()
-	return finish(done, limit, signals, log)
-}
-
-// finish waits for the end of a stop, for so long, or until a second signal.
-func finish(done <-chan error, limit time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
-	timeout := time.NewTimer(limit)
-	defer timeout.Stop()
-	began := time.Now()
+	start, deadline := time.Now(), time.After(timeout)
 	for {
 		select {
 		case err := <-done:
@@ -214,18 +117,89 @@ func finish(done <-chan error, limit time.Duration, signals <-chan os.Signal, lo
 			}
 			return err
 		case s := <-signals:
-			if time.Since(began) < signalEcho {
-				continue
+			if time.Since(start) >= duplicateSignalWindow {
+				log.Warn("exiting immediately", "signal", s.String())
+				return errForcedStop
 			}
-			log.Warn("ending at once", "signal", s.String())
-			return forcedError{errors.New("second signal")}
-		case <-timeout.C:
-			log.Error("ending: the stop took too long", "limit", limit)
-			return forcedError{errors.New("stop timeout")}
+		case <-deadline:
+			log.Error("exiting because the shutdown timed out", "stop_timeout", timeout)
+			return errForcedStop
 		}
 	}
 }
 
-// signalEcho: who signals a process and its group (timeout(1), a terminal behind
-// a supervisor) is heard twice and means it once.
-const signalEcho = 50 * time.Millisecond
+// runNode runs a node until it fails or ctx is canceled.
+func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Writer) error {
+	unlessCanceled := func(err error) error {
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil
+		}
+		return err
+	}
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return unlessCanceled(err)
+	}
+	// If either wait fails, n.Wait returns the same error.
+	if bootstrapping, _ := n.WaitJoined(ctx); bootstrapping {
+		printStatus(stdout, "waiting", n.Info()) // The other nodes need this one's address.
+	}
+	if n.WaitReady(ctx) == nil {
+		printStatus(stdout, "ready", n.Info())
+		printHints(stdout, n.Info(), cfg.TLS.Cert != "")
+	}
+	failure := unlessCanceled(n.Wait(ctx))
+	stopping()
+	if err = n.Close(); failure == nil && errors.Is(err, node.ErrRequestsAborted) {
+		cfg.Host.Logger.Warn("stopped", "error", err)
+		return errForcedStop
+	}
+	return errors.Join(failure, err)
+}
+
+// printStatus prints the startup line that scripts parse.
+func printStatus(w io.Writer, state string, info node.Info) {
+	dir := info.DataDir
+	if strings.ContainsFunc(dir, unicode.IsSpace) {
+		dir = strconv.Quote(dir)
+	}
+	fmt.Fprintf(w, "liana %s grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
+		state, info.GRPCAddr, info.HTTPAddr, info.RESPAddr, cmp.Or(info.PeerAddr, "off"), dir, info.InitialShards, os.Getpid())
+}
+
+// printHints suggests first steps if w is a terminal.
+func printHints(w io.Writer, info node.Info, useTLS bool) {
+	f, ok := w.(*os.File)
+	if !ok {
+		return
+	}
+	if stat, err := f.Stat(); err != nil || stat.Mode()&os.ModeCharDevice == 0 {
+		return
+	}
+	if useTLS {
+		fmt.Fprintf(w, "\n  Console: https://%s/console/\n", info.HTTPAddr)
+		return
+	}
+	addrFlag := ""
+	if info.GRPCAddr != node.DefaultConfig().GRPCAddr {
+		addrFlag = " --addr " + info.GRPCAddr
+	}
+	fmt.Fprintf(w, `
+  Try:     liana edge add user:42 like note:7%[1]s
+           liana edge list note:7 like --in%[1]s
+  Console: http://%[2]s/console/
+`, addrFlag, info.HTTPAddr)
+}
+
+// libraryLog redirects the global loggers of gRPC and go-redis to the debug level. They report
+// broken connections, whose effects the node already logs and counts.
+type libraryLog struct{ log *slog.Logger }
+
+func (l libraryLog) Write(line []byte) (int, error) {
+	l.log.Debug("grpc", "message", strings.TrimSpace(string(line)))
+	return len(line), nil
+}
+
+func (l libraryLog) Printf(_ context.Context, format string, args ...any) {
+	l.log.Debug("redis client", "message", fmt.Sprintf(format, args...))
+}

@@ -1,66 +1,60 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-// TestASignalWhileTheDataOpens: the opening may end after it, in time or too late, or
-// a second signal may come first.
-func TestASignalWhileTheDataOpens(t *testing.T) {
-	log := slog.New(slog.DiscardHandler)
-	run := func(limit time.Duration, openFor time.Duration, openErr error, again bool) (time.Duration, error) {
-		signals := make(chan os.Signal, 2)
-		release := make(chan struct{})
-		defer close(release)
-		signals <- syscall.SIGTERM
-		if again {
-			go func() { // a busy machine may take the first ones for an echo
-				for {
-					select {
-					case <-time.After(2 * signalEcho):
-					case <-release:
-						return
-					}
-					select {
-					case signals <- syscall.SIGTERM:
-					default:
-					}
+func TestSuperviseBoundsTheShutdown(t *testing.T) {
+	const timeout = time.Minute
+	injected := errors.New("injected")
+	for _, c := range []struct {
+		name             string
+		signalsAt        []time.Duration
+		taskTime         time.Duration
+		taskErr, wantErr error
+		wantElapsed      time.Duration
+	}{
+		{"finishes in time", []time.Duration{0}, time.Second, nil, nil, time.Second},
+		{"fails in time", []time.Duration{0}, time.Second, injected, injected, time.Second},
+		{"hangs", []time.Duration{0}, time.Hour, nil, errForcedStop, timeout},
+		{"hangs after stopping on its own", nil, time.Hour, nil, errForcedStop, timeout},
+		{"second signal", []time.Duration{0, time.Second}, time.Hour, nil, errForcedStop, time.Second},
+		{"duplicate signal", []time.Duration{0, duplicateSignalWindow / 2}, time.Second, nil, nil, time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				start, signals := time.Now(), make(chan os.Signal, 2)
+				for _, delay := range c.signalsAt {
+					time.AfterFunc(delay, func() { signals <- syscall.SIGTERM })
 				}
-			}()
-		}
-		began := time.Now()
-		n, err := openUnlessStopped(limit, signals, log, func() (*node, error) {
-			select {
-			case <-time.After(openFor):
-			case <-release:
-			}
-			if openErr != nil {
-				return nil, openErr
-			}
-			return &node{cluster: newMembership(host{}, config{}, new(ports), log)}, nil
+				err := supervise(timeout, signals, slog.New(slog.DiscardHandler), func(ctx context.Context, stopping func()) error {
+					if c.signalsAt == nil {
+						stopping()
+					}
+					<-ctx.Done()
+					time.Sleep(c.taskTime)
+					return c.taskErr
+				})
+				if elapsed := time.Since(start); !errors.Is(err, c.wantErr) || elapsed != c.wantElapsed {
+					t.Errorf("got %v after %v, want %v after %v", err, elapsed, c.wantErr, c.wantElapsed)
+				}
+				time.Sleep(c.taskTime) // Let an abandoned task finish.
+			})
 		})
-		if n != nil {
-			t.Error("a node, although it was to stop")
-		}
-		return time.Since(began), err
 	}
-	planted := errors.New("planted")
-	if _, err := run(time.Minute, 20*time.Millisecond, nil, false); err != nil {
-		t.Errorf("opened in time: %v", err)
-	}
-	if _, err := run(time.Minute, 20*time.Millisecond, planted, false); !errors.Is(err, planted) {
-		t.Errorf("failed in time: %v", err)
-	}
-	var forced forcedError
-	if took, err := run(100*time.Millisecond, time.Hour, nil, false); !errors.As(err, &forced) || took > 10*time.Second {
-		t.Errorf("opened too late: %v after %v", err, took)
-	}
-	if took, err := run(time.Minute, time.Hour, nil, true); !errors.As(err, &forced) || took > 10*time.Second {
-		t.Errorf("second signal: %v after %v", err, took)
-	}
+}
+
+func TestSignalDuringJoinStopsGracefully(t *testing.T) {
+	p := launch(t, startArgs(t.TempDir(), "--join", "127.0.0.1:1")...)
+	waitFor(t, "the node starts", func() bool { return strings.Contains(p.stderr.String(), "msg=starting") })
+	p.signal(syscall.SIGTERM)
+	p.wantEnd(exitOK)
 }

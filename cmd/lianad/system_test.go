@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,11 +24,9 @@ import (
 // docs/development.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
 	testenv.Integration(t)
-	cli := filepath.Join(t.TempDir(), "liana")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", cli, "../liana")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building liana: %v\n%s", err, out)
+	cli, err := testenv.BuildCommand(t.TempDir(), "liana")
+	if err != nil {
+		t.Fatal(err)
 	}
 	runSeed := func(seed int64) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -108,13 +104,13 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	t.Cleanup(func() { s.report(seed) })
 
 	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
-	storage := drawFrom(s.rng, "", "lists: {split_entries: 4, branch: 4, max_deltas: 2}, ") +
-		drawFrom(s.rng, "", "raft_log_bytes: 1048576, memtable_bytes: 1048576")
+	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
+	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576, memtable_bytes: 1048576")
 	args := []string{
-		"--config", writeFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"),
-		"--schema", writeFile(t, "schema.yaml", s.schema.yaml()),
+		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"),
+		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 	}
-	t.Logf("%+v, storage: {%s}", config, storage)
+	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
 	s.cache = &redisWorld{}
 	if config.cache {
 		s.cache.servers = []*redisServer{startRedis(t)}

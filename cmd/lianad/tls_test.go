@@ -73,7 +73,7 @@ func (a *authority) write(file, kind string, der []byte) {
 func (a *authority) node(name string) string {
 	a.t.Helper()
 	a.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
-	return writeFile(a.t, "liana.yaml", fmt.Sprintf("cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
+	return testenv.WriteFile(a.t, "liana.yaml", fmt.Sprintf("cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
 		a.file(name+".pem"), a.file(name+".key"), a.file("ca.pem")))
 }
 
@@ -135,7 +135,7 @@ func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
 	f.converged()
 
 	for name, conf := range map[string]string{
-		"without a certificate": writeFile(t, "plain.yaml", "cluster: {}\n"),
+		"without a certificate": testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
 		"of another authority":  newAuthority(t).node("stranger"),
 	} {
 		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", f.places[0].peer, "--config", conf)...)

@@ -13,6 +13,8 @@ import (
 	collectorpb "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // collector takes spans as an OpenTelemetry collector does.
@@ -66,7 +68,7 @@ func (c *collector) above(s *tracepb.Span) *tracepb.Span {
 // slow calls tells the same steps.
 func TestTracesAndSlowCallsTellTheSteps(t *testing.T) {
 	c := startCollector(t)
-	cfg := writeFile(t, "liana.yaml", "slow_call: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  share: 1\n")
+	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  share: 1\n")
 	storage := startDaemon(t, t.TempDir(), "--config", cfg)
 	gateway := launch(t, startArgs(t.TempDir(), "--config", cfg, "--join", storage.ready["peer"], "--roles", "gateway")...).daemon()
 	gateway.add(1, 7)

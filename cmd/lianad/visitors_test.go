@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // edgeName is an edge from a user to a note.
@@ -320,7 +321,7 @@ func TestAllDoorsAreOneModel(t *testing.T) {
 		steps = 10_000
 	}
 	seed := seedOf(t, time.Now().UnixNano())
-	d := startDaemon(t, t.TempDir(), "--config", writeFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))
+	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
 	t.Cleanup(client.CloseIdleConnections)
 	overJSON, overGRPC := jsonDoor{"http://" + d.ready["http"], client}, grpcDoor{t, d}

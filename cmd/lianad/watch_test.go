@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // copied is a copy of likes that follows changes: src and dst to the time.
@@ -182,7 +183,7 @@ func watchFaults(t *testing.T, f *fleet, w *redisWorld, rng *rand.Rand) {
 // Redis that fails.
 func TestWatchAndStreamsTellTheState(t *testing.T) {
 	server := startRedis(t)
-	file := writeFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n  memtable_bytes: 1048576\n")
+	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n  memtable_bytes: 1048576\n")
 	f := newFleet(t, 4, "--config", file)
 	shards := len(f.overview().GetShards()) - 1 // the catalog is none
 	ctx, cancel := context.WithCancel(context.Background())

@@ -1,8 +1,17 @@
-// Package testenv marks the tests that "make test" leaves to "make test-integration".
+// Package testenv provides the external resources that tests need: programs, files and fake servers.
+//
+// "make test" runs "go test -short", which skips every test that calls Integration or Program.
+// "make test-integration" runs all tests. A flag selects them instead of a build tag, so that go vet
+// and editors always compile every test.
 package testenv
 
 import (
+	"fmt"
+	"io"
+	"net"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 )
 
@@ -25,4 +34,47 @@ func Program(t testing.TB, name string) string {
 		t.Skipf("%s is not installed: run .ci/deps", name)
 	}
 	return path
+}
+
+// WriteFile writes text to a file in a new temporary directory and returns its path.
+func WriteFile(t testing.TB, name, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// BuildCommand compiles cmd/<name> into dir and returns the path of the binary. It uses the flags of
+// "make build", so it shares that build cache and does not enable the race detector.
+func BuildCommand(dir, name string) (string, error) {
+	binary := filepath.Join(dir, name)
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "github.com/lianadb/liana/cmd/"+name)
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
+	}
+	return binary, nil
+}
+
+// HugeReplyRedis starts a fake Redis server that announces a 300 MB reply to the first command on
+// every connection. It returns the server's address.
+func HugeReplyRedis(t testing.TB) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			go func() {
+				defer conn.Close()
+				_, _ = conn.Read(make([]byte, 1024))
+				_, _ = io.WriteString(conn, "%1\r\n$300000000\r\n")
+			}()
+		}
+	}()
+	return l.Addr().String()
 }

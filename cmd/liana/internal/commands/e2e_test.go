@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // serverDir holds the binary of lianad; TestMain removes it.
@@ -28,13 +29,7 @@ var buildServer = sync.OnceValues(func() (binary string, err error) {
 	if serverDir, err = os.MkdirTemp("", "liana-e2e-"); err != nil {
 		return "", err
 	}
-	binary = filepath.Join(serverDir, "lianad")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "../../../lianad")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building lianad: %w\n%s", err, out)
-	}
-	return binary, nil
+	return testenv.BuildCommand(serverDir, "lianad")
 })
 
 // lianadProcess is a running lianad.

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // buildClient builds the command as users have it, without the race detector, so that its
@@ -28,13 +29,7 @@ var buildClient = sync.OnceValues(func() (binary string, err error) {
 	if _, err := buildServer(); err != nil { // it makes the directory
 		return "", err
 	}
-	binary = filepath.Join(serverDir, "liana")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "../..")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building liana: %w\n%s", err, out)
-	}
-	return binary, nil
+	return testenv.BuildCommand(serverDir, "liana")
 })
 
 // maxImportMemory is the promise about imports of any size.

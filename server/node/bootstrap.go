@@ -1,0 +1,73 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/server/cluster"
+)
+
+// openCatalog starts the local catalog replica, if any, and bootstraps the cluster if it is new. It
+// returns the IDs of the data shards to start on this node.
+func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32, error) {
+	d, id, cfg := n.discovery, n.dir.Identity(), n.cfg.Cluster
+	n.member = cluster.New(cluster.Config{
+		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk,
+		Maps: d.maps, File: d.mapFile, Pool: d.pool,
+		DeadAfter: cfg.DeadAfter, MaxDead: cfg.MaxDeadNodes,
+		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval,
+		Guard: n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
+	})
+	stored, err := n.stores.Shards.Replicas()
+	if err != nil {
+		return nil, err
+	}
+	hasCatalog := slices.Contains(stored, catalog.CatalogShard)
+	replicas := slices.DeleteFunc(append([]uint32{}, stored...), func(s uint32) bool { return s == catalog.CatalogShard })
+	hasMap := func() bool { return d.maps.Map().Version > 0 }
+	// Bootstrapping creates the catalog first and a map soon after. A map, even a corrupt one, or data
+	// shards without a catalog therefore prove that the cluster already exists.
+	switch {
+	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
+		first := initialMap(id, d.self, cfg.Replication, cmp.Or(schema, graph.DefaultSchema()))
+		if err := n.member.StartCatalog(first); err != nil || hasMap() {
+			// If the catalog already held a map, any missing shards have moved to other nodes.
+			return replicas, err
+		}
+		for shardID := range uint32(id.Shards) {
+			if !slices.Contains(stored, shardID) {
+				replicas = append(replicas, shardID)
+			}
+		}
+	case hasCatalog:
+		err = n.member.StartCatalog(nil)
+	case !hasMap():
+		err = d.fetchMap(ctx, id.ClusterID)
+	}
+	return replicas, err
+}
+
+// initialMap returns the map of a new cluster whose only node is self.
+func initialMap(id datadir.Identity, self catalog.RegisterNode, replication int, schema *graph.Schema) *catalog.Map {
+	localReplica := func() []catalog.Replica { return []catalog.Replica{{Node: self.ID}} }
+	m := &catalog.Map{
+		Version: 1, ClusterID: id.ClusterID, Timeline: id.Timeline, PageKey: id.TokenKey,
+		Level: self.Level, SettingsVersion: 1, Replication: max(1, replication), Schema: []byte(schema.YAML()),
+		Bootstrapping: replication > 1,
+		Nodes: []catalog.Node{{
+			ID: self.ID, PeerAddr: self.PeerAddr, GRPCAddr: self.GRPCAddr, Gateway: self.Gateway, Storage: self.Storage,
+			Zone: self.Zone, State: catalog.Active, Level: self.Level, Changed: 1,
+		}},
+		Catalog: catalog.Shard{ID: catalog.CatalogShard, First: 1, Replicas: localReplica(), Changed: 1},
+	}
+	for i := range id.Shards {
+		s := catalog.Shard{ID: uint32(i), Replicas: localReplica(), Changed: 1}
+		s.First, s.Last = catalog.SlotRange(i, id.Shards)
+		m.Shards = append(m.Shards, s)
+	}
+	return m
+}

@@ -1,0 +1,117 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache"
+	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/tiers"
+)
+
+const (
+	trackedKeys     = 4096 // capacity of the hot key detector
+	hotKeyThreshold = 32   // reads in about one second that make a key hot
+	promoteAfter    = 2    // Redis lookups before an entry is also cached in process
+	// cacheLoadTimeout is how long a read waits for the cache before it falls back to storage.
+	cacheLoadTimeout = 500 * time.Millisecond
+	// feedsPerStaleness is how many times per staleness bound changes are pushed to Redis.
+	feedsPerStaleness = 10
+)
+
+// cacheStack owns the node's part of the cache. A gateway reads through the cache tiers, and a
+// storage node pushes its changes to Redis.
+type cacheStack struct {
+	reader  *tiers.Reader // nil unless the node is a gateway
+	admin   tiers.Admin
+	clients []redis.UniversalClient
+	cancel  context.CancelFunc
+	workers sync.WaitGroup
+}
+
+// openCache starts the cache if Redis is configured. Redis does not have to be reachable. There is
+// no in-process cache without Redis, because every cold read would then load a whole cache entry.
+func (n *Node) openCache() error {
+	if n.cfg.Redis.Addrs == "" {
+		return nil
+	}
+	opts, err := n.cfg.Redis.clientOptions("redis", n.cfg.Host)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &cacheStack{cancel: cancel, admin: tiers.Admin{
+		Graph: n.graph, Self: n.dir.Identity().NodeID,
+		Peers: peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
+	}}
+	n.cache = c
+	if n.cfg.Cluster.HasRole(RoleGateway) {
+		n.startCacheReader(ctx, c.newClient(rediscache.ReaderOptions(opts)))
+	}
+	if n.cfg.Cluster.HasRole(RoleStorage) {
+		cfg := rediscache.FeederConfig{Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
+		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), tiers.NewLog(n.graph))
+		c.workers.Go(func() {
+			c.admin.Feeder.Run(ctx, warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
+		})
+	}
+	return nil
+}
+
+// startCacheReader stacks the tiers of the read path, from storage upward.
+func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClient) {
+	cfg, a := n.cfg.Cache, &n.cache.admin
+	a.Storage = tiers.NewStorage(n.router, n.graph)
+	a.Tier = rediscache.NewTier(rediscache.TierConfig{
+		TTL: cfg.TTL, Timeout: cfg.RedisTimeout,
+		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
+	}, client, cache.NewSingleFlight(a.Storage))
+	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, cfg.HotBytes, cacheLoadTimeout)
+	poller := cache.NewPoller(cfg.Staleness)
+	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
+	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
+	n.cache.reader = tiers.NewReader(n.router, n.graph, a.Reader)
+	n.cache.workers.Go(func() {
+		poller.Run(ctx, a.Storage, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
+	})
+	n.cache.workers.Go(func() {
+		a.Auditor.Run(ctx, func(k cache.Key, err error) {
+			n.log.Error("cached entry differs from storage", "entry", k.String(), "slot", k.Slot, "error", err)
+		})
+	})
+}
+
+func (c *cacheStack) newClient(opts redis.UniversalOptions) redis.UniversalClient {
+	client := redis.NewUniversalClient(&opts)
+	c.clients = append(c.clients, client)
+	return client
+}
+
+// peerService returns the handler of cache requests from other nodes, or nil if c is nil.
+func (c *cacheStack) peerService() peer.CacheAdmin {
+	if c == nil {
+		return nil
+	}
+	return c.admin.Local()
+}
+
+func (c *cacheStack) warnings() []string {
+	if c == nil {
+		return nil
+	}
+	return c.admin.Warnings()
+}
+
+// close stops the workers and disconnects from Redis. Reads that are still running miss the cache.
+func (c *cacheStack) close() {
+	c.cancel()
+	c.workers.Wait()
+	for _, client := range c.clients {
+		_ = client.Close() // The cache holds no data that could be lost.
+	}
+}

@@ -1,0 +1,227 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/peer"
+)
+
+// Config configures a node. docs/configuration.md describes each field under its YAML key.
+type Config struct {
+	DataDir   string `yaml:"data_dir"`
+	Shards    int    `yaml:"shards"` // initial shard count of a new cluster; 0 means one per core
+	Schema    string `yaml:"schema"` // path of a schema to apply at startup
+	LogFormat string `yaml:"log_format"`
+	LogLevel  string `yaml:"log_level"`
+
+	server.Config `yaml:",inline"`
+
+	Cluster ClusterConfig `yaml:"cluster"`
+	Storage StorageConfig `yaml:"storage"`
+	Redis   RedisConfig   `yaml:"redis"`
+	Cache   CacheConfig   `yaml:"cache"`
+	Sink    SinkConfig    `yaml:"sink"`
+
+	Host Host `yaml:"-"`
+}
+
+// ConfigError reports an invalid setting, or a problem with a file that a setting names.
+type ConfigError struct{ Err error }
+
+// Error implements error.
+func (e ConfigError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the underlying error.
+func (e ConfigError) Unwrap() error { return e.Err }
+
+func configErrorf(format string, args ...any) error { return ConfigError{fmt.Errorf(format, args...)} }
+
+// Node roles. A gateway serves clients, and a storage node holds replicas.
+const (
+	RoleGateway = "gateway"
+	RoleStorage = "storage"
+)
+
+// ClusterConfig configures membership and replica placement.
+type ClusterConfig struct {
+	// Join is a comma-separated list of peer addresses. If it is empty, a node with an empty data
+	// directory bootstraps a new cluster.
+	Join string `yaml:"join"`
+	// Replication is the number of replicas per shard in a new cluster; 0 means 1.
+	Replication int `yaml:"replication"`
+	// Roles is a comma-separated list of RoleGateway and RoleStorage.
+	Roles string `yaml:"roles"`
+	// Zone is the node's failure domain, such as a rack.
+	Zone string `yaml:"zone"`
+	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
+	DeadAfter time.Duration `yaml:"dead_after"`
+	// MaxDeadNodes suspends rebuilding while more nodes are dead; 0 means a quarter of the nodes.
+	MaxDeadNodes       int `yaml:"max_dead_nodes"`
+	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
+	// MoveBytesPerSecond limits outgoing snapshots; 0 means 2 MiB/s per core.
+	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
+	// ScrubInterval is the time between background consistency checks; 0 disables them.
+	ScrubInterval time.Duration `yaml:"scrub_interval"`
+	TLS           PeerTLSConfig `yaml:"tls"`
+}
+
+// HasRole reports whether the node has the given role.
+func (c ClusterConfig) HasRole(role string) bool {
+	return slices.Contains(strings.Split(c.Roles, ","), role)
+}
+
+// moveRate returns the snapshot rate limit. The default scales with the number of cores, because
+// encoding, ingesting and compacting a snapshot are CPU bound.
+func (c ClusterConfig) moveRate() int64 {
+	if c.MoveBytesPerSecond > 0 {
+		return c.MoveBytesPerSecond
+	}
+	return (2 << 20) * int64(runtime.GOMAXPROCS(0))
+}
+
+// PeerTLSConfig names the PEM files for mutual TLS between nodes.
+type PeerTLSConfig struct {
+	Cert string `yaml:"cert"`
+	Key  string `yaml:"key"`
+	CA   string `yaml:"ca"`
+}
+
+// Load returns certificates that are reloaded when the files change, or nil if TLS is disabled.
+func (c PeerTLSConfig) Load(log *slog.Logger) (*auth.Certificates, error) {
+	if c == (PeerTLSConfig{}) {
+		return nil, nil
+	}
+	certs, err := auth.LoadCertificates(auth.TLSFiles(c), peer.CertificateName, log)
+	if err != nil {
+		return nil, configErrorf("cluster.tls: %w", err)
+	}
+	return certs, nil
+}
+
+// StorageConfig sets the memory and disk budgets.
+type StorageConfig struct {
+	// MemoryLimitBytes is the Go runtime's soft memory limit. It affects the whole process, so the
+	// caller of Start applies it.
+	MemoryLimitBytes  int64         `yaml:"memory_limit_bytes"`
+	PageCacheBytes    int           `yaml:"page_cache_bytes"`
+	BlockCacheBytes   int64         `yaml:"block_cache_bytes"`
+	MemtableBytes     uint64        `yaml:"memtable_bytes"`
+	RaftLogBytes      int64         `yaml:"raft_log_bytes"`
+	ChangeLogEntries  uint64        `yaml:"change_log_entries"`
+	ChangeLogBytes    uint64        `yaml:"change_log_bytes"`
+	ChangeLogAge      time.Duration `yaml:"change_log_age"`
+	JobEdgesPerSecond int           `yaml:"job_edges_per_second"`
+}
+
+// CacheConfig configures the read cache, which is enabled by Config.Redis.
+type CacheConfig struct {
+	// Staleness is the maximum age of a cached result for a read without a consistency token.
+	Staleness time.Duration `yaml:"staleness"`
+	// HotBytes is the size of the in-process cache in front of Redis; 0 disables it.
+	HotBytes uint64        `yaml:"hot_bytes"`
+	TTL      time.Duration `yaml:"ttl"`
+	// RedisTimeout limits each Redis round trip of a read.
+	RedisTimeout time.Duration `yaml:"redis_timeout"`
+}
+
+// SinkConfig configures the export of changes to Redis streams.
+type SinkConfig struct {
+	Redis RedisConfig `yaml:"redis"`
+	// Stream is the key prefix. Each shard writes to "<Stream>:<shard ID>".
+	Stream string `yaml:"stream"`
+	// MaxLen is the approximate number of entries that a stream keeps; 0 means no limit.
+	MaxLen int64 `yaml:"max_len"`
+}
+
+// DefaultConfig returns the configuration of a single node that listens on loopback addresses.
+func DefaultConfig() Config {
+	return Config{
+		DataDir:   "./liana-data",
+		LogFormat: "text",
+		LogLevel:  "info",
+		Config:    server.Defaults(),
+		Cluster: ClusterConfig{
+			Roles:              RoleGateway + "," + RoleStorage,
+			DeadAfter:          5 * time.Minute,
+			MaxConcurrentMoves: 2,
+			ScrubInterval:      24 * time.Hour,
+		},
+		Storage: StorageConfig{
+			MemoryLimitBytes:  768 << 20,
+			PageCacheBytes:    96 << 20,
+			BlockCacheBytes:   96 << 20,
+			MemtableBytes:     32 << 20,
+			RaftLogBytes:      256 << 20,
+			ChangeLogEntries:  1 << 20,
+			ChangeLogBytes:    256 << 20,
+			JobEdgesPerSecond: 5_000,
+		},
+		Cache: CacheConfig{Staleness: time.Second, HotBytes: 64 << 20, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
+		Sink:  SinkConfig{Stream: "liana:changes"},
+	}
+}
+
+// defaultShards returns the initial shard count of a new cluster. A shard applies its log on one
+// goroutine, so each core gets one shard, and each node gets at least one to lead. More shards would
+// only shrink the batches. Applying takes a third of the CPU time, so 32 shards suit about 100 cores.
+func (c Config) defaultShards(cores int) int {
+	return min(max(cores, c.Cluster.Replication, 2), 32)
+}
+
+func (c Config) expectsPeers() bool { return c.Cluster.Join != "" || c.Cluster.Replication > 1 }
+
+// readSchema returns the configured schema, or nil if there is none.
+func (c Config) readSchema() (*graph.Schema, error) {
+	if c.Schema == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(c.Schema)
+	if err != nil {
+		return nil, configErrorf("schema: %w", err)
+	}
+	schema, err := graph.ParseSchema(text)
+	if err != nil {
+		return nil, configErrorf("%s: %w", c.Schema, err)
+	}
+	return schema, nil
+}
+
+var unknownKeyError = regexp.MustCompile(`field (\S+) not found in type \S+`)
+
+// DecodeYAML overwrites the fields of c that a YAML document sets. An unknown key is an error.
+func (c *Config) DecodeYAML(text []byte) error {
+	dec := yaml.NewDecoder(bytes.NewReader(text))
+	dec.KnownFields(true)
+	var typeErr *yaml.TypeError
+	switch err := dec.Decode(c); {
+	case errors.Is(err, io.EOF): // The document is empty.
+		return nil
+	case errors.As(err, &typeErr):
+		return errors.New(unknownKeyError.ReplaceAllString(strings.Join(typeErr.Errors, "; "), `unknown key "$1"`))
+	case err != nil:
+		return err
+	}
+	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return errors.New("the file contains more than one document")
+	}
+	return nil
+}
+
+func splitAddrs(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
+}

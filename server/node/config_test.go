@@ -1,0 +1,141 @@
+package node
+
+import (
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+)
+
+func TestDefaultsAreValid(t *testing.T) {
+	if err := DefaultConfig().Validate(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAFileOfCommentsIsTheDefaults(t *testing.T) {
+	c := DefaultConfig()
+	if err := c.DecodeYAML([]byte("# nothing\n")); err != nil || !reflect.DeepEqual(c, DefaultConfig()) {
+		t.Errorf("%+v, %v", c, err)
+	}
+}
+
+// keys are the YAML paths of a struct's fields.
+func keys(typ reflect.Type, prefix string) []string {
+	var out []string
+	for i := range typ.NumField() {
+		f := typ.Field(i)
+		name, opt, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+		switch {
+		case name == "-":
+		case opt == "inline":
+			out = append(out, keys(f.Type, prefix)...)
+		case f.Type.Kind() == reflect.Struct:
+			out = append(out, keys(f.Type, prefix+name+".")...)
+		default:
+			out = append(out, prefix+name)
+		}
+	}
+	return out
+}
+
+func TestEveryKeyIsDocumented(t *testing.T) {
+	b, err := os.ReadFile("../../docs/configuration.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	doc := string(b)
+	all := keys(reflect.TypeFor[Config](), "")
+	if len(all) < 20 {
+		t.Fatalf("keys %v", all)
+	}
+	for _, k := range all {
+		if !strings.Contains(doc, "`"+k+"`") {
+			t.Errorf("docs/configuration.md does not name `%s`", k)
+		}
+	}
+	example := between(t, doc, "```yaml\n", "```")
+	c := DefaultConfig()
+	if err := c.DecodeYAML([]byte(example)); err != nil {
+		t.Errorf("its example: %v", err)
+	}
+	if err := c.Validate(); err != nil {
+		t.Errorf("its example: %v", err)
+	}
+}
+
+// The table of the document has the defaults of the code.
+func TestTheDocumentedDefaultsAreTrue(t *testing.T) {
+	b, err := os.ReadFile("../../docs/configuration.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var tree map[string]any
+	text, err := yaml.Marshal(DefaultConfig())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := yaml.Unmarshal(text, &tree); err != nil {
+		t.Fatal(err)
+	}
+	rows := 0
+	for line := range strings.Lines(string(b)) {
+		cells := strings.Split(line, "|")
+		if len(cells) < 5 || !strings.HasPrefix(strings.TrimSpace(cells[1]), "`") {
+			continue
+		}
+		key, def := strings.Trim(cells[1], " `"), strings.Trim(cells[3], " `")
+		value := any(tree)
+		for part := range strings.SplitSeq(key, ".") {
+			m, ok := value.(map[string]any)
+			if !ok {
+				t.Errorf("no key %s", key)
+				break
+			}
+			value = m[part]
+		}
+		want, err := yaml.Marshal(value)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimSpace(string(want)); got != def && !(got == `""` && def == "empty") {
+			t.Errorf("%s: the document says %s, the code %s", key, def, got)
+		}
+		rows++
+	}
+	if rows != len(keys(reflect.TypeFor[Config](), "")) {
+		t.Errorf("%d rows for %d keys", rows, len(keys(reflect.TypeFor[Config](), "")))
+	}
+}
+
+func between(t *testing.T, s, from, to string) string {
+	t.Helper()
+	_, rest, ok := strings.Cut(s, from)
+	inside, _, end := strings.Cut(rest, to)
+	if !ok || !end {
+		t.Fatalf("no text between %q and %q", from, to)
+	}
+	return inside
+}
+
+func TestListsOfAddressesMayHaveSpaces(t *testing.T) {
+	c := DefaultConfig()
+	c.Redis.Addrs = "a:1, b:2"
+	if got := splitAddrs(c.Redis.Addrs); !reflect.DeepEqual(got, []string{"a:1", "b:2"}) {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestDefaultShardCount(t *testing.T) {
+	for _, c := range []struct{ cores, replication, want int }{
+		{1, 0, 2}, {2, 0, 2}, {2, 3, 3}, {8, 3, 8}, {96, 1, 32},
+	} {
+		cfg := DefaultConfig()
+		cfg.Cluster.Replication = c.replication
+		if got := cfg.defaultShards(c.cores); got != c.want {
+			t.Errorf("%d cores, %d replicas: got %d shards, want %d", c.cores, c.replication, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,235 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/peer"
+)
+
+const (
+	joinTimeout        = 30 * time.Second
+	joinAttemptTimeout = 5 * time.Second
+	joinRetryInterval  = 200 * time.Millisecond
+	probeTimeout       = 2 * time.Second
+	probeInterval      = time.Second
+)
+
+// discovery obtains the cluster map at startup and resolves node IDs to peer connections.
+type discovery struct {
+	self    catalog.RegisterNode // the ID is set once the data directory is open
+	seeds   []string             // cluster.join without this node's own address
+	version string
+	dial    func(addr string) (*peer.Client, error)
+	log     *slog.Logger
+
+	maps       *catalog.MapCache
+	pool       *peer.Pool
+	mapFile    *catalog.File
+	joinedMap  *catalog.Map // the response to the join request, if the node is new
+	mapCorrupt bool
+
+	mu        sync.Mutex
+	overrides map[string]addrOverride // by node ID
+}
+
+// addrOverride records where a node was found. It applies while the map has the stale address.
+type addrOverride struct{ actual, stale string }
+
+func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
+	d := &discovery{
+		self: self, version: host.Version, log: log, maps: catalog.NewMapCache(nil), overrides: map[string]addrOverride{},
+		seeds: slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
+		dial:  func(addr string) (*peer.Client, error) { return peer.DialClient(addr, host.Dial, certs.ClientConfig) },
+	}
+	d.pool = peer.NewPool(d.resolve, host.Dial, certs.ClientConfig)
+	return d
+}
+
+func (d *discovery) close() {
+	if err := d.pool.Close(); err != nil {
+		d.log.Debug("failed to close peer connections", "error", err)
+	}
+}
+
+// join adds a new node to the cluster and returns the identity for its data directory.
+func (d *discovery) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
+	if len(d.seeds) == 0 {
+		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
+	}
+	m, err := d.register(ctx, nodeID)
+	if err != nil {
+		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
+	}
+	d.joinedMap = m
+	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
+	return datadir.Identity{ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards)}, nil
+}
+
+// register sends an idempotent join request to each seed in turn until one responds. It marks an
+// error as a rejection only if no attempt can have registered the node.
+func (d *discovery) register(ctx context.Context, nodeID string) (*catalog.Map, error) {
+	retryCtx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	ambiguous := false
+	for attempt := 0; ; attempt++ {
+		m, err := d.registerVia(retryCtx, d.seeds[attempt%len(d.seeds)], nodeID)
+		is := func(target error) bool { return errors.Is(err, target) }
+		ambiguous = ambiguous || is(kv.ErrOutcomeUnknown) || is(graph.ErrConnectionLost) || is(context.DeadlineExceeded)
+		retryable := is(graph.ErrUnreachable) || is(kv.ErrOutcomeUnknown) || is(kv.ErrNotLeader)
+		switch {
+		case err == nil:
+			return m, nil
+		case retryable && sleep(retryCtx, joinRetryInterval):
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case retryable || ambiguous:
+			return nil, err
+		default:
+			return nil, fmt.Errorf("%w: %w", datadir.ErrJoinRejected, err)
+		}
+	}
+}
+
+func (d *discovery) registerVia(ctx context.Context, seed, nodeID string) (*catalog.Map, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
+	defer cancel()
+	client, err := d.dial(seed)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	resp, err := client.Join(ctx, &peerv1.JoinRequest{
+		NodeId: nodeID, PeerAddr: d.self.PeerAddr, GrpcAddr: d.self.GRPCAddr, Zone: d.self.Zone,
+		Gateway: d.self.Gateway, Storage: d.self.Storage, Version: d.version, Level: d.self.Level,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return catalog.DecodeMap(resp.GetMap())
+}
+
+// loadMap publishes the last known cluster map, after checking that it allows this node to run.
+func (d *discovery) loadMap(dir *datadir.Dir) error {
+	d.self.ID, d.mapFile = dir.Identity().NodeID, catalog.NewFile(dir.MapPath())
+	m, err := d.mapFile.Load()
+	if errors.Is(err, kv.ErrCorruption) {
+		d.log.Warn("the saved cluster map is corrupt and will be fetched again", "error", err)
+		d.mapCorrupt, m, err = true, &catalog.Map{}, nil
+	}
+	if err == nil && d.joinedMap != nil {
+		m, err = d.joinedMap, d.mapFile.Save(d.joinedMap)
+	}
+	if err != nil {
+		return err
+	}
+	if len(m.Nodes) > 1 && d.self.PeerAddr == "" {
+		return errors.New("peer_addr: a cluster member cannot run without its peer port; free the port or choose another address")
+	}
+	if err := cluster.CheckMembership(m, d.self.ID, d.self.Level); err != nil {
+		return err
+	}
+	d.maps.Apply(m.Since(0))
+	return nil
+}
+
+// fetchMap requests the cluster map from the seeds after the local copy was lost.
+func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
+	if len(d.seeds) == 0 {
+		return fmt.Errorf("this node has lost the map of cluster %s and has no catalog replica: "+
+			"start it with --join and the peer address of another node", clusterID)
+	}
+	m, err := d.register(ctx, d.self.ID)
+	if err != nil {
+		return fmt.Errorf("fetch the cluster map from %s: %w", strings.Join(d.seeds, ","), err)
+	}
+	return d.maps.Apply(m.Since(0))
+}
+
+// resolve returns the peer address of a node, or "" if the node is unknown.
+func (d *discovery) resolve(nodeID string) string {
+	n := d.maps.Map().Node(nodeID)
+	if n == nil {
+		return ""
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if o, ok := d.overrides[nodeID]; ok && o.stale == n.PeerAddr {
+		return o.actual
+	}
+	return n.PeerAddr
+}
+
+// probeSeeds identifies the nodes at the seed addresses until the map has this node's current
+// address. This lets a cluster restart after the addresses of all its nodes have changed.
+func (d *discovery) probeSeeds(ctx context.Context) {
+	for ; ctx.Err() == nil; sleep(ctx, probeInterval) {
+		if n := d.maps.Map().Node(d.self.ID); n != nil && n.PeerAddr == d.self.PeerAddr {
+			return
+		}
+		for _, seed := range d.seeds {
+			if err := d.probe(ctx, seed); err != nil {
+				d.log.Debug("join address is unreachable", "addr", seed, "error", err)
+			}
+		}
+	}
+}
+
+func (d *discovery) probe(ctx context.Context, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	client, err := d.dial(addr)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	resp, err := client.GetReplicas(ctx)
+	if err != nil {
+		return err
+	}
+	if n := d.maps.Map().Node(resp.GetNodeId()); n != nil && n.PeerAddr != addr {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.overrides[n.ID] = addrOverride{actual: addr, stale: n.PeerAddr}
+	}
+	return nil
+}
+
+// peerClients returns a function that maps the ID of every other node to a client of one service.
+func peerClients[C any](d *discovery, service func(*peer.Client) C) func() map[string]C {
+	return func() map[string]C {
+		clients := map[string]C{}
+		for _, n := range d.maps.Map().Nodes {
+			if n.ID == d.self.ID || n.State == catalog.Removed {
+				continue
+			}
+			if c, err := d.pool.Client(n.ID); err == nil {
+				clients[n.ID] = service(c)
+			}
+		}
+		return clients
+	}
+}
+
+// sleep waits for d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

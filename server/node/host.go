@@ -1,0 +1,43 @@
+package node
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/peer"
+)
+
+// Host holds the settings that the embedding program supplies. They have no configuration keys, so
+// a production binary cannot be configured to inject faults. The zero value is valid.
+type Host struct {
+	// Version is reported to clients and peers.
+	Version string
+	// Logger receives the node's log; nil discards it. The node logs every occurrence of a
+	// failure, so the logger should be rate limited. See NewLogger.
+	Logger *slog.Logger
+	// OnFatal is called when a storage engine cannot continue. It runs with the engine's locks held
+	// and should exit the process. If it is nil or returns, the engine panics.
+	OnFatal func(error)
+
+	// The remaining fields override defaults in tests.
+
+	Clock        shard.Clock
+	FS           pebblekv.FS
+	Dial         peer.DialFunc // connects to peers and to Redis
+	DiskFree     func(dir string) (bytes uint64, err error)
+	FeatureLevel uint32           // simulates an older or newer binary
+	Lists        edgelist.Options // page sizes of edge lists
+}
+
+func (h Host) wallClock() func() time.Time {
+	if h.Clock == nil {
+		return time.Now
+	}
+	return func() time.Time {
+		wall, _ := h.Clock()
+		return wall
+	}
+}

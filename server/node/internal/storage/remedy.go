@@ -1,0 +1,90 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// RestoreRemedy is the advice for data that cannot be recovered.
+const RestoreRemedy = "start a new cluster with empty data directories and run `liana restore` with the latest backup"
+
+// WithRemedy adds the recovery steps to an error that reports a corrupt store. Corruption within
+// a single shard is handled elsewhere. last is the last known cluster map.
+func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
+	if !errors.Is(err, kv.ErrCorruption) {
+		return err
+	}
+	const unusable = "the data of this node cannot be used any more: "
+	id, remedy := dir.Identity().NodeID, unusable+RestoreRemedy
+	if peers := rebuildSources(last, id); len(peers) > 0 {
+		remedy = fmt.Sprintf(unusable+"to rebuild it from the other nodes, move %s away, start the node again with `--join %s` "+
+			"and without --shards, then run `liana cluster remove-node %s`", dir.Path(), strings.Join(peers, ","), id)
+	} else if LogRecoverable(err) && !SharesShards(last, id) {
+		path := dir.Path()
+		if strings.ContainsFunc(path, unicode.IsSpace) {
+			path = strconv.Quote(path)
+		}
+		remedy = fmt.Sprintf("no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
+	}
+	return fmt.Errorf("%w; %s (docs/operations.md, \"A corrupt log or raft.db\")", err, remedy)
+}
+
+// rebuildSources returns the addresses of a few nodes through which node can join again. It
+// returns none if node holds the only replica of any shard.
+func rebuildSources(m *catalog.Map, node string) (addrs []string) {
+	const limit = 3
+	for _, s := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
+		if s.ReplicaIndex(node) >= 0 && len(s.Replicas) == 1 {
+			return nil
+		}
+	}
+	for _, n := range m.Nodes {
+		if n.ID != node && n.State == catalog.Active && len(addrs) < limit {
+			addrs = append(addrs, n.PeerAddr)
+		}
+	}
+	return addrs
+}
+
+// SharesShards reports whether a shard on node has a replica on another node.
+func SharesShards(m *catalog.Map, node string) bool {
+	shared := func(s catalog.Shard) bool {
+		return s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1 || s.Moving.Adds(node)
+	}
+	return shared(m.Catalog) || slices.ContainsFunc(m.Shards, shared)
+}
+
+// LogRecoverable reports whether `lianad recover log` can repair err.
+func LogRecoverable(err error) bool {
+	var wal *pebblekv.CorruptWALError
+	return errors.As(err, &wal) || errors.Is(err, shard.ErrStableCorrupt) || errors.Is(err, errLogRecoveryUnfinished)
+}
+
+var errLogRecoveryUnfinished = errors.New("`lianad recover log` did not finish")
+
+// RecoveryMarker is the path of a file that exists while a recovery runs. A truncated log
+// looks intact, but the node must not start before its shards know about the loss.
+func RecoveryMarker(dir *datadir.Dir) string { return filepath.Join(dir.Path(), "RECOVERING") }
+
+// CheckRecoveryFinished returns a corruption error if a log recovery was interrupted.
+func CheckRecoveryFinished(dir *datadir.Dir) error {
+	switch _, err := os.Stat(RecoveryMarker(dir)); {
+	case err == nil:
+		return kv.Corruptionf("%w", errLogRecoveryUnfinished)
+	case !errors.Is(err, os.ErrNotExist):
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+// Package storage opens the stores in a data directory, for a running node and for offline recovery,
+// and explains how to proceed if they are corrupt.
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Options configures the storage engines. Logger is required.
+type Options struct {
+	BlockCacheBytes int64
+	MemtableBytes   uint64
+	FS              pebblekv.FS
+	Logger          *slog.Logger
+	// OnFatal, if non-nil, is called with the engine's locks held when it cannot continue.
+	OnFatal func(error)
+}
+
+// Stores holds the state store, the Raft log store and the Raft groups that share them.
+type Stores struct {
+	State, Log *pebblekv.Store
+	Shards     *shard.Node // nil until OpenShards
+
+	dir *datadir.Dir
+	// The engines start their goroutines before these callbacks are set.
+	onFlush        atomic.Pointer[func()]
+	onCorruptTable atomic.Pointer[func(*pebblekv.CorruptTableError)]
+}
+
+// Open opens the state store and the log store.
+func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
+	s = &Stores{dir: dir}
+	s.State, err = pebblekv.Open(dir.StatePath(), pebblekv.Options{
+		Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: opts.BlockCacheBytes, MemTableBytes: opts.MemtableBytes,
+		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
+		OnFlush: func() {
+			if f := s.onFlush.Load(); f != nil {
+				(*f)()
+			}
+		},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("state store: %w", err)
+	}
+	s.Log, err = pebblekv.Open(dir.LogPath(), pebblekv.Options{
+		Profile: pebblekv.Log, FS: opts.FS, Logger: opts.Logger.With("store", "log"), OnFault: s.faultHandler("log", opts),
+	})
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("log store: %w", err), s.State.Close())
+	}
+	return s, nil
+}
+
+// faultHandler returns the error callback of an engine. Errors that the engine retries are only logged.
+func (s *Stores) faultHandler(name string, opts Options) func(error) {
+	return func(err error) {
+		opts.Logger.Error("storage engine error", "store", name, "error", err)
+		var table *pebblekv.CorruptTableError
+		if f := s.onCorruptTable.Load(); f != nil && name == "state" && errors.As(err, &table) {
+			(*f)(table)
+		}
+		if errors.Is(err, pebblekv.ErrFatal) && opts.OnFatal != nil {
+			opts.OnFatal(fmt.Errorf("%s store: %w", name, err))
+		}
+	}
+}
+
+// OpenShards sets s.Shards. It fills in the stores and the identity in cfg.
+func (s *Stores) OpenShards(cfg shard.NodeConfig) (err error) {
+	cfg.State, cfg.Log, cfg.StablePath = s.State, s.Log, s.dir.StablePath()
+	cfg.NodeID, cfg.ClusterID = s.dir.Identity().NodeID, s.dir.Identity().ClusterID
+	if s.Shards, err = shard.OpenNode(cfg); err != nil {
+		return err
+	}
+	// A flush makes the state durable, which allows the Raft logs to be truncated.
+	onFlush := s.Shards.StateFlushed
+	s.onFlush.Store(&onFlush)
+	return nil
+}
+
+// OnCorruptTable sets the function that is called when the state store finds a corrupt table.
+func (s *Stores) OnCorruptTable(f func(*pebblekv.CorruptTableError)) { s.onCorruptTable.Store(&f) }
+
+// Close closes the Raft groups and both stores, but not the data directory.
+func (s *Stores) Close() (err error) {
+	if s.Shards != nil {
+		err = s.Shards.Close()
+	}
+	return errors.Join(err, s.Log.Close(), s.State.Close())
+}

@@ -1,0 +1,123 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func testContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func testConfig(t *testing.T) node.Config {
+	const anyPort = "127.0.0.1:0"
+	cfg := node.DefaultConfig()
+	cfg.DataDir = t.TempDir()
+	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
+	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
+	return cfg
+}
+
+func startNode(t *testing.T, cfg node.Config) *node.Node {
+	t.Helper()
+	n, err := node.Start(testContext(t), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { closeNode(t, n) })
+	return n
+}
+
+func closeNode(t *testing.T, n *node.Node) {
+	t.Helper()
+	if err := n.Close(); err != nil {
+		t.Errorf("Close: %v", err)
+	}
+}
+
+// increment waits until n is ready, increments a counter through it and checks the new value. It
+// retries with the same request ID, because leaders may be moving.
+func increment(t *testing.T, n *node.Node, requestID string, want int64) {
+	t.Helper()
+	ctx := testContext(t)
+	if err := n.WaitReady(ctx); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	client := pb.NewCountersClient(conn)
+	req := &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, RequestId: requestID}
+	resp, err := client.IncrBy(ctx, req)
+	for ; err != nil && ctx.Err() == nil; resp, err = client.IncrBy(ctx, req) {
+		t.Logf("retrying after %v", err)
+		time.Sleep(100 * time.Millisecond)
+	}
+	if err != nil || resp.GetValue() != want {
+		t.Fatalf("got %d, %v; want %d", resp.GetValue(), err, want)
+	}
+}
+
+func TestNodeKeepsDataAcrossRestart(t *testing.T) {
+	cfg := testConfig(t)
+	n := startNode(t, cfg)
+	increment(t, n, "first", 1)
+	closeNode(t, n)
+	if err := n.Wait(testContext(t)); !errors.Is(err, node.ErrClosed) {
+		t.Errorf("Wait after Close: got %v, want ErrClosed", err)
+	}
+	increment(t, startNode(t, cfg), "second", 2)
+}
+
+func TestThreeNodeCluster(t *testing.T) {
+	cfg := testConfig(t)
+	cfg.Shards, cfg.Cluster.Replication = 2, 3
+	first := startNode(t, cfg)
+	if bootstrapping, err := first.WaitJoined(testContext(t)); err != nil || !bootstrapping {
+		t.Fatalf("WaitJoined: got %t, %v; want true", bootstrapping, err)
+	}
+	join := func() *node.Node {
+		cfg := testConfig(t)
+		cfg.Cluster.Join = first.Info().PeerAddr
+		return startNode(t, cfg)
+	}
+	second, third := join(), join()
+	increment(t, first, "first", 1)
+	increment(t, second, "second", 2)
+	closeNode(t, first)
+	increment(t, third, "third", 3)
+}
+
+// Some of these errors are found only after the stores are open. The final start checks that a
+// failed start releases the data directory.
+func TestStartReturnsConfigError(t *testing.T) {
+	valid := testConfig(t)
+	for name, change := range map[string]func(*node.Config){
+		"invalid value":         func(c *node.Config) { c.Shards = -1 },
+		"missing schema":        func(c *node.Config) { c.Schema = "missing" },
+		"missing certificate":   func(c *node.Config) { c.Cluster.TLS = node.PeerTLSConfig{Cert: "a", Key: "b", CA: "c"} },
+		"missing password file": func(c *node.Config) { c.Redis = node.RedisConfig{Addrs: "127.0.0.1:1", PasswordFile: "missing"} },
+	} {
+		cfg := valid
+		change(&cfg)
+		if _, err := node.Start(testContext(t), cfg); !errors.As(err, new(node.ConfigError)) {
+			t.Fatalf("%s: got %v, want a ConfigError", name, err)
+		}
+	}
+	increment(t, startNode(t, valid), "first", 1)
+}

@@ -1,0 +1,220 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/diskspace"
+	"github.com/lianadb/liana/server/node/internal/storage"
+	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/reclaim"
+)
+
+// open opens the components from the bottom up. schema is the configured schema and may be nil.
+func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
+	if err := n.listenForPeers(); err != nil {
+		return err
+	}
+	n.log.Info("starting", "version", n.cfg.Host.Version, "data_dir", n.cfg.DataDir,
+		"grpc", n.server.GRPCAddr(), "http", n.server.HTTPAddr(), "peer", cmp.Or(n.discovery.self.PeerAddr, "off"))
+	if err := n.openDataDir(ctx); err != nil {
+		return err
+	}
+	if err := n.openStores(); err != nil {
+		return storage.WithRemedy(err, n.dir, n.discovery.maps.Map())
+	}
+	replicas, err := n.openCatalog(ctx, schema)
+	if err != nil {
+		return storage.WithRemedy(err, n.dir, n.discovery.maps.Map())
+	}
+	if err := n.openGraph(schema, replicas); err != nil {
+		return err
+	}
+	if err := errors.Join(n.openCache(), n.openSink()); err != nil {
+		return err
+	}
+	attachment := n.attachment()
+	n.servePeers(attachment)
+	n.reclaimer = reclaim.Start(reclaim.Config{
+		State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Space(),
+		TruncateRaftLogs: n.stores.Shards.ShrinkLogs, Shortfall: n.disk.Shortfall, Logger: n.log,
+	})
+	n.server.Attach(attachment)
+	return nil
+}
+
+// listenForPeers binds the peer port. A standalone node continues without it if the default port is
+// taken, so that several standalone nodes can share a machine without setting --peer-addr.
+func (n *Node) listenForPeers() error {
+	certs, err := n.cfg.Cluster.TLS.Load(n.log)
+	if err != nil {
+		return err
+	}
+	self := catalog.RegisterNode{
+		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone, Level: cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
+		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
+	}
+	switch n.peerPort, err = peer.Listen(n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
+	case err == nil:
+		self.PeerAddr = n.peerPort.Addr()
+	case n.cfg.expectsPeers() || n.cfg.PeerAddr != server.Defaults().PeerAddr:
+		return fmt.Errorf("peer_addr: %w; free the port or choose another address", err)
+	default:
+		n.log.Warn("cannot listen for peers, so no node can join this one; choose another address with --peer-addr", "error", err)
+	}
+	n.discovery = newDiscovery(self, splitAddrs(n.cfg.Cluster.Join), n.cfg.Host, certs, n.log)
+	return nil
+}
+
+func (n *Node) openDataDir(ctx context.Context) (err error) {
+	var joinErr error // returned as is, because datadir would attribute it to the directory
+	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards(runtime.GOMAXPROCS(0))}
+	if n.cfg.Cluster.Join != "" {
+		opts.Join = func(nodeID string) (id datadir.Identity, _ error) {
+			if n.cfg.Shards != 0 {
+				joinErr = configErrorf("shards: cannot be set on a node that joins an existing cluster")
+			} else {
+				id, joinErr = n.discovery.join(ctx, nodeID)
+			}
+			return id, joinErr
+		}
+	}
+	if n.dir, err = datadir.Open(n.cfg.DataDir, opts); err != nil {
+		return cmp.Or(joinErr, err)
+	}
+	return n.discovery.loadMap(n.dir)
+}
+
+func (n *Node) openStores() (err error) {
+	host, path, reserve := n.cfg.Host, n.dir.Path(), n.cfg.Disk.ReserveBytes
+	if host.DiskFree == nil {
+		n.disk = diskspace.NewMonitor(path, reserve, n.log)
+	} else {
+		n.disk = diskspace.NewMonitorFunc(func() (uint64, error) { return host.DiskFree(path) }, reserve, n.log)
+	}
+	if err := storage.CheckRecoveryFinished(n.dir); err != nil {
+		return err
+	}
+	n.stores, err = storage.Open(n.dir, storage.Options{
+		BlockCacheBytes: n.cfg.Storage.BlockCacheBytes, MemtableBytes: n.cfg.Storage.MemtableBytes,
+		FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
+	})
+	if err != nil {
+		return err
+	}
+	return n.stores.OpenShards(shard.NodeConfig{
+		Dial: n.discovery.pool.Dial, Logger: n.log, Clock: host.Clock,
+		Limits: shard.Limits{LogBytes: n.cfg.Storage.RaftLogBytes, TransferBytes: n.cfg.Cluster.moveRate()},
+	})
+}
+
+// openGraph starts the given replicas and the router.
+func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
+	id, cfg, clusterMap := n.dir.Identity(), n.cfg.Storage, n.discovery.maps.Map()
+	initialSchema := schema
+	if clusterMap.Version > 0 {
+		if initialSchema, err = graph.ParseSchema(clusterMap.Schema); err != nil {
+			return err
+		}
+	}
+	n.graph, err = graph.Open(graph.Config{
+		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Begin: initialSchema,
+		Timeline: id.Timeline, PageKey: id.TokenKey,
+		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member,
+		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdges: cfg.JobEdgesPerSecond,
+		Retain: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
+		Admit:  n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
+	})
+	if err != nil {
+		return err
+	}
+	n.router = graph.NewRouter(graph.RouterConfig{
+		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
+		Writable: n.member.Bootstrapped,
+	})
+	if schema == nil {
+		return nil
+	}
+	// Fail now if the catalog would reject the schema. An older version of the current schema is
+	// harmless: the cluster's schema was extended after the file was written.
+	current := n.graph.Schema()
+	if _, err := current.Successor(schema); err != nil && current.Extends(schema) != nil {
+		return err
+	}
+	return nil
+}
+
+// leaderTransferGrace is how long a node keeps accepting writes after it falls below its disk
+// reserve. The balancer moves its leaderships in this time, so that clients see no errors.
+const leaderTransferGrace = 3 * time.Second
+
+// admitWrite returns an error if the disk has no space for a write.
+func (n *Node) admitWrite(deleting bool) error {
+	// With fewer than three replicas every quorum includes this node, so it keeps its leaderships.
+	if n.disk.BecameLowWithin(leaderTransferGrace) && n.discovery.maps.Map().Replication >= 3 {
+		return nil
+	}
+	return n.disk.Admit(deleting)
+}
+
+// nodeBackend sends data requests to the router or the cache, and admin requests to the local store.
+type nodeBackend struct {
+	server.DataBackend
+	server.LocalBackend
+}
+
+// attachment returns the components that the client-facing server exposes.
+func (n *Node) attachment() server.Attachment {
+	id := n.dir.Identity()
+	a := server.Attachment{
+		Backend:       nodeBackend{n.router, n.graph},
+		Node:          server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
+		Stores:        []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
+		Disk:          n.disk,
+		Cluster:       n.member,
+		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
+		Backup:        n.member,
+		Admission:     n.router,
+	}
+	if n.cache != nil {
+		a.Cache = &n.cache.admin
+		if n.cache.reader != nil {
+			a.Backend = nodeBackend{n.cache.reader, n.graph}
+		}
+	}
+	if n.sink != nil {
+		a.Metrics = append(a.Metrics, n.sink.writer)
+		a.Sinks = n.sink.writer.Health
+	}
+	return a
+}
+
+// servePeers starts the node's cluster duties and accepts requests from other nodes.
+func (n *Node) servePeers(a server.Attachment) {
+	n.member.Start(n.graph, cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
+	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
+		n.graph.Damaged(table.Span, table)
+		n.member.ReportCorruption(table.Span, table)
+	})
+	if n.peerPort == nil {
+		return
+	}
+	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
+	n.peerPort.Serve(peer.Services{
+		NodeID: n.dir.Identity().NodeID, Local: n.graph, MaxReads: n.cfg.Limits.MaxCalls,
+		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
+		Activity: n.server.Activity(), Tracer: n.server.Tracer(),
+	})
+}

@@ -1,0 +1,63 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+)
+
+// RecoverLists rebuilds unreadable lists of outgoing edges from their inverse edges. The node must
+// hold the only replica of its shards. The corrupt rows are saved to a file in the data directory.
+func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
+	replicas, err := d.loadReplicas()
+	if err != nil {
+		return err
+	}
+	for _, r := range replicas {
+		if r.Shard != catalog.CatalogShard && !isSoleMember(r) {
+			return fmt.Errorf("shard %d has other replicas: start their nodes, and the cluster will rebuild the corrupt one; "+
+				"if they are permanently lost, run `lianad recover apply` first", r.Shard)
+		}
+	}
+	initialShards := d.dir.Identity().Shards
+	lost, lostInverse, err := graph.FindLostLists(ctx, d.stores.State, d.stores.Shards, initialShards)
+	if err != nil {
+		return err
+	}
+	if len(lost) == 0 {
+		fmt.Fprintln(d.out, "All lists of outgoing edges are readable.")
+		return nil
+	}
+	for _, l := range lost {
+		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their inverse edges\n", l.Name, len(l.Edges))
+	}
+	if lostInverse > 0 {
+		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. Edges between two unreadable lists are lost.\n", lostInverse)
+	}
+	if !apply {
+		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; any others will be lost.")
+		return nil
+	}
+	path, err := d.saveRows(lost)
+	if err != nil {
+		return fmt.Errorf("save the corrupt rows: %w", err)
+	}
+	fmt.Fprintf(d.out, "Saved the corrupt rows to %s\n", path)
+	if err := graph.RecoverLists(d.stores.State, d.stores.Shards, initialShards, lost); err != nil {
+		return err
+	}
+	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair` to correct the counts.")
+	return nil
+}
+
+func (d *Dir) saveRows(lost []graph.LostList) (path string, err error) {
+	f, err := os.CreateTemp(d.dir.Path(), "lists-*.rows")
+	if err != nil {
+		return "", err
+	}
+	return f.Name(), errors.Join(graph.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
+}

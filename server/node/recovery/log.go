@@ -1,0 +1,116 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/node/internal/storage"
+)
+
+// RecoverLog truncates corrupt write-ahead logs and rebuilds a corrupt raft.db. It rejects a node whose
+// shards have other replicas, because a voter that forgets entries or votes would make Raft unsafe.
+func (d *Dir) RecoverLog(apply bool) error {
+	var problems []error
+	for _, check := range []struct {
+		err    error
+		action string
+	}{
+		{pebblekv.Verify(d.dir.LogPath()), "truncate it; acknowledged writes after that offset may be lost"},
+		{pebblekv.Verify(d.dir.StatePath()), "truncate it; the writes after that offset are replayed from the Raft log"},
+		{shard.VerifyStable(d.dir.StablePath()), "rebuild it from the Raft log; it holds no user data"},
+		{storage.CheckRecoveryFinished(d.dir), "finish it"},
+	} {
+		if check.err == nil {
+			continue
+		}
+		if !storage.LogRecoverable(check.err) || storage.SharesShards(d.lastMap, d.dir.Identity().NodeID) {
+			return storage.WithRemedy(check.err, d.dir, d.lastMap)
+		}
+		fmt.Fprintf(d.out, "%v\n  repair: %s\n", check.err, check.action)
+		problems = append(problems, check.err)
+	}
+	switch {
+	case len(problems) == 0:
+		fmt.Fprintln(d.out, "The newest write-ahead logs and raft.db are intact. Nothing was changed.")
+		return nil
+	case !apply:
+		fmt.Fprintln(d.out, "Nothing was changed. Copy the data directory, then run this command again with --yes.")
+		return nil
+	}
+	if err := d.repairLog(problems); err != nil {
+		return fmt.Errorf("%w; if running this command again does not help, %s", err, storage.RestoreRemedy)
+	}
+	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair`. If it uses a Redis cache, empty that too.")
+	return nil
+}
+
+func (d *Dir) repairLog(problems []error) error {
+	dir, err := os.Open(d.dir.Path())
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := errors.Join(os.WriteFile(storage.RecoveryMarker(d.dir), nil, 0o600), dir.Sync()); err != nil {
+		return err
+	}
+	for _, problem := range problems {
+		if wal, ok := errors.AsType[*pebblekv.CorruptWALError](problem); ok {
+			if err := pebblekv.TruncateWAL(wal); err != nil {
+				return err
+			}
+		}
+	}
+	if err := d.openStores(); err != nil {
+		return err
+	}
+	if errors.Is(errors.Join(problems...), shard.ErrStableCorrupt) {
+		if err := shard.ResetStable(d.dir.StablePath(), d.stores.State); err != nil {
+			return err
+		}
+	}
+	if err := d.stores.OpenShards(shard.NodeConfig{}); err != nil {
+		return err
+	}
+	if err := d.recoverReplicaLogs(); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(storage.RecoveryMarker(d.dir)), dir.Sync())
+}
+
+// recoverReplicaLogs keeps the replicas from reusing positions and map versions that clients,
+// caches and other nodes have already seen.
+func (d *Dir) recoverReplicaLogs() error {
+	stored, err := d.stores.Shards.Replicas()
+	if err != nil {
+		return err
+	}
+	for _, sh := range append([]catalog.Shard{d.lastMap.Catalog}, d.lastMap.Shards...) {
+		if sh.ReplicaIndex(d.stores.Shards.ID()) >= 0 && !slices.Contains(stored, sh.ID) {
+			return fmt.Errorf("the record that created shard %d on this node was lost", sh.ID)
+		}
+	}
+	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, catalog.FastForward{Map: d.lastMap})
+	if err != nil {
+		return err
+	}
+	for _, id := range stored {
+		commands := [][]byte{graph.RecoverCommand()}
+		switch {
+		case id == catalog.CatalogShard:
+			commands = [][]byte{fastForward}
+		case d.lastMap.Version > 0:
+			commands = append(commands, graph.RecoverOwners(cluster.ShardDescriptors(d.lastMap)))
+		}
+		if err := d.stores.Shards.RecoverLog(id, commands); err != nil {
+			return err
+		}
+	}
+	return nil
+}

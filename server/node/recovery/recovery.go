@@ -1,0 +1,82 @@
+// Package recovery repairs the data directory of a stopped node when replication cannot.
+//
+// [Dir.RecoverQuorum] handles the permanent loss of a majority, [Dir.RecoverLog] a corrupt write-ahead
+// log or raft.db, and [Dir.RecoverLists] unreadable edge lists. All three can lose acknowledged writes.
+// They therefore describe their plan to the operator and change nothing unless apply is true. An
+// interrupted recovery can safely be run again.
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/node/internal/storage"
+)
+
+// Dir is a locked data directory. Run one operation on it and then close it.
+type Dir struct {
+	cfg     node.Config
+	log     *slog.Logger
+	out     io.Writer
+	dir     *datadir.Dir
+	lastMap *catalog.Map
+	stores  *storage.Stores // opened by each operation, because RecoverLog must repair the files first
+}
+
+// Open locks cfg.DataDir. It fails if the node is running. Messages for the operator go to out.
+func Open(cfg node.Config, out io.Writer) (*Dir, error) {
+	if _, exists, err := datadir.Peek(cfg.DataDir); err != nil || !exists {
+		return nil, errors.Join(err, fmt.Errorf("%s is not a Liana data directory", cfg.DataDir))
+	}
+	dir, err := datadir.Open(cfg.DataDir, datadir.Options{})
+	if err != nil {
+		return nil, err
+	}
+	lastMap, err := catalog.NewFile(dir.MapPath()).Load()
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return &Dir{cfg: cfg, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), out: out, dir: dir, lastMap: lastMap}, nil
+}
+
+// Close closes the stores and unlocks the directory.
+func (d *Dir) Close() (err error) {
+	if d.stores != nil {
+		err = d.stores.Close()
+	}
+	return errors.Join(err, d.dir.Close())
+}
+
+func (d *Dir) openStores() (err error) {
+	d.stores, err = storage.Open(d.dir, storage.Options{
+		BlockCacheBytes: d.cfg.Storage.BlockCacheBytes, MemtableBytes: d.cfg.Storage.MemtableBytes,
+		FS: d.cfg.Host.FS, Logger: d.log, OnFatal: d.cfg.Host.OnFatal,
+	})
+	return err
+}
+
+// loadReplicas opens stores that are expected to be intact and returns their replicas.
+func (d *Dir) loadReplicas() ([]shard.StoredReplica, error) {
+	err := storage.CheckRecoveryFinished(d.dir)
+	if err == nil {
+		err = d.openStores()
+	}
+	if err == nil {
+		err = d.stores.OpenShards(shard.NodeConfig{})
+	}
+	if err != nil {
+		return nil, storage.WithRemedy(err, d.dir, d.lastMap)
+	}
+	return d.stores.Shards.StoredReplicas()
+}
+
+func isSoleMember(r shard.StoredReplica) bool {
+	return len(r.Members) == 1 && r.Members[0].Replica == r.Replica
+}

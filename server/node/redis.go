@@ -1,0 +1,105 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cache/redislimit"
+	"github.com/lianadb/liana/server/auth"
+)
+
+// RedisConfig describes a Redis deployment. Passwords come from files or the environment, so that
+// the configuration is safe to print.
+type RedisConfig struct {
+	// Addrs is a comma-separated list of host:port addresses: one server, several Redis Cluster
+	// nodes, or the sentinels of SentinelMaster. If it is empty, Redis is not used.
+	Addrs          string `yaml:"addrs"`
+	SentinelMaster string `yaml:"sentinel_master"`
+	// Cluster selects Redis Cluster even if there is only one address.
+	Cluster              bool           `yaml:"cluster"`
+	Database             int            `yaml:"database"`
+	Username             string         `yaml:"username"`
+	PasswordFile         string         `yaml:"password_file"`
+	SentinelUsername     string         `yaml:"sentinel_username"`
+	SentinelPasswordFile string         `yaml:"sentinel_password_file"`
+	TLS                  RedisTLSConfig `yaml:"tls"`
+}
+
+// RedisTLSConfig names the PEM files for TLS connections to Redis.
+type RedisTLSConfig struct {
+	Enabled bool   `yaml:"enabled"`
+	CA      string `yaml:"ca"`   // defaults to the system's root certificates
+	Cert    string `yaml:"cert"` // optional client certificate
+	Key     string `yaml:"key"`
+}
+
+// These environment variables supply the passwords if no password file is configured.
+const (
+	redisPasswordEnv    = "LIANA_REDIS_PASSWORD"
+	sentinelPasswordEnv = "LIANA_REDIS_SENTINEL_PASSWORD"
+)
+
+// maxRedisReplyBytes limits the replies of one round trip. It holds 1,000 of the largest cached lists.
+const maxRedisReplyBytes = 64 << 20
+
+// clientOptions reads the credentials and returns the client options. Errors refer to c as key.
+func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOptions, error) {
+	password, passwordErr := readPassword(key+".password_file", c.PasswordFile, redisPasswordEnv)
+	sentinelPassword, sentinelErr := readPassword(key+".sentinel_password_file", c.SentinelPasswordFile, sentinelPasswordEnv)
+	tlsConfig, tlsErr := c.TLS.load(key + ".tls")
+	if err := errors.Join(passwordErr, sentinelErr, tlsErr); err != nil {
+		return redis.UniversalOptions{}, ConfigError{err}
+	}
+	dial := redis.NewDialer(&redis.Options{DialTimeout: time.Second, TLSConfig: tlsConfig})
+	if host.Dial != nil {
+		dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.Dial(ctx, addr) }
+	}
+	return redis.UniversalOptions{
+		Addrs: splitAddrs(c.Addrs), MasterName: c.SentinelMaster, IsClusterMode: c.Cluster, DB: c.Database,
+		Username: c.Username, Password: password, SentinelUsername: c.SentinelUsername, SentinelPassword: sentinelPassword,
+		ClientName: "liana", TLSConfig: tlsConfig, Dialer: redislimit.Dialer(dial, maxRedisReplyBytes),
+		DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
+	}, nil
+}
+
+// readPassword returns the first line of a file, or the environment variable env if path is empty.
+func readPassword(key, path, env string) (string, error) {
+	if path == "" {
+		return os.Getenv(env), nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", key, err)
+	}
+	line, _, _ := strings.Cut(string(text), "\n")
+	line = strings.TrimSuffix(line, "\r")
+	return line, errorIf(line == "", "%s: the first line of %s is empty", key, path)
+}
+
+func (c RedisTLSConfig) load(key string) (conf *tls.Config, err error) {
+	if !c.Enabled {
+		return nil, nil
+	}
+	conf = &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.CA != "" {
+		if conf.RootCAs, err = auth.LoadCertPool(c.CA); err != nil {
+			return nil, fmt.Errorf("%s.ca: %w", key, err)
+		}
+	}
+	if c.Cert != "" {
+		pair, err := tls.LoadX509KeyPair(c.Cert, c.Key)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", key, err)
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return conf, nil
+}

@@ -1,0 +1,73 @@
+package node
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cache/redislimit"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+func TestMistakesInTheConfigurationOfRedis(t *testing.T) {
+	good := DefaultConfig()
+	good.Redis.Addrs = "127.0.0.1:6379"
+	if err := good.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	for says, change := range map[string]func(c *Config){
+		`redis.addrs: "localhost" is not host:port`:          func(c *Config) { c.Redis.Addrs = "127.0.0.1:1,localhost" },
+		"redis.addrs: required when":                         func(c *Config) { c.Redis.Addrs, c.Redis.Username = "", "u" },
+		"redis.cluster: cannot be combined":                  func(c *Config) { c.Redis.Cluster, c.Redis.SentinelMaster = true, "m" },
+		"redis.database: 3 (allowed":                         func(c *Config) { c.Redis.Addrs, c.Redis.Database = "a:1,b:1", 3 },
+		"redis.tls: cert and key must be set together":       func(c *Config) { c.Redis.TLS = RedisTLSConfig{Enabled: true, Cert: "c"} },
+		"redis.tls.enabled: must be true":                    func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
+		"cache.staleness: 1ms (allowed: 100ms to 1m":         func(c *Config) { c.Cache.Staleness = 1e6 },
+		"cache.ttl: 1s (allowed":                             func(c *Config) { c.Cache.TTL = 1e9 },
+		"cache.redis_timeout: 0s (allowed":                   func(c *Config) { c.Cache.RedisTimeout = 0 },
+		"cache.hot_bytes: 5 (allowed: 0, or 1048576 to 1099": func(c *Config) { c.Cache.HotBytes = 5 },
+	} {
+		c := good
+		change(&c)
+		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%v, want %q", err, says)
+		}
+	}
+}
+
+// Passwords come from files or the environment, and the configuration shows neither.
+func TestThePasswordOfRedis(t *testing.T) {
+	t.Setenv(redisPasswordEnv, "from-env")
+	c := RedisConfig{Addrs: "127.0.0.1:1"}
+	o, err := c.clientOptions("redis", Host{})
+	if err != nil || o.Password != "from-env" {
+		t.Errorf("%q, %v", o.Password, err)
+	}
+	c.PasswordFile = testenv.WriteFile(t, "password", "from file\r\nsecond line\n")
+	if o, err = c.clientOptions("redis", Host{}); err != nil || o.Password != "from file" {
+		t.Errorf("%q, %v", o.Password, err)
+	}
+	c.PasswordFile = testenv.WriteFile(t, "password", "\n")
+	var usage ConfigError
+	if _, err = c.clientOptions("redis", Host{}); !errors.As(err, &usage) || !strings.Contains(err.Error(), "redis.password_file: the first line") {
+		t.Errorf("an empty file: %v", err)
+	}
+}
+
+// The cache and the sink both build their clients from clientOptions.
+func TestRedisClientsRejectHugeReplies(t *testing.T) {
+	addr := testenv.HugeReplyRedis(t)
+	for _, cfg := range []RedisConfig{{Addrs: addr}, {Addrs: addr, Cluster: true}, {Addrs: addr, SentinelMaster: "m"}} {
+		opts, err := cfg.clientOptions("redis", Host{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := redis.NewUniversalClient(&opts)
+		if err := client.Get(t.Context(), "k").Err(); !errors.Is(err, redislimit.ErrBadReply) {
+			t.Errorf("%+v: got error %v, want ErrBadReply", cfg, err)
+		}
+		client.Close()
+	}
+}

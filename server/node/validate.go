@@ -1,0 +1,167 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/server"
+)
+
+// Validate returns a ConfigError that lists every invalid field by its YAML key, or nil.
+func (c Config) Validate() error {
+	if err := c.validateLocations(); err != nil {
+		return ConfigError{err}
+	}
+	err := errors.Join(
+		errorIf(c.DataDir == "", "data_dir: must not be empty"),
+		checkOptionalRange("shards", c.Shards, 1, graph.MaxShards),
+		errorIf(c.LogFormat != "text" && c.LogFormat != "json", "log_format: %q (allowed: text, json)", c.LogFormat),
+		errorIf(new(slog.Level).UnmarshalText([]byte(c.LogLevel)) != nil,
+			"log_level: %q (allowed: debug, info, warn, error)", c.LogLevel),
+		c.Config.Validate(), c.validatePeerAddr(), c.Cluster.validate(), c.Storage.validate(),
+		c.Redis.validate("redis"), c.Cache.validate(), c.Sink.validate(),
+	)
+	if err != nil {
+		return ConfigError{err}
+	}
+	return nil
+}
+
+func errorIf(invalid bool, format string, args ...any) error {
+	if !invalid {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
+
+func checkRange[T cmp.Ordered](key string, value, lo, hi T) error {
+	return errorIf(value < lo || value > hi, "%s: %v (allowed: %v to %v)", key, value, lo, hi)
+}
+
+func checkOptionalRange[T ~int | ~int64 | ~uint64](key string, value, lo, hi T) error {
+	return errorIf(value != 0 && (value < lo || value > hi), "%s: %v (allowed: 0, or %v to %v)", key, value, lo, hi)
+}
+
+func (c Config) validatePeerAddr() error {
+	if host, _, _ := net.SplitHostPort(c.PeerAddr); c.expectsPeers() && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		return fmt.Errorf("peer_addr: %s is a wildcard; give this node an address at which other nodes can reach it", c.PeerAddr)
+	}
+	// Without TLS, anyone who can connect to the peer port has full access.
+	return errorIf(!c.Insecure && c.Cluster.TLS == (PeerTLSConfig{}) && !server.IsLoopback(c.PeerAddr),
+		"peer_addr: %s is reachable from other machines; configure cluster.tls (docs/security.md), "+
+			"use a loopback address, or pass --insecure if the network is trusted", c.PeerAddr)
+}
+
+func (c ClusterConfig) validate() error {
+	isUnknownRole := func(role string) bool { return role != RoleGateway && role != RoleStorage }
+	return errors.Join(
+		errorIf(!slices.Contains([]int{0, 1, 3, 5, 7}, c.Replication),
+			"cluster.replication: %d (allowed: 1, 3, 5 or 7)", c.Replication),
+		errorIf(slices.ContainsFunc(strings.Split(c.Roles, ","), isUnknownRole),
+			`cluster.roles: %q (allowed: "gateway", "storage", "gateway,storage")`, c.Roles),
+		errorIf(c.Join == "" && !c.HasRole(RoleStorage), "cluster.roles: a node without the storage role requires --join"),
+		errorIf(c.DeadAfter < time.Second, "cluster.dead_after: %v (allowed: 1s or more)", c.DeadAfter),
+		checkRange("cluster.max_dead_nodes", c.MaxDeadNodes, 0, catalog.MaxNodes),
+		checkRange("cluster.max_concurrent_moves", c.MaxConcurrentMoves, 1, 64),
+		checkOptionalRange("cluster.move_bytes_per_second", c.MoveBytesPerSecond, 1<<20, 1<<40),
+		errorIf(c.ScrubInterval != 0 && c.ScrubInterval < time.Second,
+			"cluster.scrub_interval: %v (allowed: 1s or more, or 0 to disable scrubbing)", c.ScrubInterval),
+		errorIf(c.TLS != (PeerTLSConfig{}) && (c.TLS.Cert == "" || c.TLS.Key == "" || c.TLS.CA == ""),
+			"cluster.tls: cert, key and ca must be set together"),
+	)
+}
+
+func (c StorageConfig) validate() error {
+	return errors.Join(
+		checkRange("storage.memory_limit_bytes", c.MemoryLimitBytes, 0, 1<<44),
+		checkRange("storage.page_cache_bytes", int64(c.PageCacheBytes), 1<<20, 1<<40),
+		checkRange("storage.block_cache_bytes", c.BlockCacheBytes, 1<<20, 1<<40),
+		checkRange("storage.memtable_bytes", c.MemtableBytes, 1<<20, 1<<30),
+		checkRange("storage.raft_log_bytes", c.RaftLogBytes, 1<<20, 1<<40),
+		checkRange("storage.change_log_entries", c.ChangeLogEntries, 1, 1<<40),
+		checkRange("storage.change_log_bytes", c.ChangeLogBytes, 1<<20, 1<<44),
+		checkOptionalRange("storage.change_log_age", c.ChangeLogAge, time.Minute, 100*365*24*time.Hour),
+		checkRange("storage.job_edges_per_second", c.JobEdgesPerSecond, 1, 10_000_000),
+	)
+}
+
+func (c CacheConfig) validate() error {
+	return errors.Join(
+		checkRange("cache.staleness", c.Staleness, 100*time.Millisecond, time.Minute),
+		checkOptionalRange("cache.hot_bytes", c.HotBytes, 1<<20, 1<<40),
+		checkRange("cache.ttl", c.TTL, time.Minute, 30*24*time.Hour),
+		checkRange("cache.redis_timeout", c.RedisTimeout, time.Millisecond, cacheLoadTimeout/2),
+	)
+}
+
+func (c SinkConfig) validate() error {
+	return errors.Join(
+		c.Redis.validate("sink.redis"),
+		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: %d bytes (allowed: 1 to 512)", len(c.Stream)),
+		errorIf(c.MaxLen < 0, "sink.max_len: %d (allowed: 0 or more)", c.MaxLen),
+	)
+}
+
+func (c RedisConfig) validate(key string) error {
+	if c.Addrs == "" {
+		return errorIf(c != (RedisConfig{}), "%[1]s.addrs: required when other %[1]s keys are set", key)
+	}
+	// The list is checked before it is split, because a password can contain commas and spaces.
+	if strings.ContainsAny(c.Addrs, "@=") {
+		return fmt.Errorf("%[1]s.addrs: want host:port; set the user with %[1]s.username "+
+			"and the password with %[1]s.password_file or %[2]s", key, redisPasswordEnv)
+	}
+	var errs []error
+	addrs := splitAddrs(c.Addrs)
+	for _, addr := range addrs {
+		_, _, err := net.SplitHostPort(addr)
+		errs = append(errs, errorIf(err != nil, "%s.addrs: %q is not host:port, such as 127.0.0.1:6379", key, addr))
+	}
+	isCluster := c.Cluster || c.SentinelMaster == "" && len(addrs) > 1
+	return errors.Join(append(errs,
+		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
+		errorIf(c.Database < 0 || isCluster && c.Database != 0,
+			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, which multiple addresses imply)", key, c.Database),
+		errorIf((c.TLS.Cert == "") != (c.TLS.Key == ""), "%s.tls: cert and key must be set together", key),
+		errorIf(!c.TLS.Enabled && c.TLS != (RedisTLSConfig{}), "%s.tls.enabled: must be true when TLS files are set", key),
+	)...)
+}
+
+// validateLocations rejects URLs in paths and credentials in addresses. It runs before all
+// other validation, whose errors quote the values.
+func (c Config) validateLocations() error {
+	paths := map[string]string{
+		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile, "auth.admin_key_file": c.Auth.AdminKeyFile,
+		"tls.cert": c.TLS.Cert, "tls.key": c.TLS.Key, "tls.client_ca": c.TLS.ClientCA,
+		"cluster.tls.cert": c.Cluster.TLS.Cert, "cluster.tls.key": c.Cluster.TLS.Key, "cluster.tls.ca": c.Cluster.TLS.CA,
+	}
+	for prefix, r := range map[string]RedisConfig{"redis.": c.Redis, "sink.redis.": c.Sink.Redis} {
+		paths[prefix+"password_file"], paths[prefix+"sentinel_password_file"] = r.PasswordFile, r.SentinelPasswordFile
+		paths[prefix+"tls.cert"], paths[prefix+"tls.key"], paths[prefix+"tls.ca"] = r.TLS.Cert, r.TLS.Key, r.TLS.CA
+	}
+	addresses := map[string]string{
+		"grpc_addr": c.GRPCAddr, "http_addr": c.HTTPAddr, "resp_addr": c.RESPAddr, "peer_addr": c.PeerAddr,
+		"cluster.join": c.Cluster.Join, "tracing.endpoint": c.Tracing.Endpoint,
+		"http.hosts": c.HTTP.Hosts, "http.cors_origins": c.HTTP.CORSOrigins,
+	}
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(paths)) {
+		errs = append(errs, localpath.Check(key, paths[key]))
+	}
+	for _, key := range slices.Sorted(maps.Keys(addresses)) {
+		if strings.Contains(addresses[key], "@") {
+			errs = append(errs, fmt.Errorf("%s: an address must not contain a user name or password", key))
+		}
+	}
+	return errors.Join(errs...)
+}
