@@ -4,286 +4,218 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/coder/websocket"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
 
+	"github.com/lianadb/liana/server/internal/web"
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// browser is a Chromium without a window, spoken to by its DevTools protocol.
+// browser is a tab of a headless Chromium that visits one server.
 type browser struct {
-	t    *testing.T
-	conn *websocket.Conn
-	last int
-	// complaints are errors of scripts, of the console, and what the policy has refused.
-	complaints []string
-	events     map[string]int
+	t       *testing.T
+	ctx     context.Context
+	baseURL string
 }
 
-func startBrowser(t *testing.T) *browser {
+// startBrowser starts Chromium. Any script error, console message or violation of the Content
+// Security Policy fails the test.
+func startBrowser(t *testing.T, baseURL string) *browser {
 	t.Helper()
-	path := testenv.Program(t, "chromium")
-	dir := t.TempDir()
-	args := []string{
-		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
-		"--disable-dev-shm-usage", "--remote-debugging-port=0", "--user-data-dir=" + dir, "about:blank",
-	}
-	if os.Geteuid() == 0 {
-		args = append([]string{"--no-sandbox"}, args...) // it does not start as root with one
-	}
-	cmd := exec.Command(path, args...)
-	if err := cmd.Start(); err != nil {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	t.Cleanup(cancel)
+	ctx, closeBrowser := chromedp.NewContext(ctx, chromedp.WithAllocatorOptions(
+		chromedp.ExecPath(testenv.Program(t, "chromium")),
+		chromedp.WSURLReadTimeout(time.Minute),
+		chromedp.DisableGPU,
+		chromedp.Flag("no-sandbox", os.Geteuid() == 0), // the sandbox does not work for root
+		chromedp.Flag("disable-background-networking", true),
+		chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("disable-quic", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
+	))
+	t.Cleanup(func() {
+		_ = chromedp.Cancel(ctx) // a graceful shutdown also ends the child processes
+		closeBrowser()
+	})
+	err := chromedp.Listen(ctx, func(event any) {
+		switch event.(type) {
+		case *runtime.EventExceptionThrown, *runtime.EventConsoleAPICalled, *log.EventEntryAdded:
+			text, _ := json.Marshal(event)
+			t.Errorf("unexpected browser message: %s", text)
+		}
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
-	b := &browser{t: t, events: map[string]int{}}
-	t.Cleanup(func() {
-		if b.conn != nil {
-			b.call("Browser.close", nil, nil) // ends its other processes too
-			b.conn.CloseNow()
-		} else {
-			_ = cmd.Process.Kill()
-		}
-		_ = cmd.Wait()
-	})
-	b.connect(dir)
-	return b
+	return &browser{t, ctx, baseURL}
 }
 
-// connect finds the address in a file that the browser writes when it listens.
-func (b *browser) connect(dir string) {
+func run[T any](b *browser, action chromedp.Action[T]) T {
 	b.t.Helper()
-	var lines []string
-	for end := time.Now().Add(time.Minute); len(lines) < 2; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			b.t.Fatal("chromium does not listen")
-		}
-		text, _ := os.ReadFile(filepath.Join(dir, "DevToolsActivePort"))
-		lines = strings.Split(strings.TrimSpace(string(text)), "\n")
-	}
-	conn, _, err := websocket.Dial(context.Background(), "ws://127.0.0.1:"+lines[0]+lines[1], nil)
+	result, err := chromedp.Run(b.ctx, action)
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	conn.SetReadLimit(64 << 20)
-	b.conn = conn
+	return result
 }
 
-// message is an answer or an event.
-type message struct {
-	ID     int
-	Method string
-	Params json.RawMessage
-	Result json.RawMessage
-	Error  *struct{ Message string }
-}
-
-// tab is a page in the browser.
-type tab struct {
-	*browser
-	session string
-}
-
-func (b *browser) call(method string, params, result any) { b.send("", method, params, result) }
-
-func (p *tab) call(method string, params, result any) {
-	p.t.Helper()
-	p.send(p.session, method, params, result)
-}
-
-// send makes a call and notes the events that come before its answer.
-func (b *browser) send(session, method string, params, result any) {
+func eval[T any](b *browser, script string) T {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	b.last++
-	id := b.last
-	request, err := json.Marshal(map[string]any{"id": id, "method": method, "params": params, "sessionId": session})
-	if session == "" {
-		request, err = json.Marshal(map[string]any{"id": id, "method": method, "params": params})
+	return run(b, chromedp.Evaluate[T](script, chromedp.EvalAwaitPromise))
+}
+
+func (b *browser) open(path string) {
+	b.t.Helper()
+	run(b, chromedp.Navigate(b.baseURL+path))
+}
+
+func (b *browser) emulate(width int64, theme string) {
+	b.t.Helper()
+	var options []chromedp.EmulateViewportOption
+	if width < 600 {
+		options = append(options, chromedp.EmulateMobile)
 	}
-	if err == nil {
-		err = b.conn.Write(ctx, websocket.MessageText, request)
+	run(b, chromedp.EmulateViewport(width, 900, options...))
+	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}}
+	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
+		b.t.Fatal(err)
 	}
-	for err == nil {
-		var m message
-		if m, err = b.receive(ctx); err != nil || m.ID != id {
-			continue
+}
+
+func (b *browser) saveScreenshot(name string) {
+	b.t.Helper()
+	if dir := os.Getenv("LIANA_SCREENSHOTS"); dir != "" {
+		if err := os.WriteFile(filepath.Join(dir, name+".png"), run(b, chromedp.FullScreenshot(100)), 0o644); err != nil {
+			b.t.Fatal(err)
 		}
-		if m.Error != nil {
-			b.t.Fatalf("%s: %s", method, m.Error.Message)
-		}
-		if result != nil {
-			err = json.Unmarshal(m.Result, result)
-		}
-		break
 	}
+}
+
+// Set LIANA_SCREENSHOTS to a directory to save a screenshot of every page.
+func TestPagesInBrowser(t *testing.T) {
+	conn := newFake()
+	gateway, err := web.New(web.Config{
+		Conn: conn, Console: New(conn, func(err error) { t.Error(err) }).Handler(), IOTimeout: time.Minute,
+		Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil },
+	})
 	if err != nil {
-		b.t.Fatalf("%s: %v", method, err)
+		t.Fatal(err)
 	}
+	mux := http.NewServeMux()
+	gateway.Mount(mux)
+	server := httptest.NewServer(gateway.Handler(mux))
+	t.Cleanup(server.Close)
+	b := startBrowser(t, server.URL)
+
+	for _, width := range []int64{390, 1280} {
+		checkLayout(b, width, "dark", "rgb(20, 23, 26)")
+		checkLayout(b, width, "light", "rgb(255, 255, 255)")
+	}
+	checkHeatMapCursor(b)
+	checkRefresh(b)
+	checkAPIReference(b)
 }
 
-func (b *browser) receive(ctx context.Context) (m message, err error) {
-	_, text, err := b.conn.Read(ctx)
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
-	b.events[m.Method]++
-	switch m.Method {
-	case "Runtime.exceptionThrown", "Runtime.consoleAPICalled", "Log.entryAdded":
-		b.complaints = append(b.complaints, string(m.Params))
-	}
-	return m, err
+// pageState is the result of pageStateScript.
+type pageState struct {
+	Title, Background, Error string
+	Canvases, DrawnCanvases  int
+	Overflows                bool // the whole page scrolls horizontally
+	SmallTexts               int  // elements with a font size below 11 px
+	UnnamedControls          int  // controls without an accessible name
 }
 
-func (b *browser) open() *tab {
-	b.t.Helper()
-	var target struct{ TargetID string }
-	var session struct{ SessionID string }
-	b.call("Target.createTarget", map[string]any{"url": "about:blank"}, &target)
-	b.call("Target.attachToTarget", map[string]any{"targetId": target.TargetID, "flatten": true}, &session)
-	p := &tab{b, session.SessionID}
-	for _, domain := range []string{"Page", "Runtime", "Log"} {
-		p.call(domain+".enable", nil, nil)
-	}
-	return p
-}
-
-func (p *tab) load(url string) {
-	p.t.Helper()
-	before := p.events["Page.loadEventFired"]
-	p.call("Page.navigate", map[string]any{"url": url}, nil)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	for p.events["Page.loadEventFired"] == before {
-		if _, err := p.receive(ctx); err != nil {
-			p.t.Fatalf("%s: %v", url, err)
-		}
-	}
-}
-
-// eval is what an expression gives, as JSON would have it.
-func (p *tab) eval(expression string, result any) {
-	p.t.Helper()
-	var answer struct {
-		Result           struct{ Value json.RawMessage }
-		ExceptionDetails json.RawMessage
-	}
-	p.call("Runtime.evaluate", map[string]any{"expression": expression, "returnByValue": true, "awaitPromise": true}, &answer)
-	if err := json.Unmarshal(answer.Result.Value, result); err != nil || answer.ExceptionDetails != nil {
-		p.t.Fatalf("%s: %s, %v", expression, answer.ExceptionDetails, err)
-	}
-}
-
-// look is what a page looks like from within.
-type look struct {
-	Title, Background string
-	Charts, Lines     int  // canvases, and those on which something was drawn
-	Wide              bool // it scrolls sideways as a whole
-	Small             int  // texts below 11 px
-	Nameless          int  // what can be used and has no name
-	Problem           string
-}
-
-const lookScript = `(() => {
-  const drawn = [...document.querySelectorAll("canvas")].filter((c) => {
-    const data = c.getContext("2d").getImageData(0, 0, c.width, c.height).data;
-    return data.some((v) => v !== 0);
-  });
-  const used = [...document.querySelectorAll("a, button, input, canvas[tabindex], meter, progress, [role=region]")];
-  const named = (e) => (e.getAttribute("aria-label") || e.textContent.trim() || (e.labels && e.labels.length) ||
-    document.getElementById(e.getAttribute("aria-labelledby")) || e.querySelector("img[alt]:not([alt=''])"));
-  const texts = [...document.querySelectorAll("main *")].filter((e) => e.childNodes.length && [...e.childNodes].some((n) => n.nodeType === 3 && n.data.trim()));
+const pageStateScript = `(() => {
+  const all = (selector) => [...document.querySelectorAll(selector)];
+  const isDrawn = (c) => c.getContext("2d").getImageData(0, 0, c.width, c.height).data.some((v) => v !== 0);
+  const hasName = (e) => e.getAttribute("aria-label") || e.textContent.trim() || e.labels?.length ||
+    document.getElementById(e.getAttribute("aria-labelledby")) || e.querySelector("img[alt]:not([alt=''])");
+  const hasText = (e) => [...e.childNodes].some((n) => n.nodeType === Node.TEXT_NODE && n.data.trim());
   return {
     Title: document.title, Background: getComputedStyle(document.body).backgroundColor,
-    Charts: document.querySelectorAll("canvas").length, Lines: drawn.length,
-    Wide: document.documentElement.scrollWidth > innerWidth,
-    Small: texts.filter((e) => e.tagName !== "SCRIPT" && e.tagName !== "title" && parseFloat(getComputedStyle(e).fontSize) < 11).length,
-    Nameless: used.filter((e) => !named(e)).length,
-    Problem: (document.querySelector(".problem") || { textContent: "" }).textContent,
+    Error: document.querySelector(".problem")?.textContent ?? "",
+    Canvases: all("canvas").length, DrawnCanvases: all("canvas").filter(isDrawn).length,
+    Overflows: document.documentElement.scrollWidth > innerWidth,
+    SmallTexts: all("main :not(script, title)").filter((e) => hasText(e) && parseFloat(getComputedStyle(e).fontSize) < 11).length,
+    UnnamedControls: all("a, button, input, canvas[tabindex], meter, progress, [role=region]").filter((e) => !hasName(e)).length,
   };
 })()`
 
-// Every page, on a desk and on a phone, by day and by night. With LIANA_SCREENSHOTS=DIR it
-// leaves pictures there.
-func TestPagesInABrowser(t *testing.T) {
-	b := startBrowser(t)
-	c := New(newFake(), func(err error) { t.Error(err) })
-	server := httptest.NewServer(c.Handler())
-	defer server.Close()
-	p := b.open()
-	pictures := os.Getenv("LIANA_SCREENSHOTS")
-	backgrounds := map[string]string{"light": "rgb(255, 255, 255)", "dark": "rgb(20, 23, 26)"}
-	for _, width := range []int{1280, 390} {
-		for theme, background := range backgrounds {
-			p.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600}, nil)
-			p.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": theme}}}, nil)
-			for name, page := range map[string]struct {
-				path   string
-				charts int
-			}{
-				"cluster": {"", 3}, "explore": {"explore?vertex=note:7&list=like:in", 0}, "jobs": {"jobs", 0}, "caches": {"caches", 0}, "heat": {"heat", 2},
-			} {
-				what := fmt.Sprintf("%s-%d-%s", name, width, theme)
-				p.load(server.URL + "/console/" + page.path)
-				var got look
-				p.eval(lookScript, &got)
-				if got.Charts != page.charts || got.Lines != page.charts || got.Background != background || got.Problem != "" || !strings.HasSuffix(got.Title, "Liana") {
-					t.Errorf("%s: %+v", what, got)
-				}
-				if got.Wide || got.Small > 0 || got.Nameless > 0 {
-					t.Errorf("%s is too wide, has small text or something without a name: %+v", what, got)
-				}
-				if pictures != "" {
-					p.picture(filepath.Join(pictures, what+".png"))
-				}
-			}
+func checkLayout(b *browser, width int64, theme, background string) {
+	b.emulate(width, theme)
+	for _, page := range []struct {
+		name, path, title string
+		canvases          int
+	}{
+		{"cluster", "", "Cluster", 3},
+		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 0},
+		{"jobs", "jobs", "Jobs", 0},
+		{"caches", "caches", "Caches", 0},
+		{"heat", "heat", "Heat map", 2},
+	} {
+		name := fmt.Sprintf("%s-%d-%s", page.name, width, theme)
+		b.open("/console/" + page.path)
+		want := pageState{Title: page.title + " · Liana", Background: background, Canvases: page.canvases, DrawnCanvases: page.canvases}
+		if got := eval[pageState](b, pageStateScript); got != want {
+			b.t.Errorf("%s: got %+v, want %+v", name, got, want)
 		}
+		b.saveScreenshot(name)
 	}
-	p.load(server.URL + "/console/heat")
-	var told string
-	p.eval(`(() => {
+}
+
+func checkHeatMapCursor(b *browser) {
+	b.open("/console/heat")
+	got := eval[string](b, `(() => {
 	  const map = document.querySelector("canvas");
 	  map.focus();
 	  for (const key of ["ArrowDown", "ArrowLeft"]) map.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true }));
 	  return document.querySelector("output").textContent;
-	})()`, &told)
-	if !strings.Contains(told, "slots 16 to 31 (shard 0): ") {
-		t.Errorf("the cursor of the heat map tells %q", told)
-	}
-	// A page that looks again draws anew.
-	p.load(server.URL + "/console/")
-	var lines int
-	p.eval(`look().then(() => document.querySelectorAll("canvas").length)`, &lines)
-	if lines != 3 {
-		t.Errorf("%d charts after the page has looked again", lines)
-	}
-	var notes int
-	p.eval(`(async () => {
-	  window.fetch = () => Promise.reject(new Error("planted"));
-	  for (let i = 0; i < 3; i++) await look();
-	  return document.getElementById("now").textContent.split("does not answer").length - 1;
-	})()`, &notes)
-	if notes != 1 {
-		t.Errorf("a page that gets no answer says so %d times", notes)
-	}
-	for _, c := range b.complaints {
-		t.Errorf("complaint: %s", c)
+	})()`)
+	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) {
+		b.t.Errorf("heat map cursor shows %q, want it to contain %q", got, want)
 	}
 }
 
-// picture takes the whole page.
-func (p *tab) picture(file string) {
-	p.t.Helper()
-	var shot struct{ Data []byte }
-	p.call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true}, &shot)
-	if err := os.WriteFile(file, shot.Data, 0o644); err != nil {
-		p.t.Fatal(err)
+func checkRefresh(b *browser) {
+	b.open("/console/")
+	if got := eval[int](b, `look().then(() => document.querySelectorAll("canvas").length)`); got != 3 {
+		b.t.Errorf("got %d charts after a refresh, want 3", got)
 	}
+	warnings := eval[int](b, `(async () => {
+	  window.fetch = () => Promise.reject(new Error("injected"));
+	  for (let i = 0; i < 3; i++) await look();
+	  return document.getElementById("now").textContent.split("does not answer").length - 1;
+	})()`)
+	if warnings != 1 {
+		b.t.Errorf("got %d warnings after three failed refreshes, want 1", warnings)
+	}
+}
+
+// checkAPIReference sends a request from Swagger UI. It is not part of the console, but testing it
+// here saves starting a second browser.
+func checkAPIReference(b *browser) {
+	b.open("/docs")
+	got := eval[string](b, `(async () => {
+	  const waitFor = async (selector) => {
+	    while (!document.querySelector(selector)) await new Promise((resolve) => setTimeout(resolve, 20));
+	    return document.querySelector(selector);
+	  };
+	  for (const button of ['[data-path="/v1/schema"]', ".try-out__btn", ".execute"]) (await waitFor(button)).click();
+	  return (await waitFor(".live-responses-table .highlight-code")).textContent;
+	})()`)
+	if !strings.Contains(got, "likes_received") {
+		b.t.Errorf("Swagger UI shows the response %q, want the schema", got)
+	}
+	b.saveScreenshot("docs")
 }

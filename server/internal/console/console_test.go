@@ -97,7 +97,7 @@ func TestNumbersAreWrittenForPeople(t *testing.T) {
 	for got, want := range map[string]string{
 		count(1234567): "1,234,567", count(-1000): "-1,000", count(999): "999", count(2.5e6): "2,500,000",
 		rateText(0.25): "0.2", rateText(1234.6): "1,235", took(0): "–", took(0.00021): "210 µs", took(0.0021): "2.1 ms", took(0.021): "21 ms", took(2.1): "2.1 s",
-		size(0): "–", size(999): "999 B", size(1500): "1.5 KB", size(53e9): "53.0 GB", size(530e9): "530 GB", percent(1, 3): "33.3 %", percent(0, 0): "–",
+		size(0): "–", size(999): "999 B", size(1500): "1.5 kB", size(53e9): "53 GB", size(530e9): "530 GB", percent(1, 3): "33.3 %", percent(0, 0): "–",
 	} {
 		if got != want {
 			t.Errorf("%s, want %s", got, want)

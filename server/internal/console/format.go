@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"html/template"
 	"math"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -14,7 +17,7 @@ import (
 // formats are the functions of the templates. What has nothing to say is a dash.
 func formats() template.FuncMap {
 	return template.FuncMap{
-		"count": count, "rate": rateText, "took": took, "size": size, "short": short, "since": since, "at": at,
+		"count": count, "rate": rateText, "took": took, "size": size, "short": short, "at": at,
 		"percent": percent, "vertex": vertexText, "direction": directionText, "method": methodText, "state": stateText,
 	}
 }
@@ -23,22 +26,14 @@ const nothing = "–"
 
 // count groups the digits of a whole number.
 func count(v any) string {
-	digits := fmt.Sprint(v)
-	if f, ok := v.(float64); ok {
-		digits = strconv.FormatFloat(f, 'f', 0, 64)
+	switch n := reflect.ValueOf(v); {
+	case n.CanFloat():
+		return humanize.Commaf(math.Round(n.Float()))
+	case n.CanUint():
+		return humanize.Comma(int64(n.Uint()))
+	default:
+		return humanize.Comma(n.Int())
 	}
-	sign := ""
-	if strings.HasPrefix(digits, "-") {
-		sign, digits = "-", digits[1:]
-	}
-	var out strings.Builder
-	for i, d := range digits {
-		if i > 0 && (len(digits)-i)%3 == 0 {
-			out.WriteByte(',')
-		}
-		out.WriteRune(d)
-	}
-	return sign + out.String()
 }
 
 func rateText(v float64) string {
@@ -48,7 +43,7 @@ func rateText(v float64) string {
 	case v < 10:
 		return strconv.FormatFloat(v, 'f', 1, 64)
 	}
-	return count(uint64(math.Round(v)))
+	return count(v)
 }
 
 // took is a time in seconds.
@@ -70,15 +65,7 @@ func size(v uint64) string {
 	if v == 0 {
 		return nothing
 	}
-	units := []string{"B", "KB", "MB", "GB", "TB", "PB"}
-	f, i := float64(v), 0
-	for f >= 1000 && i < len(units)-1 {
-		f, i = f/1000, i+1
-	}
-	if i == 0 || f >= 100 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
+	return humanize.Bytes(v)
 }
 
 // shortID is how much of a node's id tells it from others.
@@ -89,23 +76,6 @@ func short(id string) string {
 		return nothing
 	}
 	return id[:min(len(id), shortID)]
-}
-
-// since is the time from then, in seconds since 1970, to now.
-func since(now time.Time, then int64) string {
-	if then == 0 {
-		return nothing
-	}
-	d := now.Sub(time.Unix(then, 0))
-	switch {
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%.0f s", max(0, d.Seconds()))
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%.0f min", d.Minutes())
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%.0f h", d.Hours())
-	}
-	return fmt.Sprintf("%.0f days", d.Hours()/24)
 }
 
 // at is a time in microseconds since 1970.

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/connlimit"
@@ -104,11 +106,12 @@ func (s *Server) port() int {
 func (s *Server) Serve() error {
 	s.owned.Add(1)
 	defer s.owned.Done()
-	for pause := time.Millisecond; ; {
+	retry := backoff.ExponentialBackOff{InitialInterval: time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
+	for {
 		n, err := s.listener.Accept()
 		switch {
 		case err == nil:
-			pause = time.Millisecond
+			retry.Reset()
 			s.accept(n)
 			continue
 		case s.stopping.Load():
@@ -118,8 +121,7 @@ func (s *Server) Serve() error {
 		}
 		// Too many open files, or the like: it passes.
 		s.host.Log.Warn("cannot accept a connection", "port", "resp", "error", err)
-		time.Sleep(pause)
-		pause = min(2*pause, time.Second)
+		time.Sleep(retry.NextBackOff())
 	}
 }
 

@@ -2,37 +2,34 @@ package web
 
 import (
 	"embed"
-	"io/fs"
 	"net/http"
+
+	swaggerui "github.com/swaggest/swgui/v5/static"
 )
 
-// openAPI describes the API; generated from proto/liana/v1.
+// docs holds the OpenAPI document, which is generated from proto/liana/v1, and the page that
+// displays it.
 //
-//go:embed openapi.swagger.json
-var openAPI []byte
+//go:embed openapi.swagger.json static
+var docs embed.FS
 
-//go:embed static
-var static embed.FS
+// docsPolicy is the Content Security Policy of the API reference. It forbids inline code and
+// requests to other servers. The icons of Swagger UI are data URLs.
+const docsPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-func document(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(openAPI) // the client is gone
-}
-
-// pagePolicy lets the page use what this server sends, and nothing from elsewhere.
-const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-
-// page shows the document.
-func page(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Security-Policy", pagePolicy)
-	http.ServeFileFS(w, r, static, "static/docs.html")
-}
-
-// pageFiles are what the page loads.
-func pageFiles() http.Handler {
-	files, err := fs.Sub(static, "static")
-	if err != nil {
-		panic("bug: " + err.Error())
+func docsFile(name string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", docsPolicy)
+		http.ServeFileFS(w, r, docs, name)
 	}
-	return http.StripPrefix("/docs/", http.FileServerFS(files))
+}
+
+// swaggerUIFile serves a precompressed asset. Only browsers load these, and they all accept gzip.
+func swaggerUIFile(name, contentType string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", contentType+"; charset=utf-8")
+		w.Header().Set("Content-Encoding", "gzip")
+		http.ServeFileFS(w, r, swaggerui.FS, name)
+	}
 }

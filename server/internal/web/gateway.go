@@ -100,9 +100,11 @@ func (d *Gateway) Mount(mux *http.ServeMux) {
 	mux.Handle("/console/", d.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		d.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
 	})))
-	mux.Handle("/openapi.json", d.CheckOrigin(http.HandlerFunc(document)))
-	mux.HandleFunc("GET /docs", page)
-	mux.Handle("GET /docs/", pageFiles())
+	mux.Handle("/openapi.json", d.CheckOrigin(docsFile("openapi.swagger.json")))
+	mux.Handle("GET /docs", docsFile("static/docs.html"))
+	mux.Handle("GET /docs/docs.js", docsFile("static/docs.js"))
+	mux.Handle("GET /docs/swagger-ui.css", swaggerUIFile("swagger-ui.css.gz", "text/css"))
+	mux.Handle("GET /docs/swagger-ui-bundle.js", swaggerUIFile("swagger-ui-bundle.js.gz", "text/javascript"))
 }
 
 // call is a request of the API whose origin may make it.
