@@ -1,4 +1,4 @@
-# What the HTTP door is made of. It is not for clients, and lies where it is used.
+# Generates the HTTP gateway and the OpenAPI document. Only the server needs them.
 version: v2
 inputs:
   - directory: .

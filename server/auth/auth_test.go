@@ -11,24 +11,25 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 func local() bool  { return true }
 func remote() bool { return false }
 
-// mustAdopt gives g keys as the next version.
-func mustAdopt(t testing.TB, g *Authenticator, keys ...Key) {
+// mustSetKeys installs keys as the next version of the key set.
+func mustSetKeys(t testing.TB, a *Authenticator, keys ...Key) {
 	t.Helper()
 	text, err := Encode(keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := g.UpdateKeys(g.ring.Load().version+1, text); err != nil {
+	if err := a.UpdateKeys(a.keyring.Load().version+1, text); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
+func TestAuthenticate(t *testing.T) {
 	admin, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	reader, other := GenerateKey(Key{Name: "feed", Role: Read})
 	text, err := Encode([]Key{admin, reader})
@@ -36,10 +37,10 @@ func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bytes.Contains(text, []byte(secret)) || bytes.Contains(text, []byte(secret[strings.LastIndex(secret, "_")+1:])) {
-		t.Errorf("the catalog's text holds a secret: %s", text)
+		t.Errorf("encoded keys contain a secret: %s", text)
 	}
-	g := NewAuthenticator(false)
-	mustAdopt(t, g, admin, reader)
+	a := NewAuthenticator(false)
+	mustSetKeys(t, a, admin, reader)
 	for _, c := range []struct {
 		secret string
 		role   Role
@@ -50,21 +51,21 @@ func TestAKeyIsKnownByItsSecretOnly(t *testing.T) {
 		{"liana_" + admin.ID + "_", None, ErrInvalidKey}, {secret[:len(secret)-1], None, ErrInvalidKey}, {secret + "A", None, ErrInvalidKey},
 		{"liana_" + admin.ID + other[len("liana_")+len(admin.ID):], None, ErrInvalidKey},
 	} {
-		got, err := g.Authenticate(c.secret, local)
+		got, err := a.Authenticate(c.secret, local)
 		if !errors.Is(err, c.err) || err == nil && got.Role() != c.role {
 			t.Errorf("%q: %v, %v", c.secret, got, err)
 		}
 	}
 }
 
-func TestSecretsAreTakenOutOfTexts(t *testing.T) {
+func TestRedact(t *testing.T) {
 	key, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	for text, want := range map[string]string{
 		"id=" + strconv.Quote(secret) + " role=1":         `id="liana_` + key.ID + `_…" role=1`,
 		secret + "," + secret:                             "liana_" + key.ID + "_…,liana_" + key.ID + "_…",
 		`unknown command "redis://app:p@a:s/s@h:1/0"`:     `unknown command "redis://app:…@h:1/0"`,
 		"open https://127.0.0.1:7401/a for user:1, a@b.c": "open https://127.0.0.1:7401/a for user:1, a@b.c",
-		"liana_up is no metric":                           "liana_up is no metric",
+		"liana_up is not a metric":                        "liana_up is not a metric",
 	} {
 		if got := Redact(text); got != want {
 			t.Errorf("%s: %s", text, got)
@@ -72,52 +73,52 @@ func TestSecretsAreTakenOutOfTexts(t *testing.T) {
 	}
 }
 
-func TestWithoutKeysTheOwnMachineIsLetIn(t *testing.T) {
-	g := NewAuthenticator(false)
-	if c, err := g.Authenticate("", local); err != nil || c.Role() != Admin {
+func TestAnonymousAccessIsLocalOnly(t *testing.T) {
+	a := NewAuthenticator(false)
+	if c, err := a.Authenticate("", local); err != nil || c.Role() != Admin {
 		t.Errorf("%v, %v", c, err)
 	}
-	if _, err := g.Authenticate("", remote); !errors.Is(err, ErrNotLocal) {
-		t.Errorf("from elsewhere: %v", err)
+	if _, err := a.Authenticate("", remote); !errors.Is(err, ErrNotLocal) {
+		t.Errorf("remote client: got %v, want ErrNotLocal", err)
 	}
 	if _, err := NewAuthenticator(true).Authenticate("", remote); err != nil {
-		t.Errorf("from elsewhere, insecure: %v", err)
+		t.Errorf("remote client in insecure mode: %v", err)
 	}
 	insecure := NewAuthenticator(true)
 	key, _ := GenerateKey(Key{Name: "ops", Role: Admin})
-	mustAdopt(t, insecure, key)
+	mustSetKeys(t, insecure, key)
 	if _, err := insecure.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
-		t.Errorf("insecure, and with keys: %v", err)
+		t.Errorf("insecure mode with keys: got %v, want ErrMissingKey", err)
 	}
 }
 
-func TestASecretOfTheNodeIsAnAdmins(t *testing.T) {
-	const own = "0123456789abcdef0123456789abcdef"
-	g := NewAuthenticator(true)
-	g.SetAdminSecret(own)
+func TestAdminSecret(t *testing.T) {
+	const adminSecret = "0123456789abcdef0123456789abcdef"
+	a := NewAuthenticator(true)
+	a.SetAdminSecret(adminSecret)
 	key, secret := GenerateKey(Key{Name: "feed", Role: Read})
 	for range 2 {
-		if c, err := g.Authenticate(own, remote); err != nil || c.Role() != Admin || c.CheckActive() != nil {
+		if c, err := a.Authenticate(adminSecret, remote); err != nil || c.Role() != Admin || c.CheckActive() != nil {
 			t.Errorf("%v, %v", c, err)
 		}
-		if _, err := g.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
-			t.Errorf("without a key: %v", err)
+		if _, err := a.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
+			t.Errorf("no secret: got %v, want ErrMissingKey", err)
 		}
-		if _, err := g.Authenticate(own+"0", local); !errors.Is(err, ErrInvalidKey) {
-			t.Errorf("with another secret: %v", err)
+		if _, err := a.Authenticate(adminSecret+"0", local); !errors.Is(err, ErrInvalidKey) {
+			t.Errorf("wrong secret: got %v, want ErrInvalidKey", err)
 		}
-		mustAdopt(t, g, key)
+		mustSetKeys(t, a, key)
 	}
-	if c, err := g.Authenticate(secret, remote); err != nil || c.Role() != Read {
+	if c, err := a.Authenticate(secret, remote); err != nil || c.Role() != Read {
 		t.Errorf("%v, %v", c, err)
 	}
-	mustAdopt(t, g)
-	if _, err := g.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
-		t.Errorf("without a key, and none in the cluster: %v", err)
+	mustSetKeys(t, a)
+	if _, err := a.Authenticate("", local); !errors.Is(err, ErrMissingKey) {
+		t.Errorf("no secret and no cluster keys: got %v, want ErrMissingKey", err)
 	}
 }
 
-func TestTextsThatCannotBeReadLetNobodyIn(t *testing.T) {
+func TestInvalidKeySetRejectsEveryone(t *testing.T) {
 	key, secret := GenerateKey(Key{Name: "ops", Role: Admin})
 	good, err := Encode([]Key{key})
 	if err != nil {
@@ -127,20 +128,20 @@ func TestTextsThatCannotBeReadLetNobodyIn(t *testing.T) {
 		"{", string(good) + "{}", strings.Replace(string(good), `"role"`, `"newer":1,"role"`, 1), strings.Replace(string(good), "admin", "root", 1),
 		strings.Replace(string(good), key.ID, "", 1), `{"keys":[` + strings.Repeat(string(mustJSON(key))+",", 1) + string(mustJSON(key)) + `]}`,
 	} {
-		g := NewAuthenticator(false)
-		mustAdopt(t, g, key)
-		caller, err := g.Authenticate(secret, local)
+		a := NewAuthenticator(false)
+		mustSetKeys(t, a, key)
+		caller, err := a.Authenticate(secret, local)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.UpdateKeys(9, []byte(text)); err == nil {
-			t.Errorf("%s is taken", text)
+		if err := a.UpdateKeys(9, []byte(text)); err == nil {
+			t.Errorf("UpdateKeys(%s) succeeded, want an error", text)
 		}
-		if _, err := g.Authenticate(secret, local); err == nil || caller.CheckActive() == nil {
-			t.Errorf("%s: somebody is let in", text)
+		if _, err := a.Authenticate(secret, local); err == nil || caller.CheckActive() == nil {
+			t.Errorf("%s: the previous key is still accepted", text)
 		}
-		if _, err := g.Authenticate("", local); err == nil {
-			t.Errorf("%s: anybody is let in", text)
+		if _, err := a.Authenticate("", local); err == nil {
+			t.Errorf("%s: an anonymous client is accepted", text)
 		}
 	}
 }
@@ -153,9 +154,9 @@ func mustJSON(v any) []byte {
 	return b
 }
 
-// The text of keys lies in catalogs. If this test fails, nodes cannot read what others
-// wrote: a new part needs a feature level of the catalog.
-func TestTheTextOfKeysIsFrozen(t *testing.T) {
+// The encoded keys are stored in the catalog. If this test fails, nodes of different versions
+// cannot read each other's keys. A new field requires a new feature level.
+func TestEncodingIsStable(t *testing.T) {
 	keys := []Key{
 		{ID: "k7f3zq2m", Name: "ops", Role: Admin, Created: 1766000000, Hash: hash("liana_k7f3zq2m_A")},
 		{ID: "a2", Name: "importer", Role: Write, Types: []string{"like", "follow"}, Rate: 500, Created: 1766000001, Hash: hash("liana_a2_B")},
@@ -171,19 +172,19 @@ func TestTheTextOfKeysIsFrozen(t *testing.T) {
 	if string(got) != strings.TrimSpace(string(want)) {
 		t.Errorf("%s\nwant %s", got, want)
 	}
-	back, err := Parse(want)
-	if err != nil || fmt.Sprint(back) != fmt.Sprint(keys) {
-		t.Errorf("%v, %v", back, err)
+	decoded, err := Parse(want)
+	if err != nil || fmt.Sprint(decoded) != fmt.Sprint(keys) {
+		t.Errorf("%v, %v", decoded, err)
 	}
 }
 
-// Keys come and go in any order; a caller that was let in is refused from the moment on at
-// which its key is gone, and the others are not disturbed.
-func TestCallersFollowTheirKeys(t *testing.T) {
+// The test adds and revokes keys at random. Revoking a key must reject its existing caller
+// immediately and must not affect other callers.
+func TestRevocationAffectsExistingCallers(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
-	g := NewAuthenticator(false)
+	a := NewAuthenticator(false)
 	secrets, callers := map[string]string{}, map[string]*Caller{}
-	anyone, err := g.Authenticate("", local)
+	anonymous, err := a.Authenticate("", local)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,79 +197,82 @@ func TestCallersFollowTheirKeys(t *testing.T) {
 			i := rng.Intn(len(keys))
 			keys = append(keys[:i:i], keys[i+1:]...)
 		}
-		mustAdopt(t, g, keys...)
-		there := map[string]bool{}
+		mustSetKeys(t, a, keys...)
+		exists := map[string]bool{}
 		for _, k := range keys {
-			there[k.ID] = true
+			exists[k.ID] = true
 		}
 		for id, secret := range secrets {
-			c, err := g.Authenticate(secret, local)
+			c, err := a.Authenticate(secret, local)
 			if len(keys) == 0 {
-				continue // anyone again
+				continue // anonymous access is allowed again
 			}
-			if (err == nil) != there[id] {
-				t.Fatalf("key %s is there: %v; %v", id, there[id], err)
+			if (err == nil) != exists[id] {
+				t.Fatalf("key %s (exists: %v): Authenticate returned %v", id, exists[id], err)
 			}
-			if old := callers[id]; old != nil && (old.CheckActive() == nil) != there[id] || there[id] && old != nil && old != c {
-				t.Fatalf("a caller with key %s: %v; it is there: %v", id, old.CheckActive(), there[id])
+			if old := callers[id]; old != nil && (old.CheckActive() == nil) != exists[id] || exists[id] && old != nil && old != c {
+				t.Fatalf("existing caller of key %s: CheckActive returned %v (key exists: %v)", id, old.CheckActive(), exists[id])
 			}
 			if callers[id] == nil {
 				callers[id] = c
 			}
 		}
-		if anyone.CheckActive() == nil {
-			t.Fatalf("%d keys, and who came without one: %v", len(keys), anyone.CheckActive())
+		if anonymous.CheckActive() == nil {
+			t.Fatalf("anonymous caller with %d keys: CheckActive returned %v, want an error", len(keys), anonymous.CheckActive())
 		}
 	}
-	if err := g.UpdateKeys(1, nil); err != nil || len(g.Keys()) != len(keys) {
-		t.Error("an older text was adopted")
+	if err := a.UpdateKeys(1, nil); err != nil || len(a.Keys()) != len(keys) {
+		t.Error("an older key set replaced a newer one")
 	}
 }
 
-func TestLimitsOfAKey(t *testing.T) {
+// The fake clock keeps the rate limiter from refilling during the test.
+func TestKeyRestrictions(t *testing.T) { synctest.Test(t, testKeyRestrictions) }
+
+func testKeyRestrictions(t *testing.T) {
 	k, secret := GenerateKey(Key{Name: "importer", Role: Write, Types: []string{"like"}, Rate: 5})
-	g := NewAuthenticator(false)
-	mustAdopt(t, g, k)
-	c, err := g.Authenticate(secret, remote)
+	a := NewAuthenticator(false)
+	mustSetKeys(t, a, k)
+	c, err := a.Authenticate(secret, remote)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.CheckRole(Read) != nil || c.CheckRole(Write) != nil || !errors.Is(c.CheckRole(Admin), ErrForbidden) {
-		t.Error("the role is not kept")
+		t.Error("the role is not enforced")
 	}
 	if c.CheckEdgeTypes([]string{"like", "like"}) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil), ErrForbidden) {
-		t.Error("the edge types are not kept")
+		t.Error("the edge type restriction is not enforced")
 	}
-	refused := 0
+	rejected := 0
 	for range 20 {
 		if errors.Is(c.AdmitRequest(), ErrRateLimited) {
-			refused++
+			rejected++
 		}
 	}
-	if refused < 10 || refused > 15 { // 5 at once, and what comes in the time of the loop
-		t.Errorf("%d of 20 calls at once were refused", refused)
+	if rejected != 15 { // a burst of 5
+		t.Errorf("%d of 20 requests were rejected, want 15", rejected)
 	}
 }
 
-func TestWhoIsLocal(t *testing.T) {
+func TestIsLocal(t *testing.T) {
 	addr := func(s string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(s), Port: 1} }
 	for _, c := range []struct {
-		far, near string
-		want      bool
+		remote, local string
+		want          bool
 	}{
 		{"127.0.0.1", "127.0.0.1", true}, {"::1", "::1", true}, {"127.0.0.1", "", true},
 		{"10.0.0.1", "10.0.0.1", true}, {"10.0.0.2", "10.0.0.1", false}, {"10.0.0.2", "", false}, {"::ffff:10.0.0.1", "10.0.0.1", true},
 	} {
-		if got := IsLocal(addr(c.far), addr(c.near)); got != c.want {
-			t.Errorf("%s to %s: %v", c.far, c.near, got)
+		if got := IsLocal(addr(c.remote), addr(c.local)); got != c.want {
+			t.Errorf("IsLocal(%s, %s) = %v", c.remote, c.local, got)
 		}
 	}
 	if IsLocal(nil, nil) || IsLocal(addr("10.0.0.1"), nil) {
-		t.Error("nobody is local")
+		t.Error("IsLocal is true for a missing address")
 	}
 }
 
-func TestTheSecretOfAHeader(t *testing.T) {
+func TestSecretFromHeader(t *testing.T) {
 	for header, want := range map[string]string{
 		"": "", "Bearer x": "x", "bearer  x ": "x", "Basic dXNlcjp4OnkK": "x:y\n", "Basic ?": "Basic ?", "x": "x", "Digest x": "Digest x",
 	} {
@@ -278,7 +282,7 @@ func TestTheSecretOfAHeader(t *testing.T) {
 	}
 }
 
-// What is taken is taken again as it was written.
+// Any key set that parses must survive a round trip.
 func FuzzParse(f *testing.F) {
 	k, _ := GenerateKey(Key{Name: "ops", Role: Admin})
 	text, _ := Encode([]Key{k})
@@ -293,19 +297,19 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := Parse(text); err != nil || fmt.Sprint(again) != fmt.Sprint(keys) {
-			t.Fatalf("%v, %v", again, err)
+		if decoded, err := Parse(text); err != nil || fmt.Sprint(decoded) != fmt.Sprint(keys) {
+			t.Fatalf("%v, %v", decoded, err)
 		}
 	})
 }
 
-func BenchmarkIdentify(b *testing.B) {
-	g := NewAuthenticator(false)
+func BenchmarkAuthenticate(b *testing.B) {
+	a := NewAuthenticator(false)
 	k, secret := GenerateKey(Key{Name: "ops", Role: Admin})
-	mustAdopt(b, g, k)
+	mustSetKeys(b, a, k)
 	b.ReportAllocs()
 	for b.Loop() {
-		c, err := g.Authenticate(secret, local)
+		c, err := a.Authenticate(secret, local)
 		if err != nil || c.AdmitRequest() != nil {
 			b.Fatal(err)
 		}

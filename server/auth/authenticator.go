@@ -15,162 +15,160 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Why somebody is refused. They are wrapped; test with errors.Is.
+// These errors reject a request. They may be wrapped; use errors.Is.
 var (
-	// ErrMissingKey: the cluster has API keys, and the call none.
-	ErrMissingKey = errors.New("the call has no API key")
-	// ErrNotLocal: without keys a node answers its own machine only.
-	ErrNotLocal = errors.New("this cluster has no API keys yet and answers only programs on its nodes' own machines; " +
-		"make the first key there: liana auth create-key NAME --role admin")
-	// ErrInvalidKey: nobody has this key, or not any more.
-	ErrInvalidKey = errors.New("the API key is not known here, or was revoked")
-	// ErrForbidden: the key does not allow it.
-	ErrForbidden = errors.New("the API key does not allow this")
-	// ErrRateLimited: the key has a limit of calls a second.
-	ErrRateLimited = errors.New("too many calls with this API key")
+	// ErrMissingKey means that a key is required but the request has none.
+	ErrMissingKey = errors.New("request has no API key")
+	// ErrNotLocal means that a remote client contacted a cluster that has no keys.
+	ErrNotLocal = errors.New("this cluster has no API keys yet and accepts only local connections; " +
+		"create the first key on one of its nodes: liana auth create-key NAME --role admin")
+	// ErrInvalidKey means that the key is unknown or revoked.
+	ErrInvalidKey = errors.New("API key is unknown or was revoked")
+	// ErrForbidden means that the key's role or edge types do not permit the request.
+	ErrForbidden = errors.New("API key does not allow this request")
+	// ErrRateLimited means that the key exceeded its rate limit.
+	ErrRateLimited = errors.New("API key exceeded its rate limit")
 )
 
-// Authenticator says who calls. It follows the keys of the cluster; who came with a key that was
-// revoked since is refused at the next request, also on a connection that is open.
+// Authenticator maps secrets to callers. It is safe for concurrent use.
 type Authenticator struct {
-	insecure bool
-	own      *Caller // see Trust; nil: none
-	ring     atomic.Pointer[ring]
-	adopting sync.Mutex
+	insecure  bool
+	nodeAdmin *Caller // nil unless SetAdminSecret was called
+	keyring   atomic.Pointer[keyring]
+	updateMu  sync.Mutex
 }
 
-// ring is the keys at one time.
-type ring struct {
+// keyring is one immutable version of the key set.
+type keyring struct {
 	version uint64
 	keys    []Key
-	callers map[string]*Caller // by id
-	// anyone is who comes without a key; nil once there are keys.
-	anyone *Caller
+	callers map[string]*Caller // by key ID
+	// anonymous is the caller for clients without a key. It is nil if a key is required.
+	anonymous *Caller
 }
 
-// NewAuthenticator returns a guard that knows no keys. Until there are any, whoever is on the same
-// machine may do everything, and with insecure all others as well.
+// NewAuthenticator returns an Authenticator without keys. Until it has keys, local clients have the
+// admin role. If insecure is true, so do remote clients.
 func NewAuthenticator(insecure bool) *Authenticator {
-	g := &Authenticator{insecure: insecure}
-	g.ring.Store(&ring{anyone: newCaller(Key{Role: Admin})})
-	return g
+	a := &Authenticator{insecure: insecure}
+	a.keyring.Store(&keyring{anonymous: newCaller(Key{Role: Admin})})
+	return a
 }
 
-// MinAdminSecretLen is the least length of a secret for Trust.
+// MinAdminSecretLen is the minimum length of a secret for SetAdminSecret, in bytes.
 const MinAdminSecretLen = 32
 
-// SetAdminSecret lets in, as an admin, who has a secret that is no key of the cluster: it is this
-// node's alone, for the day on which the keys are lost. It is called before anybody comes.
-func (g *Authenticator) SetAdminSecret(secret string) {
-	g.own = newCaller(Key{ID: "own", Name: "admin_key_file", Role: Admin, Hash: hash(secret)})
-	g.ring.Store(&ring{})
+// SetAdminSecret adds an admin secret that is valid only on this node, so that an operator can
+// recover from lost keys. It disables anonymous access and must be called before any other method.
+func (a *Authenticator) SetAdminSecret(secret string) {
+	a.nodeAdmin = newCaller(Key{ID: "own", Name: "admin_key_file", Role: Admin, Hash: hash(secret)})
+	a.keyring.Store(&keyring{})
 }
 
-// UpdateKeys puts the keys of a text in the place of those before, unless it has had a text of this
-// version, or a newer one. A text that cannot be read leaves nobody in: it may take a key away.
-func (g *Authenticator) UpdateKeys(version uint64, text []byte) error {
-	g.adopting.Lock()
-	defer g.adopting.Unlock()
-	old := g.ring.Load()
+// UpdateKeys replaces the key set with the output of Encode, unless version is not newer than the
+// current one. If parsing fails, all keys are revoked, because the update may have revoked some.
+func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
+	a.updateMu.Lock()
+	defer a.updateMu.Unlock()
+	old := a.keyring.Load()
 	if version <= old.version {
 		return nil
 	}
-	keys, err := Parse(text)
-	next := &ring{version: version, keys: keys, callers: make(map[string]*Caller, len(keys))}
+	keys, err := Parse(encoded)
+	next := &keyring{version: version, keys: keys, callers: make(map[string]*Caller, len(keys))}
 	if err != nil {
 		next.keys = nil
 	}
 	for _, k := range next.keys {
 		c := old.callers[k.ID]
 		if c == nil || !reflect.DeepEqual(c.key, k) {
-			c = newCaller(k) // else it goes on, with what it has used of its rate
+			c = newCaller(k) // an unchanged key keeps its caller and rate limiter
 		}
 		next.callers[k.ID] = c
 	}
-	if len(keys) == 0 && err == nil && g.own == nil {
-		next.anyone = old.anyone
-		if next.anyone == nil {
-			next.anyone = newCaller(Key{Role: Admin})
+	if len(keys) == 0 && err == nil && a.nodeAdmin == nil {
+		next.anonymous = old.anonymous
+		if next.anonymous == nil {
+			next.anonymous = newCaller(Key{Role: Admin})
 		}
 	}
-	g.ring.Store(next)
-	for id, c := range old.callers { // any order: each for itself
+	a.keyring.Store(next)
+	for id, c := range old.callers { // any order: callers are independent
 		c.revoked.Store(next.callers[id] != c)
 	}
-	if old.anyone != nil {
-		old.anyone.revoked.Store(next.anyone == nil)
+	if old.anonymous != nil {
+		old.anonymous.revoked.Store(next.anonymous == nil)
 	}
 	return err
 }
 
-// Keys are those of the cluster, not to be changed.
-func (g *Authenticator) Keys() []Key { return g.ring.Load().keys }
+// Keys returns the current keys. The slice must not be modified.
+func (a *Authenticator) Keys() []Key { return a.keyring.Load().keys }
 
-// AllowsAnonymous reports whether there are no keys yet.
-func (g *Authenticator) AllowsAnonymous() bool { return g.ring.Load().anyone != nil }
+// AllowsAnonymous reports whether local clients can connect without a key.
+func (a *Authenticator) AllowsAnonymous() bool { return a.keyring.Load().anonymous != nil }
 
-// Authenticate says who comes with a secret, "" where there is none. local reports whether it is
-// somebody on this machine; it is asked only where that matters.
-func (g *Authenticator) Authenticate(secret string, local func() bool) (*Caller, error) {
-	r := g.ring.Load()
+// Authenticate returns the caller for secret, which is empty if the client sent none. It calls
+// isLocal only if the result depends on whether the client is on this machine.
+func (a *Authenticator) Authenticate(secret string, isLocal func() bool) (*Caller, error) {
+	r := a.keyring.Load()
 	switch {
-	case r.anyone != nil && (g.insecure || local()):
-		return r.anyone, nil
-	case r.anyone != nil:
+	case r.anonymous != nil && (a.insecure || isLocal()):
+		return r.anonymous, nil
+	case r.anonymous != nil:
 		return nil, ErrNotLocal
 	case secret == "":
 		return nil, ErrMissingKey
 	}
-	if c := r.callers[KeyID(secret)]; c != nil && c.has(secret) {
+	if c := r.callers[KeyID(secret)]; c != nil && c.matchesSecret(secret) {
 		return c, nil
 	}
-	if g.own != nil && g.own.has(secret) {
-		return g.own, nil
+	if a.nodeAdmin != nil && a.nodeAdmin.matchesSecret(secret) {
+		return a.nodeAdmin, nil
 	}
 	return nil, ErrInvalidKey
 }
 
-// Caller is who makes calls with a key, or without one where there are none.
+// Caller is an authenticated identity. All connections with the same key share one Caller.
 type Caller struct {
 	key     Key
-	limit   *rate.Limiter // nil: none
+	limiter *rate.Limiter // nil if the key has no rate limit
 	revoked atomic.Bool
 }
 
 func newCaller(k Key) *Caller {
 	c := &Caller{key: k}
 	if k.Rate > 0 {
-		c.limit = rate.NewLimiter(rate.Limit(k.Rate), int(k.Rate)) // what a second holds may come at once
+		c.limiter = rate.NewLimiter(rate.Limit(k.Rate), int(k.Rate)) // the burst is one second's worth of requests
 	}
 	return c
 }
 
-// has reports whether a secret is the caller's.
-func (c *Caller) has(secret string) bool {
+func (c *Caller) matchesSecret(secret string) bool {
 	sum := sha256.Sum256([]byte(secret))
 	return subtle.ConstantTimeCompare(sum[:], c.key.Hash) == 1
 }
 
-// String names the caller for logs.
+// String identifies the caller in logs.
 func (c *Caller) String() string {
 	if c.key.ID == "" {
-		return "anyone"
+		return "anonymous"
 	}
 	return c.key.Name + " (" + c.key.ID + ")"
 }
 
-// Role is what the caller may do.
+// Role returns the role of the caller's key.
 func (c *Caller) Role() Role { return c.key.Role }
 
-// CheckRole returns why the caller may not do what takes a role, nil where it may.
+// CheckRole returns ErrForbidden unless the caller has at least role r.
 func (c *Caller) CheckRole(r Role) error {
 	if c.key.Role < r {
-		return fmt.Errorf("%w: key %s has the role %v, and this needs %v", ErrForbidden, c, c.key.Role, r)
+		return fmt.Errorf("%w: key %s has the role %v, but %v is required", ErrForbidden, c, c.key.Role, r)
 	}
 	return nil
 }
 
-// CheckActive fails where the key was revoked since the caller came.
+// CheckActive returns an error if the caller's access was revoked after it authenticated.
 func (c *Caller) CheckActive() error {
 	switch {
 	case !c.revoked.Load():
@@ -181,48 +179,47 @@ func (c *Caller) CheckActive() error {
 	return ErrInvalidKey
 }
 
-// AdmitRequest is Present for one more request, which counts against the caller's rate.
+// AdmitRequest calls CheckActive and counts one request against the rate limit.
 func (c *Caller) AdmitRequest() error {
 	if err := c.CheckActive(); err != nil {
 		return err
 	}
-	if c.limit != nil && !c.limit.Allow() {
-		return fmt.Errorf("%w (allowed: %d a second on each node)", ErrRateLimited, c.key.Rate)
+	if c.limiter != nil && !c.limiter.Allow() {
+		return fmt.Errorf("%w (allowed: %d requests per second on each node)", ErrRateLimited, c.key.Rate)
 	}
 	return nil
 }
 
-// HasTypeRestriction reports whether the caller may use some edge types only.
+// HasTypeRestriction reports whether the key is restricted to certain edge types.
 func (c *Caller) HasTypeRestriction() bool { return len(c.key.Types) > 0 }
 
-// CheckEdgeTypes returns why a caller that is Limited may not use edge types, nil where it may. What
-// concerns none concerns all.
+// CheckEdgeTypes returns ErrForbidden unless a restricted caller may access all the given edge
+// types. An empty list stands for a request that is not specific to edge types, which is forbidden.
 func (c *Caller) CheckEdgeTypes(types []string) error {
 	if len(types) == 0 {
-		return fmt.Errorf("%w: key %s is limited to edges of the type %s, and this concerns more", ErrForbidden, c, strings.Join(c.key.Types, ", "))
+		return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request accesses other data", ErrForbidden, c, strings.Join(c.key.Types, ", "))
 	}
 	for _, t := range types {
 		if !slices.Contains(c.key.Types, t) {
-			return fmt.Errorf("%w: key %s is limited to edges of the type %s, and this concerns %.64q", ErrForbidden, c, strings.Join(c.key.Types, ", "), t)
+			return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request uses %.64q", ErrForbidden, c, strings.Join(c.key.Types, ", "), t)
 		}
 	}
 	return nil
 }
 
-// IsLoopback reports whether a host is this machine for all that ask it, and reached by nobody
-// else.
+// IsLoopback reports whether host is "localhost" or a loopback IP address.
 func IsLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// IsLocal reports whether the far end of a connection is on this machine: its address is a
-// loopback one, or that of the near end, which no other machine can send from.
-func IsLocal(far, near net.Addr) bool {
-	f, ok := far.(*net.TCPAddr)
+// IsLocal reports whether a connection comes from this machine: its remote IP address is a loopback
+// address or equals its local address.
+func IsLocal(remoteAddr, localAddr net.Addr) bool {
+	r, ok := remoteAddr.(*net.TCPAddr)
 	if !ok {
 		return false
 	}
-	n, ok := near.(*net.TCPAddr)
-	return f.IP.IsLoopback() || ok && n.IP.Equal(f.IP)
+	l, ok := localAddr.(*net.TCPAddr)
+	return r.IP.IsLoopback() || ok && l.IP.Equal(r.IP)
 }

@@ -1,3 +1,11 @@
-// Package auth knows who calls: the API keys of a cluster, their roles and limits, and the
-// certificates with which its ports and clients prove what they are.
+// Package auth implements API keys, roles and TLS certificate loading. It is independent of any
+// protocol.
+//
+// A listener extracts the secret from a request and passes it to [Authenticator.Authenticate],
+// which returns a [Caller]. The listener checks the caller again for each stream message or Redis
+// command, so revoking a key also affects open connections.
+//
+// The catalog stores all keys, hashed, as one JSON document, because they are few and rarely
+// change. Each node passes new versions to [Authenticator.UpdateKeys]. A node that cannot reach the
+// catalog keeps using the keys that it has, including any that were revoked since.
 package auth

@@ -14,34 +14,33 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of keys. With them the text of all keys fits the catalog.
+// These limits ensure that the encoded key set fits in the catalog.
 const (
-	// MaxKeys bounds the keys of a cluster: one for each program that uses it, not for each
-	// of its users.
+	// MaxKeys limits the keys of a cluster. Keys are meant for applications, not for end users.
 	MaxKeys = 1000
-	// MaxNameLen is that of a key's name, in bytes.
+	// MaxNameLen is the maximum length of a key name, in bytes.
 	MaxNameLen = 64
-	// MaxTypes bounds the edge types that a key may be limited to.
-	MaxTypes = 16
-	maxType  = 64
+	// MaxTypes is the maximum length of Key.Types.
+	MaxTypes   = 16
+	maxTypeLen = 64
 )
 
-// Key is an API key as the catalog keeps it: what it allows, and not its secret.
+// Key is an API key as stored in the catalog. It does not contain the secret.
 type Key struct {
 	ID      string   `json:"id"`
 	Name    string   `json:"name"`
 	Role    Role     `json:"role"`
-	Types   []string `json:"types,omitempty"` // edge types that it is limited to; none: no limit
-	Rate    uint32   `json:"rate,omitempty"`  // calls a second on each node; 0: any number
+	Types   []string `json:"types,omitempty"` // allowed edge types; empty means unrestricted
+	Rate    uint32   `json:"rate,omitempty"`  // requests per second on each node; 0 means unlimited
 	Created int64    `json:"created"`         // Unix time in seconds
-	// Hash is the SHA-256 of the secret. A slow hash, as of passwords, would protect what
-	// people choose; these are 128 random bits, which nobody finds by trying.
+	// Hash is the SHA-256 of the secret. Secrets have 128 random bits and cannot be guessed, so a
+	// slow password hash is unnecessary.
 	Hash []byte `json:"hash"`
 }
 
-// Secrets look like liana_k7f3zq2m_<26 letters and digits>: scanners of leaked secrets know
-// them by their beginning, and the id between says which key to revoke.
-const prefix = "liana_"
+// A secret has the form liana_<key ID>_<26 letters and digits>. The prefix lets secret scanners
+// recognize a leak, and the ID shows which key to revoke.
+const secretPrefix = "liana_"
 
 const idLength = 8
 
@@ -50,10 +49,10 @@ func ValidID(id string) bool {
 	return len(id) == idLength && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
-// GenerateKey returns k with a new id and secret.
-func GenerateKey(k Key) (made Key, secret string) {
+// GenerateKey returns k with a random ID and the hash of a new secret, along with that secret.
+func GenerateKey(k Key) (key Key, secret string) {
 	k.ID = strings.ToLower(rand.Text()[:idLength])
-	secret = prefix + k.ID + "_" + rand.Text()
+	secret = secretPrefix + k.ID + "_" + rand.Text()
 	k.Hash = hash(secret)
 	return k, secret
 }
@@ -63,20 +62,20 @@ func hash(secret string) []byte {
 	return sum[:]
 }
 
-// KeyID is the id within a secret; "" where it is none.
+// KeyID returns the key ID in a secret, or "" if the secret is malformed.
 func KeyID(secret string) string {
-	rest, ours := strings.CutPrefix(secret, prefix)
-	id, _, whole := strings.Cut(rest, "_")
-	if !ours || !whole {
+	rest, hasPrefix := strings.CutPrefix(secret, secretPrefix)
+	id, _, hasID := strings.Cut(rest, "_")
+	if !hasPrefix || !hasID {
 		return ""
 	}
 	return id
 }
 
-// Secrets where something else belongs: an API key, or a password in a URL.
+// These patterns match the secrets that Redact removes.
 var (
-	strayKey      = regexp.MustCompile(prefix + `([0-9A-Za-z]+)_[0-9A-Za-z]+`)
-	strayPassword = regexp.MustCompile(`(://[^\s/:]*):\S*@`)
+	apiKeySecret = regexp.MustCompile(secretPrefix + `([0-9A-Za-z]+)_[0-9A-Za-z]+`)
+	urlPassword  = regexp.MustCompile(`(://[^\s/:]*):\S*@`)
 	// Inside a quoted string, a password can also contain spaces.
 	quotedPassword = regexp.MustCompile(`("[\w+.:-]+://[^\s"/:]*):(?:[^"\\]|\\.)*@`)
 	// MySQL data source names have no scheme: user:password@tcp(host)/database.
@@ -85,19 +84,18 @@ var (
 	parameterPassword = regexp.MustCompile(`(?i)((?:password|passwd|pwd)=)(?:[^"\\\n]|\\.)+`)
 )
 
-// Redact takes API keys and the passwords of URLs out of a text. People put them where something
-// else belongs, and what is refused is then told in errors and logs.
+// Redact removes API keys and connection passwords from text. Users sometimes put a secret in the
+// wrong argument, which errors and logs would then repeat.
 func Redact(text string) string {
-	text = strayKey.ReplaceAllString(text, prefix+"${1}_…")
+	text = apiKeySecret.ReplaceAllString(text, secretPrefix+"${1}_…")
 	text = parameterPassword.ReplaceAllString(text, "${1}…")
 	text = quotedPassword.ReplaceAllString(text, "${1}:…@")
 	text = dsnPassword.ReplaceAllString(text, ":…@${1}(")
-	return strayPassword.ReplaceAllString(text, "${1}:…@")
+	return urlPassword.ReplaceAllString(text, "${1}:…@")
 }
 
-// SecretFromHeader is the secret in an Authorization header: of the scheme Bearer, or the password of
-// Basic, which is what browsers and profilers can send. Of another scheme it is the header,
-// which is no key.
+// SecretFromHeader returns the Bearer token or Basic password in an Authorization header. Basic is
+// supported for browsers and profilers. Any other header is returned unchanged.
 func SecretFromHeader(header string) string {
 	scheme, rest, found := strings.Cut(header, " ")
 	switch {
@@ -115,71 +113,71 @@ func SecretFromHeader(header string) string {
 func (k *Key) validate() error {
 	switch {
 	case k.ID == "" || len(k.ID) > MaxNameLen:
-		return fmt.Errorf("id of %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
+		return fmt.Errorf("ID has %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
 	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) || strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
-		return fmt.Errorf("name %.80q (allowed: 1 to %d bytes of text in one line)", k.Name, MaxNameLen)
+		return fmt.Errorf("invalid name %.80q (allowed: 1 to %d bytes of text on one line)", k.Name, MaxNameLen)
 	case k.Role < Read || k.Role > Admin:
-		return fmt.Errorf("%v (allowed: read, write, admin)", k.Role)
+		return fmt.Errorf("invalid role %v (allowed: read, write, admin)", k.Role)
 	case len(k.Types) > MaxTypes:
-		return fmt.Errorf("%d edge types (allowed: 0 to %d)", len(k.Types), MaxTypes)
+		return fmt.Errorf("key has %d edge types (allowed: 0 to %d)", len(k.Types), MaxTypes)
 	case len(k.Types) > 0 && k.Role == Admin:
 		return errors.New("a key with the role admin cannot be limited to edge types")
 	case len(k.Hash) != sha256.Size:
-		return fmt.Errorf("hash of %d bytes", len(k.Hash))
+		return fmt.Errorf("hash has %d bytes, want 32", len(k.Hash))
 	}
 	for _, t := range k.Types {
-		if t == "" || len(t) > maxType {
-			return fmt.Errorf("edge type %.80q (allowed: names of 1 to %d bytes)", t, maxType)
+		if t == "" || len(t) > maxTypeLen {
+			return fmt.Errorf("invalid edge type %.80q (allowed: names of 1 to %d bytes)", t, maxTypeLen)
 		}
 	}
 	return nil
 }
 
-// set is the text of all keys.
-type set struct {
+// keySet is the JSON document stored in the catalog.
+type keySet struct {
 	Keys []Key `json:"keys"`
 }
 
-// Encode returns the text of keys for the catalog, or says what cannot be in it.
+// Encode validates keys and encodes them for the catalog.
 func Encode(keys []Key) ([]byte, error) {
 	if err := validate(keys); err != nil {
 		return nil, err
 	}
-	return json.Marshal(set{keys})
+	return json.Marshal(keySet{keys})
 }
 
-// Parse reads what Encode wrote. A part that it does not know is an error: it may be a
-// limit.
-func Parse(text []byte) ([]Key, error) {
-	if len(text) == 0 {
+// Parse decodes the output of Encode. It rejects unknown fields, because they may be restrictions
+// that this version cannot enforce.
+func Parse(encoded []byte) ([]Key, error) {
+	if len(encoded) == 0 {
 		return nil, nil
 	}
-	var s set
-	dec := json.NewDecoder(bytes.NewReader(text))
+	var s keySet
+	dec := json.NewDecoder(bytes.NewReader(encoded))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&s); err != nil {
-		return nil, fmt.Errorf("API keys: %w", err)
+		return nil, fmt.Errorf("parse API keys: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("API keys: more follows after them")
+		return nil, errors.New("parse API keys: unexpected trailing data")
 	}
 	return s.Keys, validate(s.Keys)
 }
 
 func validate(keys []Key) error {
 	if len(keys) > MaxKeys {
-		return fmt.Errorf("%d API keys (allowed: %d)", len(keys), MaxKeys)
+		return fmt.Errorf("too many API keys: %d (allowed: %d)", len(keys), MaxKeys)
 	}
-	met := make(map[string]bool, len(keys))
+	seen := make(map[string]bool, len(keys))
 	for i := range keys {
 		k := &keys[i]
 		if err := k.validate(); err != nil {
 			return fmt.Errorf("API key %.80q: %w", k.ID, err)
 		}
-		if met[k.ID] {
-			return fmt.Errorf("API key %s is there twice", k.ID)
+		if seen[k.ID] {
+			return fmt.Errorf("duplicate API key %s", k.ID)
 		}
-		met[k.ID] = true
+		seen[k.ID] = true
 	}
 	return nil
 }

@@ -2,15 +2,15 @@ package auth
 
 import "fmt"
 
-// Role is what a key allows. Each one allows what the ones before it do.
+// Role is the permission level of a key. Each role includes the lower ones.
 type Role byte
 
-// The roles.
+// The roles, from least to most privileged.
 const (
-	None  Role = iota // whoever has no key
-	Read              // edges, counters, changes and figures
-	Write             // changes of them
-	Admin             // the schema, keys, nodes, and what reads or moves all data
+	None  Role = iota // unauthenticated
+	Read              // read edges, counters, changes and stats
+	Write             // modify edges and counters
+	Admin             // manage the schema, keys and nodes; run operations on all data
 )
 
 func (r Role) String() string {
@@ -27,14 +27,14 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", byte(r))
 }
 
-// ParseRole reads the name of a role that a key can have.
+// ParseRole parses "read", "write" or "admin".
 func ParseRole(name string) (Role, error) {
 	for _, r := range []Role{Read, Write, Admin} {
 		if r.String() == name {
 			return r, nil
 		}
 	}
-	return None, fmt.Errorf("role %q (allowed: read, write, admin)", name)
+	return None, fmt.Errorf("invalid role %q (allowed: read, write, admin)", name)
 }
 
 // MarshalText implements encoding.TextMarshaler.

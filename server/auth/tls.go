@@ -11,64 +11,62 @@ import (
 	"time"
 )
 
-// TLSFiles are PEM files: a certificate with its key, and the authority that certifies the
-// other ends.
+// TLSFiles holds the paths of a PEM certificate, its private key, and an optional CA bundle for
+// verifying peers.
 type TLSFiles struct{ Cert, Key, CA string }
 
-// Certificates are what the files hold, read anew when they change: a certificate is
-// renewed without a restart.
+// Certificates provides TLS configurations from files. It reloads the files when they change, so
+// renewing a certificate needs no restart.
 type Certificates struct {
 	files TLSFiles
 	name  string
 	log   *slog.Logger
 
-	mu     sync.Mutex
-	looked time.Time
-	stamps [3]string // of the files that held is of
-	held   held
-	wrong  string // why what the files hold now is not taken
+	mu        sync.Mutex
+	lastCheck time.Time
+	versions  [3]string // modification time and size of each loaded file
+	loaded    certBundle
+	lastErr   string // last reload error, kept to avoid logging it repeatedly
 }
 
-// held is what was read.
-type held struct {
-	own tls.Certificate
-	ca  *x509.CertPool // nil: none was named
+type certBundle struct {
+	cert tls.Certificate
+	ca   *x509.CertPool // nil if no CA file is configured
 }
 
-// lookEvery is how often connections look at the files.
-const lookEvery = time.Second
+// reloadInterval is the minimum time between checks for changed files.
+const reloadInterval = time.Second
 
-// LoadCertificates reads the files. Where name is not empty, both ends of every connection
-// have to be certified under it as a DNS name: what a certificate says then is what its
-// owner is, not where it is reached.
+// LoadCertificates reads the files. If name is not empty, the certificates at both ends of every
+// connection must have it as a DNS name. The name then proves cluster membership, not an address.
 func LoadCertificates(files TLSFiles, name string, log *slog.Logger) (*Certificates, error) {
-	c := &Certificates{files: files, name: name, log: log, looked: time.Now()}
+	c := &Certificates{files: files, name: name, log: log, lastCheck: time.Now()}
 	var err error
-	if c.stamps, err = c.stamp(); err != nil {
+	if c.versions, err = c.fileVersions(); err != nil {
 		return nil, err
 	}
-	c.held, err = c.read()
+	c.loaded, err = c.read()
 	return c, err
 }
 
-func (c *Certificates) read() (held, error) {
-	own, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
+func (c *Certificates) read() (certBundle, error) {
+	cert, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
 	if err != nil {
-		return held{}, fmt.Errorf("certificate %s with key %s: %w", c.files.Cert, c.files.Key, err)
+		return certBundle{}, fmt.Errorf("load certificate %s with key %s: %w", c.files.Cert, c.files.Key, err)
 	}
 	if c.name != "" {
-		if err := own.Leaf.VerifyHostname(c.name); err != nil {
-			return held{}, fmt.Errorf("certificate %s: the other ends would refuse it: %w", c.files.Cert, err)
+		if err := cert.Leaf.VerifyHostname(c.name); err != nil {
+			return certBundle{}, fmt.Errorf("certificate %s would be rejected by peers: %w", c.files.Cert, err)
 		}
 	}
 	if c.files.CA == "" {
-		return held{own: own}, nil
+		return certBundle{cert: cert}, nil
 	}
 	ca, err := LoadCertPool(c.files.CA)
-	return held{own, ca}, err
+	return certBundle{cert, ca}, err
 }
 
-// LoadCertPool reads the certificates of an authority.
+// LoadCertPool reads CA certificates from a PEM file.
 func LoadCertPool(path string) (*x509.CertPool, error) {
 	pem, err := os.ReadFile(path)
 	if err != nil {
@@ -76,56 +74,56 @@ func LoadCertPool(path string) (*x509.CertPool, error) {
 	}
 	ca := x509.NewCertPool()
 	if !ca.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s holds no certificate", path)
+		return nil, fmt.Errorf("%s contains no certificate", path)
 	}
 	return ca, nil
 }
 
-func (c *Certificates) stamp() (stamps [3]string, err error) {
+func (c *Certificates) fileVersions() (versions [3]string, err error) {
 	for i, path := range []string{c.files.Cert, c.files.Key, c.files.CA} {
 		if path == "" {
 			continue
 		}
 		info, err := os.Stat(path)
 		if err != nil {
-			return stamps, err
+			return versions, err
 		}
-		stamps[i] = fmt.Sprint(info.ModTime().UnixNano(), info.Size())
+		versions[i] = fmt.Sprint(info.ModTime().UnixNano(), info.Size())
 	}
-	return stamps, nil
+	return versions, nil
 }
 
-// now is what the files hold, or held before somebody began to change them: a certificate
-// that does not fit its key yet is looked at again.
-func (c *Certificates) now() held {
+// current returns the certificates, reloading them if the files have changed. If that fails, for
+// example halfway through a renewal, it returns the previous ones and retries later.
+func (c *Certificates) current() certBundle {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.looked) < lookEvery {
-		return c.held
+	if time.Since(c.lastCheck) < reloadInterval {
+		return c.loaded
 	}
-	c.looked = time.Now()
-	stamps, err := c.stamp()
-	if err == nil && stamps == c.stamps {
-		return c.held
+	c.lastCheck = time.Now()
+	versions, err := c.fileVersions()
+	if err == nil && versions == c.versions {
+		return c.loaded
 	}
-	next := c.held
+	next := c.loaded
 	if err == nil {
 		next, err = c.read()
 	}
 	if err != nil {
-		if c.wrong != err.Error() {
-			c.log.Warn("certificates: the files have changed and are not taken; the ones from before stay", "error", err)
+		if c.lastErr != err.Error() {
+			c.log.Warn("failed to reload TLS certificates, keeping the previous ones", "error", err)
 		}
-		c.wrong = err.Error()
-		return c.held
+		c.lastErr = err.Error()
+		return c.loaded
 	}
-	c.held, c.stamps, c.wrong = next, stamps, ""
-	c.log.Info("certificates: read anew", "file", c.files.Cert, "expires", next.own.Leaf.NotAfter)
-	return c.held
+	c.loaded, c.versions, c.lastErr = next, versions, ""
+	c.log.Info("reloaded TLS certificates", "file", c.files.Cert, "expires", next.cert.Leaf.NotAfter)
+	return c.loaded
 }
 
-// ServerConfig is the configuration of a port that speaks protocols. Who connects has to show a
-// certificate where there is an authority. It is nil where there are no certificates.
+// ServerConfig returns the TLS configuration for a listener with the given ALPN protocols. It
+// requires client certificates if a CA is configured. It returns nil if c is nil.
 func (c *Certificates) ServerConfig(protocols ...string) *tls.Config {
 	if c == nil {
 		return nil
@@ -135,8 +133,7 @@ func (c *Certificates) ServerConfig(protocols ...string) *tls.Config {
 	return conf
 }
 
-// ClientConfig is the configuration of one connection to another owner of a certificate; nil where
-// there are no certificates.
+// ClientConfig returns the TLS configuration for one outgoing connection, or nil if c is nil.
 func (c *Certificates) ClientConfig() *tls.Config {
 	if c == nil {
 		return nil
@@ -145,18 +142,18 @@ func (c *Certificates) ClientConfig() *tls.Config {
 }
 
 func (c *Certificates) config(protocols []string) *tls.Config {
-	h := c.now()
+	bundle := c.current()
 	conf := &tls.Config{
-		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{h.own}, NextProtos: protocols,
-		RootCAs: h.ca, ClientCAs: h.ca, ServerName: c.name,
-		// A ticket would let somebody in whose certificate is not looked at again.
+		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{bundle.cert}, NextProtos: protocols,
+		RootCAs: bundle.ca, ClientCAs: bundle.ca, ServerName: c.name,
+		// A resumed session would skip verifying the client's certificate.
 		SessionTicketsDisabled: true,
 	}
-	if h.ca != nil {
+	if bundle.ca != nil {
 		conf.ClientAuth = tls.RequireAndVerifyClientCert
 	}
 	if c.name != "" {
-		conf.MinVersion = tls.VersionTLS13 // both ends are ours
+		conf.MinVersion = tls.VersionTLS13 // both ends are Liana nodes
 		conf.VerifyConnection = c.verify
 	}
 	return conf
@@ -164,7 +161,7 @@ func (c *Certificates) config(protocols []string) *tls.Config {
 
 func (c *Certificates) verify(s tls.ConnectionState) error {
 	if len(s.PeerCertificates) == 0 {
-		return errors.New("the other end shows no certificate")
+		return errors.New("peer presented no certificate")
 	}
 	return s.PeerCertificates[0].VerifyHostname(c.name)
 }

@@ -1,4 +1,4 @@
-// Package freeport finds ports for servers that tests and benchmarks start on this machine.
+// Package freeport allocates local TCP ports for servers started by tests and benchmarks.
 package freeport
 
 import (
@@ -8,15 +8,15 @@ import (
 	"syscall"
 )
 
-// Port returns a port of 127.0.0.1 that nobody listens at, and that a server can come back
-// under: it lies below those that the system gives to connections, one of which could have it
-// while the server is away, and no other process is given it here before this one ends. Where all
-// are taken the server that is to have it will say so.
+// Port returns an unused port on 127.0.0.1 that stays available while its server restarts. The port
+// is below the ephemeral range, so no outgoing connection takes it, and this package does not
+// return it to any process again until this process exits. If no free port is found, Port returns
+// one that may be in use.
 func Port() int {
 	port := 0
 	for range 100 {
 		port = 12_000 + rand.IntN(20_000)
-		if !claim(port) {
+		if !reserve(port) {
 			continue
 		}
 		if l, err := net.Listen("tcp", addr(port)); err == nil {
@@ -27,14 +27,14 @@ func Port() int {
 	return port
 }
 
-// Addr is the address of a Port.
+// Addr returns a new Port as host:port.
 func Addr() string { return addr(Port()) }
 
 func addr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// claim takes the UDP port of a number, which no server needs, as a sign that the number is given
-// away. The socket is closed by the end of the process.
-func claim(port int) bool {
+// reserve binds the UDP port with the same number as a lock between processes. The socket stays
+// open until the process exits.
+func reserve(port int) bool {
 	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM, 0)
 	if err != nil {
 		return false

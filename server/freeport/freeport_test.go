@@ -5,20 +5,19 @@ import (
 	"testing"
 )
 
-func TestAServerCanListenThere(t *testing.T) {
+func TestPortIsFree(t *testing.T) {
 	l, err := net.Listen("tcp", Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if port := l.Addr().(*net.TCPAddr).Port; port >= 32_000 {
-		t.Errorf("port %d: the system may give it to a connection", port)
+		t.Errorf("got port %d, want one below the ephemeral range", port)
 	}
 	_ = l.Close()
 }
 
-// Another that asks meanwhile is given another one, also in another process.
-func TestAPortThatIsGivenAwayIsClaimed(t *testing.T) {
-	if port := Port(); claim(port) {
-		t.Errorf("port %d may be given again", port)
+func TestPortIsReserved(t *testing.T) {
+	if port := Port(); reserve(port) {
+		t.Errorf("port %d is not reserved", port)
 	}
 }

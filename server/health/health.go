@@ -1,5 +1,14 @@
 // Package health decides whether a cluster is healthy and whether a node is ready. The CLI, the
 // readiness probes, the metrics and the console all present its Report. It performs no I/O.
+//
+// Health requires evidence: a voter counts only if it responded, and the state is Unknown without a
+// recent poll. Every node polls the others, because a report computed by a leader would be missing
+// when the quorum is lost. Probes use the last poll and never wait for the network.
+//
+// Readiness is narrower than health. A condition that can affect all nodes while reads still work,
+// such as low disk space, must not remove them all from the load balancer.
+//
+// A new Condition needs an alert in docs/alerts.yml and a row in docs/operations.md.
 package health
 
 import (
@@ -11,7 +20,7 @@ import (
 // State summarizes a set of problems. A larger value is worse.
 type State int
 
-// The states.
+// The states, from best to worst.
 const (
 	Healthy   State = iota // Every node responded, and there is no problem.
 	Degraded               // Requests succeed, but redundancy or capacity is reduced.

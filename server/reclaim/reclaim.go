@@ -1,4 +1,18 @@
 // Package reclaim decides when a node returns the space of deleted data to the file system.
+//
+// Pebble does not do this by itself. Deleting an edge usually writes a merge operand, which is
+// compacted only when later writes fill a level, and the snapshot of an idle replica pins data that
+// other replicas delete. A Reclaimer therefore repeats these steps:
+//
+//   - Renew the snapshots of all replicas.
+//   - If disk space is low, flush the state and shrink the Raft logs and write-ahead logs.
+//   - If enough data was deleted, compact the whole store; hashing spreads a bulk delete over
+//     nearly all tables.
+//   - If space is still low after a bulk delete, trim the change logs. Low space alone does not
+//     justify this, because the disk would fill again.
+//
+// The count of deleted bytes is not persisted. After a restart, earlier garbage remains until
+// something else triggers a compaction.
 package reclaim
 
 import (

@@ -12,67 +12,68 @@ func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 	r := rand.New(rand.NewSource(3))
 	for range 200 {
 		var c CallStats
-		times := make([]float64, 1+r.Intn(500))
-		for i := range times {
-			times[i] = math.Exp(r.Float64()*9 - 10) // 45 µs to 0.4 s
-			c.Latencies[slices.IndexFunc(append(LatencyBounds(), math.Inf(1)), func(b float64) bool { return times[i] <= b })]++
+		latencies := make([]float64, 1+r.Intn(500))
+		for i := range latencies {
+			latencies[i] = math.Exp(r.Float64()*9 - 10) // 45 µs to 0.4 s
+			c.Latencies[slices.IndexFunc(append(LatencyBounds(), math.Inf(1)), func(b float64) bool { return latencies[i] <= b })]++
 		}
-		slices.Sort(times)
+		slices.Sort(latencies)
 		for _, q := range []float64{0.5, 0.99} {
-			exact := times[int(math.Ceil(q*float64(len(times))))-1]
+			exact := latencies[int(math.Ceil(q*float64(len(latencies))))-1]
 			if got := c.quantile(q); got > 2*max(exact, firstBound) || got < exact/2 && got < firstBound/2 && exact > firstBound {
-				t.Fatalf("%g of %d times: %g, exactly %g", q, len(times), got, exact)
+				t.Fatalf("quantile %g of %d latencies = %g, want about %g", q, len(latencies), got, exact)
 			}
 		}
 	}
 	if got := new(CallStats).quantile(0.5); got != 0 {
-		t.Errorf("no calls take %g s", got)
+		t.Errorf("quantile of an empty histogram = %g, want 0", got)
 	}
 }
 
-// at is a moment some tens of seconds after the beginning, with totals.
-func at(tens int, reads, writes, failed uint64) Sample {
-	m := Sample{At: time.Unix(1_700_000_000, 0).Add(time.Duration(tens) * SampleInterval), CPU: time.Duration(tens) * SampleInterval / 2}
+// sampleAt returns a sample with the given totals, taken the given number of intervals after the
+// start.
+func sampleAt(intervals int, reads, writes, failed uint64) Sample {
+	m := Sample{At: time.Unix(1_700_000_000, 0).Add(time.Duration(intervals) * SampleInterval), CPU: time.Duration(intervals) * SampleInterval / 2}
 	m.Methods = []Method{{Name: "Read", Kind: Read}, {Name: "Write", Kind: Write}, {Name: "Look", Kind: Other}}
 	m.Methods[0].Calls.Count, m.Methods[0].Calls.Latencies[3] = reads, reads
 	m.Methods[1].Calls.Count, m.Methods[1].Calls.Failed = writes, failed
-	m.Methods[2].Calls.Count = uint64(tens)
+	m.Methods[2].Calls.Count = uint64(intervals)
 	return m
 }
 
-func TestRecorderTellsRates(t *testing.T) {
-	r := New(at(0, 0, 0, 0))
-	r.Record(at(1, 1000, 0, 0))
-	r.Record(at(2, 1500, 200, 20))
-	r.Record(at(1, 1500, 200, 20)) // the clock was set back
+func TestRecorderComputesRates(t *testing.T) {
+	r := New(sampleAt(0, 0, 0, 0))
+	r.Record(sampleAt(1, 1000, 0, 0))
+	r.Record(sampleAt(2, 1500, 200, 20))
+	r.Record(sampleAt(1, 1500, 200, 20)) // the clock moved backward
 	points := r.Points(10)
 	if len(points) != 2 {
-		t.Fatalf("%d points", len(points))
+		t.Fatalf("got %d points, want 2", len(points))
 	}
 	p := points[1]
 	if p.GetReads().GetRate() != 50 || p.GetWrites().GetRate() != 20 || p.GetWrites().GetFailures() != 2 || p.GetCpu() != 0.5 {
-		t.Errorf("point: %v", p)
+		t.Errorf("unexpected point: %v", p)
 	}
 	if p99 := p.GetReads().GetP99(); p99 < 200e-6 || p99 > 400e-6 {
 		t.Errorf("p99 %g", p99)
 	}
 	methods := r.Methods()
 	if len(methods) != 3 || methods[0].GetCalls().GetRate() != 75 {
-		t.Errorf("methods: %v", methods)
+		t.Errorf("unexpected methods: %v", methods)
 	}
 	for i := range 1000 {
-		r.Record(at(3+i, 1500, 200, 20))
+		r.Record(sampleAt(3+i, 1500, 200, 20))
 	}
-	if len(r.Points(10_000)) != maxPoints || len(r.moments) != recent+1 || len(r.Methods()) != 1 {
-		t.Errorf("%d points, %d moments, methods %v", len(r.Points(10_000)), len(r.moments), r.Methods())
+	if len(r.Points(10_000)) != maxPoints || len(r.samples) != samplesPerMinute+1 || len(r.Methods()) != 1 {
+		t.Errorf("history is not bounded: %d points, %d samples, methods %v", len(r.Points(10_000)), len(r.samples), r.Methods())
 	}
 }
 
-// The map of several nodes against sums that are kept by minute and range.
-func TestHeatOfNodesIsMerged(t *testing.T) {
+// The merged heat map of two nodes must match a model that sums by minute and slot range.
+func TestMergeHeatMap(t *testing.T) {
 	r := rand.New(rand.NewSource(5))
 	start := time.Unix(1_700_000_000, 0)
-	nodes := []*Recorder{New(at(0, 0, 0, 0)), New(at(0, 0, 0, 0))}
+	nodes := []*Recorder{New(sampleAt(0, 0, 0, 0)), New(sampleAt(0, 0, 0, 0))}
 	var reads [2][Slots]uint64
 	var writes [Slots]uint64
 	type cell struct {
@@ -90,20 +91,20 @@ func TestHeatOfNodesIsMerged(t *testing.T) {
 		for i, node := range nodes {
 			reads[i][slot] += n * uint64(i+1)
 			wantReads[c] += uint32(n) * uint32(i+1)
-			node.RecordSlots(now, func(tell func(int, uint64, uint64)) {
+			node.RecordSlots(now, func(yield func(int, uint64, uint64)) {
 				for s := range Slots {
-					tell(s, reads[i][s], writes[s])
+					yield(s, reads[i][s], writes[s])
 				}
 			})
 		}
 	}
 	got := NewHeatMap(now, MaxMinutes)
 	MergeHeatMap(got, nodes[0].HeatMap(now, MaxMinutes))
-	MergeHeatMap(got, nodes[1].HeatMap(now.Add(time.Minute), MaxMinutes)) // its clock is ahead
+	MergeHeatMap(got, nodes[1].HeatMap(now.Add(time.Minute), MaxMinutes)) // this node's clock is ahead
 	for m := range MaxMinutes {
 		for i := range Ranges {
 			c, at := cell{got.GetFirst() + int64(m), i}, m*Ranges+i
-			lost := m == 0 // of the node that is ahead
+			lost := m == 0 // the node that is ahead does not report the first minute
 			if got.Reads[at] != wantReads[c] && !lost || got.Writes[at] != wantWrites[c] {
 				t.Fatalf("minute %d, range %d: %d reads and %d writes, want %d and %d", m, i, got.Reads[at], got.Writes[at], wantReads[c], wantWrites[c])
 			}

@@ -2,14 +2,14 @@ package activity
 
 import "time"
 
-// buckets of times: the first holds what took up to firstBound, each next one up to twice
-// as much, the last all that took longer.
+// The latency histogram is exponential. Its upper bounds start at firstBound and double, and an
+// extra bucket counts everything slower.
 const (
 	buckets    = 18
-	firstBound = 50e-6 // s
+	firstBound = 50e-6 // seconds
 )
 
-// LatencyBounds are the upper bounds of the buckets that have one, in seconds.
+// LatencyBounds returns the upper bounds of the latency buckets, in seconds.
 func LatencyBounds() []float64 {
 	out := make([]float64, buckets)
 	for i := range out {
@@ -18,15 +18,15 @@ func LatencyBounds() []float64 {
 	return out
 }
 
-// CallStats are calls of one kind, counted since the process began.
+// CallStats holds cumulative request counts since the process started.
 type CallStats struct {
 	Count  uint64
-	Failed uint64 // by the server's fault
-	// Latencies counts the calls of each bucket.
+	Failed uint64 // server errors only
+	// Latencies counts the requests in each bucket of LatencyBounds, followed by the slower ones.
 	Latencies [buckets + 1]uint64
 }
 
-// Add adds the calls of another kind.
+// Add adds o to c.
 func (c *CallStats) Add(o *CallStats) {
 	c.Count += o.Count
 	c.Failed += o.Failed
@@ -35,8 +35,8 @@ func (c *CallStats) Add(o *CallStats) {
 	}
 }
 
-// since are the calls that were not counted in old yet.
-func (c *CallStats) since(old *CallStats) CallStats {
+// sub returns c minus old.
+func (c *CallStats) sub(old *CallStats) CallStats {
 	d := CallStats{Count: c.Count - old.Count, Failed: c.Failed - old.Failed}
 	for i := range c.Latencies {
 		d.Latencies[i] = c.Latencies[i] - old.Latencies[i]
@@ -44,8 +44,8 @@ func (c *CallStats) since(old *CallStats) CallStats {
 	return d
 }
 
-// quantile is the time within which the share q of the calls was answered, in seconds. Within
-// a bucket it takes them for evenly spread; what took longer than all bounds counts as the last.
+// quantile estimates the q-quantile of the latency in seconds by interpolating linearly within a
+// bucket. The result is capped at the largest bound.
 func (c *CallStats) quantile(q float64) float64 {
 	var total uint64
 	for _, n := range c.Latencies {
@@ -65,5 +65,4 @@ func (c *CallStats) quantile(q float64) float64 {
 	return lower
 }
 
-// rate is n a second over a time.
-func rate(n uint64, over time.Duration) float64 { return float64(n) / over.Seconds() }
+func perSecond(n uint64, elapsed time.Duration) float64 { return float64(n) / elapsed.Seconds() }

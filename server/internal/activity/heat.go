@@ -7,7 +7,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The heat map has a row a minute and a column for each range of slots: 1.5 MB in all.
+// The heat map has one row per minute and one column per range of slots.
 const (
 	Slots         = 4096
 	SlotsPerRange = 16
@@ -15,22 +15,22 @@ const (
 	MaxMinutes    = 360
 )
 
-// heat is the map. Rows are a ring; one that was not written for MaxMinutes is empty.
-type heat struct {
-	before [Ranges]load[uint64] // totals as of the last record
-	rows   [MaxMinutes]struct {
-		minute int64 // since 1970
+// heatMap is a ring buffer of per-minute counts.
+type heatMap struct {
+	previous [Ranges]load[uint64] // totals at the previous RecordSlots
+	rows     [MaxMinutes]struct {
+		minute int64 // minutes since the Unix epoch
 		ranges [Ranges]load[uint32]
 	}
 }
 
 type load[N uint32 | uint64] struct{ reads, writes N }
 
-// RecordSlots adds what was done since the last call to the present minute. each tells the
-// totals of all slots since the process began.
-func (r *Recorder) RecordSlots(now time.Time, each func(tell func(slot int, reads, writes uint64))) {
+// RecordSlots adds the reads and writes since the previous call to the current minute. The
+// forEachSlot function must yield the cumulative totals of every slot.
+func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot int, reads, writes uint64))) {
 	var totals [Ranges]load[uint64]
-	each(func(slot int, reads, writes uint64) {
+	forEachSlot(func(slot int, reads, writes uint64) {
 		t := &totals[slot/SlotsPerRange]
 		t.reads, t.writes = t.reads+reads, t.writes+writes
 	})
@@ -42,16 +42,15 @@ func (r *Recorder) RecordSlots(now time.Time, each func(tell func(slot int, read
 		row.minute, row.ranges = minute, [Ranges]load[uint32]{}
 	}
 	for i := range totals {
-		t, b, c := &totals[i], &r.heat.before[i], &row.ranges[i]
-		c.reads, c.writes = sum(c.reads, t.reads-b.reads), sum(c.writes, t.writes-b.writes)
+		t, b, c := &totals[i], &r.heat.previous[i], &row.ranges[i]
+		c.reads, c.writes = saturatingAdd(c.reads, t.reads-b.reads), saturatingAdd(c.writes, t.writes-b.writes)
 	}
-	r.heat.before = totals
+	r.heat.previous = totals
 }
 
-// sum stays at the largest number.
-func sum(a uint32, b uint64) uint32 { return uint32(min(uint64(a)+b, math.MaxUint32)) }
+func saturatingAdd(a uint32, b uint64) uint32 { return uint32(min(uint64(a)+b, math.MaxUint32)) }
 
-// HeatMap is the map of the last minutes, the present one included.
+// HeatMap returns the given number of minutes, ending with the current one.
 func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	out := NewHeatMap(now, minutes)
 	r.mu.Lock()
@@ -68,7 +67,7 @@ func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	return out
 }
 
-// NewHeatMap is a map in which nothing was done.
+// NewHeatMap returns an empty heat map that ends with the current minute.
 func NewHeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	return &pb.GetHeatMapResponse{
 		First: now.Unix()/60 - int64(minutes) + 1, Minutes: uint32(minutes), SlotsPerRange: SlotsPerRange,
@@ -76,13 +75,13 @@ func NewHeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	}
 }
 
-// MergeHeatMap adds the map of another node. Each node answers its own reads; all replicas apply each
-// write, so that the one which applied most has them all.
+// MergeHeatMap adds another node's heat map. Reads are summed because one node serves each read.
+// Writes use the maximum because every replica applies each write.
 func MergeHeatMap(into, from *pb.GetHeatMapResponse) {
-	shift := int(from.GetFirst()-into.GetFirst()) * Ranges // clocks may differ, and a minute may have begun
+	shift := int(from.GetFirst()-into.GetFirst()) * Ranges // the nodes may disagree on the current minute
 	for i, n := range from.GetReads() {
 		if at := i + shift; at >= 0 && at < len(into.Reads) {
-			into.Reads[at] = sum(into.Reads[at], uint64(n))
+			into.Reads[at] = saturatingAdd(into.Reads[at], uint64(n))
 		}
 	}
 	for i, n := range from.GetWrites() {

@@ -8,34 +8,35 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// SampleInterval is the time between two moments.
+// SampleInterval is the expected time between calls to Record.
 const SampleInterval = 10 * time.Second
 
 const (
 	maxPoints = int(time.Hour / SampleInterval)
-	// recent is how many moments the figures of methods reach back: a minute.
-	recent = int(time.Minute / SampleInterval)
+	// samplesPerMinute is the window of the per-method stats.
+	samplesPerMinute = int(time.Minute / SampleInterval)
 )
 
-// Kind says in which line of a chart the calls of a method count.
+// Kind selects the chart series that a method counts toward.
 type Kind uint8
 
-// The kinds. Calls of operators are in no line: looking at the figures is not to show in them.
+// Administrative methods are Other and are not charted, so that viewing the console does not affect
+// its charts.
 const (
 	Other Kind = iota
 	Read
 	Write
 )
 
-// Method is a method of the API with its calls since the process began.
+// Method holds the cumulative stats of one RPC method.
 type Method struct {
 	Name  string
 	Kind  Kind
 	Calls CallStats
 }
 
-// Sample is what a node had done up to a time. Methods are always the same ones in the
-// same order.
+// Sample holds a node's cumulative totals at one time. Every sample must list the same methods in
+// the same order.
 type Sample struct {
 	At      time.Time
 	Methods []Method
@@ -43,66 +44,66 @@ type Sample struct {
 	CPU     time.Duration
 }
 
-// Recorder keeps the last hour. Its methods may be called concurrently.
+// Recorder stores the history of one node. It is safe for concurrent use.
 type Recorder struct {
 	mu      sync.Mutex
-	moments []Sample // the last ones, at most recent + 1
+	samples []Sample // the latest samplesPerMinute+1 samples at most
 	points  []*pb.ActivityPoint
-	heat    heat
+	heat    heatMap
 }
 
-// New returns a recorder for a process that has just begun.
-func New(at Sample) *Recorder { return &Recorder{moments: []Sample{at}} }
+// New returns a Recorder that starts from the given sample.
+func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}} }
 
-// Record adds a moment.
-func (r *Recorder) Record(m Sample) {
+// Record adds a point with the rates since the previous sample.
+func (r *Recorder) Record(s Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last := &r.moments[len(r.moments)-1]
-	over := m.At.Sub(last.At)
-	if over <= 0 {
-		return // the clock was set back
+	last := &r.samples[len(r.samples)-1]
+	elapsed := s.At.Sub(last.At)
+	if elapsed <= 0 {
+		return // the clock moved backward
 	}
 	var reads, writes CallStats
-	for i := range m.Methods {
-		done := m.Methods[i].Calls.since(&last.Methods[i].Calls)
-		switch m.Methods[i].Kind {
+	for i := range s.Methods {
+		delta := s.Methods[i].Calls.sub(&last.Methods[i].Calls)
+		switch s.Methods[i].Kind {
 		case Read:
-			reads.Add(&done)
+			reads.Add(&delta)
 		case Write:
-			writes.Add(&done)
+			writes.Add(&delta)
 		}
 	}
-	resp := m.RESP.since(&last.RESP)
+	resp := s.RESP.sub(&last.RESP)
 	r.points = append(r.points, &pb.ActivityPoint{
-		Time: m.At.Unix(), Reads: describe(&reads, over), Writes: describe(&writes, over), Resp: describe(&resp, over),
-		Cpu: (m.CPU - last.CPU).Seconds() / over.Seconds(),
+		Time: s.At.Unix(), Reads: toProto(&reads, elapsed), Writes: toProto(&writes, elapsed), Resp: toProto(&resp, elapsed),
+		Cpu: (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
 	})
 	r.points = slices.Delete(r.points, 0, max(0, len(r.points)-maxPoints))
-	r.moments = append(r.moments, m)
-	r.moments = slices.Delete(r.moments, 0, max(0, len(r.moments)-recent-1))
+	r.samples = append(r.samples, s)
+	r.samples = slices.Delete(r.samples, 0, max(0, len(r.samples)-samplesPerMinute-1))
 }
 
-func describe(c *CallStats, over time.Duration) *pb.CallActivity {
-	return &pb.CallActivity{Rate: rate(c.Count, over), Failures: rate(c.Failed, over), P50: c.quantile(0.5), P99: c.quantile(0.99)}
+func toProto(c *CallStats, elapsed time.Duration) *pb.CallActivity {
+	return &pb.CallActivity{Rate: perSecond(c.Count, elapsed), Failures: perSecond(c.Failed, elapsed), P50: c.quantile(0.5), P99: c.quantile(0.99)}
 }
 
-// Points are the last n.
+// Points returns up to n of the latest points, oldest first.
 func (r *Recorder) Points(n int) []*pb.ActivityPoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.points[max(0, len(r.points)-n):])
 }
 
-// Methods tells of the last minute.
+// Methods returns the stats of the methods that were called in the last minute.
 func (r *Recorder) Methods() []*pb.MethodActivity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	first, last := &r.moments[0], &r.moments[len(r.moments)-1]
+	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
 	var out []*pb.MethodActivity
 	for i := range last.Methods {
-		if done := last.Methods[i].Calls.since(&first.Methods[i].Calls); done.Count > 0 {
-			out = append(out, &pb.MethodActivity{Method: last.Methods[i].Name, Calls: describe(&done, last.At.Sub(first.At))})
+		if delta := last.Methods[i].Calls.sub(&first.Methods[i].Calls); delta.Count > 0 {
+			out = append(out, &pb.MethodActivity{Method: last.Methods[i].Name, Calls: toProto(&delta, last.At.Sub(first.At))})
 		}
 	}
 	return out

@@ -104,7 +104,7 @@ func (b *browser) saveScreenshot(name string) {
 
 // Set LIANA_SCREENSHOTS to a directory to save a screenshot of every page.
 func TestPagesInBrowser(t *testing.T) {
-	conn := newFake()
+	conn := newFakeConn()
 	gateway, err := web.New(web.Config{
 		Conn: conn, Console: New(conn, func(err error) { t.Error(err) }).Handler(), IOTimeout: time.Minute,
 		Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil },
@@ -189,13 +189,13 @@ func checkHeatMapCursor(b *browser) {
 
 func checkRefresh(b *browser) {
 	b.open("/console/")
-	if got := eval[int](b, `look().then(() => document.querySelectorAll("canvas").length)`); got != 3 {
+	if got := eval[int](b, `refresh().then(() => document.querySelectorAll("canvas").length)`); got != 3 {
 		b.t.Errorf("got %d charts after a refresh, want 3", got)
 	}
 	warnings := eval[int](b, `(async () => {
 	  window.fetch = () => Promise.reject(new Error("injected"));
-	  for (let i = 0; i < 3; i++) await look();
-	  return document.getElementById("now").textContent.split("does not answer").length - 1;
+	  for (let i = 0; i < 3; i++) await refresh();
+	  return document.getElementById("now").textContent.split("server unreachable").length - 1;
 	})()`)
 	if warnings != 1 {
 		b.t.Errorf("got %d warnings after three failed refreshes, want 1", warnings)

@@ -12,38 +12,38 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// cachesPage is what stands before the storage, and what is hot and large.
+// cachesPage shows cache stats, hot keys and the longest lists.
 type cachesPage struct {
-	None    string // why there are no caches; empty: there are
-	Tiers   []tier
-	Age     float64 // of what was sampled, at most, on average; s
-	Lag     float64 // of the feeder that is furthest behind; s
-	Checked float64 // samples that were compared with the storage
-	Wrong   float64
-	Open    float64 // Redis servers that are left alone, over all nodes
-	Hot     []hotRow
-	Longest []longRow
-	Silent  []string
+	Disabled     string // why caching is disabled; empty if it is enabled
+	Tiers        []tier
+	Staleness    float64 // mean upper bound on the staleness of audited reads, in seconds
+	Lag          float64 // largest feeder lag, in seconds
+	Audited      float64 // cached results that were compared with storage
+	Mismatches   float64
+	OpenBreakers float64 // Redis circuit breakers, summed over all nodes
+	Hot          []hotKeyRow
+	Longest      []longListRow
+	Unreachable  []string
 }
 
-// tier is one of the places that a read looks at, one after the other.
+// tier holds the stats of one cache tier.
 type tier struct {
-	Name, About  string
-	Hits, Misses float64
-	Reasons      []reason // of misses, the most frequent first
+	Name, Description string
+	Hits, Misses      float64
+	MissReasons       []missReason // most frequent first
 }
 
-type reason struct {
+type missReason struct {
 	Name string
 	N    float64
 }
 
-type hotRow struct {
+type hotKeyRow struct {
 	*pb.HotKey
 	Link string
 }
 
-type longRow struct {
+type longListRow struct {
 	*pb.LongList
 	Link string
 }
@@ -53,93 +53,93 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := cachesPage{Silent: longest.GetUnreachableNodes()}
+	p := cachesPage{Unreachable: longest.GetUnreachableNodes()}
 	for _, l := range longest.GetLists() {
-		p.Longest = append(p.Longest, longRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+directionText(l.GetDirection()))})
+		p.Longest = append(p.Longest, longListRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection()))})
 	}
 	stats, err := c.cache.GetCacheStats(ctx, &pb.GetCacheStatsRequest{})
 	if status.Code(err) == codes.FailedPrecondition {
-		p.None = status.Convert(err).Message()
+		p.Disabled = status.Convert(err).Message()
 		return p, nil
 	}
 	if err != nil {
 		return p, err
 	}
-	p.addFigures(stats.GetNodes())
+	p.addStats(stats.GetNodes())
 	hot, err := c.cache.ListHotKeys(ctx, &pb.ListHotKeysRequest{})
 	if err != nil {
 		return p, err
 	}
 	for _, k := range hot.GetKeys() {
-		p.Hot = append(p.Hot, hotRow{k, exploreLink(k.GetVertex())})
+		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}
 	return p, nil
 }
 
-// addFigures sums up the figures of all nodes.
-func (p *cachesPage) addFigures(nodes []*pb.NodeCacheStats) {
+// addStats aggregates the stats of all nodes.
+func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 	p.Tiers = []tier{
-		{Name: "reader", About: "questions answered without the storage"},
-		{Name: "memory", About: "copies in the memory of gateways"},
-		{Name: "redis", About: "entries in Redis"},
+		{Name: "reader", Description: "queries served by any cache tier"},
+		{Name: "memory", Description: "hot entries in gateway memory"},
+		{Name: "redis", Description: "entries in Redis"},
 	}
 	var ages, samples float64
 	for _, n := range nodes {
-		for _, f := range n.GetStats() {
-			if i := slices.IndexFunc(p.Tiers, func(t tier) bool { return t.Name == f.GetTier() }); i >= 0 {
-				p.Tiers[i].add(f)
+		for _, stat := range n.GetStats() {
+			if i := slices.IndexFunc(p.Tiers, func(t tier) bool { return t.Name == stat.GetTier() }); i >= 0 {
+				p.Tiers[i].add(stat)
 			}
-			switch f.GetTier() + " " + f.GetName() {
+			switch stat.GetTier() + " " + stat.GetName() {
 			case "audit audit_staleness_seconds_total":
-				ages += f.GetValue()
+				ages += stat.GetValue()
 			case "audit audits_total":
-				samples += f.GetValue()
+				samples += stat.GetValue()
 			case "audit audit_matches_total":
-				p.Checked += f.GetValue()
+				p.Audited += stat.GetValue()
 			case "audit audit_mismatches_total":
-				p.Checked += f.GetValue()
-				p.Wrong += f.GetValue()
+				p.Audited += stat.GetValue()
+				p.Mismatches += stat.GetValue()
 			case "feeder lag_seconds":
-				p.Lag = max(p.Lag, f.GetValue())
+				p.Lag = max(p.Lag, stat.GetValue())
 			case "feeder breakers_open", "redis breakers_open":
-				p.Open += f.GetValue()
+				p.OpenBreakers += stat.GetValue()
 			}
 		}
 	}
 	if samples > 0 {
-		p.Age = ages / samples
+		p.Staleness = ages / samples
 	}
 	for i := range p.Tiers {
-		slices.SortFunc(p.Tiers[i].Reasons, func(a, b reason) int { return cmp.Compare(b.N, a.N) })
+		slices.SortFunc(p.Tiers[i].MissReasons, func(a, b missReason) int { return cmp.Compare(b.N, a.N) })
 	}
 }
 
-// add counts a figure of the tier. What the storage was asked is what the reader missed.
-func (t *tier) add(f *pb.CacheStat) {
-	why := f.GetReason()
-	switch f.GetName() {
+// add counts one stat. For the reader tier, every storage read is a miss.
+func (t *tier) add(stat *pb.CacheStat) {
+	cause := stat.GetReason()
+	switch stat.GetName() {
 	case "hits_total":
-		t.Hits += f.GetValue()
+		t.Hits += stat.GetValue()
 		return
 	case "storage_reads_total":
-		why = "asked of the storage"
+		cause = "read from storage"
 	case "linearizable_reads_total":
-		why = "linearizable"
+		cause = "linearizable"
 	case "misses_total":
 		if t.Name == "reader" {
-			return // these are among what the storage was asked
+			return // already counted as storage reads
 		}
 	default:
 		return
 	}
-	t.Misses += f.GetValue()
-	i := slices.IndexFunc(t.Reasons, func(r reason) bool { return r.Name == why })
+	t.Misses += stat.GetValue()
+	i := slices.IndexFunc(t.MissReasons, func(r missReason) bool { return r.Name == cause })
 	if i < 0 {
-		i = len(t.Reasons)
-		t.Reasons = append(t.Reasons, reason{Name: why})
+		i = len(t.MissReasons)
+		t.MissReasons = append(t.MissReasons, missReason{Name: cause})
 	}
-	t.Reasons[i].N += f.GetValue()
+	t.MissReasons[i].N += stat.GetValue()
 }
 
-// All is what the tier was asked for.
-func (t tier) All() float64 { return t.Hits + t.Misses }
+// Lookups returns the sum of hits and misses.
+func (t tier) Lookups() float64 { return t.Hits + t.Misses }

@@ -11,68 +11,68 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// clusterPage is the map of the cluster, and how it is doing.
+// clusterPage shows the nodes, shards, health and load of the cluster.
 type clusterPage struct {
-	Cluster *pb.GetClusterResponse
-	Nodes   []nodeRow
-	Shards  []shardRow
-	Notes   []string // what should worry somebody
-	Total   total
-	Charts  []chart
-	Methods []*pb.MethodActivity // of all nodes, by rate
+	Cluster  *pb.GetClusterResponse
+	Nodes    []nodeRow
+	Shards   []shardRow
+	Warnings []string
+	Total    clusterTotals
+	Charts   []chart
+	Methods  []*pb.MethodActivity // merged across nodes, highest rate first
 }
 
-// nodeRow is a node with what it tells of itself; Own is nil where it does not answer.
+// nodeRow is a row of the node table. Activity is nil if the node is unreachable.
 type nodeRow struct {
 	*pb.ClusterNode
-	Color int
-	Own   *pb.NodeActivity
-	Last  *pb.ActivityPoint
+	Color    int
+	Activity *pb.NodeActivity
+	Last     *pb.ActivityPoint
 }
 
-// shardRow is a shard with a cell for each node.
+// shardRow is a row of the shard table, with one cell per node.
 type shardRow struct {
 	*pb.ClusterShard
-	Cells []*pb.ClusterReplica // nil: the node has none
-	Color int                  // of its leader; -1: it has none
+	Cells []*pb.ClusterReplica // nil if the node has no replica
+	Color int                  // the leader's color, or -1 without a leader
 }
 
-// Slots is the number of its slots.
+// Slots returns the number of slots that the shard owns.
 func (s shardRow) Slots() uint32 { return s.GetLastSlot() - s.GetFirstSlot() + 1 }
 
-// total sums up the last point of all nodes; times are those of the slowest.
-type total struct {
-	Answering, Nodes    int
-	Led, Shards         int
-	Reads, Writes       float64
-	ReadP99, WriteP99   float64
-	Redis, Failures     float64
-	DiskUsed, LeastFree uint64
+// clusterTotals sums the latest points of all nodes. Latencies are those of the slowest node.
+type clusterTotals struct {
+	Reachable, Nodes      int
+	WithLeader, Shards    int
+	Reads, Writes         float64
+	ReadP99, WriteP99     float64
+	Redis, Failures       float64
+	DiskUsed, MinDiskFree uint64
 }
 
-// look asks for the cluster's map and the activity of its nodes.
-func (c *Console) look(ctx context.Context) (cluster *pb.GetClusterResponse, busy *pb.GetActivityResponse, err error) {
+// fetchCluster requests the cluster map and the node activity concurrently.
+func (c *Console) fetchCluster(ctx context.Context) (cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() (err error) {
 		cluster, err = c.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
 		return err
 	})
 	g.Go(func() (err error) {
-		busy, err = c.activity.GetActivity(ctx, &pb.GetActivityRequest{})
+		activity, err = c.activity.GetActivity(ctx, &pb.GetActivityRequest{})
 		return err
 	})
-	return cluster, busy, g.Wait()
+	return cluster, activity, g.Wait()
 }
 
 func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error) {
-	cluster, busy, err := c.look(ctx)
+	cluster, activity, err := c.fetchCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	p := clusterPage{Cluster: cluster, Notes: notes(cluster), Charts: charts(busy.GetNodes()), Methods: methodsOf(busy.GetNodes())}
+	p := clusterPage{Cluster: cluster, Warnings: clusterWarnings(cluster), Charts: buildCharts(activity.GetNodes()), Methods: mergeMethods(activity.GetNodes())}
 	for _, n := range cluster.GetNodes() {
 		if n.GetState() != "removed" {
-			p.addNode(n, busy.GetNodes())
+			p.addNode(n, activity.GetNodes())
 		}
 	}
 	for _, s := range cluster.GetShards() {
@@ -81,39 +81,39 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	return p, nil
 }
 
-// notes lists the health problems, followed by the remarks.
-func notes(cluster *pb.GetClusterResponse) []string {
+// clusterWarnings lists the health problems, followed by the other warnings.
+func clusterWarnings(cluster *pb.GetClusterResponse) []string {
 	var out []string
 	for _, p := range cluster.GetHealth().GetProblems() {
 		text := p.GetCondition()
 		if p.GetNode() != "" {
-			text += " on node " + short(p.GetNode())
+			text += " on node " + abbreviateID(p.GetNode())
 		}
 		out = append(out, text+": "+p.GetMessage())
 	}
 	return append(out, cluster.GetWarnings()...)
 }
 
-func (p *clusterPage) addNode(n *pb.ClusterNode, busy []*pb.NodeActivity) {
+func (p *clusterPage) addNode(n *pb.ClusterNode, activity []*pb.NodeActivity) {
 	row := nodeRow{ClusterNode: n, Color: len(p.Nodes)}
 	p.Total.Nodes++
 	if n.GetReachable() {
-		p.Total.Answering++
+		p.Total.Reachable++
 	}
-	if i := slices.IndexFunc(busy, func(b *pb.NodeActivity) bool { return b.GetNode() == n.GetId() }); i >= 0 {
-		row.Own = busy[i]
-		if points := row.Own.GetPoints(); len(points) > 0 {
+	if i := slices.IndexFunc(activity, func(b *pb.NodeActivity) bool { return b.GetNode() == n.GetId() }); i >= 0 {
+		row.Activity = activity[i]
+		if points := row.Activity.GetPoints(); len(points) > 0 {
 			row.Last = points[len(points)-1]
 		}
-		p.Total.add(row.Own, row.Last)
+		p.Total.add(row.Activity, row.Last)
 	}
 	p.Nodes = append(p.Nodes, row)
 }
 
-func (t *total) add(n *pb.NodeActivity, last *pb.ActivityPoint) {
+func (t *clusterTotals) add(n *pb.NodeActivity, last *pb.ActivityPoint) {
 	t.DiskUsed += n.GetDiskUsedBytes()
-	if free := n.GetDiskFreeBytes(); free > 0 && (t.LeastFree == 0 || free < t.LeastFree) {
-		t.LeastFree = free
+	if free := n.GetDiskFreeBytes(); free > 0 && (t.MinDiskFree == 0 || free < t.MinDiskFree) {
+		t.MinDiskFree = free
 	}
 	t.Reads += last.GetReads().GetRate()
 	t.Writes += last.GetWrites().GetRate()
@@ -140,13 +140,13 @@ func (p *clusterPage) addShard(s *pb.ClusterShard) {
 		}
 	}
 	if s.GetLeader() != "" && !s.GetCatalog() {
-		p.Total.Led++
+		p.Total.WithLeader++
 	}
 	p.Shards = append(p.Shards, row)
 }
 
-// methodsOf puts the methods of all nodes together. Times are those of the slowest node.
-func methodsOf(nodes []*pb.NodeActivity) []*pb.MethodActivity {
+// mergeMethods sums the per-method rates of all nodes. Latencies are those of the slowest node.
+func mergeMethods(nodes []*pb.NodeActivity) []*pb.MethodActivity {
 	var out []*pb.MethodActivity
 	for _, n := range nodes {
 		for _, m := range n.GetMethods() {

@@ -19,7 +19,7 @@ import (
 //go:embed static templates
 var files embed.FS
 
-// Console answers with pages.
+// Console renders the pages of the web console.
 type Console struct {
 	admin    pb.AdminClient
 	activity pb.ActivityClient
@@ -27,41 +27,41 @@ type Console struct {
 	cluster  pb.ClusterClient
 	counters pb.CountersClient
 	graph    pb.GraphClient
-	log      func(error) // of what is a bug
+	logError func(error)
 }
 
-// page is one of the console's.
+// page defines one console page.
 type page struct {
 	Path, Name string
-	// Refresh is the time in seconds after which the page looks again; 0: never.
+	// Refresh is the auto-refresh interval in seconds, or 0 to disable it.
 	Refresh  int
 	template *template.Template
 	load     func(context.Context, *http.Request) (any, error)
 }
 
-// New returns the pages over the calls of conn. log is told of a page that could not be made.
-func New(conn grpc.ClientConnInterface, log func(error)) *Console {
+// New returns a Console that reads its data through conn. It calls logError if a template fails.
+func New(conn grpc.ClientConnInterface, logError func(error)) *Console {
 	return &Console{
 		admin: pb.NewAdminClient(conn), activity: pb.NewActivityClient(conn), cache: pb.NewCacheClient(conn),
-		cluster: pb.NewClusterClient(conn), counters: pb.NewCountersClient(conn), graph: pb.NewGraphClient(conn), log: log,
+		cluster: pb.NewClusterClient(conn), counters: pb.NewCountersClient(conn), graph: pb.NewGraphClient(conn), logError: logError,
 	}
 }
 
 func (c *Console) pages() []page {
 	return []page{
-		{"/console/", "Cluster", 10, parse("cluster.html"), c.loadCluster},
-		{"/console/explore", "Explore", 0, parse("explore.html"), c.loadExplore},
-		{"/console/jobs", "Jobs", 5, parse("jobs.html"), c.loadJobs},
-		{"/console/caches", "Caches", 10, parse("caches.html"), c.loadCaches},
-		{"/console/heat", "Heat map", 30, parse("heat.html"), c.loadHeat},
+		{"/console/", "Cluster", 10, parseTemplate("cluster.html"), c.loadCluster},
+		{"/console/explore", "Explore", 0, parseTemplate("explore.html"), c.loadExplore},
+		{"/console/jobs", "Jobs", 5, parseTemplate("jobs.html"), c.loadJobs},
+		{"/console/caches", "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
+		{"/console/heat", "Heat map", 30, parseTemplate("heat.html"), c.loadHeat},
 	}
 }
 
-func parse(name string) *template.Template {
-	return template.Must(template.New("layout.html").Funcs(formats()).ParseFS(files, "templates/layout.html", "templates/"+name))
+func parseTemplate(name string) *template.Template {
+	return template.Must(template.New("layout.html").Funcs(templateFuncs()).ParseFS(files, "templates/layout.html", "templates/"+name))
 }
 
-// Handler answers for all paths below /console/.
+// Handler serves all paths under /console/.
 func (c *Console) Handler() http.Handler {
 	mux := http.NewServeMux()
 	pages := c.pages()
@@ -79,48 +79,48 @@ func (c *Console) Handler() http.Handler {
 	mux.Handle("GET /console/static/", http.StripPrefix("/console/static/", http.FileServerFS(static)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Content-Security-Policy", policy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set("Referrer-Policy", "no-referrer") // paths name vertices
+		h.Set("Referrer-Policy", "no-referrer") // URLs contain vertex IDs
 		mux.ServeHTTP(w, r)
 	})
 }
 
-// policy lets a page use what this server sends, and nothing from elsewhere.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+// contentSecurityPolicy forbids inline code and resources from other servers.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
-// loadTime bounds what a page may take. A node that does not answer takes 2 s of it.
-const loadTime = 8 * time.Second
+// loadTimeout limits the RPCs of one page. Waiting for an unreachable node takes 2 seconds of it.
+const loadTimeout = 8 * time.Second
 
-// view is what the layout shows.
-type view struct {
+// layoutData is the input of layout.html.
+type layoutData struct {
 	page
-	Pages   []page
-	Problem string // instead of Data, or beside it
-	Data    any
-	Now     time.Time
+	Pages []page
+	Error string // may be set with or without Data
+	Data  any
+	Now   time.Time
 }
 
 func (c *Console) serve(p page, pages []page) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), loadTime)
+		ctx, cancel := context.WithTimeout(r.Context(), loadTimeout)
 		defer cancel()
-		v, code := view{page: p, Pages: pages, Now: time.Now()}, http.StatusOK
+		v, code := layoutData{page: p, Pages: pages, Now: time.Now()}, http.StatusOK
 		var err error
 		if v.Data, err = p.load(ctx, r); err != nil {
-			v.Problem, code = status.Convert(err).Message(), httpCode(status.Code(err))
+			v.Error, code = status.Convert(err).Message(), httpCode(status.Code(err))
 		}
 		var body bytes.Buffer
 		if err := p.template.Execute(&body, v); err != nil {
-			c.log(err)
-			http.Error(w, "the page could not be made; the server's log says why", http.StatusInternalServerError)
+			c.logError(err)
+			http.Error(w, "failed to render the page; see the server log", http.StatusInternalServerError)
 			return
 		}
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
 		w.WriteHeader(code)
-		_, _ = body.WriteTo(w) // the client is gone
+		_, _ = body.WriteTo(w) // fails only if the client has disconnected
 	})
 }
 

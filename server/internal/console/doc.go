@@ -1,3 +1,10 @@
-// Package console is what people see of a cluster in a browser: pages on the HTTP port that
-// read through the API, change nothing, and load nothing from elsewhere.
+// Package console serves a read-only web console under /console/.
+//
+// It gets all data through the public API with the user's credentials. Pages are rendered on the
+// server with html/template, so there is no build step, and everything except the charts works
+// without JavaScript. Pages must be usable with a keyboard and a screen reader, and must not load
+// anything from other servers.
+//
+// Charts use uPlot 1.6.32 (MIT license). To update it, run `npm pack uplot` and replace the files
+// in static/uplot.
 package console

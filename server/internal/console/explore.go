@@ -16,35 +16,35 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// explorePage is a vertex, and one of its lists.
+// explorePage shows a vertex and, optionally, one of its edge lists.
 type explorePage struct {
-	Asked   string // as it was typed
-	Example string // a vertex of the first type
-	Vertex  *pb.Vertex
-	Job     *pb.VertexJob
-	Metrics []*pb.Counter
-	Windows []string
-	Lists   []listRow
-	Open    *openList
+	Query    string // the text in the search box
+	Example  string // placeholder for the search box
+	Vertex   *pb.Vertex
+	Job      *pb.VertexJob
+	Metrics  []*pb.Counter
+	Windows  []string
+	Lists    []listRow
+	Selected *listDetail
 }
 
-// listRow is a list of the vertex, with its length in all and in each window.
+// listRow summarizes one edge list. Counts holds the total, followed by the count in each window.
 type listRow struct {
 	Type      string
 	Direction pb.Direction
 	Counts    []uint64
 	Link      string
-	Open      bool
+	Selected  bool
 }
 
-// openList is a page of a list, and how the list lies in storage.
-type openList struct {
+// listDetail holds one page of an edge list and the list's storage layout.
+type listDetail struct {
 	Type        string
 	Direction   pb.Direction
 	Shape       *pb.GetListShapeResponse
 	Edges       []edgeRow
-	Orders      []choice
-	First, Next string // links; empty: there is none
+	Orders      []option
+	First, Next string // pagination links; empty if not applicable
 }
 
 type edgeRow struct {
@@ -54,36 +54,36 @@ type edgeRow struct {
 	Properties map[string]string
 }
 
-// choice is a link to the same list in another way.
-type choice struct {
+// option is one link in a set of alternatives, such as sort orders.
+type option struct {
 	Name, Link string
-	Chosen     bool
+	Selected   bool
 }
 
-// windows are the times, up to now, in which edges are counted.
+// windows are the recent periods for which edges are counted.
 var windows = []struct {
-	name string
-	long time.Duration
+	name   string
+	length time.Duration
 }{{"24 h", 24 * time.Hour}, {"7 days", 7 * 24 * time.Hour}, {"30 days", 30 * 24 * time.Hour}}
 
 const edgesPerPage = 50
 
 func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error) {
 	q := r.URL.Query()
-	p := explorePage{Asked: strings.TrimSpace(q.Get("vertex"))}
-	answer, err := c.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+	p := explorePage{Query: strings.TrimSpace(q.Get("vertex"))}
+	resp, err := c.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 	if err != nil {
 		return p, err
 	}
-	schema, err := graph.ParseSchema([]byte(answer.GetYaml()))
+	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
 	if err != nil {
 		return p, err
 	}
 	p.Example = schema.VertexTypes()[0].Name + ":42"
-	if p.Asked == "" {
+	if p.Query == "" {
 		return p, nil
 	}
-	if p.Vertex, err = parseVertex(p.Asked); err != nil {
+	if p.Vertex, err = parseVertex(p.Query); err != nil {
 		return p, err
 	}
 	p.addLists(schema, q)
@@ -98,14 +98,14 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		return err
 	})
 	g.Go(func() error { return c.countLists(ctx, &p) })
-	if i := p.opened(); i >= 0 {
+	if i := p.selectedIndex(); i >= 0 {
 		g.Go(func() (err error) {
-			p.Open, err = c.openList(ctx, p.Vertex, &p.Lists[i], q)
+			p.Selected, err = c.loadList(ctx, p.Vertex, &p.Lists[i], q)
 			return err
 		})
 	}
 	if err := g.Wait(); err != nil {
-		p.Vertex = nil // half an answer is none
+		p.Vertex = nil // do not render partial results
 		return p, err
 	}
 	return p, nil
@@ -115,7 +115,7 @@ func parseVertex(text string) (*pb.Vertex, error) {
 	kind, number, _ := strings.Cut(text, ":")
 	id, err := strconv.ParseUint(number, 10, 64)
 	if kind == "" || err != nil {
-		return nil, status.Error(codes.InvalidArgument, "a vertex is written type:id, such as note:7")
+		return nil, status.Error(codes.InvalidArgument, "invalid vertex: use the form type:id, such as note:7")
 	}
 	return &pb.Vertex{Type: kind, Id: id}, nil
 }
@@ -124,8 +124,8 @@ func parseVertex(text string) (*pb.Vertex, error) {
 func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	add := func(def *graph.EdgeTypeDef, d pb.Direction) {
 		l := listRow{Type: def.Name, Direction: d}
-		name := def.Name + ":" + directionText(d)
-		l.Link, l.Open = exploreLink(p.Vertex, "list", name), q.Get("list") == name
+		name := def.Name + ":" + formatDirection(d)
+		l.Link, l.Selected = exploreLink(p.Vertex, "list", name), q.Get("list") == name
 		p.Lists = append(p.Lists, l)
 	}
 	kind, _ := schema.VertexType(p.Vertex.GetType())
@@ -139,27 +139,27 @@ func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	}
 }
 
-func (p *explorePage) opened() int {
+func (p *explorePage) selectedIndex() int {
 	for i := range p.Lists {
-		if p.Lists[i].Open {
+		if p.Lists[i].Selected {
 			return i
 		}
 	}
 	return -1
 }
 
-// exploreLink leads to a vertex; more are pairs of names and values.
-func exploreLink(v *pb.Vertex, more ...string) string {
-	q := url.Values{"vertex": {vertexText(v)}}
-	for i := 0; i+1 < len(more); i += 2 {
-		if more[i+1] != "" {
-			q.Set(more[i], more[i+1])
+// exploreLink returns the URL of a vertex. The params alternate between names and values.
+func exploreLink(v *pb.Vertex, params ...string) string {
+	q := url.Values{"vertex": {formatVertex(v)}}
+	for i := 0; i+1 < len(params); i += 2 {
+		if params[i+1] != "" {
+			q.Set(params[i], params[i+1])
 		}
 	}
 	return "/console/explore?" + q.Encode()
 }
 
-// countLists fills the counts of all lists: in all, and in each window.
+// countLists fills in the Counts of all lists.
 func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	if len(p.Lists) == 0 {
 		return nil
@@ -184,7 +184,7 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	now := time.Now()
 	for _, w := range windows {
 		p.Windows = append(p.Windows, w.name)
-		from := now.Add(-w.long).UnixMicro()
+		from := now.Add(-w.length).UnixMicro()
 		req.Window = &pb.Window{Since: &from}
 		if err := add(); err != nil {
 			return err
@@ -193,22 +193,22 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	return nil
 }
 
-// orders are those in which a list can be read, by their names in links.
+// orders lists the sort orders with their query parameter values and labels.
 var orders = []struct {
 	name, text string
 	order      pb.Order
-}{{"", "newest", pb.Order_NEWEST_FIRST}, {"oldest", "oldest", pb.Order_OLDEST_FIRST}, {"id", "by id", pb.Order_ID_ASCENDING}}
+}{{"", "newest", pb.Order_NEWEST_FIRST}, {"oldest", "oldest", pb.Order_OLDEST_FIRST}, {"id", "by ID", pb.Order_ID_ASCENDING}}
 
-func (c *Console) openList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*openList, error) {
-	out := &openList{Type: l.Type, Direction: l.Direction}
-	name := l.Type + ":" + directionText(l.Direction)
+func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*listDetail, error) {
+	out := &listDetail{Type: l.Type, Direction: l.Direction}
+	name := l.Type + ":" + formatDirection(l.Direction)
 	req := &pb.ListEdgesRequest{Vertex: v, Type: l.Type, Direction: l.Direction, PageSize: edgesPerPage, PageToken: q.Get("page")}
 	for _, o := range orders {
-		chosen := q.Get("order") == o.name
-		if chosen {
+		selected := q.Get("order") == o.name
+		if selected {
 			req.Order = o.order
 		}
-		out.Orders = append(out.Orders, choice{o.text, exploreLink(v, "list", name, "order", o.name), chosen})
+		out.Orders = append(out.Orders, option{o.text, exploreLink(v, "list", name, "order", o.name), selected})
 	}
 	var err error
 	if out.Shape, err = c.activity.GetListShape(ctx, &pb.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction}); err != nil {

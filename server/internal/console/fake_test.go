@@ -15,31 +15,31 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fake is a connection to a cluster of three nodes that has something to show on every page.
-type fake struct {
+// fakeConn simulates a three-node cluster that has data for every page.
+type fakeConn struct {
 	grpc.ClientConnInterface
-	answers map[string]func(req proto.Message) (proto.Message, error)
+	handlers map[string]func(req proto.Message) (proto.Message, error)
 }
 
-func (f *fake) Invoke(_ context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
-	answer, ok := f.answers[method]
+func (f *fakeConn) Invoke(_ context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
+	handler, ok := f.handlers[method]
 	if !ok {
-		return status.Errorf(codes.Unimplemented, "the fake has no %s", method)
+		return status.Errorf(codes.Unimplemented, "no fake handler for %s", method)
 	}
-	m, err := answer(req.(proto.Message))
+	m, err := handler(req.(proto.Message))
 	if err == nil {
 		proto.Merge(reply.(proto.Message), m)
 	}
 	return err
 }
 
-// hostile is what somebody may put where text of users is kept.
-const hostile = `</script><script>alert("x")</script><img src=x onerror=alert(1)>'"`
+// xssPayload is placed in fields that users control.
+const xssPayload = `</script><script>alert("x")</script><img src=x onerror=alert(1)>'"`
 
 var nodeIDs = []string{"3f0c51d2a9", "91be7704cd", "d4e8a12f63"}
 
-func newFake() *fake {
-	f := &fake{answers: map[string]func(proto.Message) (proto.Message, error){}}
+func newFakeConn() *fakeConn {
+	f := &fakeConn{handlers: map[string]func(proto.Message) (proto.Message, error){}}
 	for method, m := range map[string]proto.Message{
 		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML()},
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
@@ -66,16 +66,16 @@ func newFake() *fake {
 		}},
 		pb.Activity_GetHeatMap_FullMethodName: fakeHeat(),
 	} {
-		f.answers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
+		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
 	}
-	f.answers[pb.Graph_CountEdgesBatch_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+	f.handlers[pb.Graph_CountEdgesBatch_FullMethodName] = func(req proto.Message) (proto.Message, error) {
 		out := &pb.CountEdgesBatchResponse{}
 		for i := range req.(*pb.CountEdgesBatchRequest).GetLists() {
 			out.Counts = append(out.Counts, uint64(1234*(i+1)))
 		}
 		return out, nil
 	}
-	f.answers[pb.Graph_ListEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) { return fakePage(req.(*pb.ListEdgesRequest)) }
+	f.handlers[pb.Graph_ListEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) { return fakePage(req.(*pb.ListEdgesRequest)) }
 	return f
 }
 
@@ -87,7 +87,7 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 	for i := range uint64(edgesPerPage) {
 		e := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1000 + i}, Type: req.GetType(), Dst: req.GetVertex(), Time: time.Now().Add(-time.Duration(i) * time.Hour).UnixMicro()}
 		if i%7 == 0 {
-			e.Properties = map[string]string{"device": "phone", "note": hostile}
+			e.Properties = map[string]string{"device": "phone", "note": xssPayload}
 		}
 		out.Edges = append(out.Edges, e)
 	}
@@ -95,8 +95,8 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 }
 
 func fakeCluster() *pb.GetClusterResponse {
-	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Warnings: []string{"Shard 2 waits for a node with room: " + hostile}}
-	c.Health = &pb.Health{State: "unhealthy", Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: hostile}}}
+	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Warnings: []string{"Shard 2 is waiting for a node with free space: " + xssPayload}}
+	c.Health = &pb.Health{State: "unhealthy", Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: xssPayload}}}
 	for i, id := range nodeIDs {
 		c.Nodes = append(c.Nodes, &pb.ClusterNode{
 			Id: id, GrpcAddr: fmt.Sprintf("10.0.0.%d:7400", i+1), State: "active", Reachable: true, Zone: string(rune('a' + i)), Replicas: 4, Leaders: uint32(2 - i%2), Roles: []string{"gateway", "storage"},

@@ -14,18 +14,19 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// formats are the functions of the templates. What has nothing to say is a dash.
-func formats() template.FuncMap {
+// templateFuncs returns the formatting functions that templates use.
+func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"count": count, "rate": rateText, "took": took, "size": size, "short": short, "at": at,
-		"percent": percent, "vertex": vertexText, "direction": directionText, "method": methodText, "state": stateText,
+		"count": formatCount, "rate": formatRate, "seconds": formatSeconds, "size": formatBytes,
+		"short": abbreviateID, "time": formatTime, "percent": formatPercent, "vertex": formatVertex,
+		"direction": formatDirection, "method": formatMethod, "state": formatState,
 	}
 }
 
-const nothing = "–"
+const noValue = "–"
 
-// count groups the digits of a whole number.
-func count(v any) string {
+// formatCount formats any number as an integer with thousands separators.
+func formatCount(v any) string {
 	switch n := reflect.ValueOf(v); {
 	case n.CanFloat():
 		return humanize.Commaf(math.Round(n.Float()))
@@ -36,21 +37,20 @@ func count(v any) string {
 	}
 }
 
-func rateText(v float64) string {
+func formatRate(v float64) string {
 	switch {
 	case v == 0:
 		return "0"
 	case v < 10:
 		return strconv.FormatFloat(v, 'f', 1, 64)
 	}
-	return count(v)
+	return formatCount(v)
 }
 
-// took is a time in seconds.
-func took(v float64) string {
+func formatSeconds(v float64) string {
 	switch {
 	case v == 0:
-		return nothing
+		return noValue
 	case v < 0.001:
 		return fmt.Sprintf("%.0f µs", v*1e6)
 	case v < 0.01:
@@ -61,44 +61,46 @@ func took(v float64) string {
 	return fmt.Sprintf("%.1f s", v)
 }
 
-func size(v uint64) string {
+func formatBytes(v uint64) string {
 	if v == 0 {
-		return nothing
+		return noValue
 	}
 	return humanize.Bytes(v)
 }
 
-// shortID is how much of a node's id tells it from others.
-const shortID = 8
+// shortIDLen is the length of the ID prefix that is displayed.
+const shortIDLen = 8
 
-func short(id string) string {
+func abbreviateID(id string) string {
 	if id == "" {
-		return nothing
+		return noValue
 	}
-	return id[:min(len(id), shortID)]
+	return id[:min(len(id), shortIDLen)]
 }
 
-// at is a time in microseconds since 1970.
-func at(micros int64) string { return time.UnixMicro(micros).UTC().Format("2006-01-02 15:04:05") }
+// formatTime formats Unix microseconds in UTC.
+func formatTime(micros int64) string {
+	return time.UnixMicro(micros).UTC().Format("2006-01-02 15:04:05")
+}
 
-func percent(part, whole float64) string {
+func formatPercent(part, whole float64) string {
 	if whole == 0 {
-		return nothing
+		return noValue
 	}
-	return strconv.FormatFloat(100*part/whole, 'f', 1, 64) + " %"
+	return strconv.FormatFloat(100*part/whole, 'f', 1, 64) + "%"
 }
 
-func vertexText(v *pb.Vertex) string { return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10) }
+func formatVertex(v *pb.Vertex) string { return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10) }
 
-func directionText(d pb.Direction) string {
+func formatDirection(d pb.Direction) string {
 	if d == pb.Direction_IN {
 		return "in"
 	}
 	return "out"
 }
 
-func methodText(name string) string { return strings.TrimPrefix(name, "liana.v1.") }
+func formatMethod(name string) string { return strings.TrimPrefix(name, "liana.v1.") }
 
-func stateText(s pb.VertexState) string {
+func formatState(s pb.VertexState) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "VERTEX_"))
 }

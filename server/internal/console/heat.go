@@ -10,17 +10,17 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// heatPage is where in the slots was read and written, and when.
+// heatPage shows reads and writes by slot range and minute.
 type heatPage struct {
-	Times  []choice
-	Map    heatMap
-	Top    []hotRange
-	Silent []string
+	Periods     []option
+	Map         heatMap
+	Top         []hotRange
+	Unreachable []string
 }
 
-// heatMap is drawn by console.js from its JSON.
+// heatMap is embedded in the page as JSON and drawn by console.js.
 type heatMap struct {
-	First         int64       `json:"first"` // in minutes since 1970
+	First         int64       `json:"first"` // minutes since the Unix epoch
 	Minutes       int         `json:"minutes"`
 	SlotsPerRange int         `json:"slotsPerRange"`
 	Reads         []uint32    `json:"reads"`
@@ -34,18 +34,18 @@ type slotOwner struct {
 	Last  uint32 `json:"last"`
 }
 
-// hotRange is a range of slots with what was done in it a minute, on average.
+// hotRange holds the average reads and writes per minute of a slot range.
 type hotRange struct {
 	First, Last   int
 	Shard         uint32
 	Reads, Writes float64
 }
 
-// topRanges is how many the table shows.
+// topRanges is the number of rows in the table of hottest slots.
 const topRanges = 12
 
-// heatTimes are the times that can be chosen, in minutes.
-var heatTimes = []struct {
+// heatPeriods lists the selectable periods. The first is the default.
+var heatPeriods = []struct {
 	text    string
 	minutes int
 }{{"1 h", 60}, {"3 h", 180}, {"6 h", 360}}
@@ -53,10 +53,10 @@ var heatTimes = []struct {
 func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	p := heatPage{}
 	minutes, _ := strconv.Atoi(r.URL.Query().Get("minutes"))
-	if !slices.ContainsFunc(p.choose(minutes), func(c choice) bool { return c.Chosen }) {
-		minutes = heatTimes[0].minutes
+	if !slices.ContainsFunc(p.periodOptions(minutes), func(c option) bool { return c.Selected }) {
+		minutes = heatPeriods[0].minutes
 	}
-	p.Times = p.choose(minutes)
+	p.Periods = p.periodOptions(minutes)
 	heat, err := c.activity.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Silent = heat.GetUnreachableNodes()
+	p.Unreachable = heat.GetUnreachableNodes()
 	p.Map = heatMap{
 		First: heat.GetFirst(), Minutes: int(heat.GetMinutes()), SlotsPerRange: int(heat.GetSlotsPerRange()),
 		Reads: heat.GetReads(), Writes: heat.GetWrites(),
@@ -79,15 +79,15 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	return p, nil
 }
 
-func (heatPage) choose(minutes int) []choice {
-	var out []choice
-	for _, t := range heatTimes {
-		out = append(out, choice{t.text, "/console/heat?minutes=" + strconv.Itoa(t.minutes), t.minutes == minutes})
+func (heatPage) periodOptions(minutes int) []option {
+	var out []option
+	for _, t := range heatPeriods {
+		out = append(out, option{t.text, "/console/heat?minutes=" + strconv.Itoa(t.minutes), t.minutes == minutes})
 	}
 	return out
 }
 
-// hottest are the ranges in which most was done.
+// hottest returns the ranges with the most reads and writes.
 func (m *heatMap) hottest() []hotRange {
 	if m.Minutes == 0 || m.SlotsPerRange == 0 {
 		return nil

@@ -9,11 +9,11 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// jobsPage is what is at work in the background.
+// jobsPage shows the running background jobs.
 type jobsPage struct {
 	Vertices  []jobRow
 	Backfills []*pb.Backfill
-	Shards    []*pb.ClusterShard // that move or split
+	Shards    []*pb.ClusterShard // shards that are moving or splitting
 }
 
 type jobRow struct {

@@ -7,130 +7,136 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Backend is the domain as the port uses it.
+// Backend stores the counters.
 type Backend interface {
 	Schema() *graph.Schema
-	// Timeline is the number that the cluster's tokens carry.
+	// Timeline returns the timeline of current consistency tokens. A restore changes it.
 	Timeline() uint64
-	// EditCounters makes edits, those of one shard together and in their order. An error
-	// means that nothing was changed.
+	// EditCounters applies the edits of each shard atomically and in order. An error means that
+	// nothing was changed.
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
 }
 
-// step is how one reply is made of the results of a batch.
-type step struct {
+// replyFunc writes a command's reply, given the results of its edits.
+type replyFunc func(c *conn, s *pendingReply, res []graph.EditResult)
+
+// pendingReply describes how to build a command's reply once its batch has been executed.
+type pendingReply struct {
 	cmd      *command
-	from, to int // edits of the batch
-	reply    func(c *conn, s *step, res []graph.EditResult)
-	// What reply needs beside.
+	from, to int // the command's range in batch.edits
+	render   replyFunc
+	// The remaining fields are arguments for render.
 	n    int64
 	text string
 	args [][]byte
 }
 
-// batch gathers commands that are executed together.
+// batch holds pipelined commands that are executed together.
 type batch struct {
-	schema *graph.Schema // under which it was planned
+	schema *graph.Schema // the schema used to plan the commands
 
-	steps []step
-	edits []graph.CounterEdit
-	// heads marks the first edit of each key, where a command has several keys with
-	// several edits each.
-	heads []bool
-	// whole are the edits that belong to one transaction each; nothing comes between them.
-	whole   []span
-	results []graph.EditResult
-	refs    []graph.CounterRef
+	replies []pendingReply
+	edits   []graph.CounterEdit
+	// startsKey[i] is true if edits[i] is the first edit for its Redis key. Commands such as DEL
+	// count keys, and a key can have several edits.
+	startsKey []bool
+	// transactions holds the ranges of edits that must be applied in one backend call.
+	transactions []span
+	results      []graph.EditResult
+	refs         []graph.CounterRef
 }
 
-// Bounds of a batch. A pipeline of more is several batches, one after the other.
+// A pipeline that exceeds these limits is executed as several consecutive batches.
 const (
-	maxSteps = 4096
-	maxEdits = 4096 // of one call
+	maxBatchCommands = 4096
+	maxEdits         = 4096 // per backend call
 )
 
-func (b *batch) full() bool { return len(b.steps) >= maxSteps || len(b.edits) >= maxEdits }
+func (b *batch) isFull() bool { return len(b.replies) >= maxBatchCommands || len(b.edits) >= maxEdits }
 
-// reset empties a batch for its next use, whoever's that is.
+// reset clears the batch so that any connection can reuse it.
 func (b *batch) reset() {
-	clear(b.steps)
+	clear(b.replies)
 	clear(b.edits)
 	clear(b.results)
 	b.schema = nil
-	b.steps, b.edits, b.heads, b.whole, b.results = b.steps[:0], b.edits[:0], b.heads[:0], b.whole[:0], b.results[:0]
+	b.replies, b.edits, b.startsKey, b.transactions, b.results = b.replies[:0], b.edits[:0], b.startsKey[:0], b.transactions[:0], b.results[:0]
 }
 
-// large: it grew with one huge command, and is not kept.
-func (b *batch) large() bool { return cap(b.edits) > 4*maxEdits || cap(b.steps) > 4*maxSteps }
+// isOversized reports whether the batch has grown too large to return to the pool.
+func (b *batch) isOversized() bool {
+	return cap(b.edits) > 4*maxEdits || cap(b.replies) > 4*maxBatchCommands
+}
 
-func (b *batch) edit(e graph.CounterEdit) {
+func (b *batch) addEdit(e graph.CounterEdit) {
 	b.edits = append(b.edits, e)
-	b.heads = append(b.heads, true)
+	b.startsKey = append(b.startsKey, true)
 }
 
-// more adds an edit of the key of the edit before.
-func (b *batch) more(e graph.CounterEdit) {
+// addEditToKey adds an edit that belongs to the same Redis key as the previous one.
+func (b *batch) addEditToKey(e graph.CounterEdit) {
 	b.edits = append(b.edits, e)
-	b.heads = append(b.heads, false)
+	b.startsKey = append(b.startsKey, false)
 }
 
-// cutBack takes edits and steps off again, from these on.
-func (b *batch) cutBack(steps, edits int) {
-	b.steps, b.edits, b.heads = b.steps[:steps], b.edits[:edits], b.heads[:edits]
+// truncate keeps only the given numbers of replies and edits.
+func (b *batch) truncate(replies, edits int) {
+	b.replies, b.edits, b.startsKey = b.replies[:replies], b.edits[:edits], b.startsKey[:edits]
 }
 
-// reading reports whether an edit can be answered without the log.
-func (b *batch) reading(i int) bool {
+// isPlainRead reports whether edit i is a read outside any transaction.
+func (b *batch) isPlainRead(i int) bool {
 	if b.edits[i].Kind != counter.Read {
 		return false
 	}
-	for _, w := range b.whole {
-		if i >= w.from && i < w.to {
+	for _, tx := range b.transactions {
+		if i >= tx.from && i < tx.to {
 			return false
 		}
 	}
 	return true
 }
 
-// execute fills results. Reads before the first write and after the last are ordinary reads,
-// which caches and followers may answer; those between go through the log with the writes,
-// so that they see what comes before them and not what comes after.
-func (b *batch) execute(ctx context.Context, d Backend, s *graph.Session) {
+// execute fills in b.results. Reads before the first write and after the last are ordinary reads,
+// which caches and followers may serve. Reads between writes go through the Raft log with them,
+// which preserves their order without splitting the log entry.
+func (b *batch) execute(ctx context.Context, backend Backend, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {
 		b.results = make([]graph.EditResult, n)
 	}
 	b.results = b.results[:n]
 	first, last := 0, n
-	for first < n && b.reading(first) {
+	for first < n && b.isPlainRead(first) {
 		first++
 	}
-	for last > first && b.reading(last-1) {
+	for last > first && b.isPlainRead(last-1) {
 		last--
 	}
-	b.read(ctx, d, s, 0, first)
+	b.read(ctx, backend, s, 0, first)
 	for from := first; from < last; {
-		to := b.end(from, last)
-		b.write(ctx, d, s, from, to)
+		to := b.chunkEnd(from, last)
+		b.write(ctx, backend, s, from, to)
 		from = to
 	}
-	b.read(ctx, d, s, last, n)
+	b.read(ctx, backend, s, last, n)
 }
 
-// end is where a call that begins at from ends: at most maxEdits on, and in no transaction.
-func (b *batch) end(from, last int) int {
+// chunkEnd returns the end of the backend call that starts at from. A call has at most maxEdits
+// edits and does not split a transaction.
+func (b *batch) chunkEnd(from, last int) int {
 	to := min(from+maxEdits, last)
-	for _, w := range b.whole {
-		if w.from > from && w.from < to && w.to > to {
-			return w.from
+	for _, tx := range b.transactions {
+		if tx.from > from && tx.from < to && tx.to > to {
+			return tx.from
 		}
 	}
 	return to
 }
 
-func (b *batch) write(ctx context.Context, d Backend, s *graph.Session, from, to int) {
-	res, err := d.EditCounters(ctx, b.edits[from:to])
+func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
+	res, err := backend.EditCounters(ctx, b.edits[from:to])
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}
@@ -141,18 +147,18 @@ func (b *batch) write(ctx context.Context, d Backend, s *graph.Session, from, to
 	}
 }
 
-func (b *batch) read(ctx context.Context, d Backend, s *graph.Session, from, to int) {
+func (b *batch) read(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
 	for ; from < to; from += maxEdits {
-		b.readSome(ctx, d, s, from, min(to, from+maxEdits))
+		b.readChunk(ctx, backend, s, from, min(to, from+maxEdits))
 	}
 }
 
-func (b *batch) readSome(ctx context.Context, d Backend, s *graph.Session, from, to int) {
+func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
 	b.refs = b.refs[:0]
 	for i := from; i < to; i++ {
 		b.refs = append(b.refs, b.edits[i].Counter)
 	}
-	values, token, err := d.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(b.refs)}, b.refs)
+	values, token, err := backend.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(b.refs)}, b.refs)
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}

@@ -11,46 +11,44 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Commands on the connection and the server.
-
-// version is what of Redis the port answers like.
-const version = "7.0.0"
+// redisVersion is the Redis version that the server emulates.
+const redisVersion = "7.0.0"
 
 func planPing(p *planner, args [][]byte) {
 	switch len(args) {
 	case 1:
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.simple("PONG") })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.simple("PONG") })
 	case 2:
-		p.add(replyArg).args = slices.Clone(args[1:])
+		p.addReply(replyArg).args = slices.Clone(args[1:])
 	default:
-		p.fail(arityText("ping"))
+		p.fail(arityError("ping"))
 	}
 }
 
-func planEcho(p *planner, args [][]byte) { p.add(replyArg).args = slices.Clone(args[1:]) }
+func planEcho(p *planner, args [][]byte) { p.addReply(replyArg).args = slices.Clone(args[1:]) }
 
-func replyArg(c *conn, s *step, _ []graph.EditResult) { c.w.bulk(s.args[0]) }
+func replyArg(c *conn, s *pendingReply, _ []graph.EditResult) { c.w.bulk(s.args[0]) }
 
-func (c *conn) hello() {
-	c.w.dict(7)
-	c.w.text("server")
-	c.w.text("redis")
-	c.w.text("version")
-	c.w.text(version)
-	c.w.text("proto")
+func (c *conn) writeHello() {
+	c.w.mapHeader(7)
+	c.w.bulkString("server")
+	c.w.bulkString("redis")
+	c.w.bulkString("version")
+	c.w.bulkString(redisVersion)
+	c.w.bulkString("proto")
 	c.w.int(c.proto())
-	c.w.text("id")
+	c.w.bulkString("id")
 	c.w.int(int64(c.id))
-	c.w.text("mode")
-	c.w.text("standalone")
-	c.w.text("role")
-	c.w.text("master")
-	c.w.text("modules")
-	c.w.array(0)
+	c.w.bulkString("mode")
+	c.w.bulkString("standalone")
+	c.w.bulkString("role")
+	c.w.bulkString("master")
+	c.w.bulkString("modules")
+	c.w.arrayHeader(0)
 }
 
 func (c *conn) proto() int64 {
-	if c.w.three {
+	if c.w.resp3 {
 		return 3
 	}
 	return 2
@@ -64,7 +62,7 @@ func planSelect(p *planner, args [][]byte) {
 	case n != 0:
 		p.fail("ERR DB index is out of range")
 	default:
-		p.add(replyOK)
+		p.addReply(replyOK)
 	}
 }
 
@@ -73,48 +71,47 @@ func planDBSize(p *planner, _ [][]byte) {
 }
 
 func planQuit(p *planner, _ [][]byte) {
-	p.last = true
-	p.add(func(c *conn, _ *step, _ []graph.EditResult) {
+	p.quit = true
+	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 		c.w.ok()
 		c.quit = true
 	})
 }
 
 func planReset(p *planner, _ [][]byte) {
-	p.c.tx = transaction{}
-	p.c.forget()
-	_ = p.c.known() // who needs no key is no stranger
-	p.add(func(c *conn, _ *step, _ []graph.EditResult) {
-		c.w.three = false
+	p.conn.tx = transaction{}
+	p.conn.clearCaller()
+	_ = p.conn.checkAuthenticated() // succeeds if no key is required
+	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
+		c.w.resp3 = false
 		empty := ""
 		c.name.Store(&empty)
 		c.w.simple("RESET")
 	})
 }
 
-// planToken is LIANA.TOKEN [token]: what the connection has seen, or what it has to see from
-// now on.
+// planToken handles LIANA.TOKEN [token]. It returns the connection's consistency token, or merges
+// the given token into it.
 func planToken(p *planner, args [][]byte) {
 	switch len(args) {
 	case 1:
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.text(c.session.Token()) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.bulkString(c.session.Token()) })
 	case 2:
-		// Now: reads that follow in the same batch have to respect it.
-		if err := p.c.session.Join(string(args[1])); err != nil {
-			p.fail(p.c.server.host.FormatError(err))
+		// Merge during planning, so that later reads in the same batch respect the token.
+		if err := p.conn.session.Join(string(args[1])); err != nil {
+			p.fail(p.conn.server.host.FormatError(err))
 			return
 		}
-		p.add(replyOK)
+		p.addReply(replyOK)
 	default:
-		p.fail(arityText("liana.token"))
+		p.fail(arityError("liana.token"))
 	}
 }
 
-// maxClientName bounds what a connection is called, in bytes: it is kept, and told with those of all others.
+// maxClientName limits the bytes in a connection name, and so the size of CLIENT LIST.
 const maxClientName = 512
 
-// wrongName returns why a connection cannot be called so, "" where it can.
-func wrongName(name string) (text string) {
+func checkClientName(name string) (errText string) {
 	switch {
 	case len(name) > maxClientName:
 		return fmt.Sprintf("ERR Client names cannot be longer than %d bytes", maxClientName)
@@ -125,59 +122,59 @@ func wrongName(name string) (text string) {
 }
 
 func planClient(p *planner, args [][]byte) {
-	sub := lower(echo(args[1], maxEcho))
+	sub := lower(truncate(args[1], maxEcho))
 	arity, known := map[string]int{
 		"id": 2, "getname": 2, "setname": 3, "setinfo": 4, "info": 2, "list": -2, "no-evict": 3, "no-touch": 3,
 	}[sub]
 	if !known {
-		p.fail("ERR unknown subcommand '" + string(echo(args[1], maxEcho)) + "'. Try CLIENT HELP.")
+		p.fail("ERR unknown subcommand '" + string(truncate(args[1], maxEcho)) + "'. Try CLIENT HELP.")
 		return
 	}
-	if !(&command{arity: arity}).takes(len(args)) {
-		p.fail(arityText("client|" + sub))
+	if !matchesArity(arity, len(args)) {
+		p.fail(arityError("client|" + sub))
 		return
 	}
 	switch sub {
 	case "id":
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.int(int64(c.id)) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.int(int64(c.id)) })
 	case "getname":
-		p.add(replyName)
+		p.addReply(replyName)
 	case "setname":
 		name := string(args[2])
-		if text := wrongName(name); text != "" {
-			p.fail(text)
+		if errText := checkClientName(name); errText != "" {
+			p.fail(errText)
 			return
 		}
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) {
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 			c.name.Store(&name)
 			c.w.ok()
 		})
 	case "info":
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.verbatim(c.describe()) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.verbatim(c.clientInfo()) })
 	case "list":
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.verbatim(c.server.list()) })
-	default: // what a library is called, and what is about evicting
-		p.add(replyOK)
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.verbatim(c.server.clientList()) })
+	default: // SETINFO, NO-EVICT and NO-TOUCH are accepted and ignored
+		p.addReply(replyOK)
 	}
 }
 
-func replyName(c *conn, _ *step, _ []graph.EditResult) {
+func replyName(c *conn, _ *pendingReply, _ []graph.EditResult) {
 	if name := *c.name.Load(); name != "" {
-		c.w.text(name)
+		c.w.bulkString(name)
 		return
 	}
 	c.w.null()
 }
 
-// describe is a connection as CLIENT INFO and LIST show it.
-func (c *conn) describe() string {
+// clientInfo returns the connection's line in CLIENT INFO and CLIENT LIST.
+func (c *conn) clientInfo() string {
 	now := time.Now()
 	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d idle=%d flags=N db=0 cmds=%d\n",
-		c.id, c.net.RemoteAddr(), c.net.LocalAddr(), *c.name.Load(), int(now.Sub(c.since).Seconds()),
+		c.id, c.net.RemoteAddr(), c.net.LocalAddr(), *c.name.Load(), int(now.Sub(c.connectedAt).Seconds()),
 		int(now.Sub(time.UnixMicro(c.lastSeen.Load())).Seconds()), c.commands.Load())
 }
 
-// settings are what CONFIG GET tells: those that clients and redis-benchmark look at.
+// settings returns the CONFIG GET values that client libraries and redis-benchmark request.
 func (s *Server) settings() [][2]string {
 	return [][2]string{
 		{"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", "1"}, {"maxmemory", "0"},
@@ -188,20 +185,20 @@ func (s *Server) settings() [][2]string {
 }
 
 func planConfig(p *planner, args [][]byte) {
-	sub := lower(echo(args[1], maxEcho))
+	sub := lower(truncate(args[1], maxEcho))
 	switch {
 	case sub == "get" && len(args) > 2:
-		p.add(replyConfig).args = slices.Clone(args[2:])
+		p.addReply(replyConfig).args = slices.Clone(args[2:])
 	case sub == "get":
-		p.fail(arityText("config|get"))
+		p.fail(arityError("config|get"))
 	case sub == "set" || sub == "rewrite" || sub == "resetstat":
-		p.fail("ERR CONFIG " + strings.ToUpper(sub) + " is not supported: settings are those of lianad")
+		p.fail("ERR CONFIG " + strings.ToUpper(sub) + " is not supported: change the lianad configuration instead")
 	default:
-		p.fail("ERR unknown subcommand '" + string(echo(args[1], maxEcho)) + "'. Try CONFIG HELP.")
+		p.fail("ERR unknown subcommand '" + string(truncate(args[1], maxEcho)) + "'. Try CONFIG HELP.")
 	}
 }
 
-func replyConfig(c *conn, s *step, _ []graph.EditResult) {
+func replyConfig(c *conn, s *pendingReply, _ []graph.EditResult) {
 	var found [][2]string
 	for _, kv := range c.server.settings() {
 		for _, pattern := range s.args {
@@ -211,9 +208,9 @@ func replyConfig(c *conn, s *step, _ []graph.EditResult) {
 			}
 		}
 	}
-	c.w.dict(len(found))
+	c.w.mapHeader(len(found))
 	for _, kv := range found {
-		c.w.text(kv[0])
-		c.w.text(kv[1])
+		c.w.bulkString(kv[0])
+		c.w.bulkString(kv[1])
 	}
 }

@@ -8,52 +8,54 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Commands on the expiry of keys.
-
-func isUnit(b []byte) bool { return is(b, "EX") || is(b, "PX") || is(b, "EXAT") || is(b, "PXAT") }
-
-// sameUnit reports whether an option is a unit that may follow one: the same may come again,
-// and the last counts, as in Redis.
-func sameUnit(b []byte, before string) bool {
-	return isUnit(b) && (before == "" || is(b, before))
+func isUnit(b []byte) bool {
+	return equalFold(b, "EX") || equalFold(b, "PX") || equalFold(b, "EXAT") || equalFold(b, "PXAT")
 }
 
-// unitOf says what a number of a unit comes to: µs each, and whether it counts from now.
-func unitOf(unit string) (each int64, fromNow bool) {
-	each = 1000
+// isCompatibleUnit reports whether b is an expiry option that may follow previous. As in Redis, the
+// same option may be repeated, and its last value applies.
+func isCompatibleUnit(b []byte, previous string) bool {
+	return isUnit(b) && (previous == "" || equalFold(b, previous))
+}
+
+// parseUnit returns the microseconds per unit of EX, PX, EXAT or PXAT, and whether the time is
+// relative.
+func parseUnit(unit string) (unitMicros int64, fromNow bool) {
+	unitMicros = 1000
 	if unit = strings.ToUpper(unit); unit[0] == 'E' {
-		each = 1_000_000
+		unitMicros = 1_000_000
 	}
-	return each, !strings.HasSuffix(unit, "AT")
+	return unitMicros, !strings.HasSuffix(unit, "AT")
 }
 
-// expiry reads the expiry of a value that is set, which must be positive.
-func (p *planner) expiry(unit string, amount []byte) (at int64, bad string) {
+// parseExpiry converts the expiry option of a command such as SET to Unix microseconds. The amount
+// must be positive.
+func (p *planner) parseExpiry(unit string, amount []byte) (at int64, errText string) {
 	n, ok := parseInt64(amount)
 	if !ok {
 		return 0, errInteger
 	}
-	if at, ok = p.instant(unit, n); n <= 0 || !ok {
-		return 0, p.badExpiry()
+	if at, ok = p.expiryTime(unit, n); n <= 0 || !ok {
+		return 0, p.invalidExpiryError()
 	}
 	return at, ""
 }
 
-// badExpiry is the error of a time past all clocks.
-func (p *planner) badExpiry() string {
+func (p *planner) invalidExpiryError() string {
 	return "ERR invalid expire time in '" + p.cmd.name + "' command"
 }
 
-// instant is a moment in µs, at least 1: whatever is before that has come as well.
-func (p *planner) instant(unit string, n int64) (at int64, ok bool) {
-	each, fromNow := unitOf(unit)
+// expiryTime converts n units to Unix microseconds; ok is false on overflow. The result is at least
+// 1, because 0 means no expiry.
+func (p *planner) expiryTime(unit string, n int64) (at int64, ok bool) {
+	unitMicros, fromNow := parseUnit(unit)
 	switch {
-	case n > math.MaxInt64/each, each == 1_000_000 && n < math.MinInt64/1000:
+	case n > math.MaxInt64/unitMicros, unitMicros == 1_000_000 && n < math.MinInt64/1000:
 		return 0, false
-	case n < math.MinInt64/each:
+	case n < math.MinInt64/unitMicros:
 		return 1, true
 	}
-	at = n * each
+	at = n * unitMicros
 	if fromNow {
 		if at > math.MaxInt64-p.now {
 			return 0, false
@@ -68,53 +70,53 @@ func planPExpire(p *planner, args [][]byte)   { p.expire(args, "PX") }
 func planExpireAt(p *planner, args [][]byte)  { p.expire(args, "EXAT") }
 func planPExpireAt(p *planner, args [][]byte) { p.expire(args, "PXAT") }
 
-// expire is [P]EXPIRE[AT] key n [NX|XX|GT|LT].
+// expire handles [P]EXPIRE[AT] key n [NX|XX|GT|LT].
 func (p *planner) expire(args [][]byte, unit string) {
-	cond, bad := expireConditions(args[3:])
+	cond, errText := expireConditions(args[3:])
 	n, ok := parseInt64(args[2])
-	if bad == "" && !ok {
-		bad = errInteger
+	if errText == "" && !ok {
+		errText = errInteger
 	}
-	at, ok := p.instant(unit, n)
-	if bad == "" && !ok {
-		bad = p.badExpiry()
+	at, ok := p.expiryTime(unit, n)
+	if errText == "" && !ok {
+		errText = p.invalidExpiryError()
 	}
-	k, wrong := p.key(args[1])
-	if bad == "" {
-		bad = wrong
+	k, keyErr := p.parseKey(args[1])
+	if errText == "" {
+		errText = keyErr
 	}
-	if bad != "" {
-		p.fail(bad)
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
+	p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
 	if k.isVertex {
-		p.metrics(k.vertex, counter.Read, true)
+		p.editMetrics(k.vertex, counter.Read, true)
 	}
-	p.add(replyExpire)
+	p.addReply(replyExpire)
 }
 
-func replyExpire(c *conn, s *step, res []graph.EditResult) {
-	if onlyHash(res) {
-		c.w.error("ERR the metrics of a vertex do not expire together")
+func replyExpire(c *conn, s *pendingReply, res []graph.EditResult) {
+	if hasOnlyHash(res) {
+		c.w.error("ERR expiry is not supported on the hash of a vertex")
 		return
 	}
 	replyApplied(c, s, res)
 }
 
-func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
+func expireConditions(words [][]byte) (cond counter.Condition, errText string) {
 	for _, w := range words {
 		switch {
-		case is(w, "NX"):
+		case equalFold(w, "NX"):
 			cond |= counter.IfPersistent
-		case is(w, "XX"):
+		case equalFold(w, "XX"):
 			cond |= counter.IfExpiring
-		case is(w, "GT"):
+		case equalFold(w, "GT"):
 			cond |= counter.IfLater
-		case is(w, "LT"):
+		case equalFold(w, "LT"):
 			cond |= counter.IfEarlier
 		default:
-			return 0, "ERR Unsupported option " + string(echo(w, maxEcho))
+			return 0, "ERR Unsupported option " + string(truncate(w, maxEcho))
 		}
 	}
 	if cond&counter.IfPersistent != 0 && cond != counter.IfPersistent {
@@ -127,58 +129,60 @@ func expireConditions(words [][]byte) (cond counter.Condition, bad string) {
 }
 
 func planPersist(p *planner, args [][]byte) {
-	ref, bad := p.number(args[1])
-	if bad != "" {
-		p.fail(bad)
+	ref, errText := p.stringKey(args[1])
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Expire, If: counter.IfExpiring})
-	p.add(replyApplied)
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Expire, If: counter.IfExpiring})
+	p.addReply(replyApplied)
 }
 
-func planTTL(p *planner, args [][]byte)         { p.remaining(args, replyTTL) }
-func planPTTL(p *planner, args [][]byte)        { p.remaining(args, replyPTTL) }
-func planExpireTime(p *planner, args [][]byte)  { p.remaining(args, replyExpireTime) }
-func planPExpireTime(p *planner, args [][]byte) { p.remaining(args, replyPExpireTime) }
+func planTTL(p *planner, args [][]byte)         { p.readExpiry(args, replyTTL) }
+func planPTTL(p *planner, args [][]byte)        { p.readExpiry(args, replyPTTL) }
+func planExpireTime(p *planner, args [][]byte)  { p.readExpiry(args, replyExpireTime) }
+func planPExpireTime(p *planner, args [][]byte) { p.readExpiry(args, replyPExpireTime) }
 
-func (p *planner) remaining(args [][]byte, reply func(*conn, *step, []graph.EditResult)) {
-	k, bad := p.key(args[1])
-	if bad != "" {
-		p.fail(bad)
+func (p *planner) readExpiry(args [][]byte, reply replyFunc) {
+	k, errText := p.parseKey(args[1])
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.look(k)
-	p.add(reply).n = p.now
+	p.readKey(k)
+	p.addReply(reply).n = p.now
 }
 
-// Answers for a key that is not there, and for one that does not expire.
+// Redis uses these TTL values for a missing key and for a key without an expiry.
 const (
-	ttlAbsent  = -2
-	ttlLasting = -1
+	ttlAbsent   = -2
+	ttlNoExpiry = -1
 )
 
-func replyTTL(c *conn, s *step, res []graph.EditResult) {
-	ttl(c, res, s.n, 1_000_000)
+func replyTTL(c *conn, s *pendingReply, res []graph.EditResult) {
+	writeTTL(c, res, s.n, 1_000_000)
 }
 
-func replyPTTL(c *conn, s *step, res []graph.EditResult) { ttl(c, res, s.n, 1000) }
+func replyPTTL(c *conn, s *pendingReply, res []graph.EditResult) { writeTTL(c, res, s.n, 1000) }
 
-func replyExpireTime(c *conn, _ *step, res []graph.EditResult) { ttl(c, res, 0, 1_000_000) }
+func replyExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) {
+	writeTTL(c, res, 0, 1_000_000)
+}
 
-func replyPExpireTime(c *conn, _ *step, res []graph.EditResult) { ttl(c, res, 0, 1000) }
+func replyPExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) { writeTTL(c, res, 0, 1000) }
 
-// ttl answers the time to an expiry since a moment, in units of each µs. Seconds are rounded
-// from milliseconds, as Redis rounds them.
-func ttl(c *conn, res []graph.EditResult, since, each int64) {
+// writeTTL writes a key's expiry relative to since, in units of unitMicros. Like Redis, it rounds
+// milliseconds to the nearest second.
+func writeTTL(c *conn, res []graph.EditResult, since, unitMicros int64) {
 	b := res[0].Before
 	switch {
-	case onlyHash(res):
-		c.w.int(ttlLasting)
+	case hasOnlyHash(res):
+		c.w.int(ttlNoExpiry)
 	case !b.Exists:
 		c.w.int(ttlAbsent)
 	case b.ExpireAt == 0:
-		c.w.int(ttlLasting)
-	case each == 1000:
+		c.w.int(ttlNoExpiry)
+	case unitMicros == 1000:
 		c.w.int(max(0, b.ExpireAt-since) / 1000)
 	default:
 		c.w.int((max(0, b.ExpireAt-since)/1000 + 500) / 1000)

@@ -7,74 +7,73 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Commands on hashes: the metrics of a vertex.
-
-// hash reads the key of a command on hashes that only reads or removes. A key that names
-// no vertex has no fields; where it holds a number, the command is of the wrong type. done:
-// the command is planned, none being its answer.
-func (p *planner) hash(name []byte, none func(*conn, *step, []graph.EditResult)) (v graph.Vertex, done bool) {
-	k, bad := p.key(name)
+// hashKey returns the vertex that a hash command addresses. If the key is not a vertex, hashKey
+// plans the reply itself and returns done: WRONGTYPE if the key holds a number, and ifMissing
+// otherwise.
+func (p *planner) hashKey(name []byte, ifMissing replyFunc) (v graph.Vertex, done bool) {
+	k, errText := p.parseKey(name)
 	switch {
-	case bad != "":
-		p.fail(bad)
+	case errText != "":
+		p.fail(errText)
 		return v, true
 	case !k.isVertex:
-		p.look(k)
-		p.add(func(c *conn, s *step, res []graph.EditResult) {
+		p.readKey(k)
+		p.addReply(func(c *conn, s *pendingReply, res []graph.EditResult) {
 			if res[0].Before.Exists {
 				c.w.error(errWrongType)
 				return
 			}
-			none(c, s, nil)
+			ifMissing(c, s, nil)
 		})
 		return v, true
 	}
 	return k.vertex, false
 }
 
-// toHash is hash for a command that writes: what is no vertex is refused.
-func (p *planner) toHash(name []byte) (v graph.Vertex, done bool) {
-	return p.hash(name, func(c *conn, _ *step, _ []graph.EditResult) { c.w.error(errNoVertex) })
+// writableHashKey is like hashKey, but a key that is not a vertex is an error.
+func (p *planner) writableHashKey(name []byte) (v graph.Vertex, done bool) {
+	return p.hashKey(name, func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.error(errNoVertex) })
 }
 
-// metric finds a metric by its name. For a write the bad text says why it cannot be written.
-func (p *planner) metric(v graph.Vertex, name []byte) (ref graph.CounterRef, bad string) {
+// lookupMetric resolves a hash field. errText is set if the metric cannot be written; ref.Metric is
+// 0 if it does not exist.
+func (p *planner) lookupMetric(v graph.Vertex, name []byte) (ref graph.CounterRef, errText string) {
 	def, ok := p.schema.Metric(v.Type, string(name))
 	switch {
 	case !ok:
-		return ref, "ERR the schema has no such metric of " + p.schema.VertexTypeName(v.Type)
+		return ref, "ERR unknown metric for vertex type " + p.schema.VertexTypeName(v.Type)
 	case def.Derived:
-		bad = "ERR " + def.Name + " is derived from edges and cannot be written"
+		errText = "ERR " + def.Name + " is derived from edges and cannot be written"
 	}
-	return graph.CounterRef{Vertex: v, Metric: def.ID}, bad
+	return graph.CounterRef{Vertex: v, Metric: def.ID}, errText
 }
 
 func planHIncrBy(p *planner, args [][]byte) {
-	by, ok := parseInt64(args[3])
+	delta, ok := parseInt64(args[3])
 	if !ok {
 		p.fail(errInteger)
 		return
 	}
-	v, done := p.toHash(args[1])
+	v, done := p.writableHashKey(args[1])
 	if done {
 		return
 	}
-	ref, bad := p.metric(v, args[2])
-	if bad != "" {
-		p.fail(bad)
+	ref, errText := p.lookupMetric(v, args[2])
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: by})
-	p.add(replyValue)
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: delta})
+	p.addReply(replyValue)
 }
 
-// planHSet is HSET and HMSET key field value [field value ...].
+// planHSet handles HSET and HMSET key field value [field value ...].
 func planHSet(p *planner, args [][]byte) {
 	if len(args)%2 != 0 {
-		p.fail(arityText(p.cmd.name))
+		p.fail(arityError(p.cmd.name))
 		return
 	}
-	v, done := p.toHash(args[1])
+	v, done := p.writableHashKey(args[1])
 	if done {
 		return
 	}
@@ -84,28 +83,28 @@ func planHSet(p *planner, args [][]byte) {
 		}
 	}
 	if p.cmd.name == "hmset" {
-		p.add(replyOK)
+		p.addReply(replyOK)
 		return
 	}
-	p.add(replyNew)
+	p.addReply(replyCreated)
 }
 
 func (p *planner) putMetric(v graph.Vertex, name, value []byte, cond counter.Condition) bool {
-	ref, bad := p.metric(v, name)
+	ref, errText := p.lookupMetric(v, name)
 	n, ok := parseInt64(value)
-	if bad == "" && !ok {
-		bad = errInteger
+	if errText == "" && !ok {
+		errText = errInteger
 	}
-	if bad != "" {
-		p.fail(bad)
+	if errText != "" {
+		p.fail(errText)
 		return false
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Put, If: cond, Value: n})
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Put, If: cond, Value: n})
 	return true
 }
 
-// replyNew answers how many counters there are more than before.
-func replyNew(c *conn, _ *step, res []graph.EditResult) {
+// replyCreated writes the number of fields that the command created.
+func replyCreated(c *conn, _ *pendingReply, res []graph.EditResult) {
 	n := int64(0)
 	for i := range res {
 		if res[i].Changed && !res[i].Before.Exists {
@@ -116,107 +115,105 @@ func replyNew(c *conn, _ *step, res []graph.EditResult) {
 }
 
 func planHSetNX(p *planner, args [][]byte) {
-	v, done := p.toHash(args[1])
+	v, done := p.writableHashKey(args[1])
 	if !done && p.putMetric(v, args[2], args[3], counter.IfAbsent) {
-		p.add(replyApplied)
+		p.addReply(replyApplied)
 	}
 }
 
 func planHDel(p *planner, args [][]byte) {
-	v, done := p.hash(args[1], replyZero)
+	v, done := p.hashKey(args[1], replyZero)
 	if done {
 		return
 	}
 	for _, name := range args[2:] {
-		ref, bad := p.metric(v, name)
+		ref, errText := p.lookupMetric(v, name)
 		switch {
-		case bad != "" && ref.Metric != 0: // derived
-			p.fail(bad)
+		case errText != "" && ref.Metric != 0: // a derived metric
+			p.fail(errText)
 			return
-		case bad == "":
-			p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Remove})
+		case errText == "":
+			p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Remove})
 		}
 	}
-	p.add(replyRemoved)
+	p.addReply(replyRemoved)
 }
 
-func planHGet(p *planner, args [][]byte)    { p.field(args, replyNull, replyBefore) }
-func planHExists(p *planner, args [][]byte) { p.field(args, replyZero, replyExisting) }
+func planHGet(p *planner, args [][]byte)    { p.readField(args, replyNull, replyOldValue) }
+func planHExists(p *planner, args [][]byte) { p.readField(args, replyZero, replyExisting) }
 
-func replyNull(c *conn, _ *step, _ []graph.EditResult) { c.w.null() }
+func replyNull(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.null() }
 
-// field plans the read of one field; none is the answer where it cannot be there.
-func (p *planner) field(args [][]byte, none, reply func(*conn, *step, []graph.EditResult)) {
-	v, done := p.hash(args[1], none)
+// readField plans reading one field. It uses ifMissing if the schema has no such field.
+func (p *planner) readField(args [][]byte, ifMissing, reply replyFunc) {
+	v, done := p.hashKey(args[1], ifMissing)
 	if done {
 		return
 	}
-	ref, _ := p.metric(v, args[2])
+	ref, _ := p.lookupMetric(v, args[2])
 	if ref.Metric == 0 {
-		p.add(none)
+		p.addReply(ifMissing)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
-	p.add(reply)
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
+	p.addReply(reply)
 }
 
 func planHMGet(p *planner, args [][]byte) {
 	n := len(args) - 2
-	v, done := p.hash(args[1], replyNulls(n))
+	v, done := p.hashKey(args[1], replyNulls(n))
 	if done {
 		return
 	}
 	for _, name := range args[2:] {
-		if ref, _ := p.metric(v, name); ref.Metric != 0 {
-			p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
+		if ref, _ := p.lookupMetric(v, name); ref.Metric != 0 {
+			p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
 		}
 	}
-	s := p.add(replyFields)
+	s := p.addReply(replyFields)
 	s.args, s.n = slices.Clone(args[2:]), int64(v.Type)
 }
 
-func replyNulls(n int) func(*conn, *step, []graph.EditResult) {
-	return func(c *conn, _ *step, _ []graph.EditResult) {
-		c.w.array(n)
+func replyNulls(n int) replyFunc {
+	return func(c *conn, _ *pendingReply, _ []graph.EditResult) {
+		c.w.arrayHeader(n)
 		for range n {
 			c.w.null()
 		}
 	}
 }
 
-// replyFields answers fields in the order in which they were asked for, those that the
-// schema does not have among them.
-func replyFields(c *conn, s *step, res []graph.EditResult) {
-	c.w.array(len(s.args))
+// replyFields writes the values in request order, with null for fields that are not in the schema.
+func replyFields(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.arrayHeader(len(s.args))
 	for _, name := range s.args {
-		if _, ok := c.b.schema.Metric(graph.VertexType(s.n), string(name)); !ok || len(res) == 0 {
+		if _, ok := c.batch.schema.Metric(graph.VertexType(s.n), string(name)); !ok || len(res) == 0 {
 			c.w.null()
 			continue
 		}
-		replyBefore(c, s, res)
+		replyOldValue(c, s, res)
 		res = res[1:]
 	}
 }
 
-func planHGetAll(p *planner, args [][]byte) { p.fields(args, replyEmptyDict, replyPairs) }
-func planHKeys(p *planner, args [][]byte)   { p.fields(args, replyEmpty, replyNames) }
-func planHVals(p *planner, args [][]byte)   { p.fields(args, replyEmpty, replyValues) }
-func planHLen(p *planner, args [][]byte)    { p.fields(args, replyZero, replyLen) }
+func planHGetAll(p *planner, args [][]byte) { p.readAllFields(args, replyEmptyMap, replyPairs) }
+func planHKeys(p *planner, args [][]byte)   { p.readAllFields(args, replyEmpty, replyNames) }
+func planHVals(p *planner, args [][]byte)   { p.readAllFields(args, replyEmpty, replyValues) }
+func planHLen(p *planner, args [][]byte)    { p.readAllFields(args, replyZero, replyLen) }
 
-func replyEmptyDict(c *conn, _ *step, _ []graph.EditResult) { c.w.dict(0) }
+func replyEmptyMap(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.mapHeader(0) }
 
-// fields plans the read of all fields of a hash, in the order of the schema.
-func (p *planner) fields(args [][]byte, none, reply func(*conn, *step, []graph.EditResult)) {
-	v, done := p.hash(args[1], none)
+// readAllFields plans reading all fields of a hash in schema order.
+func (p *planner) readAllFields(args [][]byte, ifMissing, reply replyFunc) {
+	v, done := p.hashKey(args[1], ifMissing)
 	if done {
 		return
 	}
-	p.metrics(v, counter.Read, true)
-	p.add(reply).n = int64(v.Type)
+	p.editMetrics(v, counter.Read, true)
+	p.addReply(reply).n = int64(v.Type)
 }
 
-// present counts the fields that are there.
-func present(res []graph.EditResult) (n int) {
+func countExisting(res []graph.EditResult) (n int) {
 	for i := range res {
 		if res[i].Before.Exists {
 			n++
@@ -225,36 +222,36 @@ func present(res []graph.EditResult) (n int) {
 	return n
 }
 
-func replyPairs(c *conn, s *step, res []graph.EditResult) {
-	c.w.dict(present(res))
-	c.eachField(s, res, true, true)
+func replyPairs(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.mapHeader(countExisting(res))
+	c.writeFields(s, res, true, true)
 }
 
-func replyNames(c *conn, s *step, res []graph.EditResult) {
-	c.w.array(present(res))
-	c.eachField(s, res, true, false)
+func replyNames(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.arrayHeader(countExisting(res))
+	c.writeFields(s, res, true, false)
 }
 
-func replyValues(c *conn, s *step, res []graph.EditResult) {
-	c.w.array(present(res))
-	c.eachField(s, res, false, true)
+func replyValues(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.arrayHeader(countExisting(res))
+	c.writeFields(s, res, false, true)
 }
 
-func replyLen(c *conn, _ *step, res []graph.EditResult) { c.w.int(int64(present(res))) }
+func replyLen(c *conn, _ *pendingReply, res []graph.EditResult) { c.w.int(int64(countExisting(res))) }
 
-// eachField writes names and values of the fields that are there.
-func (c *conn) eachField(s *step, res []graph.EditResult, names, values bool) {
-	edits := c.b.edits[s.from:s.to]
+// writeFields writes the names, the values or both of the fields that exist.
+func (c *conn) writeFields(s *pendingReply, res []graph.EditResult, names, values bool) {
+	edits := c.batch.edits[s.from:s.to]
 	for i := range res {
 		if !res[i].Before.Exists {
 			continue
 		}
 		if names {
-			def, _ := c.b.schema.MetricByID(graph.VertexType(s.n), edits[i].Counter.Metric)
-			c.w.text(def.Name)
+			def, _ := c.batch.schema.MetricByID(graph.VertexType(s.n), edits[i].Counter.Metric)
+			c.w.bulkString(def.Name)
 		}
 		if values {
-			c.w.number(res[i].Before.Value)
+			c.w.bulkInt(res[i].Before.Value)
 		}
 	}
 }

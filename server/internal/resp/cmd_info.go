@@ -10,29 +10,28 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// planInfo is INFO [section ...].
+// planInfo handles INFO [section ...].
 func planInfo(p *planner, args [][]byte) {
 	var wanted []string
 	for _, a := range args[1:] {
 		wanted = append(wanted, lower(a))
 	}
-	p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.verbatim(c.server.info(wanted)) })
+	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.verbatim(c.server.info(wanted)) })
 }
 
-// infoSection is a part of INFO.
 type infoSection struct {
 	name  string
 	lines []string
 }
 
 func (s *Server) info(wanted []string) string {
-	every := len(wanted) == 0
+	all := len(wanted) == 0
 	for _, w := range wanted {
-		every = every || w == "all" || w == "default" || w == "everything"
+		all = all || w == "all" || w == "default" || w == "everything"
 	}
 	var b strings.Builder
-	for _, sec := range s.sections() {
-		if !every && !slices.Contains(wanted, strings.ToLower(sec.name)) {
+	for _, sec := range s.infoSections() {
+		if !all && !slices.Contains(wanted, strings.ToLower(sec.name)) {
 			continue
 		}
 		if b.Len() > 0 {
@@ -46,31 +45,31 @@ func (s *Server) info(wanted []string) string {
 	return b.String()
 }
 
-func (s *Server) sections() []infoSection {
-	f := s.Stats()
+func (s *Server) infoSections() []infoSection {
+	st := s.Stats()
 	var calls uint64
 	var stats []string
-	for _, c := range f.Commands {
+	for _, c := range st.Commands {
 		calls += c.Calls
 		if c.Calls > 0 {
 			stats = append(stats, fmt.Sprintf("cmdstat_%s:calls=%d,failed_calls=%d", c.Name, c.Calls, c.Errors))
 		}
 	}
-	uptime := int(time.Since(s.since).Seconds())
+	uptime := int(time.Since(s.startedAt).Seconds())
 	return []infoSection{
 		{"Server", []string{
-			"redis_version:" + version, "redis_mode:standalone", "server_name:liana", "liana_version:" + s.host.Version(),
+			"redis_version:" + redisVersion, "redis_mode:standalone", "server_name:liana", "liana_version:" + s.host.Version(),
 			fmt.Sprintf("process_id:%d", os.Getpid()), fmt.Sprintf("tcp_port:%d", s.port()),
 			fmt.Sprintf("uptime_in_seconds:%d", uptime), fmt.Sprintf("uptime_in_days:%d", uptime/86400),
 		}},
 		{"Clients", []string{
-			fmt.Sprintf("connected_clients:%d", f.Connections), fmt.Sprintf("maxclients:%d", s.cfg.MaxConnections),
+			fmt.Sprintf("connected_clients:%d", st.Connections), fmt.Sprintf("maxclients:%d", s.cfg.MaxConnections),
 		}},
-		{"Memory", []string{fmt.Sprintf("mem_clients_normal:%d", f.BufferBytes), "maxmemory:0", "maxmemory_policy:noeviction"}},
+		{"Memory", []string{fmt.Sprintf("mem_clients_normal:%d", st.BufferBytes), "maxmemory:0", "maxmemory_policy:noeviction"}},
 		{"Persistence", []string{"loading:0", "aof_enabled:1", "aof_last_write_status:ok"}},
 		{"Stats", []string{
-			fmt.Sprintf("total_connections_received:%d", f.Accepted), fmt.Sprintf("total_commands_processed:%d", calls),
-			fmt.Sprintf("rejected_connections:%d", f.Rejected),
+			fmt.Sprintf("total_connections_received:%d", st.Accepted), fmt.Sprintf("total_commands_processed:%d", calls),
+			fmt.Sprintf("rejected_connections:%d", st.Rejected),
 		}},
 		{"Replication", []string{"role:master", "connected_slaves:0"}},
 		{"Commandstats", stats},
@@ -81,96 +80,96 @@ func (s *Server) sections() []infoSection {
 
 func planCommand(p *planner, args [][]byte) {
 	if len(args) == 1 {
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.writeCommands(c.server.catalog.all) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.writeCommands(c.server.commands.all) })
 		return
 	}
-	sub, names := lower(echo(args[1], maxEcho)), args[2:]
+	sub, names := lower(truncate(args[1], maxEcho)), args[2:]
 	switch sub {
 	case "count":
 		if len(names) > 0 {
-			p.fail(arityText("command|count"))
+			p.fail(arityError("command|count"))
 			return
 		}
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) { c.w.int(int64(len(c.server.catalog.all))) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.int(int64(len(c.server.commands.all))) })
 	case "info":
-		p.add(replyCommandInfo).args = slices.Clone(names)
+		p.addReply(replyCommandInfo).args = slices.Clone(names)
 	case "docs":
-		p.add(replyCommandDocs).args = slices.Clone(names)
+		p.addReply(replyCommandDocs).args = slices.Clone(names)
 	case "list":
-		p.add(func(c *conn, _ *step, _ []graph.EditResult) {
-			c.w.array(len(c.server.catalog.all))
-			for _, cmd := range c.server.catalog.all {
-				c.w.text(cmd.name)
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
+			c.w.arrayHeader(len(c.server.commands.all))
+			for _, cmd := range c.server.commands.all {
+				c.w.bulkString(cmd.name)
 			}
 		})
 	default:
-		p.fail("ERR unknown subcommand '" + string(echo(args[1], maxEcho)) + "'. Try COMMAND HELP.")
+		p.fail("ERR unknown subcommand '" + string(truncate(args[1], maxEcho)) + "'. Try COMMAND HELP.")
 	}
 }
 
-func replyCommandInfo(c *conn, s *step, _ []graph.EditResult) {
+func replyCommandInfo(c *conn, s *pendingReply, _ []graph.EditResult) {
 	if len(s.args) == 0 {
-		c.writeCommands(c.server.catalog.all)
+		c.writeCommands(c.server.commands.all)
 		return
 	}
 	cmds := make([]*command, len(s.args))
 	for i, name := range s.args {
-		cmds[i] = c.server.catalog.find(name)
+		cmds[i] = c.server.commands.find(name)
 	}
 	c.writeCommands(cmds)
 }
 
 func (c *conn) writeCommands(cmds []*command) {
-	c.w.array(len(cmds))
+	c.w.arrayHeader(len(cmds))
 	for _, cmd := range cmds {
 		c.writeCommand(cmd)
 	}
 }
 
-// writeCommand writes the ten parts that Redis 7 tells of a command; nil is none.
+// writeCommand writes the ten fields of Redis 7's COMMAND INFO reply, or null if cmd is nil.
 func (c *conn) writeCommand(cmd *command) {
 	if cmd == nil {
-		if c.w.three {
+		if c.w.resp3 {
 			c.w.null()
 		} else {
-			c.w.b = append(c.w.b, "*-1\r\n"...)
+			c.w.buf = append(c.w.buf, "*-1\r\n"...)
 		}
 		return
 	}
-	c.w.array(10)
-	c.w.text(cmd.name)
+	c.w.arrayHeader(10)
+	c.w.bulkString(cmd.name)
 	c.w.int(int64(cmd.arity))
-	flags := cmd.words()
-	c.w.set(len(flags))
+	flags := cmd.flagList()
+	c.w.setHeader(len(flags))
 	for _, f := range flags {
 		c.w.simple(f)
 	}
-	c.w.int(int64(cmd.first))
-	c.w.int(int64(cmd.last))
-	c.w.int(int64(cmd.step))
-	c.w.set(0)   // categories of access
-	c.w.array(0) // tips
-	c.w.array(0) // specifications of keys
-	c.w.array(0) // subcommands
+	c.w.int(int64(cmd.firstKey))
+	c.w.int(int64(cmd.lastKey))
+	c.w.int(int64(cmd.keyStep))
+	c.w.setHeader(0)   // ACL categories
+	c.w.arrayHeader(0) // tips
+	c.w.arrayHeader(0) // key specifications
+	c.w.arrayHeader(0) // subcommands
 }
 
-func replyCommandDocs(c *conn, s *step, _ []graph.EditResult) {
-	cmds := c.server.catalog.all
+func replyCommandDocs(c *conn, s *pendingReply, _ []graph.EditResult) {
+	cmds := c.server.commands.all
 	if len(s.args) > 0 {
 		cmds = nil
 		for _, name := range s.args {
-			if cmd := c.server.catalog.find(name); cmd != nil {
+			if cmd := c.server.commands.find(name); cmd != nil {
 				cmds = append(cmds, cmd)
 			}
 		}
 	}
-	c.w.dict(len(cmds))
+	c.w.mapHeader(len(cmds))
 	for _, cmd := range cmds {
-		c.w.text(cmd.name)
-		c.w.dict(2)
-		c.w.text("summary")
-		c.w.text(cmd.summary)
-		c.w.text("group")
-		c.w.text("generic")
+		c.w.bulkString(cmd.name)
+		c.w.mapHeader(2)
+		c.w.bulkString("summary")
+		c.w.bulkString(cmd.summary)
+		c.w.bulkString("group")
+		c.w.bulkString("generic")
 	}
 }

@@ -5,40 +5,38 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Commands on keys, whatever they hold.
+func planDel(p *planner, args [][]byte)    { p.editKeys(args[1:], counter.Remove, replyRemoved) }
+func planExists(p *planner, args [][]byte) { p.editKeys(args[1:], counter.Read, replyExisting) }
 
-func planDel(p *planner, args [][]byte)    { p.each(args[1:], counter.Remove, replyRemoved) }
-func planExists(p *planner, args [][]byte) { p.each(args[1:], counter.Read, replyExisting) }
-
-func (p *planner) each(names [][]byte, kind counter.EditKind, reply func(*conn, *step, []graph.EditResult)) {
+func (p *planner) editKeys(names [][]byte, kind counter.EditKind, reply replyFunc) {
 	for _, name := range names {
-		k, bad := p.key(name)
-		if bad != "" {
-			p.fail(bad)
+		k, errText := p.parseKey(name)
+		if errText != "" {
+			p.fail(errText)
 			return
 		}
-		p.all(k, kind, kind == counter.Read)
+		p.editKey(k, kind, kind == counter.Read)
 	}
-	p.add(reply)
+	p.addReply(reply)
 }
 
-func replyRemoved(c *conn, s *step, res []graph.EditResult) {
-	c.w.int(c.keysWhere(s, res, func(r *graph.EditResult) bool { return r.Changed }))
+func replyRemoved(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.int(c.countKeys(s, res, func(r *graph.EditResult) bool { return r.Changed }))
 }
 
-func replyExisting(c *conn, s *step, res []graph.EditResult) {
-	c.w.int(c.keysWhere(s, res, func(r *graph.EditResult) bool { return r.Before.Exists }))
+func replyExisting(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.int(c.countKeys(s, res, func(r *graph.EditResult) bool { return r.Before.Exists }))
 }
 
-// keysWhere counts the keys of which an edit is as asked.
-func (c *conn) keysWhere(s *step, res []graph.EditResult, so func(*graph.EditResult) bool) (n int64) {
-	heads := c.b.heads[s.from:s.to]
+// countKeys counts the keys that have at least one matching result.
+func (c *conn) countKeys(s *pendingReply, res []graph.EditResult, match func(*graph.EditResult) bool) (n int64) {
+	startsKey := c.batch.startsKey[s.from:s.to]
 	counted := false
 	for i := range res {
-		if heads[i] {
+		if startsKey[i] {
 			counted = false
 		}
-		if !counted && so(&res[i]) {
+		if !counted && match(&res[i]) {
 			counted = true
 			n++
 		}
@@ -47,20 +45,20 @@ func (c *conn) keysWhere(s *step, res []graph.EditResult, so func(*graph.EditRes
 }
 
 func planType(p *planner, args [][]byte) {
-	k, bad := p.key(args[1])
-	if bad != "" {
-		p.fail(bad)
+	k, errText := p.parseKey(args[1])
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.look(k)
-	p.add(replyType)
+	p.readKey(k)
+	p.addReply(replyType)
 }
 
-func replyType(c *conn, _ *step, res []graph.EditResult) {
+func replyType(c *conn, _ *pendingReply, res []graph.EditResult) {
 	switch {
 	case res[0].Before.Exists:
 		c.w.simple("string")
-	case onlyHash(res):
+	case hasOnlyHash(res):
 		c.w.simple("hash")
 	default:
 		c.w.simple("none")

@@ -7,89 +7,87 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Commands on keys that hold a number.
-
 func planIncr(p *planner, args [][]byte) { p.incr(args[1], 1) }
 func planDecr(p *planner, args [][]byte) { p.incr(args[1], -1) }
 
 func planIncrBy(p *planner, args [][]byte) {
-	if by, ok := parseInt64(args[2]); ok {
-		p.incr(args[1], by)
+	if delta, ok := parseInt64(args[2]); ok {
+		p.incr(args[1], delta)
 		return
 	}
 	p.fail(errInteger)
 }
 
 func planDecrBy(p *planner, args [][]byte) {
-	by, ok := parseInt64(args[2])
+	delta, ok := parseInt64(args[2])
 	switch {
 	case !ok:
 		p.fail(errInteger)
-	case by == math.MinInt64:
+	case delta == math.MinInt64:
 		p.fail("ERR decrement would overflow")
 	default:
-		p.incr(args[1], -by)
+		p.incr(args[1], -delta)
 	}
 }
 
-func (p *planner) incr(name []byte, by int64) {
-	ref, bad := p.number(name)
-	if bad != "" {
-		p.fail(bad)
+func (p *planner) incr(name []byte, delta int64) {
+	ref, errText := p.stringKey(name)
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: by})
-	p.add(replyValue)
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: delta})
+	p.addReply(replyValue)
 }
 
-func replyValue(c *conn, _ *step, res []graph.EditResult) { c.w.int(res[0].Value) }
+func replyValue(c *conn, _ *pendingReply, res []graph.EditResult) { c.w.int(res[0].Value) }
 
-// replyBefore answers what a key held before the command.
-func replyBefore(c *conn, _ *step, res []graph.EditResult) {
+// replyOldValue writes the value that the key had before the command.
+func replyOldValue(c *conn, _ *pendingReply, res []graph.EditResult) {
 	if !res[0].Before.Exists {
 		c.w.null()
 		return
 	}
-	c.w.number(res[0].Before.Value)
+	c.w.bulkInt(res[0].Before.Value)
 }
 
-func planGet(p *planner, args [][]byte) { p.one(args[1], counter.Read, replyBefore) }
+func planGet(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Read, replyOldValue) }
 
-func planGetDel(p *planner, args [][]byte) { p.one(args[1], counter.Remove, replyBefore) }
+func planGetDel(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Remove, replyOldValue) }
 
-// one plans a command that is one edit of a number without arguments.
-func (p *planner) one(name []byte, kind counter.EditKind, reply func(*conn, *step, []graph.EditResult)) {
-	ref, bad := p.number(name)
-	if bad != "" {
-		p.fail(bad)
+// singleEdit plans a command whose only argument is a key.
+func (p *planner) singleEdit(name []byte, kind counter.EditKind, reply replyFunc) {
+	ref, errText := p.stringKey(name)
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(graph.CounterEdit{Counter: ref, Kind: kind})
-	p.add(reply)
+	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: kind})
+	p.addReply(reply)
 }
 
 func planMGet(p *planner, args [][]byte) {
 	for _, a := range args[1:] {
-		ref, bad := p.number(a)
-		if bad != "" {
-			p.fail(bad)
+		ref, errText := p.stringKey(a)
+		if errText != "" {
+			p.fail(errText)
 			return
 		}
-		p.b.edit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
+		p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Read})
 	}
-	p.add(replyMany)
+	p.addReply(replyMany)
 }
 
-func replyMany(c *conn, s *step, res []graph.EditResult) {
-	c.w.array(len(res))
+func replyMany(c *conn, s *pendingReply, res []graph.EditResult) {
+	c.w.arrayHeader(len(res))
 	for i := range res {
-		replyBefore(c, s, res[i:])
+		replyOldValue(c, s, res[i:])
 	}
 }
 
 func planMSet(p *planner, args [][]byte) {
 	if len(args)%2 == 0 {
-		p.fail(arityText("mset"))
+		p.fail(arityError("mset"))
 		return
 	}
 	for i := 1; i < len(args); i += 2 {
@@ -97,57 +95,58 @@ func planMSet(p *planner, args [][]byte) {
 			return
 		}
 	}
-	p.add(replyOK)
+	p.addReply(replyOK)
 }
 
-// put adds an edit that gives a key a value; false: the command has failed.
+// put adds an edit that sets a key. If an argument is invalid, it fails the command and returns
+// false.
 func (p *planner) put(name, value []byte, e graph.CounterEdit) bool {
-	ref, bad := p.number(name)
+	ref, errText := p.stringKey(name)
 	v, ok := parseInt64(value)
-	if bad == "" && !ok {
-		bad = errInteger
+	if errText == "" && !ok {
+		errText = errInteger
 	}
-	if bad != "" {
-		p.fail(bad)
+	if errText != "" {
+		p.fail(errText)
 		return false
 	}
 	e.Counter, e.Kind, e.Value = ref, counter.Put, v
-	p.b.edit(e)
+	p.batch.addEdit(e)
 	return true
 }
 
 func planGetSet(p *planner, args [][]byte) {
 	if p.put(args[1], args[2], graph.CounterEdit{}) {
-		p.add(replyBefore)
+		p.addReply(replyOldValue)
 	}
 }
 
 func planSetNX(p *planner, args [][]byte) {
 	if p.put(args[1], args[2], graph.CounterEdit{If: counter.IfAbsent}) {
-		p.add(replyApplied)
+		p.addReply(replyApplied)
 	}
 }
 
-// replyApplied answers 1 where the edit was not held back.
-func replyApplied(c *conn, _ *step, res []graph.EditResult) {
-	c.w.flag(res[0].Outcome == counter.Applied)
+// replyApplied writes 1 if the edit's condition was met, and 0 otherwise.
+func replyApplied(c *conn, _ *pendingReply, res []graph.EditResult) {
+	c.w.boolInt(res[0].Outcome == counter.Applied)
 }
 
-func planSetEX(p *planner, args [][]byte)  { p.setFor(args, "EX") }
-func planPSetEX(p *planner, args [][]byte) { p.setFor(args, "PX") }
+func planSetEX(p *planner, args [][]byte)  { p.setWithTTL(args, "EX") }
+func planPSetEX(p *planner, args [][]byte) { p.setWithTTL(args, "PX") }
 
-func (p *planner) setFor(args [][]byte, unit string) {
-	at, bad := p.expiry(unit, args[2])
-	if bad != "" {
-		p.fail(bad)
+func (p *planner) setWithTTL(args [][]byte, unit string) {
+	at, errText := p.parseExpiry(unit, args[2])
+	if errText != "" {
+		p.fail(errText)
 		return
 	}
 	if p.put(args[1], args[3], graph.CounterEdit{ExpireAt: at}) {
-		p.add(replyOK)
+		p.addReply(replyOK)
 	}
 }
 
-// planSet is SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].
+// planSet handles SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].
 func planSet(p *planner, args [][]byte) {
 	var e graph.CounterEdit
 	var unit string
@@ -156,16 +155,16 @@ func planSet(p *planner, args [][]byte) {
 	for i := 3; i < len(args); i++ {
 		a := args[i]
 		switch {
-		case is(a, "NX") && e.If == 0:
+		case equalFold(a, "NX") && e.If == 0:
 			e.If = counter.IfAbsent
-		case is(a, "XX") && e.If == 0:
+		case equalFold(a, "XX") && e.If == 0:
 			e.If = counter.IfPresent
-		case is(a, "NX") && e.If == counter.IfAbsent, is(a, "XX") && e.If == counter.IfPresent:
-		case is(a, "GET"):
+		case equalFold(a, "NX") && e.If == counter.IfAbsent, equalFold(a, "XX") && e.If == counter.IfPresent:
+		case equalFold(a, "GET"):
 			get = true
-		case is(a, "KEEPTTL") && unit == "":
+		case equalFold(a, "KEEPTTL") && unit == "":
 			e.Keep = true
-		case sameUnit(a, unit) && !e.Keep && i+1 < len(args):
+		case isCompatibleUnit(a, unit) && !e.Keep && i+1 < len(args):
 			unit, amount = lower(a), args[i+1]
 			i++
 		default:
@@ -174,9 +173,9 @@ func planSet(p *planner, args [][]byte) {
 		}
 	}
 	if unit != "" {
-		var bad string
-		if e.ExpireAt, bad = p.expiry(unit, amount); bad != "" {
-			p.fail(bad)
+		var errText string
+		if e.ExpireAt, errText = p.parseExpiry(unit, amount); errText != "" {
+			p.fail(errText)
 			return
 		}
 	}
@@ -184,13 +183,13 @@ func planSet(p *planner, args [][]byte) {
 		return
 	}
 	if get {
-		p.add(replyBefore)
+		p.addReply(replyOldValue)
 		return
 	}
-	p.add(replySet)
+	p.addReply(replySet)
 }
 
-func replySet(c *conn, _ *step, res []graph.EditResult) {
+func replySet(c *conn, _ *pendingReply, res []graph.EditResult) {
 	if res[0].Outcome != counter.Applied {
 		c.w.null()
 		return
@@ -198,7 +197,7 @@ func replySet(c *conn, _ *step, res []graph.EditResult) {
 	c.w.ok()
 }
 
-// planGetEX is GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST].
+// planGetEX handles GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST].
 func planGetEX(p *planner, args [][]byte) {
 	e := graph.CounterEdit{Kind: counter.Read}
 	var unit string
@@ -206,9 +205,9 @@ func planGetEX(p *planner, args [][]byte) {
 	for i := 2; i < len(args); i++ {
 		a := args[i]
 		switch {
-		case is(a, "PERSIST") && unit == "":
+		case equalFold(a, "PERSIST") && unit == "":
 			e.Kind, e.If = counter.Expire, counter.IfExpiring
-		case sameUnit(a, unit) && e.If == 0 && i+1 < len(args):
+		case isCompatibleUnit(a, unit) && e.If == 0 && i+1 < len(args):
 			unit, amount = lower(a), args[i+1]
 			i++
 		default:
@@ -216,26 +215,25 @@ func planGetEX(p *planner, args [][]byte) {
 			return
 		}
 	}
-	wrong := "" // only where there is something to expire
+	expiryErr := "" // Redis reports an invalid expiry only if the key exists
 	if unit != "" {
-		if e.ExpireAt, wrong = p.expiry(unit, amount); wrong == "" {
+		if e.ExpireAt, expiryErr = p.parseExpiry(unit, amount); expiryErr == "" {
 			e.Kind = counter.Expire
 		}
 	}
-	var bad string
-	if e.Counter, bad = p.number(args[1]); bad != "" {
-		p.fail(bad)
+	var errText string
+	if e.Counter, errText = p.stringKey(args[1]); errText != "" {
+		p.fail(errText)
 		return
 	}
-	p.b.edit(e)
-	p.add(replyUnless).text = wrong
+	p.batch.addEdit(e)
+	p.addReply(replyGetEX).text = expiryErr
 }
 
-// replyUnless is replyBefore where the command is not wrong.
-func replyUnless(c *conn, s *step, res []graph.EditResult) {
+func replyGetEX(c *conn, s *pendingReply, res []graph.EditResult) {
 	if s.text != "" && res[0].Before.Exists {
 		c.w.error(s.text)
 		return
 	}
-	replyBefore(c, s, res)
+	replyOldValue(c, s, res)
 }

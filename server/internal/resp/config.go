@@ -6,69 +6,70 @@ import (
 	"time"
 )
 
-// Config bounds what clients of the port can ask of the process. Each field is described
-// in docs/configuration.md under its YAML name.
+// Config limits the resources that clients can use. See docs/configuration.md.
 type Config struct {
-	// MaxConnections bounds the open connections; more are refused.
+	// MaxConnections limits the number of open connections.
 	MaxConnections int `yaml:"max_connections"`
-	// IdleTimeout ends a connection that has sent no whole command for so long; 0: never.
+	// IdleTimeout closes a connection that sends no complete command for this long. Zero disables
+	// it.
 	IdleTimeout time.Duration `yaml:"idle_timeout"`
-	// MaxArgs bounds the arguments of a command.
+	// MaxArgs limits the number of arguments of a command.
 	MaxArgs int `yaml:"max_args"`
-	// MaxCommandBytes bounds the arguments of a command together.
+	// MaxCommandBytes limits the total size of a command's arguments.
 	MaxCommandBytes int `yaml:"max_command_bytes"`
-	// MaxOutputBytes bounds the replies that a client has not read yet; it is cut off where
-	// it takes none of them for WriteTimeout.
+	// MaxOutputBytes limits the unread replies buffered for one client. A client that reads none of
+	// them for WriteTimeout is disconnected.
 	MaxOutputBytes int           `yaml:"max_output_bytes"`
 	WriteTimeout   time.Duration `yaml:"write_timeout"`
-	// MaxBufferBytes bounds the buffers of all connections, beyond the few KiB that each has.
+	// MaxBufferBytes limits the buffers of all connections together, excluding 8 KiB per
+	// connection.
 	MaxBufferBytes int `yaml:"max_buffer_bytes"`
-	// RequestTimeout is how long a batch of commands may take. Clients that give up earlier, and
-	// repeat what they sent, count twice.
+	// RequestTimeout limits the execution of one batch. It should be shorter than the clients'
+	// timeout, because a client that times out and retries can increment twice.
 	RequestTimeout time.Duration `yaml:"call_time"`
 }
 
-// Defaults are bounds for one machine.
+// Defaults returns the default configuration.
 func Defaults() Config {
 	return Config{
 		MaxConnections: 10_000, IdleTimeout: 10 * time.Minute,
 		MaxArgs: 1 << 16, MaxCommandBytes: 1 << 20,
 		MaxOutputBytes: 16 << 20, WriteTimeout: 10 * time.Second,
 		MaxBufferBytes: 128 << 20,
-		RequestTimeout: 2500 * time.Millisecond, // go-redis gives up after 3 s, and sends again
+		RequestTimeout: 2500 * time.Millisecond, // go-redis times out and retries after 3 seconds
 	}
 }
 
-// The least that the bounds can be: a command of some size must pass.
+// These minimums leave room for ordinary commands.
 const (
 	minCommandBytes = 4 << 10
 	minOutputBytes  = 64 << 10
 )
 
-// Validate names every field that is wrong, by its YAML name.
+// Validate returns an error that names each invalid field by its YAML key.
 func (c Config) Validate() error {
 	var errs []error
-	least := func(field string, got, want int) {
+	checkMin := func(field string, got, want int) {
 		if got < want {
 			errs = append(errs, fmt.Errorf("resp.%s: %d (allowed: %d or more)", field, got, want))
 		}
 	}
-	least("max_connections", c.MaxConnections, 1)
-	least("max_args", c.MaxArgs, 16)
-	least("max_command_bytes", c.MaxCommandBytes, minCommandBytes)
-	least("max_output_bytes", c.MaxOutputBytes, minOutputBytes)
-	least("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes)
+	checkMin("max_connections", c.MaxConnections, 1)
+	checkMin("max_args", c.MaxArgs, 16)
+	checkMin("max_command_bytes", c.MaxCommandBytes, minCommandBytes)
+	checkMin("max_output_bytes", c.MaxOutputBytes, minOutputBytes)
+	checkMin("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes)
 	for _, d := range []struct {
 		field string
 		got   time.Duration
-		least time.Duration
+		min   time.Duration
 	}{
 		{"idle_timeout", c.IdleTimeout, 0},
 		{"write_timeout", c.WriteTimeout, 10 * time.Millisecond},
 		{"call_time", c.RequestTimeout, 10 * time.Millisecond},
 	} {
-		if d.got < d.least {
-			errs = append(errs, fmt.Errorf("resp.%s: %v (allowed: %v or more)", d.field, d.got, d.least))
+		if d.got < d.min {
+			errs = append(errs, fmt.Errorf("resp.%s: %v (allowed: %v or more)", d.field, d.got, d.min))
 		}
 	}
 	return errors.Join(errs...)

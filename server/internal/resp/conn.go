@@ -15,77 +15,77 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// Sizes of a connection's buffer of what it has sent: while little comes, and while pipelines
-// do.
+// The input buffer is small by default and grows while the client sends pipelines.
 const (
-	calmBuffer = 8 << 10
-	fullBuffer = 64 << 10
+	smallBufferSize = 8 << 10
+	largeBufferSize = 64 << 10
 )
 
-// minRead is the least room that is read into.
+// minRead is the minimum free buffer space for a read, in bytes.
 const minRead = 1 << 10
 
-// conn is one connection. All but what CLIENT LIST shows of it belongs to its goroutine.
+// conn is a client connection. Only its own goroutine accesses it, except for the fields that
+// CLIENT LIST reads.
 type conn struct {
-	server *Server
-	net    net.Conn
-	id     uint64
-	since  time.Time
-	in     decoder
-	out    *outlet
-	w      writer
-	b      *batch // under way
-	// session is what the client has seen; made with its first command, since the cluster's
-	// timeline is not known earlier.
-	session *graph.Session
-	tx      transaction
-	caller  *auth.Caller // nil: not known yet, since strange
-	strange time.Time
-	quit    bool
-	calls   callTime
-	keep    int // bytes of the input buffer
-	charged int // of them and of tx, counted in the server's budget
-	renewed time.Time
-	// heard: a whole command has come since the time for the next one was set.
-	heard bool
+	server      *Server
+	net         net.Conn
+	id          uint64
+	connectedAt time.Time
+	in          decoder
+	out         *outputBuffer
+	w           replyWriter
+	batch       *batch // the batch in progress
+	// session tracks the positions that the client has observed. It is created by the first
+	// command, because the timeline may be unknown before that.
+	session       *graph.Session
+	tx            transaction
+	caller        *auth.Caller // nil while unauthenticated
+	preAuthSince  time.Time
+	quit          bool
+	timeout       sharedTimeout
+	bufferSize    int // target capacity of the input buffer
+	reserved      int // input and transaction bytes charged to the server's budget
+	deadlineSetAt time.Time
+	// gotCommand is true if a complete command has arrived since the read deadline was set.
+	gotCommand bool
 
 	name     atomic.Pointer[string]
-	lastSeen atomic.Int64 // µs
+	lastSeen atomic.Int64 // Unix microseconds
 	commands atomic.Uint64
 }
 
 func (s *Server) newConn(n net.Conn) *conn {
 	c := &conn{
-		server: s, net: n, id: s.ids.Add(1), since: time.Now(), keep: calmBuffer,
-		calls: callTime{limit: s.cfg.RequestTimeout},
-		in:    newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
-		out:   newOutlet(n, &s.cfg, &s.buffers, &s.figures.bytesOut, s.host.TLS != nil),
+		server: s, net: n, id: s.lastConnID.Add(1), connectedAt: time.Now(), bufferSize: smallBufferSize,
+		timeout: sharedTimeout{limit: s.cfg.RequestTimeout},
+		in:      newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
+		out:     newOutputBuffer(n, &s.cfg, &s.buffers, &s.stats.bytesOut, s.host.TLS != nil),
 	}
 	c.name.Store(new(string))
-	c.lastSeen.Store(c.since.UnixMicro())
-	c.forget()
-	_ = c.known() // who needs no key is no stranger
+	c.lastSeen.Store(c.connectedAt.UnixMicro())
+	c.clearCaller()
+	_ = c.checkAuthenticated() // succeeds if no key is required
 	return c
 }
 
-// serve answers commands until the connection ends.
+// serve executes commands until the connection closes.
 func (c *conn) serve() {
 	err := c.run()
-	c.calls.end()
-	if closed := c.out.close(); closed != nil && err == nil {
-		err = closed
+	c.timeout.stop()
+	if closeErr := c.out.close(); closeErr != nil && err == nil {
+		err = closeErr
 	}
-	c.server.buffers.give(c.charged)
-	c.server.ended(c, err)
+	c.server.buffers.release(c.reserved)
+	c.server.removeConn(c, err)
 }
 
-// errPanic: a command met a bug. The connection ends, the process goes on.
+// errPanic closes the connection of a command that panicked. The process keeps running.
 var errPanic = errors.New("panic in a command")
 
 func (c *conn) run() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			c.server.figures.panics.Add(1)
+			c.server.stats.panics.Add(1)
 			c.server.host.Log.Error("panic in a command", "panic", p, "stack", string(debug.Stack()), "peer", c.net.RemoteAddr())
 			err = errPanic
 		}
@@ -95,59 +95,59 @@ func (c *conn) run() (err error) {
 		switch {
 		case err != nil:
 		case ok:
-			err = c.turn(args)
+			err = c.processBatch(args)
 		default:
 			err = c.fill()
 		}
 		if err != nil {
-			return c.refuse(err)
+			return c.reportFatal(err)
 		}
 	}
 	return nil
 }
 
-// refuse tells the client of an error that ends its connection.
-func (c *conn) refuse(err error) error {
-	var bad protocolError
+// reportFatal sends protocol and buffer errors to the client before its connection is closed.
+func (c *conn) reportFatal(err error) error {
+	var protoErr protocolError
 	switch {
-	case errors.As(err, &bad):
-		c.w.error(bad.Error())
-	case errors.Is(err, errBuffers):
+	case errors.As(err, &protoErr):
+		c.w.error(protoErr.Error())
+	case errors.Is(err, errBuffersFull):
 		c.w.error("ERR " + err.Error())
 	default:
 		return err
 	}
-	if failed := c.flush(); failed != nil {
-		return failed
+	if flushErr := c.flush(); flushErr != nil {
+		return flushErr
 	}
 	return err
 }
 
-// errBuffers: the connection was closed with its command half read, so nothing was changed.
-var errBuffers = errors.New("the buffers of all connections are full, nothing was changed")
+// errBuffersFull closes a connection before its current command is executed.
+var errBuffersFull = errors.New("the server's connection buffers are full; no changes were made")
 
-// errIdle ends a connection that sends nothing, or never the end of a command.
-var errIdle = errors.New("idle for too long")
+// errIdle closes a connection that does not send a complete command in time.
+var errIdle = errors.New("idle timeout exceeded")
 
-// fill reads what has arrived.
+// fill reads more input into the decoder's buffer.
 func (c *conn) fill() error {
-	c.in.reclaim(c.keep)
-	room := c.in.room(max(minRead, c.keep-len(c.in.buf)))
-	if err := c.charge(); err != nil {
+	c.in.compact(c.bufferSize)
+	space := c.in.freeSpace(max(minRead, c.bufferSize-len(c.in.buf)))
+	if err := c.updateReservation(); err != nil {
 		return err
 	}
-	c.renew()
+	c.updateReadDeadline()
 	if c.server.stopping.Load() {
 		return errStopping
 	}
-	n, err := c.net.Read(room)
-	c.in.filled(n)
-	c.server.figures.bytesIn.Add(uint64(n))
+	n, err := c.net.Read(space)
+	c.in.commitRead(n)
+	c.server.stats.bytesIn.Add(uint64(n))
 	switch {
-	case n == len(room) && c.caller != nil:
-		c.keep = fullBuffer
-	case n < calmBuffer/4:
-		c.keep = calmBuffer
+	case n == len(space) && c.caller != nil:
+		c.bufferSize = largeBufferSize
+	case n < smallBufferSize/4:
+		c.bufferSize = smallBufferSize
 	}
 	switch {
 	case n > 0:
@@ -160,107 +160,105 @@ func (c *conn) fill() error {
 	return err
 }
 
-// charge counts the input buffer, beyond what every connection has, and what a transaction has
-// gathered.
-func (c *conn) charge() error {
-	want := max(0, cap(c.in.buf)-calmBuffer) + c.tx.bytes
-	if want > c.charged && !c.server.buffers.take(want-c.charged) {
-		return errBuffers
+// updateReservation charges the server's budget for the queued transaction and for the input buffer
+// in excess of smallBufferSize.
+func (c *conn) updateReservation() error {
+	want := max(0, cap(c.in.buf)-smallBufferSize) + c.tx.bytes
+	if want > c.reserved && !c.server.buffers.tryReserve(want-c.reserved) {
+		return errBuffersFull
 	}
-	if want < c.charged {
-		c.server.buffers.give(c.charged - want)
+	if want < c.reserved {
+		c.server.buffers.release(c.reserved - want)
 	}
-	c.charged = want
+	c.reserved = want
 	return nil
 }
 
-// renew gives the next command its time to arrive, where one has come since the last was given
-// its. The buffer does not tell: a stream may be read so that it always ends within a command.
-func (c *conn) renew() {
+// updateReadDeadline extends the idle timeout if a complete command has arrived. An empty buffer is
+// not a usable signal, because every read of a busy stream may end inside a command.
+func (c *conn) updateReadDeadline() {
 	if c.caller == nil {
-		_ = c.net.SetReadDeadline(c.strange.Add(strangerTime)) // the read tells
+		_ = c.net.SetReadDeadline(c.preAuthSince.Add(preAuthTimeout)) // the next read reports any error
 		return
 	}
 	idle := c.server.cfg.IdleTimeout
-	if idle == 0 || !c.heard {
+	if idle == 0 || !c.gotCommand {
 		return
 	}
-	// Setting a deadline costs about as much as a small read; an eighth more or less of
-	// the timeout does not matter.
-	if now := time.Now(); now.Sub(c.renewed) > idle/8 {
-		c.renewed, c.heard = now, false
-		_ = c.net.SetReadDeadline(now.Add(idle)) // the read tells
+	// Setting a deadline costs about as much as a small read, so do it at most eight times per
+	// timeout.
+	if now := time.Now(); now.Sub(c.deadlineSetAt) > idle/8 {
+		c.deadlineSetAt, c.gotCommand = now, false
+		_ = c.net.SetReadDeadline(now.Add(idle)) // the next read reports any error
 	}
 }
 
-// callTime bounds the calls of a connection. One context serves those that begin within an
-// eighth of the limit, so that each has seven eighths of it at least: making one costs as much
-// as a read.
-type callTime struct {
-	limit  time.Duration
-	since  time.Time
-	ctx    context.Context
-	cancel context.CancelFunc
+// sharedTimeout reuses one timeout context for consecutive batches, because creating a context
+// costs as much as a read. Each batch gets at least 7/8 of the timeout.
+type sharedTimeout struct {
+	limit     time.Duration
+	createdAt time.Time
+	ctx       context.Context
+	cancel    context.CancelFunc
 }
 
-func (t *callTime) at(parent context.Context, now time.Time) context.Context {
-	if t.ctx == nil || now.Sub(t.since) > t.limit/8 {
-		t.end()
+func (t *sharedTimeout) get(parent context.Context, now time.Time) context.Context {
+	if t.ctx == nil || now.Sub(t.createdAt) > t.limit/8 {
+		t.stop()
 		t.ctx, t.cancel = context.WithDeadline(parent, now.Add(t.limit))
-		t.since = now
+		t.createdAt = now
 	}
 	return t.ctx
 }
 
-func (t *callTime) end() {
+func (t *sharedTimeout) stop() {
 	if t.cancel != nil {
 		t.cancel()
 	}
 }
 
-// turn executes the commands that have arrived, args being the first, and writes their
-// replies.
-func (c *conn) turn(args [][]byte) error {
-	began := time.Now()
-	c.lastSeen.Store(began.UnixMicro())
-	c.heard = true
-	d := c.server.host.Backend()
-	if d == nil {
+// processBatch executes the buffered commands, starting with args, and writes their replies.
+func (c *conn) processBatch(args [][]byte) error {
+	start := time.Now()
+	c.lastSeen.Store(start.UnixMicro())
+	c.gotCommand = true
+	backend := c.server.host.Backend()
+	if backend == nil {
 		c.w.error("LOADING Liana is loading the dataset in memory")
-		c.quit = c.in.begin < len(c.in.buf) // or the rest of a pipeline may be executed, and come again with it
+		// Clients resend a whole pipeline after LOADING, so the rest of it must not be executed.
+		c.quit = c.in.start < len(c.in.buf)
 		return c.flush()
 	}
-	c.b = c.server.takeBatch(d.Schema())
-	if c.session == nil || !c.session.Of(d.Timeline()) { // what it has seen was before a restore
-		c.session = graph.NewSession(d.Timeline())
+	c.batch = c.server.getBatch(backend.Schema())
+	if c.session == nil || !c.session.Of(backend.Timeline()) { // a restore invalidates earlier positions
+		c.session = graph.NewSession(backend.Timeline())
 	}
-	wrong := c.gather(args)
-	ctx, end := c.server.host.TraceBatch(c.calls.at(c.server.ctx, began), began, c.b.steps[0].cmd.name, c.net.RemoteAddr())
-	commands := len(c.b.steps)
-	err := c.answer(ctx, d)
+	decodeErr := c.planBatch(args)
+	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name, c.net.RemoteAddr())
+	commands := len(c.batch.replies)
+	err := c.executeAndReply(ctx, backend)
 	end(commands)
 	if err != nil {
 		return err
 	}
 	c.commands.Add(uint64(commands))
-	c.server.figures.batch(commands)
-	c.server.giveBatch(c.b)
-	c.b = nil
+	c.server.stats.batches.Add(1)
+	c.server.putBatch(c.batch)
+	c.batch = nil
 	if err := c.flush(); err != nil {
 		return err
 	}
-	return wrong
+	return decodeErr
 }
 
-// answer executes the batch and makes its replies.
-func (c *conn) answer(ctx context.Context, d Backend) error {
-	if len(c.b.edits) > 0 {
-		c.b.execute(ctx, d, c.session)
+func (c *conn) executeAndReply(ctx context.Context, backend Backend) error {
+	if len(c.batch.edits) > 0 {
+		c.batch.execute(ctx, backend, c.session)
 	}
-	c.w.again = c.mayComeAgain()
-	for i := range c.b.steps {
-		c.render(&c.b.steps[i])
-		if len(c.w.b) > pieceBytes {
+	c.w.retrySafe = c.isRetrySafe()
+	for i := range c.batch.replies {
+		c.renderReply(&c.batch.replies[i])
+		if len(c.w.buf) > writeChunkBytes {
 			if err := c.flush(); err != nil {
 				return err
 			}
@@ -269,20 +267,20 @@ func (c *conn) answer(ctx context.Context, d Backend) error {
 	return nil
 }
 
-// mayComeAgain reports whether a client may repeat what a batch answers. One that is told
-// TRYAGAIN by the first reply of a pipeline sends all of it again, with what was done.
-func (c *conn) mayComeAgain() bool {
-	return len(c.b.steps) == 1 && c.in.begin == len(c.in.buf) &&
-		!slices.ContainsFunc(c.b.results, func(r graph.EditResult) bool { return r.Changed })
+// isRetrySafe reports whether the client can safely resend everything it has sent. Clients resend a
+// whole pipeline if its first reply is TRYAGAIN, including the commands that succeeded.
+func (c *conn) isRetrySafe() bool {
+	return len(c.batch.replies) == 1 && c.in.start == len(c.in.buf) &&
+		!slices.ContainsFunc(c.batch.results, func(r graph.EditResult) bool { return r.Changed })
 }
 
-// gather plans the commands that have arrived, as many as one batch takes. An error is for
-// after those before it.
-func (c *conn) gather(args [][]byte) (err error) {
-	p := newPlanner(c, c.b)
+// planBatch plans buffered commands until the batch is full. If it returns a decoding error, the
+// caller must still execute the commands planned so far.
+func (c *conn) planBatch(args [][]byte) (err error) {
+	p := newPlanner(c, c.batch)
 	for ok := true; ok && err == nil; {
-		p.command(args)
-		if c.b.full() || p.last || c.caller == nil && len(c.b.steps) >= strangerArgs {
+		p.plan(args)
+		if c.batch.isFull() || p.quit || c.caller == nil && len(c.batch.replies) >= preAuthMaxArgs {
 			return nil
 		}
 		args, ok, err = c.in.next()
@@ -291,37 +289,37 @@ func (c *conn) gather(args [][]byte) (err error) {
 }
 
 func (c *conn) flush() error {
-	if len(c.w.b) == 0 {
+	if len(c.w.buf) == 0 {
 		return nil
 	}
-	err := c.out.write(c.w.b)
-	if c.w.b = c.w.b[:0]; cap(c.w.b) > 2*pieceBytes {
-		c.w.b = nil
+	err := c.out.write(c.w.buf)
+	if c.w.buf = c.w.buf[:0]; cap(c.w.buf) > 2*writeChunkBytes {
+		c.w.buf = nil
 	}
 	return err
 }
 
-// reasons are what ending returns.
-func reasons() []string {
+// disconnectReasons lists the non-empty results of disconnectReason.
+func disconnectReasons() []string {
 	return []string{"attack", "buffers", "idle", "network", "panic", "protocol", "slow_reader"}
 }
 
-// ending says why a connection ended, for figures and the log.
-func ending(err error) string {
-	var bad protocolError
-	var attack errAttack
+// disconnectReason classifies err for stats and logs. It returns "" for a normal close.
+func disconnectReason(err error) string {
+	var protoErr protocolError
+	var attack crossProtocolError
 	switch {
 	case err == nil, errors.Is(err, io.EOF), errors.Is(err, errStopping):
 		return ""
 	case errors.As(err, &attack):
 		return "attack"
-	case errors.As(err, &bad):
+	case errors.As(err, &protoErr):
 		return "protocol"
 	case errors.Is(err, errIdle):
 		return "idle"
 	case errors.Is(err, errSlowReader):
 		return "slow_reader"
-	case errors.Is(err, errBuffers):
+	case errors.Is(err, errBuffersFull):
 		return "buffers"
 	case errors.Is(err, errPanic):
 		return "panic"

@@ -6,63 +6,63 @@ import (
 	"strings"
 )
 
-// protocolError ends a connection: what follows in its stream cannot be told apart.
+// protocolError closes the connection, because the start of the next command cannot be found.
 type protocolError string
 
 func (e protocolError) Error() string { return "ERR Protocol error: " + string(e) }
 
-// errAttack: a browser or a mail server was made to speak to the port (CASES 47). It is
-// closed without an answer, and nothing that follows is executed.
-type errAttack struct{ word string }
+// crossProtocolError means that the input looks like HTTP. A web page can make a browser send
+// commands in a request body, so the connection is closed without executing anything more.
+type crossProtocolError struct{ word string }
 
-func (e errAttack) Error() string { return fmt.Sprintf("a client began with %q", e.word) }
+func (e crossProtocolError) Error() string { return fmt.Sprintf("command starts with %q", e.word) }
 
-// maxLine bounds an inline command, and the line before an argument, in bytes.
+// maxLine limits the bytes in an inline command or a length header.
 const maxLine = 64 << 10
 
-// span is a part of the decoder's buffer.
+// span is the index range [from, to).
 type span struct{ from, to int }
 
-// decoder cuts commands out of a stream. What is incomplete is gone on with where it was
-// left, so that a stream in single bytes costs no more than one in large pieces.
+// decoder parses commands incrementally. It resumes an incomplete command where it stopped, so
+// input that arrives in small pieces is not parsed repeatedly.
 type decoder struct {
 	maxArgs, maxBytes int
 
 	buf []byte
-	// Invariant: begin <= at <= len(buf). Before begin all is handed out, before at all is
-	// understood.
-	begin, at int
-	// The array under way: arguments still to come, 0: none is; the length of the next one,
-	// -1: not known yet; those that are whole; and their size together.
-	left, bulk, size int
-	spans            []span
-	args             [][]byte // of the last command that was handed out, reused
+	// Invariant: start <= pos <= len(buf). Commands before start have been returned, and bytes
+	// before pos have been parsed.
+	start, pos int
+	// These fields describe the array being parsed. argsLeft is 0 between commands, bulkLen is -1
+	// until the next length is known, and spans locates the complete arguments.
+	argsLeft, bulkLen, argBytes int
+	spans                       []span
+	args                        [][]byte // reused for each returned command
 }
 
 func newDecoder(maxArgs, maxBytes int) decoder {
-	return decoder{maxArgs: maxArgs, maxBytes: maxBytes, bulk: -1}
+	return decoder{maxArgs: maxArgs, maxBytes: maxBytes, bulkLen: -1}
 }
 
-// next returns the arguments of the next command; they lie in the buffer, and the slice is
-// used again. ok is false where it is not whole yet.
+// next returns the arguments of the next command, or ok == false if it is incomplete. The slice is
+// valid until the next call, and the bytes until compact is called.
 func (d *decoder) next() (args [][]byte, ok bool, err error) {
-	args, ok, err = d.command()
+	args, ok, err = d.readCommand()
 	if ok && isHTTP(args[0]) {
-		return nil, false, errAttack{string(args[0])}
+		return nil, false, crossProtocolError{string(args[0])}
 	}
 	return args, ok, err
 }
 
-func (d *decoder) command() (args [][]byte, ok bool, err error) {
+func (d *decoder) readCommand() (args [][]byte, ok bool, err error) {
 	for {
-		if d.left == 0 {
-			if d.at == len(d.buf) {
+		if d.argsLeft == 0 {
+			if d.pos == len(d.buf) {
 				return nil, false, nil
 			}
-			if d.buf[d.begin] != '*' {
-				args, ok, err = d.inline()
+			if d.buf[d.start] != '*' {
+				args, ok, err = d.readInline()
 			} else {
-				ok, err = d.array()
+				ok, err = d.readArrayHeader()
 			}
 			if err != nil || !ok {
 				return nil, false, err
@@ -70,34 +70,32 @@ func (d *decoder) command() (args [][]byte, ok bool, err error) {
 			if len(args) > 0 {
 				return args, true, nil
 			}
-			if d.left == 0 { // an empty one
+			if d.argsLeft == 0 { // skip an empty command
 				continue
 			}
 		}
-		return d.bulks()
+		return d.readBulkStrings()
 	}
 }
 
-// line returns the rest of a line that begins at begin, without its end. It ends with
-// "\r\n"; as Redis, it is content with any byte in place of the last.
-func (d *decoder) line(begin int, what string) (line []byte, ok bool, err error) {
-	i := bytes.IndexByte(d.buf[begin:], '\r')
-	if i < 0 || begin+i+1 == len(d.buf) {
-		if len(d.buf)-begin > d.longest() {
+// readLine returns the line at start without its "\r\n". Like Redis, it does not check the byte
+// after '\r'.
+func (d *decoder) readLine(start int, what string) (line []byte, ok bool, err error) {
+	i := bytes.IndexByte(d.buf[start:], '\r')
+	if i < 0 || start+i+1 == len(d.buf) {
+		if len(d.buf)-start > d.maxLineLen() {
 			return nil, false, protocolError("too big " + what)
 		}
 		return nil, false, nil
 	}
-	d.at = begin + i + 2
-	return d.buf[begin : begin+i], true, nil
+	d.pos = start + i + 2
+	return d.buf[start : start+i], true, nil
 }
 
-// longest is how many bytes a line may have: no more than a command.
-func (d *decoder) longest() int { return min(maxLine, d.maxBytes) }
+func (d *decoder) maxLineLen() int { return min(maxLine, d.maxBytes) }
 
-// array reads the header of an array.
-func (d *decoder) array() (ok bool, err error) {
-	line, ok, err := d.line(d.begin, "mbulk count string")
+func (d *decoder) readArrayHeader() (ok bool, err error) {
+	line, ok, err := d.readLine(d.start, "mbulk count string")
 	if !ok {
 		return false, err
 	}
@@ -105,29 +103,29 @@ func (d *decoder) array() (ok bool, err error) {
 	if !valid || n > int64(d.maxArgs) {
 		return false, protocolError("invalid multibulk length")
 	}
-	d.spans, d.size, d.bulk = d.spans[:0], 0, -1
-	if d.left = int(max(n, 0)); d.left == 0 {
-		d.begin = d.at
+	d.spans, d.argBytes, d.bulkLen = d.spans[:0], 0, -1
+	if d.argsLeft = int(max(n, 0)); d.argsLeft == 0 {
+		d.start = d.pos
 	}
 	return true, nil
 }
 
-// bulks reads the arguments of an array.
-func (d *decoder) bulks() (args [][]byte, ok bool, err error) {
-	for ; d.left > 0; d.left-- {
-		if d.bulk < 0 {
-			if ok, err := d.header(); !ok {
+// readBulkStrings reads the remaining elements of the current array.
+func (d *decoder) readBulkStrings() (args [][]byte, ok bool, err error) {
+	for ; d.argsLeft > 0; d.argsLeft-- {
+		if d.bulkLen < 0 {
+			if ok, err := d.readBulkHeader(); !ok {
 				return nil, false, err
 			}
 		}
-		if len(d.buf)-d.at < d.bulk+2 {
+		if len(d.buf)-d.pos < d.bulkLen+2 {
 			return nil, false, nil
 		}
-		d.spans = append(d.spans, span{d.at, d.at + d.bulk})
-		d.at += d.bulk + 2
-		d.bulk = -1
+		d.spans = append(d.spans, span{d.pos, d.pos + d.bulkLen})
+		d.pos += d.bulkLen + 2
+		d.bulkLen = -1
 	}
-	d.begin = d.at
+	d.start = d.pos
 	d.args = d.args[:0]
 	for _, s := range d.spans {
 		d.args = append(d.args, d.buf[s.from:s.to:s.to])
@@ -135,23 +133,22 @@ func (d *decoder) bulks() (args [][]byte, ok bool, err error) {
 	return d.args, true, nil
 }
 
-// header reads the length of an argument.
-func (d *decoder) header() (ok bool, err error) {
-	if d.at == len(d.buf) {
+func (d *decoder) readBulkHeader() (ok bool, err error) {
+	if d.pos == len(d.buf) {
 		return false, nil
 	}
-	if c := d.buf[d.at]; c != '$' {
+	if c := d.buf[d.pos]; c != '$' {
 		return false, protocolError(fmt.Sprintf("expected '$', got '%c'", printable(c)))
 	}
-	line, ok, err := d.line(d.at, "bulk count string")
+	line, ok, err := d.readLine(d.pos, "bulk count string")
 	if !ok {
 		return false, err
 	}
 	n, valid := parseInt64(line[1:])
-	if !valid || n < 0 || n > int64(d.maxBytes-d.size) {
+	if !valid || n < 0 || n > int64(d.maxBytes-d.argBytes) {
 		return false, protocolError("invalid bulk length")
 	}
-	d.bulk, d.size = int(n), d.size+int(n)
+	d.bulkLen, d.argBytes = int(n), d.argBytes+int(n)
 	return true, nil
 }
 
@@ -162,20 +159,20 @@ func printable(c byte) byte {
 	return c
 }
 
-// inline reads a line of words. None of them is no command.
-func (d *decoder) inline() (args [][]byte, ok bool, err error) {
-	i := bytes.IndexByte(d.buf[d.at:], '\n')
+// readInline reads an inline command. A blank line yields no arguments.
+func (d *decoder) readInline() (args [][]byte, ok bool, err error) {
+	i := bytes.IndexByte(d.buf[d.pos:], '\n')
 	if i < 0 {
-		d.at = len(d.buf)
-		if d.at-d.begin > d.longest() {
+		d.pos = len(d.buf)
+		if d.pos-d.start > d.maxLineLen() {
 			return nil, false, protocolError("too big inline request")
 		}
 		return nil, false, nil
 	}
-	line := bytes.TrimSuffix(d.buf[d.begin:d.at+i], []byte("\r"))
-	d.at += i + 1
-	d.begin = d.at
-	if len(line) > d.longest() {
+	line := bytes.TrimSuffix(d.buf[d.start:d.pos+i], []byte("\r"))
+	d.pos += i + 1
+	d.start = d.pos
+	if len(line) > d.maxLineLen() {
 		return nil, false, protocolError("too big inline request")
 	}
 	d.args, ok = splitWords(d.args[:0], line)
@@ -188,14 +185,13 @@ func (d *decoder) inline() (args [][]byte, ok bool, err error) {
 	return d.args, true, nil
 }
 
-// isHTTP knows the words that a command of ours never begins with and a request of a
-// browser always has.
+// isHTTP reports whether a command name is really the start of a line in an HTTP request.
 func isHTTP(word []byte) bool {
 	return bytes.EqualFold(word, []byte("POST")) || bytes.EqualFold(word, []byte("Host:"))
 }
 
-// room returns space for the next read, at least n bytes.
-func (d *decoder) room(n int) []byte {
+// freeSpace returns the unused part of the buffer, growing it to at least n bytes.
+func (d *decoder) freeSpace(n int) []byte {
 	if cap(d.buf)-len(d.buf) < n {
 		grown := make([]byte, len(d.buf), max(2*cap(d.buf), len(d.buf)+n))
 		copy(grown, d.buf)
@@ -204,37 +200,37 @@ func (d *decoder) room(n int) []byte {
 	return d.buf[len(d.buf):cap(d.buf)]
 }
 
-func (d *decoder) filled(n int) { d.buf = d.buf[:len(d.buf)+n] }
+func (d *decoder) commitRead(n int) { d.buf = d.buf[:len(d.buf)+n] }
 
-// wants is how many bytes are missing at least to the end of the argument under way.
-func (d *decoder) wants() int {
-	if d.left == 0 || d.bulk < 0 {
+// bytesNeeded returns the minimum number of bytes that can complete the current argument.
+func (d *decoder) bytesNeeded() int {
+	if d.argsLeft == 0 || d.bulkLen < 0 {
 		return 1
 	}
-	return max(1, d.at+d.bulk+2-len(d.buf))
+	return max(1, d.pos+d.bulkLen+2-len(d.buf))
 }
 
-// reclaim forgets what was handed out: arguments of before are no longer valid. A buffer
-// of more than keep bytes that holds little is given back.
-func (d *decoder) reclaim(keep int) {
-	rest := d.buf[d.begin:]
-	if cap(d.buf) > keep && len(rest)+d.wants() <= keep {
-		d.buf = append(make([]byte, 0, keep), rest...)
-	} else if d.begin > 0 {
+// compact discards the returned commands, which invalidates their arguments. It shrinks the buffer
+// to targetSize if the remaining input fits.
+func (d *decoder) compact(targetSize int) {
+	rest := d.buf[d.start:]
+	if cap(d.buf) > targetSize && len(rest)+d.bytesNeeded() <= targetSize {
+		d.buf = append(make([]byte, 0, targetSize), rest...)
+	} else if d.start > 0 {
 		d.buf = d.buf[:copy(d.buf, rest)]
 	}
-	if d.begin > 0 && d.left > 0 {
+	if d.start > 0 && d.argsLeft > 0 {
 		for i := range d.spans {
-			d.spans[i].from -= d.begin
-			d.spans[i].to -= d.begin
+			d.spans[i].from -= d.start
+			d.spans[i].to -= d.start
 		}
 	}
-	d.at -= d.begin
-	d.begin = 0
+	d.pos -= d.start
+	d.start = 0
 }
 
-// splitWords splits a line as Redis does: at space, with "…" (escapes \n \r \t \b \a \xHH)
-// and '…' (escape \').
+// splitWords splits a line at whitespace as Redis does. Double quotes allow the escapes \n, \r, \t,
+// \b, \a and \xHH; single quotes allow only \'.
 func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 	for i := 0; ; {
 		for i < len(line) && isSpace(line[i]) {
@@ -243,7 +239,7 @@ func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 		if i == len(line) {
 			return words, true
 		}
-		word, n, ok := oneWord(line[i:])
+		word, n, ok := parseWord(line[i:])
 		if !ok {
 			return nil, false
 		}
@@ -254,8 +250,8 @@ func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-// oneWord reads a word at the beginning of line; n bytes of it.
-func oneWord(line []byte) (word []byte, n int, ok bool) {
+// parseWord returns the first word of line and the number of bytes consumed.
+func parseWord(line []byte) (word []byte, n int, ok bool) {
 	word = []byte{}
 	var quote byte
 	for i := 0; i < len(line); i++ {
@@ -304,7 +300,7 @@ func unhex(c byte) byte {
 	return c | 0x20 - 'a' + 10
 }
 
-// parseInt64 parses as Redis does: the one way to write a number that Redis itself would use.
+// parseInt64 accepts only canonical integers, as Redis does: no plus sign, leading zeros or "-0".
 func parseInt64(b []byte) (int64, bool) {
 	if len(b) == 0 || len(b) > 20 {
 		return 0, false

@@ -1,10 +1,19 @@
-// Package resp is the Redis-protocol port: the counters of a node for any Redis client.
+// Package resp serves Liana's counters over the Redis protocol (RESP2 and RESP3). docs/resp.md
+// describes the behavior that clients see.
 //
-// A connection's commands are taken as many at a time as have arrived. Each becomes steps of
-// one batch: edits of counters, and how its reply is made of their results. The batch is
-// executed with one call for what it writes, so that a pipeline is one log entry a shard;
-// then the replies are written in the order of the commands.
+// A connection processes all commands that have arrived as one batch:
 //
-// The package serves a Backend and knows no engine, no log and no status codes. What errors
-// mean to a client is the caller's business as well (Host.Explain).
+//   - The decoder parses the commands.
+//   - The planner turns each command into counter edits and a pendingReply. Its helpers return
+//     errors as errText, the Redis error to send, which is empty on success.
+//   - The batch sends its writes to the Backend in one call, so a pipeline costs one Raft log entry
+//     per shard.
+//   - The replies are rendered in command order and passed to the outputBuffer.
+//
+// The command, not the key, selects the data type: string commands address a named counter, and
+// hash commands address the metrics of a vertex. If the first write fixed the type, as in Redis,
+// every write would have to consult two shards.
+//
+// The redcon library is used only to encode replies. Its server loop executes commands one at a
+// time and does not limit arguments or buffers.
 package resp

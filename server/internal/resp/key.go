@@ -8,38 +8,39 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Replies that several commands give. The texts are those of Redis.
+// Several commands share these errors. If Redis has the same error, the text must match it.
 const (
 	errSyntax    = "ERR syntax error"
 	errInteger   = "ERR value is not an integer or out of range"
 	errOverflow  = "ERR increment or decrement would overflow"
 	errWrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errBounds    = "ERR the value would leave the bounds that the schema gives the metric"
-	errNoVertex  = "ERR the key names no vertex of the schema: a hash is the metrics of a vertex, such as note:7"
+	errBounds    = "ERR value would be outside the bounds that the schema sets for the metric"
+	errNoVertex  = "ERR a hash key must be a vertex of a type in the schema, such as note:7"
 )
 
-// errKey is what Redis would take as a key and Liana does not.
+// errKey rejects empty and very long keys, which Redis allows.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
-// key is what the first argument of a command names. Every key can hold a number. A key that
-// also names a vertex has the metrics of that vertex as a hash. The two are independent, so
-// adding a vertex type to the schema does not affect any number.
+// key is a parsed Redis key. Every key can hold a number. A key that names a vertex also exposes
+// the vertex's metrics as a hash. The two are independent, so adding a vertex type to the schema
+// does not affect existing numbers.
 type key struct {
-	ref      graph.CounterRef // of the number
+	ref      graph.CounterRef // the counter that stores the number
 	vertex   graph.Vertex
 	isVertex bool
 }
 
-// key parses a key. "note:7" names vertex 7 if the schema has the type note; "note:07" does not.
-func (p *planner) key(b []byte) (key, string) {
+// parseKey parses a key. "note:7" names vertex 7 if the schema has the type note; "note:07" does
+// not.
+func (p *planner) parseKey(b []byte) (key, string) {
 	if len(b) == 0 || len(b) > graph.MaxCounterKey {
 		return key{}, errKey
 	}
-	v, ok := vertexOf(p.schema, b)
+	v, ok := parseVertex(p.schema, b)
 	return key{ref: graph.CounterRef{Key: string(b)}, vertex: v, isVertex: ok}, ""
 }
 
-func vertexOf(s *graph.Schema, b []byte) (graph.Vertex, bool) {
+func parseVertex(s *graph.Schema, b []byte) (graph.Vertex, bool) {
 	i := bytes.LastIndexByte(b, ':')
 	if i < 1 || i+1 == len(b) || b[i+1] == '0' {
 		return graph.Vertex{}, false
@@ -52,31 +53,33 @@ func vertexOf(s *graph.Schema, b []byte) (graph.Vertex, bool) {
 	return graph.Vertex{Type: t, ID: id}, ok
 }
 
-// number reads the key of a command on numbers.
-func (p *planner) number(b []byte) (graph.CounterRef, string) {
-	k, bad := p.key(b)
-	return k.ref, bad
+// stringKey returns the counter that a string command addresses.
+func (p *planner) stringKey(b []byte) (graph.CounterRef, string) {
+	k, errText := p.parseKey(b)
+	return k.ref, errText
 }
 
-// look adds reads of all that a key holds.
-func (p *planner) look(k key) { p.all(k, counter.Read, true) }
+// readKey adds reads of a key's number and metrics.
+func (p *planner) readKey(k key) { p.editKey(k, counter.Read, true) }
 
-// all adds an edit of the number of a key, followed by one for each of its metrics.
-func (p *planner) all(k key, kind counter.EditKind, derived bool) {
-	p.b.edit(graph.CounterEdit{Counter: k.ref, Kind: kind})
+// editKey adds an edit of a key's number, followed by one for each of its metrics.
+func (p *planner) editKey(k key, kind counter.EditKind, includeDerived bool) {
+	p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: kind})
 	if k.isVertex {
-		p.metrics(k.vertex, kind, derived)
+		p.editMetrics(k.vertex, kind, includeDerived)
 	}
 }
 
-// metrics adds an edit of each metric of a vertex, including derived ones if derived is true.
-func (p *planner) metrics(v graph.Vertex, kind counter.EditKind, derived bool) {
+// editMetrics adds an edit for each metric of a vertex.
+func (p *planner) editMetrics(v graph.Vertex, kind counter.EditKind, includeDerived bool) {
 	for _, m := range p.schema.Metrics(v.Type) {
-		if derived || !m.Derived {
-			p.b.more(graph.CounterEdit{Counter: graph.CounterRef{Vertex: v, Metric: m.ID}, Kind: kind})
+		if includeDerived || !m.Derived {
+			p.batch.addEditToKey(graph.CounterEdit{Counter: graph.CounterRef{Vertex: v, Metric: m.ID}, Kind: kind})
 		}
 	}
 }
 
-// onlyHash reports whether the results of planner.all show metrics but no number.
-func onlyHash(res []graph.EditResult) bool { return !res[0].Before.Exists && present(res[1:]) > 0 }
+// hasOnlyHash reports whether the results of editKey show metrics but no number.
+func hasOnlyHash(res []graph.EditResult) bool {
+	return !res[0].Before.Exists && countExisting(res[1:]) > 0
+}

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// budget bounds what the buffers of all connections hold together.
+// budget limits the total size of all connections' buffers.
 type budget struct {
 	limit int64
 	used  atomic.Int64
 }
 
-// take asks for n more bytes; false: there are not so many.
-func (b *budget) take(n int) bool {
+// tryReserve reserves n bytes if they are available, and reports whether it did.
+func (b *budget) tryReserve(n int) bool {
 	for {
 		used := b.used.Load()
 		if used+int64(n) > b.limit {
@@ -28,29 +28,26 @@ func (b *budget) take(n int) bool {
 	}
 }
 
-func (b *budget) give(n int) { b.used.Add(int64(-n)) }
+func (b *budget) release(n int) { b.used.Add(int64(-n)) }
 
-// errSlowReader: the client does not take its replies.
-var errSlowReader = errors.New("the client does not read its replies")
+var errSlowReader = errors.New("client is not reading its replies")
 
-// promptly is how long a reply may take to go out before a goroutine of its own sees to it.
-const promptly = 5 * time.Millisecond
+// directWriteTimeout is how long a write may block before a background goroutine takes over.
+const directWriteTimeout = 5 * time.Millisecond
 
-// pieceBytes is written at a time while a client reads slowly: each piece has to be taken
-// within the write timeout.
-const pieceBytes = 64 << 10
+// writeChunkBytes is how much a slow client must read within each write timeout.
+const writeChunkBytes = 64 << 10
 
-// outlet writes replies. A client may send a long pipeline before it reads anything; so what
-// it does not take at once is kept, up to a bound, while its commands go on.
-type outlet struct {
+// outputBuffer writes replies to a connection. A client may send a whole pipeline before it reads,
+// so a blocking write could deadlock. Unread replies are therefore buffered, up to a limit.
+type outputBuffer struct {
 	net     net.Conn
 	timeout time.Duration
 	max     int
 	budget  *budget
 	written *atomic.Uint64
-	// secure: of TLS nothing can follow a write that ran out of time, so none is tried for
-	// a moment only.
-	secure bool
+	// isTLS disables direct writes, because a TLS connection is unusable after a write times out.
+	isTLS bool
 
 	mu       sync.Mutex
 	changed  *sync.Cond
@@ -60,18 +57,18 @@ type outlet struct {
 	drained  sync.WaitGroup
 }
 
-func newOutlet(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64, secure bool) *outlet {
-	o := &outlet{net: c, timeout: cfg.WriteTimeout, max: cfg.MaxOutputBytes, budget: b, written: written, secure: secure}
+func newOutputBuffer(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64, isTLS bool) *outputBuffer {
+	o := &outputBuffer{net: c, timeout: cfg.WriteTimeout, max: cfg.MaxOutputBytes, budget: b, written: written, isTLS: isTLS}
 	o.changed = sync.NewCond(&o.mu)
 	return o
 }
 
-// write sends b, or keeps it until the client takes it. b may be used again afterwards.
-func (o *outlet) write(b []byte) error {
+// write sends or buffers b, blocking while the buffer is full. It does not retain b.
+func (o *outputBuffer) write(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.draining && o.err == nil && !o.secure {
-		n, err := o.send(b, promptly)
+	if !o.draining && o.err == nil && !o.isTLS {
+		n, err := o.send(b, directWriteTimeout)
 		switch {
 		case err == nil:
 			return nil
@@ -86,7 +83,7 @@ func (o *outlet) write(b []byte) error {
 	if o.err != nil {
 		return o.err
 	}
-	o.budget.used.Add(int64(len(b))) // over the limit where it is the only one
+	o.budget.used.Add(int64(len(b))) // may exceed the budget if nothing else is pending
 	o.pending = append(o.pending, b...)
 	if !o.draining {
 		o.draining = true
@@ -95,12 +92,12 @@ func (o *outlet) write(b []byte) error {
 	return nil
 }
 
-func (o *outlet) hasRoom(n int) bool {
+func (o *outputBuffer) hasRoom(n int) bool {
 	return len(o.pending)+n <= o.max && o.budget.used.Load()+int64(n) <= o.budget.limit
 }
 
-func (o *outlet) send(b []byte, within time.Duration) (int, error) {
-	if err := o.net.SetWriteDeadline(time.Now().Add(within)); err != nil {
+func (o *outputBuffer) send(b []byte, timeout time.Duration) (int, error) {
+	if err := o.net.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 		return 0, err
 	}
 	n, err := o.net.Write(b)
@@ -108,8 +105,8 @@ func (o *outlet) send(b []byte, within time.Duration) (int, error) {
 	return n, err
 }
 
-// drain writes what is pending, and ends when nothing is.
-func (o *outlet) drain() {
+// drain writes pending data until none is left or a write fails.
+func (o *outputBuffer) drain() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.pending) > 0 && o.err == nil {
@@ -121,15 +118,15 @@ func (o *outlet) drain() {
 		o.err = err
 		o.changed.Broadcast()
 	}
-	o.budget.give(len(o.pending))
+	o.budget.release(len(o.pending))
 	o.pending, o.draining = nil, false
 }
 
-func (o *outlet) sendAll(b []byte) error {
-	defer func() { o.budget.give(len(b)) }()
+func (o *outputBuffer) sendAll(b []byte) error {
+	defer func() { o.budget.release(len(b)) }()
 	for len(b) > 0 {
-		n, err := o.send(b[:min(len(b), pieceBytes)], o.timeout)
-		o.budget.give(n)
+		n, err := o.send(b[:min(len(b), writeChunkBytes)], o.timeout)
+		o.budget.release(n)
 		b = b[n:]
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return errSlowReader
@@ -141,10 +138,10 @@ func (o *outlet) sendAll(b []byte) error {
 	return nil
 }
 
-// close waits until all is written, or cannot be, and closes the connection.
-func (o *outlet) close() error {
+// close waits for pending writes to finish or fail, and closes the connection.
+func (o *outputBuffer) close() error {
 	o.drained.Wait()
-	_ = o.net.Close() // it is over either way
+	_ = o.net.Close()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.err

@@ -12,142 +12,143 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// planner turns commands into steps of a batch.
+// planner translates commands into the edits and pending replies of a batch.
 type planner struct {
-	c      *conn
-	b      *batch
+	conn   *conn
+	batch  *batch
 	schema *graph.Schema
-	now    int64 // µs
-	last   bool  // nothing is executed after the command
+	now    int64 // Unix microseconds
+	quit   bool  // set by QUIT; later commands are ignored
 	cmd    *command
-	from   int // where the edits of the command begin
+	from   int // index of the current command's first edit
 }
 
 func newPlanner(c *conn, b *batch) planner {
-	return planner{c: c, b: b, schema: b.schema, now: time.Now().UnixMicro()}
+	return planner{conn: c, batch: b, schema: b.schema, now: time.Now().UnixMicro()}
 }
 
-// add ends a command: its edits are there, reply makes its answer of their results.
-func (p *planner) add(reply func(*conn, *step, []graph.EditResult)) *step {
-	p.b.steps = append(p.b.steps, step{cmd: p.cmd, from: p.from, to: len(p.b.edits), reply: reply})
-	return &p.b.steps[len(p.b.steps)-1]
+// addReply completes the current command. The render function later receives the results of its
+// edits.
+func (p *planner) addReply(render replyFunc) *pendingReply {
+	p.batch.replies = append(p.batch.replies, pendingReply{cmd: p.cmd, from: p.from, to: len(p.batch.edits), render: render})
+	return &p.batch.replies[len(p.batch.replies)-1]
 }
 
-// fail ends a command that is wrong. Nothing of it is executed.
-func (p *planner) fail(text string) {
-	p.b.cutBack(len(p.b.steps), p.from)
-	p.add(replyError).text = text
-	if p.c.tx.open {
-		p.c.tx.spoiled = true
+// fail discards the current command's edits and replies with an error.
+func (p *planner) fail(errText string) {
+	p.batch.truncate(len(p.batch.replies), p.from)
+	p.addReply(replyError).text = errText
+	if p.conn.tx.open {
+		p.conn.tx.aborted = true
 	}
 }
 
-func replyError(c *conn, s *step, _ []graph.EditResult) { c.w.error(s.text) }
-func replyOK(c *conn, _ *step, _ []graph.EditResult)    { c.w.ok() }
-func replyEmpty(c *conn, _ *step, _ []graph.EditResult) { c.w.array(0) }
-func replyZero(c *conn, _ *step, _ []graph.EditResult)  { c.w.int(0) }
+func replyError(c *conn, s *pendingReply, _ []graph.EditResult) { c.w.error(s.text) }
+func replyOK(c *conn, _ *pendingReply, _ []graph.EditResult)    { c.w.ok() }
+func replyEmpty(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.arrayHeader(0) }
+func replyZero(c *conn, _ *pendingReply, _ []graph.EditResult)  { c.w.int(0) }
 
-// command plans one command. The arguments are valid until the batch is done.
-func (p *planner) command(args [][]byte) {
-	p.from = len(p.b.edits)
-	p.cmd = p.c.server.catalog.find(args[0])
+// plan validates, authorizes and plans one command. The argument bytes stay valid until the batch
+// is finished.
+func (p *planner) plan(args [][]byte) {
+	p.from = len(p.batch.edits)
+	p.cmd = p.conn.server.commands.find(args[0])
 	if p.cmd == nil {
-		p.cmd = p.c.server.catalog.unknown
-		p.fail(unknownText(args))
+		p.cmd = p.conn.server.commands.unknown
+		p.fail(unknownCommandError(args))
 		return
 	}
-	if !p.cmd.takes(len(args)) {
-		p.fail(arityText(p.cmd.name))
+	if !matchesArity(p.cmd.arity, len(args)) {
+		p.fail(arityError(p.cmd.name))
 		return
 	}
-	if text := p.c.refuses(p.cmd); text != "" {
-		p.fail(text)
+	if errText := p.conn.authorize(p.cmd); errText != "" {
+		p.fail(errText)
 		if name := p.cmd.name; name == "exec" || name == "discard" {
-			p.c.tx = transaction{} // as Redis does: else what comes next would be queued, and never done
+			p.conn.tx = transaction{} // as in Redis; otherwise later commands would be queued forever
 		}
-		p.witness(args)
+		p.audit(args)
 		return
 	}
-	if p.c.tx.open && !p.cmd.now {
-		p.queue(args)
+	if p.conn.tx.open && !p.cmd.immediate {
+		p.enqueue(args)
 		return
 	}
 	p.cmd.plan(p, args)
-	p.witness(args)
+	p.audit(args)
 }
 
-// witness has a command of an admin written down, once it is planned: with its first two
-// arguments, as what comes behind them may be a secret.
-func (p *planner) witness(args [][]byte) {
-	if p.cmd.role != auth.Admin || p.c.caller == nil {
+// audit reports a planned admin command. It includes only the first two arguments, because later
+// ones may be secrets.
+func (p *planner) audit(args [][]byte) {
+	if p.cmd.role != auth.Admin || p.conn.caller == nil {
 		return
 	}
-	request := string(echo(bytes.Join(args[1:min(3, len(args))], []byte(" ")), maxEcho))
-	p.c.server.host.Audit(p.c.caller, p.c.net.RemoteAddr(), p.cmd.name, request, p.b.steps[len(p.b.steps)-1].text)
+	request := string(truncate(bytes.Join(args[1:min(3, len(args))], []byte(" ")), maxEcho))
+	p.conn.server.host.Audit(p.conn.caller, p.conn.net.RemoteAddr(), p.cmd.name, request, p.batch.replies[len(p.batch.replies)-1].text)
 }
 
-// again plans a command that was queued, and looked at then.
-func (p *planner) again(args [][]byte) {
-	p.from = len(p.b.edits)
-	p.cmd = p.c.server.catalog.find(args[0])
+// planQueued plans a command of a transaction. It was validated and authorized when it was queued.
+func (p *planner) planQueued(args [][]byte) {
+	p.from = len(p.batch.edits)
+	p.cmd = p.conn.server.commands.find(args[0])
 	p.cmd.plan(p, args)
-	p.witness(args)
+	p.audit(args)
 }
 
-func arityText(name string) string {
+func arityError(name string) string {
 	return "ERR wrong number of arguments for '" + name + "' command"
 }
 
-// maxEcho bounds what of a wrong command an error repeats, as Redis does.
+// maxEcho limits the bytes of client input that an error repeats, as in Redis.
 const maxEcho = 128
 
-func unknownText(args [][]byte) string {
+func unknownCommandError(args [][]byte) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "ERR unknown command '%s', with args beginning with: ", echo(args[0], maxEcho))
+	fmt.Fprintf(&b, "ERR unknown command '%s', with args beginning with: ", truncate(args[0], maxEcho))
 	for left, i := maxEcho, 1; i < len(args) && left > 0; i++ {
-		word := echo(args[i], left)
+		word := truncate(args[i], left)
 		fmt.Fprintf(&b, "'%s' ", word)
 		left -= len(word) + 3
 	}
 	return b.String()
 }
 
-func echo(b []byte, n int) []byte { return b[:min(len(b), n)] }
+func truncate(b []byte, n int) []byte { return b[:min(len(b), n)] }
 
-// render writes the reply of a step.
-func (c *conn) render(s *step) {
-	res := c.b.results[s.from:s.to]
-	before := c.w.errs
-	if text := c.wrong(s, res); text != "" {
-		c.w.error(text)
+// renderReply writes one reply and updates the command's stats.
+func (c *conn) renderReply(s *pendingReply) {
+	res := c.batch.results[s.from:s.to]
+	before := c.w.errorCount
+	if errText := c.resultError(res); errText != "" {
+		c.w.error(errText)
 	} else {
-		s.reply(c, s, res)
+		s.render(c, s, res)
 	}
 	s.cmd.calls.Add(1)
-	if c.w.errs != before {
+	if c.w.errorCount != before {
 		s.cmd.errors.Add(1)
 	}
 }
 
-// wrong is the error of a step whose edits were not all made; an unknown outcome is told
-// before all others.
-func (c *conn) wrong(s *step, res []graph.EditResult) string {
-	text := ""
+// resultError returns the error reply if any edit failed. An unknown outcome takes precedence.
+func (c *conn) resultError(res []graph.EditResult) string {
+	errText := ""
 	for i := range res {
 		switch err := res[i].Err; {
 		case errors.Is(err, graph.ErrOverflow):
-			text = errOverflow
+			errText = errOverflow
 		case err != nil:
-			if text = c.server.host.FormatError(err); strings.HasPrefix(text, UnknownOutcome) {
-				return text
+			if errText = c.server.host.FormatError(err); strings.HasPrefix(errText, UnknownOutcome) {
+				return errText
 			}
 		case res[i].Outcome == counter.Capped:
-			text = errBounds
+			errText = errBounds
 		}
 	}
-	return text
+	return errText
 }
 
-func is(b []byte, word string) bool { return strings.EqualFold(string(b), word) }
+func equalFold(b []byte, word string) bool { return strings.EqualFold(string(b), word) }
 
 func lower(b []byte) string { return string(bytes.ToLower(b)) }

@@ -7,23 +7,24 @@ import (
 	"github.com/tidwall/redcon"
 )
 
-// writer puts replies together, in the version of the protocol that the client speaks.
-type writer struct {
-	b     []byte
-	three bool // RESP3
-	errs  int  // errors written
-	// again: clients may repeat what is answered, if they are told so.
-	again bool
+// replyWriter encodes replies in the client's protocol version.
+type replyWriter struct {
+	buf        []byte
+	resp3      bool
+	errorCount int
+	// retrySafe allows TRYAGAIN errors. If it is false, they become REFUSED, which clients do not
+	// retry.
+	retrySafe bool
 }
 
-func (w *writer) int(v int64)        { w.b = redcon.AppendInt(w.b, v) }
-func (w *writer) ok()                { w.b = redcon.AppendOK(w.b) }
-func (w *writer) simple(text string) { w.b = redcon.AppendString(w.b, text) }
-func (w *writer) bulk(b []byte)      { w.b = redcon.AppendBulk(w.b, b) }
-func (w *writer) text(s string)      { w.b = redcon.AppendBulkString(w.b, s) }
-func (w *writer) array(n int)        { w.b = redcon.AppendArray(w.b, n) }
+func (w *replyWriter) int(v int64)         { w.buf = redcon.AppendInt(w.buf, v) }
+func (w *replyWriter) ok()                 { w.buf = redcon.AppendOK(w.buf) }
+func (w *replyWriter) simple(text string)  { w.buf = redcon.AppendString(w.buf, text) }
+func (w *replyWriter) bulk(b []byte)       { w.buf = redcon.AppendBulk(w.buf, b) }
+func (w *replyWriter) bulkString(s string) { w.buf = redcon.AppendBulkString(w.buf, s) }
+func (w *replyWriter) arrayHeader(n int)   { w.buf = redcon.AppendArray(w.buf, n) }
 
-func (w *writer) flag(b bool) {
+func (w *replyWriter) boolInt(b bool) {
 	if b {
 		w.int(1)
 	} else {
@@ -31,50 +32,50 @@ func (w *writer) flag(b bool) {
 	}
 }
 
-// number is an integer as Redis keeps it: as text.
-func (w *writer) number(v int64) {
+// bulkInt writes an integer as a bulk string, which is how Redis returns stored values.
+func (w *replyWriter) bulkInt(v int64) {
 	var digits [20]byte
 	w.bulk(strconv.AppendInt(digits[:0], v, 10))
 }
 
-func (w *writer) error(text string) {
-	w.errs++
-	if rest, ok := strings.CutPrefix(text, "TRYAGAIN "); ok && !w.again {
+func (w *replyWriter) error(text string) {
+	w.errorCount++
+	if rest, ok := strings.CutPrefix(text, "TRYAGAIN "); ok && !w.retrySafe {
 		text = "REFUSED " + rest
 	}
-	w.b = redcon.AppendError(w.b, text)
+	w.buf = redcon.AppendError(w.buf, text)
 }
 
-func (w *writer) null() {
-	if w.three {
-		w.b = append(w.b, "_\r\n"...)
+func (w *replyWriter) null() {
+	if w.resp3 {
+		w.buf = append(w.buf, "_\r\n"...)
 		return
 	}
-	w.b = redcon.AppendNull(w.b)
+	w.buf = redcon.AppendNull(w.buf)
 }
 
-// dict begins a map of n pairs.
-func (w *writer) dict(n int) { w.kind('%', n, 2) }
+// mapHeader starts a map of n pairs.
+func (w *replyWriter) mapHeader(n int) { w.aggregateHeader('%', n, 2) }
 
-// set begins a set of n members.
-func (w *writer) set(n int) { w.kind('~', n, 1) }
+// setHeader starts a set of n members.
+func (w *replyWriter) setHeader(n int) { w.aggregateHeader('~', n, 1) }
 
-// kind begins a form of RESP3, which is an array of each times as many in RESP2.
-func (w *writer) kind(mark byte, n, each int) {
-	if !w.three {
-		w.array(n * each)
+// aggregateHeader starts a RESP3 aggregate of n entries. RESP2 uses a flat array instead.
+func (w *replyWriter) aggregateHeader(typeByte byte, n, elemsPerEntry int) {
+	if !w.resp3 {
+		w.arrayHeader(n * elemsPerEntry)
 		return
 	}
-	w.b = strconv.AppendInt(append(w.b, mark), int64(n), 10)
-	w.b = append(w.b, '\r', '\n')
+	w.buf = strconv.AppendInt(append(w.buf, typeByte), int64(n), 10)
+	w.buf = append(w.buf, '\r', '\n')
 }
 
-// verbatim is text for people.
-func (w *writer) verbatim(s string) {
-	if !w.three {
-		w.text(s)
+// verbatim writes human-readable text as a RESP3 verbatim string or a RESP2 bulk string.
+func (w *replyWriter) verbatim(s string) {
+	if !w.resp3 {
+		w.bulkString(s)
 		return
 	}
-	w.b = strconv.AppendInt(append(w.b, '='), int64(len(s)+4), 10)
-	w.b = append(append(append(w.b, "\r\ntxt:"...), s...), '\r', '\n')
+	w.buf = strconv.AppendInt(append(w.buf, '='), int64(len(s)+4), 10)
+	w.buf = append(append(append(w.buf, "\r\ntxt:"...), s...), '\r', '\n')
 }

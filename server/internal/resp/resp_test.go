@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"math/rand"
@@ -9,15 +10,31 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
 )
 
-func TestCommands(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
+// runWithFrozenClock runs a test on an in-memory connection. Time does not pass between commands,
+// so TTL replies are exact.
+func runWithFrozenClock(t *testing.T, test func(*testing.T, *testServer, *client)) {
+	r := newTestServer(t, nil)
+	r.ctx.Done() // creates the Done channel outside the synctest bubble
+	synctest.Test(t, func(t *testing.T) {
+		clientSide, serverSide := net.Pipe()
+		defer clientSide.Close()
+		c := r.newConn(loopbackConn{serverSide})
+		r.conns[c] = struct{}{}
+		go c.serve()
+		test(t, r, &client{t: t, net: clientSide, in: bufio.NewReader(clientSide)})
+	})
+}
+
+func TestCommands(t *testing.T) { runWithFrozenClock(t, testCommands) }
+
+func testCommands(t *testing.T, _ *testServer, c *client) {
 	for _, s := range []struct{ line, want string }{
 		{"PING", "+PONG"}, {"ping hello", "$hello"}, {"PING a b", "-ERR wrong number of arguments for 'ping' command"},
 		{"ECHO x", "$x"}, {"SELECT 0", "+OK"}, {"SELECT 1", "-ERR DB index is out of range"}, {"SELECT x", "-" + errInteger},
@@ -39,7 +56,7 @@ func TestCommands(t *testing.T) {
 		{"GETEX n EX 100", "$8"}, {"TTL n", ":100"}, {"GETEX n PERSIST", "$8"}, {"TTL n", ":-1"}, {"GETEX n", "$8"}, {"GETEX n KEEP", "-" + errSyntax},
 		{"EXPIRE n -1", ":1"}, {"EXISTS n", ":0"}, {"EXPIRE n 10", ":0"},
 		{"HINCRBY note:7 views 3", ":3"}, {"HGET note:7 views", "$3"}, {"HGET note:7 shares", "nil"}, {"HGET note:7 nosuch", "nil"},
-		{"HINCRBY note:7 nosuch 1", "-ERR the schema has no such metric of note"}, {"HSET note:7 views 5 shares 1", ":1"},
+		{"HINCRBY note:7 nosuch 1", "-ERR unknown metric for vertex type note"}, {"HSET note:7 views 5 shares 1", ":1"},
 		{"HSET note:7 views", "-ERR wrong number of arguments for 'hset' command"}, {"HMGET note:7 views nosuch replies shares", "[$5 nil nil $1]"},
 		{"HGETALL note:7", "[$views $5 $shares $1]"}, {"HKEYS note:7", "[$views $shares]"}, {"HVALS note:7", "[$5 $1]"}, {"HLEN note:7", ":2"},
 		{"HEXISTS note:7 views", ":1"}, {"HEXISTS note:7 replies", ":0"}, {"HSETNX note:7 views 9", ":0"}, {"HMSET note:7 replies 2", "+OK"},
@@ -53,16 +70,16 @@ func TestCommands(t *testing.T) {
 		{"HMGET plain a b", "[nil nil]"}, {"HDEL plain a", ":0"},
 		{"NOSUCH a b", "-ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "}, {"GET", "-ERR wrong number of arguments for 'get' command"},
 		{"AUTH x", "-" + errNoPassword}, {"AUTH default x", "+OK"}, {"AUTH someone x", "-" + errWrongPass}, {"DBSIZE", "-ERR DBSIZE is not supported: Liana does not count its keys"},
-		{"CONFIG GET save", "[$save $]"}, {"CONFIG GET append*", "[$appendfsync $always $appendonly $yes]"}, {"CONFIG SET save x", "-ERR CONFIG SET is not supported: settings are those of lianad"},
+		{"CONFIG GET save", "[$save $]"}, {"CONFIG GET append*", "[$appendfsync $always $appendonly $yes]"}, {"CONFIG SET save x", "-ERR CONFIG SET is not supported: change the lianad configuration instead"},
 		{"CONFIG NO", "-ERR unknown subcommand 'NO'. Try CONFIG HELP."}, {"CLIENT NO", "-ERR unknown subcommand 'NO'. Try CLIENT HELP."},
 		{"CLIENT GETNAME", "nil"}, {"CLIENT SETNAME me", "+OK"}, {"CLIENT GETNAME", "$me"}, {"CLIENT SETINFO LIB-NAME x", "+OK"}, {"CLIENT ID", ":1"}, {"CLIENT ID x", "-ERR wrong number of arguments for 'client|id' command"},
 		{"CLIENT SETNAME " + strings.Repeat("x", 513), "-ERR Client names cannot be longer than 512 bytes"},
 		{"HELLO 2 SETNAME " + strings.Repeat("x", 513), "-ERR Client names cannot be longer than 512 bytes"}, {"CLIENT GETNAME", "$me"},
-		{"COMMAND COUNT", fmt.Sprintf(":%d", len(table()))}, {"COMMAND INFO get nosuch", "[[$get :2 [+readonly +fast] :1 :1 :1 [] [] [] []] nil]"},
+		{"COMMAND COUNT", fmt.Sprintf(":%d", len(commandSpecs()))}, {"COMMAND INFO get nosuch", "[[$get :2 [+readonly +fast] :1 :1 :1 [] [] [] []] nil]"},
 		{"RESET", "+RESET"}, {"CLIENT GETNAME", "nil"},
 	} {
-		if got := c.words(s.line); got != s.want {
-			t.Errorf("%s: %s, want %s", s.line, got, s.want)
+		if got := c.doLine(s.line); got != s.want {
+			t.Errorf("%s: got %s, want %s", s.line, got, s.want)
 		}
 	}
 	if got := c.do("INFO"); !strings.Contains(got, "redis_version:7.0.0\r\n") || !strings.Contains(got, "cmdstat_incr:calls=") {
@@ -76,18 +93,18 @@ func TestCommands(t *testing.T) {
 	}
 	for _, key := range []string{"", strings.Repeat("k", graph.MaxCounterKey+1)} {
 		if got := c.do("INCR", key); got != "-"+errKey {
-			t.Errorf("a key of %d bytes: %s", len(key), got)
+			t.Errorf("key of %d bytes: got %s, want an invalid key error", len(key), got)
 		}
 	}
 	if got := c.do("QUIT"); got != "+OK" {
 		t.Errorf("QUIT: %s", got)
 	}
-	c.ended()
+	c.expectClosed()
 }
 
-// The forms of RESP3 are those of Redis: maps, nulls, text.
+// After HELLO 3, replies use RESP3 maps, nulls and verbatim strings.
 func TestHello(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestServer(t, nil)
 	c := r.dial()
 	hello := "$server $redis $version $7.0.0 $proto :%d $id :1 $mode $standalone $role $master $modules []"
 	for _, s := range []struct{ line, want string }{
@@ -98,24 +115,24 @@ func TestHello(t *testing.T) {
 		{"HSET note:1 views 2", ":1"}, {"HGETALL note:1", "{$views $2}"}, {"GET none", "nil"}, {"CONFIG GET save", "{$save $}"}, {"INFO cluster", "=txt:# Cluster\r\ncluster_enabled:0\r\n"},
 		{"HELLO 2", "[" + fmt.Sprintf(hello, 2) + "]"}, {"HGETALL note:1", "[$views $2]"},
 	} {
-		if got := c.words(s.line); got != s.want {
-			t.Errorf("%s: %s, want %s", s.line, got, s.want)
+		if got := c.doLine(s.line); got != s.want {
+			t.Errorf("%s: got %s, want %s", s.line, got, s.want)
 		}
 	}
-	c.send(array("HELLO", "3") + array("GET", "none"))
+	c.send(encodeCommand("HELLO", "3") + encodeCommand("GET", "none"))
 	c.reply()
 	if b, _ := c.in.Peek(3); string(b) != "_\r\n" {
-		t.Errorf("an absent key in RESP3: %q", b)
+		t.Errorf("missing key: got %q, want a RESP3 null", b)
 	}
 }
 
-func TestPipelineIsOneCallForAllThatIsWritten(t *testing.T) {
-	r := newRig(t, nil)
+func TestPipelineBatchesWrites(t *testing.T) {
+	r := newTestServer(t, nil)
 	c := r.dial()
 	c.do("SET", "k", "10")
-	r.store.hook(func() { r.store.calls, r.store.reads, r.store.tokens = nil, 0, nil })
-	c.send(array("GET", "k") + array("GET", "x") + array("INCR", "k") + array("GET", "k") + array("INCR", "x") + array("MGET", "k", "x") +
-		array("DEL", "x") + array("GET", "x") + array("GET", "k"))
+	r.backend.withLock(func() { r.backend.calls, r.backend.reads, r.backend.tokens = nil, 0, nil })
+	c.send(encodeCommand("GET", "k") + encodeCommand("GET", "x") + encodeCommand("INCR", "k") + encodeCommand("GET", "k") + encodeCommand("INCR", "x") + encodeCommand("MGET", "k", "x") +
+		encodeCommand("DEL", "x") + encodeCommand("GET", "x") + encodeCommand("GET", "k"))
 	var got []string
 	for range 9 {
 		got = append(got, c.reply())
@@ -123,22 +140,22 @@ func TestPipelineIsOneCallForAllThatIsWritten(t *testing.T) {
 	if want := "$10 nil :11 $11 :1 [$11 $1] :1 nil $11"; strings.Join(got, " ") != want {
 		t.Errorf("replies %q, want %q", got, want)
 	}
-	// The reads at both ends are ordinary ones; those between are in the order of the log.
-	if len(r.store.calls) != 1 || len(r.store.calls[0]) != 6 || r.store.reads != 2 {
-		t.Errorf("%d calls to write and %d to read: %v", len(r.store.calls), r.store.reads, r.store.calls)
+	// The leading and trailing reads are ordinary reads. Those between writes go through the log.
+	if len(r.backend.calls) != 1 || len(r.backend.calls[0]) != 6 || r.backend.reads != 2 {
+		t.Errorf("got %d write calls and %d read calls, want 1 (with 6 edits) and 2: %v", len(r.backend.calls), r.backend.reads, r.backend.calls)
 	}
-	// The read at the end asks for what the writes of this connection have shown.
-	if first, last := r.store.tokens[0], r.store.tokens[1]; first == "" || last == "" || first == last {
-		t.Errorf("tokens %q", r.store.tokens)
+	// The trailing read carries a token that covers the pipeline's writes.
+	if first, last := r.backend.tokens[0], r.backend.tokens[1]; first == "" || last == "" || first == last {
+		t.Errorf("got tokens %q, want two different non-empty tokens", r.backend.tokens)
 	}
-	tok, err := graph.ParseToken(r.store.tokens[1])
+	tok, err := graph.ParseToken(r.backend.tokens[1])
 	if err != nil || len(tok.Seen) != 2 || tok.Timeline != 7 {
-		t.Errorf("token %+v, %v", tok, err)
+		t.Errorf("got token %+v, %v; want 2 slots on timeline 7", tok, err)
 	}
 }
 
-// CASES 34: 10,000 INCR in one pipeline, in pieces of 1 to 7 bytes, inline and as arrays.
-func TestCase34PipelineInPieces(t *testing.T) {
+// The test pipelines 10,000 INCR commands, both inline and as arrays, in fragments of 1 to 7 bytes.
+func TestFragmentedPipeline(t *testing.T) {
 	const n = 10_000
 	rnd := rand.New(rand.NewSource(34))
 	var all strings.Builder
@@ -149,12 +166,12 @@ func TestCase34PipelineInPieces(t *testing.T) {
 		case 1:
 			all.WriteString("\r\n  incr \"{case}\\x334\"\n")
 		case 2:
-			all.WriteString("*0\r\n*-1\r\n" + array("iNcR", "{case}34"))
+			all.WriteString("*0\r\n*-1\r\n" + encodeCommand("iNcR", "{case}34"))
 		default:
-			all.WriteString(array("INCR", "{case}34"))
+			all.WriteString(encodeCommand("INCR", "{case}34"))
 		}
 	}
-	r := newRig(t, nil)
+	r := newTestServer(t, nil)
 	c := r.dial()
 	go func() {
 		for rest := all.String(); rest != ""; {
@@ -180,9 +197,9 @@ func TestCase34PipelineInPieces(t *testing.T) {
 	}
 }
 
-func TestTransactions(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
+func TestTransactions(t *testing.T) { runWithFrozenClock(t, testTransactions) }
+
+func testTransactions(t *testing.T, r *testServer, c *client) {
 	for _, s := range []struct{ line, want string }{
 		{"EXEC", "-ERR EXEC without MULTI"}, {"DISCARD", "-ERR DISCARD without MULTI"}, {"WATCH a", "-ERR WATCH is not supported: use SET NX or XX, or a transaction on one key"}, {"UNWATCH", "+OK"},
 		{"MULTI", "+OK"}, {"MULTI", "-ERR MULTI calls can not be nested"}, {"INCR k", "+QUEUED"}, {"EXPIRE k 100", "+QUEUED"}, {"GET k", "+QUEUED"}, {"PING", "+QUEUED"},
@@ -195,33 +212,33 @@ func TestTransactions(t *testing.T) {
 		{"MULTI", "+OK"}, {"WATCH k", "-ERR WATCH inside MULTI is not allowed"}, {"EXEC", "[]"},
 		{"MULTI", "+OK"}, {"RESET", "+RESET"}, {"EXEC", "-ERR EXEC without MULTI"},
 	} {
-		if got := c.words(s.line); got != s.want {
-			t.Errorf("%s: %s, want %s", s.line, got, s.want)
+		if got := c.doLine(s.line); got != s.want {
+			t.Errorf("%s: got %s, want %s", s.line, got, s.want)
 		}
 	}
-	r.store.hook(func() { r.store.calls = nil })
-	c.send(array("INCR", "other") + array("MULTI") + array("GET", "k") + array("EXEC") + array("GET", "k"))
+	r.backend.withLock(func() { r.backend.calls = nil })
+	c.send(encodeCommand("INCR", "other") + encodeCommand("MULTI") + encodeCommand("GET", "k") + encodeCommand("EXEC") + encodeCommand("GET", "k"))
 	for range 5 {
 		c.reply()
 	}
-	if len(r.store.calls) != 1 || len(r.store.calls[0]) != 2 {
-		t.Errorf("a transaction that only reads is not in the log with the rest: %v", r.store.calls)
+	if len(r.backend.calls) != 1 || len(r.backend.calls[0]) != 2 {
+		t.Errorf("got write calls %v, want one that includes the read-only transaction", r.backend.calls)
 	}
 }
 
-func TestErrorsOfWrites(t *testing.T) {
-	r := newRig(t, nil)
+func TestWriteErrors(t *testing.T) {
+	r := newTestServer(t, nil)
 	c := r.dial()
-	r.store.hook(func() {
-		r.store.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
+	r.backend.withLock(func() {
+		r.backend.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
 			out := make([]graph.EditResult, len(es))
 			for i, e := range es {
 				switch e.Counter.Key {
 				case "unknown":
-					out[i].Err = errPlanted
+					out[i].Err = errInjected
 				case "refused":
 					return nil, graph.ErrUnreachable
-				case "away":
+				case "unreachable":
 					out[i].Err = graph.ErrUnreachable
 				case "capped":
 					out[i].Outcome = counter.Capped
@@ -232,55 +249,55 @@ func TestErrorsOfWrites(t *testing.T) {
 			return out, nil
 		}
 	})
-	// One key of several, and the first of several errors: unknown is what counts.
+	// If several keys fail, an unknown outcome takes precedence.
 	for line, want := range map[string]string{
-		"INCR unknown": "-UNKNOWNOUTCOME planted", "MSET a 1 away 2 unknown 3 b 4": "-UNKNOWNOUTCOME planted",
-		"DEL a away": "-REFUSED " + graph.ErrUnreachable.Error(), "INCR refused": "-TRYAGAIN " + graph.ErrUnreachable.Error(),
+		"INCR unknown": "-UNKNOWNOUTCOME injected", "MSET a 1 unreachable 2 unknown 3 b 4": "-UNKNOWNOUTCOME injected",
+		"DEL a unreachable": "-REFUSED " + graph.ErrUnreachable.Error(), "INCR refused": "-TRYAGAIN " + graph.ErrUnreachable.Error(),
 		"INCR capped": "-" + errBounds, "INCR fine": ":1",
 	} {
-		if got := c.words(line); got != want {
-			t.Errorf("%s: %s, want %s", line, got, want)
+		if got := c.doLine(line); got != want {
+			t.Errorf("%s: got %s, want %s", line, got, want)
 		}
 	}
-	c.send(array("INCR", "a") + array("INCR", "unknown") + array("INCR", "b"))
-	if got := []string{c.reply(), c.reply(), c.reply()}; !slices.Equal(got, []string{":1", "-UNKNOWNOUTCOME planted", ":1"}) {
-		t.Errorf("in a pipeline: %q", got)
+	c.send(encodeCommand("INCR", "a") + encodeCommand("INCR", "unknown") + encodeCommand("INCR", "b"))
+	if got := []string{c.reply(), c.reply(), c.reply()}; !slices.Equal(got, []string{":1", "-UNKNOWNOUTCOME injected", ":1"}) {
+		t.Errorf("unexpected pipeline replies: %q", got)
 	}
 }
 
-// A client that is told TRYAGAIN by the first reply of a pipeline sends all of it again.
-func TestAPipelineThatIsRefusedInPartIsNotSentAgain(t *testing.T) {
-	r := newRig(t, nil)
-	made := map[string]int64{}
-	r.store.hook(func() {
-		r.store.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
+// Clients resend a whole pipeline if its first reply is TRYAGAIN.
+func TestPartlyRejectedPipelineIsNotRetryable(t *testing.T) {
+	r := newTestServer(t, nil)
+	applied := map[string]int64{}
+	r.backend.withLock(func() {
+		r.backend.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
 			out := make([]graph.EditResult, len(es))
 			for i := range es {
-				if key := es[i].Counter.Key; key == "away" {
+				if key := es[i].Counter.Key; key == "unreachable" {
 					out[i].Err = graph.ErrUnreachable
 				} else {
-					made[key]++
-					out[i].EditResult = counter.EditResult{Value: made[key], Outcome: counter.Applied, Changed: true}
+					applied[key]++
+					out[i].EditResult = counter.EditResult{Value: applied[key], Outcome: counter.Applied, Changed: true}
 				}
 			}
 			return out, nil
 		}
 	})
 	c := r.dial()
-	c.send("INCR away\r\nINCR here\r\n")
+	c.send("INCR unreachable\r\nINCR here\r\n")
 	if got := c.reply(); !strings.HasPrefix(got, "-REFUSED ") {
-		t.Errorf("the part that was refused: %s", got)
+		t.Errorf("rejected command in a pipeline: got %s, want REFUSED", got)
 	}
 	if got := c.reply(); got != ":1" {
-		t.Errorf("the other one: %s", got)
+		t.Errorf("second command: got %s, want :1", got)
 	}
-	if got := c.words("INCR away"); !strings.HasPrefix(got, "-TRYAGAIN ") {
-		t.Errorf("alone: %s", got)
+	if got := c.doLine("INCR unreachable"); !strings.HasPrefix(got, "-TRYAGAIN ") {
+		t.Errorf("single rejected command: got %s, want TRYAGAIN", got)
 	}
 }
 
-// Prefixes upon which clients repeat by themselves must not tell of an unknown outcome.
-func TestUnknownOutcomeHasAPrefixOfItsOwn(t *testing.T) {
+// An unknown outcome must not use an error prefix that clients retry automatically.
+func TestUnknownOutcomeIsNotRetryable(t *testing.T) {
 	for _, p := range []string{"LOADING", "READONLY", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN", "MOVED", "ASK", "BUSY", "ERR", "NOREPLICAS"} {
 		if strings.HasPrefix(UnknownOutcome, p) {
 			t.Errorf("%s begins with %s", UnknownOutcome, p)
@@ -288,32 +305,32 @@ func TestUnknownOutcomeHasAPrefixOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestTokenOfAConnection(t *testing.T) {
-	r := newRig(t, nil)
+func TestConsistencyToken(t *testing.T) {
+	r := newTestServer(t, nil)
 	a, b := r.dial(), r.dial()
 	a.do("INCR", "k")
 	token := strings.TrimPrefix(a.do("LIANA.TOKEN"), "$")
 	if got := b.do("LIANA.TOKEN", token); got != "+OK" {
 		t.Fatal(got)
 	}
-	r.store.hook(func() { r.store.tokens = nil })
+	r.backend.withLock(func() { r.backend.tokens = nil })
 	b.do("GET", "k")
 	b.do("GET", "elsewhere")
 	own, _ := graph.ParseToken(token)
-	seen, err := graph.ParseToken(r.store.tokens[0])
-	if err != nil || fmt.Sprint(seen.Seen) != fmt.Sprint(own.Seen) || r.store.tokens[1] != "" {
-		t.Errorf("tokens of reads %q, want %v and none", r.store.tokens, own.Seen)
+	seen, err := graph.ParseToken(r.backend.tokens[0])
+	if err != nil || fmt.Sprint(seen.Seen) != fmt.Sprint(own.Seen) || r.backend.tokens[1] != "" {
+		t.Errorf("reads used tokens %q, want %v and an empty one", r.backend.tokens, own.Seen)
 	}
 	if got := b.do("LIANA.TOKEN", token+"x"); !strings.HasPrefix(got, "-ERR") {
 		t.Error(got)
 	}
 	if got := b.do("LIANA.TOKEN", (&graph.Token{Timeline: 8}).Encode()); !strings.HasPrefix(got, "-ERR") {
-		t.Errorf("a token of another cluster: %s", got)
+		t.Errorf("token from another timeline: got %s, want an error", got)
 	}
 }
 
-func TestStartingServerSaysLoading(t *testing.T) {
-	r := newRig(t, nil)
+func TestStartingServerReturnsLoading(t *testing.T) {
+	r := newTestServer(t, nil)
 	r.starting = true
 	c := r.dial()
 	if got := c.do("INCR", "k"); got != "-LOADING Liana is loading the dataset in memory" {
@@ -325,38 +342,37 @@ func TestStartingServerSaysLoading(t *testing.T) {
 	}
 }
 
-func TestPanicEndsTheConnectionOnly(t *testing.T) {
-	r := newRig(t, nil)
+func TestPanicClosesOnlyItsConnection(t *testing.T) {
+	r := newTestServer(t, nil)
 	c, other := r.dial(), r.dial()
-	r.store.hook(func() {
-		r.store.onEdit = func([]graph.CounterEdit) ([]graph.EditResult, error) { panic("planted") }
+	r.backend.withLock(func() {
+		r.backend.onEdit = func([]graph.CounterEdit) ([]graph.EditResult, error) { panic("injected") }
 	})
-	c.send(array("INCR", "k"))
-	c.ended()
-	r.store.hook(func() { r.store.onEdit = nil })
+	c.send(encodeCommand("INCR", "k"))
+	c.expectClosed()
+	r.backend.withLock(func() { r.backend.onEdit = nil })
 	if got := other.do("INCR", "k"); got != ":1" {
 		t.Fatal(got)
 	}
 	if f := r.Stats(); f.Panics != 1 {
-		t.Errorf("figures %+v", f)
+		t.Errorf("unexpected stats: %+v", f)
 	}
 }
 
-// Commands that are being executed when the port stops are answered; a client that sees
-// only the end of its connection would repeat them.
-func TestStopAnswersWhatIsExecuted(t *testing.T) {
-	r := newRig(t, nil)
+// Stop must reply to running commands, because a client that only sees a disconnect may retry them.
+func TestStopWaitsForRunningCommands(t *testing.T) {
+	r := newTestServer(t, nil)
 	c, idle := r.dial(), r.dial()
 	idle.do("PING")
 	entered, release := make(chan struct{}), make(chan struct{})
-	r.store.hook(func() {
-		r.store.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
+	r.backend.withLock(func() {
+		r.backend.onEdit = func(es []graph.CounterEdit) ([]graph.EditResult, error) {
 			close(entered)
 			<-release
 			return []graph.EditResult{{EditResult: counter.EditResult{Value: 5, Outcome: counter.Applied}}}, nil
 		}
 	})
-	c.send(array("INCR", "k"))
+	c.send(encodeCommand("INCR", "k"))
 	<-entered
 	stopped := make(chan error, 1)
 	go func() {
@@ -364,21 +380,21 @@ func TestStopAnswersWhatIsExecuted(t *testing.T) {
 		defer cancel()
 		stopped <- r.Stop(ctx)
 	}()
-	idle.ended()
+	idle.expectClosed()
 	close(release)
 	if got := c.reply(); got != ":5" {
 		t.Fatal(got)
 	}
-	c.ended()
+	c.expectClosed()
 	if err := <-stopped; err != nil {
 		t.Fatal(err)
 	}
 	if _, err := net.Dial("tcp", r.Addr()); err == nil {
-		t.Error("the port still accepts")
+		t.Error("the server accepts connections after Stop")
 	}
 }
 
-func TestConfigNamesTheField(t *testing.T) {
+func TestValidateNamesInvalidField(t *testing.T) {
 	for field, change := range map[string]func(*Config){
 		"resp.max_connections": func(c *Config) { c.MaxConnections = 0 }, "resp.max_args": func(c *Config) { c.MaxArgs = 1 },
 		"resp.max_command_bytes": func(c *Config) { c.MaxCommandBytes = 1 }, "resp.max_output_bytes": func(c *Config) { c.MaxOutputBytes = 1 },
@@ -393,18 +409,17 @@ func TestConfigNamesTheField(t *testing.T) {
 	}
 }
 
-// Every command is in the documentation's table.
 func TestCommandsAreDocumented(t *testing.T) {
 	b, err := os.ReadFile("../../../docs/resp.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range table() {
-		if len(r.name) > maxName {
-			t.Errorf("%s is longer than maxName", r.name)
+	for _, r := range commandSpecs() {
+		if len(r.name) > maxCommandNameLen {
+			t.Errorf("%s is longer than maxCommandNameLen", r.name)
 		}
 		if !strings.Contains(string(b), "`"+strings.ToUpper(r.name)+"`") {
-			t.Errorf("docs/resp.md does not name `%s`", strings.ToUpper(r.name))
+			t.Errorf("docs/resp.md does not mention `%s`", strings.ToUpper(r.name))
 		}
 	}
 }

@@ -19,65 +19,64 @@ import (
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
-// UnknownOutcome is how the error of a write begins of which nobody knows whether it took
-// effect. No client repeats a command by itself because of it (RULES B5).
+// UnknownOutcome is the error prefix for a write that may or may not have been applied. Retrying
+// could increment twice, so it must differ from the prefixes that clients retry automatically.
 const UnknownOutcome = "UNKNOWNOUTCOME"
 
-// Host is what the port needs of the process.
+// Host holds the dependencies of a Server. All fields except TLS are required.
 type Host struct {
-	// Backend returns what is served; nil while the node starts.
+	// Backend returns the backend, or nil while the node is starting.
 	Backend func() Backend
-	// FormatError returns an error as the client sees it: a prefix in capitals, and a text. One
-	// of a write with an unknown outcome begins with UnknownOutcome.
+	// FormatError converts an error to a Redis error: an uppercase prefix, such as UnknownOutcome,
+	// and a message.
 	FormatError func(error) string
-	// TLS, where it is not nil, is what the port speaks.
+	// TLS, if non-nil, enables TLS.
 	TLS *tls.Config
-	// Authenticator says who may do what.
+	// Authenticator verifies passwords.
 	Authenticator *auth.Authenticator
-	// OnAuthFailure is told of each wrong password, and from where it came.
+	// OnAuthFailure is called for each wrong password.
 	OnAuthFailure func(from net.Addr)
-	// TraceBatch is told of each batch of commands before it is executed with the context returned,
-	// and by its first command; end, once the replies are made, and with how many commands.
-	TraceBatch func(ctx context.Context, began time.Time, first string, from net.Addr) (inner context.Context, end func(commands int))
-	// Audit is told of each command that takes the role admin: who gave it, with what, and the
-	// error that answered it, or "".
-	Audit func(caller *auth.Caller, from net.Addr, command, request, text string)
-	// Version is that of the program.
+	// TraceBatch is called before each batch with the name of its first command. The batch runs
+	// with the returned context, and end is called once its replies are rendered.
+	TraceBatch func(ctx context.Context, start time.Time, first string, from net.Addr) (inner context.Context, end func(commands int))
+	// Audit is called for each command that requires the admin role. errText is empty on success.
+	Audit func(caller *auth.Caller, from net.Addr, command, request, errText string)
+	// Version returns the Liana version for INFO.
 	Version func() string
 	Log     *slog.Logger
 }
 
-// Server is the port.
+// Server accepts Redis protocol connections.
 type Server struct {
-	cfg      Config
-	host     Host
-	listener net.Listener
-	since    time.Time
-	catalog  *catalog
-	buffers  budget
-	batches  sync.Pool
-	ids      atomic.Uint64
-	figures  figures
+	cfg        Config
+	host       Host
+	listener   net.Listener
+	startedAt  time.Time
+	commands   *commandTable
+	buffers    budget
+	batches    sync.Pool
+	lastConnID atomic.Uint64
+	stats      serverStats
 
-	ctx      context.Context // of the calls; ends when a stop runs out of time
+	ctx      context.Context // parent of all backend calls; canceled by Stop
 	cancel   context.CancelFunc
 	stopping atomic.Bool
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}
-	owned sync.WaitGroup // the accepting goroutine and the connections
+	wg    sync.WaitGroup // tracks the accept loop and the connections
 }
 
 var errStopping = errors.New("the server is stopping")
 
-// Listen binds addr. Nobody is answered before Serve.
+// Listen binds addr. Call Serve to accept connections.
 func Listen(addr string, cfg Config, host Host) (*Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: host, since: time.Now(), catalog: newCatalog(),
+		cfg: cfg, host: host, startedAt: time.Now(), commands: newCommandTable(),
 		buffers: budget{limit: int64(cfg.MaxBufferBytes)}, conns: map[*conn]struct{}{},
 	}
 	limits := connlimit.ForClients(cfg.MaxConnections)
@@ -86,13 +85,13 @@ func Listen(addr string, cfg Config, host Host) (*Server, error) {
 	if host.TLS != nil {
 		s.listener = tls.NewListener(s.listener, host.TLS)
 	}
-	s.figures.ends = map[string]uint64{}
+	s.stats.disconnects = map[string]uint64{}
 	s.batches.New = func() any { return new(batch) }
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
 
-// Addr is where the port is bound.
+// Addr returns the listening address.
 func (s *Server) Addr() string { return s.listener.Addr().String() }
 
 func (s *Server) port() int {
@@ -102,41 +101,40 @@ func (s *Server) port() int {
 	return 0
 }
 
-// Serve accepts connections until Stop. It returns nil then.
+// Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve() error {
-	s.owned.Add(1)
-	defer s.owned.Done()
+	s.wg.Add(1)
+	defer s.wg.Done()
 	retry := backoff.ExponentialBackOff{InitialInterval: time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	for {
 		n, err := s.listener.Accept()
 		switch {
 		case err == nil:
 			retry.Reset()
-			s.accept(n)
+			s.startConn(n)
 			continue
 		case s.stopping.Load():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("resp: %w", err)
 		}
-		// Too many open files, or the like: it passes.
+		// Other errors, such as too many open files, are temporary.
 		s.host.Log.Warn("cannot accept a connection", "port", "resp", "error", err)
 		time.Sleep(retry.NextBackOff())
 	}
 }
 
-// reject notifies a client that the port is full.
+// reject notifies a client that the connection limit has been reached.
 func (s *Server) reject(n net.Conn) {
-	s.figures.refused.Add(1)
-	// A first write of TLS waits for the client's part of the handshake.
+	s.stats.rejected.Add(1)
+	// With TLS, the message would require a handshake, which could block the accept loop.
 	if s.host.TLS == nil {
-		_ = n.SetWriteDeadline(time.Now().Add(promptly))
+		_ = n.SetWriteDeadline(time.Now().Add(directWriteTimeout))
 		_, _ = n.Write([]byte("-ERR max number of clients reached\r\n"))
 	}
 }
 
-// accept begins to serve a connection.
-func (s *Server) accept(n net.Conn) {
+func (s *Server) startConn(n net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopping.Load() {
@@ -145,22 +143,22 @@ func (s *Server) accept(n net.Conn) {
 	}
 	c := s.newConn(n)
 	s.conns[c] = struct{}{}
-	s.figures.accepted.Add(1)
-	s.owned.Go(c.serve)
+	s.stats.accepted.Add(1)
+	s.wg.Go(c.serve)
 }
 
-// ended takes a connection off the list.
-func (s *Server) ended(c *conn, err error) {
-	why := ending(err)
+// removeConn unregisters a closed connection and records why it was closed.
+func (s *Server) removeConn(c *conn, err error) {
+	reason := disconnectReason(err)
 	s.mu.Lock()
 	delete(s.conns, c)
-	if why != "" {
-		s.figures.ends[why]++
+	if reason != "" {
+		s.stats.disconnects[reason]++
 	}
 	s.mu.Unlock()
-	switch why {
+	switch reason {
 	case "attack":
-		s.host.Log.Warn("connection closed: it is not a Redis client but a browser or the like", "port", "resp",
+		s.host.Log.Warn("closed a connection that sent HTTP; this may be a cross-protocol attack", "port", "resp",
 			"peer", c.net.RemoteAddr(), "error", err)
 	case "", "network":
 	default:
@@ -168,19 +166,19 @@ func (s *Server) ended(c *conn, err error) {
 	}
 }
 
-// lastWords is how long calls that were cut off may take to tell so: a client that only sees
-// its connection end repeats what it sent.
-const lastWords = 250 * time.Millisecond
+// cancelGracePeriod is how long canceled commands have to send their error replies. A client that
+// only sees a disconnect may retry them.
+const cancelGracePeriod = 250 * time.Millisecond
 
-// Stop ends the port: no connection is accepted any more, commands that are being executed
-// are answered, and what is left when ctx ends is cut off. It is called once.
+// Stop closes the listener and waits for running commands to finish. If ctx ends first, it cancels
+// them, closes their connections and returns an error.
 func (s *Server) Stop(ctx context.Context) error {
 	s.stopping.Store(true)
 	_ = s.listener.Close()
-	s.each(func(c *conn) { _ = c.net.SetReadDeadline(time.Now()) })
+	s.forEachConn(func(c *conn) { _ = c.net.SetReadDeadline(time.Now()) })
 	done := make(chan struct{})
 	go func() {
-		s.owned.Wait()
+		s.wg.Wait()
 		close(done)
 	}()
 	select {
@@ -192,47 +190,47 @@ func (s *Server) Stop(ctx context.Context) error {
 	s.cancel()
 	select {
 	case <-done:
-	case <-time.After(lastWords):
+	case <-time.After(cancelGracePeriod):
 	}
 	left := 0
-	s.each(func(c *conn) {
+	s.forEachConn(func(c *conn) {
 		left++
 		_ = c.net.Close()
 	})
 	<-done
-	return fmt.Errorf("resp: %d connections cut off", left)
+	return fmt.Errorf("resp: shutdown timed out, closed %d connections forcibly", left)
 }
 
-func (s *Server) each(f func(*conn)) {
+func (s *Server) forEachConn(f func(*conn)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for c := range s.conns { // any order
+	for c := range s.conns { // any order: connections are independent
 		f(c)
 	}
 }
 
-// maxListed bounds the answer to CLIENT LIST.
-const maxListed = 1000
+// maxListedClients limits the reply to CLIENT LIST.
+const maxListedClients = 1000
 
-func (s *Server) list() string {
+func (s *Server) clientList() string {
 	var b strings.Builder
 	n := 0
-	s.each(func(c *conn) {
-		if n++; n <= maxListed {
-			b.WriteString(c.describe())
+	s.forEachConn(func(c *conn) {
+		if n++; n <= maxListedClients {
+			b.WriteString(c.clientInfo())
 		}
 	})
 	return b.String()
 }
 
-func (s *Server) takeBatch(schema *graph.Schema) *batch {
+func (s *Server) getBatch(schema *graph.Schema) *batch {
 	b := s.batches.Get().(*batch)
 	b.schema = schema
 	return b
 }
 
-func (s *Server) giveBatch(b *batch) {
-	if b.large() {
+func (s *Server) putBatch(b *batch) {
+	if b.isOversized() {
 		return
 	}
 	b.reset()

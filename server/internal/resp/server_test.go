@@ -23,22 +23,21 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// store is a Backend of one shard without a log: the counters of the state machine.
-type store struct {
+// fakeBackend applies edits directly to an in-memory counter.State.
+type fakeBackend struct {
 	schema atomic.Pointer[graph.Schema]
 
 	mu     sync.Mutex
 	state  *counter.State
 	pos    uint64
-	calls  [][]graph.CounterEdit // to EditCounters
-	reads  int                   // calls of GetCounters
-	tokens []string              // of them
-	// Set by a test; each may be nil.
+	calls  [][]graph.CounterEdit // arguments of each EditCounters call
+	reads  int                   // number of GetCounters calls
+	tokens []string              // token of each GetCounters call
+	// onEdit, if non-nil, replaces EditCounters.
 	onEdit func([]graph.CounterEdit) ([]graph.EditResult, error)
-	skew   time.Duration
 }
 
-func newStore(t testing.TB) *store {
+func newFakeBackend(t testing.TB) *fakeBackend {
 	t.Helper()
 	prefix := func(dst []byte, slot uint16) []byte {
 		return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
@@ -47,19 +46,19 @@ func newStore(t testing.TB) *store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &store{state: state}
+	s := &fakeBackend{state: state}
 	s.schema.Store(graph.DefaultSchema())
 	return s
 }
 
-func (s *store) hook(set func()) {
+func (s *fakeBackend) withLock(set func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	set()
 }
 
-func (s *store) Schema() *graph.Schema { return s.schema.Load() }
-func (s *store) Timeline() uint64      { return 7 }
+func (s *fakeBackend) Schema() *graph.Schema { return s.schema.Load() }
+func (s *fakeBackend) Timeline() uint64      { return 7 }
 
 func refOf(c graph.CounterRef) counter.Ref {
 	r := counter.Ref{Slot: uint16(c.Slot()), Row: []byte("k" + c.Key)}
@@ -69,9 +68,9 @@ func refOf(c graph.CounterRef) counter.Ref {
 	return r
 }
 
-func (s *store) now() int64 { return time.Now().Add(s.skew).UnixMicro() }
+func (s *fakeBackend) now() int64 { return time.Now().UnixMicro() }
 
-func (s *store) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.calls = append(s.calls, append([]graph.CounterEdit(nil), es...))
@@ -100,7 +99,7 @@ func (s *store) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph
 	return out, nil
 }
 
-func (s *store) GetCounters(_ context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+func (s *fakeBackend) GetCounters(_ context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reads++
@@ -116,32 +115,31 @@ func (s *store) GetCounters(_ context.Context, ro graph.ReadOptions, refs []grap
 	return out, "", nil
 }
 
-// rig is a port over a store.
-type rig struct {
+// testServer is a Server with a fakeBackend.
+type testServer struct {
 	*Server
-	t     testing.TB
-	store *store
-	guard *auth.Authenticator
-	// starting: there is no backend yet.
-	starting bool
-	// strangers is how many wrong passwords were told of.
-	strangers atomic.Int64
-	// seen are the commands for admins, as they were told of.
-	mu   sync.Mutex
-	seen []string
+	t             testing.TB
+	backend       *fakeBackend
+	authenticator *auth.Authenticator
+	// starting simulates a node whose backend is not ready.
+	starting     bool
+	authFailures atomic.Int64
+	// mu guards auditLog.
+	mu       sync.Mutex
+	auditLog []string
 }
 
-func (r *rig) witness(caller *auth.Caller, _ net.Addr, command, request, text string) {
+func (r *testServer) audit(caller *auth.Caller, _ net.Addr, command, request, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.seen = append(r.seen, caller.String()+": "+command+" "+request+" -> "+text)
+	r.auditLog = append(r.auditLog, caller.String()+": "+command+" "+request+" -> "+text)
 }
 
-var errPlanted = errors.New("planted")
+var errInjected = errors.New("injected")
 
-func newRig(t testing.TB, change func(*Config)) *rig {
+func newTestServer(t testing.TB, change func(*Config)) *testServer {
 	t.Helper()
-	r := &rig{t: t, store: newStore(t), guard: auth.NewAuthenticator(false)}
+	r := &testServer{t: t, backend: newFakeBackend(t), authenticator: auth.NewAuthenticator(false)}
 	cfg := Defaults()
 	if change != nil {
 		change(&cfg)
@@ -154,18 +152,18 @@ func newRig(t testing.TB, change func(*Config)) *rig {
 			if r.starting {
 				return nil
 			}
-			return r.store
+			return r.backend
 		},
 		FormatError: func(err error) string {
 			switch {
-			case errors.Is(err, errPlanted):
+			case errors.Is(err, errInjected):
 				return UnknownOutcome + " " + err.Error()
 			case errors.Is(err, graph.ErrUnreachable):
 				return "TRYAGAIN " + err.Error()
 			}
 			return "ERR " + err.Error()
 		},
-		Authenticator: r.guard, OnAuthFailure: func(net.Addr) { r.strangers.Add(1) }, Audit: r.witness,
+		Authenticator: r.authenticator, OnAuthFailure: func(net.Addr) { r.authFailures.Add(1) }, Audit: r.audit,
 		TraceBatch: func(ctx context.Context, _ time.Time, _ string, _ net.Addr) (context.Context, func(int)) {
 			return ctx, func(int) {}
 		},
@@ -187,20 +185,20 @@ func newRig(t testing.TB, change func(*Config)) *rig {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if left := s.buffers.used.Load(); left != 0 || len(s.conns) != 0 {
-			t.Errorf("%d bytes of buffers and %d connections are left", left, len(s.conns))
+			t.Errorf("leaked %d buffer bytes and %d connections", left, len(s.conns))
 		}
 	})
 	return r
 }
 
-// client is a plain client of the protocol.
+// client is a minimal RESP client.
 type client struct {
 	t   testing.TB
 	net net.Conn
 	in  *bufio.Reader
 }
 
-func (r *rig) dial() *client { return dial(r.t, r.Addr()) }
+func (r *testServer) dial() *client { return dial(r.t, r.Addr()) }
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()
@@ -213,8 +211,8 @@ func dial(t testing.TB, addr string) *client {
 	return &client{t: t, net: n, in: bufio.NewReader(n)}
 }
 
-// array is a command as clients send it.
-func array(args ...string) string {
+// encodeCommand encodes args as a RESP array.
+func encodeCommand(args ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
 	for _, a := range args {
@@ -230,15 +228,15 @@ func (c *client) send(raw string) {
 	}
 }
 
-// do sends a command and returns its reply in one line.
+// do sends a command and returns its reply in the format of readReply.
 func (c *client) do(args ...string) string {
 	c.t.Helper()
-	c.send(array(args...))
+	c.send(encodeCommand(args...))
 	return c.reply()
 }
 
-// words splits a line at spaces and does it.
-func (c *client) words(line string) string {
+// doLine is like do, but takes space-separated arguments.
+func (c *client) doLine(line string) string {
 	c.t.Helper()
 	return c.do(strings.Fields(line)...)
 }
@@ -247,20 +245,20 @@ func (c *client) reply() string {
 	c.t.Helper()
 	text, err := readReply(c.in)
 	if err != nil {
-		c.t.Fatalf("reply: %v", err)
+		c.t.Fatalf("read reply: %v", err)
 	}
 	return text
 }
 
-// ended checks that the connection is closed with nothing more.
-func (c *client) ended() {
+// expectClosed checks that the server closes the connection without sending more data.
+func (c *client) expectClosed() {
 	c.t.Helper()
-	if b, err := c.in.ReadByte(); !isEnd(err) {
-		c.t.Fatalf("the connection goes on: %q, %v", b, err)
+	if b, err := c.in.ReadByte(); !isClosed(err) {
+		c.t.Fatalf("got %q, %v; want a closed connection", b, err)
 	}
 }
 
-func isEnd(err error) bool {
+func isClosed(err error) bool {
 	var op *net.OpError
 	return errors.Is(err, io.EOF) || errors.As(err, &op) && !op.Timeout()
 }
@@ -273,7 +271,7 @@ func readReply(in *bufio.Reader) (string, error) {
 	}
 	line = strings.TrimSuffix(line, "\r\n")
 	if line == "" {
-		return "", errors.New("an empty line")
+		return "", errors.New("empty reply line")
 	}
 	rest := line[1:]
 	switch line[0] {
@@ -308,5 +306,5 @@ func readReply(in *bufio.Reader) (string, error) {
 		}
 		return ends[:1] + strings.Join(items, " ") + ends[1:], nil
 	}
-	return "", fmt.Errorf("reply %q", line)
+	return "", fmt.Errorf("malformed reply %q", line)
 }

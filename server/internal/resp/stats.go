@@ -5,59 +5,53 @@ import (
 	"sync/atomic"
 )
 
-// figures are what the port counts.
-type figures struct {
-	accepted, refused, panics atomic.Uint64
-	bytesIn, bytesOut         atomic.Uint64
-	batches, batched          atomic.Uint64
-	ends                      map[string]uint64 // guarded by Server.mu
+type serverStats struct {
+	accepted, rejected, panics atomic.Uint64
+	bytesIn, bytesOut          atomic.Uint64
+	batches                    atomic.Uint64
+	disconnects                map[string]uint64 // guarded by Server.mu
 }
 
-// Stats are the figures of a port since its start.
+// Stats holds the counters of a Server since it started.
 type Stats struct {
-	Connections        int    // open now
-	BufferBytes        int64  // of all connections, beyond the few KiB that each has
+	Connections        int    // currently open
+	BufferBytes        int64  // current usage of Config.MaxBufferBytes
 	Accepted, Rejected uint64 // connections
 	Panics             uint64
 	BytesIn, BytesOut  uint64
 	Batches            uint64
-	// Disconnects counts the connections that the server ended, by reason.
+	// Disconnects counts abnormally closed connections by reason.
 	Disconnects []DisconnectCount
-	Commands    []CommandStats // of all commands, in the order of the table
+	Commands    []CommandStats // one entry per supported command, and one for unknown commands
 }
 
-// DisconnectCount is a figure with a name.
+// DisconnectCount is the number of connections closed for one reason.
 type DisconnectCount struct {
 	Reason string
 	N      uint64
 }
 
-// CommandStats are the figures of a command.
+// CommandStats counts the calls and error replies of one command.
 type CommandStats struct {
 	Name          string
 	Calls, Errors uint64
 }
 
-// Stats returns the figures.
+// Stats returns a snapshot of the server's counters.
 func (s *Server) Stats() Stats {
-	f := Stats{
-		BufferBytes: s.buffers.used.Load(), Accepted: s.figures.accepted.Load(), Rejected: s.figures.refused.Load(),
-		Panics: s.figures.panics.Load(), BytesIn: s.figures.bytesIn.Load(), BytesOut: s.figures.bytesOut.Load(),
-		Batches: s.figures.batches.Load(),
+	st := Stats{
+		BufferBytes: s.buffers.used.Load(), Accepted: s.stats.accepted.Load(), Rejected: s.stats.rejected.Load(),
+		Panics: s.stats.panics.Load(), BytesIn: s.stats.bytesIn.Load(), BytesOut: s.stats.bytesOut.Load(),
+		Batches: s.stats.batches.Load(),
 	}
 	s.mu.Lock()
-	f.Connections = len(s.conns)
-	for _, why := range reasons() {
-		f.Disconnects = append(f.Disconnects, DisconnectCount{why, s.figures.ends[why]})
+	st.Connections = len(s.conns)
+	for _, reason := range disconnectReasons() {
+		st.Disconnects = append(st.Disconnects, DisconnectCount{reason, s.stats.disconnects[reason]})
 	}
 	s.mu.Unlock()
-	for _, c := range append(slices.Clone(s.catalog.all), s.catalog.unknown) {
-		f.Commands = append(f.Commands, CommandStats{c.name, c.calls.Load(), c.errors.Load()})
+	for _, c := range append(slices.Clone(s.commands.all), s.commands.unknown) {
+		st.Commands = append(st.Commands, CommandStats{c.name, c.calls.Load(), c.errors.Load()})
 	}
-	return f
-}
-
-func (f *figures) batch(commands int) {
-	f.batches.Add(1)
-	f.batched.Add(uint64(commands))
+	return st
 }

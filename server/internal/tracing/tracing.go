@@ -22,18 +22,18 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 )
 
-// Config says where traces go. Without an endpoint there are none.
+// Config configures tracing, which is disabled if Endpoint is empty.
 type Config struct {
-	// Endpoint is the collector's OTLP port for gRPC, host:port.
+	// Endpoint is the host:port of the collector's OTLP gRPC receiver.
 	Endpoint string `yaml:"endpoint"`
-	// TLS is used on the way there, with the system's authorities.
+	// TLS enables TLS to the collector, verified with the system's root certificates.
 	TLS bool `yaml:"tls"`
-	// SampleRatio of the calls that are traced whose clients do not trace: 0 to 1. A client that
-	// traces decides for its calls.
+	// SampleRatio is the fraction of requests to trace, from 0 to 1. If a client sends a trace
+	// context, its sampling decision applies instead.
 	SampleRatio float64 `yaml:"share"`
 }
 
-// Validate names what is wrong.
+// Validate returns an error that names each invalid field.
 func (c Config) Validate() error {
 	if c.Endpoint == "" {
 		return nil
@@ -48,30 +48,31 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Tracer makes spans. It implements calltrace.Tracer.
+// Tracer creates and exports spans. It implements calltrace.Tracer.
 type Tracer struct {
-	log      *slog.Logger
-	provider *sdktrace.TracerProvider
-	tracer   trace.Tracer
-	carrier  propagation.TraceContext
+	log        *slog.Logger
+	provider   *sdktrace.TracerProvider
+	tracer     trace.Tracer
+	propagator propagation.TraceContext
 }
 
 var _ calltrace.Tracer = (*Tracer)(nil)
 
-// sendTime bounds the wait for the collector. What it does not take is dropped.
-const sendTime = 5 * time.Second
+// exportTimeout limits one export. Spans that time out are dropped.
+const exportTimeout = 5 * time.Second
 
-// closeTime is what the last spans get of a stop.
-const closeTime = time.Second
+// shutdownTimeout limits the final export in Close.
+const shutdownTimeout = time.Second
 
-// Open returns a tracer, nil where the configuration has none. It needs no collector to be up.
+// Open returns a Tracer, or nil if tracing is disabled. The collector does not need to be
+// reachable.
 func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	if cfg.Endpoint == "" {
 		return nil, nil
 	}
-	// Of the whole process: there is no other way.
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("traces are lost", "error", err) }))
-	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.Endpoint), otlptracegrpc.WithTimeout(sendTime)}
+	// OpenTelemetry supports only a process-wide error handler.
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("failed to export traces", "error", err) }))
+	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.Endpoint), otlptracegrpc.WithTimeout(exportTimeout)}
 	if !cfg.TLS {
 		opts = append(opts, otlptracegrpc.WithInsecure())
 	}
@@ -88,10 +89,10 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	return t, nil
 }
 
-// ServerOption makes a span of each call, below that of its client.
+// ServerOption returns an option that creates a span for each RPC except health checks.
 func (t *Tracer) ServerOption() grpc.ServerOption {
 	return grpc.StatsHandler(otelgrpc.NewServerHandler(
-		otelgrpc.WithTracerProvider(t.provider), otelgrpc.WithPropagators(t.carrier),
+		otelgrpc.WithTracerProvider(t.provider), otelgrpc.WithPropagators(t.propagator),
 		otelgrpc.WithFilter(func(info *stats.RPCTagInfo) bool { return info.FullMethodName != "/grpc.health.v1.Health/Check" }),
 	))
 }
@@ -102,26 +103,26 @@ func (t *Tracer) Start(ctx context.Context, name string) (context.Context, func(
 	return ctx, func() { span.End() }
 }
 
-// header is where the W3C's form has the span.
-const header = "traceparent"
+// traceParentHeader is defined by W3C Trace Context.
+const traceParentHeader = "traceparent"
 
 // Inject implements calltrace.Tracer.
 func (t *Tracer) Inject(ctx context.Context) string {
 	m := propagation.MapCarrier{}
-	t.carrier.Inject(ctx, m)
-	return m[header]
+	t.propagator.Inject(ctx, m)
+	return m[traceParentHeader]
 }
 
 // Extract implements calltrace.Tracer.
 func (t *Tracer) Extract(ctx context.Context, span string) context.Context {
-	return t.carrier.Extract(ctx, propagation.MapCarrier{header: span})
+	return t.propagator.Extract(ctx, propagation.MapCarrier{traceParentHeader: span})
 }
 
-// Close sends what is left, if the collector takes it at once.
+// Close exports the remaining spans, waiting for at most one second.
 func (t *Tracer) Close() {
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	if err := t.provider.Shutdown(ctx); err != nil {
-		t.log.Warn("traces are lost", "error", err)
+		t.log.Warn("failed to export traces", "error", err)
 	}
 }

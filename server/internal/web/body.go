@@ -14,13 +14,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// readBody replaces the body of r by what was read of it. It is read whole before
-// anything else: a slow client holds a connection meanwhile, and nothing more.
-func (d *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
-	takes := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
+// readBody reads the whole request body into memory and replaces r.Body with it. Reading it first
+// ensures that a slow client ties up only its connection, not an RPC.
+func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
+	hasBody := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
 	switch {
-	case takes:
-		if err := checkType(r); err != nil {
+	case hasBody:
+		if err := checkContentType(r); err != nil {
 			return err
 		}
 	case r.ContentLength == 0:
@@ -28,83 +28,83 @@ func (d *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	rc := http.NewResponseController(w)
-	_ = rc.SetReadDeadline(time.Now().Add(d.cfg.IOTimeout)) // a connection without has none
+	_ = rc.SetReadDeadline(time.Now().Add(g.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
 	b, err := io.ReadAll(r.Body)
-	var large *http.MaxBytesError
-	_, judged := status.FromError(err)
+	var tooLarge *http.MaxBytesError
+	_, isStatus := status.FromError(err)
 	switch {
-	case err != nil && judged:
+	case err != nil && isStatus:
 		return err
-	case errors.As(err, &large):
-		return &refusal{http: http.StatusRequestEntityTooLarge, code: codes.ResourceExhausted, reason: reasonTooLarge,
-			message: "the body is larger than " + strconv.Itoa(d.cfg.MaxBodyBytes) + " bytes"}
+	case errors.As(err, &tooLarge):
+		return &requestError{httpStatus: http.StatusRequestEntityTooLarge, code: codes.ResourceExhausted, reason: reasonTooLarge,
+			message: "request body exceeds the limit of " + strconv.Itoa(g.cfg.MaxBodyBytes) + " bytes"}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &refusal{http: http.StatusRequestTimeout, code: codes.DeadlineExceeded, reason: reasonSlowBody,
-			message: "the body did not arrive within " + d.cfg.IOTimeout.String()}
+		return &requestError{httpStatus: http.StatusRequestTimeout, code: codes.DeadlineExceeded, reason: reasonSlowBody,
+			message: "request body did not arrive within " + g.cfg.IOTimeout.String()}
 	case err != nil:
-		return &refusal{http: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "the body cannot be read"}
+		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "failed to read the request body"}
 	}
-	_ = rc.SetReadDeadline(time.Time{}) // from here on the connection is read to see its end
+	_ = rc.SetReadDeadline(time.Time{}) // net/http keeps reading to detect a disconnect
 	// Some HTTP libraries send an empty object with every request.
-	if content := bytes.TrimSpace(b); !takes && len(content) > 0 && string(content) != "{}" {
-		return &refusal{http: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,
+	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
+		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,
 			message: "a " + r.Method + " request takes no body; put its fields in the query string"}
 	}
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil
 }
 
-// heldBody is counted as it comes, until its request is answered.
-type heldBody struct {
+// meteredBody charges the bytes of a request body to the server's memory budget as they arrive.
+type meteredBody struct {
 	io.ReadCloser
-	hold func(n int) error
-	n    int
+	reserve func(n int) error
+	n       int
 }
 
-func (b *heldBody) Read(p []byte) (int, error) {
+func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.n += n
-	if refused := b.hold(n); refused != nil {
-		return n, refused
+	if reserveErr := b.reserve(n); reserveErr != nil {
+		return n, reserveErr
 	}
 	return n, err
 }
 
-func (b *heldBody) release() { _ = b.hold(-b.n) } // less is never refused
+func (b *meteredBody) release() { _ = b.reserve(-b.n) } // releasing cannot fail
 
-// checkType refuses what is not said to be JSON. A form or plain text may be posted by
-// any page without asking first.
-func checkType(r *http.Request) error {
-	kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
-	if err != nil || kind != "application/json" || r.Header.Get("Content-Encoding") != "" {
-		return &refusal{http: http.StatusUnsupportedMediaType, code: codes.InvalidArgument, reason: reasonBody,
-			message: "the body is to be JSON, not compressed, with the header Content-Type: application/json"}
+// checkContentType accepts only uncompressed JSON. Any web page can post a form or plain text to
+// another origin without a CORS preflight request.
+func checkContentType(r *http.Request) error {
+	mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	if err != nil || mediaType != "application/json" || r.Header.Get("Content-Encoding") != "" {
+		return &requestError{httpStatus: http.StatusUnsupportedMediaType, code: codes.InvalidArgument, reason: reasonBody,
+			message: "request body must be uncompressed JSON with the header Content-Type: application/json"}
 	}
 	return nil
 }
 
-// patientWriter gives a client so long to take each part of an answer.
-type patientWriter struct {
+// timeoutWriter applies a timeout to each write of a response.
+type timeoutWriter struct {
 	http.ResponseWriter
-	patience time.Duration
+	timeout time.Duration
 }
 
-// Unwrap is for http.ResponseController.
-func (w *patientWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+// Unwrap supports http.ResponseController.
+func (w *timeoutWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-func (w *patientWriter) Write(b []byte) (int, error) {
-	w.wait()
+func (w *timeoutWriter) Write(b []byte) (int, error) {
+	w.setDeadline()
 	return w.ResponseWriter.Write(b)
 }
 
-// wait begins to wait for the client. net/http takes the deadline off at the end of the request.
-func (w *patientWriter) wait() {
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(w.patience))
+// setDeadline starts the write timeout. Package net/http clears it when the request ends.
+func (w *timeoutWriter) setDeadline() {
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(w.timeout))
 }
 
-// FlushError is for http.ResponseController. What was flushed has been taken, and the next part
-// may be long in coming: at a deadline HTTP/2 ends a stream of which nothing is left to write, too.
-func (w *patientWriter) FlushError() error {
+// FlushError flushes the response and clears the write deadline. A stream can be idle for a long
+// time, and HTTP/2 resets it at the deadline even if nothing is left to write.
+func (w *timeoutWriter) FlushError() error {
 	rc := http.NewResponseController(w.ResponseWriter)
 	err := rc.Flush()
 	_ = rc.SetWriteDeadline(time.Time{})

@@ -18,12 +18,12 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Errors of calls come as statuses and stay what they are. Those of the door itself
-// are made here, in the same form; docs/api.md explains their reasons.
+// These are the ErrorInfo values of errors that the gateway itself returns. docs/api.md explains
+// them.
 const (
 	errorDomain = "liana.dev"
 
-	reasonInvalid  = "INVALID_FIELD" // the server's own, for what it never saw
+	reasonInvalid  = "INVALID_FIELD" // also returned by the RPC handlers
 	reasonNoRoute  = "ROUTE_NOT_FOUND"
 	reasonHost     = "HOST_NOT_ALLOWED"
 	reasonOrigin   = "ORIGIN_NOT_ALLOWED"
@@ -32,34 +32,34 @@ const (
 	reasonSlowBody = "BODY_TIMEOUT"
 )
 
-// Reasons are those that only this door gives.
+// Reasons returns the error reasons that occur only over HTTP.
 func Reasons() []string {
 	return []string{reasonNoRoute, reasonHost, reasonOrigin, reasonBody, reasonTooLarge, reasonSlowBody}
 }
 
-// refusal is a request that does not get as far as a call.
-type refusal struct {
-	http    int
-	code    codes.Code
-	reason  string
-	message string
+// requestError rejects an HTTP request before it becomes an RPC.
+type requestError struct {
+	httpStatus int
+	code       codes.Code
+	reason     string
+	message    string
 }
 
-func (e *refusal) Error() string { return e.message }
+func (e *requestError) Error() string { return e.message }
 
-// refuse answers with an error of the door, or with the status that it was given.
-func refuse(w http.ResponseWriter, err error) {
-	var e *refusal
+// writeError responds with err, which is a *requestError or a gRPC status error.
+func writeError(w http.ResponseWriter, err error) {
+	var e *requestError
 	if !errors.As(err, &e) {
 		st := status.Convert(err)
-		write(w, runtime.HTTPStatusFromCode(st.Code()), st)
+		writeStatus(w, runtime.HTTPStatusFromCode(st.Code()), st)
 		return
 	}
-	write(w, e.http, described(e.code, e.message, e.reason, "", ""))
+	writeStatus(w, e.httpStatus, newStatus(e.code, e.message, e.reason, "", ""))
 }
 
-// described is a status with its reason; field and limit may be empty.
-func described(code codes.Code, message, reason, field, limit string) *status.Status {
+// newStatus returns a status with an ErrorInfo detail. The field and limit arguments may be empty.
+func newStatus(code codes.Code, message, reason, field, limit string) *status.Status {
 	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: reason, Metadata: map[string]string{"retryable": "false"}}
 	if field != "" {
 		info.Metadata["field"] = field
@@ -69,51 +69,52 @@ func described(code codes.Code, message, reason, field, limit string) *status.St
 	}
 	st := status.New(code, strings.ToValidUTF8(message, "?"))
 	full, err := st.WithDetails(info)
-	if err != nil { // a field's name that is not UTF-8
+	if err != nil { // the field name is not valid UTF-8
 		return st
 	}
 	return full
 }
 
-// fail answers a call with its status.
-func fail(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+// handleRPCError responds with the error of an RPC or of decoding its request.
+func handleRPCError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
 	st := status.Convert(err)
 	var malformed *runtime.HTTPStatusError
 	if errors.As(err, &malformed) {
 		st = status.New(codes.InvalidArgument, malformed.Error())
 	}
 	if len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
-		st = mistake(st.Message())
+		st = invalidRequest(st.Message())
 	}
-	write(w, runtime.HTTPStatusFromCode(st.Code()), st)
+	writeStatus(w, runtime.HTTPStatusFromCode(st.Code()), st)
 }
 
-// namesField finds the field in a message of the gateway or of protojson, which say it
-// nowhere else.
-var namesField = regexp.MustCompile(`(?:field "|list "|parameter: |\bfield )([A-Za-z_][A-Za-z0-9_.]*)`)
+// fieldInError extracts the field name from an error of grpc-gateway or protojson. Neither returns
+// structured errors.
+var fieldInError = regexp.MustCompile(`(?:field "|list "|parameter: |\bfield )([A-Za-z_][A-Za-z0-9_.]*)`)
 
-// mistake is the status of a path, a query or a body that makes no message.
-func mistake(message string) *status.Status {
-	message = strings.ReplaceAll(message, "\u00a0", " ") // protojson's, on purpose
+// invalidRequest returns the status for a path, query or body that cannot be decoded.
+func invalidRequest(message string) *status.Status {
+	message = strings.ReplaceAll(message, "\u00a0", " ") // protojson randomly uses non-breaking spaces
 	message = strings.TrimPrefix(message, "proto: ")
 	field := ""
-	if m := namesField.FindStringSubmatch(message); m != nil {
+	if m := fieldInError.FindStringSubmatch(message); m != nil {
 		field = m[1]
 	}
 	limit := ""
 	if strings.Contains(message, "enum field") || strings.Contains(message, "is not a valid value") {
-		limit = choices(field)
+		limit = enumValues(field)
 	}
 	if limit != "" {
 		message += " (allowed: " + limit + ")"
 	}
-	return described(codes.InvalidArgument, message, reasonInvalid, field, limit)
+	return newStatus(codes.InvalidArgument, message, reasonInvalid, field, limit)
 }
 
-// choices are the values of the enum that fields of a name have; none where it is of no enum.
-func choices(field string) string {
+// enumValues lists the values of the first enum field with the given name. It returns "" if there
+// is no such field.
+func enumValues(field string) string {
 	name := protoreflect.Name(field[strings.LastIndexByte(field, '.')+1:])
-	for _, file := range append(files(), pb.File_liana_v1_types_proto) {
+	for _, file := range append(serviceFiles(), pb.File_liana_v1_types_proto) {
 		for i := range file.Messages().Len() {
 			f := file.Messages().Get(i).Fields().ByName(name)
 			if f == nil || f.Enum() == nil {
@@ -121,7 +122,7 @@ func choices(field string) string {
 			}
 			var names []string
 			for j := range f.Enum().Values().Len() {
-				if v := f.Enum().Values().Get(j); v.Number() != 0 { // that is: not said
+				if v := f.Enum().Values().Get(j); v.Number() != 0 { // 0 is UNSPECIFIED
 					names = append(names, string(v.Name()))
 				}
 			}
@@ -131,19 +132,19 @@ func choices(field string) string {
 	return ""
 }
 
-// noRoute answers a path or method that is not of the API.
-func noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, code int) {
-	e := &refusal{http: code, code: codes.NotFound, reason: reasonNoRoute, message: "the API has no such path; /docs lists them"}
+// handleRoutingError responds to an unknown path or method.
+func handleRoutingError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, code int) {
+	e := &requestError{httpStatus: code, code: codes.NotFound, reason: reasonNoRoute, message: "unknown API path; see /docs for the list of routes"}
 	if code == http.StatusMethodNotAllowed {
-		e.code, e.message = codes.Unimplemented, "the path has no such method; /docs lists them"
+		e.code, e.message = codes.Unimplemented, "method not allowed for this path; see /docs for the list of routes"
 	}
-	refuse(w, e)
+	writeError(w, e)
 }
 
-// write sends st as google.rpc.Status.
-func write(w http.ResponseWriter, code int, st *status.Status) {
+// writeStatus responds with st encoded as a google.rpc.Status.
+func writeStatus(w http.ResponseWriter, code int, st *status.Status) {
 	b, err := newMarshaler().Marshal(st.Proto())
-	if err != nil { // a detail of a type that this program does not know
+	if err != nil { // a detail has an unregistered message type
 		b, code = []byte(`{"code":13,"message":"internal error"}`+"\n"), http.StatusInternalServerError
 	}
 	h := w.Header()
@@ -154,10 +155,10 @@ func write(w http.ResponseWriter, code int, st *status.Status) {
 		h.Set("Retry-After", strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10))
 	}
 	w.WriteHeader(code)
-	_, _ = w.Write(b) // the client is gone
+	_, _ = w.Write(b) // fails only if the client has disconnected
 }
 
-// retryAfter is when the same request may succeed; 0: a status does not say.
+// retryAfter returns the delay in the status's RetryInfo, or 0 if it has none.
 func retryAfter(st *status.Status) time.Duration {
 	for _, d := range st.Details() {
 		if retry, ok := d.(*errdetails.RetryInfo); ok {

@@ -11,12 +11,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxDepth is how deep the messages of a body may nest; ours need five.
+// maxDepth limits message nesting in a request body. The API needs five levels.
 const maxDepth = 32
 
-// marshaler is proto3 JSON with the names of the .proto files. It differs from the
-// gateway's in what it takes, one message and nothing behind it, and in its white
-// space, which is the same in every build.
+// marshaler implements proto3 JSON with the field names of the .proto files. Unlike the default
+// marshaler, it rejects trailing data and produces stable whitespace.
 type marshaler struct {
 	runtime.JSONPb
 }
@@ -28,11 +27,11 @@ func newMarshaler() *marshaler {
 	}}
 }
 
-// StreamContentType is of answers of many lines.
+// StreamContentType returns the content type of streaming responses.
 func (*marshaler) StreamContentType(any) string { return "application/x-ndjson" }
 
-// Marshal ends a whole answer with a new line, for people; the messages of a stream get
-// theirs from the gateway.
+// Marshal encodes v as compact JSON and ends a unary response with a newline. In a stream,
+// grpc-gateway adds the newlines.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
 	b, err := m.JSONPb.Marshal(v)
 	if err != nil {
@@ -43,13 +42,13 @@ func (m *marshaler) Marshal(v any) ([]byte, error) {
 	if err := json.Compact(&out, b); err != nil {
 		return nil, err
 	}
-	if _, whole := v.(proto.Message); whole {
+	if _, isUnary := v.(proto.Message); isUnary {
 		out.WriteByte('\n')
 	}
 	return out.Bytes(), nil
 }
 
-// NewDecoder reads one message.
+// NewDecoder returns a decoder that reads all of r as one message.
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	return runtime.DecoderFunc(func(v any) error {
 		b, err := io.ReadAll(r)
@@ -60,12 +59,12 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 			return errNoBody
 		}
 		msg, ok := v.(proto.Message)
-		if !ok { // a rule whose body is one field that is no message
+		if !ok { // the route maps the body to a scalar field
 			return m.JSONPb.Unmarshal(b, v)
 		}
 		return m.UnmarshalOptions.Unmarshal(b, msg)
 	})
 }
 
-// errNoBody keeps a forgotten body from meaning a message with no field set.
-var errNoBody = errors.New("the body is empty; {} is a message without fields")
+// errNoBody prevents a missing body from being treated as an empty message.
+var errNoBody = errors.New("request body is empty; send {} for a message without fields")

@@ -11,34 +11,29 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// A server on the loopback address is reached by every page that its user has open in
-// a browser. What keeps them out is said here: the name of the server, the origin of
-// the page, and (in body.go) a content type that no page can post unasked.
-
-// CheckHost refuses requests that know the server under a name that is not its own: a
-// page whose name's address was changed to ours, after the browser had loaded it
-// (DNS rebinding), is of the same origin for the browser.
-func (d *Gateway) CheckHost(next http.Handler) http.Handler {
+// CheckHost rejects requests with an unknown Host header. This prevents DNS rebinding, in which an
+// attacker points their own domain at this server so that a browser treats it as the same origin.
+func (g *Gateway) CheckHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !d.knows(hostname(r.Host)) {
-			refuse(w, &refusal{http: http.StatusMisdirectedRequest, code: codes.PermissionDenied, reason: reasonHost,
-				message: "the Host header names another server; http.hosts of the configuration lists what this one is called"})
+		if !g.allowsHost(hostname(r.Host)) {
+			writeError(w, &requestError{httpStatus: http.StatusMisdirectedRequest, code: codes.PermissionDenied, reason: reasonHost,
+				message: "the Host header does not match this server; add the name to http.hosts in the configuration"})
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// knows reports whether a host is this server: an address cannot be rebound, a name
-// must be its own.
-func (d *Gateway) knows(host string) bool {
+// allowsHost reports whether host may refer to this server. All IP addresses are allowed because
+// they cannot be rebound.
+func (g *Gateway) allowsHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" {
 		return true
 	}
-	return slices.ContainsFunc(d.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
+	return slices.ContainsFunc(g.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
 }
 
-// hostname is a Host header without port and brackets.
+// hostname strips the port and IPv6 brackets from a Host header.
 func hostname(host string) string {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		return h
@@ -46,20 +41,19 @@ func hostname(host string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
 }
 
-// CheckOrigin lets requests through that no browser sends, those of the door's own pages, and
-// those of the origins of the configuration, which are told that they may read the
-// answer.
-func (d *Gateway) CheckOrigin(next http.Handler) http.Handler {
+// CheckOrigin rejects cross-origin browser requests unless their origin is in Config.Origins. It
+// also sets the CORS headers and responds to preflight requests.
+func (g *Gateway) CheckOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Origin")
 		origin := r.Header.Get("Origin")
 		switch {
-		case origin == "" && !foreign(r), origin != "" && sameOrigin(origin, r):
-		case origin != "" && d.admits(origin):
-			allow(w, r, origin)
+		case origin == "" && !isCrossSiteEmbed(r), origin != "" && sameOrigin(origin, r):
+		case origin != "" && g.allowsOrigin(origin):
+			setCORSHeaders(w, r, origin)
 		default:
-			refuse(w, &refusal{http: http.StatusForbidden, code: codes.PermissionDenied, reason: reasonOrigin,
-				message: "pages of this origin may not use the server; http.cors_origins of the configuration lists those that may"})
+			writeError(w, &requestError{httpStatus: http.StatusForbidden, code: codes.PermissionDenied, reason: reasonOrigin,
+				message: "origin is not allowed; add it to http.cors_origins in the configuration"})
 			return
 		}
 		if r.Method == http.MethodOptions {
@@ -70,13 +64,13 @@ func (d *Gateway) CheckOrigin(next http.Handler) http.Handler {
 	})
 }
 
-func (d *Gateway) admits(origin string) bool {
-	return slices.Contains(d.cfg.Origins, "*") || slices.Contains(d.cfg.Origins, origin)
+func (g *Gateway) allowsOrigin(origin string) bool {
+	return slices.Contains(g.cfg.Origins, "*") || slices.Contains(g.cfg.Origins, origin)
 }
 
-// foreign reports whether a page of another site caused the request without an origin,
-// as an image or a frame does. A link that somebody followed is no such request.
-func foreign(r *http.Request) bool {
+// isCrossSiteEmbed reports whether another site caused the request, for example with an image or a
+// frame. Following a link does not count.
+func isCrossSiteEmbed(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "same-origin", "none":
 		return false
@@ -89,16 +83,16 @@ func sameOrigin(origin string, r *http.Request) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, r.Host)
 }
 
-// preflightAge is for how long a browser need not ask again, in seconds.
-const preflightAge = "600"
+// preflightMaxAge is how long a browser may cache a preflight response, in seconds.
+const preflightMaxAge = "600"
 
-func allow(w http.ResponseWriter, r *http.Request, origin string) {
+func setCORSHeaders(w http.ResponseWriter, r *http.Request, origin string) {
 	h := w.Header()
 	h.Set("Access-Control-Allow-Origin", origin)
 	h.Set("Access-Control-Expose-Headers", "Retry-After")
 	if r.Method == http.MethodOptions {
 		h.Set("Access-Control-Allow-Methods", "GET, POST, PUT, PATCH, DELETE")
 		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Grpc-Timeout")
-		h.Set("Access-Control-Max-Age", preflightAge)
+		h.Set("Access-Control-Max-Age", preflightMaxAge)
 	}
 }

@@ -20,28 +20,28 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// files are the definitions whose calls the door may have.
-func files() []protoreflect.FileDescriptor {
+// serviceFiles returns the proto files of the services that the gateway exposes.
+func serviceFiles() []protoreflect.FileDescriptor {
 	return []protoreflect.FileDescriptor{
 		pb.File_liana_v1_graph_proto, pb.File_liana_v1_counters_proto, pb.File_liana_v1_admin_proto,
 		pb.File_liana_v1_cluster_proto, pb.File_liana_v1_cache_proto, pb.File_liana_v1_changes_proto, pb.File_liana_v1_activity_proto,
 	}
 }
 
-// routes are the requests that the door answers, by method and path pattern.
+// routes maps "METHOD pattern" to a route.
 type routes map[string]route
 
-// route is where the parts of a request go.
+// route describes how an HTTP request maps to a request message.
 type route struct {
-	input protoreflect.MessageDescriptor
-	body  bool     // all that the path does not have is in the body
-	path  []string // fields of the path
+	input      protoreflect.MessageDescriptor
+	hasBody    bool // fields that are not in the path come from the body, not the query
+	pathFields []string
 }
 
-// variable is a field in a path, with what it matches: "*" where nothing is said.
-var variable = regexp.MustCompile(`\{([^}=]+)(?:=([^}]+))?\}`)
+// pathVariable matches {field} or {field=pattern} in a path template.
+var pathVariable = regexp.MustCompile(`\{([^}=]+)(?:=([^}]+))?\}`)
 
-func routesOf(files []protoreflect.FileDescriptor) routes {
+func newRoutes(files []protoreflect.FileDescriptor) routes {
 	rs := routes{}
 	for _, f := range files {
 		for i := range f.Services().Len() {
@@ -60,18 +60,18 @@ func (rs routes) add(m protoreflect.MethodDescriptor) {
 		return
 	}
 	for _, r := range append([]*annotations.HttpRule{rule}, rule.GetAdditionalBindings()...) {
-		method, pattern := verb(r)
-		rt := route{input: m.Input(), body: r.GetBody() != ""}
-		for _, v := range variable.FindAllStringSubmatch(pattern, -1) {
-			rt.path = append(rt.path, v[1])
-			// As the gateway writes its patterns.
+		method, pattern := methodAndPattern(r)
+		rt := route{input: m.Input(), hasBody: r.GetBody() != ""}
+		for _, v := range pathVariable.FindAllStringSubmatch(pattern, -1) {
+			rt.pathFields = append(rt.pathFields, v[1])
+			// Normalize the template to the form of runtime.Pattern.String.
 			pattern = strings.Replace(pattern, v[0], "{"+v[1]+"="+cmp.Or(v[2], "*")+"}", 1)
 		}
 		rs[method+" "+pattern] = rt
 	}
 }
 
-func verb(r *annotations.HttpRule) (method, pattern string) {
+func methodAndPattern(r *annotations.HttpRule) (method, pattern string) {
 	switch p := r.GetPattern().(type) {
 	case *annotations.HttpRule_Get:
 		return http.MethodGet, p.Get
@@ -87,36 +87,35 @@ func verb(r *annotations.HttpRule) (method, pattern string) {
 	return "", ""
 }
 
-// checkQuery refuses parameters that the gateway would pass over in silence: a
-// misspelt filter must not answer as if there were none. Nor does it take what is no text in
-// place of a field of the path, which no other client could send.
-func (rs routes) checkQuery(next runtime.HandlerFunc) runtime.HandlerFunc {
+// validate is a middleware that rejects input that grpc-gateway would silently accept. For example,
+// a misspelled filter must not return unfiltered results, and path values must be valid UTF-8 as in
+// gRPC.
+func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request, params map[string]string) {
 		pattern, _ := runtime.HTTPPattern(r.Context())
 		rt, ok := rs[r.Method+" "+pattern.String()]
-		if !ok { // a route that is not of the definitions; there is none
+		if !ok { // cannot happen: all routes come from the proto files
 			next(w, r, params)
 			return
 		}
-		for name, value := range params { // any order: one is enough
+		for name, value := range params { // any order: any invalid value rejects the request
 			if !utf8.ValidString(value) {
-				write(w, http.StatusBadRequest, mistake(`field "`+name+`" is not UTF-8`))
+				writeStatus(w, http.StatusBadRequest, invalidRequest(`field "`+name+`" is not UTF-8`))
 				return
 			}
 		}
-		query, err := queryOf(r)
-		if err != nil {
-			write(w, http.StatusBadRequest, mistake(err.Error()))
+		if err := r.ParseForm(); err != nil {
+			writeStatus(w, http.StatusBadRequest, invalidRequest(err.Error()))
 			return
 		}
-		for name := range query {
-			if !rt.takes(name) {
-				write(w, http.StatusBadRequest, mistake(`unknown field "`+name+`" in the query`))
+		for name := range r.Form {
+			if !rt.acceptsParam(name) {
+				writeStatus(w, http.StatusBadRequest, invalidRequest(`unknown field "`+name+`" in the query`))
 				return
 			}
 		}
 		if err := rt.checkBody(r, params); err != nil {
-			write(w, http.StatusBadRequest, mistake(err.Error()))
+			writeStatus(w, http.StatusBadRequest, invalidRequest(err.Error()))
 			return
 		}
 		next(w, r, params)
@@ -125,7 +124,7 @@ func (rs routes) checkQuery(next runtime.HandlerFunc) runtime.HandlerFunc {
 
 // checkBody rejects a body that contradicts the path. The gateway would ignore the body's value.
 func (rt route) checkBody(r *http.Request, params map[string]string) error {
-	if !rt.body || len(rt.path) == 0 {
+	if !rt.hasBody || len(rt.pathFields) == 0 {
 		return nil
 	}
 	var read bytes.Buffer
@@ -134,7 +133,7 @@ func (rt route) checkBody(r *http.Request, params map[string]string) error {
 		return err
 	}
 	r.Body = io.NopCloser(&read)
-	for _, name := range rt.path {
+	for _, name := range rt.pathFields {
 		value, set := protoreflect.ValueOfMessage(body), false
 		for part := range strings.SplitSeq(name, ".") {
 			m := value.Message()
@@ -148,19 +147,12 @@ func (rt route) checkBody(r *http.Request, params map[string]string) error {
 	return nil
 }
 
-func queryOf(r *http.Request) (map[string][]string, error) {
-	if err := r.ParseForm(); err != nil {
-		return nil, err
-	}
-	return r.Form, nil
-}
-
-// takes reports whether name is a field of the request that the query may set.
-func (rt route) takes(name string) bool {
-	if rt.body {
+// acceptsParam reports whether name is a request field that the query string may set.
+func (rt route) acceptsParam(name string) bool {
+	if rt.hasBody {
 		return false
 	}
-	msg, proper := rt.input, []string{}
+	msg, protoNames := rt.input, []string{}
 	for part := range strings.SplitSeq(name, ".") {
 		if msg == nil {
 			return false
@@ -172,7 +164,7 @@ func (rt route) takes(name string) bool {
 		if f == nil {
 			return false
 		}
-		msg, proper = f.Message(), append(proper, string(f.Name()))
+		msg, protoNames = f.Message(), append(protoNames, string(f.Name()))
 	}
-	return msg == nil && !slices.Contains(rt.path, strings.Join(proper, "."))
+	return msg == nil && !slices.Contains(rt.pathFields, strings.Join(protoNames, "."))
 }

@@ -19,24 +19,24 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// unserved are the calls that the door does not have, and why.
-var unserved = map[protoreflect.FullName]string{
-	"liana.v1.Graph.StreamMutations": "goes both ways; MutateEdges is its call for HTTP",
+// grpcOnly lists the RPCs that have no HTTP route, with the reason.
+var grpcOnly = map[protoreflect.FullName]string{
+	"liana.v1.Graph.StreamMutations": "bidirectional stream; HTTP clients use MutateEdges",
 
-	"liana.v1.Admin.PutSchema":        "changes the cluster: operators have the CLI",
-	"liana.v1.Admin.Check":            "reads all data: operators have the CLI",
-	"liana.v1.Cluster.DrainNode":      "changes the cluster: operators have the CLI",
-	"liana.v1.Cluster.ActivateNode":   "changes the cluster: operators have the CLI",
-	"liana.v1.Cluster.RemoveNode":     "changes the cluster: operators have the CLI",
-	"liana.v1.Cluster.Rebalance":      "changes the cluster: operators have the CLI",
-	"liana.v1.Cluster.SplitShard":     "changes the cluster: operators have the CLI",
-	"liana.v1.Cluster.SetReplication": "changes the cluster: operators have the CLI",
-	"liana.v1.Cache.WarmCache":        "loads Redis: operators have the CLI",
-	"liana.v1.Cache.DropCached":       "unloads Redis: operators have the CLI",
+	"liana.v1.Admin.PutSchema":        "changes the cluster; operators use the CLI",
+	"liana.v1.Admin.Check":            "reads all data; operators use the CLI",
+	"liana.v1.Cluster.DrainNode":      "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.ActivateNode":   "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.RemoveNode":     "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.Rebalance":      "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.SplitShard":     "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.SetReplication": "changes the cluster; operators use the CLI",
+	"liana.v1.Cache.WarmCache":        "fills Redis; operators use the CLI",
+	"liana.v1.Cache.DropCached":       "evicts from Redis; operators use the CLI",
 }
 
-func eachMethod(f func(m protoreflect.MethodDescriptor)) {
-	for _, file := range files() {
+func forEachMethod(f func(m protoreflect.MethodDescriptor)) {
+	for _, file := range serviceFiles() {
 		for i := range file.Services().Len() {
 			methods := file.Services().Get(i).Methods()
 			for j := range methods.Len() {
@@ -46,99 +46,99 @@ func eachMethod(f func(m protoreflect.MethodDescriptor)) {
 	}
 }
 
-func TestEveryCallHasARouteOrAReason(t *testing.T) {
+func TestEveryRPCHasRouteOrIsGRPCOnly(t *testing.T) {
 	seen := map[protoreflect.FullName]bool{}
-	eachMethod(func(m protoreflect.MethodDescriptor) {
+	forEachMethod(func(m protoreflect.MethodDescriptor) {
 		seen[m.FullName()] = true
 		rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
-		if _, excused := unserved[m.FullName()]; excused == (rule != nil) {
-			t.Errorf("%s: rule %v, a reason to have none: %v; give it a google.api.http option in its .proto file, or a reason here",
-				m.FullName(), rule, excused)
+		if _, listed := grpcOnly[m.FullName()]; listed == (rule != nil) {
+			t.Errorf("%s: HTTP rule %v, listed in grpcOnly: %v; want either a google.api.http option or an entry in grpcOnly",
+				m.FullName(), rule, listed)
 		}
 	})
-	for name := range unserved {
+	for name := range grpcOnly {
 		if !seen[name] {
-			t.Errorf("%s is gone: take its row away", name)
+			t.Errorf("%s no longer exists; remove it from grpcOnly", name)
 		}
 	}
 }
 
-// recorder is a connection that knows which call was last.
-type recorder struct{ method string }
+// recordingConn records the method of the last RPC.
+type recordingConn struct{ method string }
 
 var errRecorded = errors.New("recorded")
 
-func (c *recorder) Invoke(_ context.Context, method string, _, _ any, _ ...grpc.CallOption) error {
+func (c *recordingConn) Invoke(_ context.Context, method string, _, _ any, _ ...grpc.CallOption) error {
 	c.method = method
 	return errRecorded
 }
 
-func (c *recorder) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *recordingConn) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	c.method = method
 	return nil, errRecorded
 }
 
-// The gateway takes the last route that fits, in the order of the .proto files: a path
-// that fits two leads to the wrong one without a word.
-func TestEveryPathLeadsToItsCall(t *testing.T) {
-	conn := &recorder{}
-	d, err := New(Config{Conn: conn, Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second})
+// If several routes match a path, grpc-gateway silently picks the last one in the .proto file. A
+// route such as {type}:count must therefore come after the route that ends in {type}.
+func TestRoutesInvokeTheirRPC(t *testing.T) {
+	conn := &recordingConn{}
+	g, err := New(Config{Conn: conn, Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := d.Handler(http.NotFoundHandler())
+	h := g.Handler(http.NotFoundHandler())
 	paths := 0
-	eachMethod(func(m protoreflect.MethodDescriptor) {
+	forEachMethod(func(m protoreflect.MethodDescriptor) {
 		rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
 		if rule == nil {
 			return
 		}
 		for _, r := range append([]*annotations.HttpRule{rule}, rule.GetAdditionalBindings()...) {
 			paths++
-			method, pattern := verb(r)
-			path := variable.ReplaceAllString(pattern, "7")
+			method, pattern := methodAndPattern(r)
+			path := pathVariable.ReplaceAllString(pattern, "7")
 			req := httptest.NewRequest(method, "http://localhost"+path, strings.NewReader("{}"))
 			req.Header.Set("Content-Type", "application/json")
 			conn.method = ""
 			h.ServeHTTP(httptest.NewRecorder(), req)
 			want := "/" + string(m.Parent().FullName()) + "/" + string(m.Name())
 			if conn.method != want {
-				t.Errorf("%s %s leads to %q, want %q", method, path, conn.method, want)
+				t.Errorf("%s %s invoked %q, want %q", method, path, conn.method, want)
 			}
 			if r.GetBody() != "" && r.GetBody() != "*" {
-				t.Errorf("%s: the body is one field; the door's rules know whole messages", m.FullName())
+				t.Errorf("%s maps the body to one field, but validation supports only whole messages", m.FullName())
 			}
 		}
 	})
 	if paths < 20 {
-		t.Errorf("%d paths", paths)
+		t.Errorf("found %d routes, want at least 20", paths)
 	}
 }
 
-// deadlines is an answer that knows until when its client may take what was written.
-type deadlines struct {
+// deadlineRecorder is a ResponseWriter that records its write deadline.
+type deadlineRecorder struct {
 	*httptest.ResponseRecorder
-	until time.Time
+	deadline time.Time
 }
 
-func (d *deadlines) SetWriteDeadline(at time.Time) error {
-	d.until = at
+func (g *deadlineRecorder) SetWriteDeadline(at time.Time) error {
+	g.deadline = at
 	return nil
 }
 
-// At a deadline HTTP/2 ends a stream, also one whose client has taken all.
-func TestStreamsMayBeSilent(t *testing.T) {
-	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
-	d := &Gateway{cfg: Config{IOTimeout: time.Minute}}
-	d.Handler(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
-		if _, err := out.Write([]byte("{}\n")); err != nil || w.until.IsZero() {
-			t.Errorf("written with the deadline %v: %v", w.until, err)
+// HTTP/2 resets a stream at its write deadline even if the client has read everything.
+func TestIdleStreamHasNoWriteDeadline(t *testing.T) {
+	w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
+	g := &Gateway{cfg: Config{IOTimeout: time.Minute}}
+	g.Handler(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+		if _, err := out.Write([]byte("{}\n")); err != nil || w.deadline.IsZero() {
+			t.Errorf("after Write: deadline %v, error %v; want a deadline", w.deadline, err)
 		}
-		if err := http.NewResponseController(out).Flush(); err != nil || !w.until.IsZero() {
-			t.Errorf("flushed, and the deadline is %v: %v", w.until, err)
+		if err := http.NewResponseController(out).Flush(); err != nil || !w.deadline.IsZero() {
+			t.Errorf("after Flush: deadline %v, error %v; want no deadline", w.deadline, err)
 		}
 	})).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
-	if w.until.IsZero() {
-		t.Error("the end of the answer has no deadline")
+	if w.deadline.IsZero() {
+		t.Error("no deadline was set for the end of the response")
 	}
 }
