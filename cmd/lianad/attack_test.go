@@ -384,7 +384,7 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 		}
 	}
 	replace("key")
-	for end := time.Now().Add(2 * time.Minute); !strings.Contains(f.stderr.String(), "are not taken"); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(2 * time.Minute); !strings.Contains(f.stderr.String(), "failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
 		if got := shown("http"); got != "server" || time.Now().After(end) {
 			t.Fatalf("with half of the files changed: %s", got)
 		}

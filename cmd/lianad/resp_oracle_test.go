@@ -26,9 +26,9 @@ var exclusions = []struct {
 	answer   string // how Liana's error begins
 }{
 	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, anyText, "ERR value is not an integer"},
-	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, noVertex, "ERR the key names no vertex"},
-	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, anyField, "ERR the schema has no such metric"},
-	{"an expiry of a vertex as a whole", expireCommands, onVertex, "ERR the metrics of a vertex"},
+	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, noVertex, "ERR a hash key must be a vertex"},
+	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, anyField, "ERR unknown metric"},
+	{"an expiry of a vertex as a whole", expireCommands, onVertex, "ERR expiry is not supported on the hash"},
 	{"an expiry past the year 294,246", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), late, "ERR invalid expire time"},
 	{"empty keys", nil, func(_ *oracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
 	{"databases 1 to 15", []string{"select"}, func(_ *oracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},

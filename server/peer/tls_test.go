@@ -197,7 +197,7 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 	for want, f := range map[string]auth.TLSFiles{
 		"absent.pem":              {Cert: filepath.Join(a.dir, "absent.pem"), Key: good.Key, CA: good.CA},
 		"private key does not":    {Cert: good.Cert, Key: client.Key, CA: good.CA},
-		"other ends would refuse": client,
+		"would be rejected by peers": client,
 		"good.key holds no":       {Cert: good.Cert, Key: good.Key, CA: good.Key},
 		"nothing: no such file":   {Cert: good.Cert, Key: good.Key, CA: "nothing"},
 	} {
