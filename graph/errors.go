@@ -3,6 +3,9 @@ package graph
 import (
 	"errors"
 	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // Errors of the domain. They are wrapped; test them with errors.Is. The server
@@ -78,4 +81,83 @@ func (e *InvalidError) Error() string {
 
 func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
+}
+
+// ErrIDTooOld: the request id tells its own time, which lies before the dedupe
+// window; nothing was changed.
+var ErrIDTooOld = errors.New("request_id is older than the window of 10 minutes, nothing was changed")
+
+// IsWrongReplica reports whether an error of the replica here says that nothing was
+// proposed and another node may lead the shard.
+func IsWrongReplica(err error) bool {
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		return false
+	}
+	return errors.Is(err, kv.ErrNotLeader) || errors.Is(err, kv.ErrStopped) || errors.Is(err, kv.ErrReplicaFailed)
+}
+
+// ErrUpgradeRequired: a node of the cluster runs a program that could not read the log entry
+// that a call would make.
+var ErrUpgradeRequired = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
+
+// ErrSnapshotExpired: the state that was kept for a backup is gone: nobody asked for it in time,
+// or the node was started anew.
+var ErrSnapshotExpired = errors.New("the state that was kept for this backup is gone: begin it anew")
+
+// ErrSnapshotUnavailable: no state can be kept now.
+var ErrSnapshotUnavailable = errors.New("the state of the cluster cannot be fixed at one point now")
+
+// ErrRestore: a restore cannot be begun, or not go on. What the cluster has stays.
+var ErrRestore = errors.New("the restore was refused, nothing was changed")
+
+// Errors of another node, beside those that it passes on.
+var (
+	// ErrUnreachable: the call did not reach the node. Nothing was changed.
+	ErrUnreachable = errors.New("node is unreachable, nothing was changed")
+	// ErrConnectionLost: the connection was lost while the node was at work.
+	ErrConnectionLost = errors.New("connection to the node was lost")
+)
+
+// MovedError says that a node does not lead a shard, and who does as far as it
+// knows ("": it does not know). It is a shard.ErrNotLeader.
+type MovedError struct {
+	Shard  uint32
+	Leader string // node id
+	// Owners are those of the shard to all slots, where it does not own (any more) what it
+	// was asked for. Their generations stand for the version of the map (RULES F1).
+	Owners []ShardDescriptor
+}
+
+func (e *MovedError) Error() string {
+	if len(e.Owners) > 0 {
+		return fmt.Sprintf("shard %d does not own the slot", e.Shard)
+	}
+	if e.Leader == "" {
+		return fmt.Sprintf("shard %d has no leader now", e.Shard)
+	}
+	return fmt.Sprintf("shard %d is led by node %s", e.Shard, e.Leader)
+}
+
+// Unwrap makes it a shard.ErrNotLeader.
+func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
+
+// LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
+// its deadline is. It covers an ordinary election, yet reports a lost quorum within 3 seconds.
+const LeaderTimeout = 2500 * time.Millisecond
+
+// CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
+// succeed on another node.
+func CanRetryWrite(err error) bool {
+	return err != nil && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable))
+}
+
+// CanRetryRead reports whether a read that failed with err may succeed on another node.
+func CanRetryRead(err error) bool {
+	return err != nil && (CanRetryWrite(err) || errors.Is(err, ErrConnectionLost) ||
+		errors.Is(err, ErrNotFresh) || errors.Is(err, ErrReplicaBehind))
+}
+
+// IsOutcomeUnknown reports whether nobody knows what became of a write.
+func IsOutcomeUnknown(err error) bool {
+	return errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, ErrConnectionLost)
 }

@@ -1,5 +1,12 @@
 package graph
 
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+)
+
 // ReplicaHealth holds the facts about a local replica that health checks need.
 type ReplicaHealth struct {
 	Shard uint32
@@ -14,20 +21,16 @@ type ReplicaHealth struct {
 	Stuck *StuckOutbox
 }
 
-// ReplicaHealth returns the health of the local replicas, ordered by shard. Unlike Status, it does
-// not read the store.
-func (g *Store) ReplicaHealth() []ReplicaHealth {
-	var out []ReplicaHealth
-	slowDisk := g.cfg.Node.DiskProblem()
-	for id := range g.members {
-		if mb := g.members[id].Load(); mb != nil {
-			state, err := mb.state()
-			out = append(out, ReplicaHealth{
-				Shard: uint32(id), NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: mb.outbox.stuck(),
-			})
-		} else if err := g.broken[id].Load(); err != nil {
-			out = append(out, ReplicaHealth{Shard: uint32(id), NotServing: *err, Failed: true})
-		}
-	}
-	return out
+// StuckOutbox describes an outbox stream whose pending changes do not reach their destination shard.
+// Inverse edges and derived counters there are out of date.
+type StuckOutbox struct {
+	To       uint32        // destination shard
+	For      time.Duration // time without progress
+	NoLeader bool          // the destination has no leader that responds
+	Err      error         // last delivery error; nil if no delivery has returned
+}
+
+// String describes the stream for operators.
+func (s *StuckOutbox) String() string {
+	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %v", s.To, s.For.Round(time.Second), cmp.Or(s.Err, errors.New("no response")))
 }

@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"fmt"
 	"sync/atomic"
 	"time"
 )
@@ -29,3 +30,64 @@ func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 
 // PageKey returns the key that signs page tokens.
 func (md *Metadata) PageKey() []byte { return md.pageKey }
+
+// Timeline is the number that all tokens of the cluster carry. A restore begins another one.
+func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
+
+// ObserveTimeline takes note of the timeline of a shard, here or elsewhere.
+func (md *Metadata) ObserveTimeline(timeline uint64) {
+	for now := md.timeline.Load(); timeline != now && TimelineAfter(timeline, now); now = md.timeline.Load() {
+		if md.timeline.CompareAndSwap(now, timeline) {
+			return
+		}
+	}
+}
+
+// ObserveSchema puts a schema into force, of the cluster or of a shard, where it is newer than the
+// one that is. The shards that this node leads get it soon.
+func (md *Metadata) ObserveSchema(s *Schema) {
+	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
+		if md.schema.CompareAndSwap(old, s) {
+			return
+		}
+	}
+}
+
+// Schema returns the schema in force.
+func (md *Metadata) Schema() *Schema { return md.schema.Load() }
+
+func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
+
+// ShardOf returns the shard that owns a slot, as far as this node knows.
+func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
+
+// ObserveOwners is Learn for what a shard's state says.
+func (md *Metadata) ObserveOwners(o Owners) {
+	_ = md.ObserveDescriptors(o) // claims of a state are sound
+}
+
+// ObserveDescriptors tells this node who owns slots. Older claims than it knows change nothing.
+func (md *Metadata) ObserveDescriptors(claims []ShardDescriptor) error {
+	if err := validateDescriptors(claims); err != nil {
+		return err
+	}
+	for {
+		old := md.owners.Load()
+		next := old.Merge(claims)
+		if len(next) == len(*old) && &next[0] == &(*old)[0] || md.owners.CompareAndSwap(old, &next) {
+			return nil
+		}
+	}
+}
+
+// CheckTimeline refuses what belongs to another timeline than the present one. One that this
+// node has not heard of yet is worth another attempt.
+func (md *Metadata) CheckTimeline(t uint64) error {
+	switch now := md.Timeline(); {
+	case t == now:
+		return nil
+	case TimelineAfter(t, now):
+		return fmt.Errorf("a restore is not known here yet: %w", ErrNotFresh)
+	}
+	return ErrOldTimeline
+}

@@ -1,12 +1,10 @@
 package graph
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // ShardDescriptor says that a shard owns a range of slots. Gen counts the splits that led to
@@ -18,15 +16,13 @@ type ShardDescriptor struct {
 	Gen         uint32 // 0 at the founding
 }
 
-func (c *ShardDescriptor) owns(s Slot) bool { return c != nil && s >= c.First && s <= c.Last }
+func (c *ShardDescriptor) Owns(s Slot) bool { return c != nil && s >= c.First && s <= c.Last }
 
 // Owners are the claims to all slots, ascending. A value that others can see is never
 // changed.
 //
 //	row: version [1] | n × (first slot, shard, generation) (uvarint)
 type Owners []ShardDescriptor
-
-const ownersVersion = 1
 
 // slotRange is the range of slots of shard id of n of a cluster that is being founded.
 func slotRange(id, n uint32) (first, last Slot) {
@@ -105,41 +101,6 @@ func (o Owners) OlderThan(claims []ShardDescriptor) bool {
 	return false
 }
 
-func encodeOwners(o Owners) []byte {
-	b := []byte{ownersVersion}
-	for _, c := range o {
-		b = binary.AppendUvarint(b, uint64(c.First))
-		b = binary.AppendUvarint(b, uint64(c.Shard))
-		b = binary.AppendUvarint(b, uint64(c.Gen))
-	}
-	return b
-}
-
-// decodeOwners reads what encode wrote.
-func decodeOwners(b []byte) (Owners, error) {
-	d := wire.Decoder{Rest: b}
-	if v := d.Byte(); v != ownersVersion && d.Err == nil {
-		d.Failf("owners: version %d", v)
-	}
-	var o Owners
-	for len(d.Rest) > 0 {
-		c := ShardDescriptor{First: decodeSlot(&d), Last: NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
-		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= MaxShards {
-			d.Failf("owners: out of order, or of shard %d", c.Shard)
-		} else if n > 0 {
-			o[n-1].Last = c.First - 1
-		}
-		o = append(o, c)
-	}
-	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
-		d.Failf("owners: not of all slots")
-	}
-	if d.Err != nil {
-		return nil, d.Err
-	}
-	return o, nil
-}
-
 // validateDescriptors says what is wrong with claims that come from elsewhere.
 func validateDescriptors(claims []ShardDescriptor) error {
 	for _, c := range claims {
@@ -150,43 +111,14 @@ func validateDescriptors(claims []ShardDescriptor) error {
 	return nil
 }
 
-// shardOf returns the shard that owns a slot, as far as this node knows.
-func (md *Metadata) shardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
-
-// ObserveOwners is Learn for what a shard's state says.
-func (md *Metadata) ObserveOwners(o Owners) {
-	_ = md.ObserveDescriptors(o) // claims of a state are sound
+// SplitOrigin says of which shard a shard was split off, and up to which position changes of
+// its slots are told by the log of that one.
+//
+//	row: version [1] | parent, base (uvarint)
+type SplitOrigin struct {
+	Parent uint32
+	Base   uint64
 }
 
-// ObserveDescriptors tells this node who owns slots. Older claims than it knows change nothing.
-func (md *Metadata) ObserveDescriptors(claims []ShardDescriptor) error {
-	if err := validateDescriptors(claims); err != nil {
-		return err
-	}
-	for {
-		old := md.owners.Load()
-		next := old.Merge(claims)
-		if len(next) == len(*old) && &next[0] == &(*old)[0] || md.owners.CompareAndSwap(old, &next) {
-			return nil
-		}
-	}
-}
-
-// found gives the shard its slots of the founding. A replica that joins a shard that was
-// split is sent the state, and does not come here. Where it does, since its leader has not
-// applied the split yet, and the child is on this node, it stops: what it would write is
-// the child's.
-func (m *Machine) found(shards int) error {
-	o := InitialOwners(shards)
-	own := o.OfShard(m.cfg.ID)
-	if own == nil {
-		return kv.Corruptionf("shard %d at the founding of %d", m.cfg.ID, shards)
-	}
-	for _, c := range m.others() {
-		if c.First <= own.Last && c.Last >= own.First {
-			return fmt.Errorf("slots %d to %d are shard %d's on this node: the log begins before a split", c.First, c.Last, c.Shard)
-		}
-	}
-	m.ownersNew = true
-	return m.setOwners(o)
-}
+// Fraction is the part of all slots that is claimed.
+func (c *ShardDescriptor) Fraction() float64 { return float64(int(c.Last)-int(c.First)+1) / NumSlots }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 )
 
@@ -64,7 +65,7 @@ type Derived struct {
 const (
 	maxTypes    = 1024
 	maxMetrics  = 64     // fields of a counter row
-	maxTypeID   = 0xFEFF // the numbers above are used by the key layout
+	MaxTypeID   = 0xFEFF // the numbers above are used by the key layout
 	maxNameSize = 63
 )
 
@@ -361,15 +362,15 @@ func checkName(where, name string, id uint32) error {
 	if !ok {
 		return fmt.Errorf("%w: %s.name: want a-z, 0-9 and _, beginning with a letter, at most %d", ErrSchema, where, maxNameSize)
 	}
-	if id == 0 || id > maxTypeID {
-		return fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, where, id, maxTypeID)
+	if id == 0 || id > MaxTypeID {
+		return fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, where, id, MaxTypeID)
 	}
 	return nil
 }
 
-// encode is the form in the log and the store: JSON of a fixed struct, which
+// Encode is the form in the log and the store: JSON of a fixed struct, which
 // has one order of fields and none of maps.
-func (s *Schema) encode() []byte {
+func (s *Schema) Encode() []byte {
 	b, err := json.Marshal(s.doc())
 	if err != nil {
 		panic("bug: a schema does not encode: " + err.Error())
@@ -386,5 +387,66 @@ func DecodeSchema(b []byte) (*Schema, error) {
 	return newSchema(doc)
 }
 
-func (d *MetricDef) hasMin() bool { return d.Min != math.MinInt64 }
-func (d *MetricDef) hasMax() bool { return d.Max != math.MaxInt64 }
+func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
+func (d *MetricDef) HasMax() bool { return d.Max != math.MaxInt64 }
+
+// ForwardList returns the list that holds the edge src -> dst itself, inverse the one
+// that mirrors it. Both ends of a symmetric type have it in their OUT lists.
+func (d *EdgeTypeDef) ForwardList(src uint64) ListKey {
+	return ListKey{Vertex: Vertex{d.From, src}, Type: d.ID, Dir: Out}
+}
+
+func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
+	l := ListKey{Vertex: Vertex{d.To, dst}, Type: d.ID, Dir: In}
+	if d.Symmetric {
+		l.Dir = Out
+	}
+	return l
+}
+
+// Backfills reports whether s declares a derived counter over edges that may be stored
+// already under old, the schema before it.
+func (s *Schema) Backfills(old *Schema) bool {
+	for _, d := range s.DerivedAddedSince(old) {
+		_, sum := old.edgeByID[d.Sum]
+		_, over := old.edgeByID[d.Over]
+		if sum && over {
+			return true
+		}
+	}
+	return false
+}
+
+// DerivedAddedSince returns the derived counters that s has and old, which may be nil, has not.
+func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
+	for _, d := range s.DerivedCounters() {
+		if old == nil || !slices.ContainsFunc(old.derived, func(o *Derived) bool { return *o == *d }) {
+			added = append(added, d)
+		}
+	}
+	return added
+}
+
+// OppositeList is the list in which the edge of list l to peer is seen from peer.
+func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
+	switch l.Dir {
+	case In:
+		return d.ForwardList(peer)
+	case HiddenOut:
+		return d.InverseList(peer).WithDir(HiddenIn)
+	case HiddenIn:
+		return d.ForwardList(peer).WithDir(HiddenOut)
+	}
+	if d.Symmetric {
+		return ListKey{Vertex: Vertex{d.From, peer}, Type: d.ID, Dir: Out}
+	}
+	return d.InverseList(peer)
+}
+
+// Locate returns the list in which the edge of two vertices is a fact, and the peer in it.
+func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
+	if d.Symmetric && src > dst {
+		src, dst = dst, src
+	}
+	return d.ForwardList(src), dst
+}

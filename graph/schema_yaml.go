@@ -77,7 +77,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 func (s *Schema) Successor(next *Schema) (*Schema, error) {
 	same := *next
 	same.Version = s.Version
-	if bytes.Equal(same.encode(), s.encode()) {
+	if bytes.Equal(same.Encode(), s.Encode()) {
 		return s, nil
 	}
 	if err := next.Extends(s); err != nil {

@@ -80,8 +80,8 @@ func (t *Token) AddPending(p PendingInverse) {
 	t.Pending = append(t.Pending, p)
 }
 
-// position returns what the holder has seen of slot; 0 is nothing.
-func (t *Token) position(slot Slot) uint64 {
+// Position returns what the holder has seen of slot; 0 is nothing.
+func (t *Token) Position(slot Slot) uint64 {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
 			return t.Seen[i].Pos
@@ -96,9 +96,9 @@ func (t *Token) IsEmpty() bool {
 	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending) == 0
 }
 
-// mergeTokens returns the token of all that the holders of tokens have seen; none have seen
+// MergeTokens returns the token of all that the holders of tokens have seen; none have seen
 // nothing of timeline. Those of two timelines do not go together: a restore came between.
-func mergeTokens(timeline uint64, texts []string) (string, error) {
+func MergeTokens(timeline uint64, texts []string) (string, error) {
 	if len(texts) == 1 {
 		return texts[0], nil
 	}
@@ -179,10 +179,10 @@ func ParseToken(text string) (*Token, error) {
 	t.Undelivered = body[1]&tokenUndelivered != 0
 	d := wire.Decoder{Rest: body[10:]}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
-		t.Seen = append(t.Seen, SlotPosition{decodeSlot(&d), d.Uvarint()})
+		t.Seen = append(t.Seen, SlotPosition{DecodeSlot(&d), d.Uvarint()})
 	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
-		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), decodeSlot(&d)})
+		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})
 	}
 	if d.Finish() != nil || len(t.Seen) > MaxTokenSlots || len(t.Pending) > MaxTokenSlots {
 		return nil, bad("malformed")
@@ -190,7 +190,7 @@ func ParseToken(text string) (*Token, error) {
 	return t, nil
 }
 
-func decodeSlot(d *wire.Decoder) Slot {
+func DecodeSlot(d *wire.Decoder) Slot {
 	v := d.Uvarint()
 	if v >= NumSlots {
 		d.Failf("message: slot %d", v)

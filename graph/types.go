@@ -205,3 +205,49 @@ type CounterValue struct {
 }
 
 func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
+
+// Slot is the slot of the counter.
+func (c *CounterRef) Slot() Slot {
+	if c.Key != "" {
+		return SlotOfKey(c.Key)
+	}
+	return SlotOf(c.Vertex)
+}
+
+// IsInverse reports whether nothing but mirrors of facts lies in the list.
+func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
+
+// The two ends of an edge may lie in shards of which no node has replicas of both. For a
+// check of a cluster its nodes answer for the shards that they have: sums over the
+// ends of edges, which add up to nothing where all ends agree, then the ends of those
+// edges whose sums do not, and last where these stand (see check_moment.go).
+
+// EdgeName names an edge by its fact.
+type EdgeName struct {
+	Type     EdgeType
+	Src, Dst uint64
+	Hidden   bool // it is not to be seen, and lies in lists of its own
+}
+
+// Hidden edges. A fact that is hidden leaves the OUT list of its source, and its inverse
+// the list at the other end; both go to lists beside these, so that nothing which reads,
+// counts or sums edges meets them (RULES C2). The fact keeps two bits: hidden by its
+// source, hidden by its destination. It is to be seen where both are 0.
+//
+// Only the shard of the source changes a fact, hidden or not, and the lists at the other
+// end follow by its stream alone (RULES C1). What the destination's shard wants of a fact
+// it asks for, by its own stream. An ask names the edge, not the state in which it was
+// seen, and an edge that is gone has none to change; so asks may be late, and come twice.
+//
+//	entry of a hidden fact: as in the OUT list, with a byte of bits before its properties
+//	entry of its mirror:    as in the other list, without properties
+const (
+	HiddenOut Direction = In + 1 // hidden facts of a source
+	HiddenIn  Direction = In + 2 // the mirrors of hidden facts
+)
+
+// WithDir is the list of the same vertex and edge type in another direction.
+func (l ListKey) WithDir(d Direction) ListKey {
+	l.Dir = d
+	return l
+}

@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
+
+	"github.com/lianadb/liana/kv/counter"
 )
 
 const idLimit = "1 to 18446744073709551614"
@@ -74,56 +75,11 @@ func normalize(s *Schema, field func(string) string, m *Mutation, now int64) err
 	return nil
 }
 
-// stamped returns the mutations with a time for each edge that came without one. The
-// node that leads gives it: a time from another, whose clock may be wrong, would have to
-// be checked like a client's.
-func (g *Store) stamped(ms []Mutation) []Mutation {
-	own := false
-	for i := range ms {
-		if ms[i].Op == OpDelete || ms[i].Time != 0 {
-			continue
-		}
-		if !own { // the caller may have to ask another node
-			ms, own = slices.Clone(ms), true
-		}
-		ms[i].Time = g.stamp(g.NowMicros())
-	}
-	return ms
-}
-
-// stampAhead is how far stamps may lie ahead of the clock, in µs.
-const stampAhead = int64(time.Second / time.Microsecond)
-
-// stamp returns a time for an edge that came without one: now, but later than
-// the last such time, so that edges without a time keep their order of arrival. Where
-// that lies far ahead, the clock was ahead and has been set right: stamps do not stay
-// where it was until it comes there again.
-func (g *Store) stamp(now int64) int64 {
-	for {
-		last := g.lastStamp.Load()
-		t := max(now, last+1)
-		if t-now > stampAhead {
-			t = now
-		}
-		if g.lastStamp.CompareAndSwap(last, t) {
-			return t
-		}
-	}
-}
-
 func ValidateBatchSize(field string, n int) error {
 	if n == 0 || n > MaxBatch {
 		return Invalidf(field, "1 to "+strconv.Itoa(MaxBatch), "%d items", n)
 	}
 	return nil
-}
-
-// Locate returns the list in which the edge of two vertices is a fact, and the peer in it.
-func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
-	if d.Symmetric && src > dst {
-		src, dst = dst, src
-	}
-	return d.ForwardList(src), dst
 }
 
 // Resolve checks a list key, and turns both directions of a symmetric
@@ -178,4 +134,135 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 		return fmt.Errorf("%s: %s: %w", field+".metric", def.Name, ErrDerived)
 	}
 	return nil
+}
+
+func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
+	if err := ValidateBatchSize("increments", len(ins)); err != nil {
+		return err
+	}
+	if len(requestID) > MaxRequestID {
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "%d bytes", len(requestID))
+	}
+	s, now := md.Schema(), md.NowMicros()
+	for i := range ins {
+		in := &ins[i]
+		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
+		if ValidateCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
+			return ValidateCounter(s, field("counter"), &in.Counter, true)
+		}
+		if in.HasMin && in.HasMax && in.Min > in.Max {
+			return Invalidf(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
+		}
+		// With an id it may be a repeated call, which is answered as the first was.
+		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
+			return Invalidf(field("expire_at"), "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
+		}
+	}
+	return nil
+}
+
+// ValidateEdits checks the edits of a call. removing: none of them needs space.
+func (md *Metadata) ValidateEdits(es []CounterEdit) (removing bool, err error) {
+	if err := ValidateBatchSize("edits", len(es)); err != nil {
+		return false, err
+	}
+	s := md.Schema()
+	removing = true
+	for i := range es {
+		e := &es[i]
+		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
+			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
+		}
+		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
+			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
+		}
+		if e.ExpireAt < 0 {
+			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
+		}
+		removing = removing && (e.Kind == counter.Read || e.Kind == counter.Remove)
+	}
+	return removing, nil
+}
+
+func ValidateListReads(reads []ListRead) error {
+	if err := ValidateBatchSize("reads", len(reads)); err != nil {
+		return err
+	}
+	for i := range reads {
+		q := &reads[i]
+		if q.Limit < 1 || q.Limit > MaxRunEdges {
+			return Invalidf(fmt.Sprintf("reads[%d].limit", i), fmt.Sprintf("1 to %d", MaxRunEdges), "%d", q.Limit)
+		}
+		if err := ValidateOrder(q.Order, q.Window); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ValidateOrder refuses orders that there are not, and windows that an order cannot have.
+func ValidateOrder(o Order, w Window) error {
+	if o > IDDescending {
+		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "%d", o)
+	}
+	if o >= IDAscending && !w.IsAll() {
+		return Invalidf("window", "none with an order by id", "a window of time")
+	}
+	return ValidateWindow(w)
+}
+
+func ValidateLookups(lists []ListKey, peers []uint64) error {
+	if err := ValidateBatchSize("lists", len(lists)); err != nil {
+		return err
+	}
+	if len(lists)*len(peers) > MaxLookups || len(peers) > MaxRunEdges {
+		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "%d", len(peers))
+	}
+	if !slices.IsSorted(peers) {
+		return Invalidf("peers", "ascending", "another order")
+	}
+	return nil
+}
+
+func ValidatePairs(srcs, dsts []uint64) error {
+	if err := ValidateBatchSize("dst_ids", len(dsts)); err != nil {
+		return err
+	}
+	if len(srcs) != 1 && len(srcs) != len(dsts) {
+		return Invalidf("src_ids", "one id, or as many as dst_ids", "%d ids for %d destinations", len(srcs), len(dsts))
+	}
+	for i, id := range srcs {
+		if id < MinID || id > MaxID {
+			return ValidateID(fmt.Sprintf("src_ids[%d]", i), id)
+		}
+	}
+	for i, id := range dsts {
+		if id < MinID || id > MaxID {
+			return ValidateID(fmt.Sprintf("dst_ids[%d]", i), id)
+		}
+	}
+	return nil
+}
+
+func NormalizeListQuery(q *ListQuery) error {
+	if q.PageSize < 0 || q.PageSize > MaxPageSize {
+		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "%d", q.PageSize)
+	}
+	if q.PageSize == 0 {
+		q.PageSize = DefaultPageSize
+	}
+	if q.Skip > 0 && q.PageToken != "" {
+		return Invalidf("skip", "0 with page_token", "%d", q.Skip)
+	}
+	return ValidateOrder(q.Order, q.Window)
+}
+
+func ValidateVertexOp(s *Schema, op VertexOp, v Vertex) error {
+	if _, ok := s.vertexByID[v.Type]; !ok {
+		return Invalidf("vertex.type", "a vertex type of the schema", "vertex type %d", v.Type)
+	}
+	if op > VertexRestore {
+		return Invalidf("op", "an operation on a vertex", "operation %d", op)
+	}
+	return ValidateID("vertex.id", v.ID)
 }

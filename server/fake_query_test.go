@@ -4,20 +4,22 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/graph/watch"
 )
 
 // The fake answers no questions that take many lists: these are tested on the real domain.
 
-func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ graph.TraverseQuery, _ func([]graph.Reached) error) (graph.TraverseEnd, error) {
-	return graph.TraverseEnd{}, f.read(ctx, opts)
+func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseEnd, error) {
+	return query.TraverseEnd{}, f.read(ctx, opts)
 }
 
-func (f *fakeBackend) Combine(ctx context.Context, opts graph.ReadOptions, _ graph.SetQuery) (graph.SetPage, error) {
-	return graph.SetPage{}, f.read(ctx, opts)
+func (f *fakeBackend) Combine(ctx context.Context, opts graph.ReadOptions, _ query.SetQuery) (query.SetPage, error) {
+	return query.SetPage{}, f.read(ctx, opts)
 }
 
-func (f *fakeBackend) IntersectMany(ctx context.Context, opts graph.ReadOptions, q graph.ManyQuery) ([]graph.ManyResult, string, error) {
-	return make([]graph.ManyResult, len(q.Lists)), "", f.read(ctx, opts)
+func (f *fakeBackend) IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
+	return make([]query.ManyResult, len(q.Lists)), "", f.read(ctx, opts)
 }
 
 func (f *fakeBackend) VertexJob(ctx context.Context, _ graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
@@ -29,8 +31,8 @@ func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
 }
 
 // Watch tells nothing but where it begins.
-func (f *fakeBackend) Watch(ctx context.Context, _ graph.WatchQuery, emit func(graph.Watched) error) error {
-	if err := emit(graph.Watched{Token: "here"}); err != nil {
+func (f *fakeBackend) Watch(ctx context.Context, _ watch.WatchQuery, emit func(watch.Watched) error) error {
+	if err := emit(watch.Watched{Token: "here"}); err != nil {
 		return err
 	}
 	<-ctx.Done()

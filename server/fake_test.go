@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -31,7 +32,7 @@ type fakeBackend struct {
 	// Set by a test; each may be nil.
 	onMutate func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
 	onRead   func(ctx context.Context) error // before every read
-	onCheck  func(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
+	onCheck  func(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
 	onEdit   func([]graph.CounterEdit) ([]graph.EditResult, error)
 	replicas []graph.ReplicaHealth
 	notReady error
@@ -280,8 +281,8 @@ func (f *fakeBackend) Timeline() uint64 { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
-func (f *fakeBackend) Status() []graph.ShardStatus {
-	return []graph.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
+func (f *fakeBackend) Status() []store.ShardStatus {
+	return []store.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
 }
 
 func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {
@@ -296,15 +297,15 @@ func (f *fakeBackend) Ready() error {
 	return f.notReady
 }
 
-func (f *fakeBackend) Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
+func (f *fakeBackend) Check(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
 	f.mu.Lock()
 	hook := f.onCheck
 	f.mu.Unlock()
 	if hook != nil {
 		return hook(ctx, progress)
 	}
-	progress(graph.CheckProgress{Lists: 1, ListsTotal: 2, Edges: 3})
-	return graph.CheckReport{Lists: 2, Edges: 6}, nil
+	progress(store.CheckProgress{Lists: 1, ListsTotal: 2, Edges: 3})
+	return store.CheckReport{Lists: 2, Edges: 6}, nil
 }
 
 // fakeExporter is what a fake has to export.
@@ -313,17 +314,17 @@ type fakeExporter struct {
 	*fakeBackend
 }
 
-func (f fakeExporter) Export(_ context.Context, q graph.ExportQuery, visit func(graph.Exported, float64) error) error {
+func (f fakeExporter) Export(_ context.Context, q store.ExportQuery, visit func(store.Exported, float64) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := graph.Exported{Done: true}
+	out := store.Exported{Done: true}
 	if q.Counters {
 		out.Counters = slices.Collect(maps.Values(f.counters))
 		return visit(out, 1)
 	}
 	for k, m := range f.edges {
 		if q.Edges == 0 || q.Edges == k.t {
-			out.Edges = append(out.Edges, graph.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
+			out.Edges = append(out.Edges, store.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
 		}
 	}
 	return visit(out, 1)

@@ -8,7 +8,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -17,12 +18,12 @@ import (
 // openGraph is the real domain, on engines in memory.
 func openGraph(t *testing.T) routedStore {
 	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := graph.Open(graph.Config{Node: node, Store: state, Timeline: 7, PageKey: make([]byte, 32)})
+	g, err := store.Open(store.Config{Node: node, Store: state, Timeline: 7, PageKey: make([]byte, 32)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,17 +36,17 @@ func openGraph(t *testing.T) routedStore {
 		_ = state.Close()
 	})
 	replicas := func(uint32) []string { return nil }
-	return routedStore{graph.NewRouter(graph.RouterConfig{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
+	return routedStore{router.NewRouter(router.RouterConfig{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
 }
 
 // routedStore has the methods of a router, and those of its store that the router lacks.
 type routedStore struct {
-	*graph.Router
+	*router.Router
 	localStore
 }
 
 // localStore embeds the store one level deeper, so that the router's methods take precedence.
-type localStore struct{ *graph.Store }
+type localStore struct{ *store.Store }
 
 // CASES 40: times that a client cannot mean are refused, whatever unit it
 // thinks in, and the rest is stored as it is.

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
@@ -43,7 +44,7 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	}
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
-		f.onCheck = func(context.Context, func(graph.CheckProgress)) (graph.CheckReport, error) { panic("planted") }
+		f.onCheck = func(context.Context, func(store.CheckProgress)) (store.CheckReport, error) { panic("planted") }
 	})
 	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
@@ -152,10 +153,10 @@ func TestConcurrentScanLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release := make(chan struct{})
 	r.fake.hook(func(f *fakeBackend) {
-		f.onCheck = func(_ context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
-			progress(graph.CheckProgress{})
+		f.onCheck = func(_ context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
+			progress(store.CheckProgress{})
 			<-release
-			return graph.CheckReport{}, nil
+			return store.CheckReport{}, nil
 		}
 	})
 	for i := range maxScans + 1 {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -119,8 +120,8 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 
 func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
-	ms := make([]*pb.Mutation, 0, 2*graph.MaxManyMembers)
-	for i := range uint64(graph.MaxManyMembers) {
+	ms := make([]*pb.Mutation, 0, 2*query.MaxManyMembers)
+	for i := range uint64(query.MaxManyMembers) {
 		at := int64(1<<50 + i) // as long on the wire as times are
 		ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "follow", SrcId: 1, DstId: graph.MaxID - i, Time: at},
 			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: graph.MaxID - i, DstId: 7, Time: at})
@@ -129,8 +130,8 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 		t.Fatal(err, resp.GetErrors())
 	}
 	req := &pb.IntersectManyRequest{A: edgeList(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
-		Limit: graph.MaxManyMembers, MaxEdges: graph.MaxSetEdges}
-	for range graph.MaxManyLists {
+		Limit: query.MaxManyMembers, MaxEdges: query.MaxSetEdges}
+	for range query.MaxManyLists {
 		req.Vertices = append(req.Vertices, note(7))
 	}
 	resp, err := r.graph.IntersectMany(ctx, req)

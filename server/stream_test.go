@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -148,10 +149,10 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 			<-release
 			return []graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, nil
 		}
-		f.onCheck = func(ctx context.Context, _ func(graph.CheckProgress)) (graph.CheckReport, error) {
+		f.onCheck = func(ctx context.Context, _ func(store.CheckProgress)) (store.CheckReport, error) {
 			entered <- struct{}{}
 			<-ctx.Done()
-			return graph.CheckReport{}, ctx.Err()
+			return store.CheckReport{}, ctx.Err()
 		}
 	})
 	var wg sync.WaitGroup

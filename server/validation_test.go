@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -151,7 +152,7 @@ func TestInvalidRequestsReportField(t *testing.T) {
 					}
 				})
 			}
-			report, err := b.Check(testCtx(t), func(graph.CheckProgress) {})
+			report, err := b.Check(testCtx(t), func(store.CheckProgress) {})
 			if err != nil || (name == "graph" && report.Edges+report.Counters != 0) {
 				t.Errorf("something was changed: %+v, %v", report, err)
 			}

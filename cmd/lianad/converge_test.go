@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -82,7 +83,7 @@ func (p *place) spoil(v graph.Vertex, dir graph.Direction, with []byte) {
 		t.Fatal(err)
 	}
 	defer dd.Close()
-	store, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
+	store, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
 	if err != nil {
 		t.Fatal(err)
 	}

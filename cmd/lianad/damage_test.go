@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -43,7 +44,7 @@ func (p *place) stores(do func(state, log *pebblekv.Store)) {
 		t.Fatal(err)
 	}
 	defer dd.Close()
-	state, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
+	state, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
 	if err != nil {
 		t.Fatal(err)
 	}

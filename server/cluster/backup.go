@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -34,7 +35,7 @@ var errNoLeader = errors.New("no leader")
 
 // BeginBackup takes a consistent snapshot of all shards.
 func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
-	return m.snapshot(ctx, func(id uint32, f graph.Frozen) error {
+	return m.snapshot(ctx, func(id uint32, f store.Frozen) error {
 		if f.Counting {
 			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
 		}
@@ -44,7 +45,7 @@ func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, erro
 
 // snapshot pins a view of every shard while writes and deliveries are paused on all leaders, so
 // that the views form a consistent cut. It retries transient failures. validate can reject a shard.
-func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
 		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
@@ -78,7 +79,7 @@ func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f graph.
 	}
 }
 
-func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f graph.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
 	mp := m.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 	leaders := map[string]bool{}
@@ -99,14 +100,14 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 	}
 	pausedCtx, cancel := context.WithTimeout(ctx, maxWritePause)
 	defer cancel()
-	states := make([]graph.Frozen, len(res.Shards))
+	states := make([]store.Frozen, len(res.Shards))
 	errs := make([]error, len(res.Shards))
 	var wg sync.WaitGroup
 	for i, s := range res.Shards {
 		wg.Go(func() {
 			source, err := m.keeper(s.Node)
 			if err == nil {
-				states[i], err = source.Freeze(pausedCtx, graph.FrozenName{Backup: backupID, Shard: s.Id})
+				states[i], err = source.Freeze(pausedCtx, store.FrozenName{Backup: backupID, Shard: s.Id})
 			}
 			if err == nil {
 				err = validate(s.Id, states[i])
@@ -121,11 +122,11 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 	if elapsed := time.Since(start); elapsed > maxWritePause {
 		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v", elapsed, maxWritePause)
 	}
-	cut := map[uint32]graph.Frozen{}
+	cut := map[uint32]store.Frozen{}
 	for i, s := range res.Shards {
 		cut[s.Id] = states[i]
 	}
-	return res, graph.CheckCut(cut)
+	return res, store.CheckCut(cut)
 }
 
 // keeper is a node as it answers in a backup.
@@ -189,7 +190,7 @@ func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb
 	}
 	var known backup.Digest
 	copy(known[:], req.GetKnownChecksum())
-	b, err := source.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := source.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -31,14 +32,14 @@ const (
 
 // Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. progress, if non-nil, reports on the local node.
-func (m *Member) Check(ctx context.Context, repair bool, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
+func (m *Member) Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error) {
 	if repair {
 		if !m.repairing.TryLock() {
-			return graph.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
+			return store.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
 		}
 		defer m.repairing.Unlock()
 	}
-	var repaired graph.CheckReport
+	var repaired store.CheckReport
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
 		c := m.newCheck()
@@ -76,7 +77,7 @@ type pass struct {
 	node           func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
-	report  graph.CheckReport
+	report  store.CheckReport
 	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
 }
 
@@ -84,7 +85,7 @@ func (m *Member) newCheck() *pass {
 	return &pass{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leaders: map[uint32]string{}, node: m.auditor}
 }
 
-func (c *pass) run(ctx context.Context, progress func(graph.CheckProgress)) error {
+func (c *pass) run(ctx context.Context, progress func(store.CheckProgress)) error {
 	reports := c.m.poll(ctx, c.mp)
 	for _, n := range c.mp.Nodes {
 		if n.State != catalog.Removed && reports[n.ID] == nil {
@@ -129,7 +130,7 @@ func (c *pass) addFinding(format string, args ...any) {
 }
 
 // checkNodes runs the local check on all nodes concurrently.
-func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress)) error {
+func (c *pass) checkNodes(ctx context.Context, progress func(store.CheckProgress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
@@ -138,7 +139,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress
 		}
 		wg.Go(func() {
 			a, err := c.node(n.ID)
-			var r graph.CheckReport
+			var r store.CheckReport
 			if err == nil {
 				r, err = a.Check(ctx, progress)
 			}
@@ -153,7 +154,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(graph.CheckProgress
 	return errors.Join(errs...)
 }
 
-func (c *pass) mergeReport(node string, r graph.CheckReport) {
+func (c *pass) mergeReport(node string, r store.CheckReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.Lists += r.Lists
@@ -199,7 +200,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	if err := c.m.replicas.shards.Seal(ctx, id, c.seed|1); err != nil {
 		return err
 	}
-	checksums := make([]graph.Digest, len(nodes))
+	checksums := make([]store.Digest, len(nodes))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
@@ -233,10 +234,10 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 }
 
 // checksum returns the checksum of a node's replica. It waits for a lagging replica to catch up.
-func (c *pass) checksum(ctx context.Context, node string, id uint32) (graph.Digest, error) {
+func (c *pass) checksum(ctx context.Context, node string, id uint32) (store.Digest, error) {
 	a, err := c.node(node)
 	if err != nil {
-		return graph.Digest{}, err
+		return store.Digest{}, err
 	}
 	return a.Digest(ctx, id, c.seed|1)
 }

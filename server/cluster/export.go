@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -18,8 +19,8 @@ const (
 
 // Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
-func (m *Member) Export(ctx context.Context, q graph.ExportQuery, emit func(part graph.Exported, done float64) error) error {
-	state, err := m.snapshot(ctx, func(uint32, graph.Frozen) error { return nil })
+func (m *Member) Export(ctx context.Context, q store.ExportQuery, emit func(part store.Exported, done float64) error) error {
+	state, err := m.snapshot(ctx, func(uint32, store.Frozen) error { return nil })
 	if err != nil {
 		return err
 	}
@@ -45,15 +46,15 @@ func (m *Member) Export(ctx context.Context, q graph.ExportQuery, emit func(part
 	return nil
 }
 
-func (m *Member) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q graph.ExportQuery, emit func(graph.Exported, float64) error) error {
+func (m *Member) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.Exported, float64) error) error {
 	source, err := m.keeper(s.GetNode())
 	if err != nil {
 		return err
 	}
-	for part := (graph.Exported{}); !part.Done; {
+	for part := (store.Exported{}); !part.Done; {
 		from := part.Next
 		for attempt := 1; ; attempt++ {
-			part, err = source.ReadExport(ctx, graph.FrozenName{Backup: backupID, Shard: s.GetId()}, q, from)
+			part, err = source.ReadExport(ctx, store.FrozenName{Backup: backupID, Shard: s.GetId()}, q, from)
 			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
 				break
 			}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -46,8 +47,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, graph.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*graph.SeenEnds, error) {
-		return callShard(c, id, func(a peer.Checker) (*graph.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
+	return true, store.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*store.SeenEnds, error) {
+		return callShard(c, id, func(a peer.Checker) (*store.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
 	})
 }
 

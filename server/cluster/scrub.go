@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/background"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -48,7 +48,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 // scrub checks and repairs the cluster once, and returns the delay until the next scrub.
 func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	start := time.Now()
-	r, err := s.m.Check(graph.Background(ctx), true, nil)
+	r, err := s.m.Check(background.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
 			s.m.cfg.Log.Warn("scrub failed; will retry", "error", err, "after", scrubRetryDelay)

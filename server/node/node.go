@@ -9,7 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
@@ -45,8 +46,8 @@ type Node struct {
 	disk      *diskspace.Monitor
 	stores    *storage.Stores
 	member    *cluster.Member
-	graph     *graph.Store
-	router    *graph.Router
+	graph     *store.Store
+	router    *router.Router
 	cache     *cacheStack // nil if disabled
 	sink      *changeSink // nil if disabled
 	reclaimer *reclaim.Reclaimer

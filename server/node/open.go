@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -129,7 +131,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 			return err
 		}
 	}
-	n.graph, err = graph.Open(graph.Config{
+	n.graph, err = store.Open(store.Config{
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Begin: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
 		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member,
@@ -140,7 +142,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	if err != nil {
 		return err
 	}
-	n.router = graph.NewRouter(graph.RouterConfig{
+	n.router = router.NewRouter(router.RouterConfig{
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
 		Writable: n.member.Bootstrapped,
 	})

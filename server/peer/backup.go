@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/backup"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -14,10 +15,10 @@ import (
 // node, Client for another.
 type BackupSource interface {
 	Rest(ctx context.Context, backup uint64, d time.Duration) error
-	Freeze(ctx context.Context, name graph.FrozenName) (graph.Frozen, error)
+	Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error)
 	KeepFrozen(ctx context.Context, backup uint64, keep bool) error
-	ReadFrozen(ctx context.Context, name graph.FrozenName, after []byte, has backup.Digest) (graph.FrozenBlock, error)
-	ReadExport(ctx context.Context, name graph.FrozenName, q graph.ExportQuery, from graph.ExportPlace) (graph.Exported, error)
+	ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, has backup.Digest) (store.FrozenBlock, error)
+	ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error)
 }
 
 var _ BackupSource = (*Client)(nil)
@@ -34,7 +35,7 @@ func (k *keeping) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.Re
 }
 
 func (k *keeping) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
-	f, err := k.local.Freeze(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
+	f, err := k.local.Freeze(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -51,7 +52,7 @@ func (k *keeping) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest)
 func (k *keeping) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
 	var has backup.Digest
 	copy(has[:], req.GetHas())
-	b, err := k.local.ReadFrozen(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
+	b, err := k.local.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -59,14 +60,14 @@ func (k *keeping) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest)
 }
 
 func (k *keeping) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
-	x, err := k.local.ReadExport(ctx, graph.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()},
-		graph.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
-		graph.ExportPlace{Row: req.GetRow(), Peer: req.GetPeer()})
+	x, err := k.local.ReadExport(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()},
+		store.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
+		store.ExportPlace{Row: req.GetRow(), Peer: req.GetPeer()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadExportResponse{
-		Edges: each(x.Edges, func(e graph.ExportedEdge) *peerv1.ExportedEdge {
+		Edges: each(x.Edges, func(e store.ExportedEdge) *peerv1.ExportedEdge {
 			return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
 		}),
 		Counters: each(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
@@ -83,9 +84,9 @@ func (c *Client) Rest(ctx context.Context, backup uint64, d time.Duration) error
 }
 
 // Freeze implements Keeper.
-func (c *Client) Freeze(ctx context.Context, name graph.FrozenName) (graph.Frozen, error) {
+func (c *Client) Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error) {
 	r, err := call(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
-	return graph.Frozen{
+	return store.Frozen{
 		Owners: each(r.GetOwners(), claim), Position: r.GetPosition(), Time: r.GetTime(),
 		Given: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
 		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Counting: r.GetCounting(),
@@ -99,26 +100,26 @@ func (c *Client) KeepFrozen(ctx context.Context, backup uint64, keep bool) error
 }
 
 // ReadFrozen implements Keeper.
-func (c *Client) ReadFrozen(ctx context.Context, name graph.FrozenName, after []byte, has backup.Digest) (graph.FrozenBlock, error) {
+func (c *Client) ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, has backup.Digest) (store.FrozenBlock, error) {
 	r, err := call(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: has[:]})
-	b := graph.FrozenBlock{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
+	b := store.FrozenBlock{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
 	return b, err
 }
 
 // ReadExport implements Keeper.
-func (c *Client) ReadExport(ctx context.Context, name graph.FrozenName, q graph.ExportQuery, from graph.ExportPlace) (graph.Exported, error) {
+func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error) {
 	r, err := call(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
 		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Peer: from.Peer,
 	})
-	return graph.Exported{
-		Edges: each(r.GetEdges(), func(e *peerv1.ExportedEdge) graph.ExportedEdge {
-			return graph.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
+	return store.Exported{
+		Edges: each(r.GetEdges(), func(e *peerv1.ExportedEdge) store.ExportedEdge {
+			return store.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
 		}),
 		Counters: each(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
 			return graph.CounterValue{Counter: counterRef(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 		}),
-		Next: graph.ExportPlace{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
+		Next: store.ExportPlace{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
 	}, err
 }

@@ -4,12 +4,13 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
 // Local is what the replicas of this node answer. graph.Graph implements it.
 type Local interface {
-	graph.Service
+	router.Service
 	Checker
 	BackupSource
 	Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error)

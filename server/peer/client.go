@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv/counter"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -28,7 +29,7 @@ type Client struct {
 	liveness *liveness
 }
 
-var _ graph.Service = (*Client)(nil)
+var _ router.Service = (*Client)(nil)
 
 func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	l, direct := newLane(conn), failFastConn{conn, live}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
@@ -566,23 +567,23 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	}
 }
 
-func (e *echo) Check(ctx context.Context, _ func(graph.CheckProgress)) (graph.CheckReport, error) {
+func (e *echo) Check(ctx context.Context, _ func(store.CheckProgress)) (store.CheckReport, error) {
 	return testReport(), e.answer(ctx, nil)
 }
 
-func (e *echo) Digest(ctx context.Context, shard uint32, seal uint64) (graph.Digest, error) {
-	return graph.Digest{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.answer(ctx, []any{shard, seal})
+func (e *echo) Digest(ctx context.Context, shard uint32, seal uint64) (store.Digest, error) {
+	return store.Digest{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.answer(ctx, []any{shard, seal})
 }
 
 func (e *echo) SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	return []uint64{0, 7, 1 << 63}, e.answer(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]graph.EdgeEnd, error) {
+func (e *echo) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]store.EdgeEnd, error) {
 	return testEnds(), e.answer(ctx, []any{shard, seed, sums})
 }
 
-func (e *echo) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []graph.EdgeEnd) (*graph.SeenEnds, error) {
+func (e *echo) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []store.EdgeEnd) (*store.SeenEnds, error) {
 	return testSeen(), e.answer(ctx, []any{shard, seed, ends})
 }
 
@@ -590,7 +591,7 @@ func (e *echo) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uin
 	return []uint64{1 << 63, 3}, e.answer(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindDerived(ctx context.Context, want graph.DerivedWant) (*graph.DerivedParts, error) {
+func (e *echo) FindDerived(ctx context.Context, want store.DerivedWant) (*store.DerivedParts, error) {
 	return testParts(), e.answer(ctx, []any{want})
 }
 
@@ -598,41 +599,41 @@ func (e *echo) Condemn(ctx context.Context, shard uint32, why string) error {
 	return e.answer(ctx, []any{shard, why})
 }
 
-func testWant() graph.DerivedWant {
-	return graph.DerivedWant{Shard: 8, Seed: 6, Sums: []uint32{1, 2}, Others: true, Received: map[uint32]uint64{4: 5}}
+func testWant() store.DerivedWant {
+	return store.DerivedWant{Shard: 8, Seed: 6, Sums: []uint32{1, 2}, Others: true, Received: map[uint32]uint64{4: 5}}
 }
 
-func testParts() *graph.DerivedParts {
-	return &graph.DerivedParts{
-		Parts:    []graph.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 1 << 63}, Metric: 2, Sum: -3, Value: 4}},
+func testParts() *store.DerivedParts {
+	return &store.DerivedParts{
+		Parts:    []store.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 1 << 63}, Metric: 2, Sum: -3, Value: 4}},
 		Received: map[uint32]uint64{4: 5, 6: 7}, Late: true, Slots: 9,
 	}
 }
 
 // testReport has something of everything that a node finds.
-func testReport() graph.CheckReport {
-	return graph.CheckReport{
+func testReport() store.CheckReport {
+	return store.CheckReport{
 		Lists: 1, Edges: 2, Counters: 3, Skipped: 4, Elsewhere: 5, Faults: 6, Findings: []string{"a", "b"},
-		Mends: graph.Mends{
+		Mends: store.Mends{
 			Lists:   []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: 1 << 63}, Type: 1, Dir: graph.In}},
 			Edges:   []graph.EdgeName{{Type: 3, Src: 1 << 63, Dst: 2}},
-			Derived: []graph.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
-			Totals:  []graph.TotalsFault{{Shard: 3, Type: 1, Lacks: [4]int64{1, -2, 3, -4}}},
+			Derived: []store.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
+			Totals:  []store.TotalsFault{{Shard: 3, Type: 1, Lacks: [4]int64{1, -2, 3, -4}}},
 			Damaged: []uint32{7},
 		},
 	}
 }
 
-func testEnds() []graph.EdgeEnd {
-	return []graph.EdgeEnd{
+func testEnds() []store.EdgeEnd {
+	return []store.EdgeEnd{
 		{EdgeName: graph.EdgeName{Type: 3, Src: 1 << 63, Dst: 2}, AtSource: true, Content: 9},
 		{EdgeName: graph.EdgeName{Type: 4, Src: 1, Dst: 1<<64 - 2, Hidden: true}},
 	}
 }
 
-func testSeen() *graph.SeenEnds {
-	return &graph.SeenEnds{
-		Ends:  []graph.SeenEnd{{Content: 1 << 63, Before: 2, After: 3}, {Away: true}},
+func testSeen() *store.SeenEnds {
+	return &store.SeenEnds{
+		Ends:  []store.SeenEnd{{Content: 1 << 63, Before: 2, After: 3}, {Away: true}},
 		Given: map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
 	}
 }
@@ -650,7 +651,7 @@ func TestAuditCallsArriveAsTheyWereMade(t *testing.T) {
 		"Check":   {func() (any, error) { return c.Check(ctx, nil) }, nil, testReport()},
 		"Condemn": {func() (any, error) { return nil, c.Condemn(ctx, 8, "it differs") }, []any{uint32(8), "it differs"}, nil},
 		"Digest": {func() (any, error) { return c.Digest(ctx, 8, 9) }, []any{uint32(8), uint64(9)},
-			graph.Digest{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
+			store.Digest{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
 		"SumEnds": {func() (any, error) { return c.SumEnds(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
 		"FindEnds": {func() (any, error) { return c.FindEnds(ctx, 8, 6, []uint32{1, 2}) }, []any{uint32(8), uint64(6), []uint32{1, 2}},

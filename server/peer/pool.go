@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
 )
 
 // Pool holds one client for each other node. Addresses may change: a client whose
@@ -65,7 +66,7 @@ func (p *Pool) Client(node string) (*Client, error) {
 }
 
 // Service is Client as a graph.Router wants it.
-func (p *Pool) Service(node string) (graph.Service, error) {
+func (p *Pool) Service(node string) (router.Service, error) {
 	c, err := p.Client(node)
 	if err != nil {
 		return nil, err

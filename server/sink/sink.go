@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/watch"
 )
 
 // Source is where changes come from; graph.Graph is one.
@@ -179,7 +180,7 @@ func (w *worker) write(ctx context.Context) error {
 			continue
 		}
 		schema := w.cfg.Source.Schema()
-		changes, err := graph.ForwardChanges(&rows, schema, past)
+		changes, err := watch.ForwardChanges(&rows, schema, past)
 		if err != nil {
 			return err
 		}

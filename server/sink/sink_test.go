@@ -19,6 +19,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/freeport"
@@ -28,14 +30,14 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // openGraph is a graph of two shards, on engines in memory.
-func openGraph(t *testing.T, keep graph.Retention) *graph.Store {
+func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := graph.Open(graph.Config{Node: node, Store: state, Shards: 2, Timeline: 7, PageKey: make([]byte, 32), Retain: keep})
+	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 2, Timeline: 7, PageKey: make([]byte, 32), Retain: keep})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +100,7 @@ func run(t *testing.T, cfg Config) (s *Sink, stop func()) {
 }
 
 // write makes some random changes.
-func write(t *testing.T, g *graph.Store, rng *rand.Rand, calls int) {
+func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 	t.Helper()
 	for range calls {
 		ms := make([]graph.Mutation, 1+rng.Intn(20))
@@ -119,7 +121,7 @@ func write(t *testing.T, g *graph.Store, rng *rand.Rand, calls int) {
 }
 
 // facts are the ids and fields that the stream of a shard is to have, from the log itself.
-func facts(t *testing.T, g *graph.Store, id uint32) (out []string) {
+func facts(t *testing.T, g *store.Store, id uint32) (out []string) {
 	t.Helper()
 	for past := uint64(0); ; {
 		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: past})
@@ -133,7 +135,7 @@ func facts(t *testing.T, g *graph.Store, id uint32) (out []string) {
 		if rows.Through <= past {
 			return out
 		}
-		changes, err := graph.ForwardChanges(&rows, g.Schema(), past)
+		changes, err := watch.ForwardChanges(&rows, g.Schema(), past)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,7 +173,7 @@ func streamed(t *testing.T, c *redis.Client, id uint32) (out []string) {
 }
 
 // same waits until the streams have all that the logs have, each once and in order.
-func same(t *testing.T, g *graph.Store, c *redis.Client) {
+func same(t *testing.T, g *store.Store, c *redis.Client) {
 	t.Helper()
 	for id := range uint32(2) {
 		want := facts(t, g, id)
@@ -390,7 +392,7 @@ func TestASinkTellsHowItGoes(t *testing.T) {
 
 // outdated is a node that has not heard of the schema of its shards yet.
 type outdated struct {
-	*graph.Store
+	*store.Store
 	known atomic.Pointer[graph.Schema]
 }
 

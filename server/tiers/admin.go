@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -18,7 +19,7 @@ import (
 // Admin is what operators see of the caches, and do with them: of this node for others
 // (peer.Copies), of all for who asks here (server.Cache).
 type Admin struct {
-	Graph *graph.Store
+	Graph *store.Store
 	// Of a gateway; else all are nil.
 	Reader  *cache.Reader
 	Memory  *cache.MemoryTier

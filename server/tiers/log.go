@@ -7,13 +7,14 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 )
 
 // Log is the change log of the shards that this node leads. All that is told of a shard is
 // told for the slots that Led gave it: where a split has taken some of them away since, it is
 // an error, as what changed there is not told any more.
 type Log struct {
-	graph *graph.Store
+	graph *store.Store
 
 	mu  sync.Mutex
 	led map[uint32]graph.ShardDescriptor
@@ -22,7 +23,7 @@ type Log struct {
 var _ cache.Log = (*Log)(nil)
 
 // NewLog returns the log of a node.
-func NewLog(g *graph.Store) *Log { return &Log{graph: g, led: map[uint32]graph.ShardDescriptor{}} }
+func NewLog(g *store.Store) *Log { return &Log{graph: g, led: map[uint32]graph.ShardDescriptor{}} }
 
 // LeaderShards implements cache.Log.
 func (l *Log) LeaderShards() []cache.Shard {

@@ -7,13 +7,15 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 )
 
 // Reader answers reads from caches where they can tell. What is not cached, writes
 // among it, and whatever is wrong with a request, is the router's.
 type Reader struct {
-	*graph.Router
-	graph *graph.Store
+	*router.Router
+	graph *store.Store
 	cache *cache.Reader
 	forms sync.Pool // of *form
 }
@@ -37,7 +39,7 @@ func (r *Reader) handBack(f *form) {
 }
 
 // NewReader returns a Reader over a router. The cache's storage is that router as well.
-func NewReader(router *graph.Router, g *graph.Store, c *cache.Reader) *Reader {
+func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
 	return &Reader{Router: router, graph: g, cache: c, forms: sync.Pool{New: func() any { return new(form) }}}
 }
 

@@ -7,18 +7,20 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 )
 
 // Storage is the cluster as caches stand on it.
 type Storage struct {
-	router *graph.Router
-	graph  *graph.Store // of this node
+	router *router.Router
+	graph  *store.Store // of this node
 }
 
 var _ cache.Storage = (*Storage)(nil)
 
 // NewStorage returns the cluster that a router reaches.
-func NewStorage(router *graph.Router, g *graph.Store) *Storage { return &Storage{router, g} }
+func NewStorage(router *router.Router, g *store.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.Slot, cache.Position)) error {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -26,14 +28,14 @@ func must(t *testing.T, err error) {
 }
 
 // open returns a graph of one shard in memory, and a router to it.
-func open(t *testing.T) (*graph.Store, *graph.Router) {
+func open(t *testing.T) (*store.Store, *router.Router) {
 	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{
 		State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
 	})
 	must(t, err)
-	g, err := graph.Open(graph.Config{Node: node, Store: state, Shards: 1, Timeline: 77, PageKey: make([]byte, 16)})
+	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 1, Timeline: 77, PageKey: make([]byte, 16)})
 	must(t, err)
 	t.Cleanup(func() {
 		g.Close()
@@ -41,7 +43,7 @@ func open(t *testing.T) (*graph.Store, *graph.Router) {
 		_, _ = state.Close(), log.Close()
 	})
 	eventually(t, "the shard serves", func() bool { return g.Ready() == nil })
-	return g, graph.NewRouter(graph.RouterConfig{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
+	return g, router.NewRouter(router.RouterConfig{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
 }
 
 func eventually(t *testing.T, what string, ok func() bool) {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -16,9 +17,9 @@ import (
 )
 
 type replicaInspector interface {
-	Status() []graph.ShardStatus
+	Status() []store.ShardStatus
 	// Check proves the stored data; progress is called from one goroutine.
-	Check(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error)
+	Check(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
 }
 
 // adminService is liana.v1.Admin.
@@ -103,7 +104,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 		if s.cluster == nil {
 			return backend.ErrNoCluster
 		}
-		check = func(ctx context.Context, progress func(graph.CheckProgress)) (graph.CheckReport, error) {
+		check = func(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
 			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}
 	}
@@ -114,7 +115,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	defer end()
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
-	report, err := check(ctx, func(p graph.CheckProgress) {
+	report, err := check(ctx, func(p store.CheckProgress) {
 		if err := stream.Send(&pb.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal}); err != nil {
 			cancel(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -16,7 +17,7 @@ import (
 const exportMessageRows = 1000
 
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
-	var q graph.ExportQuery
+	var q store.ExportQuery
 	if req.GetType() != "" {
 		def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
 		if err != nil {
@@ -24,7 +25,7 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 		}
 		q.Edges = def.ID
 	}
-	return s.export(stream, q, func(n schemaCodec, part graph.Exported, done float64) error {
+	return s.export(stream, q, func(n schemaCodec, part store.Exported, done float64) error {
 		return sendInChunks(part.Edges, n.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
@@ -32,7 +33,7 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 }
 
 func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse]) error {
-	return s.export(stream, graph.ExportQuery{Counters: true}, func(n schemaCodec, part graph.Exported, done float64) error {
+	return s.export(stream, store.ExportQuery{Counters: true}, func(n schemaCodec, part store.Exported, done float64) error {
 		return sendInChunks(part.Counters, n.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
@@ -41,7 +42,7 @@ func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.S
 
 // export calls do with each part, and the names of that moment: what is exported may be younger
 // than the call.
-func (s *adminService) export(stream grpc.ServerStream, q graph.ExportQuery, visit func(schemaCodec, graph.Exported, float64) error) error {
+func (s *adminService) export(stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.Exported, float64) error) error {
 	if s.backup == nil {
 		return backend.ErrNoCluster
 	}
@@ -50,7 +51,7 @@ func (s *adminService) export(stream grpc.ServerStream, q graph.ExportQuery, vis
 		return err
 	}
 	defer end()
-	return s.backup.Export(stream.Context(), q, func(part graph.Exported, done float64) error {
+	return s.backup.Export(stream.Context(), q, func(part store.Exported, done float64) error {
 		return visit(s.schema.codec(), part, done)
 	})
 }
@@ -74,7 +75,7 @@ func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), sen
 	return nil
 }
 
-func (n schemaCodec) encodeExportedEdge(e graph.ExportedEdge) (*pb.Edge, error) {
+func (n schemaCodec) encodeExportedEdge(e store.ExportedEdge) (*pb.Edge, error) {
 	def, ok := n.EdgeTypeByID(e.Type)
 	if !ok {
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)

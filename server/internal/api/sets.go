@@ -4,14 +4,15 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // setQuerier answers questions that take many lists.
 type setQuerier interface {
-	Combine(ctx context.Context, opts graph.ReadOptions, q graph.SetQuery) (graph.SetPage, error)
+	Combine(ctx context.Context, opts graph.ReadOptions, q query.SetQuery) (query.SetPage, error)
 	// IntersectMany answers for each of q's lists, in their order.
-	IntersectMany(ctx context.Context, opts graph.ReadOptions, q graph.ManyQuery) ([]graph.ManyResult, string, error)
+	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error)
 }
 
 // setRequest is a request for a page of two lists combined.
@@ -25,13 +26,13 @@ type setRequest interface {
 }
 
 // combine answers a setRequest. kind is the type of the members.
-func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setRequest) (page graph.SetPage, memberType string, err error) {
+func (s *graphService) combine(ctx context.Context, op query.SetOp, req setRequest) (page query.SetPage, memberType string, err error) {
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return page, "", err
 	}
 	n := s.schema.codec()
-	q := graph.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
+	q := query.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
 	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
 		return page, "", err
 	}
@@ -43,12 +44,12 @@ func (s *graphService) combine(ctx context.Context, op graph.SetOp, req setReque
 }
 
 // decodeSetSide is an edge list as one side of a set query, and the type of its members.
-func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (graph.SetSide, string, error) {
+func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, string, error) {
 	list, def, err := decodeList(n, l)
 	if err != nil {
-		return graph.SetSide{}, "", prefixField(field, err)
+		return query.SetSide{}, "", prefixField(field, err)
 	}
-	return graph.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, n.memberType(def, list.Dir), nil
+	return query.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, n.memberType(def, list.Dir), nil
 }
 
 // memberType is the type of the vertices at the other ends of lists.
@@ -59,7 +60,7 @@ func (n schemaCodec) memberType(def *graph.EdgeTypeDef, dir graph.Direction) str
 	return n.VertexTypeName(def.To)
 }
 
-func encodeMembers(ms []graph.SetMember) []*pb.SetMember {
+func encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	out := make([]*pb.SetMember, len(ms))
 	messages, times := make([]pb.SetMember, len(ms)), make([]int64, 0, 2*len(ms))
 	for i, x := range ms {
@@ -79,7 +80,7 @@ func encodeMembers(ms []graph.SetMember) []*pb.SetMember {
 }
 
 func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) (*pb.IntersectResponse, error) {
-	page, memberType, err := s.combine(ctx, graph.Intersect, req)
+	page, memberType, err := s.combine(ctx, query.Intersect, req)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +94,7 @@ func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) 
 }
 
 func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest) (*pb.DifferenceResponse, error) {
-	page, memberType, err := s.combine(ctx, graph.Difference, req)
+	page, memberType, err := s.combine(ctx, query.Difference, req)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +102,7 @@ func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest
 }
 
 func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.UnionResponse, error) {
-	page, memberType, err := s.combine(ctx, graph.Union, req)
+	page, memberType, err := s.combine(ctx, query.Union, req)
 	if err != nil {
 		return nil, err
 	}
@@ -129,12 +130,12 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	return resp, nil
 }
 
-func (n schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q graph.ManyQuery, memberType string, err error) {
-	q = graph.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
+func (n schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, memberType string, err error) {
+	q = query.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
 	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
 		return q, "", err
 	}
-	if k := len(req.GetVertices()); k == 0 || k > graph.MaxManyLists {
+	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
 		return q, "", invalidField("vertices", "1 to 1000", "%d vertices", k)
 	}
 	q.Lists, err = decodeLists(n, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})

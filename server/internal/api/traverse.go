@@ -6,12 +6,13 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 type traverser interface {
 	// Traverse calls tell from one goroutine, in order of depth.
-	Traverse(ctx context.Context, opts graph.ReadOptions, q graph.TraverseQuery, emit func([]graph.Reached) error) (graph.TraverseEnd, error)
+	Traverse(ctx context.Context, opts graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error) (query.TraverseEnd, error)
 }
 
 // traverseMessageVertices bounds the vertices of one message of a traversal: with the longest
@@ -28,7 +29,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
-	end, err := s.backend.Traverse(stream.Context(), opts, q, func(rs []graph.Reached) error {
+	end, err := s.backend.Traverse(stream.Context(), opts, q, func(rs []query.Reached) error {
 		for len(rs) > 0 {
 			k := min(len(rs), traverseMessageVertices)
 			if err := stream.Send(&pb.TraverseResponse{Vertices: n.encodeReached(rs[:k])}); err != nil {
@@ -44,17 +45,17 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
 }
 
-func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (graph.TraverseQuery, error) {
-	q := graph.TraverseQuery{Depth: int(req.GetDepth()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
+func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQuery, error) {
+	q := query.TraverseQuery{Depth: int(req.GetDepth()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
 	var err error
 	if q.Start, err = n.decodeVertex("start", req.GetStart()); err != nil {
 		return q, err
 	}
-	if k := len(req.GetSteps()); k > graph.MaxDepth {
+	if k := len(req.GetSteps()); k > query.MaxDepth {
 		return q, invalidField("steps", "1 to 16", "%d steps", k)
 	}
 	for i, st := range req.GetSteps() {
-		step := graph.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
+		step := query.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
 		def, err := n.decodeEdgeType(elementPath("steps", i)+".type", st.GetType())
 		if err != nil {
 			return q, err
@@ -71,7 +72,7 @@ func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (graph.TraverseQue
 	return q, nil
 }
 
-func (n schemaCodec) encodeReached(rs []graph.Reached) []*pb.ReachedVertex {
+func (n schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	out := make([]*pb.ReachedVertex, len(rs))
 	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
@@ -85,13 +86,13 @@ func (n schemaCodec) encodeReached(rs []graph.Reached) []*pb.ReachedVertex {
 	return out
 }
 
-func encodeTraverseEnd(e graph.TraverseEnd) *pb.TraverseEnd {
+func encodeTraverseEnd(e query.TraverseEnd) *pb.TraverseEnd {
 	out := &pb.TraverseEnd{Limit: int32(e.Query.Limit), MaxEdges: int32(e.Query.MaxEdges), EdgesRead: uint64(e.Edges), Token: e.Token}
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))
 	}
-	by := map[graph.CutBy]pb.TraverseTruncation_Limit{
-		graph.CutByStep: pb.TraverseTruncation_STEP_LIMIT, graph.CutByLimit: pb.TraverseTruncation_VERTICES, graph.CutByMaxEdges: pb.TraverseTruncation_MAX_EDGES,
+	by := map[query.CutBy]pb.TraverseTruncation_Limit{
+		query.CutByStep: pb.TraverseTruncation_STEP_LIMIT, query.CutByLimit: pb.TraverseTruncation_VERTICES, query.CutByMaxEdges: pb.TraverseTruncation_MAX_EDGES,
 	}
 	for _, c := range e.Cuts {
 		out.Truncations = append(out.Truncations, &pb.TraverseTruncation{Limit: by[c.By], Depth: uint32(c.Depth), Vertices: uint32(c.Vertices)})

@@ -3,7 +3,7 @@ package backend
 import (
 	"context"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -12,7 +12,7 @@ import (
 type Backup interface {
 	// Export hands on edges or counters of all shards, as they were at one moment after the
 	// call began, and how much was read (0 to 1).
-	Export(ctx context.Context, q graph.ExportQuery, visit func(part graph.Exported, done float64) error) error
+	Export(ctx context.Context, q store.ExportQuery, visit func(part store.Exported, done float64) error) error
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)
 	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error

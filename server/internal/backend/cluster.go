@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -31,7 +32,7 @@ type Cluster interface {
 	SetReplication(ctx context.Context, replicas int) error
 	// Check checks all nodes, that the replicas of a shard say the same, and edges whose
 	// ends lie on different nodes. With repair it puts right what is wrong.
-	Check(ctx context.Context, repair bool, progress func(graph.CheckProgress)) (graph.CheckReport, error)
+	Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error)
 	// Scrubbed tells of the checks that this node made by itself.
 	Scrubbed() ScrubStats
 	// PutSchema puts a schema into force that extends the present one, and returns the one

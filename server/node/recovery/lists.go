@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/catalog"
 )
 
@@ -24,7 +24,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		}
 	}
 	initialShards := d.dir.Identity().Shards
-	lost, lostInverse, err := graph.FindLostLists(ctx, d.stores.State, d.stores.Shards, initialShards)
+	lost, lostInverse, err := store.FindLostLists(ctx, d.stores.State, d.stores.Shards, initialShards)
 	if err != nil {
 		return err
 	}
@@ -47,17 +47,17 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		return fmt.Errorf("save the corrupt rows: %w", err)
 	}
 	fmt.Fprintf(d.out, "Saved the corrupt rows to %s\n", path)
-	if err := graph.RecoverLists(d.stores.State, d.stores.Shards, initialShards, lost); err != nil {
+	if err := store.RecoverLists(d.stores.State, d.stores.Shards, initialShards, lost); err != nil {
 		return err
 	}
 	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair` to correct the counts.")
 	return nil
 }
 
-func (d *Dir) saveRows(lost []graph.LostList) (path string, err error) {
+func (d *Dir) saveRows(lost []store.LostList) (path string, err error) {
 	f, err := os.CreateTemp(d.dir.Path(), "lists-*.rows")
 	if err != nil {
 		return "", err
 	}
-	return f.Name(), errors.Join(graph.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
+	return f.Name(), errors.Join(store.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
 }

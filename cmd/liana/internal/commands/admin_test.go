@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -95,7 +96,7 @@ func TestCheckOfflineDetectsLostState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
+	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
 	if err := errors.Join(err, state.Close(), d.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
@@ -19,7 +20,7 @@ import (
 
 // openScratchStore opens a store for the rows of a backup.
 func openScratchStore(dir string) (kv.Store, error) {
-	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
+	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
 }
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
@@ -147,8 +148,8 @@ func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *back
 
 // unpackedBackup is a backup that was unpacked and found to be sound.
 type unpackedBackup struct {
-	*graph.Archive
-	report graph.CheckReport
+	*store.Archive
+	report store.CheckReport
 	dir    string
 	store  kv.Store
 }
@@ -176,11 +177,11 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if a.store, err = openScratchStore(a.dir + "/rows"); err != nil {
 		return a, err
 	}
-	a.Archive = graph.NewArchive(a.store)
+	a.Archive = store.NewArchive(a.store)
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := graph.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
+		shard := store.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			for i := range s.Blocks {
 				if err := r.read(ctx, dir, &s.Blocks[i], add); err != nil {

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -24,7 +24,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(), ReadOnly: true,
+		Profile: pebblekv.State, Merger: store.Merger(), ReadOnly: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("state store: %w", err)
@@ -39,7 +39,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 	} else if err != nil {
 		return nil, err
 	}
-	report, err := graph.CheckStore(ctx, state, d.Identity().Shards, func(p graph.CheckProgress) {
+	report, err := store.CheckStore(ctx, state, d.Identity().Shards, func(p store.CheckProgress) {
 		progress(&lianav1.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal})
 	})
 	if err != nil {

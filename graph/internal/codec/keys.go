@@ -1,0 +1,193 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+const (
+	FamilyList    = 0x10
+	FamilyCounter = 0x20
+	familyExpiry  = 0x21
+
+	TypeMark    = 0xFFFD
+	TypeDedupe  = 0xFFFE
+	TypeFreeKey = 0xFFFF
+
+	LocalPrefix      = 0xFFF0
+	LocalMeta        = 'm'
+	LocalSchema      = 'y'
+	LocalOwners      = 'w'
+	LocalLineage     = 'f'
+	LocalSplitOrigin = 'p'
+	LocalTotals      = 't'
+	LocalRecoveries  = 'r'
+	LocalRetention   = 'h'
+	LocalBackfills   = 'k'
+	LocalRestore     = 'x'
+	LocalStaged      = 'z'
+	LocalTree        = 'b'
+	LocalChange      = 'c'
+	LocalOutbox      = 'o'
+	LocalStreamOut   = 's'
+	LocalStreamIn    = 'd'
+)
+
+// LocalFamilies are all that there are.
+var LocalFamilies = []byte{
+	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalRetention, LocalBackfills,
+	LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
+}
+
+func AppendVertexKey(b []byte, v graph.Vertex) []byte {
+	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
+	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
+	return binary.BigEndian.AppendUint64(b, v.ID)
+}
+
+// HeadSize is the length of a list head's key; a page's key is PageSuffix longer.
+const (
+	HeadSize   = 2 + 2 + 8 + 1 + 2 + 1
+	PageSuffix = 1 + 4
+)
+
+func AppendHeadKey(b []byte, l graph.ListKey) []byte {
+	b = append(AppendVertexKey(b, l.Vertex), FamilyList)
+	b = binary.BigEndian.AppendUint16(b, uint16(l.Type))
+	return append(b, byte(l.Dir))
+}
+
+// ListSpan holds the head and the pages of a list.
+func ListSpan(l graph.ListKey) kv.Span {
+	head := AppendHeadKey(nil, l)
+	return kv.Span{Lower: head, Upper: append(head[:len(head):len(head)], 0xff)}
+}
+
+// ParseListKey reads the key of a head or page, and reports whether it is one.
+func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
+	if len(k) != HeadSize && len(k) != HeadSize+PageSuffix || k[12] != FamilyList {
+		return graph.ListKey{}, nil, false
+	}
+	l.Vertex = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[2:])), ID: binary.BigEndian.Uint64(k[4:])}
+	l.Type = graph.EdgeType(binary.BigEndian.Uint16(k[13:]))
+	l.Dir = graph.Direction(k[15])
+	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && graph.VertexType(l.Vertex.Type) <= graph.MaxTypeID
+}
+
+func SlotSpan(first, last graph.Slot) (lower, upper []byte) {
+	return binary.BigEndian.AppendUint16(nil, uint16(first)), binary.BigEndian.AppendUint16(nil, uint16(last)+1)
+}
+
+// DataSpan holds the data of a range of slots; nothing for nil.
+func DataSpan(own *graph.ShardDescriptor) kv.Span {
+	if own == nil {
+		return kv.Span{Lower: []byte{0}, Upper: []byte{0}}
+	}
+	lower, upper := SlotSpan(own.First, own.Last)
+	return kv.Span{Lower: lower, Upper: upper}
+}
+
+func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
+	b = binary.BigEndian.AppendUint16(b, LocalPrefix)
+	b = binary.BigEndian.AppendUint32(b, shard)
+	return append(b, family)
+}
+
+func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
+	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)
+}
+
+func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
+	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalOutbox), to)
+	return binary.BigEndian.AppendUint64(b, pos)
+}
+
+func StreamKey(b []byte, shard uint32, family byte, peer uint32) []byte {
+	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, family), peer)
+}
+
+func IsKnownKey(k []byte) bool {
+	if len(k) < 4 {
+		return false
+	}
+	kind := binary.BigEndian.Uint16(k[2:])
+	switch first := binary.BigEndian.Uint16(k); {
+	case first == LocalPrefix:
+		return len(k) > 6 && bytes.IndexByte(LocalFamilies, k[6]) >= 0
+	case first >= graph.NumSlots:
+		return false
+	case kind == TypeMark:
+		_, is := ParseMarkKey(k)
+		return is
+	case kind == TypeDedupe, kind == TypeFreeKey:
+		return true
+	case kind > graph.MaxTypeID || len(k) <= 12:
+		return false
+	case k[12] == FamilyList:
+		return IsListKey(k)
+	}
+	return k[12] == FamilyCounter || k[12] == familyExpiry
+}
+
+// InBackup reports whether a row of a shard is part of backups. The change log is not, nor are
+// the request ids of increments: who restores begins both anew.
+func InBackup(key []byte) bool {
+	switch {
+	case binary.BigEndian.Uint16(key) == LocalPrefix:
+		return key[6] != LocalChange && key[6] != LocalStaged
+	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
+		return !counter.IsDedupeKey(key[4:])
+	}
+	return true
+}
+
+// CompareLists orders lists as their keys are.
+func CompareLists(a, b *graph.ListKey) int {
+	var x, y [HeadSize]byte
+	return bytes.Compare(AppendHeadKey(x[:0], *a), AppendHeadKey(y[:0], *b))
+}
+
+func MarkKey(b []byte, v graph.Vertex) []byte {
+	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
+	b = binary.BigEndian.AppendUint16(b, TypeMark)
+	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
+	return binary.BigEndian.AppendUint64(b, v.ID)
+}
+
+// ParseMarkKey reads a key, and reports whether it is that of a mark.
+func ParseMarkKey(k []byte) (graph.Vertex, bool) {
+	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
+		return graph.Vertex{}, false
+	}
+	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:])}, true
+}
+
+// ShardParts names the state of a shard that owns what it claims.
+func ShardParts(id uint32, own *graph.ShardDescriptor) kv.SpanSet {
+	local := AppendLocalKey(nil, id, 0)
+	return kv.SpanSet{Data: DataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
+}
+
+// IsCounterKey reports whether key is that of a vertex's counters or of a free-form one.
+func IsCounterKey(key []byte) bool {
+	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
+}
+
+func IsListKey(key []byte) bool {
+	_, _, ok := ParseListKey(key)
+	return ok
+}
+
+func AppendPageKey(b []byte, l graph.ListKey, id edgelist.PageID) []byte {
+	b = AppendHeadKey(b, l)
+	if id == (edgelist.PageID{}) {
+		return b
+	}
+	b = append(b, byte(id.Order))
+	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
+}

@@ -1,0 +1,162 @@
+package codec
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// The bounds are part of the shard's state: its leader proposes those that it is configured
+// with, so replicas trim alike, whatever their nodes are configured with. Before the first
+// proposal a shard keeps MachineConfig.Retain changes.
+//
+// The log is trimmed at marks. There are at most 64 within each bound, and as many again
+// from before a change of them, so they fit one small row:
+//
+//	row: version [1] | entries, bytes, age in µs | n × (position, log time in µs, bytes), each
+//	     as the difference to the mark before it (uvarint)
+
+// LogMark is a place in the change log: all changes up to pos were made no later than at, and
+// have taken `written` bytes.
+type LogMark struct {
+	Pos     uint64
+	Time    int64
+	Written uint64
+}
+
+// LogRetention is what a shard keeps of its change log. A value that others can see is never
+// changed: marks are only added behind them, or left out before.
+type LogRetention struct {
+	Bounds  graph.Retention
+	Written uint64 // bytes of all changes since there are marks
+	Marks   []LogMark
+}
+
+// Marks lie no closer than this, so that one range tombstone covers many rows.
+const (
+	MarksPerBound  = 64
+	MinMarkEntries = 1024
+	MinMarkBytes   = 64 << 10
+	leastAge       = time.Second
+)
+
+// step is the distance of marks within a bound.
+func step(bound, least uint64) uint64 {
+	if bound == 0 {
+		return math.MaxUint64
+	}
+	return max(bound/MarksPerBound, least)
+}
+
+// markInterval is the longest time between a change and the mark behind it, in µs.
+func markInterval(b *graph.Retention) int64 {
+	return int64(min(step(uint64(b.Age.Microseconds()), uint64(leastAge.Microseconds())), math.MaxInt64))
+}
+
+// beyond reports whether what lies before a mark is to be trimmed.
+func (r *LogRetention) beyond(m LogMark, pos uint64, now int64) bool {
+	b := &r.Bounds
+	return b.Entries > 0 && pos-m.Pos >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
+		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
+}
+
+// Advance sets a mark where one is due behind an entry, leaves out those that the log does not
+// reach back to any more, and reports whether it changed anything.
+func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
+	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
+	if pos > last.Pos && (pos-last.Pos >= step(b.Entries, MinMarkEntries) || r.Written-last.Written >= step(b.Bytes, MinMarkBytes) ||
+		now-last.Time >= markInterval(b)) {
+		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
+	}
+	for len(r.Marks) > 1 && r.beyond(r.Marks[1], pos, now) {
+		r.Marks, changed = r.Marks[1:], true
+	}
+	return changed
+}
+
+// NextTrimTime is when time alone gives pass something to do.
+func (r *LogRetention) NextTrimTime(pos uint64) int64 {
+	if r.Bounds.Age == 0 || len(r.Marks) == 0 {
+		return counter.Never
+	}
+	at := int64(counter.Never)
+	if len(r.Marks) > 1 {
+		at = r.Marks[1].Time + r.Bounds.Age.Microseconds()
+	}
+	if last := r.Marks[len(r.Marks)-1]; pos > last.Pos {
+		at = min(at, last.Time+markInterval(&r.Bounds))
+	}
+	return at
+}
+
+func (r *LogRetention) Encode() []byte {
+	b := binary.AppendUvarint([]byte{RetainedVersion}, r.Bounds.Entries)
+	b = binary.AppendUvarint(b, r.Bounds.Bytes)
+	b = binary.AppendUvarint(b, uint64(r.Bounds.Age.Microseconds()))
+	var last LogMark
+	for _, m := range r.Marks {
+		b = binary.AppendUvarint(b, m.Pos-last.Pos)
+		b = binary.AppendUvarint(b, uint64(m.Time-last.Time))
+		b = binary.AppendUvarint(b, m.Written-last.Written)
+		last = m
+	}
+	return b
+}
+
+const RetainedVersion = 1
+
+func DecodeLogRetention(row []byte) (r LogRetention, err error) {
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != RetainedVersion && d.Err == nil {
+		d.Failf("retained changes: version %d", v)
+	}
+	r.Bounds = DecodeRetention(&d)
+	var last LogMark
+	for len(d.Rest) > 0 {
+		last = LogMark{last.Pos + d.Uvarint(), last.Time + int64(d.Uvarint()), last.Written + d.Uvarint()}
+		r.Marks = append(r.Marks, last)
+	}
+	if len(r.Marks) == 0 {
+		d.Failf("retained changes: no marks")
+	}
+	return r, d.Err
+}
+
+func DecodeRetention(d *wire.Decoder) graph.Retention {
+	r := graph.Retention{Entries: d.Uvarint(), Bytes: d.Uvarint()}
+	age := d.Uvarint()
+	if age > uint64(math.MaxInt64/time.Microsecond) {
+		d.Failf("retention: %d µs", age)
+	}
+	r.Age = time.Duration(age) * time.Microsecond
+	return r
+}
+
+// CmdSetRetention sets the bounds: entries, bytes, age in µs (uvarint).
+const CmdSetRetention byte = 0x29
+
+func EncodeSetRetention(r graph.Retention) []byte {
+	b := binary.AppendUvarint([]byte{CmdSetRetention}, r.Entries)
+	b = binary.AppendUvarint(b, r.Bytes)
+	return binary.AppendUvarint(b, uint64(r.Age.Microseconds()))
+}
+
+// MinChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
+// do not miss changes.
+const MinChangeLogBytes = 1 << 20
+
+// Reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
+// trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
+func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
+	if len(r.Marks) < 2 {
+		return graph.Retention{}, false
+	}
+	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
+	bounds := r.Bounds
+	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), MinChangeLogBytes), afterNextMark)
+	return bounds, bounds.Bytes >= MinChangeLogBytes
+}

@@ -1,0 +1,95 @@
+package codec
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const ownersVersion = 1
+
+func EncodeOwners(o graph.Owners) []byte {
+	b := []byte{ownersVersion}
+	for _, c := range o {
+		b = binary.AppendUvarint(b, uint64(c.First))
+		b = binary.AppendUvarint(b, uint64(c.Shard))
+		b = binary.AppendUvarint(b, uint64(c.Gen))
+	}
+	return b
+}
+
+// DecodeOwners reads what encode wrote.
+func DecodeOwners(b []byte) (graph.Owners, error) {
+	d := wire.Decoder{Rest: b}
+	if v := d.Byte(); v != ownersVersion && d.Err == nil {
+		d.Failf("owners: version %d", v)
+	}
+	var o graph.Owners
+	for len(d.Rest) > 0 {
+		c := graph.ShardDescriptor{First: graph.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
+		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
+			d.Failf("owners: out of order, or of shard %d", c.Shard)
+		} else if n > 0 {
+			o[n-1].Last = c.First - 1
+		}
+		o = append(o, c)
+	}
+	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
+		d.Failf("owners: not of all slots")
+	}
+	if d.Err != nil {
+		return nil, d.Err
+	}
+	return o, nil
+}
+
+// Lineage are the shards that came from one shard of the founding by splits. Their
+// totals together are exact: a child begins with those of its parent, which it takes
+// for too many, and notes them in base.
+//
+//	row: version [1] | founder, first slot, last slot (uvarint) | base as a row of totals
+type Lineage struct {
+	Root        uint32
+	First, Last graph.Slot
+	Base        Totals
+}
+
+const lineageVersion = 1
+
+func (f *Lineage) Encode() []byte {
+	b := binary.AppendUvarint([]byte{lineageVersion}, uint64(f.Root))
+	b = binary.AppendUvarint(b, uint64(f.First))
+	b = binary.AppendUvarint(b, uint64(f.Last))
+	return append(b, f.Base.Encode()...)
+}
+
+func DecodeLineage(b []byte) (*Lineage, error) {
+	d := wire.Decoder{Rest: b}
+	if v := d.Byte(); v != lineageVersion && d.Err == nil {
+		d.Failf("family: version %d", v)
+	}
+	f := &Lineage{Root: d.Uint32(), First: graph.DecodeSlot(&d), Last: graph.DecodeSlot(&d)}
+	if d.Err != nil {
+		return nil, d.Err
+	}
+	var err error
+	f.Base, err = DecodeTotals(d.Rest)
+	return f, err
+}
+
+const splitOriginVersion = 1
+
+func EncodeSplitOrigin(b graph.SplitOrigin) []byte {
+	out := binary.AppendUvarint([]byte{splitOriginVersion}, uint64(b.Parent))
+	return binary.AppendUvarint(out, b.Base)
+}
+
+func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
+	d := wire.Decoder{Rest: row}
+	if v := d.Byte(); v != splitOriginVersion && d.Err == nil {
+		d.Failf("birth: version %d", v)
+	}
+	b := &graph.SplitOrigin{Parent: d.Uint32(), Base: d.Uvarint()}
+	return b, d.Finish()
+}

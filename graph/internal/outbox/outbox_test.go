@@ -1,0 +1,122 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+)
+
+// A receiver that is away for hours does not fill the memory of the sender.
+func TestRowsThatNobodyTakesAreCountedTogether(t *testing.T) {
+	s, row := &Sender{o: &Outbox{}, wake: make(chan struct{}, 1)}, make([]byte, 50)
+	const rows = 1_000_000
+	for i := range uint64(rows) {
+		s.push(i+1, row)
+	}
+	n := 0
+	for _, r := range s.unacked {
+		n += r.rows
+	}
+	if n != rows || s.bytes != rows*len(row) || len(s.unacked) > rows/100 {
+		t.Errorf("%d rows and %d bytes in %d", n, s.bytes, len(s.unacked))
+	}
+	if s.ack(rows); len(s.unacked) > 0 || s.bytes != 0 {
+		t.Errorf("%d bytes are left", s.bytes)
+	}
+}
+
+func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := NewOutbox(&view.Publisher{}, nil)
+		s := &Sender{o: o, to: 1}
+		o.senders[1] = s
+		expect := func(when string, stuck, noLeader bool) {
+			t.Helper()
+			if got := o.Stuck(); (got != nil) != stuck || stuck && got.NoLeader != noLeader {
+				t.Errorf("%s: got %v, want stuck %v, no leader %v", when, got, stuck, noLeader)
+			}
+		}
+		time.Sleep(time.Hour)
+		expect("idle", false, false)
+		s.push(10, nil)
+		expect("first change after an idle hour", false, false)
+		for pos := range uint64(5) {
+			time.Sleep(outboxStuckAfter / 2)
+			s.ack(pos + 1)
+		}
+		expect("slow progress", false, false)
+		s.note(graph.ErrUnreachable)
+		time.Sleep(outboxStuckAfter)
+		s.push(11, nil)
+		expect("unreachable destination", true, true)
+		s.ack(5)
+		s.note(errors.New("rejected"))
+		expect("rejected delivery", true, false)
+		s.ack(11)
+		expect("recovered", false, false)
+	})
+}
+
+// A write that waits for its inverse while the receiver is split looks where its records
+// are now, and does not take for an acknowledgement what the old receiver says later.
+func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
+	snd := &Sender{o: NewOutbox(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	waits := make(chan error, 1)
+	go func() { waits <- snd.WaitAcked(ctx, 5, 1) }()
+	for waiting := 0; waiting == 0; time.Sleep(time.Millisecond) {
+		snd.mu.Lock()
+		waiting = len(snd.waiters)
+		snd.mu.Unlock()
+	}
+	snd.renew(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
+	if err := <-waits; !errors.Is(err, ErrRerouted) {
+		t.Errorf("who waited: %v, want rerouted", err)
+	}
+	if err := snd.WaitAcked(ctx, 5, 1); !errors.Is(err, ErrRerouted) {
+		t.Errorf("who comes later and knows the old routes: %v, want rerouted", err)
+	}
+	go func() { waits <- snd.WaitAcked(ctx, 5, 2) }()
+	go func() { waits <- snd.WaitAcked(ctx, 6, 1) }() // given after the split: nothing moved
+	snd.ack(6)
+	for range 2 {
+		if err := <-waits; err != nil {
+			t.Errorf("who knows the new routes: %v", err)
+		}
+	}
+}
+
+func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Sender{o: &Outbox{views: &view.Publisher{}}, to: 1}
+		done := make(chan error, 1)
+		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()
+		failFor := func(d time.Duration) {
+			for start := time.Now(); time.Since(start) < d; time.Sleep(resendLast) {
+				s.note(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
+			}
+		}
+		failFor(2 * time.Second)
+		s.ack(0) // A response proves that the election is over.
+		failFor(2 * time.Second)
+		if len(done) > 0 {
+			t.Fatalf("the write did not wait for an election: %v", <-done)
+		}
+		failFor(time.Second)
+		if len(done) == 0 {
+			t.Fatal("the write still waits after 3 s")
+		}
+		if err := <-done; !errors.Is(err, graph.ErrInversePending) {
+			t.Errorf("got %v, want ErrInverseLate", err)
+		}
+	})
+}

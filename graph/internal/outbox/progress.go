@@ -1,0 +1,87 @@
+package outbox
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// outboxStuckAfter is how long an outbox stream with pending changes may make no progress before it
+// is reported as stuck. Elections and the pause for a backup are much shorter.
+const outboxStuckAfter = 10 * time.Second
+
+// deliveryProgress tracks whether an outbox stream advances. The sender's mutex guards it.
+type deliveryProgress struct {
+	// leaderlessSince is when a delivery first found no leader. It is zero once the receiver responds.
+	leaderlessSince time.Time
+	// since is when the stream last advanced or stopped being idle.
+	since time.Time
+	// err is the last delivery error after that.
+	err error
+}
+
+// restart begins a new wait for progress.
+func (p *deliveryProgress) restart() { p.since, p.err = time.Now(), nil }
+
+// responded records a response of the receiver, even one that rejects the delivery.
+func (p *deliveryProgress) responded() { p.leaderlessSince = time.Time{} }
+
+// failed records the error of a delivery.
+func (p *deliveryProgress) failed(err error) {
+	p.err = err
+	if p.leaderlessSince.IsZero() && (graph.IsWrongReplica(err) || errors.Is(err, graph.ErrUnreachable)) {
+		p.leaderlessSince = time.Now()
+	}
+}
+
+// leaderless returns how long the receiver has had no reachable leader.
+func (p *deliveryProgress) leaderless() time.Duration {
+	if p.leaderlessSince.IsZero() {
+		return 0
+	}
+	return time.Since(p.leaderlessSince)
+}
+
+// extend records that the stream now ends at last. s.mu is held.
+func (s *Sender) extend(last uint64) {
+	if s.acked >= s.given {
+		s.progress.restart()
+	}
+	s.given = last
+}
+
+// Status reports whether the stream has been waiting for progress since before t. If it has waited
+// too long, status also describes it.
+func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := &s.progress
+	if s.ended || s.acked >= s.given || p.since.After(t) {
+		return false, nil
+	}
+	if d := time.Since(p.since); d >= outboxStuckAfter {
+		silent := p.err == nil || graph.IsOutcomeUnknown(p.err)
+		stuck = &graph.StuckOutbox{To: s.to, For: d, NoLeader: silent || !p.leaderlessSince.IsZero(), Err: p.err}
+	}
+	return true, stuck
+}
+
+// SortedSenders returns the senders, ordered by destination.
+func (o *Outbox) SortedSenders() []*Sender {
+	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
+}
+
+// Stuck returns a stuck stream, or nil. It prefers one that a missing leader does not explain.
+func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
+	now := time.Now()
+	for _, s := range o.SortedSenders() {
+		if _, stuck := s.Status(now); stuck != nil && (worst == nil || worst.NoLeader && !stuck.NoLeader) {
+			worst = stuck
+		}
+	}
+	return worst
+}

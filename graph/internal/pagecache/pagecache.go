@@ -1,0 +1,202 @@
+package pagecache
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+)
+
+// PageCache holds decoded pages of all shards of a node, bounded by bytes.
+//
+// Each shard numbers its cuts. An entry knows the cut that wrote it, or under which
+// it was read, and is good for every view at or after that one: a page that
+// changes is replaced, in the cache, before the view that shows the change is
+// published (RULES D1). A reader of an older view passes it by.
+//
+// A shard whose state is replaced, or that comes to the node anew, begins another epoch:
+// its cuts are numbered from there, and entries of other epochs are not known to it. So
+// a replica that comes or goes leaves what is cached of the others.
+type PageCache struct {
+	parts  [cacheParts]cachePart
+	epochs atomic.Uint64
+	hits   atomic.Uint64
+	miss   atomic.Uint64
+}
+
+const (
+	cacheParts    = 64
+	epochBits     = 40  // of a cut's number that count cuts: years of them
+	entryOverhead = 112 // bytes of map slot, key and entry
+)
+
+// cachePart holds two generations. A hit in the old one moves the entry to the
+// young one; when the young one is half the budget it becomes the old one, and
+// what was not asked for since then is gone.
+type cachePart struct {
+	mu         sync.RWMutex
+	young, old map[PageKey]cacheEntry
+	size       int // of young
+	limit      int // of young
+}
+
+// PageKey is a page's name in three words, which hash faster than the struct.
+type PageKey struct {
+	id, kind, page uint64
+}
+
+type cacheEntry struct {
+	page *edgelist.Page // nil: the page is absent
+	cut  uint64
+}
+
+func NewPageCache(bytes int) *PageCache {
+	c := &PageCache{}
+	for i := range c.parts {
+		p := &c.parts[i]
+		p.limit = max(bytes/cacheParts/2, 1)
+		p.young, p.old = map[PageKey]cacheEntry{}, map[PageKey]cacheEntry{}
+	}
+	return c
+}
+
+// NewEpoch returns the number of a first cut, above all of before.
+func (c *PageCache) NewEpoch() uint64 { return c.epochs.Add(1) << epochBits }
+
+func SameEpoch(a, b uint64) bool { return a>>epochBits == b>>epochBits }
+
+func MakePageKey(l *graph.ListKey, id edgelist.PageID) PageKey {
+	return PageKey{
+		id:   l.Vertex.ID,
+		kind: uint64(l.Vertex.Type)<<32 | uint64(l.Type)<<8 | uint64(l.Dir),
+		page: uint64(id.Order)<<32 | uint64(id.Num),
+	}
+}
+
+func (c *PageCache) part(k PageKey) *cachePart {
+	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%cacheParts]
+}
+
+// Get returns the page as of the view of cut. known is false where the cache
+// cannot say.
+func (c *PageCache) Get(k PageKey, cut uint64) (page *edgelist.Page, known bool) {
+	p := c.part(k)
+	p.mu.RLock()
+	e, ok := p.young[k]
+	if !ok {
+		if e, ok = p.old[k]; ok {
+			p.mu.RUnlock()
+			e, ok = p.promote(k)
+			p.mu.RLock()
+		}
+	}
+	p.mu.RUnlock()
+	if !ok || e.cut > cut || !SameEpoch(e.cut, cut) {
+		c.miss.Add(1)
+		return nil, false
+	}
+	c.hits.Add(1)
+	return e.page, true
+}
+
+func (p *cachePart) promote(k PageKey) (cacheEntry, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e, ok := p.old[k]
+	if !ok {
+		e, ok = p.young[k]
+		return e, ok
+	}
+	p.put(k, e)
+	return e, true
+}
+
+// put stores e; p.mu is held.
+func (p *cachePart) put(k PageKey, e cacheEntry) {
+	if was, ok := p.young[k]; ok {
+		p.size -= entrySize(was)
+	}
+	delete(p.old, k)
+	p.young[k] = e
+	p.size += entrySize(e)
+	if p.size > p.limit {
+		p.old, p.young, p.size = p.young, make(map[PageKey]cacheEntry, len(p.young)), 0
+	}
+}
+
+func entrySize(e cacheEntry) int {
+	if e.page == nil {
+		return entryOverhead
+	}
+	return entryOverhead + e.page.MemSize()
+}
+
+// Fill stores a page that was read under cut, unless a later cut has begun: the
+// page may be out of date then. begun is the number of the shard's last cut.
+func (c *PageCache) Fill(k PageKey, page *edgelist.Page, cut uint64, begun *atomic.Uint64) {
+	p := c.part(k)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if begun.Load() != cut {
+		return
+	}
+	p.put(k, cacheEntry{page: page, cut: cut})
+}
+
+// Replace stores what cut wrote. Only the shard's writer calls it.
+func (c *PageCache) Replace(k PageKey, page *edgelist.Page, cut uint64) {
+	p := c.part(k)
+	p.mu.Lock()
+	p.put(k, cacheEntry{page: page, cut: cut})
+	p.mu.Unlock()
+}
+
+// Drop forgets a page that was written without being read.
+func (c *PageCache) Drop(k PageKey) {
+	p := c.part(k)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if was, ok := p.young[k]; ok {
+		p.size -= entrySize(was)
+		delete(p.young, k)
+	}
+	delete(p.old, k)
+}
+
+// Contains reports whether the cache knows the page, for a view of cut or a later one.
+func (c *PageCache) Contains(k PageKey, cut uint64) bool {
+	p := c.part(k)
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	e, ok := p.young[k]
+	if !ok {
+		e, ok = p.old[k]
+	}
+	return ok && SameEpoch(e.cut, cut)
+}
+
+// bytes is what the cache holds now.
+func (c *PageCache) bytes() (n int) {
+	for i := range c.parts {
+		p := &c.parts[i]
+		p.mu.RLock()
+		n += p.size
+		for _, e := range p.old {
+			n += entrySize(e)
+		}
+		p.mu.RUnlock()
+	}
+	return n
+}
+
+// CacheStats are figures of the cache of decoded pages.
+type CacheStats struct {
+	Bytes        int
+	Hits, Misses uint64
+}
+
+// Stats returns the size and the hit counts of the cache.
+func (c *PageCache) Stats() CacheStats {
+	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.miss.Load()}
+}

@@ -1,0 +1,71 @@
+package view
+
+import (
+	"math/rand"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Lists grow by chance. Lengths of candidates are remembered as they were, so it may take some
+// more looks at all lists until the longest are known.
+func TestLongestListsAreFound(t *testing.T) {
+	r := rand.New(rand.NewSource(1))
+	a := new(Activity)
+	lengths := make([]uint64, 2000)
+	key := func(i int) graph.ListKey {
+		return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: 1}
+	}
+	for range 200_000 {
+		i := int(r.ExpFloat64()*100) % len(lengths)
+		lengths[i] += uint64(r.Intn(5))
+		a.longest.note(key(i), lengths[i])
+	}
+	for before, looks := a.longest.known.Load(), 0; ; looks++ {
+		for i, n := range lengths {
+			a.longest.note(key(i), n)
+		}
+		if after := a.longest.known.Load(); after == before {
+			break
+		} else if before = after; looks == 10 {
+			t.Fatal("the candidates go on changing")
+		}
+	}
+	known := a.longest.candidates()
+	if len(known) != mostLong {
+		t.Fatalf("%d candidates", len(known))
+	}
+	least := uint64(1 << 60)
+	for l := range known {
+		least = min(least, lengths[l.Vertex.ID-1])
+	}
+	for i, n := range lengths {
+		if _, ok := known[key(i)]; n > least && !ok {
+			t.Errorf("list %d has %d edges and is not known; one with %d is", i, n, least)
+		}
+	}
+}
+
+func BenchmarkActivity(b *testing.B) {
+	a := new(Activity)
+	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 7}, Type: 1}
+	for i := range mostLong + 1 {
+		a.longest.note(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 100)}}, uint64(1000+i))
+	}
+	b.Run("slot", func(b *testing.B) {
+		for b.Loop() {
+			a.slots[77].reads.Add(1)
+		}
+	})
+	b.Run("short", func(b *testing.B) {
+		for b.Loop() {
+			a.longest.note(l, 12)
+		}
+	})
+	b.Run("longest", func(b *testing.B) {
+		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 150}}
+		for b.Loop() {
+			a.longest.note(l, 2000)
+		}
+	})
+}

@@ -1,0 +1,80 @@
+package view
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// failed remembers the first fault, for health and readers.
+func (p *Publisher) Fail(err error) error {
+	err = codec.MarkCorruption(err)
+	if p.fault.CompareAndSwap(nil, &err) && p.onCorrupt != nil && p.onCorrupt(err) {
+		p.stopped.Store(true)
+	}
+	return err
+}
+
+// listFault is an error of a read, and whose.
+type listFault struct {
+	list graph.ListKey
+	err  error
+}
+
+func (f *listFault) Error() string { return fmt.Sprintf("list %v: %v", f.list, f.err) }
+func (f *listFault) Unwrap() error { return f.err }
+
+// healed forgets the fault that reads of a list have met.
+func (p *Publisher) ClearListFault(l graph.ListKey) {
+	fault, of := p.fault.Load(), (*listFault)(nil)
+	if fault != nil && errors.As(*fault, &of) && of.list == l {
+		p.fault.CompareAndSwap(fault, nil)
+	}
+}
+
+// faultOf adds the list to an error of a read, and marks corruption as such.
+func (p *Publisher) listError(err error, l graph.ListKey) error {
+	if err == nil {
+		return nil
+	}
+	err = codec.MarkCorruption(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
+	if !errors.Is(err, kv.ErrCorruption) {
+		return err
+	}
+	if err = p.Fail(err); p.stopped.Load() {
+		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // another replica answers
+	}
+	return err
+}
+
+// Fault returns the first error that was passed to Fail, or nil.
+func (p *Publisher) Fault() error {
+	if err := p.fault.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Tolerate reports whether err is corruption that the replica must live with, because the shard
+// has no quorum without it. Otherwise corruption stops the replica.
+func (p *Publisher) Tolerate(err error) bool {
+	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
+		return false
+	}
+	if p.onCorrupt(err) {
+		p.stopped.Store(true)
+		return false
+	}
+	return true
+}
+
+// faultOfCounter marks the damage of a row that was read.
+func (p *Publisher) counterError(err error, c *graph.CounterRef) error {
+	if err == nil {
+		return nil
+	}
+	return p.Fail(fmt.Errorf("shard %d: %v: %w", p.shard, codec.CounterRowRef(c), err))
+}

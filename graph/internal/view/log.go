@@ -1,0 +1,105 @@
+package view
+
+import (
+	"context"
+	"encoding/binary"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+func (v *View) ChangeRows(ctx context.Context, past uint64) (rows [][]byte, through uint64, err error) {
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, past+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
+	if err != nil {
+		return nil, past, err
+	}
+	defer it.Close()
+	size := 0
+	for ok := it.First(); ok; ok = it.Next() {
+		if err := ctx.Err(); err != nil {
+			return nil, past, err
+		}
+		row, err := it.Value()
+		if err != nil {
+			return nil, past, err
+		}
+		rows = append(rows, append([]byte(nil), row...))
+		k := it.Key()
+		past = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		if size += len(row); size >= graph.MaxChangeBytes {
+			return rows, past, nil
+		}
+	}
+	return rows, v.Position, it.Error()
+}
+
+func (v *View) ReadChanges(ctx context.Context, past uint64, limit int, tell func(*graph.Change)) (through uint64, err error) {
+	if past >= v.Position {
+		return past, nil
+	}
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, past+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
+	if err != nil {
+		return past, err
+	}
+	defer it.Close()
+	told := 0
+	for ok := it.First(); ok; ok = it.Next() {
+		if err := ctx.Err(); err != nil {
+			return past, err
+		}
+		row, err := it.Value()
+		if err != nil {
+			return past, err
+		}
+		n, err := codec.ForEachChange(row, past, tell)
+		if err != nil {
+			return past, err
+		}
+		k := it.Key()
+		past = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		if told += n; told >= limit {
+			return past, nil
+		}
+	}
+	if err := it.Error(); err != nil {
+		return past, err
+	}
+	return v.Position, nil
+}
+
+// OutboxRows reads rows of the outbox to a shard after a position, up to a size, but one at least.
+func (v *View) OutboxRows(to uint32, after, upTo uint64, most int) (rows [][]byte, last uint64, err error) {
+	id := v.Shard
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.OutboxKey(nil, id, to, after+1), Upper: codec.OutboxKey(nil, id, to, upTo+1)})
+	if err != nil {
+		return nil, 0, err
+	}
+	size := 0
+	for ok := it.First(); ok && size < most; ok = it.Next() {
+		value, err := it.Value()
+		if err != nil || len(rows) > 0 && size+len(value) > most {
+			break
+		}
+		k := it.Key()
+		last = binary.BigEndian.Uint64(k[len(k)-8:])
+		rows = append(rows, append([]byte(nil), value...))
+		size += len(value)
+	}
+	if err := it.Error(); err != nil {
+		_ = it.Close()
+		return nil, 0, err
+	}
+	return rows, last, it.Close()
+}
+
+func (v *View) ChangeLogSize() graph.ChangeLogSize {
+	out := graph.ChangeLogSize{Entries: v.Position - v.ChangeFloor}
+	if len(v.Retention.Marks) == 0 || out.Entries == 0 {
+		return out
+	}
+	first := v.Retention.Marks[0]
+	out.Bytes, out.Since = v.Retention.Written-first.Written, time.UnixMicro(first.Time)
+	return out
+}

@@ -1,0 +1,209 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv"
+)
+
+// A Publisher hands the views of one replica from its state machine to readers. It also holds the
+// little mutable state that readers need besides a view. The methods that publish or set something
+// are called by the state machine only. All others are safe for concurrent use.
+type Publisher struct {
+	// Reads counts the reads that the replica has served.
+	Reads PaddedCounter
+	// Mismatches counts delivered records that did not match the inverse list that they were for.
+	Mismatches atomic.Uint64
+	// Checkpoint holds the view that a checksum command has pinned.
+	Checkpoint Checkpoint
+
+	shard     uint32
+	cache     *pagecache.PageCache
+	activity  *Activity
+	onCorrupt func(error) (stopped bool)
+
+	view       atomic.Pointer[View]
+	routes     atomic.Pointer[Routes]
+	generation atomic.Uint64                  // of the last batch that was started; it versions cached pages
+	last       [graph.NumSlots]atomic.Uint64  // position of each slot's last change
+	received   [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
+	moved      wait.Notifier
+	withheld   atomic.Uint32 // first slot whose reads wait for a split
+	leads      atomic.Bool
+
+	fault   atomic.Pointer[error]
+	stopped atomic.Bool // the fault has stopped the replica
+	closed  atomic.Bool
+}
+
+// NewPublisher returns a publisher without a view. onCorrupt, if non-nil, is called with the first
+// fault and reports whether it stopped the replica. It must not block.
+func NewPublisher(shard uint32, cache *pagecache.PageCache, activity *Activity, onCorrupt func(error) bool) *Publisher {
+	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
+	p.withheld.Store(NoSlot)
+	p.Invalidate()
+	return p
+}
+
+// Shard returns the ID of the shard.
+func (p *Publisher) Shard() uint32 { return p.shard }
+
+// Peek returns the current view without acquiring it, or nil after Close. The caller must not read
+// from the view's snapshot.
+func (p *Publisher) Peek() *View { return p.view.Load() }
+
+// Changed returns a channel that the next call of Notify closes.
+func (p *Publisher) Changed() <-chan struct{} { return p.moved.Changed() }
+
+// Notify wakes the readers that wait for a newer view.
+func (p *Publisher) Notify() { p.moved.Notify() }
+
+// IsLeader reports whether the replica leads and has applied every acknowledged write.
+func (p *Publisher) IsLeader() bool { return p.leads.Load() }
+
+// SetLeader sets the result of IsLeader.
+func (p *Publisher) SetLeader(leader bool) { p.leads.Store(leader) }
+
+// LastChange returns the position of the last change of a slot. It may be ahead of the current view.
+func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
+
+// SetLastChange sets the result of LastChange. It is called before the change is published.
+func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
+
+// Received returns the position up to which the current view contains the deliveries of a shard.
+func (p *Publisher) Received(from uint32) uint64 {
+	if from >= graph.MaxShards {
+		return 0
+	}
+	return p.received[from].Load()
+}
+
+// SetReceived sets the result of Received. It is called after the deliveries are published.
+func (p *Publisher) SetReceived(from uint32, cursor uint64) {
+	if from < graph.MaxShards {
+		p.received[from].Store(cursor)
+	}
+}
+
+// HasReceived reports whether every listed stream has been applied up to its position.
+func (p *Publisher) HasReceived(want []codec.StreamPosition) bool {
+	for _, w := range want {
+		if p.Received(w.Shard) < w.Pos {
+			return false
+		}
+	}
+	return true
+}
+
+// Routes returns the slot owners by which the shard addresses its outbox records, or nil before
+// the shard is initialized.
+func (p *Publisher) Routes() *Routes { return p.routes.Load() }
+
+// SetRoutes publishes new slot owners under the next version number.
+func (p *Publisher) SetRoutes(o graph.Owners) {
+	next := &Routes{o, 1}
+	if old := p.routes.Load(); old != nil {
+		next.Version = old.Version + 1
+	}
+	p.routes.Store(next)
+}
+
+// Generation returns the number of the last batch that was started.
+func (p *Publisher) Generation() uint64 { return p.generation.Load() }
+
+// BeginWrite starts the next generation. From then on, pages that are read through older views may
+// be out of date, so they do not enter the page cache.
+func (p *Publisher) BeginWrite() { p.generation.Add(1) }
+
+// Pages returns a source that reads the latest pages of a list from r through the page cache.
+func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
+	return &pageSource{key: l, cache: p.cache, read: r, cut: p.Generation(), begun: &p.generation}
+}
+
+// Publish makes v the current view and takes ownership of snap. If checkpoint is not 0, the view is
+// also pinned under that ID.
+func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
+	v.Snapshot = newSnapshot(snap)
+	p.install(v, checkpoint)
+}
+
+// PublishOverlay makes v the current view and lets it share the snapshot of the previous one. It
+// does nothing after Close.
+func (p *Publisher) PublishOverlay(v *View) {
+	if last := p.view.Load(); last != nil && last.Snapshot.share() {
+		v.Snapshot = last.Snapshot
+		p.install(v, 0)
+	}
+}
+
+func (p *Publisher) install(v *View, checkpoint uint64) {
+	v.views, v.Shard, v.generation = p, p.shard, p.Generation()
+	v.refs.Store(1)
+	if checkpoint != 0 {
+		v.refs.Add(1)
+		p.Checkpoint.keep(checkpoint, v)
+	}
+	if old := p.view.Swap(v); old != nil {
+		old.Release()
+	}
+	// A call that was blocked in the store can return after the replica was closed.
+	if p.closed.Load() {
+		p.dropView()
+	}
+}
+
+// Close releases the current view. Readers keep the views that they have acquired.
+func (p *Publisher) Close() {
+	p.closed.Store(true)
+	p.dropView()
+	p.Checkpoint.drop()
+	p.Notify()
+}
+
+// Freshness is what a read needs of a shard: its own position, and how far
+// deliveries of other shards have come.
+type Freshness struct {
+	Pos      uint64
+	Incoming []codec.StreamPosition
+}
+
+// Routes are the owners of slots as the records of this shard follow them. n counts
+// their changes.
+type Routes struct {
+	graph.Owners
+	Version uint64
+}
+
+// NoSlot is past all slots.
+const NoSlot = graph.NumSlots
+
+// withhold makes reads of slots from at on wait. It ends with NoSlot.
+func (p *Publisher) BlockReadsFrom(at graph.Slot) {
+	p.withheld.Store(uint32(at))
+	if at == NoSlot {
+		p.moved.Notify()
+	}
+}
+
+// atHand waits until reads of a slot are not withheld.
+func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
+	for uint32(slot) >= p.withheld.Load() {
+		moved := p.moved.Changed()
+		if uint32(slot) < p.withheld.Load() {
+			break
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,14 @@
+package query
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Lister reads many lists: a router those of the cluster, a graph those of this node.
+type Lister interface {
+	CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
+	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)
+	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error)
+}

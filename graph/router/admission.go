@@ -1,0 +1,118 @@
+package router
+
+import (
+	"context"
+	"runtime"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/graph/query"
+)
+
+const (
+	// maxSmallWrite is the number of items up to which a write does not queue behind batches.
+	maxSmallWrite = 16
+	// A write is not rejected on arrival while fewer than this many items are queued. A bulk load
+	// with 16 callers and 1,000 edges per call stays below batchWriteBurst.
+	smallWriteBurst = 1 << 10
+	batchWriteBurst = 16 << 10
+
+	// cheapQueryCost is how many edges a traversal or set query reads before it needs a slot.
+	cheapQueryCost = 4096
+	// openListCost is the cost of opening one list, in edges.
+	openListCost = 16
+)
+
+// routerAdmission is the admission control for the requests that enter the cluster at one node.
+type routerAdmission struct {
+	small, batch *admission.Limiter
+	queries      *admission.Slots
+}
+
+func newRouterAdmission() routerAdmission {
+	return routerAdmission{
+		small:   admission.NewLimiter(smallWriteBurst),
+		batch:   admission.NewLimiter(batchWriteBurst),
+		queries: admission.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)),
+	}
+}
+
+// admit waits until a call with the given number of items may be routed, or rejects it. Reads get a
+// nil permit without waiting.
+func (r *Router) admit(ctx context.Context, p purpose, items int) (*admission.Permit, error) {
+	if p != toWrite {
+		return nil, nil
+	}
+	if r.cfg.Writable != nil {
+		if err := r.cfg.Writable(); err != nil {
+			return nil, err
+		}
+	}
+	return r.admission.limiter(items).Acquire(ctx, items)
+}
+
+func (a *routerAdmission) limiter(items int) *admission.Limiter {
+	if items <= maxSmallWrite {
+		return a.small
+	}
+	return a.batch
+}
+
+// Shed returns admission.ErrOverloaded if a write with the given number of items is rejected on
+// arrival. It does not block. A write that passes still has to be admitted.
+func (r *Router) Shed(ctx context.Context, items int) error {
+	return r.admission.limiter(items).Shed(ctx)
+}
+
+// AdmissionStats returns the state of admission control for small writes and for batches.
+func (r *Router) AdmissionStats() (small, batch admission.Stats) {
+	return r.admission.small.Stats(), r.admission.batch.Stats()
+}
+
+// throttledLister is the lister of one traversal or set query. Once the query turns out to be
+// expensive, each round of reads waits for a slot. The slot is kept until the next round, so that
+// it also covers the processing of the results. The query must call yield when it ends.
+type throttledLister struct {
+	query.Lister
+	slots   *admission.Slots
+	cost    int    // so far, in edges
+	release func() // nil if no slot is held
+}
+
+func (a *routerAdmission) throttle(l query.Lister) *throttledLister {
+	return &throttledLister{Lister: l, slots: a.queries}
+}
+
+// yield gives up the slot, if one is held.
+func (t *throttledLister) yield() {
+	if t.release != nil {
+		t.release()
+		t.release = nil
+	}
+}
+
+func (t *throttledLister) beginRound(ctx context.Context, cost int) (err error) {
+	t.yield()
+	if t.cost += cost; t.cost > cheapQueryCost {
+		t.release, err = t.slots.Acquire(ctx)
+	}
+	return err
+}
+
+func (t *throttledLister) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	if err := t.beginRound(ctx, len(reads)*openListCost); err != nil {
+		return "", err
+	}
+	token, err := t.Lister.ReadLists(ctx, ro, reads, runs)
+	for i := range runs {
+		t.cost += len(runs[i].Peers)
+	}
+	return token, err
+}
+
+func (t *throttledLister) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+	if err := t.beginRound(ctx, len(lists)*(openListCost+len(peers))); err != nil {
+		return "", err
+	}
+	return t.Lister.FindPeers(ctx, ro, lists, peers, found)
+}

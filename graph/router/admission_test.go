@@ -1,0 +1,116 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// noTimeToQueue is a context that never ends, but has no time left to wait for admission.
+type noTimeToQueue struct{ context.Context }
+
+func (noTimeToQueue) Deadline() (time.Time, bool) { return time.Now(), true }
+
+func saturateLimiter(t *testing.T, l *admission.Limiter) {
+	t.Helper()
+	permit, err := l.Acquire(t.Context(), 1<<20)
+	must(t, err)
+	t.Cleanup(permit.Release)
+}
+
+func edgesFromOneSource(edgeType graph.EdgeType, n int) []graph.Mutation {
+	ms := make([]graph.Mutation, n)
+	for i := range ms {
+		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: edgeType, Src: 1, Dst: uint64(i + 2)}
+	}
+	return ms
+}
+
+func TestEveryWriteNeedsAdmission(t *testing.T) {
+	for _, r := range []*Router{newRouters(t, 1, nil)[0], newRouters(t, 2, nil)[0]} {
+		like, _ := r.Meta().Schema().EdgeTypeByID(1)
+		ctx, key := noTimeToQueue{t.Context()}, graph.CounterRef{Key: "k"}
+		errs := map[string]error{}
+
+		saturateLimiter(t, r.admission.batch)
+		_, _, errs["batch"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 500), graph.WaitBoth)
+		_, token, err := r.Mutate(t.Context(), edgesFromOneSource(like.ID, 1), graph.WaitBoth)
+		must(t, err) // Small writes do not queue behind batches.
+
+		saturateLimiter(t, r.admission.small)
+		_, _, errs["Mutate"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 2), graph.WaitBoth)
+		_, _, errs["IncrBy"] = r.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 1}}, "")
+		_, errs["SetCounter"] = r.SetCounter(ctx, key, 1, 0)
+		_, _, errs["DeleteCounter"] = r.DeleteCounter(ctx, key)
+		_, errs["EditCounters"] = r.EditCounters(ctx, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}})
+		_, errs["VertexJob"] = r.VertexJob(ctx, graph.VertexDelete, graph.Vertex{Type: like.From, ID: 1})
+		for name, err := range errs {
+			if !errors.Is(err, admission.ErrOverloaded) {
+				t.Errorf("%s: error %v, want ErrOverloaded", name, err)
+			}
+		}
+		counts := []uint64{0}
+		_, err = r.CountEdges(t.Context(), graph.ReadOptions{Token: token}, []graph.ListKey{like.ForwardList(1)}, graph.AllTime(), counts)
+		if err != nil || counts[0] != 1 {
+			t.Errorf("read during overload: %d edges, error %v, want 1", counts[0], err)
+		}
+	}
+}
+
+func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
+	r := newRouters(t, 1, nil)[0]
+	var inFlight []int
+	_, _, err := r.batch(t.Context(), 100, toWrite, func(int) uint32 { return 0 }, func(context.Context, Service, []int) (string, []int, error) {
+		if inFlight = append(inFlight, r.admission.batch.Stats().InFlight); len(inFlight) == 1 {
+			return "", nil, graph.ErrUnreachable
+		}
+		return "", nil, nil
+	})
+	must(t, err)
+	if inFlight[0] != 100 || inFlight[1] != 0 {
+		t.Errorf("items in flight by attempt: %v, want [100 0]", inFlight)
+	}
+}
+
+func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
+	r := newRouters(t, 1, nil)[0]
+	follow, _ := r.meta.Schema().EdgeType("follow")
+	_, _, err := r.Mutate(t.Context(), edgesFromOneSource(follow.ID, 500), graph.WaitBoth)
+	must(t, err)
+	traverse := func(ctx context.Context, depth int) error {
+		q := query.TraverseQuery{Start: graph.Vertex{Type: follow.From, ID: 1}, Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: depth}
+		_, err := r.Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error { return nil })
+		return err
+	}
+	must(t, traverse(t.Context(), 2))
+	r.admission.queries = admission.NewSlots(0)
+	must(t, traverse(t.Context(), 1))
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if err := traverse(ctx, 2); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("expensive traversal without a free slot: error %v, want it to wait", err)
+	}
+}
+
+// Validation precedes admission, so its cost is part of every rejection.
+func TestValidationDoesNotAllocatePerItem(t *testing.T) {
+	g := graph.NewMetadata(0, nil, nil, time.Now)
+	g.ObserveSchema(graph.DefaultSchema())
+	ms, ins := edgesFromOneSource(1, 1000), make([]graph.Increment, 1000)
+	for i := range ins {
+		ins[i].Counter.Key = "k"
+	}
+	allocs := testing.AllocsPerRun(10, func() {
+		must(t, g.NormalizeMutations(g.Schema(), ms))
+		must(t, g.ValidateIncrements(ins, ""))
+	})
+	if allocs > 500 {
+		t.Errorf("%v allocations for 2,000 items", allocs)
+	}
+}

@@ -1,0 +1,80 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
+// state of a gateway, and of a node that has just joined.
+func newTownAfterRestore(t *testing.T) []*Router {
+	return newRouters(t, 2, func(node int, c *store.Config) {
+		if node == 1 {
+			c.Timeline = graph.NextTimeline(c.Timeline)
+		}
+	})
+}
+
+// keyLedBy returns a counter in a shard that the node leads.
+func keyLedBy(tn []*Router, node int) graph.CounterRef {
+	for i := 0; ; i++ {
+		if c := (graph.CounterRef{Key: fmt.Sprint(i)}); int(tn[0].meta.ShardOf(c.Slot()))%2 == node {
+			return c
+		}
+	}
+}
+
+func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, key := tn[0], keyLedBy(tn, 1)
+	r.leaders[r.Meta().ShardOf(key.Slot())].Store(&r.cfg.Self)
+	results, token, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: key, Delta: 1}}, "")
+	if err != nil || results[0].Value != 1 {
+		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
+	}
+	empty := graph.Token{Timeline: 77} // as returned if all mutations are rejected
+	for _, token := range []string{token, empty.Encode()} {
+		if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
+			t.Errorf("read with token %s: %v", token, err)
+		}
+	}
+}
+
+func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, keys := tn[0], []graph.CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
+	_, _, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
+	if !errors.Is(err, kv.ErrOutcomeUnknown) {
+		t.Errorf("write: got %v, want an unknown outcome", err)
+	}
+	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.Linearizable}, keys); !errors.Is(err, graph.ErrNotFresh) {
+		t.Errorf("read without a token: got %v, want %v", err, graph.ErrNotFresh)
+	}
+}
+
+func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
+	tn := newTownAfterRestore(t)
+	r, keys, old := tn[0], []graph.CounterRef{keyLedBy(tn, 1)}, tn[0].meta.Timeline()
+	results, err := r.EditCounters(t.Context(), []graph.CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := graph.NewSession(old)
+	s.Edited(&keys[0], &results[0])
+	if !s.Of(old) || !s.Of(graph.NextTimeline(old)) {
+		t.Error("the session would be discarded, and with it the position of its write")
+	}
+	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {
+		t.Errorf("reading the session's own write: %v", err)
+	}
+	current := graph.Token{Timeline: graph.NextTimeline(old), Seen: []graph.SlotPosition{{1, 1}}}
+	if err := graph.NewSession(old).Join(current.Encode()); err != nil {
+		t.Errorf("joining a token from after the restore: %v", err)
+	}
+}

@@ -1,0 +1,265 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/kv"
+)
+
+// inShard returns the n-th id, from 1, whose vertex of a type lies in a shard of two.
+func inShard(t graph.VertexType, shard uint32, n int) uint64 {
+	for id := uint64(1); ; id++ {
+		if uint32(graph.SlotOf(graph.Vertex{Type: t, ID: id}))*2/graph.NumSlots == shard {
+			if n--; n == 0 {
+				return id
+			}
+		}
+	}
+}
+
+// losing is a graph of two shards where shard 0 has sent records to shard 1, acknowledged
+// and trimmed; then the stores are changed as if a shard had lost the end of its log.
+func losing(t *testing.T, change func(w *world, cursor uint64) (key, row []byte)) *world {
+	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
+	like := w.edgeType("like")
+	for i := range 20 {
+		w.add(like, inShard(1, 0, i+1), inShard(2, 1, 1), int64(i+1))
+	}
+	var cursor uint64
+	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		_, cursor = w.streamRow(1, codec.LocalStreamIn, 0)
+		if _, trimmed := w.streamRow(0, codec.LocalStreamOut, 1); trimmed == cursor {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatal("the stream is not trimmed")
+		}
+	}
+	w.close()
+	key, row := change(w, cursor)
+	b := w.state.NewBatch()
+	defer b.Close()
+	must(t, errors.Join(b.Set(key, row), b.Commit(kv.Sync)))
+	w.open()
+	return w
+}
+
+func (w *world) streamRow(shard uint32, family byte, peer uint32) (epoch, pos uint64) {
+	w.t.Helper()
+	row, err := w.state.Get(nil, codec.StreamKey(nil, shard, family, peer))
+	if errors.Is(err, kv.ErrNotFound) {
+		return 0, 1<<64 - 1
+	}
+	must(w.t, err)
+	epoch, pos, err = codec.DecodeStream(row)
+	must(w.t, err)
+	return epoch, pos
+}
+
+func (w *world) recover(shard uint32) {
+	w.t.Helper()
+	g, err := w.g.Group(shard)
+	must(w.t, err)
+	_, err = g.Propose(context.Background(), RecoverCommand())
+	must(w.t, err)
+}
+
+// standstill is how long an edge is waited for that must not come.
+const standstill = 3 * time.Second
+
+// tryAdd adds an edge from shard 0 to shard 1, and reports whether both ends have it in
+// time.
+func (w *world) tryAdd(n int, within time.Duration) bool {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), within)
+	defer cancel()
+	m := graph.Mutation{Op: graph.OpAdd, Type: w.edgeType("like"), Src: inShard(1, 0, n), Dst: inShard(2, 1, 2), Time: int64(n)}
+	res, _, err := w.g.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
+	if err != nil || res[0].Err != nil {
+		w.t.Logf("edge %d: %v %+v", n, err, res)
+		return false
+	}
+	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: m.Dst}, Type: m.Type, Dir: graph.In}
+	for _, e := range w.list(graph.ListQuery{List: l, PageSize: 100, Window: graph.AllTime()}) {
+		if e.Peer == m.Src {
+			return true
+		}
+	}
+	w.t.Logf("edge %d: acknowledged, and not there", n)
+	return false
+}
+
+// RULES 17, B3: a receiver that was recovered lacks what its sender has trimmed. The
+// stream goes on behind the gap; before it, nothing comes through.
+func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
+	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
+		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor-5)
+	})
+	if w.tryAdd(30, standstill) {
+		t.Fatal("a gap in a stream was passed over without a recovery")
+	}
+	w.recover(1)
+	for n := range 5 {
+		if !w.tryAdd(31+n, time.Minute) {
+			t.Fatal("the stream stands still")
+		}
+	}
+	w.reopen()
+	if !w.tryAdd(40, time.Minute) {
+		t.Error("after a restart")
+	}
+}
+
+// RULES 17: a sender that was recovered has forgotten records that its receiver has
+// applied. New ones do not get their numbers, or they would be dropped silently.
+func TestRule17_ARecoveredSenderGivesNoNumberTwice(t *testing.T) {
+	forgotten := func(w *world, cursor uint64) (key, row []byte) {
+		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor+500)
+	}
+	w := losing(t, forgotten)
+	if w.tryAdd(30, standstill) {
+		t.Fatal("the schedule does not happen: what was given a number twice arrived")
+	}
+	w = losing(t, forgotten)
+	w.recover(0)
+	for n := range 5 {
+		if !w.tryAdd(31+n, time.Minute) {
+			t.Fatal("a new record was dropped")
+		}
+	}
+}
+
+// RULES 24, B7: a delivery that needs a newer schema than its receiver has is refused
+// before it comes into the log, and comes through once the receiver has it.
+func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
+	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
+	w.add(w.edgeType("like"), inShard(1, 0, 1), inShard(2, 1, 1), 1)
+	g, err := w.g.Group(1)
+	must(t, err)
+	before := g.Status().Applied
+	d := codec.Delivery{From: 0, After: 1 << 30, SchemaVersion: w.g.Schema().Version + 1}
+	if _, err := w.g.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
+		t.Errorf("%v", err)
+	}
+	if _, _, err := w.g.Send(context.Background(), 1, d.Encode()); err == nil {
+		t.Error("it was proposed on the same node")
+	}
+	if now := g.Status().Applied; now != before {
+		t.Errorf("%d entries came into the log", now-before)
+	}
+	d.SchemaVersion--
+	if _, err := w.g.Deliver(context.Background(), 1, d.Encode()); err != nil {
+		t.Errorf("the schema is there: %v", err)
+	}
+	var moved *graph.MovedError
+	if _, err := w.g.Deliver(context.Background(), 9, d.Encode()); !errors.As(err, &moved) { // that says who leads
+		t.Errorf("to a shard that is not led here: %v", err)
+	}
+}
+
+func TestTheSuccessorOfASchema(t *testing.T) {
+	parse := func(text string) *graph.Schema {
+		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
+		must(t, err)
+		return s
+	}
+	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
+	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
+	now, err := one.Successor(two)
+	must(t, err)
+	if now.Version != 2 || two.Version != 1 {
+		t.Errorf("versions %d and %d", now.Version, two.Version)
+	}
+	for _, same := range []*graph.Schema{two, now} {
+		if got, err := now.Successor(same); err != nil || got != now {
+			t.Errorf("%v, %v", got, err)
+		}
+	}
+	for _, bad := range []*graph.Schema{other, one} { // another type under a number; one too few
+		if _, err := now.Successor(bad); !errors.Is(err, graph.ErrSchema) {
+			t.Errorf("%v", err)
+		}
+	}
+}
+
+// Nobody skips anything in a shard that lost nothing.
+func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
+	m := newTestMachine(t, 0, 2)
+	defer m.Close()
+	k := codec.Skip{From: 1, Cursor: 0, To: 9}
+	res, err := applyCommands(m, 1, k.Encode())
+	must(t, err)
+	if got := res[0].(codec.DeliverResult).Cursor; got != 0 {
+		t.Errorf("cursor %d", got)
+	}
+	res, err = applyCommands(m, 2, RecoverCommand(), k.Encode(), k.Encode())
+	must(t, err)
+	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
+		t.Errorf("cursor %d after a recovery", got)
+	}
+	res, err = applyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(), codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
+	must(t, err)
+	if got := res[1].(codec.DeliverResult).Cursor; got != 9 {
+		t.Errorf("cursor %d after skips that were overtaken", got)
+	}
+}
+
+// A recovered shard has forgotten records that its receiver has.
+func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
+	s := newLots(t, 2)
+	x, n := apart()
+	s.put(s.like(graph.OpAdd, x, n), true)
+	s.settle()
+	in := s.machines[1].stream(0)
+	in.Cursor, in.inDirty = in.Cursor+5, true // of records that are lost
+	s.acked[[2]uint32{0, 1}] = in.Cursor
+	s.apply(s.machines[0], true, RecoverCommand())
+	near := at(2, 0, half-1, 1)
+	s.put(s.like(graph.OpAdd, x, near), true)
+	s.ask(graph.VertexHide, graph.Vertex{Type: 2, ID: near}, true)
+	s.finish()
+}
+
+// The log of what is left may end before the shard had anything.
+func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
+	m, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.NewPageCache(1<<20))
+	must(t, err)
+	defer m.Close()
+	_, err = applyCommands(m, 1, RecoverCommand(), RecoverOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
+	must(t, err)
+	_, err = applyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
+	must(t, err)
+	if !m.owns(0) {
+		t.Error("it has no slots")
+	}
+}
+
+// Repairs wait until every stream has arrived, so an idle stream must catch up as well.
+func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
+	var want uint64
+	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
+		want = cursor
+		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor-5)
+	})
+	w.recover(1)
+	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		_, got := w.streamRow(1, codec.LocalStreamIn, 0)
+		if got == want {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("the receiver's cursor is %d, want %d", got, want)
+		}
+	}
+}

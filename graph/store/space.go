@@ -1,0 +1,59 @@
+package store
+
+import (
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Space has the operations that a node needs to reclaim the disk space of its replicas.
+type Space struct{ g *Store }
+
+// Space returns the graph's disk space operations.
+func (g *Store) Space() Space { return Space{g} }
+
+// DeletedBytes estimates the uncompressed size of the data that the node's replicas have deleted
+// since the process started. The storage engine cannot estimate this, because the deletion of an
+// edge is usually a merge operand and not a tombstone.
+func (s Space) DeletedBytes() uint64 { return s.g.activity.DeletedBytes() }
+
+// RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
+// replicas share the store, so the snapshot of one idle replica would otherwise keep everything
+// that the others delete.
+func (s Space) RenewSnapshots() {
+	for _, mb := range s.g.replicas() {
+		if group := mb.group.Load(); group != nil {
+			// After an error the replica keeps its view, which is still correct.
+			_ = group.Flush(func() { _ = mb.machine.RenewView() })
+		}
+	}
+}
+
+// ChangeLogBytes returns the uncompressed size of the change logs of the node's replicas.
+func (s Space) ChangeLogBytes() (bytes uint64) {
+	for _, mb := range s.g.replicas() {
+		if v := mb.views.Peek(); v != nil {
+			bytes += v.ChangeLogSize().Bytes
+		}
+	}
+	return bytes
+}
+
+// TrimChangeLogs proposes to drop the oldest fraction (0 to 1) of the change log of every shard
+// that this node leads. It returns the number of proposals and does not wait for them.
+func (s Space) TrimChangeLogs(fraction float64) (shards int) {
+	for _, mb := range s.g.replicas() {
+		group, v := mb.group.Load(), mb.views.Peek()
+		if group == nil || v == nil || !mb.views.IsLeader() {
+			continue
+		}
+		// The lower limit applies once: putRetention restores the configured one.
+		bounds, ok := v.Retention.Reduced(fraction)
+		if !ok {
+			continue
+		}
+		if _, err := group.ProposeAsync(codec.EncodeSetRetention(bounds), shard.System); err == nil {
+			shards++
+		}
+	}
+	return shards
+}

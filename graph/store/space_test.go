@@ -1,0 +1,59 @@
+package store
+
+import (
+	"crypto/rand"
+	"testing"
+
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
+	w := newWorld(t, false, nil)
+	store := w.g.cfg.Store
+	commit := func(write func(kv.Batch) error) {
+		b := store.NewBatch()
+		defer b.Close()
+		must(t, write(b))
+		must(t, b.Commit(kv.NoSync))
+	}
+	// The row belongs to none of the replicas, but their snapshots see it.
+	key, value := []byte("\xf0other"), make([]byte, 1<<20)
+	rand.Read(value)
+	commit(func(b kv.Batch) error { return b.Set(key, value) })
+	like := w.edgeType("like")
+	w.add(like, 1, 2, 1)
+	commit(func(b kv.Batch) error { return b.Delete(key) })
+
+	w.g.Space().RenewSnapshots()
+	must(t, store.Compact(kv.Span{}))
+	size, err := store.EstimateDiskUsage(kv.Span{})
+	must(t, err)
+	if size >= uint64(len(value)) {
+		t.Errorf("the tables take %d bytes", size)
+	}
+	if !w.has(like, 1, 2) {
+		t.Error("the edge is missing from the new view")
+	}
+	if n := w.g.Space().DeletedBytes(); n != 0 {
+		t.Errorf("%d bytes count as deleted after an insert", n)
+	}
+	w.delete(like, 1, 2)
+	if n := w.g.Space().DeletedBytes(); n != 2*16 {
+		t.Errorf("%d bytes count as deleted, want 16 for each end of the edge", n)
+	}
+}
+
+func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
+	const mib = 1 << 20
+	r := codec.LogRetention{Written: 15 * mib, Marks: []codec.LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
+	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
+		if bounds, ok := r.Reduced(0.5); ok {
+			r.Bounds = bounds
+			r.Advance(4, 0)
+		}
+		if got := r.Written - r.Marks[0].Written; got != want {
+			t.Fatalf("the log has %d bytes, want %d", got, want)
+		}
+	}
+}

@@ -1,0 +1,437 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/graph/router"
+)
+
+// stingy is a node that answers a part of what it is asked for, as one whose calls are at
+// their bounds.
+type stingy struct {
+	router.Service
+	mu  *sync.Mutex
+	rng *rand.Rand
+}
+
+func (s stingy) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := 1 + s.rng.Intn(len(reads))
+	token, err := s.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
+	if last := &runs[n-1]; len(last.Peers) > 1 {
+		k := 1 + s.rng.Intn(len(last.Peers)-1)
+		last.Peers, last.Times, last.More = last.Peers[:k], last.Times[:k], true
+	}
+	return token, err
+}
+
+// wander is a random graph over two nodes with small pages, beside its model.
+type wander struct {
+	*town
+	model        model
+	like, follow graph.EdgeType
+	rng          *rand.Rand
+	ro           graph.ReadOptions
+}
+
+func newWander(t *testing.T, edges int, seed int64) *wander {
+	t.Helper()
+	small := edgelist.DefaultOptions()
+	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
+	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: model{}, rng: rand.New(rand.NewSource(seed))}
+	for i, cfg := range wd.configs {
+		plain, mu, rng := cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
+		cfg.Service = func(node string) (router.Service, error) {
+			s, err := plain(node)
+			return stingy{s, mu, rng}, err
+		}
+		wd.routers[i] = router.NewRouter(cfg)
+	}
+	wd.like, wd.follow = wd.nodes[0].edgeType("like"), wd.nodes[0].edgeType("follow")
+	for edges > 0 {
+		ms := make([]graph.Mutation, min(edges, 500))
+		for i := range ms {
+			m := randomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
+			m.Src, m.Dst = 1+uint64(wd.rng.Intn(40)), 1+uint64(wd.rng.Intn(60))
+			if wd.rng.Intn(3) == 0 {
+				m.Dst = 1 + uint64(wd.rng.Intn(3)) // some are liked by many
+			}
+			wd.model.apply(m)
+			ms[i] = m
+		}
+		edges -= len(ms)
+		_, token, err := wd.routers[0].Mutate(context.Background(), ms, graph.WaitBoth)
+		must(t, err)
+		wd.ro = graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
+	}
+	wd.ro = graph.ReadOptions{Level: graph.Linearizable}
+	return wd
+}
+
+func (wd *wander) vertex(name string, id uint64) graph.Vertex {
+	t, _ := wd.nodes[0].g.Schema().VertexType(name)
+	return graph.Vertex{Type: t, ID: id}
+}
+
+// list is a list of the model in an order and a window.
+func (wd *wander) list(l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
+	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
+	if o >= graph.IDAscending {
+		slices.SortFunc(es, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
+	}
+	if o == graph.NewestFirst || o == graph.IDDescending {
+		slices.Reverse(es)
+	}
+	return es
+}
+
+// reach is a traversal of the model: depths of what is reached, and how many lists a
+// step's limit cut.
+func (wd *wander) reach(q query.TraverseQuery) (depths map[graph.Vertex]int, cut int) {
+	s := wd.nodes[0].g.Schema()
+	depths = map[graph.Vertex]int{q.Start: 0}
+	at := []graph.Vertex{q.Start}
+	for d := 1; d <= q.Depth; d++ {
+		st := q.Steps[min(d, len(q.Steps))-1]
+		var next []graph.Vertex
+		for _, x := range at {
+			es := wd.list(graph.ListKey{Vertex: x, Type: st.Type, Dir: st.Dir}, st.Order, st.Window)
+			if len(es) > st.Limit {
+				es = es[:st.Limit]
+				cut++
+			}
+			for _, e := range es {
+				y := graph.Vertex{Type: query.PeerTypeOf(s, st.Type, st.Dir), ID: e.Peer}
+				if _, ok := depths[y]; !ok {
+					depths[y] = d
+					next = append(next, y)
+				}
+			}
+		}
+		at = next
+	}
+	delete(depths, q.Start)
+	return depths, cut
+}
+
+func (wd *wander) randomSteps() []query.Step {
+	steps := [][]query.Step{
+		{{Type: wd.follow}},
+		{{Type: wd.follow, Dir: graph.In}},
+		{{Type: wd.follow}, {Type: wd.follow, Dir: graph.In}},
+		{{Type: wd.like}, {Type: wd.like, Dir: graph.In}},
+		{{Type: wd.follow}, {Type: wd.like}},
+	}[wd.rng.Intn(5)]
+	steps = slices.Clone(steps)
+	for i := range steps {
+		steps[i].Order, steps[i].Window, steps[i].Limit = graph.Order(wd.rng.Intn(4)), graph.AllTime(), 1+wd.rng.Intn(80)
+		if steps[i].Order < graph.IDAscending && wd.rng.Intn(3) == 0 {
+			steps[i].Window.Since = int64(wd.rng.Intn(2000))
+		}
+	}
+	return steps
+}
+
+func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
+	wd := newWander(t, 1500, 11)
+	cuts := 0
+	for i := range 60 {
+		q := query.TraverseQuery{Start: wd.vertex("user", 1+uint64(wd.rng.Intn(45))), Steps: wd.randomSteps()}
+		q.Depth = len(q.Steps)
+		if len(q.Steps) == 1 {
+			q.Depth += wd.rng.Intn(4)
+		}
+		want, cut := wd.reach(q)
+		got := map[graph.Vertex]int{}
+		depth := 0
+		end, err := wd.routers[i%2].Traverse(context.Background(), wd.ro, q, func(rs []query.Reached) error {
+			for _, x := range rs {
+				if _, twice := got[x.Vertex]; twice || x.Depth < depth {
+					t.Fatalf("%+v: %v at depth %d after %d, twice: %v", q, x.Vertex, x.Depth, depth, twice)
+				}
+				depth = x.Depth
+				got[x.Vertex] = depth
+				if before := want[x.From]; depth > 1 && before != depth-1 || depth == 1 && x.From != q.Start {
+					t.Fatalf("%+v: %v at depth %d from %v", q, x.Vertex, depth, x.From)
+				}
+			}
+			return nil
+		})
+		must(t, err)
+		if fmt.Sprint(got) != fmt.Sprint(want) {
+			t.Fatalf("%+v: reached\n%v, want\n%v", q, got, want)
+		}
+		told := 0
+		for _, c := range end.Cuts {
+			told += c.Vertices
+			if c.By != query.CutByStep {
+				t.Fatalf("%+v: cut by %d", q, c.By)
+			}
+		}
+		if told != cut {
+			t.Fatalf("%+v: %d lists cut, want %d", q, told, cut)
+		}
+		cuts += cut
+	}
+	if cuts == 0 {
+		t.Fatal("nothing was ever cut")
+	}
+}
+
+func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
+	wd := newWander(t, 1000, 12)
+	step := []query.Step{{Type: wd.follow, Window: graph.AllTime()}}
+	for _, c := range []struct {
+		q    query.TraverseQuery
+		by   query.CutBy
+		most int
+	}{
+		{query.TraverseQuery{Steps: step, Depth: 4, Limit: 7}, query.CutByLimit, 7},
+		{query.TraverseQuery{Steps: step, Depth: 4, MaxEdges: 9}, query.CutByMaxEdges, 9},
+		{query.TraverseQuery{Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.CutByStep, 2},
+	} {
+		c.q.Start = wd.vertex("user", 5)
+		n := 0
+		end, err := wd.routers[0].Traverse(context.Background(), wd.ro, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
+		must(t, err)
+		if n > c.most || n == 0 || len(end.Cuts) == 0 || end.Cuts[len(end.Cuts)-1].By != c.by {
+			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Cuts)
+		}
+		if end.Query.Limit == 0 || end.Query.MaxEdges == 0 || end.Query.Steps[0].Limit == 0 {
+			t.Errorf("the limits in force are not told: %+v", end.Query)
+		}
+	}
+}
+
+// rounds counts the reads of many lists that a walk makes.
+type rounds struct {
+	query.Lister
+	n int
+}
+
+func (r *rounds) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	r.n++
+	return r.Lister.ReadLists(ctx, ro, reads, runs)
+}
+
+// What the followed of somebody like is one round a hop, however many they are, and few more
+// where their lists are longer.
+func TestAHopIsOneRound(t *testing.T) {
+	w := newWorld(t, true, nil)
+	follow, like := w.edgeType("follow"), w.edgeType("like")
+	user, _ := w.g.Schema().VertexType("user")
+	const friends = 600
+	for _, c := range []struct {
+		start   uint64
+		likes   int // of each friend
+		between [2]int
+	}{{1, 5, [2]int{2, 2}}, {2, 150, [2]int{3, 8}}} {
+		var ms []graph.Mutation
+		for i := range friends {
+			friend := 1000*c.start + uint64(i)
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: c.start, Dst: friend, Time: 1})
+			for k := range c.likes {
+				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: friend, Dst: 1 + uint64(k), Time: int64(1 + k)})
+			}
+		}
+		w.addAll(ms)
+		of := &rounds{Lister: w.g}
+		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
+		reached := 0
+		end, err := query.Traverse(context.Background(), w.g.Metadata, of, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+		must(t, err)
+		if reached != friends+c.likes || len(end.Cuts) > 0 || end.Edges != friends*(1+c.likes) {
+			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Cuts)
+		}
+		if of.n < c.between[0] || of.n > c.between[1] {
+			t.Errorf("%d likes each: %d rounds, want %v", c.likes, of.n, c.between)
+		}
+	}
+}
+
+func TestBadTraversalsAreRefused(t *testing.T) {
+	wd := newWander(t, 10, 13)
+	follow, like := query.Step{Type: wd.follow, Window: graph.AllTime()}, query.Step{Type: wd.like, Window: graph.AllTime()}
+	user := wd.vertex("user", 1)
+	for field, q := range map[string]query.TraverseQuery{
+		"steps":          {Start: user},
+		"start.id":       {Start: graph.Vertex{Type: user.Type}, Steps: []query.Step{follow}},
+		"start.type":     {Start: wd.vertex("note", 1), Steps: []query.Step{follow}},
+		"steps[1].type":  {Start: user, Steps: []query.Step{like, follow}},
+		"steps[0].type":  {Start: user, Steps: []query.Step{like}, Depth: 2},
+		"depth":          {Start: user, Steps: []query.Step{follow}, Depth: query.MaxDepth + 1},
+		"limit":          {Start: user, Steps: []query.Step{follow}, Limit: -1},
+		"max_edges":      {Start: user, Steps: []query.Step{follow}, MaxEdges: query.MaxTraverseEdges + 1},
+		"steps[0].limit": {Start: user, Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Limit: -1}}},
+		"steps[0].order": {Start: user, Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Order: 9}}},
+	} {
+		_, err := wd.routers[0].Traverse(context.Background(), wd.ro, q, nil)
+		var bad *graph.InvalidError
+		if !errors.As(err, &bad) || bad.Field != field {
+			t.Errorf("%s: %v", field, err)
+		}
+	}
+}
+
+func (w *world) addAll(ms []graph.Mutation) {
+	w.t.Helper()
+	for len(ms) > 0 {
+		n := min(len(ms), graph.MaxBatch)
+		w.mutate(ms[:n]...)
+		ms = ms[n:]
+	}
+}
+
+func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
+	w := newWorld(t, true, nil)
+	follow := w.edgeType("follow")
+	user, _ := w.g.Schema().VertexType("user")
+	for i, n := range []int{1001, 5000} {
+		hub := uint64(100_000 * (i + 1))
+		var ms []graph.Mutation
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1, Dst: hub, Time: 1})
+		for k := range n {
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: hub, Dst: hub + 1 + uint64(k), Time: int64(2 + k)})
+		}
+		w.addAll(ms)
+		l := graph.ListKey{Vertex: graph.Vertex{Type: user, ID: hub}, Type: follow, Dir: graph.Out}
+		for _, limit := range []int{10, 1000, 0, query.MaxStepLimit} {
+			q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: hub}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}}}
+			reached := 0
+			end, err := w.router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+			must(t, err)
+			most := end.Query.Steps[0].Limit
+			if reached != min(most, n) || (len(end.Cuts) > 0) != (n > most) {
+				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Cuts)
+			}
+			if c := w.count(l, graph.AllTime()); c != uint64(n) || !w.has(follow, hub, hub+1) {
+				t.Errorf("limit %d: count %d of %d", limit, c, n)
+			}
+		}
+		if got := w.list(graph.ListQuery{List: l, PageSize: 7, Window: graph.AllTime()}); len(got) != n {
+			t.Errorf("paging reached %d of %d", len(got), n)
+		}
+	}
+}
+
+func TestCase16TraversalIsBounded(t *testing.T) {
+	w := newWorld(t, true, nil)
+	follow := w.edgeType("follow")
+	user, _ := w.g.Schema().VertexType("user")
+	var ms []graph.Mutation
+	edge := func(a, b uint64) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a, Dst: b, Time: int64(len(ms) + 1)})
+	}
+	for a := range uint64(200) {
+		for b := range uint64(200) {
+			edge(1+a, 1+b)
+		}
+	}
+	edge(1001, 1002)
+	edge(1002, 1001)
+	edge(1003, 1003)
+	many := 50_000
+	if long() {
+		many = 1_000_000
+	}
+	for k := range many {
+		edge(2000, 10_000+uint64(k))
+	}
+	w.addAll(ms)
+	steps := []query.Step{{Type: follow, Window: graph.AllTime()}}
+	for _, c := range []struct {
+		name         string
+		start        uint64
+		depth, limit int
+		reached      int
+		most         int // edges read
+		deepest      int
+	}{
+		{"complete graph", 1, 6, 0, 199, 200 * 200, 1},
+		{"ring", 1001, 6, 0, 1, 2, 1},
+		{"self-loop", 1003, 6, 0, 0, 1, 0},
+		{"one of a million", 2000, 10, 1, 1, query.MinRoundEdges, 1},
+	} {
+		seen := map[uint64]bool{}
+		begun := time.Now()
+		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: steps, Depth: c.depth, Limit: c.limit}
+		end, err := w.router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
+			for _, x := range rs {
+				if seen[x.Vertex.ID] || x.Depth > c.deepest {
+					t.Errorf("%s: %v", c.name, x)
+				}
+				seen[x.Vertex.ID] = true
+			}
+			return nil
+		})
+		must(t, err)
+		if len(seen) != c.reached || end.Edges > c.most {
+			t.Errorf("%s: %d reached by %d edges", c.name, len(seen), end.Edges)
+		}
+		t.Logf("%s: %v", c.name, time.Since(begun))
+	}
+	// Cancelled after the first vertices, it ends.
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: 2000}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached}
+	told := 0
+	_, err := w.router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {
+		told++
+		cancel()
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) || told != 1 {
+		t.Errorf("cancelled: %v after it told %d times", err, told)
+	}
+}
+
+// A node that is asked for much stops soon after nobody waits for the answer.
+func TestReadsOfManyListsStopWithTheirContext(t *testing.T) {
+	w := newWorld(t, true, nil)
+	follow := w.edgeType("follow")
+	user, _ := w.g.Schema().VertexType("user")
+	var ms []graph.Mutation
+	for k := range uint64(3000) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1, Dst: 2 + k, Time: int64(k + 1)})
+	}
+	w.addAll(ms)
+	ended := &endsAfter{Context: context.Background(), left: 3}
+	reads := []graph.ListRead{{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 1}, Type: follow, Dir: graph.Out}, Window: graph.AllTime(), Limit: 3000}}
+	runs := make([]graph.ListRun, 1)
+	if _, err := w.g.ReadLists(ended, graph.ReadOptions{}, reads, runs); !errors.Is(err, context.Canceled) || len(runs[0].Peers) > 3*looks {
+		t.Errorf("read: %v after %d edges", err, len(runs[0].Peers))
+	}
+	peers := make([]uint64, 3000)
+	for i := range peers {
+		peers[i] = uint64(i + 1)
+	}
+	ended.left = 2
+	found := make([]graph.FoundPeers, 1)
+	if _, err := w.g.FindPeers(ended, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, peers, found); !errors.Is(err, context.Canceled) || len(found[0].At) > 2*looks {
+		t.Errorf("find: %v after %d peers", err, len(found[0].At))
+	}
+}
+
+// endsAfter is a context that has ended when it was looked at a number of times.
+type endsAfter struct {
+	context.Context
+	left int
+}
+
+func (c *endsAfter) Err() error {
+	if c.left--; c.left < 0 {
+		return context.Canceled
+	}
+	return nil
+}

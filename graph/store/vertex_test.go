@@ -1,0 +1,425 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/router"
+)
+
+// change begins an operation on a vertex.
+func (w *world) change(op graph.VertexOp, v graph.Vertex) {
+	w.t.Helper()
+	if _, err := w.g.VertexJob(context.Background(), op, v); err != nil {
+		w.t.Fatalf("operation %d on %v: %v", op, v, err)
+	}
+}
+
+// become waits until a vertex is in a state.
+func (w *world) become(t *testing.T, v graph.Vertex, want graph.VertexState) {
+	t.Helper()
+	waitFor(t, fmt.Sprintf("vertex %v to be %v", v, want), func() bool {
+		job, err := w.g.VertexJob(context.Background(), graph.VertexGet, v)
+		return err == nil && job.State == want
+	})
+}
+
+// CASES 3: a node with 3,000 OUT and 2,000 IN edges of three types is deleted whole. No
+// list mentions it, each neighbour's count fell by exactly its edges with it, and the
+// change log tells each removal once.
+func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
+	w := newWorld(t, true, nil)
+	a := graph.Vertex{Type: 1, ID: 77}
+	like, follow, published := w.edgeType("like"), w.edgeType("follow"), w.edgeType("published")
+	var ms []graph.Mutation
+	for i := uint64(1); i <= 1500; i++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: a.ID, Dst: i, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 9000 + i%7, Dst: i, Time: 1})
+	}
+	for i := uint64(1); i <= 500; i++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: published, Src: a.ID, Dst: i, Time: 1})
+	}
+	for i := uint64(1); i <= 1000; i++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a.ID, Dst: 10_000 + i, Time: 1})
+	}
+	for i := uint64(1); i <= 2000; i++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 10_000 + i, Dst: a.ID, Time: 1})
+	}
+	ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a.ID, Dst: a.ID, Time: 1})
+	w.mutate(ms...)
+	settleAll(t, w)
+	if got := w.counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 1000 {
+		t.Fatalf("%d likes received", got)
+	}
+	w.change(graph.VertexDelete, a)
+	w.become(t, a, graph.VertexActive)
+	settleAll(t, w)
+	for _, l := range []graph.ListKey{{a, like, graph.Out}, {a, published, graph.Out}, {a, follow, graph.Out}, {a, follow, graph.In}} {
+		if n := w.count(l, graph.AllTime()); n != 0 {
+			t.Errorf("%d edges in %v", n, l)
+		}
+	}
+	for i := uint64(1); i <= 2000; i++ {
+		if i <= 1500 {
+			if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: i}, Type: like, Dir: graph.In}, graph.AllTime()); n != 1 {
+				t.Fatalf("note %d has %d likes, want 1", i, n)
+			}
+		}
+		for _, dir := range []graph.Direction{graph.In, graph.Out} {
+			if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10_000 + i}, Type: follow, Dir: dir}, graph.AllTime()); n != 0 {
+				t.Fatalf("user %d: %d edges", 10_000+i, n)
+			}
+		}
+	}
+	if got := w.counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 0 {
+		t.Errorf("%d likes received by nobody", got)
+	}
+	removed := map[modelKey]int{}
+	for id := range w.g.cfg.Shards {
+		_, err := w.g.ReadChanges(context.Background(), uint32(id), 0, 1<<30, func(c *graph.Change) {
+			if c.Kind == graph.EdgeDeleted && c.List.Dir == graph.Out {
+				removed[modelKey{c.List.Type, c.List.Vertex.ID, c.Edge.Peer}]++
+			}
+		})
+		must(t, err)
+	}
+	if len(removed) != 1500+500+1000+2000+1 {
+		t.Errorf("%d removals are told", len(removed))
+	}
+	for k, n := range removed {
+		if n != 1 {
+			t.Errorf("the removal of %+v is told %d times", k, n)
+		}
+	}
+	w.check()
+}
+
+// The same answers whatever the pages, shards and caches: a graph is written to while
+// vertices are deleted, hidden and restored, and starts again in between.
+func TestJobsRunUnderWrites(t *testing.T) {
+	for name, change := range variants() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			jobsUnderWrites(t, newWorld(t, true, change))
+		})
+	}
+}
+
+func jobsUnderWrites(t *testing.T, w *world) {
+	all := model{}
+	var ms []graph.Mutation
+	rng := rand.New(rand.NewSource(4))
+	for range 3000 {
+		mu := graph.Mutation{Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 1 + uint64(rng.Intn(60)), Dst: 1 + uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9))}
+		mu.Props, _ = graph.EncodeProps(map[string]string{"k": fmt.Sprint(rng.Intn(5))})
+		all.apply(mu)
+		ms = append(ms, mu)
+	}
+	w.mutate(ms...)
+	gone, away, back := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5}, graph.Vertex{Type: 1, ID: 9}
+	for _, v := range []graph.Vertex{away, back} {
+		w.change(graph.VertexHide, v)
+	}
+	w.change(graph.VertexDelete, gone)
+	var writers sync.WaitGroup
+	var mu sync.Mutex
+	for n := range 3 {
+		rng := rand.New(rand.NewSource(int64(n)))
+		writers.Go(func() {
+			for range 60 {
+				m := graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 20 + uint64(rng.Intn(40)), Dst: 20 + uint64(rng.Intn(40)), Time: 3}
+				mu.Lock() // the model takes them in the order of the store
+				w.mutate(m)
+				all.apply(m)
+				mu.Unlock()
+			}
+		})
+	}
+	writers.Wait()
+	w.become(t, back, graph.VertexHidden)
+	w.change(graph.VertexRestore, back)
+	w.reopen()
+	w.become(t, gone, graph.VertexActive)
+	w.become(t, away, graph.VertexHidden)
+	w.become(t, back, graph.VertexActive)
+	settleAll(t, w)
+	for k := range all {
+		if k.touches(gone) || k.touches(away) {
+			delete(all, k)
+		}
+	}
+	for id := uint64(1); id <= 60; id++ {
+		for _, l := range []graph.ListKey{
+			{graph.Vertex{Type: 1, ID: id}, 1, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 3, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 4, graph.Out},
+			{graph.Vertex{Type: 2, ID: id}, 1, graph.In}, {graph.Vertex{Type: 1, ID: id}, 3, graph.In}, {graph.Vertex{Type: 2, ID: id}, 4, graph.In},
+		} {
+			got := w.list(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
+			if want := all.list(l); !sameEdges(got, want) {
+				t.Fatalf("list %v: %v, want %v", l, got, want)
+			}
+		}
+	}
+	for user := uint64(1); user <= 60; user++ {
+		if got, want := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.received(user, 1); got != want {
+			t.Errorf("likes_received of user %d: %d, want %d", user, got, want)
+		}
+	}
+	w.check()
+}
+
+// An edge to a vertex in another shard that is being deleted, or is hidden, is refused
+// before it is proposed; afterwards the vertex is a fresh one.
+func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
+	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdges = 40 })
+	r := router.NewRouter(router.RouterConfig{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
+	x, n := apart()
+	note := graph.Vertex{Type: 2, ID: n}
+	add := func(src uint64) error {
+		res, _, err := r.Mutate(context.Background(), []graph.Mutation{
+			{Op: graph.OpAdd, Type: 1, Src: src, Dst: n, Time: 1}, {Op: graph.OpAdd, Type: 1, Src: src, Dst: n + 1000, Time: 1},
+		}, graph.WaitBoth)
+		must(t, err)
+		if res[1].Err != nil {
+			t.Errorf("another edge of the call: %v", res[1].Err)
+		}
+		return res[0].Err
+	}
+	must(t, add(x))
+	w.change(graph.VertexHide, note)
+	w.become(t, note, graph.VertexHidden)
+	if err := add(x + 1000); !errors.Is(err, graph.ErrHidden) {
+		t.Errorf("an edge to a hidden note: %v", err)
+	}
+	if err := add(x); err != nil && !errors.Is(err, graph.ErrHidden) {
+		t.Errorf("an edge that is hidden: %v", err)
+	}
+	w.change(graph.VertexRestore, note)
+	w.become(t, note, graph.VertexActive)
+	must(t, add(x+1))
+	w.change(graph.VertexDelete, note)
+	if err := add(x + 2); err != nil && !errors.Is(err, graph.ErrDeleting) {
+		t.Errorf("an edge to a note that is being deleted: %v", err)
+	}
+	w.become(t, note, graph.VertexActive)
+	must(t, add(x+3))
+	if n := w.count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 1 {
+		t.Errorf("%d edges, want that of the note made anew", n)
+	}
+	for _, bad := range []struct {
+		op graph.VertexOp
+		v  graph.Vertex
+	}{{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}}, {graph.VertexHide, graph.Vertex{Type: 1, ID: 0}}, {9, note}} {
+		var invalid *graph.InvalidError
+		if _, err := r.VertexJob(context.Background(), bad.op, bad.v); !errors.As(err, &invalid) {
+			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
+		}
+	}
+	w.check()
+}
+
+// The same where the destination's shard has no replica on the node that is asked.
+func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
+	tn := newTown(t)
+	ctx, like := context.Background(), tn.nodes[0].edgeType("like")
+	elsewhere := func(id uint64) bool { return tn.nodes[0].g.ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: id}))%2 == 1 }
+	n := uint64(1)
+	for !elsewhere(n) {
+		n++
+	}
+	r, note := tn.routers[0], graph.Vertex{Type: 2, ID: n}
+	add := func(users ...uint64) (out []error) {
+		var ms []graph.Mutation
+		for _, u := range users {
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: u, Dst: n, Time: 1})
+		}
+		res, _, err := r.Mutate(ctx, ms, graph.WaitBoth)
+		must(t, err)
+		for i := range res {
+			out = append(out, res[i].Err)
+		}
+		return out
+	}
+	change := func(op graph.VertexOp, to graph.VertexState) {
+		t.Helper()
+		_, err := r.VertexJob(ctx, op, note)
+		must(t, err)
+		eventually(t, "the note to be "+to.String(), func() bool {
+			job, err := r.VertexJob(ctx, graph.VertexGet, note)
+			must(t, err)
+			return job.State == to
+		})
+	}
+	must(t, add(1)[0])
+	change(graph.VertexHide, graph.VertexHidden)
+	eventually(t, "the other node's answer that nothing is hidden to grow old", func() bool { return errors.Is(add(2)[0], graph.ErrHidden) })
+	for i, err := range add(1, 3, 4) {
+		if !errors.Is(err, graph.ErrHidden) {
+			t.Errorf("add %d to a hidden note elsewhere: %v", i, err)
+		}
+	}
+	change(graph.VertexRestore, graph.VertexActive)
+	must(t, add(5)[0])
+	if _, err := r.CountEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{note, like, graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
+		t.Error(err)
+	}
+}
+
+// CASES 14: a note with very many likes from all shards is deleted while others are
+// written to. Each liker's count falls by one.
+func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
+	const likers = 20_000
+	w := newWorld(t, true, func(c *Config) { c.JobEdges = 1 << 20 })
+	note := graph.Vertex{Type: 2, ID: 5}
+	for from := uint64(1); from <= likers; from += 1000 {
+		var ms []graph.Mutation
+		for u := from; u < from+1000; u++ {
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: note.ID, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: 100 + u%10, Time: 1})
+		}
+		w.mutate(ms...)
+	}
+	w.change(graph.VertexDelete, note)
+	seen := []uint64{}
+	for n := uint64(1); ; n++ {
+		w.add(2, n%500+1, n, 1)
+		job, err := w.g.VertexJob(context.Background(), graph.VertexGet, note)
+		must(t, err)
+		if job.State == graph.VertexActive {
+			break
+		}
+		if job.Total != likers {
+			t.Fatalf("the job tells of %d edges", job.Total)
+		}
+		seen = append(seen, job.Done)
+		if n == 100 {
+			w.reopen()
+		}
+	}
+	if !slices.IsSorted(seen) || len(seen) == 0 {
+		t.Errorf("progress: %d", seen)
+	}
+	settleAll(t, w)
+	if n := w.count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 0 {
+		t.Errorf("%d likes", n)
+	}
+	lists := make([]graph.ListKey, likers)
+	for i := range lists {
+		lists[i] = graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: 1, Dir: graph.Out}
+	}
+	counts := make([]uint64, likers)
+	for part := range slices.Chunk(lists, 10_000) {
+		_, err := w.g.CountEdges(context.Background(), graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
+		must(t, err)
+		for i, n := range counts[:len(part)] {
+			if n != 1 {
+				t.Fatalf("%v has %d edges, want 1", part[i], n)
+			}
+		}
+	}
+	w.check()
+}
+
+// silence is a node that answers nobody. Of calls with the context of a test it tells how many
+// came, and each takes five seconds.
+type silence struct{ asked, clock atomic.Int64 }
+
+type inTest struct{}
+
+// Deliver implements Remote.
+func (s *silence) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+	if ctx.Value(inTest{}) != nil {
+		s.asked.Add(1)
+		s.clock.Add(int64(5 * time.Second))
+	}
+	return nil, graph.ErrUnreachable
+}
+
+// Deletions wait for a shard that does not answer. Other jobs do not wait for them.
+func TestJobsDoNotWaitForASilentShard(t *testing.T) {
+	other, start := &silence{}, time.Now()
+	w := newWorld(t, true, func(c *Config) {
+		c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other
+		c.Now = func() time.Time { return start.Add(time.Duration(other.clock.Load())) }
+	})
+	for n := range 3 {
+		_, err := w.g.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: at(2, 0, half-1, n+1)})
+		must(t, err)
+	}
+	mb := w.g.members[0].Load()
+	var jobs []codec.RunningJob
+	waitFor(t, "the end of all lists", func() bool {
+		v, err := mb.views.Acquire()
+		must(t, err)
+		defer v.Release()
+		jobs = v.Jobs
+		return len(jobs) == 3 && jobs[0].Scanned && jobs[1].Scanned && jobs[2].Scanned
+	})
+	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
+	look := func(want int64) {
+		t.Helper()
+		work.endJobs(context.WithValue(t.Context(), inTest{}, true), mb, mb.group.Load(), jobs)
+		if got := other.asked.Load(); got != want {
+			t.Errorf("the shard was asked %d times, want %d", got, want)
+		}
+	}
+	look(1)
+	look(1)
+	other.clock.Add(int64(time.Minute))
+	look(2)
+}
+
+// neighbour is another node with shard 1, and with shard 2 once that is split off. It answers
+// questions of a test, and nobody else.
+type neighbour struct {
+	owners atomic.Pointer[graph.Owners]
+	asked  atomic.Int64
+}
+
+// Deliver implements Remote.
+func (n *neighbour) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+	if ctx.Value(inTest{}) == nil {
+		return nil, graph.ErrUnreachable
+	}
+	n.asked.Add(1)
+	return codec.DeliverResult{Owners: *n.owners.Load()}.Encode(), nil
+}
+
+// RULES 31, C3: a shard that has not heard of a split takes for applied what it asked the parent
+// for, though the child may lack it. So the others are asked once that is applied, and again
+// after a split, before a deletion ends.
+func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
+	other := &neighbour{}
+	before := graph.InitialOwners(2)
+	other.owners.Store(&before)
+	w := newWorld(t, true, func(c *Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
+	mb := w.g.members[0].Load()
+	j := codec.RunningJob{Vertex: graph.Vertex{Type: 2, ID: at(2, 0, half-1, 1)}, Mark: codec.Mark{State: graph.VertexDeleting, Job: 1, Scanned: true}}
+	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
+	ctx := context.WithValue(t.Context(), inTest{}, true)
+	look := func(when string, want bool, asked int64) {
+		t.Helper()
+		if got := work.arrived(ctx, mb, &j); got != want || other.asked.Load() != asked {
+			t.Errorf("%s: %v after %d questions, want %v after %d", when, got, other.asked.Load(), want, asked)
+		}
+	}
+	look("nothing was asked for", true, 1)
+	after := before.Merge([]graph.ShardDescriptor{{First: half, Last: half, Shard: 1, Gen: 1}, {First: half + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1}})
+	other.owners.Store(&after)
+	w.g.ObserveOwners(after)
+	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().OlderThan(after) })
+	look("shard 1 was split", true, 3)
+
+	_, _, err := w.g.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: at(1, 0, half-1, 1), Dst: at(2, half+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
+	must(t, err)
+	waitFor(t, "a record on its way", func() bool { return !mb.outbox.AckedUpTo(math.MaxUint64) })
+	j.Job, j.LastRequest = 2, math.MaxUint64
+	look("an ask is on its way", false, 3)
+}

@@ -1,0 +1,81 @@
+package watch
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// RangePosition is how far a watch is with a range of slots: both ends included, all told up
+// to a position.
+type RangePosition struct {
+	First, Last graph.Slot
+	Pos         uint64
+}
+
+// ResumeToken is the token of a watch: a place for each range of slots, ascending, all slots
+// together. Positions are inherited when shards split, so a token needs no shards. Its text is
+//
+//	base64url( version [1] timeline [8] | n × (slots, position) (uvarint) | CRC-32C [4] )
+type ResumeToken struct {
+	Timeline uint64
+	Places   []RangePosition
+}
+
+const (
+	watchTokenVersion = 1
+	maxWatchToken     = 96 << 10 // characters: places of single slots with the longest positions
+)
+
+func (t *ResumeToken) Encode() string {
+	b := []byte{watchTokenVersion}
+	b = binary.BigEndian.AppendUint64(b, t.Timeline)
+	for _, p := range t.Places {
+		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
+		b = binary.AppendUvarint(b, p.Pos)
+	}
+	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
+	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// ParseResumeToken reads a token's text. The empty text is none: nil.
+func ParseResumeToken(text string) (*ResumeToken, error) {
+	if text == "" {
+		return nil, nil
+	}
+	bad := func(why string) error {
+		return graph.Invalidf("resume_token", "as an earlier watch gave it", "%s", why)
+	}
+	if len(text) > maxWatchToken {
+		return nil, bad("too long")
+	}
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) < 1+8+4 {
+		return nil, bad("not a token, or cut short")
+	}
+	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
+	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != sum {
+		return nil, bad("cut or altered")
+	}
+	if body[0] != watchTokenVersion {
+		return nil, bad("of another version")
+	}
+	t := &ResumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
+	d := wire.Decoder{Rest: body[9:]}
+	next := uint64(0)
+	for len(d.Rest) > 0 && d.Err == nil {
+		n, pos := d.Uvarint(), d.Uvarint()
+		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
+			return nil, bad("malformed")
+		}
+		t.Places = append(t.Places, RangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
+		next += n
+	}
+	if d.Err != nil || next != graph.NumSlots {
+		return nil, bad("malformed")
+	}
+	return t, nil
+}
