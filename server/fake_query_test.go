@@ -31,8 +31,8 @@ func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
 }
 
 // Watch tells nothing but where it begins.
-func (f *fakeBackend) Watch(ctx context.Context, _ watch.WatchQuery, emit func(watch.Watched) error) error {
-	if err := emit(watch.Watched{Token: "here"}); err != nil {
+func (f *fakeBackend) Watch(ctx context.Context, _ watch.Query, emit func(watch.Batch) error) error {
+	if err := emit(watch.Batch{Token: "here"}); err != nil {
 		return err
 	}
 	<-ctx.Done()

@@ -36,7 +36,7 @@ func openGraph(t *testing.T) routedStore {
 		_ = state.Close()
 	})
 	replicas := func(uint32) []string { return nil }
-	return routedStore{router.NewRouter(router.RouterConfig{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
+	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
 }
 
 // routedStore has the methods of a router, and those of its store that the router lacks.

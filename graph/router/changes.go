@@ -116,7 +116,7 @@ func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slot
 //
 // A watch keeps at most one batch of each shard that tell has not taken: a slow one falls
 // behind and reads the log, until that is trimmed.
-func (r *Router) Watch(ctx context.Context, q watch.WatchQuery, tell func(watch.Watched) error) error {
+func (r *Router) Watch(ctx context.Context, q watch.Query, tell func(watch.Batch) error) error {
 	if timeline, ok := q.Timeline(); ok {
 		r.catchUp(ctx, r.meta.CheckTimeline(timeline))
 	}

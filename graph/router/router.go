@@ -35,8 +35,8 @@ type Local interface {
 	LocalVertexState(v graph.Vertex) graph.VertexState
 }
 
-// RouterConfig configures a Router.
-type RouterConfig struct {
+// Config configures a Router.
+type Config struct {
 	Local Local
 	Self  string // id of this node
 	// Replicas returns the nodes that should have a replica of a shard.
@@ -54,7 +54,7 @@ type RouterConfig struct {
 // call that found no leader is repeated, for up to Patience, where it is certain that
 // nothing was changed (RULES B5). All methods may be called concurrently.
 type Router struct {
-	cfg     RouterConfig
+	cfg     Config
 	meta    *graph.Metadata
 	leaders [graph.MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
 	feeds   *watch.Hub
@@ -63,8 +63,8 @@ type Router struct {
 	admission routerAdmission
 }
 
-// NewRouter returns a router.
-func NewRouter(cfg RouterConfig) *Router {
+// New returns a router.
+func New(cfg Config) *Router {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = graph.LeaderTimeout
 	}

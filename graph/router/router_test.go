@@ -19,7 +19,7 @@ import (
 // Who does not know the leader of a shard asks any of its nodes: one of them may stand still, and
 // hold up each call for as long as that has.
 func TestNoNodeIsAlwaysAskedFirst(t *testing.T) {
-	r := &Router{cfg: RouterConfig{Local: &store.Store{}, Replicas: func(uint32) []string { return []string{"a", "b"} }}}
+	r := &Router{cfg: Config{Local: &store.Store{}, Replicas: func(uint32) []string { return []string{"a", "b"} }}}
 	asked := map[string]bool{}
 	for range 100 {
 		asked[r.choose(7, 0, toWrite)] = true
@@ -33,7 +33,7 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &store.Store{Metadata: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
 		g.ObserveSchema(graph.DefaultSchema())
-		r := NewRouter(RouterConfig{
+		r := New(Config{
 			Local: g, Self: "gateway",
 			Replicas: func(uint32) []string { return []string{"dead"} },
 			Service:  func(string) (Service, error) { return nil, graph.ErrUnreachable },
@@ -122,7 +122,7 @@ func newRouters(t *testing.T, n int, change func(node int, c *store.Config)) []*
 		}
 		links[i].Store(local)
 		ids[i] = node.ID()
-		routers[i] = NewRouter(RouterConfig{
+		routers[i] = New(Config{
 			Local: links[i].Load(), Self: ids[i], Timeout: time.Minute,
 			Replicas: func(id uint32) []string { return []string{ids[int(id)%n]} },
 			Service:  func(id string) (Service, error) { return links[slices.Index(ids, id)].Load(), nil },

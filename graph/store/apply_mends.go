@@ -169,7 +169,7 @@ func (m *Machine) dropPages(l graph.ListKey) error {
 		if page := it.Key()[codec.HeadSize:]; len(page) == codec.PageSuffix {
 			id = edgelist.PageID{Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:])}
 		}
-		m.stale = append(m.stale, pagecache.MakePageKey(&l, id))
+		m.stale = append(m.stale, pagecache.MakeKey(&l, id))
 	}
 	return errors.Join(it.Error(), it.Close())
 }

@@ -331,7 +331,7 @@ func TestAMisfitLeavesReplicasEqual(t *testing.T) {
 		defer m.Close()
 		for i, d := range addedTwice(list, src) {
 			if !warm {
-				m.cache = pagecache.NewPageCache(1 << 20)
+				m.cache = pagecache.New(1 << 20)
 			}
 			m.mustApply(t, int64(i+2), d.Encode())
 			if warm {
@@ -384,6 +384,6 @@ func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
 		}
 	}
 	must(t, errors.Join(it.Close(), b.Commit(kv.NoSync), b.Close()))
-	m.cache = pagecache.NewPageCache(1 << 20)
+	m.cache = pagecache.New(1 << 20)
 	deliver(codec.Record{Kind: codec.RecDeleteHidden, List: in, Peer: 1, Time: 1, Pos: after + 1})
 }

@@ -24,7 +24,7 @@ import (
 // the state machines of all its shards.
 type Archive struct {
 	store kv.Store
-	cache *pagecache.PageCache
+	cache *pagecache.Cache
 	// Of Settle.
 	shards map[uint32]*settling
 	// Entries of which the application was begun, and ended.
@@ -33,7 +33,7 @@ type Archive struct {
 
 // NewArchive returns an archive in an empty store.
 func NewArchive(store kv.Store) *Archive {
-	return &Archive{store: store, cache: pagecache.NewPageCache(64 << 20), shards: map[uint32]*settling{}}
+	return &Archive{store: store, cache: pagecache.New(64 << 20), shards: map[uint32]*settling{}}
 }
 
 // ArchivedShard is a shard of a backup.
@@ -103,7 +103,7 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 		if v := s.m.Views().Peek(); v.Schema == nil || v.Descriptor == nil {
 			return kv.Corruptionf("backup: shard %d has no schema, or no slots", id)
 		}
-		s.outbox = outbox.NewOutbox(s.m.Views(), s)
+		s.outbox = outbox.New(s.m.Views(), s)
 		s.m.SetOutboxListener(s.outbox)
 	}
 	for _, s := range a.shards { // once all are open

@@ -64,7 +64,7 @@ func (m *Machine) mayAddBlind(rec *codec.Record) bool {
 		again := slices.ContainsFunc(o.unread, func(e edgelist.Edge) bool { return e.Peer == rec.Peer })
 		return o.w == nil && !again && m.blind.allows(&rec.List)
 	}
-	return !m.cache.Contains(pagecache.MakePageKey(&rec.List, edgelist.PageID{}), m.views.Generation()) && m.blind.allows(&rec.List)
+	return !m.cache.Contains(pagecache.MakeKey(&rec.List, edgelist.PageID{}), m.views.Generation()) && m.blind.allows(&rec.List)
 }
 
 // addBlind gives the list of rec its edge.
@@ -108,7 +108,7 @@ func (m *Machine) flushBlind(b kv.Batch, o *openList) error {
 	if err != nil {
 		return err
 	}
-	m.stale = append(m.stale, pagecache.MakePageKey(&o.key, edgelist.PageID{}))
+	m.stale = append(m.stale, pagecache.MakeKey(&o.key, edgelist.PageID{}))
 	return b.Merge(codec.AppendHeadKey(nil, o.key), op)
 }
 

@@ -89,7 +89,7 @@ func openStored(store kv.Store, shards int) (*Store, error) {
 	founding := graph.InitialOwners(shards)
 	g := &Store{
 		cfg:   Config{Shards: shards, Replicas: ids, Store: store, Lists: edgelist.DefaultOptions()},
-		cache: pagecache.NewPageCache(64 << 20),
+		cache: pagecache.New(64 << 20),
 	}
 	g.Metadata = graph.NewMetadata(0, founding, nil, time.Now)
 	if err := g.openReplicas(func(_ uint32, err error) error { return err }); err != nil {

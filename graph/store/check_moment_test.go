@@ -18,7 +18,7 @@ func follower(t *testing.T, machines ...*Machine) *Store {
 	t.Helper()
 	g := &Store{cfg: Config{Shards: len(machines)}}
 	for i, m := range machines {
-		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: outbox.NewOutbox(m.Views(), nil)})
+		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: outbox.New(m.Views(), nil)})
 	}
 	return g
 }

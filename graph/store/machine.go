@@ -25,7 +25,7 @@ import (
 // the working set (lists, rows, trims, dirty streams) is empty.
 type Machine struct {
 	cfg   MachineConfig
-	cache *pagecache.PageCache
+	cache *pagecache.Cache
 
 	// State, as the last applied entry left it.
 	timeline    uint64
@@ -83,9 +83,9 @@ type Machine struct {
 	scratch edgelist.Scratch
 
 	// What the last Cut wrote, for the cache.
-	keys    []pagecache.PageKey
+	keys    []pagecache.Key
 	written []*edgelist.Page
-	stale   []pagecache.PageKey // written without being read
+	stale   []pagecache.Key // written without being read
 }
 
 // MachineConfig configures the state machine of a shard.
@@ -146,7 +146,7 @@ type openList struct {
 }
 
 // openMachine reads the state of a shard, or begins an empty one.
-func openMachine(cfg MachineConfig, cache *pagecache.PageCache) (*Machine, error) {
+func openMachine(cfg MachineConfig, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Retain == 0 {
 		cfg.Retain = 1 << 20
 	}

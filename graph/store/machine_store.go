@@ -23,7 +23,7 @@ type listSink struct {
 }
 
 func (s *listSink) note(id edgelist.PageID, p *edgelist.Page) {
-	s.m.keys = append(s.m.keys, pagecache.MakePageKey(&s.key, id))
+	s.m.keys = append(s.m.keys, pagecache.MakeKey(&s.key, id))
 	s.m.written = append(s.m.written, p)
 }
 

@@ -30,7 +30,7 @@ func openTestMachine(t testing.TB, store kv.Store, id, n uint32) *Machine {
 	t.Helper()
 	m, err := openMachine(MachineConfig{
 		ID: id, Store: store, Lists: edgelist.DefaultOptions(),
-	}, pagecache.NewPageCache(1<<20))
+	}, pagecache.New(1<<20))
 	must(t, err)
 	if m.schema == nil {
 		_, err = applyCommands(m, 0, codec.EncodeInit(77, graph.DefaultSchema(), int(n)))
@@ -110,7 +110,7 @@ func contents(t testing.TB, m *Machine) string {
 func TestShardCutBeforeInitComesUp(t *testing.T) {
 	store := kv.NewMem(Merger())
 	cfg := MachineConfig{Store: store, Lists: edgelist.DefaultOptions()}
-	m, err := openMachine(cfg, pagecache.NewPageCache(1<<20))
+	m, err := openMachine(cfg, pagecache.New(1<<20))
 	must(t, err)
 	_, err = m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: 5})
 	must(t, err)
@@ -194,7 +194,7 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 	a.mustApply(t, 2, append(cmds, mutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
 	st := (*a.streams.Load())[1]
 	commands := make(recordingTransport, 100)
-	o := outbox.NewOutbox(a.views, commands)
+	o := outbox.New(a.views, commands)
 	o.Start(0, []*codec.Stream{&st.Stream})
 	defer o.Stop()
 	sent, parts, size := uint64(0), 0, 0

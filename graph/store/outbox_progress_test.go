@@ -24,7 +24,7 @@ func (scriptedPeers) ObserveOwners(graph.Owners)        {}
 // startOutbox starts the outbox of shard 0 with the given streams.
 func startOutbox(t *testing.T, g *Store, p scriptedPeers, streams ...*codec.Stream) *outbox.Outbox {
 	mb := g.members[0].Load()
-	mb.outbox = outbox.NewOutbox(mb.views, p)
+	mb.outbox = outbox.New(mb.views, p)
 	mb.outbox.Start(0, streams)
 	t.Cleanup(mb.outbox.Stop)
 	return mb.outbox

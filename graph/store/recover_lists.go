@@ -318,7 +318,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
-		m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.NewPageCache(1<<20))
+		m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 		if err != nil {
 			return err
 		}

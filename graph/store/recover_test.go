@@ -232,7 +232,7 @@ func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
 
 // The log of what is left may end before the shard had anything.
 func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
-	m, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.NewPageCache(1<<20))
+	m, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	must(t, err)
 	defer m.Close()
 	_, err = applyCommands(m, 1, RecoverCommand(), RecoverOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))

@@ -49,7 +49,7 @@ func (g *Store) openMember(id uint32, joins bool) error {
 		return err
 	}
 	mb.views = mb.machine.Views()
-	mb.outbox = outbox.NewOutbox(mb.views, g)
+	mb.outbox = outbox.New(mb.views, g)
 	mb.machine.SetOutboxListener(mb.outbox)
 	g.members[id].Store(mb)
 	return nil

@@ -104,7 +104,7 @@ func (r *replica) restart(id uint32) {
 	if m := r.machines[id]; m != nil {
 		m.Close()
 	}
-	m, err := openMachine(MachineConfig{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.rows}, pagecache.NewPageCache(1<<20))
+	m, err := openMachine(MachineConfig{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.rows}, pagecache.New(1<<20))
 	must(r.t, err)
 	r.machines[id] = m
 	r.shrink(m)

@@ -29,7 +29,7 @@ func TestAStateTransferTakesJobsAlong(t *testing.T) {
 	s.stepJob(m, 0, 4, true)
 	s.ask(graph.VertexDelete, graph.Vertex{Type: 2, ID: 5}, true)
 
-	to, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.NewPageCache(1<<20))
+	to, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	must(t, err)
 	defer to.Close()
 	_, err = applyCommands(to, 0, codec.EncodeInit(77, graph.DefaultSchema(), 1))

@@ -140,20 +140,20 @@ func TestAWatchGoesOnAtAGatewayThatDoesNotKnowOfARestore(t *testing.T) {
 	w.stage(5, archive(t, w.save(1)), 1<<20)
 	must(t, w.g.CommitRestore(context.Background(), 5))
 	w.restored(5)
-	r := router.NewRouter(router.RouterConfig{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
+	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
 	enough := errors.New("enough")
 	token := ""
-	first := func(x watch.Watched) error { token = x.Token; return enough }
-	if err := r.Watch(context.Background(), watch.WatchQuery{}, first); !errors.Is(err, enough) {
+	first := func(x watch.Batch) error { token = x.Token; return enough }
+	if err := r.Watch(context.Background(), watch.Query{}, first); !errors.Is(err, enough) {
 		t.Fatal(err)
 	}
 	gateway := newWorld(t, true, func(c *Config) { c.Timeline, c.Replicas = founding, []uint32{} })
-	r = router.NewRouter(router.RouterConfig{
+	r = router.New(router.Config{
 		Local: gateway.g, Self: gateway.node.ID(),
 		Replicas: func(uint32) []string { return []string{w.node.ID()} },
 		Service:  func(string) (router.Service, error) { return w.g, nil },
 	})
-	if err := r.Watch(context.Background(), watch.WatchQuery{Token: token}, first); !errors.Is(err, enough) {
+	if err := r.Watch(context.Background(), watch.Query{Token: token}, first); !errors.Is(err, enough) {
 		t.Error(err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 type town struct {
 	nodes   [2]*world
 	routers [2]*router.Router
-	configs [2]router.RouterConfig
+	configs [2]router.Config
 	// open are the graphs of the nodes once all are: one delivers until it is closed, which the
 	// other may be before.
 	open [2]atomic.Pointer[Store]
@@ -94,7 +94,7 @@ func newTown(t *testing.T, change ...func(node int, c *Config)) *town {
 	for i := range tn.routers {
 		tn.open[i].Store(tn.nodes[i].g)
 		other := tn.nodes[1-i]
-		tn.configs[i] = router.RouterConfig{
+		tn.configs[i] = router.Config{
 			Local: tn.nodes[i].g, Self: tn.nodes[i].node.ID(), Timeout: time.Minute,
 			Replicas: func(id uint32) []string { return []string{tn.nodes[id%2].node.ID()} },
 			Service: func(node string) (router.Service, error) {
@@ -104,7 +104,7 @@ func newTown(t *testing.T, change ...func(node int, c *Config)) *town {
 				return link{Service: other.g, town: tn, to: 1 - i}, nil
 			},
 		}
-		tn.routers[i] = router.NewRouter(tn.configs[i])
+		tn.routers[i] = router.New(tn.configs[i])
 	}
 	return tn
 }

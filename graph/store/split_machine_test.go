@@ -71,7 +71,7 @@ func (s *shards) apply(m *Machine, cut bool, cmds ...[]byte) []any {
 
 func (s *shards) open(id uint32) {
 	s.t.Helper()
-	m, err := openMachine(MachineConfig{ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), Misfit: func(err error) { s.t.Error(err) }}, pagecache.NewPageCache(1<<20))
+	m, err := openMachine(MachineConfig{ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), Misfit: func(err error) { s.t.Error(err) }}, pagecache.New(1<<20))
 	must(s.t, err)
 	s.machines[id] = m
 	s.shrink(m)

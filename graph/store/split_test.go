@@ -18,7 +18,7 @@ import (
 // routerOf is the router of a world alone.
 func (w *world) router() *router.Router {
 	self := w.node.ID()
-	return router.NewRouter(router.RouterConfig{
+	return router.New(router.Config{
 		Local: w.g, Self: self, Timeout: time.Minute,
 		Replicas: func(uint32) []string { return []string{self} },
 		Service: func(node string) (router.Service, error) {

@@ -25,7 +25,7 @@ import (
 // Router. All methods may be called concurrently.
 type Store struct {
 	cfg   Config
-	cache *pagecache.PageCache
+	cache *pagecache.Cache
 	*graph.Metadata
 	// members are this node's replicas by shard; nil where it has none. starting
 	// guards changes to them.
@@ -164,7 +164,7 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Store{cfg: cfg, cache: pagecache.NewPageCache(cfg.CacheBytes), tending: make(chan struct{}, 1)}
+	g := &Store{cfg: cfg, cache: pagecache.New(cfg.CacheBytes), tending: make(chan struct{}, 1)}
 	g.frozen.of = map[FrozenName]*frozen{}
 	g.life, g.stop = context.WithCancel(context.Background())
 	founding := graph.InitialOwners(cfg.Shards)

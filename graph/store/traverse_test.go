@@ -56,7 +56,7 @@ func newWander(t *testing.T, edges int, seed int64) *wander {
 			s, err := plain(node)
 			return stingy{s, mu, rng}, err
 		}
-		wd.routers[i] = router.NewRouter(cfg)
+		wd.routers[i] = router.New(cfg)
 	}
 	wd.like, wd.follow = wd.nodes[0].edgeType("like"), wd.nodes[0].edgeType("follow")
 	for edges > 0 {

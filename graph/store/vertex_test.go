@@ -180,7 +180,7 @@ func jobsUnderWrites(t *testing.T, w *world) {
 // before it is proposed; afterwards the vertex is a fresh one.
 func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdges = 40 })
-	r := router.NewRouter(router.RouterConfig{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
+	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
 	x, n := apart()
 	note := graph.Vertex{Type: 2, ID: n}
 	add := func(src uint64) error {

@@ -33,7 +33,7 @@ func newReplay(t testing.TB) *replay {
 	return &replay{t: t, edges: model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
 }
 
-func (f *replay) take(w watch.Watched) error {
+func (f *replay) take(w watch.Batch) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range w.Changes {
@@ -108,12 +108,12 @@ func eventually(t testing.TB, what string, ok func() bool) {
 }
 
 type watcher interface {
-	Watch(ctx context.Context, q watch.WatchQuery, tell func(watch.Watched) error) error
+	Watch(ctx context.Context, q watch.Query, tell func(watch.Batch) error) error
 }
 
 // follow watches with one of several watchers, is cut at random and goes on with the token,
 // until stop.
-func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.WatchQuery, from ...watcher) {
+func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
 	for n := 0; ctx.Err() == nil; n++ {
 		most := 100 + 5*n // a busy machine needs longer for what there is
 		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(most))*time.Millisecond)
@@ -139,7 +139,7 @@ func TestAWatchTellsTheState(t *testing.T) {
 	defer cancel()
 	f := newReplay(t)
 	wg.Go(func() {
-		f.follow(ctx, rand.New(rand.NewSource(1)), watch.WatchQuery{Start: watch.WatchOldest}, wd.routers[0], wd.routers[1])
+		f.follow(ctx, rand.New(rand.NewSource(1)), watch.Query{Start: watch.StartOldest}, wd.routers[0], wd.routers[1])
 	})
 	views, _ := wd.nodes[0].g.Schema().Metric(wd.vertex("note", 1).Type, "views")
 	want := map[graph.CounterRef]int64{}
@@ -158,7 +158,7 @@ func TestAWatchTellsTheState(t *testing.T) {
 	}
 	late := newReplay(t)
 	wg.Go(func() {
-		late.follow(ctx, rand.New(rand.NewSource(2)), watch.WatchQuery{Start: watch.WatchOldest}, wd.routers[1], wd.routers[0])
+		late.follow(ctx, rand.New(rand.NewSource(2)), watch.Query{Start: watch.StartOldest}, wd.routers[1], wd.routers[0])
 	})
 	for _, f := range []*replay{f, late} {
 		eventually(t, "the copy is the model", func() bool { return f.same(wd.model) })
@@ -192,7 +192,7 @@ func watchOverSplits(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	live, late := newReplay(t), newReplay(t)
 	wg.Go(func() {
-		live.follow(ctx, rand.New(rand.NewSource(seed)), watch.WatchQuery{Start: watch.WatchOldest}, r)
+		live.follow(ctx, rand.New(rand.NewSource(seed)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("follow")}
 	m := model{}
@@ -214,16 +214,16 @@ func watchOverSplits(t *testing.T, seed int64) {
 			t.Fatal(err)
 		}
 	}
-	must1(r.Watch(half, watch.WatchQuery{}, func(x watch.Watched) error { stop(); return late.take(x) }))
+	must1(r.Watch(half, watch.Query{}, func(x watch.Batch) error { stop(); return late.take(x) }))
 	for child := uint32(w.cfg.Shards); child < uint32(w.cfg.Shards)+6; child++ {
 		write(10)
 		w.halve(rng, child)
 		write(5)
 	}
-	wg.Go(func() { late.follow(ctx, rand.New(rand.NewSource(seed+9)), watch.WatchQuery{}, r) })
+	wg.Go(func() { late.follow(ctx, rand.New(rand.NewSource(seed+9)), watch.Query{}, r) })
 	fresh := newReplay(t) // it has no token, and wants all that there is
 	wg.Go(func() {
-		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.WatchQuery{Start: watch.WatchOldest}, r)
+		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	for _, f := range []*replay{live, late, fresh} {
 		eventually(t, "the copy is the model", func() bool { return f.same(m) })
@@ -235,13 +235,13 @@ func TestAWatchHeedsItsFilter(t *testing.T) {
 	one := wd.vertex("user", 2)
 	note := wd.vertex("note", 1).Type
 	for name, c := range map[string]struct {
-		f    watch.ChangeFilter
+		f    watch.Filter
 		want func(k modelKey) bool
 	}{
-		"type":   {watch.ChangeFilter{EdgeTypes: []graph.EdgeType{wd.like}}, func(k modelKey) bool { return k.t == wd.like }},
-		"vertex": {watch.ChangeFilter{Vertex: &one}, func(k modelKey) bool { return k.src == 2 || k.dst == 2 && k.t == wd.follow }},
-		"ends":   {watch.ChangeFilter{VertexTypes: []graph.VertexType{note}}, func(k modelKey) bool { return k.t == wd.like }},
-		"nobody": {watch.ChangeFilter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(modelKey) bool { return false }},
+		"type":   {watch.Filter{EdgeTypes: []graph.EdgeType{wd.like}}, func(k modelKey) bool { return k.t == wd.like }},
+		"vertex": {watch.Filter{Vertex: &one}, func(k modelKey) bool { return k.src == 2 || k.dst == 2 && k.t == wd.follow }},
+		"ends":   {watch.Filter{VertexTypes: []graph.VertexType{note}}, func(k modelKey) bool { return k.t == wd.like }},
+		"nobody": {watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(modelKey) bool { return false }},
 	} {
 		want := model{}
 		for k, e := range wd.model {
@@ -253,7 +253,7 @@ func TestAWatchHeedsItsFilter(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			q := watch.WatchQuery{Start: watch.WatchOldest, Filter: c.f, Heartbeat: 100 * time.Millisecond}
+			q := watch.Query{Start: watch.StartOldest, Filter: c.f, Heartbeat: 100 * time.Millisecond}
 			if err := wd.routers[0].Watch(ctx, q, f.take); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -274,7 +274,7 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		if err := w.router().Watch(ctx, watch.WatchQuery{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
+		if err := w.router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	})
@@ -299,7 +299,7 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	token := ""
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	err := w.router().Watch(ctx, watch.WatchQuery{}, func(x watch.Watched) error { token = x.Token; return errors.New("enough") })
+	err := w.router().Watch(ctx, watch.Query{}, func(x watch.Batch) error { token = x.Token; return errors.New("enough") })
 	if err == nil || token == "" {
 		t.Fatal(err)
 	}
@@ -317,14 +317,14 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	})
 	b, err := w.g.ChangeBounds(0)
 	must(t, err)
-	err = w.router().Watch(ctx, watch.WatchQuery{Token: token}, func(watch.Watched) error { return nil })
+	err = w.router().Watch(ctx, watch.Query{Token: token}, func(watch.Batch) error { return nil })
 	var trimmed *graph.TrimmedError
 	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Floor {
 		t.Errorf("%v, the log begins past %d", err, b.Floor)
 	}
 	// Another timeline, and what is no token.
 	other := watch.ResumeToken{Timeline: 1, Places: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
-	if err := w.router().Watch(ctx, watch.WatchQuery{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
+	if err := w.router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Error(err)
 	}
 	var bad *graph.InvalidError
@@ -332,10 +332,10 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 	for s := range graph.Slot(graph.NumSlots) {
 		slots.Places = append(slots.Places, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
 	}
-	if err := w.router().Watch(ctx, watch.WatchQuery{Token: slots.Encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
 		t.Errorf("a token with a place for each slot: %v", err)
 	}
-	if err := w.router().Watch(ctx, watch.WatchQuery{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
 		t.Error(err)
 	}
 }
@@ -351,14 +351,14 @@ func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
 	go1 := make(chan struct{})
 	stalled, healthy := newReplay(t), newReplay(t)
 	wg.Go(func() {
-		_ = w.router().Watch(ctx, watch.WatchQuery{Start: watch.WatchOldest}, func(x watch.Watched) error {
+		_ = w.router().Watch(ctx, watch.Query{Start: watch.StartOldest}, func(x watch.Batch) error {
 			if len(x.Changes) > 0 {
 				<-go1
 			}
 			return stalled.take(x)
 		})
 	})
-	wg.Go(func() { _ = w.router().Watch(ctx, watch.WatchQuery{Start: watch.WatchOldest}, healthy.take) })
+	wg.Go(func() { _ = w.router().Watch(ctx, watch.Query{Start: watch.StartOldest}, healthy.take) })
 	like := w.edgeType("like")
 	m := model{}
 	for i := range 20 {
@@ -400,7 +400,7 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	told := 0
-	_ = fs.Watch(ctx, watch.WatchQuery{Start: watch.WatchOldest}, func(p watch.Watched) error {
+	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
 		if told += len(p.Changes); told >= calls*each {
 			cancel()
 		}
@@ -427,7 +427,7 @@ func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	told := 0
-	_ = fs.Watch(ctx, watch.WatchQuery{Start: watch.WatchOldest}, func(p watch.Watched) error {
+	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
 		if told += len(p.Changes); told > 0 {
 			cancel()
 		}

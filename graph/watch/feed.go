@@ -73,7 +73,7 @@ type changeBatch struct {
 	full          bool // there may be more
 
 	forming sync.Mutex
-	forms   []any // of the changes, as WatchQuery.Form makes them; nil: not made yet
+	forms   []any // of the changes, as Query.Form makes them; nil: not made yet
 }
 
 // formed returns the forms of the changes. An error is not kept: a newer schema may mend it.

@@ -13,20 +13,20 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// WatchStart says where a watch without a token begins.
-type WatchStart uint8
+// Start says where a watch without a token begins.
+type Start uint8
 
 // The starts.
 const (
-	WatchNow    WatchStart = iota // all that comes after what was acknowledged before the call
-	WatchOldest                   // the oldest changes that the logs have
+	StartNow    Start = iota // all that comes after what was acknowledged before the call
+	StartOldest              // the oldest changes that the logs have
 )
 
-// WatchQuery asks for the changes of the cluster.
-type WatchQuery struct {
+// Query asks for the changes of the cluster.
+type Query struct {
 	Token     string // of an earlier watch: it goes on behind what was told with it
-	Start     WatchStart
-	Filter    ChangeFilter
+	Start     Start
+	Filter    Filter
 	Heartbeat time.Duration // 100 ms to 1 min; 0: DefaultHeartbeat
 	// Form, where set, makes of a change what is told instead. It is called once for all watches
 	// of a node, so they all are to have the same, and to leave what it makes as it is.
@@ -34,7 +34,7 @@ type WatchQuery struct {
 }
 
 // Timeline returns the timeline of the resume token, or false if the query has no valid token.
-func (q *WatchQuery) Timeline() (uint64, bool) {
+func (q *Query) Timeline() (uint64, bool) {
 	t, err := ParseResumeToken(q.Token)
 	if err != nil || t == nil {
 		return 0, false
@@ -45,25 +45,25 @@ func (q *WatchQuery) Timeline() (uint64, bool) {
 // DefaultHeartbeat is the longest silence of a watch.
 const DefaultHeartbeat = 5 * time.Second
 
-// ChangeFilter says which changes are told. What is empty takes all.
-type ChangeFilter struct {
+// Filter says which changes are told. What is empty takes all.
+type Filter struct {
 	Kinds       []graph.ChangeKind
 	EdgeTypes   []graph.EdgeType
 	VertexTypes []graph.VertexType // of an end of the edge, or of the counter's vertex
 	Vertex      *graph.Vertex      // an end of the edge, or the counter's
 }
 
-// Watched is a part of a watch: changes, and the token that goes on behind them. It is a
+// Batch is a part of a watch: changes, and the token that goes on behind them. It is a
 // heartbeat where there are none.
-type Watched struct {
+type Batch struct {
 	Changes []graph.Change
 	Forms   []any // instead of Changes, where the query has a Form
 	Token   string
 }
 
-func (w *Watched) size() int { return len(w.Changes) + len(w.Forms) }
+func (w *Batch) size() int { return len(w.Changes) + len(w.Forms) }
 
-func (fs *Hub) Watch(ctx context.Context, q WatchQuery, tell func(Watched) error) error {
+func (fs *Hub) Watch(ctx context.Context, q Query, tell func(Batch) error) error {
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
 	}
@@ -88,7 +88,7 @@ func (fs *Hub) Watch(ctx context.Context, q WatchQuery, tell func(Watched) error
 }
 
 // begin returns the places at which a watch begins: those of its token, or one for each shard.
-func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]RangePosition, error) {
+func (fs *Hub) begin(ctx context.Context, q *Query) ([]RangePosition, error) {
 	t, err := ParseResumeToken(q.Token)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]RangePosition, error
 		}
 		return t.Places, nil
 	}
-	if q.Start > WatchOldest {
+	if q.Start > StartOldest {
 		return nil, graph.Invalidf("start", "NOW, OLDEST", "%d", q.Start)
 	}
 	for begun := time.Now(); ; {
@@ -122,7 +122,7 @@ func (fs *Hub) begin(ctx context.Context, q *WatchQuery) ([]RangePosition, error
 var errOwnersMoved = fmt.Errorf("slots are moving: %w", graph.ErrUnreachable)
 
 // ends asks all shards how far their logs are, or where they begin.
-func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]RangePosition, error) {
+func (fs *Hub) ends(ctx context.Context, start Start) ([]RangePosition, error) {
 	var places []RangePosition
 	for _, c := range fs.graph.Owners() {
 		rows, err := fs.read(ctx, graph.ChangesRequest{Shard: c.Shard, After: graph.ChangesNow})
@@ -134,7 +134,7 @@ func (fs *Hub) ends(ctx context.Context, start WatchStart) ([]RangePosition, err
 			return nil, errOwnersMoved
 		}
 		p := RangePosition{First: c.First, Last: c.Last, Pos: rows.Through}
-		if start == WatchOldest {
+		if start == StartOldest {
 			if p.Pos, err = fs.oldest(ctx, rows); err != nil {
 				return nil, err
 			}
@@ -163,9 +163,9 @@ func (fs *Hub) oldest(ctx context.Context, rows graph.ChangeRows) (uint64, error
 // watch is one call of Watch.
 type watch struct {
 	feeds     *Hub
-	filter    ChangeFilter
+	filter    Filter
 	form      func(*graph.Change) (any, error)
-	tell      func(Watched) error
+	tell      func(Batch) error
 	heartbeat time.Duration
 
 	places  []*RangePosition // by first slot; owned by run
@@ -176,7 +176,7 @@ type watch struct {
 
 // piece is what a strand hands on: changes of its place, and where it is then.
 type piece struct {
-	Watched
+	Batch
 	place *RangePosition
 	now   []RangePosition // what the place becomes: one, or parts of it
 }
@@ -206,14 +206,14 @@ const (
 )
 
 func (w *watch) run(ctx context.Context) error {
-	if err := w.tell(Watched{Token: w.token()}); err != nil {
+	if err := w.tell(Batch{Token: w.token()}); err != nil {
 		return err
 	}
 	beat := time.NewTimer(w.heartbeat)
 	defer beat.Stop()
 	told := time.Now()
 	for {
-		var next Watched
+		var next Batch
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -221,7 +221,7 @@ func (w *watch) run(ctx context.Context) error {
 			return err
 		case p := <-w.pieces:
 			w.move(ctx, p)
-			if next = p.Watched; next.size() == 0 {
+			if next = p.Batch; next.size() == 0 {
 				continue
 			}
 			w.gather(ctx, &next, time.Until(told.Add(watchPace)))
@@ -237,7 +237,7 @@ func (w *watch) run(ctx context.Context) error {
 }
 
 // gather adds what comes for some time.
-func (w *watch) gather(ctx context.Context, to *Watched, d time.Duration) {
+func (w *watch) gather(ctx context.Context, to *Batch, d time.Duration) {
 	if d <= 0 {
 		return
 	}
@@ -323,7 +323,7 @@ func (s *strandOf) run(ctx context.Context) error {
 }
 
 // hand gives the watch what was read.
-func (s *strandOf) hand(ctx context.Context, what Watched, now []RangePosition) error {
+func (s *strandOf) hand(ctx context.Context, what Batch, now []RangePosition) error {
 	s.at = now[0]
 	select {
 	case s.pieces <- piece{what, s.place, now}:
@@ -350,7 +350,7 @@ func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err erro
 		c := s.feeds.graph.Owners().OfSlot(s.at.First)
 		if c.Last < s.at.Last { // several own it by now
 			rest := RangePosition{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
-			if err := s.hand(ctx, Watched{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
+			if err := s.hand(ctx, Batch{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
 				return 0, 0, err
 			}
 			continue
@@ -402,7 +402,7 @@ func (s *strandOf) lost(ctx context.Context, id uint32, b *changeBatch, was Rang
 }
 
 // chosen are the changes of a batch that the watch is to tell.
-func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Watched, err error) {
+func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Batch, err error) {
 	from, _ := slices.BinarySearchFunc(b.changes, s.at.Pos+1, func(c graph.Change, pos uint64) int {
 		if c.Position < pos {
 			return -1
@@ -434,7 +434,7 @@ func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Watched, err error) 
 }
 
 // takes reports whether a change is told: one of a fact or a counter that the filter names.
-func (f *ChangeFilter) takes(s *graph.Schema, c *graph.Change) bool {
+func (f *Filter) takes(s *graph.Schema, c *graph.Change) bool {
 	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired {
 		return false
 	}
@@ -461,7 +461,7 @@ func (f *ChangeFilter) takes(s *graph.Schema, c *graph.Change) bool {
 	return f.Vertex == nil || *f.Vertex == c.List.Vertex || *f.Vertex == other
 }
 
-func (f *ChangeFilter) takesCounter(c *graph.Change) bool {
+func (f *Filter) takesCounter(c *graph.Change) bool {
 	if len(f.EdgeTypes) > 0 || c.Counter.Key != "" && len(f.VertexTypes) > 0 {
 		return false
 	}
@@ -476,7 +476,7 @@ func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, past uint64) ([]graph.
 	all, err := codec.DecodeChanges(r.Rows, past)
 	out := all[:0]
 	for i := range all {
-		if c := &all[i]; c.Kind == graph.SlotsMoved || (&ChangeFilter{}).takes(s, c) {
+		if c := &all[i]; c.Kind == graph.SlotsMoved || (&Filter{}).takes(s, c) {
 			out = append(out, *c)
 		}
 	}

@@ -142,7 +142,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	if err != nil {
 		return err
 	}
-	n.router = router.NewRouter(router.RouterConfig{
+	n.router = router.New(router.Config{
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
 		Writable: n.member.Bootstrapped,
 	})

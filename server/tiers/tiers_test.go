@@ -43,7 +43,7 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 		_, _ = state.Close(), log.Close()
 	})
 	eventually(t, "the shard serves", func() bool { return g.Ready() == nil })
-	return g, router.NewRouter(router.RouterConfig{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
+	return g, router.New(router.Config{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
 }
 
 func eventually(t *testing.T, what string, ok func() bool) {

@@ -54,8 +54,8 @@ const (
 	resendLast       = 500 * time.Millisecond // up to this
 )
 
-// NewOutbox returns an outbox that reads rows through views. It sends nothing before Start.
-func NewOutbox(views *view.Publisher, p Transport) *Outbox {
+// New returns an outbox that reads rows through views. It sends nothing before Start.
+func New(views *view.Publisher, p Transport) *Outbox {
 	return &Outbox{views: views, peers: p, senders: map[uint32]*Sender{}}
 }
 

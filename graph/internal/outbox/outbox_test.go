@@ -35,7 +35,7 @@ func TestRowsThatNobodyTakesAreCountedTogether(t *testing.T) {
 
 func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := NewOutbox(&view.Publisher{}, nil)
+		o := New(&view.Publisher{}, nil)
 		s := &Sender{o: o, to: 1}
 		o.senders[1] = s
 		expect := func(when string, stuck, noLeader bool) {
@@ -68,7 +68,7 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 // A write that waits for its inverse while the receiver is split looks where its records
 // are now, and does not take for an acknowledgement what the old receiver says later.
 func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
-	snd := &Sender{o: NewOutbox(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
+	snd := &Sender{o: New(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)

@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// PageCache holds decoded pages of all shards of a node, bounded by bytes.
+// Cache holds decoded pages of all shards of a node, bounded by bytes.
 //
 // Each shard numbers its cuts. An entry knows the cut that wrote it, or under which
 // it was read, and is good for every view at or after that one: a page that
@@ -18,7 +18,7 @@ import (
 // A shard whose state is replaced, or that comes to the node anew, begins another epoch:
 // its cuts are numbered from there, and entries of other epochs are not known to it. So
 // a replica that comes or goes leaves what is cached of the others.
-type PageCache struct {
+type Cache struct {
 	parts  [cacheParts]cachePart
 	epochs atomic.Uint64
 	hits   atomic.Uint64
@@ -36,13 +36,13 @@ const (
 // what was not asked for since then is gone.
 type cachePart struct {
 	mu         sync.RWMutex
-	young, old map[PageKey]cacheEntry
+	young, old map[Key]cacheEntry
 	size       int // of young
 	limit      int // of young
 }
 
-// PageKey is a page's name in three words, which hash faster than the struct.
-type PageKey struct {
+// Key is a page's name in three words, which hash faster than the struct.
+type Key struct {
 	id, kind, page uint64
 }
 
@@ -51,36 +51,36 @@ type cacheEntry struct {
 	cut  uint64
 }
 
-func NewPageCache(bytes int) *PageCache {
-	c := &PageCache{}
+func New(bytes int) *Cache {
+	c := &Cache{}
 	for i := range c.parts {
 		p := &c.parts[i]
 		p.limit = max(bytes/cacheParts/2, 1)
-		p.young, p.old = map[PageKey]cacheEntry{}, map[PageKey]cacheEntry{}
+		p.young, p.old = map[Key]cacheEntry{}, map[Key]cacheEntry{}
 	}
 	return c
 }
 
 // NewEpoch returns the number of a first cut, above all of before.
-func (c *PageCache) NewEpoch() uint64 { return c.epochs.Add(1) << epochBits }
+func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochBits }
 
 func SameEpoch(a, b uint64) bool { return a>>epochBits == b>>epochBits }
 
-func MakePageKey(l *graph.ListKey, id edgelist.PageID) PageKey {
-	return PageKey{
+func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
+	return Key{
 		id:   l.Vertex.ID,
 		kind: uint64(l.Vertex.Type)<<32 | uint64(l.Type)<<8 | uint64(l.Dir),
 		page: uint64(id.Order)<<32 | uint64(id.Num),
 	}
 }
 
-func (c *PageCache) part(k PageKey) *cachePart {
+func (c *Cache) part(k Key) *cachePart {
 	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%cacheParts]
 }
 
 // Get returns the page as of the view of cut. known is false where the cache
 // cannot say.
-func (c *PageCache) Get(k PageKey, cut uint64) (page *edgelist.Page, known bool) {
+func (c *Cache) Get(k Key, cut uint64) (page *edgelist.Page, known bool) {
 	p := c.part(k)
 	p.mu.RLock()
 	e, ok := p.young[k]
@@ -100,7 +100,7 @@ func (c *PageCache) Get(k PageKey, cut uint64) (page *edgelist.Page, known bool)
 	return e.page, true
 }
 
-func (p *cachePart) promote(k PageKey) (cacheEntry, bool) {
+func (p *cachePart) promote(k Key) (cacheEntry, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e, ok := p.old[k]
@@ -113,7 +113,7 @@ func (p *cachePart) promote(k PageKey) (cacheEntry, bool) {
 }
 
 // put stores e; p.mu is held.
-func (p *cachePart) put(k PageKey, e cacheEntry) {
+func (p *cachePart) put(k Key, e cacheEntry) {
 	if was, ok := p.young[k]; ok {
 		p.size -= entrySize(was)
 	}
@@ -121,7 +121,7 @@ func (p *cachePart) put(k PageKey, e cacheEntry) {
 	p.young[k] = e
 	p.size += entrySize(e)
 	if p.size > p.limit {
-		p.old, p.young, p.size = p.young, make(map[PageKey]cacheEntry, len(p.young)), 0
+		p.old, p.young, p.size = p.young, make(map[Key]cacheEntry, len(p.young)), 0
 	}
 }
 
@@ -134,7 +134,7 @@ func entrySize(e cacheEntry) int {
 
 // Fill stores a page that was read under cut, unless a later cut has begun: the
 // page may be out of date then. begun is the number of the shard's last cut.
-func (c *PageCache) Fill(k PageKey, page *edgelist.Page, cut uint64, begun *atomic.Uint64) {
+func (c *Cache) Fill(k Key, page *edgelist.Page, cut uint64, begun *atomic.Uint64) {
 	p := c.part(k)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,7 +145,7 @@ func (c *PageCache) Fill(k PageKey, page *edgelist.Page, cut uint64, begun *atom
 }
 
 // Replace stores what cut wrote. Only the shard's writer calls it.
-func (c *PageCache) Replace(k PageKey, page *edgelist.Page, cut uint64) {
+func (c *Cache) Replace(k Key, page *edgelist.Page, cut uint64) {
 	p := c.part(k)
 	p.mu.Lock()
 	p.put(k, cacheEntry{page: page, cut: cut})
@@ -153,7 +153,7 @@ func (c *PageCache) Replace(k PageKey, page *edgelist.Page, cut uint64) {
 }
 
 // Drop forgets a page that was written without being read.
-func (c *PageCache) Drop(k PageKey) {
+func (c *Cache) Drop(k Key) {
 	p := c.part(k)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -165,7 +165,7 @@ func (c *PageCache) Drop(k PageKey) {
 }
 
 // Contains reports whether the cache knows the page, for a view of cut or a later one.
-func (c *PageCache) Contains(k PageKey, cut uint64) bool {
+func (c *Cache) Contains(k Key, cut uint64) bool {
 	p := c.part(k)
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -177,7 +177,7 @@ func (c *PageCache) Contains(k PageKey, cut uint64) bool {
 }
 
 // bytes is what the cache holds now.
-func (c *PageCache) bytes() (n int) {
+func (c *Cache) bytes() (n int) {
 	for i := range c.parts {
 		p := &c.parts[i]
 		p.mu.RLock()
@@ -197,6 +197,6 @@ type CacheStats struct {
 }
 
 // Stats returns the size and the hit counts of the cache.
-func (c *PageCache) Stats() CacheStats {
+func (c *Cache) Stats() CacheStats {
 	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.miss.Load()}
 }

@@ -5,15 +5,15 @@ import "testing"
 // A shard whose state is replaced knows nothing of what was cached of it, and the other
 // shards of the node still know theirs.
 func TestPagesAreOfTheirEpoch(t *testing.T) {
-	c := NewPageCache(1 << 20)
+	c := New(1 << 20)
 	first, other := c.NewEpoch(), c.NewEpoch()
-	k, l := PageKey{id: 1}, PageKey{id: 2}
+	k, l := Key{id: 1}, Key{id: 2}
 	c.Replace(k, nil, first+3)
 	c.Replace(l, nil, other+3)
 	next := c.NewEpoch()
 	for _, v := range []struct {
 		what  string
-		k     PageKey
+		k     Key
 		cut   uint64
 		known bool
 	}{

@@ -25,7 +25,7 @@ type Publisher struct {
 	Checkpoint Checkpoint
 
 	shard     uint32
-	cache     *pagecache.PageCache
+	cache     *pagecache.Cache
 	activity  *Activity
 	onCorrupt func(error) (stopped bool)
 
@@ -45,7 +45,7 @@ type Publisher struct {
 
 // NewPublisher returns a publisher without a view. onCorrupt, if non-nil, is called with the first
 // fault and reports whether it stopped the replica. It must not block.
-func NewPublisher(shard uint32, cache *pagecache.PageCache, activity *Activity, onCorrupt func(error) bool) *Publisher {
+func NewPublisher(shard uint32, cache *pagecache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
 	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
 	p.withheld.Store(NoSlot)
 	p.Invalidate()

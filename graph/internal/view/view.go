@@ -201,7 +201,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 // pageSource reads the pages of one list through the cache.
 type pageSource struct {
 	key   graph.ListKey
-	cache *pagecache.PageCache
+	cache *pagecache.Cache
 	read  kv.Reader
 	cut   uint64
 	begun *atomic.Uint64
@@ -210,7 +210,7 @@ type pageSource struct {
 
 // Page implements edgelist.Source.
 func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
-	k := pagecache.MakePageKey(&s.key, id)
+	k := pagecache.MakeKey(&s.key, id)
 	if page, known := s.cache.Get(k, s.cut); known {
 		return page, nil
 	}

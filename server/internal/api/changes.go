@@ -20,7 +20,7 @@ import (
 // changeWatcher tells changes.
 type changeWatcher interface {
 	// Watch calls tell from one goroutine until ctx ends, or tell fails.
-	Watch(ctx context.Context, q watch.WatchQuery, emit func(watch.Watched) error) error
+	Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error
 }
 
 // changeService is liana.v1.Changes.
@@ -45,7 +45,7 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	q.Form = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
 	token := q.Token
-	err = s.backend.Watch(ctx, q, func(w watch.Watched) error {
+	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
 		if err := sendChanges(stream, w); err != nil {
 			return err
 		}
@@ -75,15 +75,15 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 }
 
 // decodeWatch is a request as the domain's query.
-func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.WatchQuery, error) {
-	q := watch.WatchQuery{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
+func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
+	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
 		return q, invalidField("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
 	}
 	switch req.GetStart() {
 	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:
 	case pb.WatchStart_OLDEST:
-		q.Start = watch.WatchOldest
+		q.Start = watch.StartOldest
 	default:
 		return q, invalidField("start", "NOW, OLDEST", "unknown number %d", req.GetStart())
 	}
@@ -92,7 +92,7 @@ func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.WatchQuery, error)
 	return q, err
 }
 
-func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.ChangeFilter, err error) {
+func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
 			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown number %d", k)
@@ -146,7 +146,7 @@ func (n schemaCodec) marshalChange(c *graph.Change) (any, error) {
 // sendChanges sends a part of a watch in as many messages as it takes. The token comes with
 // the last. Changes go into a message as fields that it does not know, which are sent as they
 // are: so each is encoded once, however many watch.
-func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Watched) error {
+func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
 	for {
 		size, n := 0, 0
 		for ; n < len(w.Forms) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
