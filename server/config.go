@@ -36,7 +36,7 @@ type Config struct {
 	// StopTimeout bounds a graceful stop, from the signal to the end of the process.
 	StopTimeout time.Duration `yaml:"stop_timeout"`
 	// SlowCall: calls that take longer are logged; 0: none are.
-	SlowCall time.Duration  `yaml:"slow_call"`
+	SlowCall time.Duration  `yaml:"slow_call_threshold"`
 	Tracing  tracing.Config `yaml:"tracing"`
 	Limits   Limits         `yaml:"limits"`
 	RESP     resp.Config    `yaml:"resp"`
@@ -105,7 +105,7 @@ type Limits struct {
 	MaxConnections int `yaml:"max_connections"`
 	// MaxConnectionCalls bounds the calls in flight on one connection; a client
 	// waits for more.
-	MaxConnectionCalls uint32 `yaml:"max_connection_calls"`
+	MaxConnectionCalls uint32 `yaml:"-"`
 	// MaxCalls bounds the calls in flight on all connections; more are refused with
 	// RESOURCE_EXHAUSTED.
 	MaxCalls int `yaml:"max_calls"`
@@ -116,7 +116,7 @@ type Limits struct {
 	MaxStreams int `yaml:"max_streams"`
 	// MaxCallTime is the deadline of a call (or of a batch in a stream) that has
 	// none, and the latest that a client can ask for.
-	MaxCallTime time.Duration `yaml:"max_call_time"`
+	MaxCallTime time.Duration `yaml:"request_timeout"`
 }
 
 // HTTPConfig says which browsers may use the HTTP port.
@@ -247,7 +247,7 @@ func (c Config) validateDurations() error {
 		errs = append(errs, fmt.Errorf("stop_timeout: %v (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))
 	}
 	if c.SlowCall < 0 {
-		errs = append(errs, fmt.Errorf("slow_call: %v (allowed: 0 or more)", c.SlowCall))
+		errs = append(errs, fmt.Errorf("slow_call_threshold: %v (allowed: 0 or more)", c.SlowCall))
 	}
 	return errors.Join(errs...)
 }
@@ -260,9 +260,6 @@ func (l Limits) validate() error {
 	if l.MaxConnections < 1 {
 		errs = append(errs, fmt.Errorf("limits.max_connections: %d (allowed: 1 or more)", l.MaxConnections))
 	}
-	if l.MaxConnectionCalls < 1 {
-		errs = append(errs, errors.New("limits.max_connection_calls: 0 (allowed: 1 or more)"))
-	}
 	if l.MaxCalls < 1 {
 		errs = append(errs, fmt.Errorf("limits.max_calls: %d (allowed: 1 or more)", l.MaxCalls))
 	}
@@ -273,7 +270,7 @@ func (l Limits) validate() error {
 		errs = append(errs, fmt.Errorf("limits.max_streams: %d (allowed: 1 or more)", l.MaxStreams))
 	}
 	if l.MaxCallTime < time.Millisecond {
-		errs = append(errs, fmt.Errorf("limits.max_call_time: %v (allowed: 1ms or more)", l.MaxCallTime))
+		errs = append(errs, fmt.Errorf("limits.request_timeout: %v (allowed: 1ms or more)", l.MaxCallTime))
 	}
 	return errors.Join(errs...)
 }

@@ -54,7 +54,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 }
 
 // unreadBodyTimeout is how long a body may take that nobody has asked for: net/http waits for it before
-// it sends an answer. That then has the rest of max_call_time to go out.
+// it sends an answer. That then has the rest of request_timeout to go out.
 const unreadBodyTimeout = 10 * time.Second
 
 // withBodyDeadline gives the body of a request its time. Who reads a body sets another.

@@ -150,7 +150,7 @@ func (r *cacheRun) gateways(ctx context.Context) error {
 		}
 	}
 	noCopies := filepath.Join(w.storage.dir, "no-copies.yaml")
-	if err := os.WriteFile(noCopies, []byte("cache: {hot_bytes: 0}\n"), 0o600); err != nil {
+	if err := os.WriteFile(noCopies, []byte("cache: {memory_bytes: 0}\n"), 0o600); err != nil {
 		return err
 	}
 	fromRedis, err := r.gateway(ctx, &w, redisTier, "--redis", w.addr, "--config", noCopies)

@@ -192,7 +192,7 @@ func (r *watchRun) round(ctx context.Context, i int, writers *crew, from target.
 }
 
 // patience is how long watchers stop reading at least: a little more than the server's
-// limits.max_call_time, after which it cuts them.
+// limits.request_timeout, after which it cuts them.
 const patience = 35 * time.Second
 
 // settle waits until all followers have all likes, and notes how late they were.

@@ -68,7 +68,7 @@ func (c *collector) above(s *tracepb.Span) *tracepb.Span {
 // slow calls tells the same steps.
 func TestTracesAndSlowCallsTellTheSteps(t *testing.T) {
 	c := startCollector(t)
-	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  share: 1\n")
+	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
 	storage := startDaemon(t, t.TempDir(), "--config", cfg)
 	gateway := launch(t, startArgs(t.TempDir(), "--config", cfg, "--join", storage.ready["peer"], "--roles", "gateway")...).daemon()
 	gateway.add(1, 7)

@@ -34,7 +34,7 @@ func (m *failureTracker) update(reports map[string]*peerv1.GetReplicasResponse, 
 	}
 	m.since = since
 	if nodes+dead > limit && nodes > 0 {
-		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, which exceeds cluster.max_dead (%d); "+
+		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, which exceeds cluster.max_dead_nodes (%d); "+
 			"automatic rebuilds are suspended: look for a common cause", nodes, dead, limit))
 		limit = -1
 	}

@@ -29,7 +29,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		}
 	}
 	if len(notReplaced) > 0 {
-		out = append(out, fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead (%d), so none will be replaced; "+
+		out = append(out, fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), so none will be replaced; "+
 			"restart them, or remove lost nodes with `liana cluster remove-node`: %s", len(notReplaced), maxDead(mp, l.m.cfg.MaxDead), notReplaced[0]+andMore(notReplaced[1:])))
 	}
 	for _, s := range catalog.MakePlan(mp, status).Stuck {

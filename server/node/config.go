@@ -132,9 +132,9 @@ type StorageConfig struct {
 type CacheConfig struct {
 	// Staleness is the maximum age of a cached result for a read without a consistency token.
 	Staleness time.Duration `yaml:"staleness"`
-	// HotBytes is the size of the in-process cache in front of Redis; 0 disables it.
-	HotBytes uint64        `yaml:"hot_bytes"`
-	TTL      time.Duration `yaml:"ttl"`
+	// MemoryBytes is the size of the in-process cache in front of Redis; 0 disables it.
+	MemoryBytes uint64        `yaml:"memory_bytes"`
+	TTL         time.Duration `yaml:"ttl"`
 	// RedisTimeout limits each Redis round trip of a read.
 	RedisTimeout time.Duration `yaml:"redis_timeout"`
 }
@@ -171,7 +171,7 @@ func DefaultConfig() Config {
 			ChangeLogBytes:    256 << 20,
 			JobEdgesPerSecond: 5_000,
 		},
-		Cache: CacheConfig{Staleness: time.Second, HotBytes: 64 << 20, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
+		Cache: CacheConfig{Staleness: time.Second, MemoryBytes: 64 << 20, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
 		Sink:  SinkConfig{Stream: "liana:changes"},
 	}
 }

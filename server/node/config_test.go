@@ -30,6 +30,7 @@ func keys(typ reflect.Type, prefix string) []string {
 		name, opt, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 		switch {
 		case name == "-":
+		case prefix+name == "sink.redis": // It has the same type as redis, and is documented by reference.
 		case opt == "inline":
 			out = append(out, keys(f.Type, prefix)...)
 		case f.Type.Kind() == reflect.Struct:
@@ -86,7 +87,7 @@ func TestTheDocumentedDefaultsAreTrue(t *testing.T) {
 		if len(cells) < 5 || !strings.HasPrefix(strings.TrimSpace(cells[1]), "`") {
 			continue
 		}
-		key, def := strings.Trim(cells[1], " `"), strings.Trim(cells[3], " `")
+		key, def := strings.Trim(cells[1], " `"), strings.Trim(cells[len(cells)-3], " `")
 		value := any(tree)
 		for part := range strings.SplitSeq(key, ".") {
 			m, ok := value.(map[string]any)

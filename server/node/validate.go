@@ -98,7 +98,7 @@ func (c StorageConfig) validate() error {
 func (c CacheConfig) validate() error {
 	return errors.Join(
 		checkRange("cache.staleness", c.Staleness, 100*time.Millisecond, time.Minute),
-		checkOptionalRange("cache.hot_bytes", c.HotBytes, 1<<20, 1<<40),
+		checkOptionalRange("cache.memory_bytes", c.MemoryBytes, 1<<20, 1<<40),
 		checkRange("cache.ttl", c.TTL, time.Minute, 30*24*time.Hour),
 		checkRange("cache.redis_timeout", c.RedisTimeout, time.Millisecond, cacheLoadTimeout/2),
 	)

@@ -14,19 +14,19 @@ type Config struct {
 	// it.
 	IdleTimeout time.Duration `yaml:"idle_timeout"`
 	// MaxArgs limits the number of arguments of a command.
-	MaxArgs int `yaml:"max_args"`
+	MaxArgs int `yaml:"-"`
 	// MaxCommandBytes limits the total size of a command's arguments.
 	MaxCommandBytes int `yaml:"max_command_bytes"`
 	// MaxOutputBytes limits the unread replies buffered for one client. A client that reads none of
 	// them for WriteTimeout is disconnected.
-	MaxOutputBytes int           `yaml:"max_output_bytes"`
-	WriteTimeout   time.Duration `yaml:"write_timeout"`
+	MaxOutputBytes int           `yaml:"-"`
+	WriteTimeout   time.Duration `yaml:"-"`
 	// MaxBufferBytes limits the buffers of all connections together, excluding 8 KiB per
 	// connection.
 	MaxBufferBytes int `yaml:"max_buffer_bytes"`
 	// RequestTimeout limits the execution of one batch. It should be shorter than the clients'
 	// timeout, because a client that times out and retries can increment twice.
-	RequestTimeout time.Duration `yaml:"call_time"`
+	RequestTimeout time.Duration `yaml:"request_timeout"`
 }
 
 // Defaults returns the default configuration.
@@ -43,7 +43,6 @@ func Defaults() Config {
 // These minimums leave room for ordinary commands.
 const (
 	minCommandBytes = 4 << 10
-	minOutputBytes  = 64 << 10
 )
 
 // Validate returns an error that names each invalid field by its YAML key.
@@ -55,9 +54,7 @@ func (c Config) Validate() error {
 		}
 	}
 	checkMin("max_connections", c.MaxConnections, 1)
-	checkMin("max_args", c.MaxArgs, 16)
 	checkMin("max_command_bytes", c.MaxCommandBytes, minCommandBytes)
-	checkMin("max_output_bytes", c.MaxOutputBytes, minOutputBytes)
 	checkMin("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes)
 	for _, d := range []struct {
 		field string
@@ -65,8 +62,7 @@ func (c Config) Validate() error {
 		min   time.Duration
 	}{
 		{"idle_timeout", c.IdleTimeout, 0},
-		{"write_timeout", c.WriteTimeout, 10 * time.Millisecond},
-		{"call_time", c.RequestTimeout, 10 * time.Millisecond},
+		{"request_timeout", c.RequestTimeout, 10 * time.Millisecond},
 	} {
 		if d.got < d.min {
 			errs = append(errs, fmt.Errorf("resp.%s: %v (allowed: %v or more)", d.field, d.got, d.min))

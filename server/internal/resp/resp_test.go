@@ -396,10 +396,10 @@ func TestStopWaitsForRunningCommands(t *testing.T) {
 
 func TestValidateNamesInvalidField(t *testing.T) {
 	for field, change := range map[string]func(*Config){
-		"resp.max_connections": func(c *Config) { c.MaxConnections = 0 }, "resp.max_args": func(c *Config) { c.MaxArgs = 1 },
-		"resp.max_command_bytes": func(c *Config) { c.MaxCommandBytes = 1 }, "resp.max_output_bytes": func(c *Config) { c.MaxOutputBytes = 1 },
-		"resp.max_buffer_bytes": func(c *Config) { c.MaxBufferBytes = 1 }, "resp.idle_timeout": func(c *Config) { c.IdleTimeout = -1 },
-		"resp.write_timeout": func(c *Config) { c.WriteTimeout = 0 }, "resp.call_time": func(c *Config) { c.RequestTimeout = 0 },
+		"resp.max_connections":   func(c *Config) { c.MaxConnections = 0 },
+		"resp.max_command_bytes": func(c *Config) { c.MaxCommandBytes = 1 },
+		"resp.max_buffer_bytes":  func(c *Config) { c.MaxBufferBytes = 1 }, "resp.idle_timeout": func(c *Config) { c.IdleTimeout = -1 },
+		"resp.request_timeout": func(c *Config) { c.RequestTimeout = 0 },
 	} {
 		cfg := Defaults()
 		change(&cfg)

@@ -30,7 +30,7 @@ type Config struct {
 	TLS bool `yaml:"tls"`
 	// SampleRatio is the fraction of requests to trace, from 0 to 1. If a client sends a trace
 	// context, its sampling decision applies instead.
-	SampleRatio float64 `yaml:"share"`
+	SampleRatio float64 `yaml:"sample_ratio"`
 }
 
 // Validate returns an error that names each invalid field.
@@ -43,7 +43,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("tracing.endpoint: %q is not host:port, such as 127.0.0.1:4317", c.Endpoint))
 	}
 	if c.SampleRatio < 0 || c.SampleRatio > 1 {
-		errs = append(errs, fmt.Errorf("tracing.share: %g (allowed: 0 to 1)", c.SampleRatio))
+		errs = append(errs, fmt.Errorf("tracing.sample_ratio: %g (allowed: 0 to 1)", c.SampleRatio))
 	}
 	return errors.Join(errs...)
 }

@@ -47,7 +47,7 @@ proves what it has replicas of.
 
 With --repair what is found on any node is put right while writes go on, and looked at
 again: the fact of an edge wins over its other end, replicas that most agree on over
-others, and sums are corrected. The same runs by itself now and then (cluster.scrub_every).
+others, and sums are corrected. The same runs by itself now and then (cluster.scrub_interval).
 
 An outbox that delivers nothing for 10 seconds is a fault. If no fault is found but some
 items could not be verified, the result is "incomplete". So is a check without --cluster of
