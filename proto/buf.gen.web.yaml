@@ -1,4 +1,4 @@
-# Generates the HTTP gateway and the OpenAPI document. Only the server needs them.
+# Generates the HTTP gateway and the OpenAPI document, which only the server uses.
 version: v2
 inputs:
   - directory: .

@@ -1,4 +1,4 @@
-# What the OpenAPI document says of itself.
+# Metadata for the generated OpenAPI document.
 openapiOptions:
   file:
     - file: liana/v1/admin.proto
@@ -6,6 +6,6 @@ openapiOptions:
         info:
           title: Liana
           version: v1
-          description: Likes, follows and counters. 64-bit numbers are strings; unknown fields are refused.
+          description: Stores likes, follows and counters. 64-bit integers are encoded as strings. Unknown fields are rejected.
           license:
             name: Apache License 2.0

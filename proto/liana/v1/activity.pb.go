@@ -24,7 +24,7 @@ const (
 
 type GetActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many minutes of points, 1 to 60; 0: 15.
+	// The length of the history, 1 to 60 minutes (default 15).
 	Minutes       uint32 `protobuf:"varint,1,opt,name=minutes,proto3" json:"minutes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -69,9 +69,10 @@ func (x *GetActivityRequest) GetMinutes() uint32 {
 
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By id.
-	Nodes            []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	UnreachableNodes []string        `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	// Sorted by node ID.
+	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -124,16 +125,17 @@ type NodeActivity struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Version string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Seconds since 1970.
+	// When the node started, in seconds since the Unix epoch.
 	Started       int64  `protobuf:"varint,3,opt,name=started,proto3" json:"started,omitempty"`
 	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	DiskFreeBytes uint64 `protobuf:"varint,5,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
-	// Of the engines.
+	// The disk space that the storage engines use.
 	DiskUsedBytes uint64 `protobuf:"varint,6,opt,name=disk_used_bytes,json=diskUsedBytes,proto3" json:"disk_used_bytes,omitempty"`
-	MemoryBytes   uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	// One for each 10 s, the newest last.
+	// The memory that the Go runtime holds.
+	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// One point per 10 seconds, oldest first.
 	Points []*ActivityPoint `protobuf:"bytes,8,rep,name=points,proto3" json:"points,omitempty"`
-	// Over the last minute; methods that were not called are left out.
+	// Statistics for the methods that were called in the last minute.
 	Methods       []*MethodActivity `protobuf:"bytes,9,rep,name=methods,proto3" json:"methods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -232,16 +234,16 @@ func (x *NodeActivity) GetMethods() []*MethodActivity {
 	return nil
 }
 
-// What was done in 10 seconds. Times are in seconds; 0 where there was no call.
+// The activity during a 10-second interval.
 type ActivityPoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The end, in seconds since 1970.
+	// The end of the interval, in seconds since the Unix epoch.
 	Time   int64         `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
 	Reads  *CallActivity `protobuf:"bytes,2,opt,name=reads,proto3" json:"reads,omitempty"`
 	Writes *CallActivity `protobuf:"bytes,3,opt,name=writes,proto3" json:"writes,omitempty"`
-	// Batches of commands on the Redis-protocol port.
+	// Command batches on the Redis-protocol port.
 	Resp *CallActivity `protobuf:"bytes,4,opt,name=resp,proto3" json:"resp,omitempty"`
-	// Processor seconds a second.
+	// The average number of CPU cores in use.
 	Cpu           float64 `protobuf:"fixed64,5,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -314,10 +316,13 @@ func (x *ActivityPoint) GetCpu() float64 {
 
 type CallActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Calls a second, and those of them that the server failed.
-	Rate          float64 `protobuf:"fixed64,1,opt,name=rate,proto3" json:"rate,omitempty"`
-	Failures      float64 `protobuf:"fixed64,2,opt,name=failures,proto3" json:"failures,omitempty"`
-	P50           float64 `protobuf:"fixed64,3,opt,name=p50,proto3" json:"p50,omitempty"`
+	// Calls per second.
+	Rate float64 `protobuf:"fixed64,1,opt,name=rate,proto3" json:"rate,omitempty"`
+	// Calls per second that failed because of a server error or overload.
+	Failures float64 `protobuf:"fixed64,2,opt,name=failures,proto3" json:"failures,omitempty"`
+	// The median latency in seconds, or 0 if there were no calls.
+	P50 float64 `protobuf:"fixed64,3,opt,name=p50,proto3" json:"p50,omitempty"`
+	// The 99th percentile latency in seconds, or 0 if there were no calls.
 	P99           float64 `protobuf:"fixed64,4,opt,name=p99,proto3" json:"p99,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -383,7 +388,7 @@ func (x *CallActivity) GetP99() float64 {
 
 type MethodActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Such as liana.v1.Graph/AddEdge.
+	// The method name, such as liana.v1.Graph/AddEdge.
 	Method        string        `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
 	Calls         *CallActivity `protobuf:"bytes,2,opt,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -436,7 +441,7 @@ func (x *MethodActivity) GetCalls() *CallActivity {
 
 type GetHeatMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The last so many minutes, 1 to 360; 0: 60.
+	// The length of the history, 1 to 360 minutes (default 60).
 	Minutes       uint32 `protobuf:"varint,1,opt,name=minutes,proto3" json:"minutes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -481,16 +486,16 @@ func (x *GetHeatMapRequest) GetMinutes() uint32 {
 
 type GetHeatMapResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first minute, in minutes since 1970.
+	// The first minute, in minutes since the Unix epoch.
 	First   int64  `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	Minutes uint32 `protobuf:"varint,2,opt,name=minutes,proto3" json:"minutes,omitempty"`
-	// Each range is so many slots of the 4,096.
+	// The number of slots in each range. There are 4,096 slots in total.
 	SlotsPerRange uint32 `protobuf:"varint,3,opt,name=slots_per_range,json=slotsPerRange,proto3" json:"slots_per_range,omitempty"`
-	// Of the first minute all ranges, then of the second, and so on. Reads are those that
-	// storage answered, caches apart. Writes are changes of lists and counters, counted
-	// once for all replicas.
-	Reads            []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
-	Writes           []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
+	// Reads served by storage, excluding cache hits. The index is minute * number of ranges + range.
+	Reads []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
+	// Changes to lists and counters, indexed like reads. A replicated change counts once.
+	Writes []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
 	UnreachableNodes []string `protobuf:"bytes,6,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -570,7 +575,7 @@ func (x *GetHeatMapResponse) GetUnreachableNodes() []string {
 
 type ListLongestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 100; 0: 20.
+	// The maximum number of lists, 1 to 100 (default 20).
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -615,9 +620,10 @@ func (x *ListLongestRequest) GetLimit() uint32 {
 
 type ListLongestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The longest first.
-	Lists            []*LongList `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
-	UnreachableNodes []string    `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	// Sorted by descending length.
+	Lists []*LongList `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -667,11 +673,12 @@ func (x *ListLongestResponse) GetUnreachableNodes() []string {
 }
 
 type LongList struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction              `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Count         uint64    `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -735,10 +742,11 @@ func (x *LongList) GetCount() uint64 {
 }
 
 type GetListShapeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction              `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -797,11 +805,11 @@ func (x *GetListShapeRequest) GetDirection() Direction {
 type GetListShapeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// Of all properties.
+	// The total size of the properties of all edges.
 	PropertyBytes uint64 `protobuf:"varint,2,opt,name=property_bytes,json=propertyBytes,proto3" json:"property_bytes,omitempty"`
-	// The head included. A packed list is one page.
+	// The number of pages, including the head page.
 	Pages uint64 `protobuf:"varint,3,opt,name=pages,proto3" json:"pages,omitempty"`
-	// Empty where the list is packed.
+	// Empty for a short list, which is packed into a single page.
 	Trees         []*TreeShape `protobuf:"bytes,4,rep,name=trees,proto3" json:"trees,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -867,9 +875,9 @@ func (x *GetListShapeResponse) GetTrees() []*TreeShape {
 
 type TreeShape struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// id or time.
+	// The sort key of the tree: id or time.
 	Order string `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`
-	// Branch levels above the leaves.
+	// The number of branch levels above the leaves.
 	Height        uint32 `protobuf:"varint,2,opt,name=height,proto3" json:"height,omitempty"`
 	Leaves        uint64 `protobuf:"varint,3,opt,name=leaves,proto3" json:"leaves,omitempty"`
 	Branches      uint64 `protobuf:"varint,4,opt,name=branches,proto3" json:"branches,omitempty"`
@@ -939,7 +947,7 @@ var File_liana_v1_activity_proto protoreflect.FileDescriptor
 
 const file_liana_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/activity.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\".\n" +
+	"\x17liana/v1/activity.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\".\n" +
 	"\x12GetActivityRequest\x12\x18\n" +
 	"\aminutes\x18\x01 \x01(\rR\aminutes\"p\n" +
 	"\x13GetActivityResponse\x12,\n" +
@@ -1001,13 +1009,13 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05order\x18\x01 \x01(\tR\x05order\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\x12\x16\n" +
 	"\x06leaves\x18\x03 \x01(\x04R\x06leaves\x12\x1a\n" +
-	"\bbranches\x18\x04 \x01(\x04R\bbranches2\xcd\x03\n" +
-	"\bActivity\x12`\n" +
-	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12b\n" +
+	"\bbranches\x18\x04 \x01(\x04R\bbranches2\xed\x03\n" +
+	"\bActivity\x12h\n" +
+	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12j\n" +
 	"\n" +
-	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12h\n" +
-	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x90\x01\n" +
-	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"A\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12p\n" +
+	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
+	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_activity_proto_rawDescOnce sync.Once
@@ -1074,6 +1082,7 @@ func file_liana_v1_activity_proto_init() {
 	if File_liana_v1_activity_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

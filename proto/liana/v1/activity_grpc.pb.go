@@ -29,17 +29,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Activity tells what the nodes are busy with, from their memory: it begins anew with each.
-// On the port for clients a call is about all nodes of the cluster; those that do not
-// answer in time are named.
+// Activity reports the recent load of all nodes. Each node keeps its history in memory and loses it
+// on restart.
 type ActivityClient interface {
-	// Rates, times and resources of each node, now and over the last hour.
+	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
-	// Reads and writes over the slots, minute by minute.
+	// Returns the number of reads and writes per slot range and minute.
 	GetHeatMap(ctx context.Context, in *GetHeatMapRequest, opts ...grpc.CallOption) (*GetHeatMapResponse, error)
-	// The longest edge lists, of those that were read or changed since the nodes started.
+	// Returns the longest edge lists among those read or written since the nodes started.
 	ListLongest(ctx context.Context, in *ListLongestRequest, opts ...grpc.CallOption) (*ListLongestResponse, error)
-	// How an edge list lies in pages on the node that answers first.
+	// Returns the page layout of an edge list on one of its replicas.
 	GetListShape(ctx context.Context, in *GetListShapeRequest, opts ...grpc.CallOption) (*GetListShapeResponse, error)
 }
 
@@ -95,17 +94,16 @@ func (c *activityClient) GetListShape(ctx context.Context, in *GetListShapeReque
 // All implementations must embed UnimplementedActivityServer
 // for forward compatibility.
 //
-// Activity tells what the nodes are busy with, from their memory: it begins anew with each.
-// On the port for clients a call is about all nodes of the cluster; those that do not
-// answer in time are named.
+// Activity reports the recent load of all nodes. Each node keeps its history in memory and loses it
+// on restart.
 type ActivityServer interface {
-	// Rates, times and resources of each node, now and over the last hour.
+	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
-	// Reads and writes over the slots, minute by minute.
+	// Returns the number of reads and writes per slot range and minute.
 	GetHeatMap(context.Context, *GetHeatMapRequest) (*GetHeatMapResponse, error)
-	// The longest edge lists, of those that were read or changed since the nodes started.
+	// Returns the longest edge lists among those read or written since the nodes started.
 	ListLongest(context.Context, *ListLongestRequest) (*ListLongestResponse, error)
-	// How an edge list lies in pages on the node that answers first.
+	// Returns the page layout of an edge list on one of its replicas.
 	GetListShape(context.Context, *GetListShapeRequest) (*GetListShapeResponse, error)
 	mustEmbedUnimplementedActivityServer()
 }

@@ -60,7 +60,7 @@ func (*GetSchemaRequest) Descriptor() ([]byte, []int) {
 
 type GetSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// YAML, in the form that `lianad start --schema` reads.
+	// The schema in the YAML format that `lianad start --schema` reads.
 	Yaml          string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -113,7 +113,7 @@ func (x *GetSchemaResponse) GetVersion() uint64 {
 
 type PutSchemaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The whole schema, as GetSchema gives it.
+	// The complete new schema, in the format that GetSchema returns.
 	Yaml          string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -158,9 +158,9 @@ func (x *PutSchemaRequest) GetYaml() string {
 
 type PutSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the schema in force.
+	// The version of the schema after the call.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// False where it said the same already.
+	// False if the cluster already had this schema.
 	Changed       bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -212,12 +212,11 @@ func (x *PutSchemaResponse) GetChanged() bool {
 
 type CheckRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The whole cluster: the replicas of all nodes, that those of a shard say the same,
-	// and edges whose ends lie on different nodes. Else this node, as far as it has
-	// both ends.
+	// Check all nodes, compare the replicas of each shard, and verify edges that span nodes. By
+	// default, only the data on the responding node is checked.
 	Cluster bool `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// Put right what is found, while writes go on, and check again; of the whole cluster.
-	// A fact wins over its other end, replicas that most agree on over others.
+	// Repair faults without blocking writes, then check again. This implies cluster. A forward edge
+	// overrides its inverse, and the majority of replicas overrides the others.
 	Repair        bool `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -268,21 +267,24 @@ func (x *CheckRequest) GetRepair() bool {
 }
 
 type CheckResponse struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Lists      uint64                 `protobuf:"varint,1,opt,name=lists,proto3" json:"lists,omitempty"`
-	Edges      uint64                 `protobuf:"varint,2,opt,name=edges,proto3" json:"edges,omitempty"`
-	ListsTotal uint64                 `protobuf:"varint,3,opt,name=lists_total,json=listsTotal,proto3" json:"lists_total,omitempty"`
-	// At most 1,000 are told; faults counts all.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of edge lists checked so far, out of lists_total.
+	Lists      uint64 `protobuf:"varint,1,opt,name=lists,proto3" json:"lists,omitempty"`
+	Edges      uint64 `protobuf:"varint,2,opt,name=edges,proto3" json:"edges,omitempty"`
+	ListsTotal uint64 `protobuf:"varint,3,opt,name=lists_total,json=listsTotal,proto3" json:"lists_total,omitempty"`
+	// Descriptions of at most 1,000 unrepaired faults.
 	Findings []string `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
-	Faults   uint64   `protobuf:"varint,5,opt,name=faults,proto3" json:"faults,omitempty"`
-	Done     bool     `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
-	Counters uint64   `protobuf:"varint,7,opt,name=counters,proto3" json:"counters,omitempty"`
+	// The total number of unrepaired faults.
+	Faults   uint64 `protobuf:"varint,5,opt,name=faults,proto3" json:"faults,omitempty"`
+	Done     bool   `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
+	Counters uint64 `protobuf:"varint,7,opt,name=counters,proto3" json:"counters,omitempty"`
 	// Items that could not be verified: they kept changing, are still being delivered, or end on a
 	// node that was not checked. The data is verified only if both faults and skipped are 0.
 	Skipped uint64 `protobuf:"varint,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// What was found and put right; faults and findings are what is left.
-	Repaired       []string `protobuf:"bytes,9,rep,name=repaired,proto3" json:"repaired,omitempty"`
-	RepairedFaults uint64   `protobuf:"varint,10,opt,name=repaired_faults,json=repairedFaults,proto3" json:"repaired_faults,omitempty"`
+	// Descriptions of at most 1,000 repaired faults.
+	Repaired []string `protobuf:"bytes,9,rep,name=repaired,proto3" json:"repaired,omitempty"`
+	// The total number of repaired faults.
+	RepairedFaults uint64 `protobuf:"varint,10,opt,name=repaired_faults,json=repairedFaults,proto3" json:"repaired_faults,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -389,7 +391,7 @@ func (x *CheckResponse) GetRepairedFaults() uint64 {
 
 type ExportEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all types.
+	// The edge type to export. If empty, all types are exported.
 	Type          string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -434,9 +436,9 @@ func (x *ExportEdgesRequest) GetType() string {
 
 type ExportEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// There may be none, where only done has changed.
+	// At most 1,000 edges. Empty if the message only reports progress.
 	Edges []*Edge `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
-	// How much of the cluster was read, 0 to 1.
+	// The progress as a fraction from 0 to 1.
 	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -525,7 +527,7 @@ func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
 type ExportCountersResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Counters []*ExportedCounter     `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	// How much of the cluster was read, 0 to 1.
+	// The progress as a fraction from 0 to 1.
 	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -575,16 +577,16 @@ func (x *ExportCountersResponse) GetDone() float64 {
 	return 0
 }
 
-// A metric of a vertex, or a key.
+// A counter, identified either by vertex and metric or by a key.
 type ExportedCounter struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	Metric string                 `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
 	Key    string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// Instead of key where it is no text: the port for Redis clients takes any bytes.
+	// Replaces key if the key is not valid UTF-8. Redis clients can create such keys.
 	BinaryKey []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3" json:"binary_key,omitempty"`
 	Value     int64  `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
-	// 0 where it does not expire.
+	// The expiration time in microseconds since the Unix epoch, or 0 for none.
 	ExpireAt      int64 `protobuf:"varint,6,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -774,18 +776,22 @@ func (x *GetStatusResponse) GetHealth() *Health {
 	return nil
 }
 
+// The status of the responding node's replica of a shard.
 type ShardStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	FirstSlot     uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
-	LastSlot      uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	Leader        bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
-	Applied       uint64                 `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
-	Position      uint64                 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
-	OutboxPending uint64                 `protobuf:"varint,7,opt,name=outbox_pending,json=outboxPending,proto3" json:"outbox_pending,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	FirstSlot uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	Leader    bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
+	// The index of the last applied Raft log entry.
+	Applied uint64 `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
+	// The sequence number of the shard's latest change.
+	Position uint64 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
+	// The number of changes that are waiting for delivery to other shards.
+	OutboxPending uint64 `protobuf:"varint,7,opt,name=outbox_pending,json=outboxPending,proto3" json:"outbox_pending,omitempty"`
 	// Why the replica has failed. Empty if it has not.
 	Fault string `protobuf:"bytes,8,opt,name=fault,proto3" json:"fault,omitempty"`
-	// Derived counters that the shard is still counting.
+	// The backfills that are running on this shard.
 	Backfills []*Backfill `protobuf:"bytes,9,rep,name=backfills,proto3" json:"backfills,omitempty"`
 	// The state of the shard across all its replicas: healthy, degraded, unhealthy or unknown.
 	Health        string `protobuf:"bytes,10,opt,name=health,proto3" json:"health,omitempty"`
@@ -893,13 +899,13 @@ func (x *ShardStatus) GetHealth() string {
 	return ""
 }
 
-// A derived counter that was declared over edges which were there already, and how far a
-// shard has come with counting them. Until all are through, it reads low.
+// The progress of computing a new derived counter from existing edges. The counter may be too low
+// until the backfill has finished on all shards.
 type Backfill struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	VertexType string                 `protobuf:"bytes,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	Metric     string                 `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
-	// 0 to below 1.
+	// The progress as a fraction from 0 to 1.
 	Done          float64 `protobuf:"fixed64,3,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -960,7 +966,7 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
+	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
 	"\x10GetSchemaRequest\"A\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
@@ -1028,15 +1034,15 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\x99\x04\n" +
-	"\x05Admin\x12X\n" +
-	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/schema\x12D\n" +
-	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\x12:\n" +
-	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse0\x01\x12f\n" +
-	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12r\n" +
-	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12X\n" +
-	"\tGetStatus\x12\x1a.liana.v1.GetStatusRequest\x1a\x1b.liana.v1.GetStatusResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done2\xcd\x04\n" +
+	"\x05Admin\x12`\n" +
+	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/schema\x12N\n" +
+	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12D\n" +
+	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
+	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
+	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +
+	"\tGetStatus\x12\x1a.liana.v1.GetStatusRequest\x1a\x1b.liana.v1.GetStatusResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/statusB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -1104,6 +1110,7 @@ func file_liana_v1_admin_proto_init() {
 		return
 	}
 	file_liana_v1_health_proto_init()
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -31,24 +31,26 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Admin is for operators.
+// Admin manages the schema, and verifies and exports data. A node runs at most two checks or
+// exports at a time and rejects more with TOO_MANY_SCANS.
 type AdminClient interface {
-	// The types and metrics in force.
+	// Returns the current schema.
 	GetSchema(ctx context.Context, in *GetSchemaRequest, opts ...grpc.CallOption) (*GetSchemaResponse, error)
-	// Puts a schema into force on the whole cluster. It may only add to the one in force.
-	// It has been decided when this returns; nodes and shards follow within a second, those
-	// that are down when they are back.
+	// Applies a schema to the cluster.
+	//
+	// The schema may only extend the current one. Otherwise the call fails with INVALID_SCHEMA. The
+	// change is committed when the call returns. Running nodes adopt it within a second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
-	// Proves the structure of every list, and that forward and inverse, counts and
-	// derived counters agree. Messages carry progress; the last one has done = true.
+	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
+	// derived counters agree. It streams progress, and the last message has done set.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckResponse], error)
-	// All edges of the cluster, by source vertex, as they were at one moment after the call
-	// began.
+	// Streams all edges, grouped by source vertex, from a snapshot taken after the call starts.
 	ExportEdges(ctx context.Context, in *ExportEdgesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportEdgesResponse], error)
-	// All counters of the cluster, as they were at one moment after the call began. What
-	// edges had not yet brought to a derived one by then is not in it.
+	// Streams all counters from a snapshot taken after the call starts.
+	//
+	// Derived counters are updated asynchronously and may not reflect the most recent edges.
 	ExportCounters(ctx context.Context, in *ExportCountersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportCountersResponse], error)
-	// The node that responds, its shards, and the health of the cluster.
+	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
 
@@ -151,24 +153,26 @@ func (c *adminClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts 
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
 //
-// Admin is for operators.
+// Admin manages the schema, and verifies and exports data. A node runs at most two checks or
+// exports at a time and rejects more with TOO_MANY_SCANS.
 type AdminServer interface {
-	// The types and metrics in force.
+	// Returns the current schema.
 	GetSchema(context.Context, *GetSchemaRequest) (*GetSchemaResponse, error)
-	// Puts a schema into force on the whole cluster. It may only add to the one in force.
-	// It has been decided when this returns; nodes and shards follow within a second, those
-	// that are down when they are back.
+	// Applies a schema to the cluster.
+	//
+	// The schema may only extend the current one. Otherwise the call fails with INVALID_SCHEMA. The
+	// change is committed when the call returns. Running nodes adopt it within a second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
-	// Proves the structure of every list, and that forward and inverse, counts and
-	// derived counters agree. Messages carry progress; the last one has done = true.
+	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
+	// derived counters agree. It streams progress, and the last message has done set.
 	Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error
-	// All edges of the cluster, by source vertex, as they were at one moment after the call
-	// began.
+	// Streams all edges, grouped by source vertex, from a snapshot taken after the call starts.
 	ExportEdges(*ExportEdgesRequest, grpc.ServerStreamingServer[ExportEdgesResponse]) error
-	// All counters of the cluster, as they were at one moment after the call began. What
-	// edges had not yet brought to a derived one by then is not in it.
+	// Streams all counters from a snapshot taken after the call starts.
+	//
+	// Derived counters are updated asynchronously and may not reflect the most recent edges.
 	ExportCounters(*ExportCountersRequest, grpc.ServerStreamingServer[ExportCountersResponse]) error
-	// The node that responds, its shards, and the health of the cluster.
+	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }

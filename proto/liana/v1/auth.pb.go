@@ -21,19 +21,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// A key without its secret.
+// An API key without its secret.
 type ApiKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Part of the secret, and no secret itself.
+	// The public identifier, which is also part of the secret.
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// read, write or admin; each may do what the ones before it may.
+	// One of read, write and admin. Each role includes the permissions of the previous ones.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
-	// Edge types that the key is limited to; empty: no limit.
+	// The edge types to which the key is restricted. Empty if it is unrestricted.
 	EdgeTypes []string `protobuf:"bytes,4,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
-	// Calls a second on each node; 0: any number.
+	// The maximum number of calls per second on each node, or 0 for no limit.
 	Rate uint32 `protobuf:"varint,5,opt,name=rate,proto3" json:"rate,omitempty"`
-	// Microseconds since 1970.
+	// The creation time in microseconds since the Unix epoch.
 	Created       int64 `protobuf:"varint,6,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -113,12 +113,15 @@ func (x *ApiKey) GetCreated() int64 {
 
 type CreateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 64 bytes: who will use it.
+	// A label of 1 to 64 bytes that identifies the owner.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// One of read, write and admin. Each role includes the permissions of the previous ones.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// At most 16. The key is good for calls that name these types and no others.
+	// At most 16 edge types. If set, the key is valid only for requests that name these types and no
+	// others.
 	EdgeTypes []string `protobuf:"bytes,3,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
-	Rate      uint32   `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	// The maximum number of calls per second on each node, or 0 for no limit.
+	Rate uint32 `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
 	// Set id and secret_sha256 to register a secret that the client has generated and stored, so
 	// that a lost response cannot lose the key. The id is 8 lowercase letters or digits. The secret
 	// is "liana_", the id, "_", and letters or digits that hold at least 128 random bits.
@@ -418,7 +421,7 @@ var File_liana_v1_auth_proto protoreflect.FileDescriptor
 
 const file_liana_v1_auth_proto_rawDesc = "" +
 	"\n" +
-	"\x13liana/v1/auth.proto\x12\bliana.v1\"\x8d\x01\n" +
+	"\x13liana/v1/auth.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x8d\x01\n" +
 	"\x06ApiKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -443,11 +446,11 @@ const file_liana_v1_auth_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x03(\v2\x10.liana.v1.ApiKeyR\x04keys\"\"\n" +
 	"\x10RevokeKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x13\n" +
-	"\x11RevokeKeyResponse2\xd5\x01\n" +
-	"\x04Auth\x12D\n" +
-	"\tCreateKey\x12\x1a.liana.v1.CreateKeyRequest\x1a\x1b.liana.v1.CreateKeyResponse\x12A\n" +
-	"\bListKeys\x12\x19.liana.v1.ListKeysRequest\x1a\x1a.liana.v1.ListKeysResponse\x12D\n" +
-	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponseB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x11RevokeKeyResponse2\xf3\x01\n" +
+	"\x04Auth\x12N\n" +
+	"\tCreateKey\x12\x1a.liana.v1.CreateKeyRequest\x1a\x1b.liana.v1.CreateKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12K\n" +
+	"\bListKeys\x12\x19.liana.v1.ListKeysRequest\x1a\x1a.liana.v1.ListKeysResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12N\n" +
+	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_auth_proto_rawDescOnce sync.Once
@@ -492,6 +495,7 @@ func file_liana_v1_auth_proto_init() {
 	if File_liana_v1_auth_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -28,14 +28,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Auth is for operators: the API keys of the cluster. A key is sent as
-// `authorization: Bearer KEY`. While there is none, programs on the nodes' own machines
-// need none.
+// Auth manages API keys. Clients send a key in the header `authorization: Bearer KEY`. Until the
+// first key is created, clients on a node's own machine need no key.
 type AuthClient interface {
-	// Makes a key. This is the only answer that ever holds it.
+	// Creates a key. The secret is returned only once. The first key must have the admin role.
 	CreateKey(ctx context.Context, in *CreateKeyRequest, opts ...grpc.CallOption) (*CreateKeyResponse, error)
+	// Lists the keys without their secrets.
 	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysResponse, error)
-	// Refuses a key from now on, on open connections as well.
+	// Revokes a key, including on open connections. The last admin key cannot be revoked.
 	RevokeKey(ctx context.Context, in *RevokeKeyRequest, opts ...grpc.CallOption) (*RevokeKeyResponse, error)
 }
 
@@ -81,14 +81,14 @@ func (c *authClient) RevokeKey(ctx context.Context, in *RevokeKeyRequest, opts .
 // All implementations must embed UnimplementedAuthServer
 // for forward compatibility.
 //
-// Auth is for operators: the API keys of the cluster. A key is sent as
-// `authorization: Bearer KEY`. While there is none, programs on the nodes' own machines
-// need none.
+// Auth manages API keys. Clients send a key in the header `authorization: Bearer KEY`. Until the
+// first key is created, clients on a node's own machine need no key.
 type AuthServer interface {
-	// Makes a key. This is the only answer that ever holds it.
+	// Creates a key. The secret is returned only once. The first key must have the admin role.
 	CreateKey(context.Context, *CreateKeyRequest) (*CreateKeyResponse, error)
+	// Lists the keys without their secrets.
 	ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error)
-	// Refuses a key from now on, on open connections as well.
+	// Revokes a key, including on open connections. The last admin key cannot be revoked.
 	RevokeKey(context.Context, *RevokeKeyRequest) (*RevokeKeyResponse, error)
 	mustEmbedUnimplementedAuthServer()
 }

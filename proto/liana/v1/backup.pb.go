@@ -23,11 +23,11 @@ const (
 
 type BeginRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As the rows of the backup have it.
+	// The schema, encoded as it is in the rows of the backup.
 	Schema []byte `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
-	// No position in the rows is beyond it.
+	// An upper bound on the change sequence numbers in the backup.
 	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	// Feature level that the rows need.
+	// The feature level that is required to read the rows.
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
 	// every node with a replica has the disk space for its slots. If empty, space is not checked.
@@ -95,9 +95,10 @@ func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
 }
 
 type BeginRestoreResponse struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Restore uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// Which rows each shard is to get.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the restore, for use in later calls.
+	Restore uint64 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
+	// The slot ranges, which determine the shard to which each row must be uploaded.
 	Shards        []*RestoreShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -152,9 +153,9 @@ type RestoreShard struct {
 	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	FirstSlot uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	// staging, staged, closed, switching, switched, restored, none.
+	// One of none, staging, staged, closed, switching, switched and restored.
 	Phase string `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Calls of StageRestore that it has taken.
+	// The number of parts that the shard has staged.
 	Parts         uint64 `protobuf:"varint,5,opt,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -229,11 +230,11 @@ type StageRestoreRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Restore uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	Shard   uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Of this call among those of the shard, from 0 on.
+	// The zero-based index of this part within the shard.
 	Part uint64 `protobuf:"varint,3,opt,name=part,proto3" json:"part,omitempty"`
-	// As a block of a backup has them, in the order of keys.
+	// Rows in key order, in the format of a backup block.
 	Rows []byte `protobuf:"bytes,4,opt,name=rows,proto3" json:"rows,omitempty"`
-	// There are no more.
+	// True for the last part of the shard.
 	Last          bool `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -476,7 +477,7 @@ func (x *GetRestoreRequest) GetRestore() uint64 {
 type GetRestoreResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*RestoreShard        `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	// The new state is in force everywhere.
+	// True once all shards use the restored data.
 	Done          bool `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -643,10 +644,11 @@ func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
 }
 
 type BeginBackupResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Backup    uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	ClusterId string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Feature level that a program needs to read the rows.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the snapshot, for use in later calls.
+	Backup    uint64 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The feature level that is required to read the rows.
 	Level         uint32         `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	Shards        []*BackupShard `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -716,11 +718,11 @@ type BackupShard struct {
 	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	FirstSlot uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	// The node that keeps the state.
+	// The ID of the node that holds the shard's snapshot.
 	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
-	// Of the last change.
+	// The sequence number of the last change in the snapshot.
 	Position uint64 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
-	// Log time, microseconds since 1970.
+	// The shard's log time at the snapshot, in microseconds since the Unix epoch.
 	Time          int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -803,9 +805,9 @@ type ReadBackupRequest struct {
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	Node   string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// The key that the block follows; empty: the first block.
+	// The last key of the previous block. Empty for the first block.
 	After []byte `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
-	// SHA-256 of the block that the caller has there.
+	// The SHA-256 checksum of the client's existing copy of this block, if it has one.
 	KnownChecksum []byte `protobuf:"bytes,5,opt,name=known_checksum,json=knownChecksum,proto3" json:"known_checksum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -878,14 +880,15 @@ func (x *ReadBackupRequest) GetKnownChecksum() []byte {
 
 type ReadBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 0: there are no more.
+	// The number of rows in the block, or 0 at the end of the shard.
 	Rows uint32 `protobuf:"varint,1,opt,name=rows,proto3" json:"rows,omitempty"`
-	// Of the content.
+	// The size of the block's content.
 	Bytes uint32 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Key of the last row.
-	Last     []byte `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
+	// The key of the last row.
+	Last []byte `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
+	// The SHA-256 checksum of the block.
 	Checksum []byte `protobuf:"bytes,4,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	// Empty where the caller has it.
+	// Empty if the block matches known_checksum.
 	Content       []byte `protobuf:"bytes,5,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -959,7 +962,7 @@ func (x *ReadBackupResponse) GetContent() []byte {
 type KeepBackupRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	// The backup is over.
+	// Release the snapshot.
 	Done          bool `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1049,7 +1052,7 @@ var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/backup.proto\x12\bliana.v1\"~\n" +
+	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"~\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
@@ -1116,19 +1119,19 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x11KeepBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
-	"\x12KeepBackupResponse2\xeb\x04\n" +
-	"\x06Backup\x12J\n" +
-	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\x12G\n" +
+	"\x12KeepBackupResponse2\xbb\x05\n" +
+	"\x06Backup\x12T\n" +
+	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
-	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\x12G\n" +
+	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
-	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\x12M\n" +
-	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\x12M\n" +
-	"\fStageRestore\x12\x1d.liana.v1.StageRestoreRequest\x1a\x1e.liana.v1.StageRestoreResponse\x12P\n" +
-	"\rCommitRestore\x12\x1e.liana.v1.CommitRestoreRequest\x1a\x1f.liana.v1.CommitRestoreResponse\x12G\n" +
+	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
+	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
+	"\fStageRestore\x12\x1d.liana.v1.StageRestoreRequest\x1a\x1e.liana.v1.StageRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Z\n" +
+	"\rCommitRestore\x12\x1e.liana.v1.CommitRestoreRequest\x1a\x1f.liana.v1.CommitRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
-	"GetRestore\x12\x1b.liana.v1.GetRestoreRequest\x1a\x1c.liana.v1.GetRestoreResponse\x12J\n" +
-	"\vDropRestore\x12\x1c.liana.v1.DropRestoreRequest\x1a\x1d.liana.v1.DropRestoreResponseB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"GetRestore\x12\x1b.liana.v1.GetRestoreRequest\x1a\x1c.liana.v1.GetRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
+	"\vDropRestore\x12\x1c.liana.v1.DropRestoreRequest\x1a\x1d.liana.v1.DropRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_backup_proto_rawDescOnce sync.Once
@@ -1195,6 +1198,7 @@ func file_liana_v1_backup_proto_init() {
 	if File_liana_v1_backup_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -33,27 +33,27 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Backup is for `liana backup` and `liana restore`, which know what the rows are. Any node
-// answers.
+// Backup is the low-level protocol behind `liana backup` and `liana restore`. It transfers rows in
+// the internal storage format. Any node accepts these calls.
 type BackupClient interface {
-	// Fixes the state of all shards at one point: every write that was acknowledged before is
-	// in it, and nothing half. It is kept for a minute after the last call that names it.
+	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
+	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
 	BeginBackup(ctx context.Context, in *BeginBackupRequest, opts ...grpc.CallOption) (*BeginBackupResponse, error)
-	// Reads the rows of a shard, block by block.
+	// Reads the next block of a shard's rows from the snapshot.
 	ReadBackup(ctx context.Context, in *ReadBackupRequest, opts ...grpc.CallOption) (*ReadBackupResponse, error)
-	// Keeps the state for another minute, or lets it go.
+	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error)
-	// Begins to bring in the state of a backup, beside the present one. What another restore
-	// has brought and not committed goes.
+	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
+	// earlier restore.
 	BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error)
-	// Brings rows of one of the shards. Made again, a call changes nothing.
+	// Uploads rows for one shard. It is idempotent.
 	StageRestore(ctx context.Context, in *StageRestoreRequest, opts ...grpc.CallOption) (*StageRestoreResponse, error)
-	// Puts the new state in the place of the present one. From here on the cluster ends the
-	// restore by itself: it serves nothing until all shards have the new state.
+	// Replaces the current data with the staged data. The cluster completes the restore without the
+	// client, and serves no data until all shards have switched.
 	CommitRestore(ctx context.Context, in *CommitRestoreRequest, opts ...grpc.CallOption) (*CommitRestoreResponse, error)
-	// Tells how far a restore is.
+	// Returns the progress of a restore.
 	GetRestore(ctx context.Context, in *GetRestoreRequest, opts ...grpc.CallOption) (*GetRestoreResponse, error)
-	// Gives up a restore that was not committed.
+	// Aborts an uncommitted restore.
 	DropRestore(ctx context.Context, in *DropRestoreRequest, opts ...grpc.CallOption) (*DropRestoreResponse, error)
 }
 
@@ -149,27 +149,27 @@ func (c *backupClient) DropRestore(ctx context.Context, in *DropRestoreRequest, 
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
 //
-// Backup is for `liana backup` and `liana restore`, which know what the rows are. Any node
-// answers.
+// Backup is the low-level protocol behind `liana backup` and `liana restore`. It transfers rows in
+// the internal storage format. Any node accepts these calls.
 type BackupServer interface {
-	// Fixes the state of all shards at one point: every write that was acknowledged before is
-	// in it, and nothing half. It is kept for a minute after the last call that names it.
+	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
+	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
 	BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error)
-	// Reads the rows of a shard, block by block.
+	// Reads the next block of a shard's rows from the snapshot.
 	ReadBackup(context.Context, *ReadBackupRequest) (*ReadBackupResponse, error)
-	// Keeps the state for another minute, or lets it go.
+	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error)
-	// Begins to bring in the state of a backup, beside the present one. What another restore
-	// has brought and not committed goes.
+	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
+	// earlier restore.
 	BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error)
-	// Brings rows of one of the shards. Made again, a call changes nothing.
+	// Uploads rows for one shard. It is idempotent.
 	StageRestore(context.Context, *StageRestoreRequest) (*StageRestoreResponse, error)
-	// Puts the new state in the place of the present one. From here on the cluster ends the
-	// restore by itself: it serves nothing until all shards have the new state.
+	// Replaces the current data with the staged data. The cluster completes the restore without the
+	// client, and serves no data until all shards have switched.
 	CommitRestore(context.Context, *CommitRestoreRequest) (*CommitRestoreResponse, error)
-	// Tells how far a restore is.
+	// Returns the progress of a restore.
 	GetRestore(context.Context, *GetRestoreRequest) (*GetRestoreResponse, error)
-	// Gives up a restore that was not committed.
+	// Aborts an uncommitted restore.
 	DropRestore(context.Context, *DropRestoreRequest) (*DropRestoreResponse, error)
 	mustEmbedUnimplementedBackupServer()
 }

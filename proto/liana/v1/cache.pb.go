@@ -24,7 +24,7 @@ const (
 
 type ListHotKeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most so many; 0: 20. At most 4,096.
+	// The maximum number of keys, 1 to 4,096 (default 20).
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -68,9 +68,10 @@ func (x *ListHotKeysRequest) GetLimit() uint32 {
 }
 
 type ListHotKeysResponse struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Keys             []*HotKey              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	UnreachableNodes []string               `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Keys  []*HotKey              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -121,16 +122,16 @@ func (x *ListHotKeysResponse) GetUnreachableNodes() []string {
 
 type HotKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// row (counts and metrics of a vertex), window (newest edges of a list) or chunk (some
-	// peers of a list).
+	// One of row (the counts and metrics of a vertex), window (the newest edges of a list) and chunk
+	// (an ID range of a list).
 	Kind   string  `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Vertex *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// Of windows and chunks.
+	// The edge type of a window or chunk.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,4,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	// Of chunks: the first id.
+	// The first ID of a chunk.
 	FirstId uint64 `protobuf:"varint,5,opt,name=first_id,json=firstId,proto3" json:"first_id,omitempty"`
-	// Reads in about the last two seconds, on all gateways.
+	// The number of reads on all gateways in roughly the last two seconds.
 	Reads         uint64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -210,7 +211,7 @@ func (x *HotKey) GetReads() uint64 {
 
 type WarmCacheRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How many; 0: 1,000. At most 4,096.
+	// The number of entries to load, 1 to 4,096 (default 1,000).
 	Top           uint32 `protobuf:"varint,1,opt,name=top,proto3" json:"top,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -255,9 +256,11 @@ func (x *WarmCacheRequest) GetTop() uint32 {
 
 type WarmCacheResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Entries that were hot, and of these how many are in Redis now.
-	Hot              uint32   `protobuf:"varint,1,opt,name=hot,proto3" json:"hot,omitempty"`
-	Warm             uint32   `protobuf:"varint,2,opt,name=warm,proto3" json:"warm,omitempty"`
+	// The number of hot entries found.
+	Hot uint32 `protobuf:"varint,1,opt,name=hot,proto3" json:"hot,omitempty"`
+	// The number of those entries that are now in Redis.
+	Warm uint32 `protobuf:"varint,2,opt,name=warm,proto3" json:"warm,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
 	UnreachableNodes []string `protobuf:"bytes,3,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -351,9 +354,10 @@ func (*GetCacheStatsRequest) Descriptor() ([]byte, []int) {
 }
 
 type GetCacheStatsResponse struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Nodes            []*NodeCacheStats      `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	UnreachableNodes []string               `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Nodes []*NodeCacheStats      `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -456,11 +460,11 @@ func (x *NodeCacheStats) GetStats() []*CacheStat {
 
 type CacheStat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// reader, hot, redis, feeder or audit.
+	// One of reader, memory, redis, feeder and audit.
 	Tier string `protobuf:"bytes,1,opt,name=tier,proto3" json:"tier,omitempty"`
-	// As in the metrics: liana_cache_<name>.
+	// The name of the Prometheus metric without the prefix liana_cache_.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Of misses.
+	// The cause of a miss. Empty for other statistics.
 	Reason        string  `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	Value         float64 `protobuf:"fixed64,4,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -570,8 +574,9 @@ func (x *DropCachedRequest) GetVertex() *Vertex {
 }
 
 type DropCachedResponse struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	UnreachableNodes []string               `protobuf:"bytes,1,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,1,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -617,7 +622,7 @@ var File_liana_v1_cache_proto protoreflect.FileDescriptor
 
 const file_liana_v1_cache_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/cache.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\"*\n" +
+	"\x14liana/v1/cache.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"*\n" +
 	"\x12ListHotKeysRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"h\n" +
 	"\x13ListHotKeysResponse\x12$\n" +
@@ -651,13 +656,13 @@ const file_liana_v1_cache_proto_rawDesc = "" +
 	"\x11DropCachedRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"A\n" +
 	"\x12DropCachedResponse\x12+\n" +
-	"\x11unreachable_nodes\x18\x01 \x03(\tR\x10unreachableNodes2\xe8\x02\n" +
-	"\x05Cache\x12e\n" +
-	"\vListHotKeys\x12\x1c.liana.v1.ListHotKeysRequest\x1a\x1d.liana.v1.ListHotKeysResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cache/hotKeys\x12D\n" +
-	"\tWarmCache\x12\x1a.liana.v1.WarmCacheRequest\x1a\x1b.liana.v1.WarmCacheResponse\x12i\n" +
-	"\rGetCacheStats\x12\x1e.liana.v1.GetCacheStatsRequest\x1a\x1f.liana.v1.GetCacheStatsResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/cache/stats\x12G\n" +
+	"\x11unreachable_nodes\x18\x01 \x03(\tR\x10unreachableNodes2\x8c\x03\n" +
+	"\x05Cache\x12m\n" +
+	"\vListHotKeys\x12\x1c.liana.v1.ListHotKeysRequest\x1a\x1d.liana.v1.ListHotKeysResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cache/hotKeys\x12N\n" +
+	"\tWarmCache\x12\x1a.liana.v1.WarmCacheRequest\x1a\x1b.liana.v1.WarmCacheResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12q\n" +
+	"\rGetCacheStats\x12\x1e.liana.v1.GetCacheStatsRequest\x1a\x1f.liana.v1.GetCacheStatsResponse\"\x1f\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/cache/stats\x12Q\n" +
 	"\n" +
-	"DropCached\x12\x1b.liana.v1.DropCachedRequest\x1a\x1c.liana.v1.DropCachedResponseB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"DropCached\x12\x1b.liana.v1.DropCachedRequest\x1a\x1c.liana.v1.DropCachedResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_cache_proto_rawDescOnce sync.Once
@@ -714,6 +719,7 @@ func file_liana_v1_cache_proto_init() {
 	if File_liana_v1_cache_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -29,16 +29,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cache is for operators of the caches before the storage. Calls are about all gateways
-// of the cluster; those that do not answer in time are named.
+// Cache inspects and manages the read caches of all gateways. Calls fail with CACHE_DISABLED if no
+// cache is configured.
 type CacheClient interface {
-	// The entries that are read most, the most read first.
+	// Returns the most frequently read entries, hottest first.
 	ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error)
-	// Loads the entries that are read most into Redis, e.g. after it came back empty.
+	// Loads the most frequently read entries into Redis, for example after Redis has restarted.
 	WarmCache(ctx context.Context, in *WarmCacheRequest, opts ...grpc.CallOption) (*WarmCacheResponse, error)
-	// The figures of the caches, by node. They count from the start of each.
+	// Returns the cache statistics of each node since it started.
 	GetCacheStats(ctx context.Context, in *GetCacheStatsRequest, opts ...grpc.CallOption) (*GetCacheStatsResponse, error)
-	// Has all that is cached of a vertex read anew. Correct answers never need it.
+	// Invalidates the cached entries of a vertex. Normal operation never requires this.
 	DropCached(ctx context.Context, in *DropCachedRequest, opts ...grpc.CallOption) (*DropCachedResponse, error)
 }
 
@@ -94,16 +94,16 @@ func (c *cacheClient) DropCached(ctx context.Context, in *DropCachedRequest, opt
 // All implementations must embed UnimplementedCacheServer
 // for forward compatibility.
 //
-// Cache is for operators of the caches before the storage. Calls are about all gateways
-// of the cluster; those that do not answer in time are named.
+// Cache inspects and manages the read caches of all gateways. Calls fail with CACHE_DISABLED if no
+// cache is configured.
 type CacheServer interface {
-	// The entries that are read most, the most read first.
+	// Returns the most frequently read entries, hottest first.
 	ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error)
-	// Loads the entries that are read most into Redis, e.g. after it came back empty.
+	// Loads the most frequently read entries into Redis, for example after Redis has restarted.
 	WarmCache(context.Context, *WarmCacheRequest) (*WarmCacheResponse, error)
-	// The figures of the caches, by node. They count from the start of each.
+	// Returns the cache statistics of each node since it started.
 	GetCacheStats(context.Context, *GetCacheStatsRequest) (*GetCacheStatsResponse, error)
-	// Has all that is cached of a vertex read anew. Correct answers never need it.
+	// Invalidates the cached entries of a vertex. Normal operation never requires this.
 	DropCached(context.Context, *DropCachedRequest) (*DropCachedResponse, error)
 	mustEmbedUnimplementedCacheServer()
 }

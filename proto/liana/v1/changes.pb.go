@@ -28,7 +28,7 @@ const (
 	ChangeKind_CHANGE_KIND_UNSPECIFIED ChangeKind = 0
 	ChangeKind_EDGE_ADDED              ChangeKind = 1
 	ChangeKind_EDGE_DELETED            ChangeKind = 2
-	// A new time, or new properties.
+	// The time or the properties of an edge changed.
 	ChangeKind_EDGE_UPDATED    ChangeKind = 3
 	ChangeKind_COUNTER_CHANGED ChangeKind = 4
 )
@@ -81,11 +81,11 @@ func (ChangeKind) EnumDescriptor() ([]byte, []int) {
 type WatchStart int32
 
 const (
-	// NOW.
+	// Same as NOW.
 	WatchStart_WATCH_START_UNSPECIFIED WatchStart = 0
-	// What comes after all that was acknowledged before the call.
+	// Start after all writes that were acknowledged before the call.
 	WatchStart_NOW WatchStart = 1
-	// The oldest changes that are kept.
+	// Start at the oldest retained change.
 	WatchStart_OLDEST WatchStart = 2
 )
 
@@ -130,21 +130,22 @@ func (WatchStart) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_changes_proto_rawDescGZIP(), []int{1}
 }
 
+// A change is returned only if it matches every filter that is set.
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of an earlier WatchResponse, or of an error's metadata: goes on behind it.
+	// Resumes after a token from an earlier response or from the metadata of an error.
 	ResumeToken string `protobuf:"bytes,1,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
-	// Without a token.
+	// Where to start if resume_token is empty.
 	Start WatchStart `protobuf:"varint,2,opt,name=start,proto3,enum=liana.v1.WatchStart" json:"start,omitempty"`
-	// Filters. Of those that are given each must take a change.
+	// Filters by the kind of change.
 	Kinds []ChangeKind `protobuf:"varint,3,rep,packed,name=kinds,proto3,enum=liana.v1.ChangeKind" json:"kinds,omitempty"`
-	// Names of edge types. Counters have none.
+	// Filters by edge type. Counter changes never match this filter.
 	EdgeTypes []string `protobuf:"bytes,4,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
-	// Types of an end of the edge, or of the vertex of a metric.
+	// Filters by the type of either vertex of an edge, or of the vertex of a metric.
 	VertexTypes []string `protobuf:"bytes,5,rep,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
-	// An end of the edge, or the vertex of a metric.
+	// Filters by either vertex of an edge, or by the vertex of a metric.
 	Vertex *Vertex `protobuf:"bytes,6,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// The longest silence in ms, 100 to 60,000; 0 means 5,000.
+	// The interval between heartbeats on an idle stream, 100 to 60,000 milliseconds (default 5,000).
 	HeartbeatMs   int32 `protobuf:"varint,7,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -231,9 +232,10 @@ func (x *WatchRequest) GetHeartbeatMs() int32 {
 
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty in the first message, and in heartbeats.
+	// Empty in the first message and in heartbeats.
 	Changes []*Change `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
-	// All up to here was told. Empty in a part of a batch that is not its last.
+	// Resumes after the changes in this message. If a batch of changes spans several messages, only
+	// the last has a token.
 	ResumeToken   string `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -286,21 +288,22 @@ func (x *WatchResponse) GetResumeToken() string {
 type Change struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.v1.ChangeKind" json:"kind,omitempty"`
-	// Of an edge: as it is now; EDGE_DELETED: with the time that it had, without properties.
+	// The edge after the change. For EDGE_DELETED it has its last time and no properties.
 	Edge *Edge `protobuf:"bytes,2,opt,name=edge,proto3" json:"edge,omitempty"`
-	// EDGE_UPDATED: the time before.
+	// For EDGE_UPDATED, the previous time of the edge.
 	OldTime int64 `protobuf:"varint,3,opt,name=old_time,json=oldTime,proto3" json:"old_time,omitempty"`
-	// COUNTER_CHANGED.
+	// Set for COUNTER_CHANGED. Invalid UTF-8 in a key is replaced with U+FFFD.
 	Counter *CounterRef `protobuf:"bytes,4,opt,name=counter,proto3" json:"counter,omitempty"`
-	// What the counter came to.
+	// The new value of the counter.
 	Value int64 `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
-	// The counter was removed.
+	// True if the counter was deleted.
 	Deleted bool `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// The counter has an expiry. That it came is told by no change.
+	// True if the counter has an expiration time. The expiration itself does not produce a change.
 	Expires bool `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
-	// The slot of the source vertex or counter (0 to 4095). Within a slot positions rise,
-	// also over splits; changes of counters in one log entry share one.
-	Slot          uint32 `protobuf:"varint,8,opt,name=slot,proto3" json:"slot,omitempty"`
+	// The hash slot of the source vertex or counter, 0 to 4095.
+	Slot uint32 `protobuf:"varint,8,opt,name=slot,proto3" json:"slot,omitempty"`
+	// A sequence number that increases within a slot, even across splits. Counter changes from the
+	// same Raft log entry share a position.
 	Position      uint64 `protobuf:"varint,9,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -403,7 +406,7 @@ var File_liana_v1_changes_proto protoreflect.FileDescriptor
 
 const file_liana_v1_changes_proto_rawDesc = "" +
 	"\n" +
-	"\x16liana/v1/changes.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x17liana/v1/counters.proto\x1a\x14liana/v1/types.proto\"\x98\x02\n" +
+	"\x16liana/v1/changes.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x17liana/v1/counters.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x98\x02\n" +
 	"\fWatchRequest\x12!\n" +
 	"\fresume_token\x18\x01 \x01(\tR\vresumeToken\x12*\n" +
 	"\x05start\x18\x02 \x01(\x0e2\x14.liana.v1.WatchStartR\x05start\x12*\n" +
@@ -439,9 +442,9 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x17WATCH_START_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03NOW\x10\x01\x12\n" +
 	"\n" +
-	"\x06OLDEST\x10\x022`\n" +
-	"\aChanges\x12U\n" +
-	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x06OLDEST\x10\x022h\n" +
+	"\aChanges\x12]\n" +
+	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_changes_proto_rawDescOnce sync.Once
@@ -490,6 +493,7 @@ func file_liana_v1_changes_proto_init() {
 		return
 	}
 	file_liana_v1_counters_proto_init()
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -26,12 +26,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Changes tells what changed.
+// Changes provides change data capture.
 type ChangesClient interface {
-	// The changes of edges and counters as they are committed, from all shards: at least
-	// once, those of one source vertex in their order. It goes on until the client ends it, over
-	// changes of leaders, moves and splits. An error has in its metadata the `resume_token` to
-	// go on with.
+	// Streams the committed changes to edges and counters from all shards.
+	//
+	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
+	// continues across leader changes, replica moves and splits. If it fails, the error metadata
+	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
+	// CHANGES_TRIMMED if the requested changes are no longer retained.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -66,12 +68,14 @@ type Changes_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 // All implementations must embed UnimplementedChangesServer
 // for forward compatibility.
 //
-// Changes tells what changed.
+// Changes provides change data capture.
 type ChangesServer interface {
-	// The changes of edges and counters as they are committed, from all shards: at least
-	// once, those of one source vertex in their order. It goes on until the client ends it, over
-	// changes of leaders, moves and splits. An error has in its metadata the `resume_token` to
-	// go on with.
+	// Streams the committed changes to edges and counters from all shards.
+	//
+	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
+	// continues across leader changes, replica moves and splits. If it fails, the error metadata
+	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
+	// CHANGES_TRIMMED if the requested changes are no longer retained.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedChangesServer()
 }

@@ -59,17 +59,17 @@ func (*GetClusterRequest) Descriptor() ([]byte, []int) {
 }
 
 type GetClusterResponse struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId   string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	MapVersion  uint64                 `protobuf:"varint,2,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	Replication uint32                 `protobuf:"varint,3,opt,name=replication,proto3" json:"replication,omitempty"`
-	Nodes       []*ClusterNode         `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// By slots; the catalog's own group comes last and has no slots.
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId  string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	MapVersion uint64                 `protobuf:"varint,2,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	// The configured number of replicas per shard.
+	Replication uint32         `protobuf:"varint,3,opt,name=replication,proto3" json:"replication,omitempty"`
+	Nodes       []*ClusterNode `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// Sorted by slot range. The catalog's Raft group has no slots and comes last.
 	Shards []*ClusterShard `protobuf:"bytes,5,rep,name=shards,proto3" json:"shards,omitempty"`
-	// What operators should know, in words: nodes that do not answer, shards that cannot
-	// be helped.
+	// Problems that need an operator's attention, such as unreachable nodes. The wording may change.
 	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Feature level: what all nodes can read.
+	// The feature level of the cluster, which all nodes support.
 	Level         uint32  `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
 	Health        *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -167,17 +167,18 @@ type ClusterNode struct {
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	PeerAddr string                 `protobuf:"bytes,2,opt,name=peer_addr,json=peerAddr,proto3" json:"peer_addr,omitempty"`
 	GrpcAddr string                 `protobuf:"bytes,3,opt,name=grpc_addr,json=grpcAddr,proto3" json:"grpc_addr,omitempty"`
-	// gateway, storage.
+	// One or both of gateway and storage.
 	Roles []string `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
 	Zone  string   `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
-	// active, draining, leaving (draining, and removed after that), removed.
+	// One of active, draining, leaving (draining before removal) and removed.
 	State string `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
-	// Whether it answered the node that was asked.
+	// True if the responding node could reach this node.
 	Reachable bool `protobuf:"varint,7,opt,name=reachable,proto3" json:"reachable,omitempty"`
-	// Replicas it has, and how many of these lead; the catalog's is not counted.
+	// The number of data shard replicas on the node.
 	Replicas uint32 `protobuf:"varint,8,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	Leaders  uint32 `protobuf:"varint,9,opt,name=leaders,proto3" json:"leaders,omitempty"`
-	// Feature level of its program.
+	// The number of data shards that the node leads.
+	Leaders uint32 `protobuf:"varint,9,opt,name=leaders,proto3" json:"leaders,omitempty"`
+	// The highest feature level that the node's binary supports.
 	Level uint32 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"`
 	// The state of the node and of the shards that it holds: healthy, degraded, unhealthy or unknown.
 	Health        string `protobuf:"bytes,11,opt,name=health,proto3" json:"health,omitempty"`
@@ -297,15 +298,18 @@ type ClusterShard struct {
 	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	FirstSlot uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	Catalog   bool                   `protobuf:"varint,4,opt,name=catalog,proto3" json:"catalog,omitempty"`
-	// Node id; empty where none is known.
+	// True for the Raft group that stores the cluster map.
+	Catalog bool `protobuf:"varint,4,opt,name=catalog,proto3" json:"catalog,omitempty"`
+	// The ID of the leader's node. Empty if no leader is known.
 	Leader   string            `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	Replicas []*ClusterReplica `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// Node ids of a move that is under way; from is empty where a replica is added.
+	// The source node of a replica move in progress. Empty if a replica is only being added.
 	MovingFrom string `protobuf:"bytes,7,opt,name=moving_from,json=movingFrom,proto3" json:"moving_from,omitempty"`
-	MovingTo   string `protobuf:"bytes,8,opt,name=moving_to,json=movingTo,proto3" json:"moving_to,omitempty"`
-	// Of a split that is under way: the new shard and its first slot; 0: there is none.
+	// The destination node of a replica move in progress.
+	MovingTo string `protobuf:"bytes,8,opt,name=moving_to,json=movingTo,proto3" json:"moving_to,omitempty"`
+	// The ID of the new shard during a split, otherwise 0.
 	SplittingInto uint32 `protobuf:"varint,9,opt,name=splitting_into,json=splittingInto,proto3" json:"splitting_into,omitempty"`
+	// The first slot of the new shard during a split, otherwise 0.
 	SplittingAt   uint32 `protobuf:"varint,10,opt,name=splitting_at,json=splittingAt,proto3" json:"splitting_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -415,9 +419,9 @@ type ClusterReplica struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Replica string                 `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"`
-	// False while it catches up.
+	// False while the replica is a learner that is catching up.
 	Voter bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
-	// Log entries behind its leader.
+	// The number of Raft log entries by which the replica trails the leader.
 	Lag uint64 `protobuf:"varint,4,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Empty if the replica has no known fault.
 	Fault         string `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`
@@ -732,7 +736,7 @@ func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 
 type RebalanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only tell the moves.
+	// Report the planned moves without performing them.
 	DryRun        bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -779,7 +783,7 @@ type RebalanceResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	MovesDone uint32                 `protobuf:"varint,1,opt,name=moves_done,json=movesDone,proto3" json:"moves_done,omitempty"`
 	MovesLeft uint32                 `protobuf:"varint,2,opt,name=moves_left,json=movesLeft,proto3" json:"moves_left,omitempty"`
-	// What is under way, or with dry_run would be done, in words.
+	// Descriptions of the moves in progress, or of the planned moves in a dry run.
 	Moves         []string `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
 	Done          bool     `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -847,7 +851,7 @@ func (x *RebalanceResponse) GetDone() bool {
 type SplitShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The first slot of the new shard; 0: where the data has its middle.
+	// The first slot of the new shard, 1 to 4095. By default the data is split into equal halves.
 	At            uint32 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -898,11 +902,11 @@ func (x *SplitShardRequest) GetAt() uint32 {
 }
 
 type SplitShardResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new shard, and its first slot.
-	NewShard uint32 `protobuf:"varint,1,opt,name=new_shard,json=newShard,proto3" json:"new_shard,omitempty"`
-	At       uint32 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	// What is under way, in words.
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	NewShard uint32                 `protobuf:"varint,1,opt,name=new_shard,json=newShard,proto3" json:"new_shard,omitempty"`
+	// The first slot of the new shard.
+	At uint32 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	// A description of the current step. Its wording may change.
 	Phase         string `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
 	Done          bool   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -969,7 +973,7 @@ func (x *SplitShardResponse) GetDone() bool {
 
 type SetReplicationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1, 3, 5 or 7.
+	// One of 1, 3, 5 and 7.
 	Replicas      uint32 `protobuf:"varint,1,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1052,7 +1056,7 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\"\x13\n" +
+	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"\x13\n" +
 	"\x11GetClusterRequest\"\xaf\x02\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
@@ -1126,18 +1130,18 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\"3\n" +
 	"\x15SetReplicationRequest\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"\x18\n" +
-	"\x16SetReplicationResponse2\xad\x04\n" +
-	"\aCluster\x12\\\n" +
+	"\x16SetReplicationResponse2\xf1\x04\n" +
+	"\aCluster\x12d\n" +
 	"\n" +
-	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12D\n" +
-	"\tDrainNode\x12\x1a.liana.v1.DrainNodeRequest\x1a\x1b.liana.v1.DrainNodeResponse\x12M\n" +
-	"\fActivateNode\x12\x1d.liana.v1.ActivateNodeRequest\x1a\x1e.liana.v1.ActivateNodeResponse\x12G\n" +
+	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
+	"\tDrainNode\x12\x1a.liana.v1.DrainNodeRequest\x1a\x1b.liana.v1.DrainNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
+	"\fActivateNode\x12\x1d.liana.v1.ActivateNodeRequest\x1a\x1e.liana.v1.ActivateNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
-	"RemoveNode\x12\x1b.liana.v1.RemoveNodeRequest\x1a\x1c.liana.v1.RemoveNodeResponse\x12F\n" +
-	"\tRebalance\x12\x1a.liana.v1.RebalanceRequest\x1a\x1b.liana.v1.RebalanceResponse0\x01\x12I\n" +
+	"RemoveNode\x12\x1b.liana.v1.RemoveNodeRequest\x1a\x1c.liana.v1.RemoveNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12P\n" +
+	"\tRebalance\x12\x1a.liana.v1.RebalanceRequest\x1a\x1b.liana.v1.RebalanceResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12S\n" +
 	"\n" +
-	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse0\x01\x12S\n" +
-	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponseB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12]\n" +
+	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_cluster_proto_rawDescOnce sync.Once
@@ -1204,6 +1208,7 @@ func file_liana_v1_cluster_proto_init() {
 		return
 	}
 	file_liana_v1_health_proto_init()
+	file_liana_v1_policy_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -32,25 +32,25 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cluster is for operators: the nodes of the cluster and where its shards lie. Any
-// node answers.
+// Cluster manages nodes and the placement of shards. Any node accepts these calls. An operation
+// that is not possible fails with CLUSTER_OPERATION_REJECTED and a message that explains why.
 type ClusterClient interface {
-	// Nodes, shards and replicas.
+	// Returns the nodes, shards and replicas of the cluster.
 	GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*GetClusterResponse, error)
-	// Begins to move all replicas off a node. GetCluster shows how far it is.
+	// Starts moving all replicas off a node. Use GetCluster to follow the progress.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*DrainNodeResponse, error)
-	// Ends a drain: the node takes replicas again.
+	// Reverses DrainNode, so that the node accepts replicas again.
 	ActivateNode(ctx context.Context, in *ActivateNodeRequest, opts ...grpc.CallOption) (*ActivateNodeResponse, error)
-	// Removes a node for good. It must have been drained, or be down: then what it holds is
-	// made anew on other nodes first, where each of its shards has a majority without it.
+	// Removes a node permanently. The node must be drained or down. If it is down, its replicas are
+	// first rebuilt on other nodes, which requires each of its shards to have a quorum without it.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
-	// Evens out replicas over the nodes. Messages carry progress; the last one has
-	// done = true. A call that is broken off loses nothing: the next goes on.
+	// Distributes replicas evenly across the nodes. It streams progress, and the last message has
+	// done set. If the call is interrupted, call it again to continue.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RebalanceResponse], error)
-	// Splits a shard in two, without copying its data. Messages carry progress; the last
-	// one has done = true. A call that is broken off loses nothing: the split goes on.
+	// Splits a shard in two without copying its data. It streams progress, and the last message has
+	// done set. The split continues if the call is interrupted.
 	SplitShard(ctx context.Context, in *SplitShardRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SplitShardResponse], error)
-	// Sets how many replicas each shard has.
+	// Sets the number of replicas per shard.
 	SetReplication(ctx context.Context, in *SetReplicationRequest, opts ...grpc.CallOption) (*SetReplicationResponse, error)
 }
 
@@ -154,25 +154,25 @@ func (c *clusterClient) SetReplication(ctx context.Context, in *SetReplicationRe
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Cluster is for operators: the nodes of the cluster and where its shards lie. Any
-// node answers.
+// Cluster manages nodes and the placement of shards. Any node accepts these calls. An operation
+// that is not possible fails with CLUSTER_OPERATION_REJECTED and a message that explains why.
 type ClusterServer interface {
-	// Nodes, shards and replicas.
+	// Returns the nodes, shards and replicas of the cluster.
 	GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error)
-	// Begins to move all replicas off a node. GetCluster shows how far it is.
+	// Starts moving all replicas off a node. Use GetCluster to follow the progress.
 	DrainNode(context.Context, *DrainNodeRequest) (*DrainNodeResponse, error)
-	// Ends a drain: the node takes replicas again.
+	// Reverses DrainNode, so that the node accepts replicas again.
 	ActivateNode(context.Context, *ActivateNodeRequest) (*ActivateNodeResponse, error)
-	// Removes a node for good. It must have been drained, or be down: then what it holds is
-	// made anew on other nodes first, where each of its shards has a majority without it.
+	// Removes a node permanently. The node must be drained or down. If it is down, its replicas are
+	// first rebuilt on other nodes, which requires each of its shards to have a quorum without it.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
-	// Evens out replicas over the nodes. Messages carry progress; the last one has
-	// done = true. A call that is broken off loses nothing: the next goes on.
+	// Distributes replicas evenly across the nodes. It streams progress, and the last message has
+	// done set. If the call is interrupted, call it again to continue.
 	Rebalance(*RebalanceRequest, grpc.ServerStreamingServer[RebalanceResponse]) error
-	// Splits a shard in two, without copying its data. Messages carry progress; the last
-	// one has done = true. A call that is broken off loses nothing: the split goes on.
+	// Splits a shard in two without copying its data. It streams progress, and the last message has
+	// done set. The split continues if the call is interrupted.
 	SplitShard(*SplitShardRequest, grpc.ServerStreamingServer[SplitShardResponse]) error
-	// Sets how many replicas each shard has.
+	// Sets the number of replicas per shard.
 	SetReplication(context.Context, *SetReplicationRequest) (*SetReplicationResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }

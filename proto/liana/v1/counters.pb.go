@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Names a counter: vertex and metric, or key.
+// Identifies a counter. Set either vertex and metric, or key.
 type CounterRef struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	Metric string                 `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
-	// 1 to 512 bytes.
+	// A free-form key of 1 to 512 bytes.
 	Key           string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -88,11 +88,12 @@ type Increment struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Delta   int64                  `protobuf:"varint,2,opt,name=delta,proto3" json:"delta,omitempty"`
-	// The increment is refused (changed = false) where the sum would lie outside.
+	// If the sum would be less than min, the counter is left unchanged.
 	Min *int64 `protobuf:"varint,3,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	// If the sum would be greater than max, the counter is left unchanged.
 	Max *int64 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
-	// Microseconds since 1970-01-01 UTC. Sets the expiry where the counter has
-	// none (or is absent); 0 leaves it alone.
+	// The expiration time in microseconds since the Unix epoch. It is applied only if it is not 0 and
+	// the counter has no expiration time yet.
 	ExpireAt      int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -166,8 +167,9 @@ func (x *Increment) GetExpireAt() int64 {
 type IncrByRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Increment *Increment             `protobuf:"bytes,1,opt,name=increment,proto3" json:"increment,omitempty"`
-	// 1 to 64 bytes. A repeated call with the same id within 10 minutes applies
-	// once and returns the first answer.
+	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
+	// returns the original result and is not applied again. Reusing an ID with other arguments fails
+	// with REQUEST_ID_REUSED.
 	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -219,10 +221,11 @@ func (x *IncrByRequest) GetRequestId() string {
 
 type IncrByResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// After the call, whether or not it changed anything.
+	// The value after the call, even if it did not change.
 	Value int64 `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
-	// False where a cap held the increment back.
-	Changed       bool   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	// False if the sum would have exceeded a bound in the request or the schema.
+	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -281,9 +284,10 @@ func (x *IncrByResponse) GetToken() string {
 
 type IncrByBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 10,000. Not a transaction: each stands alone.
-	Increments    []*Increment `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
-	RequestId     string       `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// 1 to 10,000 increments.
+	Increments []*Increment `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
+	// See IncrByRequest.request_id. A retry must repeat the whole batch in the same order.
+	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,9 +338,10 @@ func (x *IncrByBatchRequest) GetRequestId() string {
 
 type IncrByBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each increment, in their order.
-	Results       []*IncrementResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	Token         string             `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// One result per increment, in request order.
+	Results []*IncrementResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,8 +394,7 @@ type IncrementResult struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Value   int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
 	Changed bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Set where this increment failed; then nothing of it was applied, unless the
-	// reason is OUTCOME_UNKNOWN.
+	// Set if the increment failed. It was not applied, unless the reason is OUTCOME_UNKNOWN.
 	ErrorReason   string `protobuf:"bytes,3,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
 	ErrorMessage  string `protobuf:"bytes,4,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -460,7 +464,7 @@ type Counter struct {
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	Exists  bool                   `protobuf:"varint,3,opt,name=exists,proto3" json:"exists,omitempty"`
-	// 0 where it does not expire.
+	// The expiration time in microseconds since the Unix epoch, or 0 for none.
 	ExpireAt      int64 `protobuf:"varint,4,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,8 +530,10 @@ func (x *Counter) GetExpireAt() int64 {
 
 type GetCounterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A vertex (with metrics below, or all of its metrics), or a key.
-	Counter       *CounterRef  `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	// A vertex or a key.
+	Counter *CounterRef `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	// Metrics to return in addition to counter.metric. If both are empty, all metrics of the vertex
+	// are returned.
 	Metrics       []string     `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -586,9 +592,10 @@ func (x *GetCounterRequest) GetConsistency() *Consistency {
 }
 
 type GetCounterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counters      []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Counters []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -639,7 +646,7 @@ func (x *GetCounterResponse) GetToken() string {
 
 type BatchGetCountersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 10,000.
+	// 1 to 10,000 counters. Their keys must not exceed 3 MiB in total.
 	Counters      []*CounterRef `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
 	Consistency   *Consistency  `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -691,9 +698,11 @@ func (x *BatchGetCountersRequest) GetConsistency() *Consistency {
 }
 
 type BatchGetCountersResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counters      []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One result per requested counter, in request order.
+	Counters []*Counter `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -746,7 +755,7 @@ type SetCounterRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	// 0: does not expire.
+	// The expiration time in microseconds since the Unix epoch, or 0 for none.
 	ExpireAt      int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -804,8 +813,9 @@ func (x *SetCounterRequest) GetExpireAt() int64 {
 }
 
 type SetCounterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -893,8 +903,9 @@ func (x *DeleteCounterRequest) GetCounter() *CounterRef {
 
 type DeleteCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False where it was absent.
-	Changed       bool   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// False if the counter did not exist.
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -948,7 +959,7 @@ var File_liana_v1_counters_proto protoreflect.FileDescriptor
 
 const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x14liana/v1/types.proto\"`\n" +
+	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"`\n" +
 	"\n" +
 	"CounterRef\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
@@ -1012,14 +1023,14 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\"G\n" +
 	"\x15DeleteCounterResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token2\x81\a\n" +
-	"\bCounters\x12Y\n" +
-	"\x06IncrBy\x12\x17.liana.v1.IncrByRequest\x1a\x18.liana.v1.IncrByResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/counters:incr\x12m\n" +
-	"\vIncrByBatch\x12\x1c.liana.v1.IncrByBatchRequest\x1a\x1d.liana.v1.IncrByBatchResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xaa\x01\n" +
-	"\x03Get\x12\x1b.liana.v1.GetCounterRequest\x1a\x1c.liana.v1.GetCounterResponse\"h\x82\xd3\xe4\x93\x02bZ\x1f\x12\x1d/v1/counters/{counter.key=**}\x12?/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters\x12s\n" +
-	"\bBatchGet\x12!.liana.v1.BatchGetCountersRequest\x1a\".liana.v1.BatchGetCountersResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/counters:batchGet\x12\xc1\x01\n" +
-	"\x03Set\x12\x1b.liana.v1.SetCounterRequest\x1a\x1c.liana.v1.SetCounterResponse\"\x7f\x82\xd3\xe4\x93\x02y:\x01*Z\":\x01*\x1a\x1d/v1/counters/{counter.key=**}\x1aP/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}\x12\xc4\x01\n" +
-	"\x06Delete\x12\x1e.liana.v1.DeleteCounterRequest\x1a\x1f.liana.v1.DeleteCounterResponse\"y\x82\xd3\xe4\x93\x02sZ\x1f*\x1d/v1/counters/{counter.key=**}*P/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
+	"\bCounters\x12a\n" +
+	"\x06IncrBy\x12\x17.liana.v1.IncrByRequest\x1a\x18.liana.v1.IncrByResponse\"$\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/counters:incr\x12u\n" +
+	"\vIncrByBatch\x12\x1c.liana.v1.IncrByBatchRequest\x1a\x1d.liana.v1.IncrByBatchResponse\")\u0083\x1c\x04\b\x02\x10\x03\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xb2\x01\n" +
+	"\x03Get\x12\x1b.liana.v1.GetCounterRequest\x1a\x1c.liana.v1.GetCounterResponse\"p\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02bZ\x1f\x12\x1d/v1/counters/{counter.key=**}\x12?/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters\x12{\n" +
+	"\bBatchGet\x12!.liana.v1.BatchGetCountersRequest\x1a\".liana.v1.BatchGetCountersResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/counters:batchGet\x12\xca\x01\n" +
+	"\x03Set\x12\x1b.liana.v1.SetCounterRequest\x1a\x1c.liana.v1.SetCounterResponse\"\x87\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02y:\x01*Z\":\x01*\x1a\x1d/v1/counters/{counter.key=**}\x1aP/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}\x12\xcd\x01\n" +
+	"\x06Delete\x12\x1e.liana.v1.DeleteCounterRequest\x1a\x1f.liana.v1.DeleteCounterResponse\"\x81\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02sZ\x1f*\x1d/v1/counters/{counter.key=**}*P/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_counters_proto_rawDescOnce sync.Once
@@ -1093,6 +1104,7 @@ func file_liana_v1_counters_proto_init() {
 	if File_liana_v1_counters_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	file_liana_v1_counters_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}

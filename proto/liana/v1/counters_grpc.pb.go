@@ -31,20 +31,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Counters are signed 64-bit integers: a metric of a vertex that the schema
-// names, or a free-form key. An absent counter counts as 0.
+// Counters stores signed 64-bit integers. A counter is either a vertex metric that the schema
+// declares, or a free-form key. A missing counter reads as 0. Writing a metric that is derived from
+// edges fails with DERIVED_METRIC.
 type CountersClient interface {
-	// Adds delta. A sum past a cap, or past 64 bits, changes nothing.
+	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(ctx context.Context, in *IncrByRequest, opts ...grpc.CallOption) (*IncrByResponse, error)
-	// Many increments in one call.
+	// Applies a batch of increments, each of which succeeds or fails independently.
 	IncrByBatch(ctx context.Context, in *IncrByBatchRequest, opts ...grpc.CallOption) (*IncrByBatchResponse, error)
-	// The metrics of a vertex, or a key.
+	// Returns the metrics of a vertex, or the counter with a key.
 	Get(ctx context.Context, in *GetCounterRequest, opts ...grpc.CallOption) (*GetCounterResponse, error)
-	// Many counters in one call.
+	// Returns many counters.
 	BatchGet(ctx context.Context, in *BatchGetCountersRequest, opts ...grpc.CallOption) (*BatchGetCountersResponse, error)
-	// Writes one counter.
+	// Sets the value and expiration time of a counter.
 	Set(ctx context.Context, in *SetCounterRequest, opts ...grpc.CallOption) (*SetCounterResponse, error)
-	// Removes one counter.
+	// Deletes a counter. Deleting a counter that does not exist is not an error.
 	Delete(ctx context.Context, in *DeleteCounterRequest, opts ...grpc.CallOption) (*DeleteCounterResponse, error)
 }
 
@@ -120,20 +121,21 @@ func (c *countersClient) Delete(ctx context.Context, in *DeleteCounterRequest, o
 // All implementations must embed UnimplementedCountersServer
 // for forward compatibility.
 //
-// Counters are signed 64-bit integers: a metric of a vertex that the schema
-// names, or a free-form key. An absent counter counts as 0.
+// Counters stores signed 64-bit integers. A counter is either a vertex metric that the schema
+// declares, or a free-form key. A missing counter reads as 0. Writing a metric that is derived from
+// edges fails with DERIVED_METRIC.
 type CountersServer interface {
-	// Adds delta. A sum past a cap, or past 64 bits, changes nothing.
+	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(context.Context, *IncrByRequest) (*IncrByResponse, error)
-	// Many increments in one call.
+	// Applies a batch of increments, each of which succeeds or fails independently.
 	IncrByBatch(context.Context, *IncrByBatchRequest) (*IncrByBatchResponse, error)
-	// The metrics of a vertex, or a key.
+	// Returns the metrics of a vertex, or the counter with a key.
 	Get(context.Context, *GetCounterRequest) (*GetCounterResponse, error)
-	// Many counters in one call.
+	// Returns many counters.
 	BatchGet(context.Context, *BatchGetCountersRequest) (*BatchGetCountersResponse, error)
-	// Writes one counter.
+	// Sets the value and expiration time of a counter.
 	Set(context.Context, *SetCounterRequest) (*SetCounterResponse, error)
-	// Removes one counter.
+	// Deletes a counter. Deleting a counter that does not exist is not an error.
 	Delete(context.Context, *DeleteCounterRequest) (*DeleteCounterResponse, error)
 	mustEmbedUnimplementedCountersServer()
 }

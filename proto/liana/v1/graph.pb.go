@@ -22,15 +22,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// What a write waits for before it is acknowledged.
+// Specifies when a write is acknowledged. Each edge is stored twice: as a forward edge with its
+// source, and as an inverse edge with its destination.
 type Wait int32
 
 const (
-	// BOTH.
+	// Same as BOTH.
 	Wait_WAIT_UNSPECIFIED Wait = 0
-	// The edge and its inverse are durable.
+	// Wait until the forward edge and the inverse edge are durable.
 	Wait_BOTH Wait = 1
-	// The edge is durable; its inverse follows.
+	// Wait until the forward edge is durable. The inverse edge is written asynchronously.
 	Wait_FORWARD Wait = 2
 )
 
@@ -127,18 +128,20 @@ func (MutationOp) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{1}
 }
 
+// The result of one mutation.
 type Outcome int32
 
 const (
 	Outcome_OUTCOME_UNSPECIFIED Outcome = 0
-	Outcome_CHANGED             Outcome = 1
-	// The edge already was as asked (or, for UPDATE, there was none).
+	// The mutation changed the edge.
+	Outcome_CHANGED Outcome = 1
+	// The edge was already in the requested state, or an UPDATE did not find it.
 	Outcome_UNCHANGED Outcome = 2
-	// Durable forward; the inverse follows by itself.
+	// The forward edge is durable. The server writes the inverse edge in the background.
 	Outcome_INVERSE_PENDING Outcome = 3
-	// Refused; nothing was changed.
+	// The mutation was not applied.
 	Outcome_FAILED Outcome = 4
-	// It may or may not have taken effect.
+	// The mutation may or may not have been applied. It is safe to retry.
 	Outcome_OUTCOME_UNKNOWN Outcome = 5
 )
 
@@ -243,8 +246,9 @@ func (x *AddEdgeRequest) GetWait() Wait {
 
 type AddEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False where the edge was there already.
-	Changed       bool   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// False if the edge already existed.
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -295,11 +299,12 @@ func (x *AddEdgeResponse) GetToken() string {
 }
 
 type DeleteEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Src           *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Dst           *Vertex                `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	Wait          Wait                   `protobuf:"varint,4,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string  `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Dst           *Vertex `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
+	Wait          Wait    `protobuf:"varint,4,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -364,8 +369,9 @@ func (x *DeleteEdgeRequest) GetWait() Wait {
 
 type DeleteEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False where there was no such edge.
-	Changed       bool   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// False if the edge did not exist.
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -469,8 +475,9 @@ func (x *UpdateEdgeRequest) GetWait() Wait {
 
 type UpdateEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False where the edge had this time and these properties already.
-	Changed       bool   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// False if the edge already had this time and these properties.
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -520,15 +527,18 @@ func (x *UpdateEdgeResponse) GetToken() string {
 	return ""
 }
 
-// One write of a batch, in a flat form. The types of both ends are those that the schema gives the edge type.
+// One write in a batch. The schema determines the vertex types from the edge type.
 type Mutation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Op            MutationOp             `protobuf:"varint,1,opt,name=op,proto3,enum=liana.v1.MutationOp" json:"op,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	SrcId         uint64                 `protobuf:"fixed64,3,opt,name=src_id,json=srcId,proto3" json:"src_id,omitempty"`
-	DstId         uint64                 `protobuf:"fixed64,4,opt,name=dst_id,json=dstId,proto3" json:"dst_id,omitempty"`
-	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
-	Properties    map[string]string      `protobuf:"bytes,6,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Op    MutationOp             `protobuf:"varint,1,opt,name=op,proto3,enum=liana.v1.MutationOp" json:"op,omitempty"`
+	// The name of an edge type in the schema.
+	Type  string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	SrcId uint64 `protobuf:"fixed64,3,opt,name=src_id,json=srcId,proto3" json:"src_id,omitempty"`
+	DstId uint64 `protobuf:"fixed64,4,opt,name=dst_id,json=dstId,proto3" json:"dst_id,omitempty"`
+	// See Edge.time. Must be 0 for DELETE.
+	Time int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	// See Edge.properties. Must be empty for DELETE.
+	Properties    map[string]string `protobuf:"bytes,6,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -606,11 +616,14 @@ func (x *Mutation) GetProperties() map[string]string {
 }
 
 type MutationError struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Index   uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Reason  string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	Message string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// The same request may succeed later.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The zero-based index of the mutation in the batch.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// A stable error reason, such as VERTEX_HIDDEN.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// A description of at most 256 bytes. Its wording may change.
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// True if the same mutation may succeed later.
 	Retryable     bool `protobuf:"varint,4,opt,name=retryable,proto3" json:"retryable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -676,7 +689,7 @@ func (x *MutationError) GetRetryable() bool {
 
 type MutateEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 10,000.
+	// 1 to 10,000 mutations.
 	Mutations     []*Mutation `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait          Wait        `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -729,11 +742,12 @@ func (x *MutateEdgesRequest) GetWait() Wait {
 
 type MutateEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each mutation, in their order.
+	// One outcome per mutation, in request order.
 	Outcomes []Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
-	// For outcomes other than CHANGED and UNCHANGED.
-	Errors        []*MutationError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
-	Token         string           `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// Details for the outcomes other than CHANGED and UNCHANGED.
+	Errors []*MutationError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -791,8 +805,9 @@ func (x *MutateEdgesResponse) GetToken() string {
 
 type StreamMutationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the client, and returned with the answer.
-	Sequence      uint64      `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// A number that the client chooses to identify the batch. The response repeats it.
+	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// 1 to 10,000 mutations.
 	Mutations     []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait          Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -851,11 +866,14 @@ func (x *StreamMutationsRequest) GetWait() Wait {
 }
 
 type StreamMutationsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	Outcomes      []Outcome              `protobuf:"varint,2,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
-	Errors        []*MutationError       `protobuf:"bytes,3,rep,name=errors,proto3" json:"errors,omitempty"`
-	Token         string                 `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// One outcome per mutation, in request order.
+	Outcomes []Outcome `protobuf:"varint,2,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
+	// Details for the outcomes other than CHANGED and UNCHANGED.
+	Errors []*MutationError `protobuf:"bytes,3,rep,name=errors,proto3" json:"errors,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -919,11 +937,12 @@ func (x *StreamMutationsResponse) GetToken() string {
 }
 
 type HasEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Src           *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Dst           *Vertex                `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	Consistency   *Consistency           `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Dst           *Vertex      `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -987,9 +1006,10 @@ func (x *HasEdgeRequest) GetConsistency() *Consistency {
 }
 
 type HasEdgeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Exists        bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Exists bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1038,13 +1058,13 @@ func (x *HasEdgeResponse) GetToken() string {
 	return ""
 }
 
-// Membership tests of one edge type. Either one source and many destinations
-// (src_ids holds one id), or pairs (src_ids and dst_ids of one length).
 type HasEdgesRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Type   string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	SrcIds []uint64               `protobuf:"fixed64,2,rep,packed,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
-	// At most 10,000.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// Either one source for all destinations, or one source per destination.
+	SrcIds []uint64 `protobuf:"fixed64,2,rep,packed,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
+	// 1 to 10,000 destinations.
 	DstIds        []uint64     `protobuf:"fixed64,3,rep,packed,name=dst_ids,json=dstIds,proto3" json:"dst_ids,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1111,8 +1131,9 @@ func (x *HasEdgesRequest) GetConsistency() *Consistency {
 
 type HasEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each dst_id, in their order.
-	Exists        []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
+	// One result per element of dst_ids, in request order.
+	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1163,11 +1184,12 @@ func (x *HasEdgesResponse) GetToken() string {
 }
 
 type GetEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Src           *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Dst           *Vertex                `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	Consistency   *Consistency           `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Dst           *Vertex      `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1231,9 +1253,10 @@ func (x *GetEdgeRequest) GetConsistency() *Consistency {
 }
 
 type GetEdgeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Edge          *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1283,12 +1306,13 @@ func (x *GetEdgeResponse) GetToken() string {
 }
 
 type CountEdgesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction              `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Window        *Window                `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
-	Consistency   *Consistency           `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type          string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     Direction    `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Window        *Window      `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1359,9 +1383,10 @@ func (x *CountEdgesRequest) GetConsistency() *Consistency {
 }
 
 type CountEdgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1410,11 +1435,12 @@ func (x *CountEdgesResponse) GetToken() string {
 	return ""
 }
 
-// A kind of edge list.
+// Selects one of the edge lists of a vertex.
 type ListKind struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction              `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type          string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1465,13 +1491,13 @@ func (x *ListKind) GetDirection() Direction {
 
 type CountEdgesBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// vertices x lists: at most 10,000.
+	// The number of vertices times the number of lists must be 1 to 10,000.
 	Vertices    []*Vertex    `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
 	Lists       []*ListKind  `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
 	Window      *Window      `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// Instead of vertices, where all are of one type: that type and their ids. It is less
-	// work for both sides.
+	// Together with vertex_ids, a more efficient alternative to `vertices` if all vertices have the
+	// same type. Do not combine the two forms.
 	VertexType    string   `protobuf:"bytes,5,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexIds     []uint64 `protobuf:"fixed64,6,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1552,9 +1578,10 @@ func (x *CountEdgesBatchRequest) GetVertexIds() []uint64 {
 
 type CountEdgesBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// counts[i * len(lists) + j] belongs to vertices[i], or vertex_ids[i], and lists[j].
-	Counts        []uint64 `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
-	Token         string   `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// counts[i * len(lists) + j] is the count for vertex i and lists[j].
+	Counts []uint64 `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1604,17 +1631,19 @@ func (x *CountEdgesBatchResponse) GetToken() string {
 }
 
 type ListEdgesRequest struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Vertex    *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	Type      string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction Direction              `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Order     Order                  `protobuf:"varint,4,opt,name=order,proto3,enum=liana.v1.Order" json:"order,omitempty"`
-	// 1 to 10,000; 0 means 100. A page may hold fewer, since it is also cut by bytes.
-	PageSize  int32  `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Order     Order     `protobuf:"varint,4,opt,name=order,proto3,enum=liana.v1.Order" json:"order,omitempty"`
+	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
+	PageSize int32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous page of the same query. Empty for the first page.
 	PageToken string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Edges to pass over before the first page. Not with page_token.
+	// The number of edges to skip before the first page. It cannot be combined with page_token.
 	Skip uint64 `protobuf:"varint,7,opt,name=skip,proto3" json:"skip,omitempty"`
-	// Only with an order by time.
+	// Restricts the edges to a time range. It requires NEWEST_FIRST or OLDEST_FIRST.
 	Window        *Window      `protobuf:"bytes,8,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,9,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1715,10 +1744,12 @@ func (x *ListEdgesRequest) GetConsistency() *Consistency {
 }
 
 type ListEdgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Edges         []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
-	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Token         string                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1778,7 +1809,7 @@ var File_liana_v1_graph_proto protoreflect.FileDescriptor
 
 const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"X\n" +
+	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"X\n" +
 	"\x0eAddEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"A\n" +
@@ -1914,35 +1945,35 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xd1\x12\n" +
-	"\x05Graph\x12T\n" +
-	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x14\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x92\x01\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xfc\x13\n" +
+	"\x05Graph\x12\\\n" +
+	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x9a\x01\n" +
 	"\n" +
-	"DeleteEdge\x12\x1b.liana.v1.DeleteEdgeRequest\x1a\x1c.liana.v1.DeleteEdgeResponse\"I\x82\xd3\xe4\x93\x02C*A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12]\n" +
+	"DeleteEdge\x12\x1b.liana.v1.DeleteEdgeRequest\x1a\x1c.liana.v1.DeleteEdgeResponse\"Q\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02C*A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12e\n" +
 	"\n" +
-	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x14\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12g\n" +
-	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12Z\n" +
-	"\x0fStreamMutations\x12 .liana.v1.StreamMutationsRequest\x1a!.liana.v1.StreamMutationsResponse(\x010\x01\x12\x89\x01\n" +
-	"\aGetEdge\x12\x18.liana.v1.GetEdgeRequest\x1a\x19.liana.v1.GetEdgeResponse\"I\x82\xd3\xe4\x93\x02C\x12A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12\x90\x01\n" +
-	"\aHasEdge\x12\x18.liana.v1.HasEdgeRequest\x1a\x19.liana.v1.HasEdgeResponse\"P\x82\xd3\xe4\x93\x02J\x12H/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}:exists\x12[\n" +
-	"\bHasEdges\x12\x19.liana.v1.HasEdgesRequest\x1a\x1a.liana.v1.HasEdgesResponse\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/edges:has\x12\x81\x01\n" +
-	"\tListEdges\x12\x1a.liana.v1.ListEdgesRequest\x1a\x1b.liana.v1.ListEdgesResponse\";\x82\xd3\xe4\x93\x025\x123/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}\x12\x8a\x01\n" +
+	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12o\n" +
+	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x03\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12d\n" +
+	"\x0fStreamMutations\x12 .liana.v1.StreamMutationsRequest\x1a!.liana.v1.StreamMutationsResponse\"\b\u0083\x1c\x04\b\x02\x10\x04(\x010\x01\x12\x91\x01\n" +
+	"\aGetEdge\x12\x18.liana.v1.GetEdgeRequest\x1a\x19.liana.v1.GetEdgeResponse\"Q\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02C\x12A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12\x98\x01\n" +
+	"\aHasEdge\x12\x18.liana.v1.HasEdgeRequest\x1a\x19.liana.v1.HasEdgeResponse\"X\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02J\x12H/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}:exists\x12c\n" +
+	"\bHasEdges\x12\x19.liana.v1.HasEdgesRequest\x1a\x1a.liana.v1.HasEdgesResponse\" \u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/edges:has\x12\x89\x01\n" +
+	"\tListEdges\x12\x1a.liana.v1.ListEdgesRequest\x1a\x1b.liana.v1.ListEdgesResponse\"C\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x025\x123/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}\x12\x92\x01\n" +
 	"\n" +
-	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"A\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12r\n" +
-	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12r\n" +
-	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\".\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12v\n" +
+	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"I\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12z\n" +
+	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12z\n" +
+	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"6\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12~\n" +
 	"\n" +
-	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"6\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x7f\n" +
-	"\rRestoreVertex\x12\x1e.liana.v1.RestoreVertexRequest\x1a\x13.liana.v1.VertexJob\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/vertices/{vertex.type}/{vertex.id}:restore\x12v\n" +
-	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\"2\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12S\n" +
-	"\bListJobs\x12\x19.liana.v1.ListJobsRequest\x1a\x1a.liana.v1.ListJobsResponse\"\x10\x82\xd3\xe4\x93\x02\n" +
-	"\x12\b/v1/jobs\x12b\n" +
-	"\bTraverse\x12\x19.liana.v1.TraverseRequest\x1a\x1a.liana.v1.TraverseResponse\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/edges:traverse0\x01\x12d\n" +
-	"\tIntersect\x12\x1a.liana.v1.IntersectRequest\x1a\x1b.liana.v1.IntersectResponse\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/edges:intersect\x12h\n" +
+	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\">\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x87\x01\n" +
+	"\rRestoreVertex\x12\x1e.liana.v1.RestoreVertexRequest\x1a\x13.liana.v1.VertexJob\"A\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x023:\x01*\"./v1/vertices/{vertex.type}/{vertex.id}:restore\x12~\n" +
+	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\":\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
+	"\bListJobs\x12\x19.liana.v1.ListJobsRequest\x1a\x1a.liana.v1.ListJobsResponse\"\x18\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\n" +
+	"\x12\b/v1/jobs\x12j\n" +
+	"\bTraverse\x12\x19.liana.v1.TraverseRequest\x1a\x1a.liana.v1.TraverseResponse\"%\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/edges:traverse0\x01\x12l\n" +
+	"\tIntersect\x12\x1a.liana.v1.IntersectRequest\x1a\x1b.liana.v1.IntersectResponse\"&\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/edges:intersect\x12p\n" +
 	"\n" +
-	"Difference\x12\x1b.liana.v1.DifferenceRequest\x1a\x1c.liana.v1.DifferenceResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:difference\x12T\n" +
-	"\x05Union\x12\x16.liana.v1.UnionRequest\x1a\x17.liana.v1.UnionResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:union\x12t\n" +
-	"\rIntersectMany\x12\x1e.liana.v1.IntersectManyRequest\x1a\x1f.liana.v1.IntersectManyResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/edges:intersectManyB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"Difference\x12\x1b.liana.v1.DifferenceRequest\x1a\x1c.liana.v1.DifferenceResponse\"'\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:difference\x12\\\n" +
+	"\x05Union\x12\x16.liana.v1.UnionRequest\x1a\x17.liana.v1.UnionResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:union\x12|\n" +
+	"\rIntersectMany\x12\x1e.liana.v1.IntersectManyRequest\x1a\x1f.liana.v1.IntersectManyResponse\"*\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/edges:intersectManyB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_graph_proto_rawDescOnce sync.Once
@@ -2107,6 +2138,7 @@ func file_liana_v1_graph_proto_init() {
 	if File_liana_v1_graph_proto != nil {
 		return
 	}
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_sets_proto_init()
 	file_liana_v1_traverse_proto_init()
 	file_liana_v1_types_proto_init()

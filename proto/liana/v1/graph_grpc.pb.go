@@ -46,62 +46,69 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Graph holds edges: likes, favourites, follows.
+// Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes are idempotent and may be repeated. An answer with code UNKNOWN
-// and reason OUTCOME_UNKNOWN means that the write may or may not have taken
-// effect; code ABORTED with reason INVERSE_PENDING that the edge is durable and
-// its inverse follows by itself.
+// Edge writes are idempotent and safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
+// reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
+// INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
+// incoming edges of its destination yet. The server completes such a write in the background.
 type GraphClient interface {
-	// Adds an edge. On an edge that exists it changes nothing.
+	// Adds an edge. An existing edge keeps its time and properties.
 	AddEdge(ctx context.Context, in *AddEdgeRequest, opts ...grpc.CallOption) (*AddEdgeResponse, error)
-	// Deletes an edge. On an absent edge it changes nothing.
+	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
-	// Replaces time and properties of an edge that exists (NOT_FOUND otherwise).
+	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
-	// Applies many mutations; those of one source vertex in the given order. The batch
-	// is checked as a whole first, and is not a transaction.
-	MutateEdges(ctx context.Context, in *MutateEdgesRequest, opts ...grpc.CallOption) (*MutateEdgesResponse, error)
-	// A stream of batches, answered in order.
-	StreamMutations(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamMutationsRequest, StreamMutationsResponse], error)
-	// Time and properties of an edge. NOT_FOUND where there is none.
-	GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error)
-	// Whether an edge exists.
-	HasEdge(ctx context.Context, in *HasEdgeRequest, opts ...grpc.CallOption) (*HasEdgeResponse, error)
-	// Many membership tests in one call.
-	HasEdges(ctx context.Context, in *HasEdgesRequest, opts ...grpc.CallOption) (*HasEdgesResponse, error)
-	// A page of a vertex's edges. OK with an empty next_page_token: that was all.
-	ListEdges(ctx context.Context, in *ListEdgesRequest, opts ...grpc.CallOption) (*ListEdgesResponse, error)
-	// The exact number of edges, optionally in a window of time.
-	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
-	// The numbers of edges of many vertices, in many kinds of list.
-	CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRequest, opts ...grpc.CallOption) (*CountEdgesBatchResponse, error)
-	// Deletes a vertex: its edges in both directions, and its counters.
+	// Applies a batch of mutations.
 	//
-	// This call, HideVertex and RestoreVertex begin a job on all edges of the vertex and answer at
-	// once; GetVertexJob and ListJobs tell how far it has come. Asked for again they change
-	// nothing. Until a deletion has ended, edges to and from the vertex are refused
-	// (VERTEX_DELETING); then it is plain, as one that never was.
+	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
+	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
+	MutateEdges(ctx context.Context, in *MutateEdgesRequest, opts ...grpc.CallOption) (*MutateEdgesResponse, error)
+	// Applies a stream of batches in order and responds to each.
+	//
+	// If a whole batch is rejected, the stream ends and later batches are not applied. The error
+	// metadata contains the `sequence` of that batch.
+	StreamMutations(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamMutationsRequest, StreamMutationsResponse], error)
+	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
+	GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error)
+	// Reports whether an edge exists.
+	HasEdge(ctx context.Context, in *HasEdgeRequest, opts ...grpc.CallOption) (*HasEdgeResponse, error)
+	// Reports for each of many edges whether it exists.
+	HasEdges(ctx context.Context, in *HasEdgesRequest, opts ...grpc.CallOption) (*HasEdgesResponse, error)
+	// Returns a page of the edges of a vertex.
+	ListEdges(ctx context.Context, in *ListEdgesRequest, opts ...grpc.CallOption) (*ListEdgesResponse, error)
+	// Returns the exact number of edges of a vertex, optionally within a time range.
+	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
+	// Counts the edges of many vertices, for one or more edge types and directions.
+	CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRequest, opts ...grpc.CallOption) (*CountEdgesBatchResponse, error)
+	// Deletes the edges of a vertex in both directions, and its counters.
+	//
+	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
+	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
+	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// Hides a vertex: takes its edges out of every list and count. They can still be deleted;
-	// new ones to and from it are refused (VERTEX_HIDDEN).
+	// Hides the edges of a vertex from all lists and counts.
+	//
+	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(ctx context.Context, in *HideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// Brings hidden edges back as they were, but for those whose other end is hidden too.
+	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	RestoreVertex(ctx context.Context, in *RestoreVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// The state of a vertex, and how far its job is.
+	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(ctx context.Context, in *GetVertexJobRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// All jobs at work in the background.
+	// Lists the running background jobs.
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
-	// Walks along edges, breadth first: each vertex once, with its least depth. Says which
-	// limits cut it.
+	// Traverses the graph breadth first.
+	//
+	// Each vertex is returned once, at its minimum depth. The last message reports which limits
+	// truncated the result.
 	Traverse(ctx context.Context, in *TraverseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraverseResponse], error)
-	// A page of what is in both of two edge lists.
+	// Returns a page of the vertices that are in both of two edge lists.
 	Intersect(ctx context.Context, in *IntersectRequest, opts ...grpc.CallOption) (*IntersectResponse, error)
-	// A page of what is in one edge list and not in another.
+	// Returns a page of the vertices that are in one edge list but not in another.
 	Difference(ctx context.Context, in *DifferenceRequest, opts ...grpc.CallOption) (*DifferenceResponse, error)
-	// A page of what is in either of two edge lists.
+	// Returns a page of the vertices that are in either of two edge lists.
 	Union(ctx context.Context, in *UnionRequest, opts ...grpc.CallOption) (*UnionResponse, error)
-	// What one list shares with each of many others: the first members, newest first.
+	// Intersects one edge list with each of many others and returns the newest matches.
 	IntersectMany(ctx context.Context, in *IntersectManyRequest, opts ...grpc.CallOption) (*IntersectManyResponse, error)
 }
 
@@ -339,62 +346,69 @@ func (c *graphClient) IntersectMany(ctx context.Context, in *IntersectManyReques
 // All implementations must embed UnimplementedGraphServer
 // for forward compatibility.
 //
-// Graph holds edges: likes, favourites, follows.
+// Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes are idempotent and may be repeated. An answer with code UNKNOWN
-// and reason OUTCOME_UNKNOWN means that the write may or may not have taken
-// effect; code ABORTED with reason INVERSE_PENDING that the edge is durable and
-// its inverse follows by itself.
+// Edge writes are idempotent and safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
+// reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
+// INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
+// incoming edges of its destination yet. The server completes such a write in the background.
 type GraphServer interface {
-	// Adds an edge. On an edge that exists it changes nothing.
+	// Adds an edge. An existing edge keeps its time and properties.
 	AddEdge(context.Context, *AddEdgeRequest) (*AddEdgeResponse, error)
-	// Deletes an edge. On an absent edge it changes nothing.
+	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
-	// Replaces time and properties of an edge that exists (NOT_FOUND otherwise).
+	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
-	// Applies many mutations; those of one source vertex in the given order. The batch
-	// is checked as a whole first, and is not a transaction.
-	MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error)
-	// A stream of batches, answered in order.
-	StreamMutations(grpc.BidiStreamingServer[StreamMutationsRequest, StreamMutationsResponse]) error
-	// Time and properties of an edge. NOT_FOUND where there is none.
-	GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error)
-	// Whether an edge exists.
-	HasEdge(context.Context, *HasEdgeRequest) (*HasEdgeResponse, error)
-	// Many membership tests in one call.
-	HasEdges(context.Context, *HasEdgesRequest) (*HasEdgesResponse, error)
-	// A page of a vertex's edges. OK with an empty next_page_token: that was all.
-	ListEdges(context.Context, *ListEdgesRequest) (*ListEdgesResponse, error)
-	// The exact number of edges, optionally in a window of time.
-	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)
-	// The numbers of edges of many vertices, in many kinds of list.
-	CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error)
-	// Deletes a vertex: its edges in both directions, and its counters.
+	// Applies a batch of mutations.
 	//
-	// This call, HideVertex and RestoreVertex begin a job on all edges of the vertex and answer at
-	// once; GetVertexJob and ListJobs tell how far it has come. Asked for again they change
-	// nothing. Until a deletion has ended, edges to and from the vertex are refused
-	// (VERTEX_DELETING); then it is plain, as one that never was.
+	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
+	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
+	MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error)
+	// Applies a stream of batches in order and responds to each.
+	//
+	// If a whole batch is rejected, the stream ends and later batches are not applied. The error
+	// metadata contains the `sequence` of that batch.
+	StreamMutations(grpc.BidiStreamingServer[StreamMutationsRequest, StreamMutationsResponse]) error
+	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
+	GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error)
+	// Reports whether an edge exists.
+	HasEdge(context.Context, *HasEdgeRequest) (*HasEdgeResponse, error)
+	// Reports for each of many edges whether it exists.
+	HasEdges(context.Context, *HasEdgesRequest) (*HasEdgesResponse, error)
+	// Returns a page of the edges of a vertex.
+	ListEdges(context.Context, *ListEdgesRequest) (*ListEdgesResponse, error)
+	// Returns the exact number of edges of a vertex, optionally within a time range.
+	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)
+	// Counts the edges of many vertices, for one or more edge types and directions.
+	CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error)
+	// Deletes the edges of a vertex in both directions, and its counters.
+	//
+	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
+	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
+	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
-	// Hides a vertex: takes its edges out of every list and count. They can still be deleted;
-	// new ones to and from it are refused (VERTEX_HIDDEN).
+	// Hides the edges of a vertex from all lists and counts.
+	//
+	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error)
-	// Brings hidden edges back as they were, but for those whose other end is hidden too.
+	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error)
-	// The state of a vertex, and how far its job is.
+	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error)
-	// All jobs at work in the background.
+	// Lists the running background jobs.
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
-	// Walks along edges, breadth first: each vertex once, with its least depth. Says which
-	// limits cut it.
+	// Traverses the graph breadth first.
+	//
+	// Each vertex is returned once, at its minimum depth. The last message reports which limits
+	// truncated the result.
 	Traverse(*TraverseRequest, grpc.ServerStreamingServer[TraverseResponse]) error
-	// A page of what is in both of two edge lists.
+	// Returns a page of the vertices that are in both of two edge lists.
 	Intersect(context.Context, *IntersectRequest) (*IntersectResponse, error)
-	// A page of what is in one edge list and not in another.
+	// Returns a page of the vertices that are in one edge list but not in another.
 	Difference(context.Context, *DifferenceRequest) (*DifferenceResponse, error)
-	// A page of what is in either of two edge lists.
+	// Returns a page of the vertices that are in either of two edge lists.
 	Union(context.Context, *UnionRequest) (*UnionResponse, error)
-	// What one list shares with each of many others: the first members, newest first.
+	// Intersects one edge list with each of many others and returns the newest matches.
 	IntersectMany(context.Context, *IntersectManyRequest) (*IntersectManyResponse, error)
 	mustEmbedUnimplementedGraphServer()
 }

@@ -70,13 +70,14 @@ func (SetSide) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_sets_proto_rawDescGZIP(), []int{0}
 }
 
-// An edge list as the set of the vertices at the other ends of its edges.
+// An operand of a set operation: the vertices at the other end of the selected edges of a vertex.
 type EdgeList struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Vertex    *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	Type      string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction Direction              `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	// Not in a union.
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Restricts the edges to a time range. Union does not support it.
 	Window        *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -140,12 +141,14 @@ func (x *EdgeList) GetWindow() *Window {
 	return nil
 }
 
-// A vertex of a set, with the times of its edges in the lists that have it.
+// A vertex in the result of a set operation.
 type SetMember struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	ATime         *int64                 `protobuf:"varint,2,opt,name=a_time,json=aTime,proto3,oneof" json:"a_time,omitempty"`
-	BTime         *int64                 `protobuf:"varint,3,opt,name=b_time,json=bTime,proto3,oneof" json:"b_time,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The time of its edge in list A, in microseconds since the Unix epoch. Unset if it is not in A.
+	ATime *int64 `protobuf:"varint,2,opt,name=a_time,json=aTime,proto3,oneof" json:"a_time,omitempty"`
+	// The time of its edge in list B. Unset if it is not in B.
+	BTime         *int64 `protobuf:"varint,3,opt,name=b_time,json=bTime,proto3,oneof" json:"b_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,16 +204,17 @@ func (x *SetMember) GetBTime() int64 {
 	return 0
 }
 
-// The vertices that both lists have: who among the people I follow liked this note.
+// Requests the vertices in both A and B, for example the users whom I follow and who liked a note.
 type IntersectRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
-	// 1 to 10,000; 0 means 100. A page may hold fewer.
-	PageSize  int32  `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
+	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous page of the same query. Empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Edges that a page looks at, 1 to 1,000,000; 0 means 100,000. A page that is cut by
-	// it has a next_page_token, and may be empty.
+	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
+	// reaches this limit has a next_page_token and may be empty.
 	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -291,14 +295,16 @@ func (x *IntersectRequest) GetConsistency() *Consistency {
 
 type IntersectResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Newest first by their time in the list `ordered_by`.
+	// Sorted by their time in the list that ordered_by names, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// Type of all members.
+	// The vertex type of the members.
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	// The list that was the shorter one when the first page was read.
-	OrderedBy     SetSide `protobuf:"varint,3,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
-	NextPageToken string  `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Token         string  `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
+	// The list that was shorter when the first page was read.
+	OrderedBy SetSide `protobuf:"varint,3,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -368,19 +374,21 @@ func (x *IntersectResponse) GetToken() string {
 	return ""
 }
 
-// For each of many lists the vertices that A has too: which of these notes did the
-// people that I follow like, and who.
+// Requests the intersection of A with each of many lists. For example, for each note in a feed, it
+// finds the users whom I follow and who liked the note.
 type IntersectManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
-	// 1 to 1,000; the lists are those of `type` and `direction` at these vertices.
-	Vertices  []*Vertex `protobuf:"bytes,2,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	// 1 to 1,000 vertices. The fields type, direction and window select the list of each.
+	Vertices []*Vertex `protobuf:"bytes,2,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,4,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	Window    *Window   `protobuf:"bytes,5,opt,name=window,proto3" json:"window,omitempty"`
-	// Members of each list, 1 to 1,000; 0 means 3.
+	// The maximum number of members per list, 1 to 1,000 (default 3). A response has at most 100,000
+	// members in total.
 	Limit int32 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Edges that are looked at, all lists together, 1 to 1,000,000; 0 means 100,000.
+	// The maximum number of edges to scan across all lists, 1 to 1,000,000 (default 100,000).
 	MaxEdges      int32        `protobuf:"varint,7,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -475,10 +483,11 @@ func (x *IntersectManyRequest) GetConsistency() *Consistency {
 
 type IntersectManyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each vertex, in their order.
+	// One result per vertex, in request order.
 	Results []*IntersectManyResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// Type of all members.
-	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// The vertex type of the members.
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -537,9 +546,9 @@ func (x *IntersectManyResponse) GetToken() string {
 
 type IntersectManyResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Newest first by their time in the shorter of the two lists.
+	// Sorted by their time in the shorter of the two lists, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// A limit cut them: there may be more. Intersect tells all.
+	// True if a limit was reached and there may be more members. Use Intersect to list them all.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -589,14 +598,18 @@ func (x *IntersectManyResult) GetMore() bool {
 	return false
 }
 
-// The vertices that A has and B has not: whom I follow who does not follow me.
+// Requests the vertices in A but not in B, for example the users whom I follow and who do not
+// follow me.
 type DifferenceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
-	// As of IntersectRequest.
-	PageSize      int32        `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string       `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
+	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous page of the same query. Empty for the first page.
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
+	// reaches this limit has a next_page_token and may be empty.
 	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -677,11 +690,13 @@ func (x *DifferenceRequest) GetConsistency() *Consistency {
 
 type DifferenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Newest first by their time in A.
+	// Sorted by their time in A, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// Type of all members.
-	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// The vertex type of the members.
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -745,14 +760,17 @@ func (x *DifferenceResponse) GetToken() string {
 	return ""
 }
 
-// The vertices that either list has.
+// Requests the vertices in A, B or both.
 type UnionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
-	// As of IntersectRequest.
-	PageSize      int32        `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string       `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
+	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous page of the same query. Empty for the first page.
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
+	// reaches this limit has a next_page_token and may be empty.
 	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -833,11 +851,13 @@ func (x *UnionRequest) GetConsistency() *Consistency {
 
 type UnionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By id, ascending.
+	// Sorted by ascending ID.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// Type of all members.
-	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// The vertex type of the members.
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
 	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

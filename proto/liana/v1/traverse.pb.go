@@ -25,11 +25,11 @@ type TraverseTruncation_Limit int32
 
 const (
 	TraverseTruncation_LIMIT_UNSPECIFIED TraverseTruncation_Limit = 0
-	// steps[].limit; the traversal went on.
+	// A vertex had more edges than steps[].limit. The traversal continued.
 	TraverseTruncation_STEP_LIMIT TraverseTruncation_Limit = 1
-	// limit: the traversal ended. There may be more.
+	// The traversal stopped at `limit` vertices.
 	TraverseTruncation_VERTICES TraverseTruncation_Limit = 2
-	// max_edges: the traversal ended. There may be more.
+	// The traversal stopped after reading max_edges edges.
 	TraverseTruncation_MAX_EDGES TraverseTruncation_Limit = 3
 )
 
@@ -76,15 +76,16 @@ func (TraverseTruncation_Limit) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_traverse_proto_rawDescGZIP(), []int{5, 0}
 }
 
-// One hop of a traversal: which edges it follows from each vertex.
+// Selects the edges that one hop of a traversal follows.
 type Step struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Type      string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	Direction Direction              `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Order     Order                  `protobuf:"varint,3,opt,name=order,proto3,enum=liana.v1.Order" json:"order,omitempty"`
-	// Only with an order by time.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Order     Order     `protobuf:"varint,3,opt,name=order,proto3,enum=liana.v1.Order" json:"order,omitempty"`
+	// Restricts the edges to a time range. It requires NEWEST_FIRST or OLDEST_FIRST.
 	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
-	// Edges of one vertex, the first in order: 1 to 100,000; 0 means 1,000.
+	// The maximum number of edges to follow from each vertex, 1 to 100,000 (default 1,000).
 	Limit         int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -158,13 +159,13 @@ func (x *Step) GetLimit() int32 {
 type TraverseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Start *Vertex                `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
-	// 1 to 16 hops, one after the other; the last is repeated up to depth.
+	// 1 to 16 steps, one per hop. The last step repeats until depth is reached.
 	Steps []*Step `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
-	// Hops, 1 to 16; 0: one for each step.
+	// The number of hops, 1 to 16. The default is the number of steps.
 	Depth int32 `protobuf:"varint,3,opt,name=depth,proto3" json:"depth,omitempty"`
-	// Vertices, 1 to 100,000; 0 means 10,000.
+	// The maximum number of vertices to return, 1 to 100,000 (default 10,000).
 	Limit int32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Edges read, 1 to 10,000,000; 0 means 1,000,000.
+	// The maximum number of edges to read, 1 to 10,000,000 (default 1,000,000).
 	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -245,9 +246,9 @@ func (x *TraverseRequest) GetConsistency() *Consistency {
 
 type TraverseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Vertices in order of depth, each once in the whole stream. The start is not among them.
+	// Sorted by depth. Each vertex appears once in the stream. The start vertex is not included.
 	Vertices []*ReachedVertex `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
-	// Only in the last message.
+	// Set only in the last message.
 	End           *TraverseEnd `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -300,9 +301,9 @@ func (x *TraverseResponse) GetEnd() *TraverseEnd {
 type ReachedVertex struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// The least number of hops to it.
+	// The minimum number of hops from the start vertex.
 	Depth uint32 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`
-	// A vertex one hop before it.
+	// The vertex from which this one was reached.
 	From          *Vertex `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -359,16 +360,18 @@ func (x *ReachedVertex) GetFrom() *Vertex {
 	return nil
 }
 
+// The summary of a traversal.
 type TraverseEnd struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: nothing was cut.
+	// Empty if the result is complete.
 	Truncations []*TraverseTruncation `protobuf:"bytes,1,rep,name=truncations,proto3" json:"truncations,omitempty"`
-	// The limits that were in force.
-	StepLimits    []int32 `protobuf:"varint,2,rep,packed,name=step_limits,json=stepLimits,proto3" json:"step_limits,omitempty"`
-	Limit         int32   `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	MaxEdges      int32   `protobuf:"varint,4,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
-	EdgesRead     uint64  `protobuf:"varint,5,opt,name=edges_read,json=edgesRead,proto3" json:"edges_read,omitempty"`
-	Token         string  `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
+	// This field, limit and max_edges are the limits that applied, with defaults filled in.
+	StepLimits []int32 `protobuf:"varint,2,rep,packed,name=step_limits,json=stepLimits,proto3" json:"step_limits,omitempty"`
+	Limit      int32   `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	MaxEdges   int32   `protobuf:"varint,4,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
+	EdgesRead  uint64  `protobuf:"varint,5,opt,name=edges_read,json=edgesRead,proto3" json:"edges_read,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,13 +448,13 @@ func (x *TraverseEnd) GetToken() string {
 	return ""
 }
 
-// A limit that kept vertices out.
+// Reports that a limit truncated a traversal.
 type TraverseTruncation struct {
 	state protoimpl.MessageState   `protogen:"open.v1"`
 	Limit TraverseTruncation_Limit `protobuf:"varint,1,opt,name=limit,proto3,enum=liana.v1.TraverseTruncation_Limit" json:"limit,omitempty"`
-	// The hop at which it was met.
+	// The hop at which the limit was reached.
 	Depth uint32 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`
-	// Vertices whose lists were not read to their end at that hop.
+	// The number of vertices whose edges were not read completely at that hop.
 	Vertices      uint32 `protobuf:"varint,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

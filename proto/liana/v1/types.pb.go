@@ -21,14 +21,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Selects the outgoing or incoming edges of a vertex.
 type Direction int32
 
 const (
-	// OUT.
+	// Same as OUT.
 	Direction_DIRECTION_UNSPECIFIED Direction = 0
-	// Edges that leave the vertex.
+	// Edges whose source is the vertex.
 	Direction_OUT Direction = 1
-	// Edges that reach the vertex.
+	// Edges whose destination is the vertex.
 	Direction_IN Direction = 2
 )
 
@@ -73,16 +74,18 @@ func (Direction) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_types_proto_rawDescGZIP(), []int{0}
 }
 
+// The freshness guarantee of a read.
 type ReadLevel int32
 
 const (
-	// MINIMIZE_LATENCY, or AT_LEAST_AS_FRESH where a token is given.
+	// AT_LEAST_AS_FRESH if a token is set, otherwise MINIMIZE_LATENCY.
 	ReadLevel_READ_LEVEL_UNSPECIFIED ReadLevel = 0
-	// Caches allowed; staleness bounded (1 s by default).
+	// The result may come from a cache or a follower. By default it is at most 1 second old.
 	ReadLevel_MINIMIZE_LATENCY ReadLevel = 1
-	// At least what the token has seen: read your writes.
+	// The result is at least as new as the token, which is required. Use this level to read your own
+	// writes.
 	ReadLevel_AT_LEAST_AS_FRESH ReadLevel = 2
-	// Everything acknowledged before the read began.
+	// The result includes every write that was acknowledged before the read started.
 	ReadLevel_LINEARIZABLE ReadLevel = 3
 )
 
@@ -129,10 +132,11 @@ func (ReadLevel) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
 }
 
+// Sorts edges by their time or by the ID of the vertex at the other end.
 type Order int32
 
 const (
-	// NEWEST_FIRST.
+	// Same as NEWEST_FIRST.
 	Order_ORDER_UNSPECIFIED Order = 0
 	Order_NEWEST_FIRST      Order = 1
 	Order_OLDEST_FIRST      Order = 2
@@ -185,11 +189,13 @@ func (Order) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_types_proto_rawDescGZIP(), []int{2}
 }
 
-// A vertex. Its type is one of the schema's; its id is 1 to 2^64-2.
+// A vertex, such as a user or a note. Vertices exist implicitly and need not be created.
 type Vertex struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a vertex type in the schema.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// An ID from 1 to 2^64-2.
+	Id            uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,15 +244,17 @@ func (x *Vertex) GetId() uint64 {
 	return 0
 }
 
-// An edge src -type-> dst.
+// A directed edge from src to dst. Its type and its two vertices identify it.
 type Edge struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
-	Type  string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Dst   *Vertex                `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	// Microseconds since 1970-01-01 UTC. In a write 0 means: now, by the server.
+	// The name of an edge type in the schema.
+	Type string  `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Dst  *Vertex `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
+	// Microseconds since the Unix epoch. In a write, 0 selects the server's current time, and a time
+	// more than 5 minutes in the future is rejected.
 	Time int64 `protobuf:"varint,4,opt,name=time,proto3" json:"time,omitempty"`
-	// At most 1 KiB together.
+	// At most 1 KiB in total. Keys must not be empty.
 	Properties    map[string]string `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -317,11 +325,12 @@ func (x *Edge) GetProperties() map[string]string {
 	return nil
 }
 
-// How fresh a read must be.
+// Specifies how fresh a read must be.
 type Consistency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level ReadLevel              `protobuf:"varint,1,opt,name=level,proto3,enum=liana.v1.ReadLevel" json:"level,omitempty"`
-	// As returned by an earlier read or write.
+	// A consistency token from an earlier response. The read fails with TOKEN_NOT_REACHED if the
+	// shard does not catch up in time, and with OLD_TIMELINE if the token predates a restore.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -371,12 +380,13 @@ func (x *Consistency) GetToken() string {
 	return ""
 }
 
-// A window of time: since <= edge time < until, in microseconds since
-// 1970-01-01 UTC. An absent bound is open.
+// A range of edge times, in microseconds since the Unix epoch.
 type Window struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Since         *int64                 `protobuf:"varint,1,opt,name=since,proto3,oneof" json:"since,omitempty"`
-	Until         *int64                 `protobuf:"varint,2,opt,name=until,proto3,oneof" json:"until,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The inclusive lower bound. Unbounded if unset.
+	Since *int64 `protobuf:"varint,1,opt,name=since,proto3,oneof" json:"since,omitempty"`
+	// The exclusive upper bound. Unbounded if unset.
+	Until         *int64 `protobuf:"varint,2,opt,name=until,proto3,oneof" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

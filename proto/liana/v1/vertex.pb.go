@@ -25,11 +25,11 @@ type VertexState int32
 
 const (
 	VertexState_VERTEX_STATE_UNSPECIFIED VertexState = 0
-	// Nothing is being done to it.
+	// The vertex is visible and has no running job. A vertex also has this state after its deletion.
 	VertexState_VERTEX_ACTIVE   VertexState = 1
 	VertexState_VERTEX_DELETING VertexState = 2
 	VertexState_VERTEX_HIDING   VertexState = 3
-	// Its edges are hidden.
+	// All edges of the vertex are hidden.
 	VertexState_VERTEX_HIDDEN    VertexState = 4
 	VertexState_VERTEX_RESTORING VertexState = 5
 )
@@ -81,16 +81,16 @@ func (VertexState) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{0}
 }
 
-// The state of a vertex, and how far the job has come that changes it.
+// The state of a vertex and the progress of the job that deletes, hides or restores it.
 type VertexJob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	State  VertexState            `protobuf:"varint,2,opt,name=state,proto3,enum=liana.v1.VertexState" json:"state,omitempty"`
-	// When the job began, in microseconds since 1970.
+	// When the job started, in microseconds since the Unix epoch.
 	StartTime int64 `protobuf:"varint,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// Edges that the vertex had when the job began, and those that the job has passed. More
-	// may come while it runs.
-	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	// The number of edges that the vertex had when the job started.
+	Total uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	// The number of edges processed. It can exceed total if edges arrive while the job runs.
 	Done          uint64 `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -375,9 +375,9 @@ func (*ListJobsRequest) Descriptor() ([]byte, []int) {
 
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Vertices that jobs are at work on; those that are hidden are not among them.
+	// At most 10,000 running vertex jobs. A vertex that is completely hidden has no running job.
 	Vertices []*VertexJob `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
-	// Derived counters that are being counted, with the share of all slots that is.
+	// The running backfills, with their progress across all shards.
 	Backfills     []*Backfill `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
