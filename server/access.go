@@ -11,63 +11,9 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
-
-// access is the one table of what a caller needs to make a call. A call without a row is
-// for admins, and a test asks for its row.
-func access() map[string]auth.Role {
-	table := map[string]auth.Role{}
-	for role, calls := range map[auth.Role][]string{ // any order: each call has one row
-		auth.Read: {
-			pb.Graph_GetEdge_FullMethodName, pb.Graph_HasEdge_FullMethodName, pb.Graph_HasEdges_FullMethodName,
-			pb.Graph_ListEdges_FullMethodName, pb.Graph_CountEdges_FullMethodName, pb.Graph_CountEdgesBatch_FullMethodName,
-			pb.Graph_Traverse_FullMethodName, pb.Graph_Intersect_FullMethodName, pb.Graph_Difference_FullMethodName,
-			pb.Graph_Union_FullMethodName, pb.Graph_IntersectMany_FullMethodName,
-			pb.Graph_GetVertexJob_FullMethodName, pb.Graph_ListJobs_FullMethodName,
-			pb.Counters_Get_FullMethodName, pb.Counters_BatchGet_FullMethodName,
-			pb.Changes_Watch_FullMethodName,
-			pb.Admin_GetSchema_FullMethodName, pb.Admin_GetStatus_FullMethodName,
-			pb.Cluster_GetCluster_FullMethodName,
-			pb.Cache_GetCacheStats_FullMethodName, pb.Cache_ListHotKeys_FullMethodName,
-			pb.Activity_GetActivity_FullMethodName, pb.Activity_GetHeatMap_FullMethodName,
-			pb.Activity_ListLongest_FullMethodName, pb.Activity_GetListShape_FullMethodName,
-		},
-		auth.Write: {
-			pb.Graph_AddEdge_FullMethodName, pb.Graph_DeleteEdge_FullMethodName, pb.Graph_UpdateEdge_FullMethodName,
-			pb.Graph_MutateEdges_FullMethodName, pb.Graph_StreamMutations_FullMethodName,
-			pb.Graph_DeleteVertex_FullMethodName, pb.Graph_HideVertex_FullMethodName, pb.Graph_RestoreVertex_FullMethodName,
-			pb.Counters_IncrBy_FullMethodName, pb.Counters_IncrByBatch_FullMethodName,
-			pb.Counters_Set_FullMethodName, pb.Counters_Delete_FullMethodName,
-		},
-		auth.Admin: {
-			pb.Admin_PutSchema_FullMethodName, pb.Admin_Check_FullMethodName,
-			pb.Admin_ExportEdges_FullMethodName, pb.Admin_ExportCounters_FullMethodName,
-			pb.Auth_CreateKey_FullMethodName, pb.Auth_ListKeys_FullMethodName, pb.Auth_RevokeKey_FullMethodName,
-			pb.Cluster_DrainNode_FullMethodName, pb.Cluster_ActivateNode_FullMethodName, pb.Cluster_RemoveNode_FullMethodName,
-			pb.Cluster_Rebalance_FullMethodName, pb.Cluster_SplitShard_FullMethodName, pb.Cluster_SetReplication_FullMethodName,
-			pb.Backup_BeginBackup_FullMethodName, pb.Backup_ReadBackup_FullMethodName, pb.Backup_KeepBackup_FullMethodName,
-			pb.Backup_BeginRestore_FullMethodName, pb.Backup_StageRestore_FullMethodName, pb.Backup_CommitRestore_FullMethodName,
-			pb.Backup_GetRestore_FullMethodName, pb.Backup_DropRestore_FullMethodName,
-			pb.Cache_WarmCache_FullMethodName, pb.Cache_DropCached_FullMethodName,
-		},
-	} {
-		for _, call := range calls {
-			table[call] = role
-		}
-	}
-	return table
-}
-
-// requiredRole is the role that a call takes.
-func (c *interceptor) requiredRole(method string) auth.Role {
-	if role, ok := c.access[method]; ok {
-		return role
-	}
-	return auth.Admin
-}
 
 // callerKey is where the context of a call has its caller, once that is known.
 type callerKey struct{}
@@ -129,7 +75,7 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if err != nil {
 		return nil, err
 	}
-	return caller, caller.CheckRole(c.requiredRole(method))
+	return caller, caller.CheckRole(c.methods.requiredRole(method))
 }
 
 // isForwarded reports whether headers say that a proxy asks for somebody else: who that is need

@@ -62,29 +62,6 @@ func withKey(ctx context.Context, secret string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+secret)
 }
 
-// Whoever adds a call says in access.go who may make it.
-func TestMethodTable(t *testing.T) {
-	r := newTestEnv(t, nil)
-	served := map[string]bool{}
-	for name, info := range r.Server.grpc.GetServiceInfo() {
-		for _, m := range info.Methods {
-			method := "/" + name + "/" + m.Name
-			if !isLianaMethod(method) {
-				continue
-			}
-			served[method] = true
-			if _, ok := r.interceptor.access[method]; !ok {
-				t.Errorf("%s has no row in the table of access.go", method)
-			}
-		}
-	}
-	for method := range r.interceptor.access {
-		if !served[method] {
-			t.Errorf("%s has a row and is gone", method)
-		}
-	}
-}
-
 // A key that is limited to edge types is held to them by the names of fields: whoever adds
 // a field with "type" in its name looks here whether it names an edge type.
 func TestEdgeTypeFieldsAreRecognized(t *testing.T) {

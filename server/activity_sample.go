@@ -2,7 +2,6 @@ package server
 
 import (
 	"runtime/metrics"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,7 +26,7 @@ func (s *Server) recordActivity() {
 		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
 		}
 		now = time.Now()
-		s.recorder.Record(s.interceptor.metrics.sample(now))
+		s.recorder.Record(s.interceptor.metrics.sample(s.interceptor.methods, now))
 		if a := s.attached.Load(); a != nil {
 			s.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
 				a.Backend.SlotActivity(func(slot graph.Slot, reads, writes uint64) { emit(int(slot), reads, writes) })
@@ -50,45 +49,26 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	return node
 }
 
-// writes are the methods whose calls change edges or counters.
-var writes = []string{
-	pb.Graph_AddEdge_FullMethodName, pb.Graph_DeleteEdge_FullMethodName, pb.Graph_UpdateEdge_FullMethodName,
-	pb.Graph_MutateEdges_FullMethodName, pb.Graph_StreamMutations_FullMethodName,
-	pb.Counters_IncrBy_FullMethodName, pb.Counters_IncrByBatch_FullMethodName, pb.Counters_Set_FullMethodName, pb.Counters_Delete_FullMethodName,
-}
-
-// looks are the methods of Graph that are for operators.
-var looks = []string{
-	pb.Graph_DeleteVertex_FullMethodName, pb.Graph_HideVertex_FullMethodName, pb.Graph_RestoreVertex_FullMethodName,
-	pb.Graph_GetVertexJob_FullMethodName, pb.Graph_ListJobs_FullMethodName,
-}
-
-func kindOf(fullMethod string) activity.Kind {
-	service, _, _ := strings.Cut(strings.TrimPrefix(fullMethod, "/"), "/")
-	switch {
-	case slices.Contains(writes, fullMethod):
-		return activity.Write
-	case slices.Contains(looks, fullMethod):
-		return activity.Other
-	case service == pb.Graph_ServiceDesc.ServiceName, service == pb.Counters_ServiceDesc.ServiceName:
-		return activity.Read
-	}
-	return activity.Other
-}
-
 // serverErrorCodes are the codes that are the server's fault, or its load's.
 var serverErrorCodes = []codes.Code{
 	codes.Unknown, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.Unavailable, codes.DataLoss,
 }
 
 // sample reads the metrics of calls.
-func (m *callMetrics) sample(now time.Time) activity.Sample {
+func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample {
 	out := activity.Sample{At: now, CPU: processCPUTime()}
 	for _, name := range m.names {
 		mm := m.methods[name]
-		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Kind: kindOf(name), Calls: readCallStats(mm.seconds)}
-		if name == pb.Graph_StreamMutations_FullMethodName {
-			method.Calls = readCallStats(m.batchSeconds) // its calls last as long as their clients like
+		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}
+		switch methods[name].class {
+		case pb.MethodPolicy_QUERY:
+			method.Kind = activity.Read
+		case pb.MethodPolicy_MUTATION, pb.MethodPolicy_BATCH_MUTATION:
+			method.Kind = activity.Write
+		case pb.MethodPolicy_STREAM_MUTATION:
+			method.Kind, method.Calls = activity.Write, readCallStats(m.batchSeconds)
+		default:
+			method.Kind = activity.Other
 		}
 		for _, c := range serverErrorCodes {
 			method.Calls.Failed += uint64(readMetric(mm.byCode[c]).GetCounter().GetValue())

@@ -59,7 +59,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	r.recorder.Record(r.interceptor.metrics.sample(now.Add(activity.SampleInterval)))
+	r.recorder.Record(r.interceptor.metrics.sample(r.interceptor.methods, now.Add(activity.SampleInterval)))
 	r.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	c := pb.NewActivityClient(r.conn)
 

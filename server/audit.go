@@ -62,7 +62,7 @@ func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth
 	switch {
 	case caller == nil && code == codes.Unauthenticated:
 		c.logAuthFailure(method, peerAddr(ctx), status.Convert(err).Message())
-	case caller != nil && c.requiredRole(method) == auth.Admin:
+	case caller != nil && c.methods.requiredRole(method) == auth.Admin:
 		c.audit.write(method, caller, peerAddr(ctx), func() string { return summarizeRequest(req) }, start, code)
 	}
 }

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"log/slog"
 	"math"
 	"math/rand/v2"
 	"testing"
@@ -24,10 +23,10 @@ type directCaller struct {
 	descs map[*grpc.ServiceDesc]any
 }
 
-func newDirectCaller() *directCaller {
+func newDirectCaller(t testing.TB) *directCaller {
 	cfg := testConfig()
 	cfg.Insecure = true // these calls come from nowhere
-	c := newInterceptor(cfg, slog.New(slog.DiscardHandler), newCallMetrics(prometheus.NewRegistry()))
+	c := newTestInterceptor(t, cfg, newCallMetrics(prometheus.NewRegistry()))
 	s := &Server{interceptor: c, log: c.log}
 	s.Attach(Attachment{Backend: newFakeBackend()})
 	d := &directCaller{calls: c, descs: map[*grpc.ServiceDesc]any{}}
@@ -72,7 +71,7 @@ func FuzzRequests(f *testing.F) {
 		}
 		f.Add(uint8(i), b)
 	}
-	d := newDirectCaller()
+	d := newDirectCaller(f)
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
 		for desc := range d.descs {
 			m := desc.Methods[int(which)%len(desc.Methods)]
@@ -90,7 +89,7 @@ func FuzzRequests(f *testing.F) {
 // Requests that are well formed and wrong in every field at random: the fuzzer
 // seldom gets past the names.
 func TestRandomRequestsCauseNoServerErrors(t *testing.T) {
-	d := newDirectCaller()
+	d := newDirectCaller(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))

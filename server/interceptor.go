@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
@@ -32,7 +33,7 @@ type interceptor struct {
 	log           *slog.Logger
 	metrics       *callMetrics
 	authenticator *auth.Authenticator
-	access        map[string]auth.Role // by method
+	methods       methodTable
 	audit         *auditLog
 	// serving is set once a backend is attached. Until then, calls do not reach their handlers.
 	serving atomic.Bool
@@ -54,12 +55,24 @@ type interceptor struct {
 	earlyRejections earlyRejections
 }
 
-func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) *interceptor {
+func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor, error) {
+	methods, err := loadMethodTable(protoregistry.GlobalFiles)
+	if err != nil {
+		return nil, err
+	}
+	authenticator, err := cfg.newAuthenticator()
+	if err != nil {
+		return nil, err
+	}
+	audit, err := openAuditLog(cfg.AuditFile, log)
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
 		limits: cfg.Limits, slowThreshold: cfg.SlowCall, log: log, metrics: m, stopping: ctx, stop: cancel,
-		authenticator: auth.NewAuthenticator(cfg.Insecure), access: access(), audit: newAuditLog(log, nil),
-	}
+		authenticator: authenticator, methods: methods, audit: audit,
+	}, nil
 }
 
 // isLianaMethod reports whether a method is Liana's own: health and reflection need no key, and
@@ -87,7 +100,7 @@ func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	defer func() {
 		c.inFlight.Add(-1)
 		c.ReleaseBytes(size)
-		if err != nil && c.requiredRole(info.FullMethod) == auth.Write {
+		if err != nil && c.methods.requiredRole(info.FullMethod) == auth.Write {
 			c.PaceRejection(callCtx, err, req, size)
 		}
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
@@ -161,7 +174,7 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	tracedCtx, _ := c.startTrace(ss.Context(), start)
 	ctx, cancel := context.WithCancelCause(tracedCtx)
 	// A stream of the client's is read by goroutines that may outlive its handler.
-	in := &authorizedStream{ServerStream: ss, audited: !info.IsClientStream && c.requiredRole(info.FullMethod) == auth.Admin}
+	in := &authorizedStream{ServerStream: ss, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)
 	defer func() {

@@ -24,7 +24,7 @@ const (
 // maxCalls returns the number of calls in flight beyond which a call of method is rejected.
 // Writes leave an eighth of the limit to reads and operators.
 func (c *interceptor) maxCalls(method string) int {
-	if c.requiredRole(method) == auth.Write {
+	if c.methods.requiredRole(method) == auth.Write {
 		return c.limits.MaxCalls - c.limits.MaxCalls/8
 	}
 	return c.limits.MaxCalls

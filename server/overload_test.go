@@ -3,7 +3,6 @@ package server
 import (
 	"bufio"
 	"context"
-	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -65,7 +64,7 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 	metrics := newCallMetrics(newRegistry())
 	synctest.Test(t, func(t *testing.T) {
-		c := newInterceptor(Defaults(), slog.New(slog.DiscardHandler), metrics)
+		c := newTestInterceptor(t, Defaults(), metrics)
 		c.serving.Store(true)
 		ctx := context.WithValue(t.Context(), callerKey{}, (*auth.Caller)(nil))
 		info := &grpc.UnaryServerInfo{FullMethod: pb.Graph_MutateEdges_FullMethodName}

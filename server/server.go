@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -68,22 +69,19 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	authenticator, err := cfg.newAuthenticator()
+	reg := newRegistry()
+	c, err := newInterceptor(cfg, log, newCallMetrics(reg))
 	if err != nil {
 		return nil, err
 	}
-	audit, err := openAuditLog(cfg.AuditFile, log)
+	s, err := bind(cfg, certs, c, reg, log)
 	if err != nil {
-		return nil, err
-	}
-	s, err := bind(cfg, certs, authenticator, audit, log)
-	if err != nil {
-		audit.close()
+		c.audit.close()
 	}
 	return s, err
 }
 
-func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticator, audit *auditLog, log *slog.Logger) (*Server, error) {
+func bind(cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.Registry, log *slog.Logger) (*Server, error) {
 	grpcListener, err := listen("grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, err
@@ -92,13 +90,11 @@ func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticato
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close())
 	}
-	reg := newRegistry()
 	s := &Server{
-		cfg: cfg, log: log, certs: certs, interceptor: newInterceptor(cfg, log, newCallMetrics(reg)), health: health.NewServer(),
+		cfg: cfg, log: log, certs: certs, interceptor: c, health: health.NewServer(),
 		grpcListener: grpcListener, httpListener: httpListener,
 		ready: make(chan struct{}), failed: make(chan error, 3), started: time.Now(),
 	}
-	s.interceptor.audit, s.interceptor.authenticator = audit, authenticator
 	s.inproc = inproc.New(s.interceptor.unary, s.interceptor.stream, rpcerr.Classify(rpcerr.ErrStopping).Status())
 	s.services.Register(s.inproc)
 	gateway, err := s.newGateway()
@@ -116,7 +112,7 @@ func bind(cfg Config, certs *auth.Certificates, authenticator *auth.Authenticato
 	}
 	reg.MustRegister(nodeCollector{s})
 	s.grpc = s.newGRPC()
-	s.recorder = activity.New(s.interceptor.metrics.sample(time.Now()))
+	s.recorder = activity.New(s.interceptor.metrics.sample(s.interceptor.methods, time.Now()))
 	s.http = s.newHTTP(reg, gateway)
 	s.serve()
 	return s, nil

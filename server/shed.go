@@ -40,8 +40,8 @@ func (r sheddingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	wrapped := *desc
 	wrapped.Methods = slices.Clone(desc.Methods)
 	for i, m := range desc.Methods {
-		switch name := "/" + desc.ServiceName + "/" + m.MethodName; name {
-		case pb.Graph_MutateEdges_FullMethodName, pb.Counters_IncrByBatch_FullMethodName:
+		name := "/" + desc.ServiceName + "/" + m.MethodName
+		if r.interceptor.methods[name].class == pb.MethodPolicy_BATCH_MUTATION {
 			wrapped.Methods[i].Handler = r.wrap(name, m.Handler)
 		}
 	}

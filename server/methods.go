@@ -1,0 +1,56 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+// methodTable maps "/package.Service/Method" to the policy option in the method's .proto file. It
+// drives authorization, auditing, load shedding and activity statistics.
+type methodTable map[string]methodPolicy
+
+type methodPolicy struct {
+	role  auth.Role
+	class pb.MethodPolicy_RequestClass
+}
+
+// loadMethodTable reads the policies of all liana.v1 methods. It fails if one is incomplete.
+func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
+	roles := map[pb.MethodPolicy_Role]auth.Role{
+		pb.MethodPolicy_READ: auth.Read, pb.MethodPolicy_WRITE: auth.Write, pb.MethodPolicy_ADMIN: auth.Admin,
+	}
+	table := methodTable{}
+	var errs []error
+	files.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+		for i := range file.Services().Len() {
+			service := file.Services().Get(i)
+			for j := range service.Methods().Len() {
+				method := service.Methods().Get(j)
+				policy := proto.GetExtension(method.Options(), pb.E_Policy).(*pb.MethodPolicy)
+				role, ok := roles[policy.GetRole()]
+				if !ok || policy.GetRequestClass() == pb.MethodPolicy_REQUEST_CLASS_UNSPECIFIED {
+					errs = append(errs, fmt.Errorf("%s: option (policy) must set role and request_class", method.FullName()))
+					continue
+				}
+				table[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = methodPolicy{role, policy.GetRequestClass()}
+			}
+		}
+		return true
+	})
+	return table, errors.Join(errs...)
+}
+
+// requiredRole returns the minimum role for a method. Unknown methods require an admin.
+func (t methodTable) requiredRole(method string) auth.Role {
+	if policy, ok := t[method]; ok {
+		return policy.role
+	}
+	return auth.Admin
+}

@@ -1,0 +1,100 @@
+package server
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+// The policies are repeated here so that an accidental edit of a .proto file cannot widen access.
+func TestMethodTable(t *testing.T) {
+	want := methodTable{}
+	for policy, methods := range map[methodPolicy]string{
+		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
+			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/Intersect Graph/Difference
+			Graph/Union Graph/IntersectMany Counters/Get Counters/BatchGet`,
+		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch
+			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
+			Activity/GetActivity Activity/GetHeatMap Activity/ListLongest Activity/GetListShape`,
+		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge
+			Counters/IncrBy Counters/Set Counters/Delete`,
+		{auth.Write, pb.MethodPolicy_BATCH_MUTATION}:  `Graph/MutateEdges Counters/IncrByBatch`,
+		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
+		{auth.Write, pb.MethodPolicy_OTHER}:           `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex`,
+		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
+			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached
+			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
+			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
+			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore`,
+	} {
+		for method := range strings.FieldsSeq(methods) {
+			want["/liana.v1."+method] = policy
+		}
+	}
+	r := newTestEnv(t, nil)
+	table := r.interceptor.methods
+	if len(table) != len(want) {
+		t.Errorf("the table has %d methods, want %d", len(table), len(want))
+	}
+	for service, info := range r.grpc.GetServiceInfo() {
+		for _, m := range info.Methods {
+			method := "/" + service + "/" + m.Name
+			if got, ok := table[method]; ok != isLianaMethod(method) || got != want[method] {
+				t.Errorf("policy of %s = %v, want %v", method, got, want[method])
+			}
+			delete(want, method)
+		}
+	}
+	for method := range want {
+		t.Errorf("%s is not served", method)
+	}
+	if got := table.requiredRole("/liana.v1.Graph/Unknown"); got != auth.Admin {
+		t.Errorf("an unknown method requires role %v, want admin", got)
+	}
+}
+
+func TestIncompleteMethodPolicyIsRejected(t *testing.T) {
+	for name, policy := range map[string]*pb.MethodPolicy{
+		"no option": nil,
+		"no role":   {RequestClass: pb.MethodPolicy_OTHER},
+		"no class":  {Role: pb.MethodPolicy_ADMIN},
+	} {
+		t.Run(name, func(t *testing.T) {
+			source := protodesc.ToFileDescriptorProto(pb.File_liana_v1_auth_proto)
+			method := source.Service[0].Method[0]
+			method.Options = nil
+			if policy != nil {
+				method.Options = &descriptorpb.MethodOptions{}
+				proto.SetExtension(method.Options, pb.E_Policy, policy)
+			}
+			file, err := protodesc.NewFile(source, protoregistry.GlobalFiles)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var files protoregistry.Files
+			if err := files.RegisterFile(file); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := loadMethodTable(&files); err == nil || !strings.Contains(err.Error(), method.GetName()) {
+				t.Errorf("got %v, want an error that names %s", err, method.GetName())
+			}
+		})
+	}
+}
+
+func newTestInterceptor(t testing.TB, cfg Config, metrics *callMetrics) *interceptor {
+	t.Helper()
+	c, err := newInterceptor(cfg, slog.New(slog.DiscardHandler), metrics)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
