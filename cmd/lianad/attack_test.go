@@ -207,9 +207,10 @@ func (f *fortress) forgers(t *testing.T) {
 			}
 		}
 	}
-	if log := f.stderr.String(); !strings.Contains(log, "a connection was refused") || !strings.Contains(log, "from=127.0.0.1:") {
-		t.Error("the log does not tell who was refused at the peer port")
-	}
+	waitFor(t, "the node logs the rejected peer", func() bool {
+		log := f.stderr.String()
+		return strings.Contains(log, "a connection was refused") && strings.Contains(log, "from=127.0.0.1:")
+	})
 	// A node's certificate opens the port, and noise behind it does no harm.
 	conf := f.a.clientConfig("node")
 	conf.ServerName = "liana-node"

@@ -34,12 +34,7 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 
 func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 	testenv.Integration(t)
-	board, err := newSwitchboard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(board.close)
-	f := &fleet{t: t, board: board}
+	f := newEmptyCluster(t)
 	first := f.add("--replication", "3", "--shards", "2")
 	wantBootstrapping(t, first.daemon())
 	wantBootstrapping(t, f.join().daemon())

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -235,9 +237,10 @@ func TestAnswersWithACacheAreThoseOfTheStorage(t *testing.T) {
 		}
 		askBoth(t, d, s.randomQuestion(r), s.token())
 	}
-	if hits := server.stat("keyspace_hits"); hits < 1000 {
-		t.Errorf("Redis had %d keys that were asked for", hits)
-	}
+	waitFor(t, "Redis has 1,000 hits", func() bool {
+		askBoth(t, d, s.randomQuestion(r), s.token())
+		return server.stat("keyspace_hits") >= 1000
+	})
 	d.signal(syscall.SIGTERM)
 	d.wantEnd(exitOK)
 }
@@ -247,6 +250,15 @@ func TestAnswersWithACacheAreThoseOfTheStorage(t *testing.T) {
 func ask(t *testing.T, ds []*daemon, r *rand.Rand, s *seen, length time.Duration) {
 	t.Helper()
 	for end := time.Now().Add(length); time.Now().Before(end); {
+		runWorkloadSteps(t, ds, r, s, 1)
+	}
+}
+
+// runWorkloadSteps sends random writes and reads to random nodes. It fails the test if a request
+// fails or a cached result differs from storage.
+func runWorkloadSteps(t *testing.T, ds []*daemon, r *rand.Rand, s *seen, steps int) {
+	t.Helper()
+	for range steps {
 		if r.Intn(4) == 0 {
 			ds[r.Intn(len(ds))].randomWrite(r, s)
 		}
@@ -291,9 +303,13 @@ func TestARedisThatFailsFailsNoCall(t *testing.T) {
 		all := strings.Join(d.overviewOf(t).GetWarnings(), "\n")
 		return strings.Contains(all, "does not answer this gateway") && strings.Contains(all, "does not take the changes")
 	})
-	if warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{}); err != nil || warm.GetWarm() > 0 || warm.GetHot() == 0 {
-		t.Errorf("warmed without Redis: %v, %v", warm, err)
-	}
+	d.readUntil("WarmCache finds hot keys", func() bool {
+		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{})
+		if err != nil || warm.GetWarm() > 0 {
+			t.Fatalf("WarmCache without Redis: got %v, %v; want no warmed keys", warm, err)
+		}
+		return warm.GetHot() > 0
+	})
 	if _, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)}); reason(err) != "CACHE_UNAVAILABLE" {
 		t.Errorf("dropped without Redis: %v", err)
 	}
@@ -337,11 +353,24 @@ func TestThreeNodesShareACache(t *testing.T) {
 	gateway := f.add("--join", f.places[0].peer, "--roles", "gateway")
 	ds := []*daemon{f.node(0), f.node(1), f.node(2), gateway.daemon()}
 	r, s := rand.New(rand.NewSource(5)), &seen{t: t}
-	ask(t, ds, r, s, 10*time.Second)
-	if hits := server.stat("keyspace_hits"); hits < 500 {
-		t.Errorf("Redis had %d keys that were asked for", hits)
+	runWorkloadSteps(t, ds, r, s, 400)
+	waitFor(t, "Redis has 500 hits", func() bool {
+		runWorkloadSteps(t, ds, r, s, 10)
+		return server.stat("keyspace_hits") >= 500
+	})
+	operate(t, server, gateway.daemon())
+	for _, stat := range []string{
+		"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit audit_matches_total",
+	} {
+		gateway.daemon().readUntil(stat+" is positive", func() bool {
+			runWorkloadSteps(t, ds, r, s, 10)
+			totals, nodes := gateway.daemon().clusterCacheStats()
+			if n := totals["audit audit_mismatches_total"]; n > 0 {
+				t.Fatalf("the auditor found %v entries that differ from storage", n)
+			}
+			return nodes == len(f.places) && totals[stat] > 0
+		})
 	}
-	operate(t, server, gateway.daemon(), len(f.places))
 	// The feeders of new leaders go on where those of the old ones were.
 	at := f.leaderOfMost()
 	f.places[at].down().signal(syscall.SIGTERM)
@@ -354,28 +383,56 @@ func TestThreeNodesShareACache(t *testing.T) {
 		}
 		return err == nil
 	})
-	ask(t, ds, r, s, 5*time.Second)
+	hits := ds[0].figure("redis", "hits_total", "")
+	runWorkloadSteps(t, ds, r, s, 200)
+	waitFor(t, "Redis serves reads after the failover", func() bool {
+		runWorkloadSteps(t, ds, r, s, 10)
+		return ds[0].figure("redis", "hits_total", "") > hits
+	})
 }
 
-// operate does what operators do with the caches of a cluster of so many nodes.
-func operate(t *testing.T, server *redisServer, d *daemon, nodes int) {
-	t.Helper()
-	hot, err := d.cache.ListHotKeys(testCtx(t), &pb.ListHotKeysRequest{Limit: 10})
-	if err != nil || len(hot.GetKeys()) != 10 || len(hot.GetUnreachableNodes()) > 0 || hot.GetKeys()[0].GetReads() < hot.GetKeys()[9].GetReads() {
-		t.Errorf("hot keys: %v, %v", hot, err)
+// readUntil sends batch reads of all notes until a condition holds. Hot key counts are sampled and
+// halve every second, so a key stays hot only while it is being read.
+func (d *daemon) readUntil(what string, condition func() bool) {
+	d.t.Helper()
+	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
+	for id := range uint64(askNotes) {
+		req.Vertices = append(req.Vertices, note(id+1))
 	}
+	waitFor(d.t, what, func() bool {
+		for range 8 {
+			if _, err := d.graph.CountEdgesBatch(testCtx(d.t), req); err != nil {
+				d.t.Fatal(err)
+			}
+		}
+		return condition()
+	})
+}
+
+// operate lists the hot keys, warms an emptied Redis and invalidates a vertex.
+func operate(t *testing.T, server *redisServer, d *daemon) {
+	t.Helper()
+	d.readUntil("all nodes respond and 10 keys are hot", func() bool {
+		hot, err := d.cache.ListHotKeys(testCtx(t), &pb.ListHotKeysRequest{Limit: 10})
+		keys := hot.GetKeys()
+		byReadsDescending := func(a, b *pb.HotKey) int { return cmp.Compare(b.GetReads(), a.GetReads()) }
+		if err != nil || len(keys) > 10 || !slices.IsSortedFunc(keys, byReadsDescending) {
+			t.Fatalf("ListHotKeys: got %v, %v; want at most 10 keys, hottest first", hot, err)
+		}
+		return len(keys) == 10 && len(hot.GetUnreachableNodes()) == 0
+	})
 	c := server.client()
 	defer c.Close()
 	if err := c.FlushDB(testCtx(t)).Err(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "Redis is filled again", func() bool {
+	d.readUntil("WarmCache fills Redis", func() bool {
 		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{Top: 20})
-		if err != nil || warm.GetWarm() > warm.GetHot() || warm.GetHot() == 0 {
+		if err != nil || warm.GetWarm() > warm.GetHot() {
 			t.Fatalf("warm: %v, %v", warm, err)
 		}
 		n, err := c.DBSize(testCtx(t)).Result()
-		return err == nil && n > 4096 // each slot's p, and entries
+		return err == nil && warm.GetWarm() > 0 && n > 4096 // each slot's p, and entries
 	})
 	waitFor(t, "a note is dropped", func() bool {
 		_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})
@@ -384,24 +441,22 @@ func operate(t *testing.T, server *redisServer, d *daemon, nodes int) {
 		}
 		return err == nil
 	})
-	stats, err := d.cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
-	if err != nil || len(stats.GetNodes()) != nodes || len(stats.GetUnreachableNodes()) > 0 {
-		t.Fatalf("stats: %v, %v", stats, err)
+}
+
+// clusterCacheStats returns the cache stats by "<tier> <name>", summed over the nodes that responded.
+func (d *daemon) clusterCacheStats() (totals map[string]float64, nodes int) {
+	d.t.Helper()
+	resp, err := d.cache.GetCacheStats(testCtx(d.t), &pb.GetCacheStatsRequest{})
+	if err != nil {
+		d.t.Fatal(err)
 	}
-	sum := map[string]float64{}
-	for _, n := range stats.GetNodes() {
-		for _, f := range n.GetStats() {
-			sum[f.GetTier()+" "+f.GetName()] += f.GetValue()
+	totals = map[string]float64{}
+	for _, n := range resp.GetNodes() {
+		for _, stat := range n.GetStats() {
+			totals[stat.GetTier()+" "+stat.GetName()] += stat.GetValue()
 		}
 	}
-	for _, name := range []string{"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit audit_matches_total"} {
-		if sum[name] == 0 {
-			t.Errorf("no %s: %v", name, sum)
-		}
-	}
-	if sum["audit audit_mismatches_total"] > 0 {
-		t.Errorf("the auditor found %v wrong entries", sum["audit audit_mismatches_total"])
-	}
+	return totals, len(resp.GetNodes())
 }
 
 // Without a token an answer is never older than the bound: what was acknowledged a second
@@ -415,10 +470,16 @@ func TestAnswersAreWithinTheBound(t *testing.T) {
 		likes uint64
 	}
 	steps := []step{{time.Now(), 0}} // at least so many likes from then on
-	read, stop := make(chan step), time.Now().Add(6*time.Second)
+	read := make(chan step)
+	var stop atomic.Bool
+	defer func() {
+		stop.Store(true)
+		for range read {
+		}
+	}()
 	go func() {
 		defer close(read)
-		for time.Now().Before(stop) {
+		for !stop.Load() {
 			asked := time.Now()
 			resp, err := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: note(1), Type: "like", Direction: pb.Direction_IN})
 			if err != nil {
@@ -434,9 +495,6 @@ func TestAnswersAreWithinTheBound(t *testing.T) {
 		select {
 		case got, more := <-read:
 			if !more {
-				if n < 20 {
-					t.Errorf("%d likes", n)
-				}
 				return
 			}
 			least := uint64(0)
@@ -447,6 +505,9 @@ func TestAnswersAreWithinTheBound(t *testing.T) {
 			}
 			if got.likes < least {
 				t.Fatalf("%d likes, %d were acknowledged more than a second before", got.likes, least)
+			}
+			if least >= 50 && got.at.Sub(steps[0].at) > 3*staleness {
+				return
 			}
 		case <-write.C:
 			f.node(int(n%3)).add(n, 1)

@@ -3,9 +3,7 @@ package main
 import (
 	"context"
 	"math/rand"
-	"os"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -45,7 +43,7 @@ func TestShardsFailOver(t *testing.T) {
 	f := newTrio(t)
 	at := f.leaderOfMost()
 	f.node(at).add(1, 1)
-	f.node(at).signal(syscall.SIGKILL)
+	f.places[at].kill()
 	begun := time.Now()
 	other := f.node((at + 1) % 3)
 	for i := range uint64(40) { // over all shards
@@ -73,7 +71,7 @@ func TestShardsFailOver(t *testing.T) {
 // were one copy of it.
 func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
 	length := time.Minute
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		length = 10 * time.Minute
 	}
 	rng := rand.New(rand.NewSource(seedOf(t, time.Now().UnixNano())))
@@ -91,10 +89,14 @@ func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
 		wg.Go(func() { l.run(t, f, r, stop) })
 	}
 	f.torment(rng, time.Now().Add(length))
+	const minOps = 500
+	for deadline := time.Now().Add(2 * time.Minute); h.len() < minOps && time.Now().Before(deadline); {
+		f.torment(rng, time.Now().Add(time.Second))
+	}
 	close(stop)
 	wg.Wait()
 	f.settled()
-	h.verify(t, 500)
+	h.verify(t, minOps)
 	verifyLedgers(f, ledgers)
 	f.converged()
 }

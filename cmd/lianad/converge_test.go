@@ -178,7 +178,7 @@ func (f *fleet) repairedUnderLoad() {
 	var writer sync.WaitGroup
 	likes := uint64(0)
 	writer.Go(func() {
-		for ctx := testCtx(t); !stop.Load(); likes++ {
+		for ctx := testCtx(t); likes == 0 || !stop.Load(); likes++ {
 			for ctx.Err() == nil {
 				if _, err := f.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)}); err == nil {
 					break

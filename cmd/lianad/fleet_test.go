@@ -52,18 +52,24 @@ func newFleet(t *testing.T, nodes int, more ...string) *fleet {
 func newFleetOf(t *testing.T, nodes, replication int, more ...string) *fleet {
 	t.Helper()
 	testenv.Integration(t)
-	board, err := newSwitchboard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(board.close)
-	f := &fleet{t: t, board: board, more: more}
+	f := newEmptyCluster(t, more...)
 	f.add("--replication", fmt.Sprint(replication), "--shards", "4")
 	for range nodes - 1 {
 		f.join()
 	}
 	f.settled()
 	return f
+}
+
+// newEmptyCluster returns a cluster without nodes. args apply to every node that is added.
+func newEmptyCluster(t *testing.T, args ...string) *fleet {
+	t.Helper()
+	board, err := newSwitchboard()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(board.close)
+	return &fleet{t: t, board: board, more: args}
 }
 
 // newTrio is a cluster of three.
@@ -202,7 +208,7 @@ func (f *fleet) overview() *pb.GetClusterResponse {
 func (f *fleet) settled() {
 	f.t.Helper()
 	var last *pb.GetClusterResponse
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if last = f.look(); atRest(last) {
 			for _, p := range f.places {
 				p.mu.Lock()

@@ -109,6 +109,12 @@ func (h *history) run(f *fleet, client int, rng *rand.Rand, stop <-chan struct{}
 	}
 }
 
+func (h *history) len() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.ops)
+}
+
 func (h *history) record(client int, in opInput, d *daemon) {
 	var p peer.Peer
 	begun := time.Now()

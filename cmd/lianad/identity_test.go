@@ -115,8 +115,11 @@ func writeOver(t *testing.T, path string, b []byte) {
 // CASES 44: flags of the founding that are left over, on nodes with data, without, and on
 // one whose data was lost, found no other cluster.
 func TestFlagsLeftOverFoundNoOtherCluster(t *testing.T) {
+	t.Parallel() // The test mostly waits.
 	f := newTrio(t)
 	f.node(0).add(1, 1)
+	dir := filepath.Join(t.TempDir(), "data")
+	lost := launch(t, startArgs(dir, "--replication", "3", "--join", "127.0.0.1:1,127.0.0.1:2")...)
 	id := f.overview().GetClusterId()
 	all := strings.Join([]string{f.places[0].peer, f.places[1].peer, f.places[2].peer}, ",")
 	f.stopAll()
@@ -159,14 +162,12 @@ func TestFlagsLeftOverFoundNoOtherCluster(t *testing.T) {
 	}
 
 	// And where nobody answers, none is made.
-	dir := filepath.Join(t.TempDir(), "data")
-	lost := launch(t, startArgs(dir, "--replication", "3", "--join", "127.0.0.1:1,127.0.0.1:2")...)
 	select {
 	case line := <-lost.lines:
 		t.Errorf("without anybody to join: %q", line)
-	case <-time.After(2 * time.Second):
+	default:
 	}
-	lost.signal(syscall.SIGKILL)
+	_ = lost.cmd.Process.Kill() // It may have given up already.
 	lost.wait()
 	if _, err := os.Stat(filepath.Join(dir, "LIANA")); err == nil {
 		t.Error("it has made itself an identity")
@@ -185,6 +186,7 @@ func (d *daemon) overviewOf(t *testing.T) *pb.GetClusterResponse {
 // RULES 11, A8: a node whose data was wiped, under its old address, gives nobody a
 // majority that was not there.
 func TestAWipedNodeGivesNoMajority(t *testing.T) {
+	t.Parallel() // The test mostly waits.
 	f := newTrio(t)
 	for i := range uint64(30) {
 		f.node(0).add(i+1, i%3+1)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"math/rand"
-	"os"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -124,7 +123,7 @@ func (d *daemon) check() {
 // they are repeated across restarts, and the audit is clean.
 func TestKillsLoseNothingThatWasAcknowledged(t *testing.T) {
 	kills := 10
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		kills = 200
 	}
 	dir := filepath.Join(t.TempDir(), "data")

@@ -269,24 +269,26 @@ func linearizableReadsShareRounds(t *testing.T, f *fleet) {
 		t.Fatal(err)
 	}
 	one := time.Since(first)
-	begun := time.Now()
-	var wg sync.WaitGroup
-	for range readers {
-		wg.Go(func() {
-			if got, err := tr.read(testCtx(t), f.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil || got != 1 {
-				t.Errorf("read %d, %v", got, err)
-			}
-		})
-	}
-	wg.Wait()
-	took := time.Since(begun)
-	t.Logf("one read took %v, %d at once %v", one, readers, took)
-	if took < 2*delay {
-		t.Errorf("%d reads took %v: nobody was asked", readers, took)
-	}
-	if took > readers*delay/4 {
-		t.Errorf("%d reads took %v: they did not share rounds", readers, took)
-	}
+	want := tr.last(time.Now()).value
+	// A busy machine can slow down one attempt, but with one round per read every attempt is too slow.
+	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
+		begun := time.Now()
+		var wg sync.WaitGroup
+		for range readers {
+			wg.Go(func() {
+				if got, err := tr.read(testCtx(t), f.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil || got != want {
+					t.Errorf("got %d, %v; want %d", got, err, want)
+				}
+			})
+		}
+		wg.Wait()
+		took := time.Since(begun)
+		t.Logf("one read took %v, and %d concurrent reads took %v", one, readers, took)
+		if took < 2*delay {
+			t.Errorf("%d reads took %v, want at least one network round trip", readers, took)
+		}
+		return took <= readers*delay/4
+	})
 }
 
 // A leader that stood still wakes as one among others, and does not know it yet. It

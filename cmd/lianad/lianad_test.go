@@ -2,9 +2,7 @@ package main
 
 import (
 	"encoding/json"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -43,7 +40,7 @@ func TestItServesStopsAndServesAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{"/healthz": "ok", "/readyz": `"ready":true`, "/metrics": `liana_store_disk_bytes{store="log"}`} {
-		if body := httpGet(t, d, path); !strings.Contains(body, want) {
+		if body := d.get(path); !strings.Contains(body, want) {
 			t.Errorf("%s: %.300s", path, body)
 		}
 	}
@@ -68,21 +65,6 @@ func TestItServesStopsAndServesAgain(t *testing.T) {
 	}
 	d.signal(syscall.SIGINT)
 	d.wantEnd(exitOK)
-}
-
-func httpGet(t *testing.T, d *daemon, path string) string {
-	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := client.Get("http://" + d.ready["http"] + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
 }
 
 // Who reads the log as JSON meets nothing else in it, whatever gRPC has to say.
@@ -230,7 +212,7 @@ func TestAStopAnswersWritesAndEndsStreams(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(100 * time.Millisecond)
+	waitFor(t, "all writers are running", func() bool { return d.countIn(2) == 16 })
 	d.signal(syscall.SIGTERM)
 	_, err = idle.Recv()
 	if status.Code(err) != codes.Unavailable || reason(err) != "STOPPING" {
@@ -241,21 +223,12 @@ func TestAStopAnswersWritesAndEndsStreams(t *testing.T) {
 }
 
 func reason(err error) string {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.Reason
-		}
-	}
-	return ""
+	r, _ := reasonOf(err)
+	return r
 }
 
 func TestASecondSignalEndsItAtOnce(t *testing.T) {
-	board, err := newSwitchboard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(board.close)
-	f := &fleet{t: t, board: board}
+	f := newEmptyCluster(t)
 	f.add()
 	d := f.node(0)
 	idle, err := d.graph.StreamMutations(testCtx(t))
@@ -283,10 +256,14 @@ func TestASecondSignalEndsItAtOnce(t *testing.T) {
 }
 
 func TestASignalHeardTwiceMeansOneStop(t *testing.T) {
-	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
-	d.signal(syscall.SIGTERM)
-	d.signal(syscall.SIGINT) // the kernel makes one of two that are the same
-	d.wantEnd(exitOK)
+	// A busy machine can deliver the signals too far apart, so the test retries.
+	// TestSuperviseBoundsTheShutdown checks the exact timing.
+	waitFor(t, "two simultaneous signals cause a graceful shutdown", func() bool {
+		d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
+		d.signal(syscall.SIGTERM)
+		_ = d.cmd.Process.Signal(syscall.SIGINT) // The kernel would merge two identical signals.
+		return d.wait() == exitOK
+	})
 }
 
 func TestAFullDiskRefusesWritesOnly(t *testing.T) {
@@ -311,7 +288,7 @@ func TestAFullDiskRefusesWritesOnly(t *testing.T) {
 	if n := d.countIn(1); n != 1 {
 		t.Errorf("count %d", n)
 	}
-	if body := httpGet(t, d, "/metrics"); !strings.Contains(body, "liana_disk_writes_rejected 2") {
+	if body := d.get("/metrics"); !strings.Contains(body, "liana_disk_writes_rejected 2") {
 		t.Error("the metric does not tell")
 	}
 }

@@ -26,7 +26,7 @@ import (
 func (f *fleet) await(what string, wanted func(*pb.GetClusterResponse) bool) *pb.GetClusterResponse {
 	f.t.Helper()
 	var last *pb.GetClusterResponse
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if last = f.look(); last != nil && wanted(last) {
 			return last
 		}
@@ -76,6 +76,7 @@ func remarked(a *pb.GetClusterResponse, text string) bool {
 // A node that stays away is replaced after the delay, by itself; before, the cluster
 // says when.
 func TestALostNodeIsReplacedAfterTheDelay(t *testing.T) {
+	t.Parallel() // The test mostly waits.
 	conf := testenv.WriteFile(t, "liana.yaml", "cluster:\n  dead_after: 12s\n")
 	f := newTrio(t, "--config", conf)
 	for i := range uint64(50) {

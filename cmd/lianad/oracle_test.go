@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"math/rand"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -99,6 +98,11 @@ func (o *cacheOracle) run(length time.Duration, faults ...[]redisNemesis) {
 	o.used("at the beginning", 100)
 	o.torment(rng, length, faults)
 	o.used("after all faults", 500)
+	// These events are sampled or depend on the read rate, so a slow machine needs more time for them.
+	for _, stat := range [][3]string{{"memory", "hits_total"}, {"redis", "misses_total", "stale"}, {"audit", "audit_matches_total"}} {
+		isPositive := func(d *daemon) bool { return d.figure(stat[0], stat[1], stat[2]) > 0 }
+		waitFor(o.t, fmt.Sprint(stat, " is positive"), func() bool { return !o.running() || slices.ContainsFunc(o.gateways, isPositive) })
+	}
 	close(o.stop)
 	o.clients.Wait()
 	if o.t.Failed() {
@@ -195,7 +199,7 @@ func (o *cacheOracle) tell() {
 
 // tormentFor is for how long faults strike.
 func tormentFor() time.Duration {
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		return 4 * time.Minute
 	}
 	return 15 * time.Second

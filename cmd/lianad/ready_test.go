@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"os"
 	"regexp"
 	"sync"
 	"testing"
@@ -198,7 +197,7 @@ func (f *fleet) applied() map[uint32]uint64 {
 // A replica serves once it has what was applied when its node was started.
 func TestCase39_ANodeIsReadyWhenItHasTheData(t *testing.T) {
 	likes := uint64(1_000)
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		likes = 20_000
 	}
 	f := newTrio(t)

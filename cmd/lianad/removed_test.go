@@ -25,7 +25,7 @@ func leaders(a *pb.GetClusterResponse) map[uint32]string {
 // back as another node.
 func TestCase22_ANodeRemovedWhileItWasCutOffUpsetsNothing(t *testing.T) {
 	watched := 10 * time.Second
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		watched = time.Minute
 	}
 	f := newFleet(t, 4)

@@ -63,7 +63,7 @@ func TestClientsOfRedis(t *testing.T) {
 	})
 	t.Run("redis-cli --pipe", func(t *testing.T) {
 		n := 100_000
-		if os.Getenv("LIANA_LONG") != "" {
+		if long() {
 			n = 1_000_000
 		}
 		out := tool(t, addr, strings.Repeat("*2\r\n$4\r\nINCR\r\n$4\r\npipe\r\n", n), "redis-cli", "--pipe")
@@ -95,6 +95,7 @@ func TestClientsOfRedis(t *testing.T) {
 		if m, err := c.HGetAll(ctx, "note:7").Result(); err != nil || m["views"] != "2" {
 			t.Error(m, err)
 		}
+		start := time.Now()
 		cmds, err := c.TxPipelined(ctx, func(p redis.Pipeliner) error {
 			p.Incr(ctx, "go")
 			p.Expire(ctx, "go", time.Hour)
@@ -103,7 +104,7 @@ func TestClientsOfRedis(t *testing.T) {
 		if err != nil || cmds[0].(*redis.IntCmd).Val() != 6 {
 			t.Error(cmds, err)
 		}
-		if ttl, err := c.TTL(ctx, "go").Result(); err != nil || ttl != time.Hour {
+		if ttl, err := c.TTL(ctx, "go").Result(); err != nil || ttl > time.Hour || ttl < (time.Hour-time.Since(start)).Round(time.Second) {
 			t.Error(ttl, err)
 		}
 		cmds, err = c.Pipelined(ctx, func(p redis.Pipeliner) error {
@@ -239,8 +240,9 @@ func shareStore(t *testing.T, f *fleet) {
 // tally is a writer of one key that knows what was acknowledged.
 type tally struct {
 	key              string
-	least, most      int64 // what the key may hold
-	connection, told int   // outcomes that are not known: by a connection that ended, and by an error
+	progress         atomic.Int64 // acknowledged increments; safe to read while the writer runs
+	least, most      int64        // what the key may hold
+	connection, told int          // outcomes that are not known: by a connection that ended, and by an error
 }
 
 // run increments in pipelines until stop is closed and something was acknowledged; the node that it
@@ -255,9 +257,7 @@ func (w *tally) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) er
 	for {
 		select {
 		case <-stop:
-			if w.least > 0 {
-				return nil
-			}
+			return nil
 		default:
 		}
 		if c == nil {
@@ -284,6 +284,15 @@ func (w *tally) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) er
 	}
 }
 
+// waitForProgress waits until every writer has completed several more pipelines.
+func waitForProgress(t *testing.T, writers []tally) {
+	t.Helper()
+	for i := range writers {
+		want := writers[i].progress.Load() + 60
+		waitFor(t, writers[i].key+" is incremented", func() bool { return t.Failed() || writers[i].progress.Load() >= want })
+	}
+}
+
 func (w *tally) replies(c *respClient, n int) error {
 	last := int64(0)
 	for range n {
@@ -299,6 +308,7 @@ func (w *tally) replies(c *respClient, n int) error {
 			}
 			last = v
 			w.least++
+			w.progress.Add(1)
 		case r.prefix() == "UNKNOWNOUTCOME":
 			w.told++
 		case slices.Contains([]string{"TRYAGAIN", "REFUSED", "LOADING", "TIMEOUT"}, r.prefix()):
@@ -313,7 +323,7 @@ func (w *tally) replies(c *respClient, n int) error {
 // kill -9 under load: what was acknowledged is there, and what was refused is not.
 func TestRESPKillsLoseNothingThatWasAcknowledged(t *testing.T) {
 	kills := 4
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		kills = 100
 	}
 	dir := filepath.Join(t.TempDir(), "data")
@@ -342,7 +352,7 @@ func TestRESPKillsLoseNothingThatWasAcknowledged(t *testing.T) {
 		at := d.ready["resp"]
 		addr.Store(&at)
 	}
-	time.Sleep(100 * time.Millisecond)
+	waitForProgress(t, tallies)
 	close(stop)
 	wg.Wait()
 	total := int64(0)
@@ -374,10 +384,10 @@ func failOver(t *testing.T, f *fleet) {
 			}
 		})
 	}
-	time.Sleep(300 * time.Millisecond)
+	waitForProgress(t, tallies)
 	f.node(2).signal(syscall.SIGKILL)
 	f.node(2).wait()
-	time.Sleep(4 * time.Second)
+	waitForProgress(t, tallies)
 	close(stop)
 	wg.Wait()
 	told := 0

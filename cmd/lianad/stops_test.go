@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,11 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -94,7 +92,7 @@ func retryable(err error) bool {
 // neither, as it was acknowledged last, and counts are those of the edges.
 func TestCase21_BothEndsOrNeitherWhateverStops(t *testing.T) {
 	stops := 20
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		stops = 200
 	}
 	f := newTrio(t)

@@ -59,7 +59,7 @@ func soakDuration(t *testing.T) time.Duration {
 		}
 		return d
 	}
-	if os.Getenv("LIANA_LONG") != "" && os.Getenv("LIANA_SEED") == "" {
+	if long() && os.Getenv("LIANA_SEED") == "" {
 		return 30 * time.Minute
 	}
 	return 0

@@ -318,14 +318,15 @@ func TestKeysWithBracesBesideARedisCluster(t *testing.T) {
 	for _, s := range rc.servers {
 		one := s.client()
 		defer one.Close()
-		found := one.Keys(testCtx(t), "*").Val()
+		var found []string
+		waitFor(t, "the server holds its third of the 4,096 slot positions", func() bool {
+			found = one.Keys(testCtx(t), "*").Val()
+			return len(found) >= 1000
+		})
 		for _, key := range found {
 			if !ours.MatchString(key) {
 				t.Errorf("Redis has the key %q", key)
 			}
-		}
-		if len(found) < 1000 { // a third of the slots' positions
-			t.Errorf("a server has %d keys", len(found))
 		}
 	}
 }

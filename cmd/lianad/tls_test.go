@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -99,14 +100,10 @@ func (a *authority) file(name string) string { return filepath.Join(a.dir, name)
 // and its node comes back. One without a certificate, or of another authority, is not let
 // in, and its peer address says nothing to it.
 func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
+	t.Parallel() // The test mostly waits.
 	testenv.Integration(t)
 	a := newAuthority(t)
-	board, err := newSwitchboard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(board.close)
-	f := &fleet{t: t, board: board}
+	f := newEmptyCluster(t)
 	confs := []string{a.node("one"), a.node("two"), a.node("three")}
 	f.add("--replication", "3", "--config", confs[0])
 	for _, conf := range confs[1:] {
@@ -134,18 +131,22 @@ func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
 	}
 	f.converged()
 
+	var joining sync.WaitGroup
 	for name, conf := range map[string]string{
 		"without a certificate": testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
 		"of another authority":  newAuthority(t).node("stranger"),
 	} {
 		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", f.places[0].peer, "--config", conf)...)
-		select {
-		case line := <-p.lines:
-			t.Errorf("a node %s says %q", name, line)
-		case <-p.exited: // it gave up
-		case <-time.After(5 * time.Second):
-		}
+		joining.Go(func() {
+			select {
+			case line := <-p.lines:
+				t.Errorf("a node %s says %q", name, line)
+			case <-p.exited: // it gave up
+			case <-time.After(5 * time.Second):
+			}
+		})
 	}
+	joining.Wait()
 	if n := len(f.overview().GetNodes()); n != 3 {
 		t.Errorf("the cluster has %d nodes", n)
 	}

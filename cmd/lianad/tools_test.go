@@ -150,12 +150,7 @@ func (f *fleet) standStill(i int) {
 
 // A node obeys: its disk stands still, and its clock is the one that it is told.
 func TestFaultsReachANode(t *testing.T) {
-	board, err := newSwitchboard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(board.close)
-	f := &fleet{t: t, board: board}
+	f := newEmptyCluster(t)
 	f.add()
 	d := f.node(0)
 	d.add(1, 1)

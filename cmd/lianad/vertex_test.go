@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -68,7 +67,7 @@ func (d *daemon) oneLike(n int) {
 // job is at work. It goes on by itself, and each liker has one like less.
 func TestCase14_ADeletionGoesOnAfterKills(t *testing.T) {
 	fans := 20_000
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		fans = 1_000_000
 	}
 	const note = 7
@@ -134,7 +133,7 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	lost := f.leaderOfMost()
-	f.node(lost).signal(syscall.SIGKILL)
+	f.places[lost].kill()
 	d = f.node((lost + 1) % 3)
 	become := func(want pb.VertexState) {
 		t.Helper()

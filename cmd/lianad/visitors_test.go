@@ -8,7 +8,6 @@ import (
 	"math"
 	"math/rand"
 	"net/http"
-	"os"
 	"reflect"
 	"testing"
 	"time"
@@ -317,7 +316,7 @@ func replayed(t *testing.T, door string, want known, replay func(context.Context
 // comes in by one door is what the others show, and what the changes tell.
 func TestAllDoorsAreOneModel(t *testing.T) {
 	steps := 120
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		steps = 10_000
 	}
 	seed := seedOf(t, time.Now().UnixNano())

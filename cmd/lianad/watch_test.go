@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -207,7 +206,7 @@ func TestWatchAndStreamsTellTheState(t *testing.T) {
 	}
 	world := &redisWorld{f: f, servers: []*redisServer{server}}
 	watchFaults(t, f, world, rng)
-	if os.Getenv("LIANA_LONG") != "" {
+	if long() {
 		for range 40 {
 			all := redisNemeses()[:8] // the last evicts, and does not spare streams
 			all[rng.Intn(len(all))].strike(world, rng)
