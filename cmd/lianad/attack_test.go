@@ -31,43 +31,43 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// fortress is a node with TLS on every port, and keys.
-type fortress struct {
+// secureNode is a node with TLS on every port, and keys.
+type secureNode struct {
 	*daemon
-	t             *testing.T
-	a             *authority
-	conn          *grpc.ClientConn
-	admin, reader string
+	t                 *testing.T
+	ca                *testCA
+	conn              *grpc.ClientConn
+	adminKey, readKey string
 }
 
-func newFortress(t *testing.T) *fortress {
+func startSecureNode(t *testing.T) *secureNode {
 	t.Helper()
-	f := &fortress{t: t, a: newAuthority(t)}
-	f.a.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	f.a.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
-	conf, err := os.ReadFile(f.a.node("node"))
+	sn := &secureNode{t: t, ca: newTestCA(t)}
+	sn.ca.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	sn.ca.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
+	conf, err := os.ReadFile(sn.ca.nodeConfig("node"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n", conf, f.a.file("server.pem"), f.a.file("server.key")))
-	f.daemon = startDaemon(t, t.TempDir(), "--config", path)
-	f.conn = f.dial()
-	f.graph, f.counters, f.daemon.admin = pb.NewGraphClient(f.conn), pb.NewCountersClient(f.conn), pb.NewAdminClient(f.conn)
-	keys := pb.NewAuthClient(f.conn)
-	made, err := keys.CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
+	path := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n", conf, sn.ca.file("server.pem"), sn.ca.file("server.key")))
+	sn.daemon = startDaemon(t, t.TempDir(), "--config", path)
+	sn.conn = sn.dial()
+	sn.graph, sn.counters, sn.daemon.admin = pb.NewGraphClient(sn.conn), pb.NewCountersClient(sn.conn), pb.NewAdminClient(sn.conn)
+	keys := pb.NewAuthClient(sn.conn)
+	created, err := keys.CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.admin = made.GetSecret()
-	if made, err = keys.CreateKey(withKey(testCtx(t), f.admin), &pb.CreateKeyRequest{Name: "feed", Role: "read"}); err != nil {
+	sn.adminKey = created.GetSecret()
+	if created, err = keys.CreateKey(withKey(testCtx(t), sn.adminKey), &pb.CreateKeyRequest{Name: "feed", Role: "read"}); err != nil {
 		t.Fatal(err)
 	}
-	f.reader = made.GetSecret()
-	return f
+	sn.readKey = created.GetSecret()
+	return sn
 }
 
 // secure is the configuration of a client that shows a certificate, "" for none.
-func (a *authority) clientConfig(certificate string) *tls.Config {
+func (a *testCA) clientConfig(certificate string) *tls.Config {
 	a.t.Helper()
 	roots, err := auth.LoadCertPool(a.file("ca.pem"))
 	if err != nil {
@@ -84,23 +84,23 @@ func (a *authority) clientConfig(certificate string) *tls.Config {
 	return conf
 }
 
-func (f *fortress) dial() *grpc.ClientConn {
-	f.t.Helper()
-	conn, err := grpc.NewClient(f.ready["grpc"], grpc.WithTransportCredentials(credentials.NewTLS(f.a.clientConfig(""))))
+func (sn *secureNode) dial() *grpc.ClientConn {
+	sn.t.Helper()
+	conn, err := grpc.NewClient(sn.info["grpc"], grpc.WithTransportCredentials(credentials.NewTLS(sn.ca.clientConfig(""))))
 	if err != nil {
-		f.t.Fatal(err)
+		sn.t.Fatal(err)
 	}
-	f.t.Cleanup(func() { conn.Close() })
+	sn.t.Cleanup(func() { conn.Close() })
 	return conn
 }
 
-// refused sends bytes to a port and returns what comes back until the port hangs up, which
+// sendUntilClosed sends bytes to a port and returns what comes back until the port hangs up, which
 // it has to do by itself.
-func (f *fortress) refused(port string, conf *tls.Config, sent []byte) string {
-	f.t.Helper()
-	raw, err := net.Dial("tcp", f.ready[port])
+func (sn *secureNode) sendUntilClosed(port string, conf *tls.Config, sent []byte) string {
+	sn.t.Helper()
+	raw, err := net.Dial("tcp", sn.info[port])
 	if err != nil {
-		f.t.Fatal(err)
+		sn.t.Fatal(err)
 	}
 	defer raw.Close()
 	_ = raw.SetDeadline(time.Now().Add(30 * time.Second))
@@ -111,22 +111,22 @@ func (f *fortress) refused(port string, conf *tls.Config, sent []byte) string {
 	_, _ = conn.Write(sent) // it may have hung up
 	got, err := io.ReadAll(conn)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		f.t.Errorf("%s: after %.40q it stays open", port, sent)
+		sn.t.Errorf("%s: after %.40q it stays open", port, sent)
 	}
 	return string(got)
 }
 
-// memory is what the process has resident, in bytes.
-func (f *fortress) memory() int64 {
-	f.t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", f.cmd.Process.Pid))
+// residentBytes is what the process has resident, in bytes.
+func (sn *secureNode) residentBytes() int64 {
+	sn.t.Helper()
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", sn.cmd.Process.Pid))
 	if err != nil {
-		f.t.Skip("no /proc: ", err)
+		sn.t.Skip("no /proc: ", err)
 	}
 	_, rest, _ := strings.Cut(string(text), "VmRSS:")
 	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 	if err != nil {
-		f.t.Fatal(err)
+		sn.t.Fatal(err)
 	}
 	return kib << 10
 }
@@ -134,94 +134,94 @@ func (f *fortress) memory() int64 {
 // CASES 47, and whatever else comes along on a port: nobody gets in without a key or a
 // node's certificate, nothing is changed, and the node goes on.
 func TestAttacksOnEveryPort(t *testing.T) {
-	f := newFortress(t)
-	ops := withKey(testCtx(t), f.admin)
-	if _, err := f.counters.Set(ops, &pb.SetCounterRequest{Counter: &pb.CounterRef{Key: "k"}, Value: 7}); err != nil {
+	sn := startSecureNode(t)
+	ops := withKey(testCtx(t), sn.adminKey)
+	if _, err := sn.counters.Set(ops, &pb.SetCounterRequest{Counter: &pb.CounterRef{Key: "k"}, Value: 7}); err != nil {
 		t.Fatal(err)
 	}
-	before := f.memory()
-	t.Run("no credentials and the wrong role", f.strangers)
-	t.Run("forged messages of nodes", f.forgers)
-	t.Run("random bytes", f.noise)
-	t.Run("oversized and slow", f.bulk)
-	t.Run("idle connections", f.idlers)
+	before := sn.residentBytes()
+	t.Run("no credentials and the wrong role", sn.testUnauthorized)
+	t.Run("forged messages of nodes", sn.testForgedPeers)
+	t.Run("random bytes", sn.testRandomBytes)
+	t.Run("oversized and slow", sn.testOversizedRequests)
+	t.Run("idle connections", sn.testIdleConnections)
 	bound := int64(256 << 20)
-	if long() { // what 10,000 connections took is not given back at once
+	if isLongRun() { // what 10,000 connections took is not given back at once
 		bound *= 2
 	}
-	if grown := f.memory() - before; grown > bound {
+	if grown := sn.residentBytes() - before; grown > bound {
 		t.Errorf("the process has grown by %d MiB", grown>>20)
 	}
-	got, err := f.counters.Get(ops, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}})
+	got, err := sn.counters.Get(ops, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}})
 	if err != nil || len(got.GetCounters()) != 1 || got.GetCounters()[0].GetValue() != 7 {
 		t.Errorf("the counter: %v, %v", got, err)
 	}
-	if log := f.stderr.String(); strings.Contains(log, f.admin) || strings.Contains(log, f.reader) {
+	if log := sn.stderr.String(); strings.Contains(log, sn.adminKey) || strings.Contains(log, sn.readKey) {
 		t.Error("the log tells a key")
 	}
 }
 
-func (f *fortress) strangers(t *testing.T) {
+func (sn *secureNode) testUnauthorized(t *testing.T) {
 	incr := func(ctx context.Context) error {
-		_, err := f.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}})
+		_, err := sn.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}})
 		return err
 	}
 	if err := incr(testCtx(t)); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("without a key: %v", err)
 	}
-	if err := incr(withKey(testCtx(t), f.reader)); status.Code(err) != codes.PermissionDenied {
+	if err := incr(withKey(testCtx(t), sn.readKey)); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("with a reader's key: %v", err)
 	}
 	const request = "%s HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
 	for what, want := range map[string]string{
 		"GET /metrics": "401", "GET /debug/pprof/heap": "401", "GET /v1/schema": "401", "POST /v1/counters:incr": "40",
 	} {
-		if got := f.refused("http", f.a.clientConfig(""), fmt.Appendf(nil, request, what, 2, "{}")); !strings.HasPrefix(got, "HTTP/1.1 "+want) {
+		if got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), fmt.Appendf(nil, request, what, 2, "{}")); !strings.HasPrefix(got, "HTTP/1.1 "+want) {
 			t.Errorf("%s: %.200s", what, got)
 		}
 	}
-	if got := f.refused("resp", f.a.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+f.reader+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
+	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+sn.readKey+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
 		t.Errorf("the Redis port: %q", got)
 	}
-	if got := f.refused("resp", f.a.clientConfig(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
+	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
 		t.Errorf("a page of a browser: %q", got)
 	}
 	for _, port := range []string{"grpc", "http", "resp", "peer"} {
-		if got := f.refused(port, nil, []byte("PING\r\nINCRBY k 1\r\n")); strings.Contains(got, "PONG") || strings.Contains(got, ":8") {
+		if got := sn.sendUntilClosed(port, nil, []byte("PING\r\nINCRBY k 1\r\n")); strings.Contains(got, "PONG") || strings.Contains(got, ":8") {
 			t.Errorf("%s without TLS: %q", port, got)
 		}
 	}
 }
 
-// forgers know how nodes talk to each other. A client's certificate is of the same authority.
-func (f *fortress) forgers(t *testing.T) {
+// testForgedPeers know how nodes talk to each other. A client's certificate is of the same authority.
+func (sn *secureNode) testForgedPeers(t *testing.T) {
 	hello := append([]byte(shard.HandshakeMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	for _, sent := range [][]byte{hello, preface} {
-		for who, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": f.a.clientConfig(""), "a client": f.a.clientConfig("client")} {
+		for caller, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": sn.ca.clientConfig(""), "a client": sn.ca.clientConfig("client")} {
 			if conf != nil {
 				conf.ServerName = "liana-node"
 			}
-			if got := f.refused("peer", conf, sent); len(got) > 7 { // an alert of TLS
-				t.Errorf("%s is answered %q", who, got)
+			if got := sn.sendUntilClosed("peer", conf, sent); len(got) > 7 { // an alert of TLS
+				t.Errorf("%s is answered %q", caller, got)
 			}
 		}
 	}
 	waitFor(t, "the node logs the rejected peer", func() bool {
-		log := f.stderr.String()
+		log := sn.stderr.String()
 		return strings.Contains(log, "a connection was refused") && strings.Contains(log, "from=127.0.0.1:")
 	})
 	// A node's certificate opens the port, and noise behind it does no harm.
-	conf := f.a.clientConfig("node")
+	conf := sn.ca.clientConfig("node")
 	conf.ServerName = "liana-node"
 	junk := make([]byte, 4096)
 	_, _ = rand.Read(junk)
-	f.refused("peer", conf, append(bytes.Clone(hello), junk...))
+	sn.sendUntilClosed("peer", conf, append(bytes.Clone(hello), junk...))
 }
 
-func (f *fortress) noise(t *testing.T) {
+func (sn *secureNode) testRandomBytes(t *testing.T) {
 	rounds := 20
-	if long() {
+	if isLongRun() {
 		rounds = 1000
 	}
 	var wg sync.WaitGroup
@@ -230,23 +230,23 @@ func (f *fortress) noise(t *testing.T) {
 			for i := range rounds {
 				junk := make([]byte, 1+i*37%2000)
 				_, _ = rand.Read(junk)
-				conf := f.a.clientConfig("")
+				conf := sn.ca.clientConfig("")
 				if port == "peer" || i%2 == 0 {
 					conf = nil
 				}
 				// What may be the beginning of something is waited for: it ends with the sender.
-				f.throw(port, conf, junk)
+				sn.sendAndClose(port, conf, junk)
 			}
 		})
 	}
 	wg.Wait()
 }
 
-// throw sends bytes, waits a moment for an answer and hangs up.
-func (f *fortress) throw(port string, conf *tls.Config, sent []byte) {
-	raw, err := net.Dial("tcp", f.ready[port])
+// sendAndClose sends bytes, waits a moment for an answer and hangs up.
+func (sn *secureNode) sendAndClose(port string, conf *tls.Config, sent []byte) {
+	raw, err := net.Dial("tcp", sn.info[port])
 	if err != nil {
-		f.t.Error(err)
+		sn.t.Error(err)
 		return
 	}
 	defer raw.Close()
@@ -259,80 +259,80 @@ func (f *fortress) throw(port string, conf *tls.Config, sent []byte) {
 	_, _ = io.Copy(io.Discard, conn)
 }
 
-// bulk announces much and sends little, or slowly.
-func (f *fortress) bulk(t *testing.T) {
+// testOversizedRequests announces much and sends little, or slowly.
+func (sn *secureNode) testOversizedRequests(t *testing.T) {
 	big := &pb.AddEdgeRequest{Edge: like(1, 1)}
 	big.Edge.Properties = map[string]string{"k": strings.Repeat("x", 3<<20)}
 	for range 20 { // refused by their headers: none of it is decoded
-		if _, err := f.graph.AddEdge(testCtx(t), big); status.Code(err) != codes.Unauthenticated {
+		if _, err := sn.graph.AddEdge(testCtx(t), big); status.Code(err) != codes.Unauthenticated {
 			t.Fatalf("3 MiB without a key: %v", err)
 		}
 	}
-	got := f.refused("http", f.a.clientConfig(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
+	got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
 	if !strings.HasPrefix(got, "HTTP/1.1 401") {
 		t.Errorf("4 MB announced without a key: %.200s", got)
 	}
 	for _, sent := range []string{"*60000\r\n", "*2\r\n$1000000\r\n"} {
-		if got := f.refused("resp", f.a.clientConfig(""), []byte(sent)); !strings.Contains(got, "-ERR Protocol error") {
+		if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte(sent)); !strings.Contains(got, "-ERR Protocol error") {
 			t.Errorf("%q without a key: %q", sent, got)
 		}
 	}
-	if !long() {
+	if !isLongRun() {
 		return
 	}
-	began := time.Now()
+	start := time.Now()
 	var wg sync.WaitGroup
 	for _, port := range []string{"grpc", "http", "resp", "peer"} { // half a greeting, and nothing more
-		wg.Go(func() { f.refused(port, nil, []byte{22, 3, 1}) })
-		wg.Go(func() { f.refused(port, f.a.clientConfig("node"), nil) })
+		wg.Go(func() { sn.sendUntilClosed(port, nil, []byte{22, 3, 1}) })
+		wg.Go(func() { sn.sendUntilClosed(port, sn.ca.clientConfig("node"), nil) })
 	}
 	wg.Wait()
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("who says nothing is hung up on after %v", took)
+	if elapsed := time.Since(start); elapsed > 20*time.Second {
+		t.Errorf("who says nothing is hung up on after %v", elapsed)
 	}
 }
 
-// idlers hold connections while somebody with a key works.
-func (f *fortress) idlers(t *testing.T) {
+// testIdleConnections hold connections while somebody with a key works.
+func (sn *secureNode) testIdleConnections(t *testing.T) {
 	n, calls := 200, 300
-	if long() {
+	if isLongRun() {
 		n, calls = 10_000, 20_000
 	}
-	calm := f.p99(calls)
+	baseline := sn.p99(calls)
 	var conns []net.Conn
 	defer func() {
 		for _, c := range conns {
 			_ = c.Close()
 		}
 	}()
-	before, conf := f.memory(), f.a.clientConfig("")
+	before, conf := sn.residentBytes(), sn.ca.clientConfig("")
 	conf.NextProtos = []string{"h2"}
 	for i := range n {
 		port := []string{"grpc", "http", "resp", "peer"}[i%4]
-		c, err := net.DialTimeout("tcp", f.ready[port], 10*time.Second)
+		c, err := net.DialTimeout("tcp", sn.info[port], 10*time.Second)
 		if err != nil {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 		conns = append(conns, c)
 		if i%8 < 4 && port != "peer" { // half of them say who they are, and then nothing
-			if err := greet(c, conf, port); err != nil {
+			if err := handshake(c, conf, port); err != nil {
 				t.Fatalf("connection %d to %s: %v", i, port, err)
 			}
 		}
 	}
-	busy := f.p99(calls)
-	grown := f.memory() - before
-	t.Logf("%d idle connections: p99 %v, before %v; %d KiB each", n, busy, calm, grown>>10/int64(n))
+	busy := sn.p99(calls)
+	grown := sn.residentBytes() - before
+	t.Logf("%d idle connections: p99 %v, before %v; %d KiB each", n, busy, baseline, grown>>10/int64(n))
 	if grown > 64<<20+int64(n)*96<<10 {
 		t.Errorf("%d idle connections take %d MiB", n, grown>>20)
 	}
-	if long() && busy > 2*calm {
-		t.Errorf("p99 of the others: %v with %d idle connections, %v before", busy, n, calm)
+	if isLongRun() && busy > 2*baseline {
+		t.Errorf("p99 of the others: %v with %d idle connections, %v before", busy, n, baseline)
 	}
 }
 
-// greet makes a connection one of TLS, and of HTTP/2 where a port speaks that.
-func greet(c net.Conn, conf *tls.Config, port string) error {
+// handshake makes a connection one of TLS, and of HTTP/2 where a port speaks that.
+func handshake(c net.Conn, conf *tls.Config, port string) error {
 	s := tls.Client(c, conf)
 	if err := s.Handshake(); err != nil || port == "resp" {
 		return err
@@ -342,104 +342,104 @@ func greet(c net.Conn, conf *tls.Config, port string) error {
 }
 
 // p99 is the slowest of a hundred calls, by eight callers.
-func (f *fortress) p99(calls int) time.Duration {
-	took := make([]time.Duration, calls)
+func (sn *secureNode) p99(calls int) time.Duration {
+	elapsed := make([]time.Duration, calls)
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(calls); i = next.Add(1) - 1 {
 				ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-				began := time.Now()
-				if _, err := f.graph.HasEdge(withKey(ctx, f.reader), &pb.HasEdgeRequest{Src: like(1, 1).Src, Type: "like", Dst: like(1, 1).Dst}); err != nil {
-					f.t.Error(err)
+				start := time.Now()
+				if _, err := sn.graph.HasEdge(withKey(ctx, sn.readKey), &pb.HasEdgeRequest{Src: like(1, 1).Src, Type: "like", Dst: like(1, 1).Dst}); err != nil {
+					sn.t.Error(err)
 				}
-				took[i] = time.Since(began)
+				elapsed[i] = time.Since(start)
 				cancel()
 			}
 		})
 	}
 	wg.Wait()
-	slices.Sort(took)
-	return took[len(took)*99/100]
+	slices.Sort(elapsed)
+	return elapsed[len(elapsed)*99/100]
 }
 
 // A renewed certificate is shown without a restart, and half a change changes nothing.
 func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
-	f := newFortress(t)
-	shown := func(port string) string {
-		conn, err := tls.Dial("tcp", f.ready[port], f.a.clientConfig(""))
+	sn := startSecureNode(t)
+	servedCert := func(port string) string {
+		conn, err := tls.Dial("tcp", sn.info[port], sn.ca.clientConfig(""))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		return conn.ConnectionState().PeerCertificates[0].Subject.CommonName
 	}
-	if got := shown("http"); got != "server" {
+	if got := servedCert("http"); got != "server" {
 		t.Fatal(got)
 	}
-	f.a.issue("renewed", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	sn.ca.issue("renewed", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	replace := func(kind string) {
-		if err := os.Rename(f.a.file("renewed."+kind), f.a.file("server."+kind)); err != nil {
+		if err := os.Rename(sn.ca.file("renewed."+kind), sn.ca.file("server."+kind)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	replace("key")
-	for end := time.Now().Add(2 * time.Minute); !strings.Contains(f.stderr.String(), "failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
-		if got := shown("http"); got != "server" || time.Now().After(end) {
+	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(sn.stderr.String(), "failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
+		if got := servedCert("http"); got != "server" || time.Now().After(deadline) {
 			t.Fatalf("with half of the files changed: %s", got)
 		}
 	}
 	replace("pem")
 	for _, port := range []string{"grpc", "http", "resp"} {
-		for end := time.Now().Add(2 * time.Minute); shown(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
-			if time.Now().After(end) {
+		for deadline := time.Now().Add(2 * time.Minute); servedCert(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
+			if time.Now().After(deadline) {
 				t.Fatalf("%s shows the old certificate", port)
 			}
 		}
 	}
-	if got := f.asked(f.reader); got != codes.OK {
+	if got := sn.authCode(sn.readKey); got != codes.OK {
 		t.Errorf("a connection from before: %v", got)
 	}
-	conn, err := tls.Dial("tcp", f.ready["resp"], f.a.clientConfig(""))
+	conn, err := tls.Dial("tcp", sn.info["resp"], sn.ca.clientConfig(""))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	fmt.Fprintf(conn, "AUTH %s\r\nGET none\r\n", f.reader)
+	fmt.Fprintf(conn, "AUTH %s\r\nGET none\r\n", sn.readKey)
 	in := bufio.NewReader(conn)
 	if a, _ := in.ReadString('\n'); a != "+OK\r\n" {
 		t.Errorf("over TLS the Redis port answers %q", a)
 	}
 }
 
-func long() bool { return os.Getenv("LIANA_LONG") != "" }
+func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
 
 // Where an authority of clients is named, nobody talks to a port without its certificate.
-func TestClientsNeedACertificateWhereToldSo(t *testing.T) {
-	f := &fortress{t: t, a: newAuthority(t)}
-	f.a.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	f.a.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
-	other := newAuthority(t)
+func TestClientCARequiresClientCertificates(t *testing.T) {
+	sn := &secureNode{t: t, ca: newTestCA(t)}
+	sn.ca.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	sn.ca.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
+	other := newTestCA(t)
 	other.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
-	f.daemon = startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
-		f.a.file("server.pem"), f.a.file("server.key"), f.a.file("ca.pem"))))
-	stranger := f.a.clientConfig("")
+	sn.daemon = startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
+		sn.ca.file("server.pem"), sn.ca.file("server.key"), sn.ca.file("ca.pem"))))
+	untrusted := sn.ca.clientConfig("")
 	pair, err := tls.LoadX509KeyPair(other.file("client.pem"), other.file("client.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger.Certificates = []tls.Certificate{pair}
+	untrusted.Certificates = []tls.Certificate{pair}
 	for port, hello := range map[string]string{"http": "GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n", "resp": "PING\r\nQUIT\r\n", "grpc": ""} {
-		for who, conf := range map[string]*tls.Config{"no certificate": f.a.clientConfig(""), "another authority's": stranger} {
-			if got := f.refused(port, conf, []byte(hello)); got != "" {
-				t.Errorf("%s with %s: %q", port, who, got)
+		for caller, conf := range map[string]*tls.Config{"no certificate": sn.ca.clientConfig(""), "another authority's": untrusted} {
+			if got := sn.sendUntilClosed(port, conf, []byte(hello)); got != "" {
+				t.Errorf("%s with %s: %q", port, caller, got)
 			}
 		}
 		if hello == "" {
 			continue
 		}
-		if got := f.refused(port, f.a.clientConfig("client"), []byte(hello)); !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
+		if got := sn.sendUntilClosed(port, sn.ca.clientConfig("client"), []byte(hello)); !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
 			t.Errorf("%s with a client's certificate: %q", port, got)
 		}
 	}

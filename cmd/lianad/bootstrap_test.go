@@ -17,7 +17,7 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 		t.Errorf("/readyz: %s", body)
 	}
 	for _, command := range []string{"INCR k", "SET k 1", "DEL k"} {
-		reply, err := dialRESP(t, d.ready["resp"]).do(strings.Fields(command)...)
+		reply, err := dialRESP(t, d.info["resp"]).do(strings.Fields(command)...)
 		if err != nil || !strings.Contains(reply.String(), "does not accept writes yet") {
 			t.Errorf("%s: got %v, %v", command, reply, err)
 		}
@@ -34,28 +34,28 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 
 func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 	testenv.Integration(t)
-	f := newEmptyCluster(t)
-	first := f.add("--replication", "3", "--shards", "2")
+	tc := newEmptyCluster(t)
+	first := tc.addNode("--replication", "3", "--shards", "2")
 	wantBootstrapping(t, first.daemon())
-	wantBootstrapping(t, f.join().daemon())
+	wantBootstrapping(t, tc.join().daemon())
 	first.kill()
 	first.start("--peer-addr", first.peer) // without --replication
 	wantBootstrapping(t, first.daemon())
 
 	// The very first acknowledged write survives the loss of the first node.
-	third := f.join().daemon()
+	third := tc.join().daemon()
 	third.awaitReady()
-	third.add(2, 1)
+	third.addLike(2, 1)
 	first.destroy()
 
 	changes := regexp.MustCompile(`changing its members" shard=0 change="(add|promote)`).FindAllStringSubmatch(first.daemon().stderr.String(), -1)
 	if len(changes) > 1 && changes[1][1] != "add" {
 		t.Fatalf("membership changes of shard 0: got %q, want two learners before any promotion", changes)
 	}
-	f.await("the shards have new leaders", func(a *pb.GetClusterResponse) bool {
+	tc.await("the shards have new leaders", func(a *pb.GetClusterResponse) bool {
 		return a != nil && !slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() == "" })
 	})
-	if got := third.countIn(1); got != 1 {
+	if got := third.countLikes(1); got != 1 {
 		t.Errorf("got %d likes, want 1", got)
 	}
 }

@@ -20,9 +20,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// question is one random read, asked of a daemon with a consistency; it returns the
+// readQuery is one random read, asked of a daemon with a consistency; it returns the
 // answer without its tokens.
-type question func(d *daemon, c *pb.Consistency) (string, error)
+type readQuery func(d *daemon, c *pb.Consistency) (string, error)
 
 func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
 func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
@@ -30,23 +30,27 @@ func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
 // The ids of users and notes in these tests: few, so that lists are read again, and a token
 // has room for the slots of all.
 const (
-	askUsers = 6
-	askNotes = 24
+	workloadUsers = 6
+	workloadNotes = 24
 )
 
-// seen is all that a client has seen. It reads and writes the users and notes past base.
-type seen struct {
-	t    *testing.T
-	base uint64
-	all  graph.Token
+// clientSession is all that a client has seen. It reads and writes the users and notes past base.
+type clientSession struct {
+	t      *testing.T
+	base   uint64
+	merged graph.Token
 }
 
-func (s *seen) aUser(r *rand.Rand) uint64 { return s.base + uint64(1+r.Intn(askUsers)) }
-func (s *seen) aNote(r *rand.Rand) uint64 { return s.base + uint64(1+r.Intn(askNotes)) }
+func (s *clientSession) randomUser(r *rand.Rand) uint64 {
+	return s.base + uint64(1+r.Intn(workloadUsers))
+}
+func (s *clientSession) randomNote(r *rand.Rand) uint64 {
+	return s.base + uint64(1+r.Intn(workloadNotes))
+}
 
-// add takes the token of a write of an edge to (or a counter of) dst. Where the inverse is
+// observe takes the token of a write of an edge to (or a counter of) dst. Where the inverse is
 // on its way, a read under the token waits for it, and tells the position in its place.
-func (s *seen) add(d *daemon, text string, dst *pb.Vertex) {
+func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 	s.t.Helper()
 	tok, err := graph.ParseToken(text)
 	if err != nil || tok.Overflow {
@@ -62,30 +66,30 @@ func (s *seen) add(d *daemon, text string, dst *pb.Vertex) {
 		if t, _ := graph.ParseToken(resp.GetToken()); len(t.Pending) > 0 {
 			s.t.Fatalf("under the token %+v a read gave %+v", tok, t)
 		}
-		s.add(d, resp.GetToken(), dst)
+		s.observe(d, resp.GetToken(), dst)
 	}
-	s.all.Timeline = tok.Timeline
+	s.merged.Timeline = tok.Timeline
 	for _, p := range tok.Seen {
-		i := slices.IndexFunc(s.all.Seen, func(q graph.SlotPosition) bool { return q.Slot == p.Slot })
+		i := slices.IndexFunc(s.merged.Seen, func(q graph.SlotPosition) bool { return q.Slot == p.Slot })
 		if i < 0 {
-			s.all.Seen = append(s.all.Seen, p)
+			s.merged.Seen = append(s.merged.Seen, p)
 		} else {
-			s.all.Seen[i].Pos = max(s.all.Seen[i].Pos, p.Pos)
+			s.merged.Seen[i].Pos = max(s.merged.Seen[i].Pos, p.Pos)
 		}
 	}
 }
 
 // token is the text of it.
-func (s *seen) token() string {
-	if s.all.Timeline == 0 {
+func (s *clientSession) token() string {
+	if s.merged.Timeline == 0 {
 		return ""
 	}
-	return s.all.Encode()
+	return s.merged.Encode()
 }
 
-func (s *seen) randomQuestion(r *rand.Rand) question {
-	t, u, n := s.t, s.aUser(r), s.aNote(r)
-	said := func(m proto.Message, err error, hide func()) (string, error) {
+func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
+	t, u, n := s.t, s.randomUser(r), s.randomNote(r)
+	format := func(m proto.Message, err error, hide func()) (string, error) {
 		if err != nil {
 			return "", err
 		}
@@ -96,20 +100,20 @@ func (s *seen) randomQuestion(r *rand.Rand) question {
 	case 0:
 		var dsts []uint64
 		for range 20 {
-			dsts = append(dsts, s.aNote(r))
+			dsts = append(dsts, s.randomNote(r))
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{SrcIds: []uint64{u}, Type: "like", DstIds: dsts, Consistency: c})
-			return said(resp, err, func() { resp.Token = "" })
+			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 1:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.CountEdgesBatch(testCtx(t), &pb.CountEdgesBatchRequest{
-				Vertices:    []*pb.Vertex{note(n), note(s.base + (n-s.base)%askNotes + 1)},
+				Vertices:    []*pb.Vertex{note(n), note(s.base + (n-s.base)%workloadNotes + 1)},
 				Lists:       []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN}},
 				Consistency: c,
 			})
-			return said(resp, err, func() { resp.Token = "" })
+			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 2:
 		w := &pb.Window{}
@@ -120,7 +124,7 @@ func (s *seen) randomQuestion(r *rand.Rand) question {
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(u), Type: "like", Window: w, Consistency: c})
-			return said(resp, err, func() { resp.Token = "" })
+			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 3, 4:
 		order := pb.Order_NEWEST_FIRST
@@ -128,17 +132,17 @@ func (s *seen) randomQuestion(r *rand.Rand) question {
 			order = pb.Order_ID_ASCENDING
 		}
 		size, skip := int32(1+r.Intn(9)), uint64(r.Intn(2)*r.Intn(5))
-		return func(d *daemon, c *pb.Consistency) (string, error) { return d.pages(u, order, size, skip, c) }
+		return func(d *daemon, c *pb.Consistency) (string, error) { return d.formatPages(u, order, size, skip, c) }
 	default:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.counters.Get(testCtx(t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(n)}, Consistency: c})
-			return said(resp, err, func() { resp.Token = "" })
+			return format(resp, err, func() { resp.Token = "" })
 		}
 	}
 }
 
-// pages reads a list page by page.
-func (d *daemon) pages(u uint64, order pb.Order, size int32, skip uint64, c *pb.Consistency) (string, error) {
+// formatPages reads a list page by page.
+func (d *daemon) formatPages(u uint64, order pb.Order, size int32, skip uint64, c *pb.Consistency) (string, error) {
 	var out strings.Builder
 	req := &pb.ListEdgesRequest{Vertex: user(u), Type: "like", Order: order, PageSize: size, Skip: skip, Consistency: c}
 	for {
@@ -158,9 +162,9 @@ func (d *daemon) pages(u uint64, order pb.Order, size int32, skip uint64, c *pb.
 }
 
 // randomWrite changes something.
-func (d *daemon) randomWrite(r *rand.Rand, s *seen) {
+func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 	d.t.Helper()
-	e := like(s.aUser(r), s.aNote(r))
+	e := like(s.randomUser(r), s.randomNote(r))
 	if r.Intn(4) == 0 {
 		e.Type = "favorite"
 	}
@@ -168,7 +172,7 @@ func (d *daemon) randomWrite(r *rand.Rand, s *seen) {
 	if r.Intn(40) == 0 {
 		e.Properties = map[string]string{"from": "feed"}
 	}
-	counter := &pb.CounterRef{Vertex: note(s.aNote(r)), Metric: []string{"views", "replies"}[r.Intn(2)]}
+	counter := &pb.CounterRef{Vertex: note(s.randomNote(r)), Metric: []string{"views", "replies"}[r.Intn(2)]}
 	var call func(context.Context) (interface{ GetToken() string }, error)
 	switch r.Intn(12) {
 	case 0, 1, 2, 3, 4:
@@ -194,17 +198,17 @@ func (d *daemon) randomWrite(r *rand.Rand, s *seen) {
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) { return d.counters.IncrBy(ctx, incr) }
 	}
 	var token string
-	d.write(func(ctx context.Context) error {
+	d.retryWrite(func(ctx context.Context) error {
 		resp, err := call(ctx)
 		token = resp.GetToken()
 		return err
 	})
-	s.add(d, token, e.GetDst())
+	s.observe(d, token, e.GetDst())
 }
 
-// askBoth asks a question by the cache and of the storage, and wants one answer. What has an
+// compareWithStorage asks a question by the cache and of the storage, and wants one answer. What has an
 // expiry may go between the two, so a difference is looked at once more.
-func askBoth(t *testing.T, d *daemon, q question, token string) {
+func compareWithStorage(t *testing.T, d *daemon, q readQuery, token string) {
 	t.Helper()
 	cached := &pb.Consistency{Token: token}
 	for try := 0; ; try++ {
@@ -226,68 +230,68 @@ func askBoth(t *testing.T, d *daemon, q question, token string) {
 }
 
 // With a Redis every read under the tokens of all writes is what the storage says.
-func TestAnswersWithACacheAreThoseOfTheStorage(t *testing.T) {
+func TestCachedReadsMatchStorage(t *testing.T) {
 	server := startRedis(t)
 	d := startDaemon(t, t.TempDir(), "--redis", server.addr)
 	r := rand.New(rand.NewSource(4))
-	s := seen{t: t}
+	s := clientSession{t: t}
 	for range 1500 {
 		if r.Intn(4) == 0 {
 			d.randomWrite(r, &s)
 		}
-		askBoth(t, d, s.randomQuestion(r), s.token())
+		compareWithStorage(t, d, s.randomQuery(r), s.token())
 	}
 	waitFor(t, "Redis has 1,000 hits", func() bool {
-		askBoth(t, d, s.randomQuestion(r), s.token())
+		compareWithStorage(t, d, s.randomQuery(r), s.token())
 		return server.stat("keyspace_hits") >= 1000
 	})
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 }
 
-// ask makes random writes and reads until the time is up, each by one of the daemons. A call
+// runWorkloadFor makes random writes and reads until the time is up, each by one of the daemons. A call
 // that fails, or an answer that is not the storage's, fails the test.
-func ask(t *testing.T, ds []*daemon, r *rand.Rand, s *seen, length time.Duration) {
+func runWorkloadFor(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession, duration time.Duration) {
 	t.Helper()
-	for end := time.Now().Add(length); time.Now().Before(end); {
+	for deadline := time.Now().Add(duration); time.Now().Before(deadline); {
 		runWorkloadSteps(t, ds, r, s, 1)
 	}
 }
 
 // runWorkloadSteps sends random writes and reads to random nodes. It fails the test if a request
 // fails or a cached result differs from storage.
-func runWorkloadSteps(t *testing.T, ds []*daemon, r *rand.Rand, s *seen, steps int) {
+func runWorkloadSteps(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession, steps int) {
 	t.Helper()
 	for range steps {
 		if r.Intn(4) == 0 {
 			ds[r.Intn(len(ds))].randomWrite(r, s)
 		}
-		askBoth(t, ds[r.Intn(len(ds))], s.randomQuestion(r), s.token())
+		compareWithStorage(t, ds[r.Intn(len(ds))], s.randomQuery(r), s.token())
 	}
 }
 
 // No call fails and no answer is wrong while Redis hangs, dies, comes back empty or was never
 // there.
-func TestARedisThatFailsFailsNoCall(t *testing.T) {
+func TestRedisOutageFailsNoRequests(t *testing.T) {
 	server := startRedis(t)
 	server.kill()
 	d := startDaemon(t, t.TempDir(), "--redis", server.addr)
-	r, s := rand.New(rand.NewSource(9)), &seen{t: t}
-	some := func() { ask(t, []*daemon{d}, r, s, 1500*time.Millisecond) }
-	some()
+	r, s := rand.New(rand.NewSource(9)), &clientSession{t: t}
+	runBriefly := func() { runWorkloadFor(t, []*daemon{d}, r, s, 1500*time.Millisecond) }
+	runBriefly()
 	for range 2 {
 		server.start()
-		some()
+		runBriefly()
 		server.pause()
-		some()
+		runBriefly()
 		server.resume()
-		some()
+		runBriefly()
 		server.kill()
-		some()
+		runBriefly()
 	}
 	server.start()
 	waitFor(t, "Redis is used again", func() bool {
-		ask(t, []*daemon{d}, r, s, 200*time.Millisecond)
+		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		// The feeder's looks count as hits of Redis too, before any entry answers.
 		return server.stat("keyspace_hits") > 100 && !strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
@@ -299,8 +303,8 @@ func TestARedisThatFailsFailsNoCall(t *testing.T) {
 	}
 	server.pause()
 	waitFor(t, "the state of the cluster tells of it", func() bool {
-		ask(t, []*daemon{d}, r, s, 200*time.Millisecond)
-		all := strings.Join(d.overviewOf(t).GetWarnings(), "\n")
+		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
+		all := strings.Join(d.overview(t).GetWarnings(), "\n")
 		return strings.Contains(all, "does not answer this gateway") && strings.Contains(all, "does not take the changes")
 	})
 	d.readUntil("WarmCache finds hot keys", func() bool {
@@ -317,13 +321,13 @@ func TestARedisThatFailsFailsNoCall(t *testing.T) {
 		t.Errorf("not ready without Redis: %s", ready)
 	}
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 }
 
 // get is what the HTTP port answers.
 func (d *daemon) get(path string) string {
 	d.t.Helper()
-	resp, err := http.Get("http://" + d.ready["http"] + path)
+	resp, err := http.Get("http://" + d.info["http"] + path)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -338,8 +342,8 @@ func (d *daemon) get(path string) string {
 
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatalf("never: %s", what)
 		}
 	}
@@ -349,16 +353,16 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 // the Redis that they share, also while leaders move.
 func TestThreeNodesShareACache(t *testing.T) {
 	server := startRedis(t)
-	f := newTrio(t, "--redis", server.addr)
-	gateway := f.add("--join", f.places[0].peer, "--roles", "gateway")
-	ds := []*daemon{f.node(0), f.node(1), f.node(2), gateway.daemon()}
-	r, s := rand.New(rand.NewSource(5)), &seen{t: t}
+	tc := startThreeNodes(t, "--redis", server.addr)
+	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway")
+	ds := []*daemon{tc.node(0), tc.node(1), tc.node(2), gateway.daemon()}
+	r, s := rand.New(rand.NewSource(5)), &clientSession{t: t}
 	runWorkloadSteps(t, ds, r, s, 400)
 	waitFor(t, "Redis has 500 hits", func() bool {
 		runWorkloadSteps(t, ds, r, s, 10)
 		return server.stat("keyspace_hits") >= 500
 	})
-	operate(t, server, gateway.daemon())
+	checkCacheAdmin(t, server, gateway.daemon())
 	for _, stat := range []string{
 		"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit audit_matches_total",
 	} {
@@ -368,26 +372,26 @@ func TestThreeNodesShareACache(t *testing.T) {
 			if n := totals["audit audit_mismatches_total"]; n > 0 {
 				t.Fatalf("the auditor found %v entries that differ from storage", n)
 			}
-			return nodes == len(f.places) && totals[stat] > 0
+			return nodes == len(tc.nodes) && totals[stat] > 0
 		})
 	}
 	// The feeders of new leaders go on where those of the old ones were.
-	at := f.leaderOfMost()
-	f.places[at].down().signal(syscall.SIGTERM)
-	ds = slices.DeleteFunc(ds, func(d *daemon) bool { return d == f.node(at) })
+	at := tc.busiestLeader()
+	tc.nodes[at].markDown().signal(syscall.SIGTERM)
+	ds = slices.DeleteFunc(ds, func(d *daemon) bool { return d == tc.node(at) })
 	edge := like(1, 1)
 	waitFor(t, "writes are taken again", func() bool {
 		resp, err := ds[0].graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: edge})
 		if err == nil { // without its token, answers may be from before it
-			s.add(ds[0], resp.GetToken(), edge.GetDst())
+			s.observe(ds[0], resp.GetToken(), edge.GetDst())
 		}
 		return err == nil
 	})
-	hits := ds[0].figure("redis", "hits_total", "")
+	hits := ds[0].cacheMetric("redis", "hits_total", "")
 	runWorkloadSteps(t, ds, r, s, 200)
 	waitFor(t, "Redis serves reads after the failover", func() bool {
 		runWorkloadSteps(t, ds, r, s, 10)
-		return ds[0].figure("redis", "hits_total", "") > hits
+		return ds[0].cacheMetric("redis", "hits_total", "") > hits
 	})
 }
 
@@ -396,7 +400,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 func (d *daemon) readUntil(what string, condition func() bool) {
 	d.t.Helper()
 	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
-	for id := range uint64(askNotes) {
+	for id := range uint64(workloadNotes) {
 		req.Vertices = append(req.Vertices, note(id+1))
 	}
 	waitFor(d.t, what, func() bool {
@@ -409,8 +413,8 @@ func (d *daemon) readUntil(what string, condition func() bool) {
 	})
 }
 
-// operate lists the hot keys, warms an emptied Redis and invalidates a vertex.
-func operate(t *testing.T, server *redisServer, d *daemon) {
+// checkCacheAdmin lists the hot keys, warms an emptied Redis and invalidates a vertex.
+func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
 	t.Helper()
 	d.readUntil("all nodes respond and 10 keys are hot", func() bool {
 		hot, err := d.cache.ListHotKeys(testCtx(t), &pb.ListHotKeysRequest{Limit: 10})
@@ -461,10 +465,10 @@ func (d *daemon) clusterCacheStats() (totals map[string]float64, nodes int) {
 
 // Without a token an answer is never older than the bound: what was acknowledged a second
 // before the question is in it, whichever node is asked.
-func TestAnswersAreWithinTheBound(t *testing.T) {
+func TestCachedReadsHonorStalenessBound(t *testing.T) {
 	server := startRedis(t)
-	f := newTrio(t, "--redis", server.addr)
-	gateway := f.add("--join", f.places[0].peer, "--roles", "gateway").daemon()
+	tc := startThreeNodes(t, "--redis", server.addr)
+	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 	type step struct {
 		at    time.Time
 		likes uint64
@@ -480,13 +484,13 @@ func TestAnswersAreWithinTheBound(t *testing.T) {
 	go func() {
 		defer close(read)
 		for !stop.Load() {
-			asked := time.Now()
+			sentAt := time.Now()
 			resp, err := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: note(1), Type: "like", Direction: pb.Direction_IN})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			read <- step{asked, resp.GetCount()}
+			read <- step{sentAt, resp.GetCount()}
 		}
 	}()
 	write := time.NewTicker(20 * time.Millisecond)
@@ -497,20 +501,20 @@ func TestAnswersAreWithinTheBound(t *testing.T) {
 			if !more {
 				return
 			}
-			least := uint64(0)
+			lowerBound := uint64(0)
 			for _, st := range steps {
 				if got.at.Sub(st.at) > time.Second {
-					least = st.likes
+					lowerBound = st.likes
 				}
 			}
-			if got.likes < least {
-				t.Fatalf("%d likes, %d were acknowledged more than a second before", got.likes, least)
+			if got.likes < lowerBound {
+				t.Fatalf("%d likes, %d were acknowledged more than a second before", got.likes, lowerBound)
 			}
-			if least >= 50 && got.at.Sub(steps[0].at) > 3*staleness {
+			if lowerBound >= 50 && got.at.Sub(steps[0].at) > 3*staleness {
 				return
 			}
 		case <-write.C:
-			f.node(int(n%3)).add(n, 1)
+			tc.node(int(n%3)).addLike(n, 1)
 			steps = append(steps, step{time.Now(), n})
 			n++
 		}

@@ -10,14 +10,14 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func TestThreeNodesAnswerForEachOther(t *testing.T) {
-	f := newTrio(t)
+func TestEveryNodeServesEveryShard(t *testing.T) {
+	tc := startThreeNodes(t)
 	for i := range uint64(60) {
-		f.node(int(i%3)).add(i+1, i%7+1)
+		tc.node(int(i%3)).addLike(i+1, i%7+1)
 	}
-	for i := range f.places {
+	for i := range tc.nodes {
 		for note := range uint64(7) {
-			if got, want := f.node(i).countIn(note+1), uint64((60-note+6)/7); got != want {
+			if got, want := tc.node(i).countLikes(note+1), uint64((60-note+6)/7); got != want {
 				t.Errorf("node %d counts %d likes of note %d, want %d", i, got, note+1, want)
 			}
 		}
@@ -25,7 +25,7 @@ func TestThreeNodesAnswerForEachOther(t *testing.T) {
 		for j := range srcs {
 			srcs[j], dsts[j] = uint64(j)+1, uint64(j)%7+1
 		}
-		resp, err := f.node(i).graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{Type: "like", SrcIds: srcs, DstIds: dsts,
+		resp, err := tc.node(i).graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{Type: "like", SrcIds: srcs, DstIds: dsts,
 			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}})
 		if err != nil {
 			t.Fatal(err)
@@ -40,12 +40,12 @@ func TestThreeNodesAnswerForEachOther(t *testing.T) {
 
 // The shards of a node that is killed accept writes again soon.
 func TestShardsFailOver(t *testing.T) {
-	f := newTrio(t)
-	at := f.leaderOfMost()
-	f.node(at).add(1, 1)
-	f.places[at].kill()
-	begun := time.Now()
-	other := f.node((at + 1) % 3)
+	tc := startThreeNodes(t)
+	at := tc.busiestLeader()
+	tc.node(at).addLike(1, 1)
+	tc.nodes[at].kill()
+	start := time.Now()
+	other := tc.node((at + 1) % 3)
 	for i := range uint64(40) { // over all shards
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		for {
@@ -59,10 +59,10 @@ func TestShardsFailOver(t *testing.T) {
 		}
 		cancel()
 	}
-	t.Logf("all shards took writes %v after the kill", time.Since(begun))
-	f.restart(at)
-	f.settled()
-	if got := f.node(at).countIn(1); got != 2 {
+	t.Logf("all shards took writes %v after the kill", time.Since(start))
+	tc.restart(at)
+	tc.waitForStable()
+	if got := tc.node(at).countLikes(1); got != 2 {
 		t.Errorf("note 1 has %d likes, want 2", got)
 	}
 }
@@ -70,33 +70,33 @@ func TestShardsFailOver(t *testing.T) {
 // Whatever happens to the nodes, callers see each edge and each counter as if there
 // were one copy of it.
 func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
-	length := time.Minute
-	if long() {
-		length = 10 * time.Minute
+	duration := time.Minute
+	if isLongRun() {
+		duration = 10 * time.Minute
 	}
 	rng := rand.New(rand.NewSource(seedOf(t, time.Now().UnixNano())))
-	f := newFleet(t, 4)
+	tc := startCluster(t, 4)
 	h, stop := &history{}, make(chan struct{})
 	var wg sync.WaitGroup
 	for c := range 8 {
 		r := rand.New(rand.NewSource(rng.Int63()))
-		wg.Go(func() { h.run(f, c, r, stop) })
+		wg.Go(func() { h.run(tc, c, r, stop) })
 	}
-	var ledgers []*ledger
+	var writers []*sequenceWriter
 	for c := range uint64(2) {
-		l, r := &ledger{id: c}, rand.New(rand.NewSource(rng.Int63()))
-		ledgers = append(ledgers, l)
-		wg.Go(func() { l.run(t, f, r, stop) })
+		l, r := &sequenceWriter{id: c}, rand.New(rand.NewSource(rng.Int63()))
+		writers = append(writers, l)
+		wg.Go(func() { l.run(t, tc, r, stop) })
 	}
-	f.torment(rng, time.Now().Add(length))
+	tc.injectFaults(rng, time.Now().Add(duration))
 	const minOps = 500
 	for deadline := time.Now().Add(2 * time.Minute); h.len() < minOps && time.Now().Before(deadline); {
-		f.torment(rng, time.Now().Add(time.Second))
+		tc.injectFaults(rng, time.Now().Add(time.Second))
 	}
 	close(stop)
 	wg.Wait()
-	f.settled()
+	tc.waitForStable()
 	h.verify(t, minOps)
-	verifyLedgers(f, ledgers)
-	f.converged()
+	verifySequenceWriters(tc, writers)
+	tc.verifyConsistent()
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-func TestFlagsWinOverTheFileAndTheFileOverDefaults(t *testing.T) {
+func TestFlagsOverrideFileAndDefaults(t *testing.T) {
 	file := testenv.WriteFile(t, "liana.yaml", "shards: 8\nlog_level: debug\nlimits:\n  max_calls: 7\nstorage:\n  change_log_age: 3h\n")
 	var got node.Config
 	cmd := withConfig(&cobra.Command{}, func(cfg node.Config) error {
@@ -35,7 +35,7 @@ func TestFlagsWinOverTheFileAndTheFileOverDefaults(t *testing.T) {
 }
 
 func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
-	code, out, errs := silent("config", "--shards", "3", "--log-format", "json")
+	code, out, errs := runInProcess("config", "--shards", "3", "--log-format", "json")
 	if code != exitOK {
 		t.Fatalf("exit code %d: %s", code, errs)
 	}
@@ -50,13 +50,13 @@ func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
 	}
 }
 
-func TestMistakesAreNamedAndEndWithTwo(t *testing.T) {
+func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 	file := func(text string) []string {
 		return []string{"config", "--config", testenv.WriteFile(t, "liana.yaml", text)}
 	}
 	cases := []struct {
 		args []string
-		says []string
+		want []string
 	}{
 		{file("data_dir: x\nshard: 4\n"), []string{"line 2", `unknown key "shard"`, "liana.yaml"}},
 		{file("limits:\n  max_cals: 4\n"), []string{"line 2", `unknown key "max_cals"`}},
@@ -84,11 +84,11 @@ func TestMistakesAreNamedAndEndWithTwo(t *testing.T) {
 		{[]string{"start", "--grpc-addr", ":7400"}, []string{"grpc_addr"}},
 	}
 	for _, c := range cases {
-		code, _, errs := silent(c.args...)
+		code, _, errs := runInProcess(c.args...)
 		if code != exitUsage {
 			t.Errorf("%v: exit code %d, %s", c.args, code, errs)
 		}
-		for _, s := range c.says {
+		for _, s := range c.want {
 			if !strings.Contains(errs, s) {
 				t.Errorf("%v does not say %q: %s", c.args, s, errs)
 			}
@@ -97,14 +97,14 @@ func TestMistakesAreNamedAndEndWithTwo(t *testing.T) {
 }
 
 func TestVersionAndHelp(t *testing.T) {
-	if code, out, _ := silent("--version"); code != exitOK || !strings.HasPrefix(out, "lianad version ") {
+	if code, out, _ := runInProcess("--version"); code != exitOK || !strings.HasPrefix(out, "lianad version ") {
 		t.Errorf("%d, %q", code, out)
 	}
-	if code, out, _ := silent("version"); code != exitOK || !strings.HasPrefix(out, "lianad ") {
+	if code, out, _ := runInProcess("version"); code != exitOK || !strings.HasPrefix(out, "lianad ") {
 		t.Errorf("%d %q", code, out)
 	}
 	for _, args := range [][]string{{}, {"start", "--help"}, {"help"}} {
-		if code, out, _ := silent(args...); code != exitOK || !strings.Contains(out, "Usage") {
+		if code, out, _ := runInProcess(args...); code != exitOK || !strings.Contains(out, "Usage") {
 			t.Errorf("%v: %d %q", args, code, out)
 		}
 	}
@@ -114,11 +114,11 @@ func TestRedisPasswordIsNeverPrinted(t *testing.T) {
 	const redisPasswordEnv = "LIANA_REDIS_PASSWORD"
 	t.Setenv(redisPasswordEnv, "from-env")
 	for _, wrong := range []string{"redis://:hunter2x@127.0.0.1:1", ":hunter2x@127.0.0.1:1", "hunter2x@127.0.0.1:1"} {
-		if code, _, errs := silent("config", "--redis", wrong); code != exitUsage || strings.Contains(errs, "hunter2x") || !strings.Contains(errs, redisPasswordEnv) {
+		if code, _, errs := runInProcess("config", "--redis", wrong); code != exitUsage || strings.Contains(errs, "hunter2x") || !strings.Contains(errs, redisPasswordEnv) {
 			t.Errorf("%s: code %d, %s", wrong, code, errs)
 		}
 	}
-	code, out, _ := silent("config", "--redis", "127.0.0.1:1")
+	code, out, _ := runInProcess("config", "--redis", "127.0.0.1:1")
 	if code != exitOK || strings.Contains(out, "from-env") || !strings.Contains(out, "addrs: 127.0.0.1:1") {
 		t.Errorf("code %d:\n%s", code, out)
 	}

@@ -26,15 +26,15 @@ func deployFile(t *testing.T, name string) []byte {
 	return b
 }
 
-// accepted fails unless lianad takes a command line as a deployment gives it.
-func accepted(t *testing.T, where string, args []string) {
+// wantValidArgs fails unless lianad takes a command line as a deployment gives it.
+func wantValidArgs(t *testing.T, source string, args []string) {
 	t.Helper()
 	if len(args) == 0 || args[0] != "start" {
-		t.Errorf("%s: lianad is called with %q", where, args)
+		t.Errorf("%s: lianad is called with %q", source, args)
 		return
 	}
-	if code, _, errs := silent(append([]string{"config"}, args[1:]...)...); code != 0 {
-		t.Errorf("%s: %q: %s", where, args, errs)
+	if code, _, errs := runInProcess(append([]string{"config"}, args[1:]...)...); code != 0 {
+		t.Errorf("%s: %q: %s", source, args, errs)
 	}
 }
 
@@ -56,7 +56,7 @@ func TestComposeFileStartsNodes(t *testing.T) {
 			continue
 		}
 		nodes++
-		accepted(t, name, s.Command)
+		wantValidArgs(t, name, s.Command)
 		volume, _, _ := strings.Cut(strings.Join(s.Volumes, ","), ":")
 		if _, ok := file.Volumes[volume]; !ok {
 			t.Errorf("%s: volume %q is not declared", name, volume)
@@ -141,7 +141,7 @@ func TestKubernetesManifestsStartNodes(t *testing.T) {
 		if v := m.Spec.Template.Spec.Volumes[0]; v.Name != c.VolumeMounts[1].Name || v.ConfigMap.Name != "liana" {
 			t.Errorf("%s: the configuration is mounted from %+v", name, v)
 		}
-		accepted(t, name, c.Args)
+		wantValidArgs(t, name, c.Args)
 		if len(c.Ports) != 4 || c.VolumeMounts[0].Name != m.Spec.VolumeClaimTemplates[0].Metadata.Name {
 			t.Errorf("%s: ports %v, mounts %v", name, c.Ports, c.VolumeMounts)
 		}

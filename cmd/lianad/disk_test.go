@@ -19,8 +19,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// simulateDisk is the environment variable that makes a process under test use simulatedDiskFree.
-const simulateDisk = "LIANAD_TEST_SIMULATE_DISK"
+// simulateDiskEnv is the environment variable that makes a process under test use simulatedDiskFree.
+const simulateDiskEnv = "LIANAD_TEST_SIMULATE_DISK"
 
 // simulatedDiskFree returns the free space of a disk that holds only dir, and whose size is set by
 // setDiskFree.
@@ -104,7 +104,7 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
 	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
-	d := launchWith(t, []string{simulateDisk + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+	d := launchWith(t, []string{simulateDiskEnv + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
 	}
@@ -122,7 +122,7 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 		waitFor(t, "deletes are accepted", func() bool { return d.mutateBulky(pb.MutationOp_DELETE, batch) })
 	}
 	waitFor(t, "writes resume", func() bool { return d.mutateBulky(pb.MutationOp_ADD, 0) })
-	if n := d.countIn(bulkyNote()); n != 1 {
+	if n := d.countLikes(bulkyNote()); n != 1 {
 		t.Errorf("the note has %d likes, want 1", n)
 	}
 }
@@ -138,7 +138,7 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
 	}
 	// Shard 1 takes a snapshot that contains all edges, and then stays idle.
-	d.add(idsInShard("user", 1, 1)[0], idsInShard("note", 1, 1)[0])
+	d.addLike(idsInShard("user", 1, 1)[0], idsInShard("note", 1, 1)[0])
 	for batch := range uint64(batches) {
 		if batch%5 != 0 {
 			d.mutateBulky(pb.MutationOp_DELETE, batch)
@@ -148,31 +148,31 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	tables := func() uint64 { return fileBytes(filepath.Join(dir, "state"), ".sst") }
 	t.Logf("after the deletes: %d bytes of tables, %d live", tables(), live)
 	waitFor(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
-	if n := d.countIn(bulkyNote()); n != batches/5 {
+	if n := d.countLikes(bulkyNote()); n != batches/5 {
 		t.Errorf("the note has %d likes, want %d", n, batches/5)
 	}
 }
 
 func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	testenv.Integration(t)
-	t.Setenv(simulateDisk, "1")
-	f := newTrio(t)
-	low := f.leaderOfMost()
-	id := f.id(low)
+	t.Setenv(simulateDiskEnv, "1")
+	tc := startThreeNodes(t)
+	low := tc.busiestLeader()
+	id := tc.id(low)
 	leads := func() bool {
-		return slices.ContainsFunc(f.overview().GetShards(), func(s *pb.ClusterShard) bool {
+		return slices.ContainsFunc(tc.overview().GetShards(), func(s *pb.ClusterShard) bool {
 			return s.GetId() < graph.MaxShards && (s.GetLeader() == id || s.GetLeader() == "")
 		})
 	}
-	setDiskFree(t, f.places[low].dir, 400<<20)
+	setDiskFree(t, tc.nodes[low].dir, 400<<20)
 	waitFor(t, "the node leads no shard", func() bool { return !leads() })
 	// The writes span several rounds of the balancer and go through every node.
-	for i, end := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(end); i++ {
-		_, err := f.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
-		if back := leads(); (err != nil || back) && !f.deposed() {
+	for i, deadline := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(deadline); i++ {
+		_, err := tc.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
+		if back := leads(); (err != nil || back) && !tc.leaderLostQuorum() {
 			t.Fatalf("write %d: error %v, the node leads again: %t", i, err, back)
 		}
 	}
-	setDiskFree(t, f.places[low].dir, 1<<40)
+	setDiskFree(t, tc.nodes[low].dir, 1<<40)
 	waitFor(t, "the node leads again", leads)
 }

@@ -12,7 +12,7 @@ import (
 
 // An export that is given up while the state is being fixed for it keeps none of it: what is kept
 // holds on to files that storage would delete.
-func TestExportsThatAreGivenUpKeepNothing(t *testing.T) {
+func TestCanceledExportsReleaseSnapshots(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
 	for range 200 {
 		ctx, cancel := context.WithTimeout(testCtx(t), time.Duration(rand.IntN(3000))*time.Microsecond)
@@ -21,12 +21,12 @@ func TestExportsThatAreGivenUpKeepNothing(t *testing.T) {
 		}
 		cancel()
 	}
-	given := time.Now()
+	canceledAt := time.Now()
 	waitFor(t, "nothing is kept", func() bool {
 		// Left alone it would go after a minute.
-		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") || time.Since(given) > 50*time.Second
+		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") || time.Since(canceledAt) > 50*time.Second
 	})
-	if took := time.Since(given); took > 50*time.Second {
-		t.Errorf("it was kept for %v", took)
+	if elapsed := time.Since(canceledAt); elapsed > 50*time.Second {
+		t.Errorf("it was kept for %v", elapsed)
 	}
 }

@@ -24,23 +24,23 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// asDaemon makes the test binary behave as lianad, so that the tests start real
+// daemonEnv makes the test binary behave as lianad, so that the tests start real
 // processes of the code under test.
-const asDaemon = "LIANAD_TEST_AS_DAEMON"
+const daemonEnv = "LIANAD_TEST_AS_DAEMON"
 
-// atLevel makes it a program of another feature level.
-const atLevel = "LIANAD_TEST_AT_LEVEL"
+// featureLevelEnv makes it a program of another feature level.
+const featureLevelEnv = "LIANAD_TEST_AT_LEVEL"
 
 // smallPagesEnv makes a process under test split even short edge lists into trees.
 const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asDaemon) != "" {
+	if os.Getenv(daemonEnv) != "" {
 		h := faultyHost()
-		if os.Getenv(simulateDisk) != "" {
+		if os.Getenv(simulateDiskEnv) != "" {
 			h.DiskFree = simulatedDiskFree
 		}
-		if level, err := strconv.ParseUint(os.Getenv(atLevel), 10, 32); err == nil {
+		if level, err := strconv.ParseUint(os.Getenv(featureLevelEnv), 10, 32); err == nil {
 			h.FeatureLevel = uint32(level)
 		}
 		if os.Getenv(smallPagesEnv) != "" {
@@ -95,7 +95,7 @@ func launchWith(t *testing.T, env []string, args ...string) *process {
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
 	p := &process{t: t, cmd: cmd, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
-	p.cmd.Env = append(append(os.Environ(), asDaemon+"=1"), env...)
+	p.cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
 	p.cmd.Stderr = p.stderr
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
@@ -126,15 +126,15 @@ func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 }
 
 // startArgs is `start` on free ports.
-func startArgs(dir string, more ...string) []string {
+func startArgs(dir string, args ...string) []string {
 	return append([]string{"start", "--data-dir", dir, "--grpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0",
-		"--resp-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0"}, more...)
+		"--resp-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0"}, args...)
 }
 
 // daemon is a process that is ready, with clients.
 type daemon struct {
 	*process
-	ready    map[string]string // the words of its line
+	info     map[string]string // the words of its line
 	conn     *grpc.ClientConn
 	graph    pb.GraphClient
 	counters pb.CountersClient
@@ -149,9 +149,9 @@ type daemon struct {
 }
 
 // startDaemon starts a node that is a cluster of its own, with four shards on any machine.
-func startDaemon(t *testing.T, dir string, more ...string) *daemon {
+func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	t.Helper()
-	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, more...)...)...).daemon()
+	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
 }
 
 // awaitReady waits until a node of a new cluster accepts writes.
@@ -166,7 +166,7 @@ func (d *daemon) awaitReady() {
 func (p *process) daemon() *daemon {
 	t := p.t
 	t.Helper()
-	d := &daemon{process: p, ready: map[string]string{}}
+	d := &daemon{process: p, info: map[string]string{}}
 	select {
 	case line := <-d.lines:
 		rest, ok := strings.CutPrefix(line, "liana ready ")
@@ -176,14 +176,14 @@ func (p *process) daemon() *daemon {
 		}
 		for _, w := range strings.Fields(rest) {
 			k, v, _ := strings.Cut(w, "=")
-			d.ready[k] = v
+			d.info[k] = v
 		}
 	case <-d.exited:
 		t.Fatalf("ended with %d", d.code)
 	case <-time.After(2 * time.Minute):
 		t.Fatal("not ready")
 	}
-	conn, err := grpc.NewClient(d.ready["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,13 +214,13 @@ func (p *process) wait() int {
 	return p.code
 }
 
-// wantEnd checks an exit code and what the process said.
-func (p *process) wantEnd(code int, says ...string) {
+// wantExit checks an exit code and what the process said.
+func (p *process) wantExit(code int, wantTexts ...string) {
 	p.t.Helper()
 	if got := p.wait(); got != code {
 		p.t.Errorf("exit code %d, want %d", got, code)
 	}
-	for _, s := range says {
+	for _, s := range wantTexts {
 		if !strings.Contains(p.stderr.String(), s) {
 			p.t.Errorf("standard error does not say %q:\n%s", s, p.stderr)
 		}
@@ -249,18 +249,18 @@ func like(src, dst uint64) *pb.Edge {
 	return &pb.Edge{Src: &pb.Vertex{Type: "user", Id: src}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: dst}}
 }
 
-func (d *daemon) add(src, dst uint64) {
+func (d *daemon) addLike(src, dst uint64) {
 	d.t.Helper()
-	d.write(func(ctx context.Context) error {
+	d.retryWrite(func(ctx context.Context) error {
 		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(src, dst)})
 		return err
 	})
 }
 
-// write makes a call that may be repeated, and repeats it where the leader of a cluster gave way in the
+// retryWrite makes a call that may be repeated, and repeats it where the leader of a cluster gave way in the
 // middle of it, as clients do: its outcome is unknown, or that of its inverse, or the election was slow.
 // A node alone has no such excuse.
-func (d *daemon) write(call func(context.Context) error) {
+func (d *daemon) retryWrite(call func(context.Context) error) {
 	d.t.Helper()
 	err := call(testCtx(d.t))
 	for range 10 {
@@ -274,8 +274,8 @@ func (d *daemon) write(call func(context.Context) error) {
 	}
 }
 
-// countIn is the number of likes of a note.
-func (d *daemon) countIn(id uint64) uint64 {
+// countLikes is the number of likes of a note.
+func (d *daemon) countLikes(id uint64) uint64 {
 	d.t.Helper()
 	resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
 		Vertex: &pb.Vertex{Type: "note", Id: id}, Type: "like", Direction: pb.Direction_IN,
@@ -287,8 +287,8 @@ func (d *daemon) countIn(id uint64) uint64 {
 	return resp.Count
 }
 
-// silent runs a command line in this process.
-func silent(args ...string) (code int, stdout, stderr string) {
+// runInProcess runs a command line in this process.
+func runInProcess(args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = run(node.Host{}, args, &out, &errs)
 	return code, out.String(), errs.String()

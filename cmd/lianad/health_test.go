@@ -18,7 +18,7 @@ func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) 
 	matches := func(h *pb.Health) bool {
 		return h.GetState() == state && (condition == "" || strings.Contains(h.String(), condition))
 	}
-	probe := &poller{t: t, http: d.ready["http"]}
+	probe := &readinessProbe{t: t, http: d.info["http"]}
 	waitFor(t, "all views report "+state+" "+condition, func() bool {
 		node, _ := d.admin.GetStatus(t.Context(), &pb.GetStatusRequest{})
 		cluster, _ := d.cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
@@ -31,15 +31,15 @@ func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) 
 }
 
 func TestQuorumLossIsReported(t *testing.T) {
-	f := newTrio(t)
-	d := f.node(0)
+	tc := startThreeNodes(t)
+	d := tc.node(0)
 	d.awaitHealth(t, "healthy", "", true)
-	f.places[2].kill()
+	tc.nodes[2].kill()
 	d.awaitHealth(t, "degraded", "under_replicated", true)
-	f.places[1].kill()
+	tc.nodes[1].kill()
 	d.awaitHealth(t, "unhealthy", "no_quorum", false)
 	waitFor(t, "all leaders step down", func() bool {
-		return !slices.ContainsFunc(f.overview().GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
+		return !slices.ContainsFunc(tc.overview().GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
 	})
 
 	ctx, e := testCtx(t), like(1, 2)
@@ -54,20 +54,20 @@ func TestQuorumLossIsReported(t *testing.T) {
 	wg.Go(func() { unavailable(d.cluster.SetReplication(ctx, &pb.SetReplicationRequest{Replicas: 1})) })
 	wg.Wait()
 
-	f.restart(1)
-	f.restart(2)
+	tc.restart(1)
+	tc.restart(2)
 	d.awaitHealth(t, "healthy", "", true)
 }
 
 // Two nodes cannot reach each other, but both respond to the third, which runs the check.
 func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
-	f := newFleetOf(t, 3, 1)
-	d := f.node(0)
+	tc := startClusterWithReplication(t, 3, 1)
+	d := tc.node(0)
 	waitFor(t, "every node leads a shard", func() bool {
-		a := f.overview()
-		return atRest(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
+		a := tc.overview()
+		return isStable(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
 	})
-	f.cut(1, 2)
+	tc.partition(1, 2)
 	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
 	for i := range uint64(200) {
 		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: i + 1, DstId: i + 1000})
@@ -84,6 +84,6 @@ func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
 		t.Fatalf("check: %v, %v", report, err)
 	}
 	d.awaitHealth(t, "unhealthy", "outbox_stuck", true)
-	f.board.heal()
+	tc.proxy.heal()
 	d.awaitHealth(t, "healthy", "", true)
 }

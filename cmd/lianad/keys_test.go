@@ -21,7 +21,7 @@ func withKey(ctx context.Context, secret string) context.Context {
 
 func (d *daemon) auth() pb.AuthClient {
 	d.t.Helper()
-	conn, err := grpc.NewClient(d.ready["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -29,8 +29,8 @@ func (d *daemon) auth() pb.AuthClient {
 	return pb.NewAuthClient(conn)
 }
 
-// asked is what a node answers to a read with a key.
-func (d *daemon) asked(secret string) codes.Code {
+// authCode is what a node answers to a read with a key.
+func (d *daemon) authCode(secret string) codes.Code {
 	ctx := testCtx(d.t)
 	if secret != "" {
 		ctx = withKey(ctx, secret)
@@ -39,22 +39,22 @@ func (d *daemon) asked(secret string) codes.Code {
 	return status.Code(err)
 }
 
-// comesTo waits until every node answers so.
-func (f *fleet) comesTo(secret string, want codes.Code) {
-	f.t.Helper()
-	for i := range f.places {
-		for end := time.Now().Add(2 * time.Minute); f.node(i).asked(secret) != want; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				f.t.Fatalf("node %d answers %v, want %v", i, f.node(i).asked(secret), want)
+// waitForAuthCode waits until every node answers so.
+func (tc *testCluster) waitForAuthCode(secret string, want codes.Code) {
+	tc.t.Helper()
+	for i := range tc.nodes {
+		for deadline := time.Now().Add(2 * time.Minute); tc.node(i).authCode(secret) != want; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				tc.t.Fatalf("node %d answers %v, want %v", i, tc.node(i).authCode(secret), want)
 			}
 		}
 	}
 }
 
 // The keys of a cluster hold on all of its nodes, from the first one on, and after a start.
-func TestKeysHoldOnEveryNode(t *testing.T) {
-	f := newFleet(t, 3)
-	keys := f.node(1).auth()
+func TestAPIKeysApplyOnEveryNode(t *testing.T) {
+	tc := startCluster(t, 3)
+	keys := tc.node(1).auth()
 	create := func(ctx context.Context, name, role string) (*pb.CreateKeyResponse, error) {
 		return keys.CreateKey(ctx, &pb.CreateKeyRequest{Name: name, Role: role})
 	}
@@ -65,20 +65,20 @@ func TestKeysHoldOnEveryNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := f.node(1).asked(""); got != codes.Unauthenticated {
+	if got := tc.node(1).authCode(""); got != codes.Unauthenticated {
 		t.Errorf("right after the first key, without one: %v", got)
 	}
-	f.comesTo("", codes.Unauthenticated)
-	f.comesTo(admin.GetSecret(), codes.OK)
+	tc.waitForAuthCode("", codes.Unauthenticated)
+	tc.waitForAuthCode(admin.GetSecret(), codes.OK)
 	ops := withKey(testCtx(t), admin.GetSecret())
 	reader, err := create(ops, "feed", "read")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := f.node(1).asked(reader.GetSecret()); got != codes.OK {
+	if got := tc.node(1).authCode(reader.GetSecret()); got != codes.OK {
 		t.Errorf("a key is not good at once where it was made: %v", got)
 	}
-	f.comesTo(reader.GetSecret(), codes.OK)
+	tc.waitForAuthCode(reader.GetSecret(), codes.OK)
 	if _, err := create(withKey(testCtx(t), reader.GetSecret()), "mine", "admin"); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a reader made a key: %v", err)
 	}
@@ -88,13 +88,13 @@ func TestKeysHoldOnEveryNode(t *testing.T) {
 	if _, err := keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: reader.GetKey().GetId()}); err != nil {
 		t.Fatal(err)
 	}
-	f.comesTo(reader.GetSecret(), codes.Unauthenticated)
-	f.places[2].kill()
-	f.restart(2)
-	if got := f.node(2).asked(""); got != codes.Unauthenticated {
+	tc.waitForAuthCode(reader.GetSecret(), codes.Unauthenticated)
+	tc.nodes[2].kill()
+	tc.restart(2)
+	if got := tc.node(2).authCode(""); got != codes.Unauthenticated {
 		t.Errorf("after a start, without a key: %v", got)
 	}
-	f.comesTo(admin.GetSecret(), codes.OK)
+	tc.waitForAuthCode(admin.GetSecret(), codes.OK)
 	if list, err := keys.ListKeys(ops, &pb.ListKeysRequest{}); err != nil || len(list.GetKeys()) != 1 || list.GetKeys()[0].GetName() != "ops" {
 		t.Errorf("%v, %v", list, err)
 	}
@@ -114,12 +114,12 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 		{key.ID, key.Hash, codes.OK},
 		{key.ID, make([]byte, len(key.Hash)), codes.InvalidArgument},
 	} {
-		made, err := d.auth().CreateKey(withKey(testCtx(t), secret), &pb.CreateKeyRequest{Name: "ops", Role: "admin", Id: step.id, SecretSha256: step.hash})
-		if status.Code(err) != step.want || made.GetSecret() != "" {
-			t.Fatalf("%+v: %v, %v", step, made, err)
+		created, err := d.auth().CreateKey(withKey(testCtx(t), secret), &pb.CreateKeyRequest{Name: "ops", Role: "admin", Id: step.id, SecretSha256: step.hash})
+		if status.Code(err) != step.want || created.GetSecret() != "" {
+			t.Fatalf("%+v: %v, %v", step, created, err)
 		}
 	}
-	if with, without := d.asked(secret), d.asked(""); with != codes.OK || without != codes.Unauthenticated {
+	if with, without := d.authCode(secret), d.authCode(""); with != codes.OK || without != codes.Unauthenticated {
 		t.Errorf("with the key: %v, without: %v", with, without)
 	}
 }

@@ -16,25 +16,25 @@ import (
 
 // A node with all that there is tells exactly the metrics of docs/metrics.md, and the
 // dashboard and the alerts ask for no others. Its console shows what it holds.
-func TestMetricsAreDocumentedAndAskedFor(t *testing.T) {
+func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	redis := startRedis(t)
 	conf := testenv.WriteFile(t, "sink.yaml", "sink: {redis: {addrs: '"+redis.addr+"'}}\n")
 	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
-	d.add(1, 7)
+	d.addLike(1, 7)
 	waitFor(t, "the change log has its bounds, and a stream", func() bool {
 		text := d.get("/metrics")
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})
 	text := d.get("/metrics")
-	told := map[string]string{} // type by name
+	exported := map[string]string{} // type by name
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(text, -1) {
-		told[m[1]] = m[2]
+		exported[m[1]] = m[2]
 	}
 	for _, name := range []string{"ended_timestamp_seconds", "duration_seconds", "faults"} {
-		told["liana_scrub_"+name] = "gauge" // told after the first check in the background
+		exported["liana_scrub_"+name] = "gauge" // told after the first check in the background
 	}
-	told["liana_scrub_repaired_total"] = "counter"
-	compareWithDocument(t, told)
+	exported["liana_scrub_repaired_total"] = "counter"
+	compareWithDocument(t, exported)
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestMetricsAreDocumentedAndAskedFor(t *testing.T) {
 	for _, query := range append(dashboardQueries(t), alertQueries(t)...) {
 		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {
 			base := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(name, "")
-			if told[name] == "" && told[base] != "histogram" {
+			if exported[name] == "" && exported[base] != "histogram" {
 				t.Errorf("%s asks for %s, which there is not", query, name)
 			}
 		}
@@ -66,7 +66,7 @@ func TestMetricsAreDocumentedAndAskedFor(t *testing.T) {
 	}
 }
 
-func compareWithDocument(t *testing.T, told map[string]string) {
+func compareWithDocument(t *testing.T, exported map[string]string) {
 	t.Helper()
 	doc, err := os.ReadFile("../../docs/metrics.md")
 	if err != nil {
@@ -76,13 +76,13 @@ func compareWithDocument(t *testing.T, told map[string]string) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `(liana_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(doc), -1) {
 		rows[m[1]] = m[2]
 	}
-	for name, kind := range told {
+	for name, kind := range exported {
 		if strings.HasPrefix(name, "liana_") && rows[name] != kind {
 			t.Errorf("docs/metrics.md says of %s, a %s: %q", name, kind, rows[name])
 		}
 	}
 	for name := range rows {
-		if told[name] == "" {
+		if exported[name] == "" {
 			t.Errorf("docs/metrics.md has %s, which no node tells", name)
 		}
 	}
@@ -95,13 +95,13 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var board struct {
+	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	if err := json.Unmarshal(text, &board); err != nil || len(board.Panels) == 0 {
-		t.Fatalf("docs/grafana.json: %d panels, %v", len(board.Panels), err)
+	if err := json.Unmarshal(text, &dashboard); err != nil || len(dashboard.Panels) == 0 {
+		t.Fatalf("docs/grafana.json: %d panels, %v", len(dashboard.Panels), err)
 	}
-	for _, p := range board.Panels {
+	for _, p := range dashboard.Panels {
 		for _, target := range p.Targets {
 			queries = append(queries, target.Expr)
 		}

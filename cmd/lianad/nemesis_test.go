@@ -17,120 +17,120 @@ import (
 // nemesis is one kind of fault: strike begins it, waits, and ends it.
 type nemesis struct {
 	name   string
-	strike func(f *fleet, rng *rand.Rand)
+	inject func(tc *testCluster, rng *rand.Rand)
 }
 
 // nemeses are all kinds of faults. Those that need more nodes than replicas do nothing
 // in smaller clusters.
 func nemeses() []nemesis {
 	return []nemesis{
-		{"kill", kill}, {"pause", pause},
-		{"isolate", isolate}, {"one-way", oneWay}, {"bridge", bridge},
-		{"slow links", slowLinks}, {"resets", resets},
-		{"transfer", transfer}, {"move", move}, {"split", splitOne},
-		{"skew", skew}, {"stall", stall},
+		{"kill", crashNode}, {"pause", pauseNode},
+		{"isolate", isolateNode}, {"one-way", partitionOneWay}, {"bridge", partitionPair},
+		{"slow links", slowLinks}, {"resets", resetConnections},
+		{"transfer", transferLeaderships}, {"move", drainAndReactivate}, {"split", splitRandomShard},
+		{"skew", skewClocks}, {"stall", stallDisk},
 	}
 }
 
-// some waits between the two numbers of milliseconds.
-func some(rng *rand.Rand, least, most int) {
-	time.Sleep(time.Duration(least+rng.Intn(most-least)) * time.Millisecond)
+// sleepBetween waits between the two numbers of milliseconds.
+func sleepBetween(rng *rand.Rand, minMillis, maxMillis int) {
+	time.Sleep(time.Duration(minMillis+rng.Intn(maxMillis-minMillis)) * time.Millisecond)
 }
 
-// kill ends a node and starts it again.
-func kill(f *fleet, rng *rand.Rand) {
-	p := f.places[rng.Intn(len(f.places))]
-	d := p.down()
+// crashNode ends a node and starts it again.
+func crashNode(tc *testCluster, rng *rand.Rand) {
+	p := tc.nodes[rng.Intn(len(tc.nodes))]
+	d := p.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
-	some(rng, 500, 2000)
+	sleepBetween(rng, 500, 2000)
 	p.restart()
 }
 
-// pause has a node stand still.
-func pause(f *fleet, rng *rand.Rand) {
-	f.pauseFor(rng.Intn(len(f.places)), rng, 300, 2800)
+// pauseNode has a node stand still.
+func pauseNode(tc *testCluster, rng *rand.Rand) {
+	tc.pauseFor(rng.Intn(len(tc.nodes)), rng, 300, 2800)
 }
 
 // pauseFor has a node stand still for some milliseconds.
-func (f *fleet) pauseFor(i int, rng *rand.Rand, least, most int) {
-	d := f.node(i)
+func (tc *testCluster) pauseFor(i int, rng *rand.Rand, minMillis, maxMillis int) {
+	d := tc.node(i)
 	d.signal(syscall.SIGSTOP)
-	some(rng, least, most)
+	sleepBetween(rng, minMillis, maxMillis)
 	d.signal(syscall.SIGCONT)
 }
 
-// isolate cuts a node off.
-func isolate(f *fleet, rng *rand.Rand) {
-	f.isolate(rng.Intn(len(f.places)))
-	some(rng, 500, 3500)
-	f.board.heal()
+// isolateNode cuts a node off.
+func isolateNode(tc *testCluster, rng *rand.Rand) {
+	tc.isolate(rng.Intn(len(tc.nodes)))
+	sleepBetween(rng, 500, 3500)
+	tc.proxy.heal()
 }
 
-// oneWay has a node hear the others and not be heard, or the reverse, by some or all.
-func oneWay(f *fleet, rng *rand.Rand) {
-	i, hears := rng.Intn(len(f.places)), rng.Intn(2) == 0
-	for j := range f.places {
+// partitionOneWay has a node hear the others and not be heard, or the reverse, by some or all.
+func partitionOneWay(tc *testCluster, rng *rand.Rand) {
+	i, outbound := rng.Intn(len(tc.nodes)), rng.Intn(2) == 0
+	for j := range tc.nodes {
 		switch {
 		case i == j || rng.Intn(4) == 0:
-		case hears:
-			f.cutOneWay(i, j)
+		case outbound:
+			tc.blockLink(i, j)
 		default:
-			f.cutOneWay(j, i)
+			tc.blockLink(j, i)
 		}
 	}
-	some(rng, 500, 3500)
-	f.board.heal()
+	sleepBetween(rng, 500, 3500)
+	tc.proxy.heal()
 }
 
-// bridge cuts two nodes off from each other; the others see both.
-func bridge(f *fleet, rng *rand.Rand) {
-	order := rng.Perm(len(f.places))
-	f.cut(order[0], order[1])
-	some(rng, 500, 3500)
-	f.board.heal()
+// partitionPair cuts two nodes off from each other; the others see both.
+func partitionPair(tc *testCluster, rng *rand.Rand) {
+	order := rng.Perm(len(tc.nodes))
+	tc.partition(order[0], order[1])
+	sleepBetween(rng, 500, 3500)
+	tc.proxy.heal()
 }
 
 // slowLinks delays what nodes say to each other, and lets little of it through.
-func slowLinks(f *fleet, rng *rand.Rand) {
-	for i := range f.places {
-		for j := range f.places {
+func slowLinks(tc *testCluster, rng *rand.Rand) {
+	for i := range tc.nodes {
+		for j := range tc.nodes {
 			if i != j && rng.Intn(3) > 0 {
-				f.board.set(f.places[i].name, f.places[j].name, wire{
+				tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{
 					delay: time.Duration(rng.Intn(200)) * time.Millisecond, rate: 20_000 + rng.Intn(1_000_000),
 				})
 			}
 		}
 	}
-	some(rng, 1000, 4000)
-	f.board.heal()
+	sleepBetween(rng, 1000, 4000)
+	tc.proxy.heal()
 }
 
-// resets breaks connections again and again.
-func resets(f *fleet, rng *rand.Rand) {
+// resetConnections breaks connections again and again.
+func resetConnections(tc *testCluster, rng *rand.Rand) {
 	for range 3 + rng.Intn(10) {
-		order := rng.Perm(len(f.places))
-		f.board.reset(f.places[order[0]].name, f.places[order[1]].name)
-		some(rng, 10, 300)
+		order := rng.Perm(len(tc.nodes))
+		tc.proxy.reset(tc.nodes[order[0]].name, tc.nodes[order[1]].name)
+		sleepBetween(rng, 10, 300)
 	}
 }
 
-// transfer hands the leadership of shards to other replicas.
-func transfer(f *fleet, rng *rand.Rand) {
-	for _, s := range f.look().GetShards() {
+// transferLeaderships hands the leadership of shards to other replicas.
+func transferLeaderships(tc *testCluster, rng *rand.Rand) {
+	for _, s := range tc.tryOverview().GetShards() {
 		if s.GetLeader() == "" || len(s.GetReplicas()) == 0 || rng.Intn(2) == 0 {
 			continue
 		}
 		// That it is refused, or comes too late, is no fault.
-		_ = f.transfer(s, s.GetReplicas()[rng.Intn(len(s.GetReplicas()))].GetReplica())
+		_ = tc.transfer(s, s.GetReplicas()[rng.Intn(len(s.GetReplicas()))].GetReplica())
 	}
-	some(rng, 300, 1000)
+	sleepBetween(rng, 300, 1000)
 }
 
 // transfer asks the leader of a shard to hand over to a replica.
-func (f *fleet) transfer(s *pb.ClusterShard, replica string) error {
+func (tc *testCluster) transfer(s *pb.ClusterShard, replica string) error {
 	addr := ""
-	for _, n := range f.look().GetNodes() {
+	for _, n := range tc.tryOverview().GetNodes() {
 		if n.GetId() == s.GetLeader() {
 			addr = n.GetPeerAddr()
 		}
@@ -148,78 +148,78 @@ func (f *fleet) transfer(s *pb.ClusterShard, replica string) error {
 	return err
 }
 
-// move has the replicas of a node leave it, and come back.
-func move(f *fleet, rng *rand.Rand) {
-	if len(f.places) < 4 {
+// drainAndReactivate has the replicas of a node leave it, and come back.
+func drainAndReactivate(tc *testCluster, rng *rand.Rand) {
+	if len(tc.nodes) < 4 {
 		return
 	}
-	look := f.look()
-	if look == nil {
+	overview := tc.tryOverview()
+	if overview == nil {
 		return
 	}
-	nodes := slices.DeleteFunc(look.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetState() != "active" })
+	nodes := slices.DeleteFunc(overview.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetState() != "active" })
 	if len(nodes) < 4 {
 		return
 	}
 	node := nodes[rng.Intn(len(nodes))].GetId()
-	f.ask(func(ctx context.Context, c pb.ClusterClient) error {
+	tc.tryEachNode(func(ctx context.Context, c pb.ClusterClient) error {
 		_, err := c.DrainNode(ctx, &pb.DrainNodeRequest{Node: node})
 		return err
 	})
-	some(rng, 2000, 6000)
-	f.activate()
+	sleepBetween(rng, 2000, 6000)
+	tc.reactivateAll()
 }
 
-// mostShards is how many shards faults make, the catalog included.
-const mostShards = 12
+// maxSplitShards is how many shards faults make, the catalog included.
+const maxSplitShards = 12
 
-// splitOne splits a shard, and does not wait for the end: what comes next strikes in the
+// splitRandomShard splits a shard, and does not wait for the end: what comes next strikes in the
 // middle of it, where not one fault comes with it already.
-func splitOne(f *fleet, rng *rand.Rand) {
-	look := f.look()
-	if look == nil || len(look.GetShards()) >= mostShards {
+func splitRandomShard(tc *testCluster, rng *rand.Rand) {
+	overview := tc.tryOverview()
+	if overview == nil || len(overview.GetShards()) >= maxSplitShards {
 		return
 	}
-	s := look.GetShards()[rng.Intn(len(look.GetShards()))]
+	s := overview.GetShards()[rng.Intn(len(overview.GetShards()))]
 	if s.GetCatalog() || s.GetSplittingAt() > 0 || s.GetFirstSlot() == s.GetLastSlot() {
 		return
 	}
 	at := s.GetFirstSlot() + 1 + uint32(rng.Intn(int(s.GetLastSlot()-s.GetFirstSlot())))
-	struck := make(chan struct{})
+	injected := make(chan struct{})
 	go func() { // one of those that the split has to go on through
-		defer close(struck)
-		some(rand.New(rand.NewSource(int64(at))), 1, 300)
+		defer close(injected)
+		sleepBetween(rand.New(rand.NewSource(int64(at))), 1, 300)
 		switch voters := s.GetReplicas(); {
 		case at%3 == 0:
-			f.isolate(int(at) % len(f.places))
+			tc.isolate(int(at) % len(tc.nodes))
 		case at%3 == 1 && s.GetLeader() != "" && len(voters) > 0:
-			_ = f.transfer(s, voters[int(at)%len(voters)].GetReplica())
+			_ = tc.transfer(s, voters[int(at)%len(voters)].GetReplica())
 		}
 	}()
-	f.ask(func(ctx context.Context, c pb.ClusterClient) error {
+	tc.tryEachNode(func(ctx context.Context, c pb.ClusterClient) error {
 		stream, err := c.SplitShard(ctx, &pb.SplitShardRequest{Shard: s.GetId(), At: at})
 		for err == nil {
-			var answer *pb.SplitShardResponse
-			if answer, err = stream.Recv(); answer.GetDone() {
+			var reply *pb.SplitShardResponse
+			if reply, err = stream.Recv(); reply.GetDone() {
 				return nil
 			}
 		}
 		return err
 	})
-	<-struck
-	f.board.heal()
+	<-injected
+	tc.proxy.heal()
 }
 
-// activate takes back all drains, as long as it may be refused for a map that changed.
-func (f *fleet) activate() {
+// reactivateAll takes back all drains, as long as it may be refused for a map that changed.
+func (tc *testCluster) reactivateAll() {
 	for range 20 {
 		drained := false
-		for _, n := range f.look().GetNodes() {
+		for _, n := range tc.tryOverview().GetNodes() {
 			if n.GetState() == "active" {
 				continue
 			}
 			drained = true
-			f.ask(func(ctx context.Context, c pb.ClusterClient) error {
+			tc.tryEachNode(func(ctx context.Context, c pb.ClusterClient) error {
 				_, err := c.ActivateNode(ctx, &pb.ActivateNodeRequest{Node: n.GetId()})
 				return err
 			})
@@ -230,11 +230,11 @@ func (f *fleet) activate() {
 	}
 }
 
-// ask asks one node after the other until one does it.
-func (f *fleet) ask(do func(context.Context, pb.ClusterClient) error) {
-	for i := range f.places {
+// tryEachNode asks one node after the other until one does it.
+func (tc *testCluster) tryEachNode(do func(context.Context, pb.ClusterClient) error) {
+	for i := range tc.nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-		err := do(ctx, f.node(i).cluster)
+		err := do(ctx, tc.node(i).cluster)
 		cancel()
 		if err == nil {
 			return
@@ -242,58 +242,58 @@ func (f *fleet) ask(do func(context.Context, pb.ClusterClient) error) {
 	}
 }
 
-// skew sets clocks wrong by up to an hour, either way, and later right again.
-func skew(f *fleet, rng *rand.Rand) {
-	for i := range f.places {
+// skewClocks sets clocks wrong by up to an hour, either way, and later right again.
+func skewClocks(tc *testCluster, rng *rand.Rand) {
+	for i := range tc.nodes {
 		if rng.Intn(2) == 0 {
-			f.skew(i, time.Duration(rng.Int63n(int64(2*time.Hour)))-time.Hour)
+			tc.skew(i, time.Duration(rng.Int63n(int64(2*time.Hour)))-time.Hour)
 		}
 	}
 	if rng.Intn(2) == 0 { // terms that open under it
-		transfer(f, rng)
+		transferLeaderships(tc, rng)
 	}
-	some(rng, 500, 3000)
-	for i := range f.places {
-		f.skew(i, 0)
+	sleepBetween(rng, 500, 3000)
+	for i := range tc.nodes {
+		tc.skew(i, 0)
 	}
 }
 
-// stall has the disk of a node stand still.
-func stall(f *fleet, rng *rand.Rand) {
-	i := rng.Intn(len(f.places))
-	f.stall(i, true)
-	some(rng, 300, 4000)
-	f.stall(i, false)
+// stallDisk has the disk of a node stand still.
+func stallDisk(tc *testCluster, rng *rand.Rand) {
+	i := rng.Intn(len(tc.nodes))
+	tc.stall(i, true)
+	sleepBetween(rng, 300, 4000)
+	tc.stall(i, false)
 }
 
-// torment strikes with one fault after the other, some of them two at a time.
-func (f *fleet) torment(rng *rand.Rand, until time.Time) {
-	all, struck := nemeses(), map[string]int{}
+// injectFaults strikes with one fault after the other, some of them two at a time.
+func (tc *testCluster) injectFaults(rng *rand.Rand, until time.Time) {
+	all, injected := nemeses(), map[string]int{}
 	order := rng.Perm(len(all)) // all of them, where there is time
 	for n := 0; time.Now().Before(until); n++ {
 		one := all[order[n%len(order)]]
 		if n >= len(order) {
 			one = all[rng.Intn(len(all))]
 		}
-		struck[one.name]++
+		injected[one.name]++
 		if rng.Intn(4) == 0 {
 			second := rand.New(rand.NewSource(rng.Int63()))
 			skewed := make(chan struct{})
 			go func() {
-				skew(f, second)
+				skewClocks(tc, second)
 				close(skewed)
 			}()
-			one.strike(f, rng)
+			one.inject(tc, rng)
 			<-skewed
 		} else {
-			one.strike(f, rng)
+			one.inject(tc, rng)
 		}
-		some(rng, 300, 1500)
+		sleepBetween(rng, 300, 1500)
 	}
-	f.activate()
-	var told []string
+	tc.reactivateAll()
+	var output []string
 	for _, one := range all {
-		told = append(told, fmt.Sprintf("%s %d", one.name, struck[one.name]))
+		output = append(output, fmt.Sprintf("%s %d", one.name, injected[one.name]))
 	}
-	f.t.Logf("faults: %s", strings.Join(told, ", "))
+	tc.t.Logf("faults: %s", strings.Join(output, ", "))
 }

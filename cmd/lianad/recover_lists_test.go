@@ -14,41 +14,41 @@ import (
 
 // The likes of a user cannot be read on the only node. The next like stops the shard, at each start
 // again; then the list is put together from the notes, and nothing is missing.
-func TestAListThatCannotBeReadIsRecovered(t *testing.T) {
-	f := newFleetOf(t, 1, 1)
+func TestRecoverListsRebuildsCorruptList(t *testing.T) {
+	tc := startClusterWithReplication(t, 1, 1)
 	const user, likes = 5, 50
 	for i := range uint64(likes) {
-		if _, err := f.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: bigLike(user, i+1)}); err != nil {
+		if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: bigLike(user, i+1)}); err != nil {
 			t.Fatal(err)
 		}
-		f.node(0).add(i+100, i+1)
+		tc.node(0).addLike(i+100, i+1)
 	}
-	p := f.places[0]
-	p.spoil(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("no list"))
+	p := tc.nodes[0]
+	p.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("no list"))
 	p.restart()
-	if _, err := f.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
+	if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
 		t.Fatal("a list that cannot be read was written to")
 	}
 	p.stop()
-	again := launchWith(t, f.board.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	for end := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(), "corrupt"); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
+	again := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
+	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(), "corrupt"); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatal("the shard goes on")
 		}
 	}
-	if code, _, stderr := silent("recover", "lists", "--data-dir", p.dir); code != exitFailed || !strings.Contains(stderr, "in use") {
+	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed || !strings.Contains(stderr, "in use") {
 		t.Errorf("while it runs: %d, %s", code, stderr)
 	}
 	again.signal(syscall.SIGKILL)
 	again.wait()
 
 	known := fmt.Sprintf("user:%d like: unreadable; %d edges can be recovered", user, likes)
-	for _, step := range []struct{ flag, says string }{
+	for _, step := range []struct{ flag, want string }{
 		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known}, {"--yes", "All lists of outgoing edges are readable"},
 	} {
-		code, told, stderr := silent("recover", "lists", step.flag, "--data-dir", p.dir)
-		if code != exitOK || !strings.Contains(told, step.says) {
-			t.Fatalf("%s: %d, %s%s", step.flag, code, told, stderr)
+		code, output, stderr := runInProcess("recover", "lists", step.flag, "--data-dir", p.dir)
+		if code != exitOK || !strings.Contains(output, step.want) {
+			t.Fatalf("%s: %d, %s%s", step.flag, code, output, stderr)
 		}
 	}
 	if kept, err := filepath.Glob(filepath.Join(p.dir, "lists-*.rows")); len(kept) != 1 {
@@ -56,17 +56,17 @@ func TestAListThatCannotBeReadIsRecovered(t *testing.T) {
 	}
 
 	p.restart()
-	if r, err := f.node(0).checkAll(testCtx(t), &pb.CheckRequest{Repair: true}); err != nil || r.GetFaults() > 0 {
+	if r, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{Repair: true}); err != nil || r.GetFaults() > 0 {
 		t.Errorf("repair: %v, %q", err, r.GetFindings())
 	}
-	r, err := f.node(0).graph.ListEdges(testCtx(t), &pb.ListEdgesRequest{Vertex: like(user, 1).Src, Type: "like", PageSize: 100})
+	r, err := tc.node(0).graph.ListEdges(testCtx(t), &pb.ListEdgesRequest{Vertex: like(user, 1).Src, Type: "like", PageSize: 100})
 	if err != nil || len(r.GetEdges()) != likes+1 {
 		t.Fatalf("%d likes, want %d: %v", len(r.GetEdges()), likes+1, err)
 	}
 	for _, e := range r.GetEdges() {
-		if note := e.GetDst().GetId(); note <= likes && e.GetProperties()["text"] != textOf(user) {
+		if note := e.GetDst().GetId(); note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
 			t.Errorf("the like of note %d has other properties", note)
 		}
 	}
-	f.converged()
+	tc.verifyConsistent()
 }

@@ -34,8 +34,8 @@ func corruptNewest(t *testing.T, dir, pattern string, beforeEnd int) {
 	}
 }
 
-// wantRefusal verifies that a node exits instead of starting, and what it prints.
-func wantRefusal(p *process, says ...string) {
+// wantStartupFailure verifies that a node exits instead of starting, and what it prints.
+func wantStartupFailure(p *process, wantTexts ...string) {
 	p.t.Helper()
 	select {
 	case line := <-p.lines:
@@ -44,7 +44,7 @@ func wantRefusal(p *process, says ...string) {
 	case <-testCtx(p.t).Done():
 		p.t.Fatal("the node neither started nor exited")
 	}
-	p.wantEnd(exitFailed, says...)
+	p.wantExit(exitFailed, wantTexts...)
 }
 
 func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
@@ -67,26 +67,26 @@ func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			d := startDaemon(t, dir)
 			for i := range uint64(likes) {
-				d.add(i+1, 1)
+				d.addLike(i+1, 1)
 			}
 			d.signal(c.stop)
 			d.wait()
 			corruptNewest(t, dir, c.pattern, c.beforeEnd)
 
 			for _, yes := range []string{"--yes=false", "--yes"} {
-				wantRefusal(launch(t, startArgs(dir)...), "is corrupt", "lianad recover log --data-dir "+dir)
-				if code, out, errs := silent("recover", "log", "--data-dir", dir, yes); code != exitOK {
+				wantStartupFailure(launch(t, startArgs(dir)...), "is corrupt", "lianad recover log --data-dir "+dir)
+				if code, out, errs := runInProcess("recover", "log", "--data-dir", dir, yes); code != exitOK {
 					t.Fatalf("recover log %s: %d\n%s%s", yes, code, out, errs)
 				}
 			}
 			d = startDaemon(t, dir)
-			waitFor(t, "the surviving likes", func() bool { return d.countIn(1) >= c.atLeast })
+			waitFor(t, "the surviving likes", func() bool { return d.countLikes(1) >= c.atLeast })
 			for i := range uint64(likes + 10) {
-				d.add(i+1, 1)
+				d.addLike(i+1, 1)
 			}
 			d.signal(syscall.SIGKILL)
 			d.wait()
-			if got := startDaemon(t, dir).countIn(1); got != likes+10 {
+			if got := startDaemon(t, dir).countLikes(1); got != likes+10 {
 				t.Errorf("got %d likes, want %d", got, likes+10)
 			}
 		})
@@ -101,45 +101,45 @@ func TestInterruptedLogRecoveryMustBeFinished(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "RECOVERING"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(launch(t, startArgs(dir)...), "did not finish")
-	if code, out, errs := silent("recover", "log", "--data-dir", dir, "--yes"); code != exitOK {
+	wantStartupFailure(launch(t, startArgs(dir)...), "did not finish")
+	if code, out, errs := runInProcess("recover", "log", "--data-dir", dir, "--yes"); code != exitOK {
 		t.Fatalf("recover log: %d\n%s%s", code, out, errs)
 	}
-	startDaemon(t, dir).add(1, 1)
+	startDaemon(t, dir).addLike(1, 1)
 }
 
 // The corrupt node and a node that missed the writes are a majority. They must not elect a leader.
 func TestClusterNodeWithCorruptLogDoesNotVoteAndIsRebuilt(t *testing.T) {
 	testenv.Integration(t)
 	const likes = 40
-	f := newTrio(t)
-	corrupt, intact, behind, id := f.places[0], f.places[1], f.places[2], f.id(0)
+	tc := startThreeNodes(t)
+	corrupt, intact, behind, id := tc.nodes[0], tc.nodes[1], tc.nodes[2], tc.id(0)
 	behind.stop()
 	for i := range uint64(likes) {
-		f.node(0).add(i+1, 1)
+		tc.node(0).addLike(i+1, 1)
 	}
 	corrupt.kill()
 	intact.kill()
 	corruptNewest(t, corrupt.dir, "log/*.log", 1500)
 
 	starting := behind.launch("--peer-addr", behind.peer)
-	wantRefusal(corrupt.launch("--peer-addr", corrupt.peer), "is corrupt", "--join", intact.peer, "remove-node "+id)
-	if code, _, errs := silent("recover", "log", "--data-dir", corrupt.dir, "--yes"); code != exitFailed || !strings.Contains(errs, "remove-node "+id) {
+	wantStartupFailure(corrupt.launch("--peer-addr", corrupt.peer), "is corrupt", "--join", intact.peer, "remove-node "+id)
+	if code, _, errs := runInProcess("recover", "log", "--data-dir", corrupt.dir, "--yes"); code != exitFailed || !strings.Contains(errs, "remove-node "+id) {
 		t.Fatalf("recover log on a replicated node: %d, %s", code, errs)
 	}
 	intact.restart()
-	behind.ready(starting)
+	behind.waitForStart(starting)
 
 	if err := os.Rename(corrupt.dir, corrupt.dir+".corrupt"); err != nil {
 		t.Fatal(err)
 	}
 	corrupt.start("--peer-addr", corrupt.peer, "--join", intact.peer)
-	f.accepted("the corrupt node is removed", func() error {
-		_, err := f.node(1).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id})
+	tc.retryWhileRejected("the corrupt node is removed", func() error {
+		_, err := tc.node(1).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id})
 		return err
 	})
-	f.await("the node is rebuilt", func(a *pb.GetClusterResponse) bool { return without(a, id) && atRest(a) })
-	if got := f.node(0).countIn(1); got != likes {
+	tc.await("the node is rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, id) && isStable(a) })
+	if got := tc.node(0).countLikes(1); got != likes {
 		t.Errorf("got %d likes, want %d", got, likes)
 	}
 }

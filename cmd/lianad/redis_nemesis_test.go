@@ -14,12 +14,12 @@ import (
 // and ends it.
 type redisNemesis struct {
 	name   string
-	strike func(w *redisWorld, rng *rand.Rand)
+	inject func(w *redisFaultEnv, rng *rand.Rand)
 }
 
-// redisWorld is the servers that faults strike, and the nodes that use them.
-type redisWorld struct {
-	f       *fleet
+// redisFaultEnv is the servers that faults strike, and the nodes that use them.
+type redisFaultEnv struct {
+	nodes   *testCluster
 	servers []*redisServer
 	cluster *redisCluster // nil: there is one server
 }
@@ -28,24 +28,26 @@ type redisWorld struct {
 func redisNemeses() []redisNemesis {
 	return []redisNemesis{
 		{"kill", killRedis}, {"pause", pauseRedis},
-		{"cut off", cutRedis}, {"cut off one node", cutNode}, {"answers late", lateAnswers}, {"answers lost", lostAnswers},
-		{"slow", slowRedis}, {"flush", flushRedis}, {"forget scripts", forgetScripts}, {"evict", evict},
+		{"cut off", partitionRedis}, {"cut off one node", partitionNodeFromRedis}, {"answers late", delayReplies}, {"answers lost", dropReplies},
+		{"slow", slowRedis}, {"flush", flushRedis}, {"forget scripts", flushScripts}, {"evict", forceEvictions},
 	}
 }
 
 // clusterNemeses are those of a Redis Cluster with replicas.
 func clusterNemeses() []redisNemesis {
-	return []redisNemesis{{"fail over", promote}, {"lose a master", loseMaster}, {"reshard", reshard}}
+	return []redisNemesis{{"fail over", promoteRedisReplica}, {"lose a master", loseMaster}, {"reshard", reshard}}
 }
 
-func (w *redisWorld) one(rng *rand.Rand) *redisServer { return w.servers[rng.Intn(len(w.servers))] }
+func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redisServer {
+	return w.servers[rng.Intn(len(w.servers))]
+}
 
-// wires sets the ways between some servers and some nodes, there and back.
-func (w *redisWorld) wires(servers []*redisServer, nodes []*place, there, back wire) {
+// setLinks sets the ways between some servers and some nodes, there and back.
+func (w *redisFaultEnv) setLinks(servers []*redisServer, nodes []*clusterNode, there, replies linkFault) {
 	for _, s := range servers {
 		for _, p := range nodes {
-			w.f.board.set(p.name, s.name(), there)
-			w.f.board.set(s.name(), p.name, back)
+			w.nodes.proxy.set(p.name, s.name(), there)
+			w.nodes.proxy.set(s.name(), p.name, replies)
 		}
 	}
 }
@@ -54,93 +56,93 @@ func (w *redisWorld) wires(servers []*redisServer, nodes []*place, there, back w
 func (s *redisServer) name() string { return s.addr }
 
 // killRedis ends a server and starts it again, empty.
-func killRedis(w *redisWorld, rng *rand.Rand) {
-	s := w.one(rng)
+func killRedis(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
 	s.kill()
-	some(rng, 50, 600)
+	sleepBetween(rng, 50, 600)
 	s.start()
 }
 
-func pauseRedis(w *redisWorld, rng *rand.Rand) {
-	s := w.one(rng)
+func pauseRedis(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
 	s.pause()
-	some(rng, 50, 1000)
+	sleepBetween(rng, 50, 1000)
 	s.resume()
 }
 
-// cutRedis cuts a server off from all nodes; what they sent arrives after it.
-func cutRedis(w *redisWorld, rng *rand.Rand) {
-	w.wires([]*redisServer{w.one(rng)}, w.f.places, wire{cut: true}, wire{cut: true})
-	some(rng, 100, 1200)
-	w.f.board.heal()
+// partitionRedis cuts a server off from all nodes; what they sent arrives after it.
+func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks([]*redisServer{w.randomServer(rng)}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1200)
+	w.nodes.proxy.heal()
 }
 
-// cutNode cuts one node off from all servers: a gateway does not see what the feeder
+// partitionNodeFromRedis cuts one node off from all servers: a gateway does not see what the feeder
 // brings, or the feeder brings nothing and gateways go on reading.
-func cutNode(w *redisWorld, rng *rand.Rand) {
-	w.wires(w.servers, []*place{w.f.places[rng.Intn(len(w.f.places))]}, wire{cut: true}, wire{cut: true})
-	some(rng, 100, 1500)
-	w.f.board.heal()
+func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1500)
+	w.nodes.proxy.heal()
 }
 
-// lateAnswers has commands arrive and be executed, and their answers come when nobody waits
+// delayReplies has commands arrive and be executed, and their answers come when nobody waits
 // for them any more.
-func lateAnswers(w *redisWorld, rng *rand.Rand) {
-	w.wires(w.servers, w.f.places, wire{}, wire{cut: true})
-	some(rng, 100, 1000)
-	w.f.board.heal()
+func delayReplies(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1000)
+	w.nodes.proxy.heal()
 }
 
-// lostAnswers has commands be executed, and their answers lost with the connection, again and again.
-func lostAnswers(w *redisWorld, rng *rand.Rand) {
+// dropReplies has commands be executed, and their answers lost with the connection, again and again.
+func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
 	for range 5 + rng.Intn(15) {
-		w.wires(w.servers, w.f.places, wire{}, wire{lost: true})
-		some(rng, 1, 30)
-		w.f.board.heal()
-		some(rng, 20, 150)
+		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{dropped: true})
+		sleepBetween(rng, 1, 30)
+		w.nodes.proxy.heal()
+		sleepBetween(rng, 20, 150)
 	}
 }
 
 // slowRedis has answers take about as long as is waited for them.
-func slowRedis(w *redisWorld, rng *rand.Rand) {
+func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 5 {
-		w.wires(w.servers, w.f.places, wire{}, wire{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
-		some(rng, 50, 400)
+		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
+		sleepBetween(rng, 50, 400)
 	}
-	w.f.board.heal()
+	w.nodes.proxy.heal()
 }
 
 // flushRedis empties a server under the eyes of all.
-func flushRedis(w *redisWorld, rng *rand.Rand) {
+func flushRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 1 + rng.Intn(4) {
-		w.one(rng).tell("flushall")
-		some(rng, 10, 300)
+		w.randomServer(rng).tryCommand("flushall")
+		sleepBetween(rng, 10, 300)
 	}
 }
 
-func forgetScripts(w *redisWorld, rng *rand.Rand) {
+func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
 	for _, s := range w.servers {
-		s.tell("script", "flush")
-		some(rng, 1, 50)
+		s.tryCommand("script", "flush")
+		sleepBetween(rng, 1, 50)
 	}
 }
 
-// evict has a server evict what it likes, positions of slots too.
-func evict(w *redisWorld, rng *rand.Rand) {
-	s := w.one(rng)
-	s.tell("config", "set", "maxmemory-policy", "allkeys-random")
+// forceEvictions has a server evict what it likes, positions of slots too.
+func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
+	s.tryCommand("config", "set", "maxmemory-policy", "allkeys-random")
 	for range 10 { // it fills again in between
 		if used := s.memory(); used > 0 {
-			s.tell("config", "set", "maxmemory", fmt.Sprint(used-used/50))
+			s.tryCommand("config", "set", "maxmemory", fmt.Sprint(used-used/50))
 		}
-		some(rng, 20, 150)
-		s.tell("config", "set", "maxmemory", "0")
-		some(rng, 20, 100)
+		sleepBetween(rng, 20, 150)
+		s.tryCommand("config", "set", "maxmemory", "0")
+		sleepBetween(rng, 20, 100)
 	}
 }
 
-// tell has a server do something. That it cannot is no fault.
-func (s *redisServer) tell(args ...string) {
+// tryCommand has a server do something. That it cannot is no fault.
+func (s *redisServer) tryCommand(args ...string) {
 	c := s.client()
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -163,7 +165,7 @@ func (s *redisServer) memory() (n int) {
 }
 
 // masters and replicas are the servers by what they say that they are.
-func (w *redisWorld) roles() (masters, replicas []*redisServer) {
+func (w *redisFaultEnv) roles() (masters, replicas []*redisServer) {
 	for _, s := range w.servers {
 		c := s.client()
 		switch role, err := c.Do(context.Background(), "role").Slice(); {
@@ -178,23 +180,23 @@ func (w *redisWorld) roles() (masters, replicas []*redisServer) {
 	return masters, replicas
 }
 
-// promote has a replica take over from its master, which goes on for a while not to know,
+// promoteRedisReplica has a replica take over from its master, which goes on for a while not to know,
 // or agrees.
-func promote(w *redisWorld, rng *rand.Rand) {
+func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
 	_, replicas := w.roles()
 	if len(replicas) == 0 {
 		return
 	}
 	s := replicas[rng.Intn(len(replicas))]
 	how := [][]string{{"cluster", "failover"}, {"cluster", "failover", "force"}, {"cluster", "failover", "takeover"}}
-	s.tell(how[rng.Intn(len(how))]...)
-	some(rng, 500, 1500)
+	s.tryCommand(how[rng.Intn(len(how))]...)
+	sleepBetween(rng, 500, 1500)
 }
 
 // loseMaster kills or stops a master for so long that its replica takes over, without what
 // it was not sent. It comes back as its replica, or, where it was stopped, as the master
 // that it takes itself for.
-func loseMaster(w *redisWorld, rng *rand.Rand) {
+func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
 	masters, _ := w.roles()
 	if len(masters) == 0 {
 		return
@@ -202,18 +204,18 @@ func loseMaster(w *redisWorld, rng *rand.Rand) {
 	s := masters[rng.Intn(len(masters))]
 	if rng.Intn(2) == 0 {
 		s.pause()
-		some(rng, 2500, 4000)
+		sleepBetween(rng, 2500, 4000)
 		s.resume()
 		return
 	}
 	s.kill()
-	some(rng, 2500, 4000)
+	sleepBetween(rng, 2500, 4000)
 	s.start()
 }
 
 // reshard moves hash slots from one master to another.
-func reshard(w *redisWorld, rng *rand.Rand) {
-	w.cluster.settle()
+func reshard(w *redisFaultEnv, rng *rand.Rand) {
+	w.cluster.waitForSlotAgreement()
 	masters, _ := w.roles()
 	order := rng.Perm(len(masters))
 	from, to := masters[order[0]].id(), masters[order[1]].id()
@@ -233,7 +235,7 @@ func (s *redisServer) id() string {
 }
 
 // everyMaster calls do with each server that holds data.
-func (w *redisWorld) everyMaster(do func(*redis.Client)) {
+func (w *redisFaultEnv) everyMaster(do func(*redis.Client)) {
 	masters, _ := w.roles()
 	for _, s := range masters {
 		c := s.client()

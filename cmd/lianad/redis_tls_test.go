@@ -21,46 +21,46 @@ import (
 
 // securedRedis makes servers that speak TLS only, ask for a certificate, and know a user.
 type securedRedis struct {
-	t    *testing.T
-	a    *authority
-	tls  node.RedisTLSConfig
-	pass string // file
+	t            *testing.T
+	ca           *testCA
+	tls          node.RedisTLSConfig
+	passwordFile string // file
 }
 
 const (
 	redisUser   = "liana"
 	redisSecret = "opensesame"
-	// redisRights is what a user of Liana may do, as docs/cache.md has it.
-	redisRights = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
-	// sentinelRights is what it may do at a sentinel.
-	sentinelRights = "allchannels -@all +@connection +@pubsub +sentinel"
+	// cacheACL is what a user of Liana may do, as docs/cache.md has it.
+	cacheACL = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
+	// sentinelACL is what it may do at a sentinel.
+	sentinelACL = "allchannels -@all +@connection +@pubsub +sentinel"
 )
 
 func newSecuredRedis(t *testing.T) *securedRedis {
 	t.Helper()
-	a := newAuthority(t)
+	a := newTestCA(t)
 	a.issue("redis", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	a.issue("client", &x509.Certificate{})
 	return &securedRedis{
-		t: t, a: a, pass: testenv.WriteFile(t, "password", redisSecret+"\n"),
+		t: t, ca: a, passwordFile: testenv.WriteFile(t, "password", redisSecret+"\n"),
 		tls: node.RedisTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
 	}
 }
 
 // start starts a server, with more lines in its configuration.
-func (r *securedRedis) start(rights string, args []string, lines ...string) *redisServer {
+func (r *securedRedis) start(acl string, args []string, lines ...string) *redisServer {
 	r.t.Helper()
 	s := newRedisServer(r.t)
 	_, port, _ := net.SplitHostPort(s.addr)
 	lines = append(lines, "port 0", "tls-port "+port, "bind 127.0.0.1", `save ""`, "dir "+r.t.TempDir(), "tls-replication yes",
-		"tls-cert-file "+r.a.file("redis.pem"), "tls-key-file "+r.a.file("redis.key"), "tls-ca-cert-file "+r.a.file("ca.pem"),
-		"user default on >"+redisSecret+" ~* &* +@all", fmt.Sprintf("user %s on >%s %s", redisUser, redisSecret, rights))
+		"tls-cert-file "+r.ca.file("redis.pem"), "tls-key-file "+r.ca.file("redis.key"), "tls-ca-cert-file "+r.ca.file("ca.pem"),
+		"user default on >"+redisSecret+" ~* &* +@all", fmt.Sprintf("user %s on >%s %s", redisUser, redisSecret, acl))
 	conf := filepath.Join(r.t.TempDir(), "redis.conf")
 	if err := os.WriteFile(conf, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
 	s.args = append([]string{conf}, args...)
-	s.options = redis.Options{TLSConfig: r.a.clientConfig("client"), Password: redisSecret}
+	s.options = redis.Options{TLSConfig: r.ca.clientConfig("client"), Password: redisSecret}
 	s.start()
 	return s
 }
@@ -83,16 +83,16 @@ func redisYAML(c node.RedisConfig) string {
 `, c.Addrs, c.SentinelMaster, c.Username, c.PasswordFile, c.SentinelUsername, c.SentinelPasswordFile, c.TLS.Enabled, c.TLS.CA, c.TLS.Cert, c.TLS.Key)
 }
 
-// sinkRights is what a user of the streams may do, as docs/operations.md has it.
-const sinkRights = "~liana:changes:* resetchannels -@all +xadd +xinfo +@scripting +@connection"
+// sinkACL is what a user of the streams may do, as docs/operations.md has it.
+const sinkACL = "~liana:changes:* resetchannels -@all +xadd +xinfo +@scripting +@connection"
 
 // Streams are written over TLS, by a user that may do no more than is needed.
-func TestStreamsOverTLSByAUser(t *testing.T) {
+func TestSinkWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
-	s := r.start(sinkRights, nil)
-	text := redisYAML(node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls})
+	s := r.start(sinkACL, nil)
+	text := redisYAML(node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls})
 	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
-	d.add(1, 1)
+	d.addLike(1, 1)
 	c := s.client()
 	defer c.Close()
 	waitFor(t, "the like is in a stream", func() bool {
@@ -110,12 +110,12 @@ func TestStreamsOverTLSByAUser(t *testing.T) {
 
 // A Redis is used over TLS, by a user that may do no more than is needed. What is wrong with
 // the way there leaves the node without a cache and fails no call.
-func TestARedisWithTLSAndAUser(t *testing.T) {
+func TestCacheWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
-	s := r.start(redisRights, nil)
+	s := r.start(cacheACL, nil)
 	admin := s.client()
 	defer admin.Close()
-	good := node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.pass, TLS: r.tls}
+	good := node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls}
 	for name, c := range map[string]struct {
 		change func(*node.RedisConfig)
 		used   bool
@@ -123,7 +123,7 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 		"as it should be":       {func(*node.RedisConfig) {}, true},
 		"another password":      {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
 		"no certificate":        {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
-		"an authority unknown":  {func(c *node.RedisConfig) { c.TLS.CA = newAuthority(t).file("ca.pem") }, false},
+		"an authority unknown":  {func(c *node.RedisConfig) { c.TLS.CA = newTestCA(t).file("ca.pem") }, false},
 		"in the clear":          {func(c *node.RedisConfig) { c.TLS = node.RedisTLSConfig{} }, false},
 		"the user of all nodes": {func(c *node.RedisConfig) { c.Username = "" }, true},
 	} {
@@ -131,19 +131,19 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 			conf := good
 			c.change(&conf)
 			d := startDaemon(t, t.TempDir(), "--config", r.config(conf))
-			rng, all := rand.New(rand.NewSource(3)), &seen{t: t}
-			some := func() { ask(t, []*daemon{d}, rng, all, 300*time.Millisecond) }
-			some()
+			rng, all := rand.New(rand.NewSource(3)), &clientSession{t: t}
+			runBriefly := func() { runWorkloadFor(t, []*daemon{d}, rng, all, 300*time.Millisecond) }
+			runBriefly()
 			if !c.used {
-				some()
-				if hits := d.figure("redis", "hits_total", ""); hits > 0 {
+				runBriefly()
+				if hits := d.cacheMetric("redis", "hits_total", ""); hits > 0 {
 					t.Errorf("%v hits", hits)
 				}
 				waitFor(t, "the log tells of it", func() bool { return strings.Contains(d.stderr.String(), "cannot push changes to Redis") })
 			} else {
 				waitFor(t, "Redis answers", func() bool {
-					some()
-					return d.figure("redis", "hits_total", "") > 20
+					runBriefly()
+					return d.cacheMetric("redis", "hits_total", "") > 20
 				})
 				for _, e := range admin.ACLLog(t.Context(), 100).Val() {
 					if e.Reason != "auth" {
@@ -152,7 +152,7 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 				}
 			}
 			d.signal(syscall.SIGTERM)
-			d.wantEnd(exitOK)
+			d.wantExit(exitOK)
 			if strings.Contains(d.stderr.String(), redisSecret) {
 				t.Error("the log holds the password")
 			}
@@ -162,16 +162,16 @@ func TestARedisWithTLSAndAUser(t *testing.T) {
 
 // Sentinels are asked over TLS, by a user of their own, where the master is, and again when
 // it has failed over.
-func TestARedisBehindSentinelsWithTLS(t *testing.T) {
+func TestRedisSentinelWithTLS(t *testing.T) {
 	r := newSecuredRedis(t)
 	repl := []string{"masterauth " + redisSecret, "repl-diskless-sync-delay 0"}
-	master := r.start(redisRights, nil, repl...)
+	master := r.start(cacheACL, nil, repl...)
 	_, port, _ := net.SplitHostPort(master.addr)
-	r.start(redisRights, nil, append(repl, "replicaof 127.0.0.1 "+port)...)
-	c := node.RedisConfig{SentinelMaster: "liana", Username: redisUser, PasswordFile: r.pass, SentinelUsername: redisUser, SentinelPasswordFile: r.pass, TLS: r.tls}
+	r.start(cacheACL, nil, append(repl, "replicaof 127.0.0.1 "+port)...)
+	c := node.RedisConfig{SentinelMaster: "liana", Username: redisUser, PasswordFile: r.passwordFile, SentinelUsername: redisUser, SentinelPasswordFile: r.passwordFile, TLS: r.tls}
 	var sentinels []*redisServer
 	for range 3 {
-		s := r.start(sentinelRights, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2", "sentinel auth-pass liana "+redisSecret,
+		s := r.start(sentinelACL, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2", "sentinel auth-pass liana "+redisSecret,
 			"sentinel sentinel-pass "+redisSecret, "sentinel down-after-milliseconds liana 500", "sentinel failover-timeout liana 3000")
 		sentinels = append(sentinels, s)
 		c.Addrs = strings.TrimPrefix(c.Addrs+","+s.addr, ",")
@@ -184,13 +184,13 @@ func TestARedisBehindSentinelsWithTLS(t *testing.T) {
 		return err == nil && other == nil && len(others) == 2 && len(replicas) == 1 && replicas[0]["master-link-status"] == "ok"
 	})
 	d := startDaemon(t, t.TempDir(), "--config", r.config(c))
-	rng, all := rand.New(rand.NewSource(4)), &seen{t: t}
+	rng, all := rand.New(rand.NewSource(4)), &clientSession{t: t}
 	used := func(when string) {
 		t.Helper()
-		from := d.figure("redis", "hits_total", "")
+		from := d.cacheMetric("redis", "hits_total", "")
 		waitFor(t, "Redis answers "+when, func() bool {
-			ask(t, []*daemon{d}, rng, all, 200*time.Millisecond)
-			return d.figure("redis", "hits_total", "") > from+20
+			runWorkloadFor(t, []*daemon{d}, rng, all, 200*time.Millisecond)
+			return d.cacheMetric("redis", "hits_total", "") > from+20
 		})
 	}
 	used("at first")

@@ -20,19 +20,19 @@ const oracleSeed = 20261201
 // says that Liana does not store or do. Liana has to refuse each as the page says; it is not
 // sent to Redis then, so that both go on from the same state.
 var exclusions = []struct {
-	what     string
-	commands []string
-	because  func(o *oracle, args []string) bool
-	answer   string // how Liana's error begins
+	what      string
+	commands  []string
+	applies   func(o *respOracle, args []string) bool
+	errPrefix string // how Liana's error begins
 }{
-	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, anyText, "ERR value is not an integer"},
-	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, noVertex, "ERR a hash key must be a vertex"},
-	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, anyField, "ERR unknown metric"},
-	{"an expiry of a vertex as a whole", expireCommands, onVertex, "ERR expiry is not supported on the hash"},
-	{"an expiry past the year 294,246", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), late, "ERR invalid expire time"},
-	{"empty keys", nil, func(_ *oracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
-	{"databases 1 to 15", []string{"select"}, func(_ *oracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},
-	{"DBSIZE", []string{"dbsize"}, func(*oracle, []string) bool { return true }, "ERR DBSIZE"},
+	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, hasNonInteger, "ERR value is not an integer"},
+	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey, "ERR a hash key must be a vertex"},
+	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, hasUnknownMetric, "ERR unknown metric"},
+	{"an expiry of a vertex as a whole", expireCommands, targetsVertex, "ERR expiry is not supported on the hash"},
+	{"an expiry past the year 294,246", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), hasHugeExpiry, "ERR invalid expire time"},
+	{"empty keys", nil, func(_ *respOracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
+	{"databases 1 to 15", []string{"select"}, func(_ *respOracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},
+	{"DBSIZE", []string{"dbsize"}, func(*respOracle, []string) bool { return true }, "ERR DBSIZE"},
 }
 
 var (
@@ -40,7 +40,7 @@ var (
 	numberCommands = []string{"incr", "decr", "incrby", "decrby", "get", "getdel", "getex", "getset", "set", "setnx", "setex", "psetex"}
 )
 
-func name(args []string) string { return strings.ToLower(args[0]) }
+func commandName(args []string) string { return strings.ToLower(args[0]) }
 
 // Keys and numbers at and past each border, and spellings that other stores take.
 var (
@@ -54,37 +54,37 @@ var (
 		"", " 10", "10 ", "0x10", "+5", "1.0", "-0", "007", "1e3", "--1", "-", "1\x00", "\n1", "nan", "\uff11", "1,000",
 	}
 	// Moments, none of which comes while lines are compared: the two clocks are read one after the other.
-	moments = []string{"0", "-1", "100000", "1000000", "5000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
-	units   = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
+	expiryArgs = []string{"0", "-1", "100000", "1000000", "5000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
+	units      = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
 )
 
-// oracle sends the same commands to Liana and Redis.
-type oracle struct {
+// respOracle sends the same commands to Liana and Redis.
+type respOracle struct {
 	t            *testing.T
 	rnd          *rand.Rand
 	liana, redis *respClient
 	compared     int
-	bad          int
+	mismatches   int
 	excluded     map[string]int
 	kinds        map[string]int
 }
 
 // A real Redis beside Liana: a generated list of command lines gives the same reply on both,
 // or, for an error, the same kind and prefix (CASES 9, CASES 35).
-func TestRESPAnswersLikeRedis(t *testing.T) {
+func TestRESPRepliesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
-	o := &oracle{
-		t: t, rnd: rand.New(rand.NewSource(seedOf(t, oracleSeed))), liana: dialRESP(t, d.ready["resp"]), redis: dialRESP(t, r.addr),
+	o := &respOracle{
+		t: t, rnd: rand.New(rand.NewSource(seedOf(t, oracleSeed))), liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr),
 		excluded: map[string]int{}, kinds: map[string]int{},
 	}
-	for o.compared < oracleLines && o.bad < 20 {
+	for o.compared < oracleLines && o.mismatches < 20 {
 		if o.rnd.Intn(25) > 0 {
-			o.try(o.line())
+			o.compare(o.randomCommand())
 			continue
 		}
 		for _, args := range o.transaction() {
-			o.try(args)
+			o.compare(args)
 		}
 	}
 	for _, e := range exclusions {
@@ -96,11 +96,11 @@ func TestRESPAnswersLikeRedis(t *testing.T) {
 }
 
 // The borders by name, without chance: CASES 9 and 35.
-func TestCases9And35OnRedisToo(t *testing.T) {
+func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
-	o := &oracle{t: t, liana: dialRESP(t, d.ready["resp"]), redis: dialRESP(t, r.addr), excluded: map[string]int{}, kinds: map[string]int{}}
-	do := func(line ...string) { o.try(line) }
+	o := &respOracle{t: t, liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr), excluded: map[string]int{}, kinds: map[string]int{}}
+	do := func(line ...string) { o.compare(line) }
 	for _, start := range []string{"9223372036854775800", "-9223372036854775800", "0", "41"} {
 		for _, n := range numbers {
 			do("SET", "c", start)
@@ -122,8 +122,8 @@ func TestCases9And35OnRedisToo(t *testing.T) {
 	}
 }
 
-// try compares one line.
-func (o *oracle) try(args []string) {
+// compare compares one line.
+func (o *respOracle) compare(args []string) {
 	o.t.Helper()
 	if o.mixesTypes(args) {
 		o.excluded["a number and a hash under one key"]++
@@ -134,7 +134,7 @@ func (o *oracle) try(args []string) {
 		o.t.Fatalf("%q to Liana: %v", args, err)
 	}
 	for _, e := range exclusions {
-		if liana.kind == '-' && strings.HasPrefix(liana.text, e.answer) && (e.commands == nil || slices.Contains(e.commands, name(args))) && e.because(o, args) {
+		if liana.kind == '-' && strings.HasPrefix(liana.text, e.errPrefix) && (e.commands == nil || slices.Contains(e.commands, commandName(args))) && e.applies(o, args) {
 			o.excluded[e.what]++
 			return
 		}
@@ -145,29 +145,29 @@ func (o *oracle) try(args []string) {
 	}
 	o.compared++
 	o.kinds[string(redis.kind)]++
-	if !alike(args, liana, redis) {
-		o.bad++
+	if !repliesMatch(args, liana, redis) {
+		o.mismatches++
 		o.t.Errorf("%q: Liana %v, Redis %v", args, liana, redis)
 	}
 }
 
-// alike reports whether two replies are what the same client can do the same with.
-func alike(args []string, a, b respReply) bool {
-	if a.kind != b.kind || len(a.items) != len(b.items) && !aboutItself(args) {
+// repliesMatch reports whether two replies are what the same client can do the same with.
+func repliesMatch(args []string, a, b respReply) bool {
+	if a.kind != b.kind || len(a.items) != len(b.items) && !isServerSpecific(args) {
 		return false
 	}
 	switch {
 	case a.kind == '-':
 		return a.prefix() == b.prefix()
-	case aboutItself(args):
+	case isServerSpecific(args):
 		return true
 	case isTTL(args) && a.kind == ':':
-		return near(a.text, b.text)
+		return timesAreClose(a.text, b.text)
 	case a.kind == '*':
-		a.items, b.items = ordered(args, a.items), ordered(args, b.items)
+		a.items, b.items = sortHashFields(args, a.items), sortHashFields(args, b.items)
 		for i := range a.items {
 			// A transaction's items are as if alone; of which command is not known here.
-			if !alike([]string{""}, a.items[i], b.items[i]) && !(name(args) == "exec" && near(a.items[i].text, b.items[i].text)) {
+			if !repliesMatch([]string{""}, a.items[i], b.items[i]) && !(commandName(args) == "exec" && timesAreClose(a.items[i].text, b.items[i].text)) {
 				return false
 			}
 		}
@@ -176,9 +176,9 @@ func alike(args []string, a, b respReply) bool {
 	return a.text == b.text
 }
 
-// ordered puts the fields of a hash in an order: Redis gives them in none.
-func ordered(args []string, items []respReply) []respReply {
-	width := map[string]int{"hkeys": 1, "hvals": 1, "hgetall": 2}[name(args)]
+// sortHashFields puts the fields of a hash in an order: Redis gives them in none.
+func sortHashFields(args []string, items []respReply) []respReply {
+	width := map[string]int{"hkeys": 1, "hvals": 1, "hgetall": 2}[commandName(args)]
 	if width == 0 {
 		return items
 	}
@@ -187,16 +187,16 @@ func ordered(args []string, items []respReply) []respReply {
 	return slices.Concat(fields...)
 }
 
-func aboutItself(args []string) bool {
-	return slices.Contains([]string{"hello", "client", "info", "command"}, name(args))
+func isServerSpecific(args []string) bool {
+	return slices.Contains([]string{"hello", "client", "info", "command"}, commandName(args))
 }
 
 func isTTL(args []string) bool {
-	return slices.Contains([]string{"ttl", "pttl", "expiretime", "pexpiretime"}, name(args))
+	return slices.Contains([]string{"ttl", "pttl", "expiretime", "pexpiretime"}, commandName(args))
 }
 
-// near compares times on two clocks that were read one after the other.
-func near(a, b string) bool {
+// timesAreClose compares times on two clocks that were read one after the other.
+func timesAreClose(a, b string) bool {
 	x, errA := strconv.ParseInt(a, 10, 64)
 	y, errB := strconv.ParseInt(b, 10, 64)
 	return errA == nil && errB == nil && max(x, y)-min(x, y) <= 5000 && (x < 0) == (y < 0)
@@ -204,12 +204,12 @@ func near(a, b string) bool {
 
 func pick[T any](rnd *rand.Rand, of []T) T { return of[rnd.Intn(len(of))] }
 
-func (o *oracle) plain() string  { return pick(o.rnd, plainKeys) }
-func (o *oracle) vertex() string { return pick(o.rnd, vertexKeys) }
-func (o *oracle) number() string { return pick(o.rnd, numbers) }
+func (o *respOracle) plain() string  { return pick(o.rnd, plainKeys) }
+func (o *respOracle) vertex() string { return pick(o.rnd, vertexKeys) }
+func (o *respOracle) number() string { return pick(o.rnd, numbers) }
 
 // key is mostly one for the command, and now and then of the other type.
-func (o *oracle) key(right, wrong func() string) string {
+func (o *respOracle) key(right, wrong func() string) string {
 	switch o.rnd.Intn(12) {
 	case 0:
 		return wrong()
@@ -220,7 +220,7 @@ func (o *oracle) key(right, wrong func() string) string {
 }
 
 // transaction is one on a single key, of commands that are not excluded.
-func (o *oracle) transaction() [][]string {
+func (o *respOracle) transaction() [][]string {
 	all := [][]string{{"MULTI"}}
 	key := o.plain()
 	for range o.rnd.Intn(6) {
@@ -233,19 +233,19 @@ func (o *oracle) transaction() [][]string {
 	return append(all, []string{pick(o.rnd, []string{"EXEC", "EXEC", "exec", "DISCARD"})})
 }
 
-func (o *oracle) line() []string {
+func (o *respOracle) randomCommand() []string {
 	var args []string
 	switch o.rnd.Intn(10) {
 	case 0, 1, 2:
-		args = o.strings(o.key(o.plain, o.vertex))
+		args = o.stringCommand(o.key(o.plain, o.vertex))
 	case 3, 4:
-		args = o.expiries(o.key(o.plain, o.vertex))
+		args = o.expiryCommand(o.key(o.plain, o.vertex))
 	case 5, 6, 7:
-		args = o.hashes(o.key(o.vertex, o.plain))
+		args = o.hashCommand(o.key(o.vertex, o.plain))
 	case 8:
-		args = o.several()
+		args = o.multiKeyCommand()
 	default:
-		return o.broken()
+		return o.miscCommand()
 	}
 	if o.rnd.Intn(3) == 0 {
 		args[0] = pick(o.rnd, []string{strings.ToLower(args[0]), strings.ToTitle(args[0][:1]) + strings.ToLower(args[0][1:])})
@@ -253,8 +253,8 @@ func (o *oracle) line() []string {
 	return args
 }
 
-// strings are commands on one key with a number.
-func (o *oracle) strings(key string) []string {
+// stringCommand are commands on one key with a number.
+func (o *respOracle) stringCommand(key string) []string {
 	n := o.number()
 	switch o.rnd.Intn(12) {
 	case 0:
@@ -268,13 +268,13 @@ func (o *oracle) strings(key string) []string {
 	case 5:
 		return []string{pick(o.rnd, []string{"GETSET", "SETNX"}), key, n}
 	case 6:
-		return []string{pick(o.rnd, []string{"SETEX", "PSETEX"}), key, pick(o.rnd, moments), n}
+		return []string{pick(o.rnd, []string{"SETEX", "PSETEX"}), key, pick(o.rnd, expiryArgs), n}
 	case 7:
 		return []string{pick(o.rnd, []string{"GETDEL", "GETEX", "GETEX"}), key}
 	case 8:
-		args := []string{"GETEX", key, pick(o.rnd, units), pick(o.rnd, moments)}
+		args := []string{"GETEX", key, pick(o.rnd, units), pick(o.rnd, expiryArgs)}
 		if o.rnd.Intn(3) == 0 {
-			args = append(args, pick(o.rnd, [][]string{{"PERSIST"}, {args[2], "1000000"}, {pick(o.rnd, units), pick(o.rnd, moments)}})...)
+			args = append(args, pick(o.rnd, [][]string{{"PERSIST"}, {args[2], "1000000"}, {pick(o.rnd, units), pick(o.rnd, expiryArgs)}})...)
 		}
 		return args
 	case 9:
@@ -284,7 +284,7 @@ func (o *oracle) strings(key string) []string {
 	for range o.rnd.Intn(4) {
 		switch o.rnd.Intn(5) {
 		case 0:
-			args = append(args, pick(o.rnd, units), pick(o.rnd, moments))
+			args = append(args, pick(o.rnd, units), pick(o.rnd, expiryArgs))
 		default:
 			args = append(args, pick(o.rnd, []string{"NX", "XX", "GET", "KEEPTTL", "nx", "WHAT", "EX"}))
 		}
@@ -292,19 +292,19 @@ func (o *oracle) strings(key string) []string {
 	return args
 }
 
-func (o *oracle) expiries(key string) []string {
+func (o *respOracle) expiryCommand(key string) []string {
 	switch o.rnd.Intn(3) {
 	case 0:
 		return []string{pick(o.rnd, []string{"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST", "TYPE"}), key}
 	}
-	args := []string{pick(o.rnd, []string{"EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"}), key, pick(o.rnd, moments)}
+	args := []string{pick(o.rnd, []string{"EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"}), key, pick(o.rnd, expiryArgs)}
 	for range o.rnd.Intn(3) {
 		args = append(args, pick(o.rnd, []string{"NX", "XX", "GT", "LT", "gt", "WHAT"}))
 	}
 	return args
 }
 
-func (o *oracle) hashes(key string) []string {
+func (o *respOracle) hashCommand(key string) []string {
 	field := pick(o.rnd, append(slices.Clone(metrics), "nosuch", "", "VIEWS"))
 	switch o.rnd.Intn(9) {
 	case 0, 1:
@@ -327,8 +327,8 @@ func (o *oracle) hashes(key string) []string {
 	return args
 }
 
-// several are commands on several keys.
-func (o *oracle) several() []string {
+// multiKeyCommand are commands on several keys.
+func (o *respOracle) multiKeyCommand() []string {
 	args := []string{pick(o.rnd, []string{"MGET", "DEL", "UNLINK", "EXISTS", "TOUCH", "MSET", "MSET"})}
 	for range 1 + o.rnd.Intn(4) {
 		key := o.key(o.plain, o.vertex)
@@ -341,9 +341,9 @@ func (o *oracle) several() []string {
 	return args
 }
 
-// broken are commands with too few or too many arguments, unknown ones, and those about
+// miscCommand are commands with too few or too many arguments, unknown ones, and those about
 // the connection.
-func (o *oracle) broken() []string {
+func (o *respOracle) miscCommand() []string {
 	switch o.rnd.Intn(6) {
 	case 0:
 		return []string{pick(o.rnd, []string{"NOSUCH", "", "incr ", "\xff", strings.Repeat("x", 300)}), o.plain(), o.number()}
@@ -357,12 +357,12 @@ func (o *oracle) broken() []string {
 			{"INFO"}, {"INFO", "server"},
 		})
 	}
-	args := o.strings(o.plain())
+	args := o.stringCommand(o.plain())
 	switch o.rnd.Intn(3) {
 	case 0:
-		args = o.hashes(o.vertex())
+		args = o.hashCommand(o.vertex())
 	case 1:
-		args = o.expiries(o.plain())
+		args = o.expiryCommand(o.plain())
 	}
 	if o.rnd.Intn(2) == 0 {
 		return args[:1+o.rnd.Intn(len(args))]
@@ -376,13 +376,13 @@ func isVertex(key string) bool {
 	return slices.Contains(append([]string{"note:9"}, vertexKeys...), key)
 }
 
-func canonical(s string) bool {
+func isCanonicalInt(s string) bool {
 	n, err := strconv.ParseInt(s, 10, 64)
 	return err == nil && strconv.FormatInt(n, 10) == s
 }
 
 // typeOf asks Redis what a key holds.
-func (o *oracle) typeOf(key string) string {
+func (o *respOracle) typeOf(key string) string {
 	r, err := o.redis.do("TYPE", key)
 	if err != nil {
 		o.t.Fatal(err)
@@ -390,28 +390,28 @@ func (o *oracle) typeOf(key string) string {
 	return r.text
 }
 
-// anyText: some argument that is no key is no number.
-func anyText(_ *oracle, args []string) bool {
-	return slices.ContainsFunc(args[2:], func(a string) bool { return !canonical(a) })
+// hasNonInteger: some argument that is no key is no number.
+func hasNonInteger(_ *respOracle, args []string) bool {
+	return slices.ContainsFunc(args[2:], func(a string) bool { return !isCanonicalInt(a) })
 }
 
-func onVertex(_ *oracle, args []string) bool { return isVertex(args[1]) }
+func targetsVertex(_ *respOracle, args []string) bool { return isVertex(args[1]) }
 
 // mixesTypes reports whether a command uses a vertex key as a number while it holds a hash, or
 // the reverse. Liana keeps both under such a key, which Redis cannot do.
-func (o *oracle) mixesTypes(args []string) bool {
+func (o *respOracle) mixesTypes(args []string) bool {
 	if len(args) < 2 || !isVertex(args[1]) {
 		return false
 	}
 	holds := o.typeOf(args[1])
-	return holds == "hash" && slices.Contains(numberCommands, name(args)) || holds == "string" && strings.HasPrefix(name(args), "h")
+	return holds == "hash" && slices.Contains(numberCommands, commandName(args)) || holds == "string" && strings.HasPrefix(commandName(args), "h")
 }
 
-func noVertex(o *oracle, args []string) bool {
+func isHashOnPlainKey(o *respOracle, args []string) bool {
 	return !isVertex(args[1]) && o.typeOf(args[1]) == "none"
 }
 
-func anyField(_ *oracle, args []string) bool {
+func hasUnknownMetric(_ *respOracle, args []string) bool {
 	for i := 2; i < len(args); i += 2 {
 		if !slices.Contains(metrics, args[i]) {
 			return isVertex(args[1])
@@ -420,8 +420,8 @@ func anyField(_ *oracle, args []string) bool {
 	return false
 }
 
-// late: a time that milliseconds can count and microseconds cannot.
-func late(_ *oracle, args []string) bool {
+// hasHugeExpiry: a time that milliseconds can count and microseconds cannot.
+func hasHugeExpiry(_ *respOracle, args []string) bool {
 	return slices.ContainsFunc(args[2:], func(a string) bool {
 		n, err := strconv.ParseInt(a, 10, 64)
 		return err == nil && n > 9_223_372_036_854

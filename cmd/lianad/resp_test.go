@@ -25,8 +25,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// tool runs a program of Redis against a port.
-func tool(t *testing.T, addr, stdin string, name string, args ...string) string {
+// runRedisTool runs a program of Redis against a port.
+func runRedisTool(t *testing.T, addr, stdin string, name string, args ...string) string {
 	t.Helper()
 	testenv.Program(t, name)
 	_, port, err := net.SplitHostPort(addr)
@@ -45,10 +45,10 @@ func tool(t *testing.T, addr, stdin string, name string, args ...string) string 
 }
 
 // CASES 34: clients of Redis with their default options.
-func TestClientsOfRedis(t *testing.T) {
+func TestRedisClientCompatibility(t *testing.T) {
 	testenv.Program(t, "redis-cli")
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
-	addr := d.ready["resp"]
+	addr := d.info["resp"]
 	ctx := testCtx(t)
 
 	t.Run("redis-cli", func(t *testing.T) {
@@ -56,17 +56,17 @@ func TestClientsOfRedis(t *testing.T) {
 			{"incrby cli 3", "3\n"}, {"-3 hincrby note:7 views 2", "2\n"}, {"-3 hgetall note:7", "views 2\n"}, {"get none", "\n"}, {"ping", "PONG\n"},
 			{"nosuch", "ERR unknown command 'nosuch', with args beginning with: \n\n"},
 		} {
-			if got := tool(t, addr, "", "redis-cli", strings.Fields(s.args)...); got != s.want {
+			if got := runRedisTool(t, addr, "", "redis-cli", strings.Fields(s.args)...); got != s.want {
 				t.Errorf("%s: %q, want %q", s.args, got, s.want)
 			}
 		}
 	})
 	t.Run("redis-cli --pipe", func(t *testing.T) {
 		n := 100_000
-		if long() {
+		if isLongRun() {
 			n = 1_000_000
 		}
-		out := tool(t, addr, strings.Repeat("*2\r\n$4\r\nINCR\r\n$4\r\npipe\r\n", n), "redis-cli", "--pipe")
+		out := runRedisTool(t, addr, strings.Repeat("*2\r\n$4\r\nINCR\r\n$4\r\npipe\r\n", n), "redis-cli", "--pipe")
 		if want := fmt.Sprintf("errors: 0, replies: %d", n); !strings.Contains(out, want) {
 			t.Errorf("%s\nwant %s", out, want)
 		}
@@ -75,7 +75,7 @@ func TestClientsOfRedis(t *testing.T) {
 		}
 	})
 	t.Run("redis-benchmark", func(t *testing.T) {
-		out := tool(t, addr, "", "redis-benchmark", "-t", "incr", "-q", "-n", "5000")
+		out := runRedisTool(t, addr, "", "redis-benchmark", "-t", "incr", "-q", "-n", "5000")
 		if !strings.Contains(out, "requests per second") || strings.Contains(out, "WARNING") {
 			t.Error(out)
 		}
@@ -150,9 +150,9 @@ const r = new Redis(Number(process.argv[1]));
 })().catch(e => { console.error(e); process.exit(1); });`
 
 // CASES 9: the doors refuse an overflow alike, and the value stays.
-func TestCase9OverflowOnEveryDoor(t *testing.T) {
+func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
-	c := dialRESP(t, d.ready["resp"])
+	c := dialRESP(t, d.info["resp"])
 	do := func(args ...string) respReply {
 		t.Helper()
 		r, err := c.do(args...)
@@ -191,16 +191,16 @@ func TestCase9OverflowOnEveryDoor(t *testing.T) {
 }
 
 func TestRESPOnACluster(t *testing.T) {
-	f := newTrio(t)
-	t.Run("one store", func(t *testing.T) { shareStore(t, f) })
-	t.Run("failover", func(t *testing.T) { failOver(t, f) })
+	tc := startThreeNodes(t)
+	t.Run("one store", func(t *testing.T) { testRESPSharesData(t, tc) })
+	t.Run("failover", func(t *testing.T) { testRESPFailover(t, tc) })
 }
 
-// shareStore: what is written by one door is read by the other, with tokens; binary keys
+// testRESPSharesData: what is written by one door is read by the other, with tokens; binary keys
 // among it.
-func shareStore(t *testing.T, f *fleet) {
-	a, b := f.node(0), f.node(1)
-	ca, cb := dialRESP(t, a.ready["resp"]), dialRESP(t, b.ready["resp"])
+func testRESPSharesData(t *testing.T, tc *testCluster) {
+	a, b := tc.node(0), tc.node(1)
+	ca, cb := dialRESP(t, a.info["resp"]), dialRESP(t, b.info["resp"])
 	for i := range 40 {
 		key := fmt.Sprintf("shared %d", i)
 		if i%4 == 0 {
@@ -237,17 +237,17 @@ func shareStore(t *testing.T, f *fleet) {
 	}
 }
 
-// tally is a writer of one key that knows what was acknowledged.
-type tally struct {
-	key              string
-	progress         atomic.Int64 // acknowledged increments; safe to read while the writer runs
-	least, most      int64        // what the key may hold
-	connection, told int          // outcomes that are not known: by a connection that ended, and by an error
+// respWriter is a writer of one key that knows what was acknowledged.
+type respWriter struct {
+	key                          string
+	progress                     atomic.Int64 // acknowledged increments; safe to read while the writer runs
+	acked, upperBound            int64        // what the key may hold
+	disconnects, unknownOutcomes int          // outcomes that are not known: by a connection that ended, and by an error
 }
 
 // run increments in pipelines until stop is closed and something was acknowledged; the node that it
 // writes by may go.
-func (w *tally) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) error {
+func (w *respWriter) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) error {
 	var c *respClient
 	defer func() {
 		if c != nil {
@@ -268,24 +268,24 @@ func (w *tally) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) er
 			}
 		}
 		n := 1 + rng.Intn(20)
-		w.most += int64(n)
+		w.upperBound += int64(n)
 		if _, err := c.net.Write(bytes.Repeat([]byte(fmt.Sprintf("*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n", len(w.key), w.key)), n)); err != nil {
 			_ = c.net.Close()
-			c, w.connection = nil, w.connection+1
+			c, w.disconnects = nil, w.disconnects+1
 			continue
 		}
-		if err := w.replies(c, n); err != nil {
+		if err := w.readReplies(c, n); err != nil {
 			if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.ErrUnexpectedEOF) {
 				return err
 			}
 			_ = c.net.Close()
-			c, w.connection = nil, w.connection+1
+			c, w.disconnects = nil, w.disconnects+1
 		}
 	}
 }
 
 // waitForProgress waits until every writer has completed several more pipelines.
-func waitForProgress(t *testing.T, writers []tally) {
+func waitForProgress(t *testing.T, writers []respWriter) {
 	t.Helper()
 	for i := range writers {
 		want := writers[i].progress.Load() + 60
@@ -293,7 +293,7 @@ func waitForProgress(t *testing.T, writers []tally) {
 	}
 }
 
-func (w *tally) replies(c *respClient, n int) error {
+func (w *respWriter) readReplies(c *respClient, n int) error {
 	last := int64(0)
 	for range n {
 		r, err := c.reply()
@@ -303,16 +303,16 @@ func (w *tally) replies(c *respClient, n int) error {
 		switch {
 		case r.kind == ':':
 			var v int64
-			if _, err := fmt.Sscan(r.text, &v); err != nil || v <= last || v < w.least+1 || v > w.most {
-				return fmt.Errorf("%s: answered %s, at least %d and at most %d", w.key, r.text, w.least+1, w.most)
+			if _, err := fmt.Sscan(r.text, &v); err != nil || v <= last || v < w.acked+1 || v > w.upperBound {
+				return fmt.Errorf("%s: answered %s, at least %d and at most %d", w.key, r.text, w.acked+1, w.upperBound)
 			}
 			last = v
-			w.least++
+			w.acked++
 			w.progress.Add(1)
 		case r.prefix() == "UNKNOWNOUTCOME":
-			w.told++
+			w.unknownOutcomes++
 		case slices.Contains([]string{"TRYAGAIN", "REFUSED", "LOADING", "TIMEOUT"}, r.prefix()):
-			w.most-- // refused: it was not done
+			w.upperBound-- // refused: it was not done
 		default:
 			return fmt.Errorf("%s: %v", w.key, r)
 		}
@@ -321,22 +321,22 @@ func (w *tally) replies(c *respClient, n int) error {
 }
 
 // kill -9 under load: what was acknowledged is there, and what was refused is not.
-func TestRESPKillsLoseNothingThatWasAcknowledged(t *testing.T) {
+func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	kills := 4
-	if long() {
+	if isLongRun() {
 		kills = 100
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	var addr atomic.Pointer[string]
 	d := startDaemon(t, dir)
-	at := d.ready["resp"]
+	at := d.info["resp"]
 	addr.Store(&at)
 	stop := make(chan struct{})
-	tallies := make([]tally, 8)
+	writers := make([]respWriter, 8)
 	var wg sync.WaitGroup
-	for i := range tallies {
-		w, r := &tallies[i], rand.New(rand.NewSource(rng.Int63()))
+	for i := range writers {
+		w, r := &writers[i], rand.New(rand.NewSource(rng.Int63()))
 		w.key = fmt.Sprintf("ledger:%d", i)
 		wg.Go(func() {
 			if err := w.run(func() string { return *addr.Load() }, r, stop); err != nil {
@@ -349,60 +349,60 @@ func TestRESPKillsLoseNothingThatWasAcknowledged(t *testing.T) {
 		d.signal(syscall.SIGKILL)
 		d.wait()
 		d = startDaemon(t, dir)
-		at := d.ready["resp"]
+		at := d.info["resp"]
 		addr.Store(&at)
 	}
-	waitForProgress(t, tallies)
+	waitForProgress(t, writers)
 	close(stop)
 	wg.Wait()
 	total := int64(0)
-	for i := range tallies {
-		w := &tallies[i]
+	for i := range writers {
+		w := &writers[i]
 		got := d.counter(w.key)
-		if got < w.least || got > w.most || w.least == 0 {
-			t.Errorf("%s is %d, acknowledged %d, at most %d", w.key, got, w.least, w.most)
+		if got < w.acked || got > w.upperBound || w.acked == 0 {
+			t.Errorf("%s is %d, acknowledged %d, at most %d", w.key, got, w.acked, w.upperBound)
 		}
-		total += w.least
+		total += w.acked
 	}
 	d.check()
 	t.Logf("%d kills, %d increments acknowledged", kills, total)
 }
 
-// failOver: a node is killed under load by gateways that stay. Errors tell what was not done
+// testRESPFailover: a node is killed under load by gateways that stay. Errors tell what was not done
 // and what nobody knows, and the counts fit.
-func failOver(t *testing.T, f *fleet) {
+func testRESPFailover(t *testing.T, tc *testCluster) {
 	stop := make(chan struct{})
-	tallies := make([]tally, 6)
+	writers := make([]respWriter, 6)
 	var wg sync.WaitGroup
-	for i := range tallies {
-		w, r := &tallies[i], rand.New(rand.NewSource(int64(i)))
+	for i := range writers {
+		w, r := &writers[i], rand.New(rand.NewSource(int64(i)))
 		w.key = fmt.Sprintf("failover:%d", i)
-		addr := f.node(i % 2).ready["resp"] // the third node goes
+		addr := tc.node(i % 2).info["resp"] // the third node goes
 		wg.Go(func() {
 			if err := w.run(func() string { return addr }, r, stop); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	waitForProgress(t, tallies)
-	f.node(2).signal(syscall.SIGKILL)
-	f.node(2).wait()
-	waitForProgress(t, tallies)
+	waitForProgress(t, writers)
+	tc.node(2).signal(syscall.SIGKILL)
+	tc.node(2).wait()
+	waitForProgress(t, writers)
 	close(stop)
 	wg.Wait()
-	told := 0
-	for i := range tallies {
-		w := &tallies[i]
-		resp, err := f.node(0).counters.Get(testCtx(t), &pb.GetCounterRequest{
+	unknown := 0
+	for i := range writers {
+		w := &writers[i]
+		resp, err := tc.node(0).counters.Get(testCtx(t), &pb.GetCounterRequest{
 			Counter: &pb.CounterRef{Key: w.key}, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := resp.Counters[0].Value; got < w.least || got > w.most || w.connection > 0 || w.least == 0 {
-			t.Errorf("%s is %d, acknowledged %d, at most %d; %d connections ended", w.key, got, w.least, w.most, w.connection)
+		if got := resp.Counters[0].Value; got < w.acked || got > w.upperBound || w.disconnects > 0 || w.acked == 0 {
+			t.Errorf("%s is %d, acknowledged %d, at most %d; %d connections ended", w.key, got, w.acked, w.upperBound, w.disconnects)
 		}
-		told += w.told
+		unknown += w.unknownOutcomes
 	}
-	t.Logf("%d unknown outcomes were told", told)
+	t.Logf("%d unknown outcomes were told", unknown)
 }

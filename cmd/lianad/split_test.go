@@ -12,12 +12,12 @@ import (
 )
 
 // split splits a shard through any node, as often as the call is broken off.
-func (f *fleet) split(shard, at uint32) *pb.SplitShardResponse {
-	f.t.Helper()
+func (tc *testCluster) split(shard, at uint32) *pb.SplitShardResponse {
+	tc.t.Helper()
 	var last *pb.SplitShardResponse
 	var err error
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-		for _, p := range f.places {
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
+		for _, p := range tc.nodes {
 			p.mu.Lock()
 			d, up := p.d, p.up
 			p.mu.Unlock()
@@ -29,7 +29,7 @@ func (f *fleet) split(shard, at uint32) *pb.SplitShardResponse {
 			}
 		}
 	}
-	f.t.Fatalf("shard %d is not split: %v", shard, err)
+	tc.t.Fatalf("shard %d is not split: %v", shard, err)
 	return nil
 }
 
@@ -41,9 +41,9 @@ func (d *daemon) split(shard, at uint32) (*pb.SplitShardResponse, error) {
 		return nil, err
 	}
 	for {
-		answer, err := stream.Recv()
-		if err != nil || answer.GetDone() {
-			return answer, err
+		reply, err := stream.Recv()
+		if err != nil || reply.GetDone() {
+			return reply, err
 		}
 	}
 }
@@ -52,73 +52,73 @@ func (d *daemon) split(shard, at uint32) (*pb.SplitShardResponse, error) {
 // middle of it: nothing that was acknowledged is missing or there twice, both ends of all
 // edges agree, and replicas are alike.
 func TestShardsAreSplitUnderLoad(t *testing.T) {
-	f := newTrio(t)
+	tc := startThreeNodes(t)
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	ledgers := make([]*ledger, 6)
-	for i := range ledgers {
-		ledgers[i] = &ledger{id: uint64(i)}
+	writers := make([]*sequenceWriter, 6)
+	for i := range writers {
+		writers[i] = &sequenceWriter{id: uint64(i)}
 		r := rand.New(rand.NewSource(rng.Int63()))
-		wg.Go(func() { ledgers[i].run(t, f, r, stop) })
+		wg.Go(func() { writers[i].run(t, tc, r, stop) })
 	}
 	awaitWrites := func() {
-		for _, l := range ledgers {
+		for _, l := range writers {
 			before := l.done.Load()
 			waitFor(t, "more acknowledged writes", func() bool { return l.done.Load() >= before+3 })
 		}
 	}
 	awaitWrites()
-	f.split(0, 0)
-	before := f.overview()
-	victim := f.leads(before, 1)
+	tc.split(0, 0)
+	before := tc.overview()
+	victim := tc.leaderOfShard(before, 1)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		f.split(1, 1500)
+		tc.split(1, 1500)
 	}()
 	time.Sleep(time.Duration(rng.Intn(600)) * time.Millisecond)
-	f.places[victim].kill()
+	tc.nodes[victim].kill()
 	awaitWrites()
-	f.restart(victim)
+	tc.restart(victim)
 	<-done
-	f.split(1, 1500)                              // was done
-	f.split(uint32(len(before.GetShards())-1), 0) // a child
+	tc.split(1, 1500)                              // was done
+	tc.split(uint32(len(before.GetShards())-1), 0) // a child
 	awaitWrites()
 	close(stop)
 	wg.Wait()
-	f.settled()
-	if n := len(f.overview().GetShards()); n != len(before.GetShards())+2 {
+	tc.waitForStable()
+	if n := len(tc.overview().GetShards()); n != len(before.GetShards())+2 {
 		t.Errorf("%d shards, and the catalog, after two more splits of %d", n, len(before.GetShards()))
 	}
-	verifyLedgers(f, ledgers)
-	f.converged()
-	for i := range f.places { // and all of it is found again
-		f.places[i].kill()
-		f.restart(i)
-		f.settled()
+	verifySequenceWriters(tc, writers)
+	tc.verifyConsistent()
+	for i := range tc.nodes { // and all of it is found again
+		tc.nodes[i].kill()
+		tc.restart(i)
+		tc.waitForStable()
 	}
-	verifyLedgers(f, ledgers)
-	f.converged()
+	verifySequenceWriters(tc, writers)
+	tc.verifyConsistent()
 }
 
 // kill ends the node at once, and waits for its end.
-func (p *place) kill() {
-	d := p.down()
+func (p *clusterNode) kill() {
+	d := p.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
 }
 
-// leads returns the place of the node that leads a shard.
-func (f *fleet) leads(a *pb.GetClusterResponse, shard uint32) int {
-	f.t.Helper()
+// leaderOfShard returns the place of the node that leads a shard.
+func (tc *testCluster) leaderOfShard(a *pb.GetClusterResponse, shard uint32) int {
+	tc.t.Helper()
 	for _, s := range a.GetShards() {
-		for i := range f.places {
-			if s.GetId() == shard && !s.GetCatalog() && f.id(i) == s.GetLeader() {
+		for i := range tc.nodes {
+			if s.GetId() == shard && !s.GetCatalog() && tc.id(i) == s.GetLeader() {
 				return i
 			}
 		}
 	}
-	f.t.Fatalf("shard %d has no leader", shard)
+	tc.t.Fatalf("shard %d has no leader", shard)
 	return 0
 }

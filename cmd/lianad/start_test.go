@@ -56,5 +56,5 @@ func TestSignalDuringJoinStopsGracefully(t *testing.T) {
 	p := launch(t, startArgs(t.TempDir(), "--join", "127.0.0.1:1")...)
 	waitFor(t, "the node starts", func() bool { return strings.Contains(p.stderr.String(), "msg=starting") })
 	p.signal(syscall.SIGTERM)
-	p.wantEnd(exitOK)
+	p.wantExit(exitOK)
 }

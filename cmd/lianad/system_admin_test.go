@@ -63,10 +63,10 @@ func (s *systemRun) runCLI(rng *rand.Rand, args ...string) error {
 			}
 		}()
 		var stderr strings.Builder
-		cmd := exec.CommandContext(ctx, s.cli, append([]string{"--addr", d.ready["grpc"]}, args...)...)
+		cmd := exec.CommandContext(ctx, s.cli, append([]string{"--addr", d.info["grpc"]}, args...)...)
 		cmd.Dir, cmd.Stderr = s.dir, &stderr
 		out, err := cmd.Output()
-		s.logf("  liana %v via %s: error %v: %q %q", args, d.ready["peer"], err, out, &stderr)
+		s.logf("  liana %v via %s: error %v: %q %q", args, d.info["peer"], err, out, &stderr)
 		if err != nil {
 			return fmt.Errorf("liana %v: %w: %s%s", args, err, out, &stderr)
 		}
@@ -116,7 +116,7 @@ func (s *systemRun) changeCluster(rng *rand.Rand, change func(context.Context, *
 		if err == nil {
 			err = change(ctx, d, cluster)
 		}
-		s.logf("  cluster change via %s: error %v", d.ready["peer"], err)
+		s.logf("  cluster change via %s: error %v", d.info["peer"], err)
 		return transientIf("CLUSTER_OPERATION_REJECTED", err)
 	})
 }
@@ -209,8 +209,8 @@ func (s *systemRun) checkAndRepair(rng *rand.Rand) error {
 	return s.eventually(rng, func(_ context.Context, d *daemon) error {
 		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
 		defer cancel()
-		report, err := d.checkAll(ctx, &pb.CheckRequest{Cluster: true, Repair: true})
-		s.logf("  check via %s: error %v: %v", d.ready["peer"], err, report)
+		report, err := d.runCheck(ctx, &pb.CheckRequest{Cluster: true, Repair: true})
+		s.logf("  check via %s: error %v: %v", d.info["peer"], err, report)
 		return cmp.Or(err, checkOneOf(report, report.GetFaults(), 0))
 	})
 }
@@ -224,14 +224,14 @@ func (s *systemRun) warmAndDropCache(rng *rand.Rand) error {
 	})
 }
 
-func (s *systemRun) storageNodes() []*place {
-	return slices.DeleteFunc(slices.Clone(s.f.places), func(p *place) bool { return p == s.gateway })
+func (s *systemRun) storageNodes() []*clusterNode {
+	return slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(p *clusterNode) bool { return p == s.gateway })
 }
 
 func (s *systemRun) joinGateway(*rand.Rand) error {
 	if s.gateway == nil {
-		args := []string{"--join", s.f.places[0].peer, "--roles", "gateway"}
-		s.gateway = s.f.add(args...)
+		args := []string{"--join", s.cluster.nodes[0].peer, "--roles", "gateway"}
+		s.gateway = s.cluster.addNode(args...)
 		s.gateway.args = args
 	}
 	return nil
@@ -240,7 +240,7 @@ func (s *systemRun) joinGateway(*rand.Rand) error {
 // joinSpareNode adds a fourth storage node. Replicas move to it during the round.
 func (s *systemRun) joinSpareNode(*rand.Rand) error {
 	if len(s.storageNodes()) == 3 {
-		s.f.join()
+		s.cluster.join()
 	}
 	return nil
 }
@@ -253,9 +253,9 @@ func (s *systemRun) rebalance(rng *rand.Rand) error {
 }
 
 // member returns the node's entry in a cluster overview, or nil.
-func (p *place) member(cluster *pb.GetClusterResponse) *pb.ClusterNode {
+func (p *clusterNode) member(cluster *pb.GetClusterResponse) *pb.ClusterNode {
 	for _, n := range slices.Backward(cluster.GetNodes()) {
-		if n.GetPeerAddr() == p.daemon().ready["peer"] {
+		if n.GetPeerAddr() == p.daemon().info["peer"] {
 			return n
 		}
 	}
@@ -278,13 +278,13 @@ func (s *systemRun) drain(rng *rand.Rand) error {
 func (s *systemRun) endDrain(rng *rand.Rand) error {
 	p, remove := s.draining, rng.Intn(3) > 0
 	err := s.awaitCluster(rng, "drained", func(cluster *pb.GetClusterResponse) bool {
-		return atRest(cluster) && p.member(cluster).GetReplicas() == 0
+		return isStable(cluster) && p.member(cluster).GetReplicas() == 0
 	})
 	if err != nil {
 		return err
 	}
 	if remove {
-		p.down()
+		p.markDown()
 	}
 	err = s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
 		if n := p.member(cluster); !remove {
@@ -296,7 +296,7 @@ func (s *systemRun) endDrain(rng *rand.Rand) error {
 	})
 	if err == nil && remove {
 		p.daemon().wait() // A removed node exits.
-		s.f.forget(p)
+		s.cluster.forget(p)
 	}
 	return err
 }

@@ -53,12 +53,12 @@ func (c *systemClient) call(do nodeCall) error {
 	useJSON := c.rng.Intn(4) == 0
 	return c.s.retry(c.rng, func(ctx context.Context, d *daemon) error {
 		if useJSON {
-			conn, copied := jsonConn{d.conn, "http://" + d.ready["http"]}, *d
+			conn, copied := jsonConn{d.conn, "http://" + d.info["http"]}, *d
 			copied.graph, copied.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
 			d = &copied
 		}
 		err := do(ctx, d)
-		c.logf("  via %s, JSON %t: error %v", d.ready["peer"], useJSON, err)
+		c.logf("  via %s, JSON %t: error %v", d.info["peer"], useJSON, err)
 		return err
 	})
 }
@@ -243,7 +243,7 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 		}
 		deadline, _ := ctx.Deadline()
 		client := &http.Client{Timeout: max(time.Until(deadline), 1), Transport: &http.Transport{DisableKeepAlives: true}}
-		return jsonDoor{j.base, client}.do(strings.ToUpper(string(verb.Name())), path, body, resp.(proto.Message))
+		return jsonAPI{j.base, client}.do(strings.ToUpper(string(verb.Name())), path, body, resp.(proto.Message))
 	}
 	return fmt.Errorf("no HTTP route of %s matches %v", method, req)
 }
@@ -269,7 +269,7 @@ func flattenFields(m protoreflect.Message, prefix string, query url.Values) {
 
 // respCommands sends commands over a new RESP connection and returns their replies.
 func respCommands(ctx context.Context, d *daemon, commands ...[]string) (replies []respReply, err error) {
-	conn, err := openRESP(d.ready["resp"])
+	conn, err := openRESP(d.info["resp"])
 	if err != nil {
 		return nil, err
 	}

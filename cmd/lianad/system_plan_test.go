@@ -34,11 +34,11 @@ type systemFault struct {
 
 // systemRestarts are the faults that make nodes reload their state from disk.
 func systemRestarts() []systemFault {
-	restart := func(end func(*place), all bool) func(*systemRun, *rand.Rand) {
+	restart := func(end func(*clusterNode), all bool) func(*systemRun, *rand.Rand) {
 		return func(s *systemRun, rng *rand.Rand) {
-			nodes := s.f.places
+			nodes := s.cluster.nodes
 			if !all {
-				nodes = []*place{drawFrom(rng, s.storageNodes()...)}
+				nodes = []*clusterNode{drawFrom(rng, s.storageNodes()...)}
 			}
 			for _, p := range nodes {
 				end(p)
@@ -48,13 +48,13 @@ func systemRestarts() []systemFault {
 				launched = append(launched, p.launch("--peer-addr", p.peer))
 			}
 			for i, p := range nodes {
-				p.ready(launched[i])
+				p.waitForStart(launched[i])
 			}
 		}
 	}
 	return []systemFault{
-		{name: "restart", inject: restart((*place).stop, false)},
-		{name: "kill all", inject: restart((*place).kill, true)},
+		{name: "restart", inject: restart((*clusterNode).stop, false)},
+		{name: "kill all", inject: restart((*clusterNode).kill, true)},
 	}
 }
 
@@ -62,7 +62,7 @@ func systemFaults() []systemFault {
 	faults := append(systemRestarts(), systemFault{"Redis faults", systemConfig{cache: true}, func(s *systemRun, rng *rand.Rand) {
 		for _, n := range shuffledCopy(rng, redisNemeses())[:2] {
 			s.logf("  Redis fault: %s", n.name)
-			n.strike(s.cache, rng)
+			n.inject(s.cache, rng)
 		}
 	}})
 	for _, n := range nemeses() {
@@ -70,7 +70,7 @@ func systemFaults() []systemFault {
 			continue
 		}
 		needs := systemConfig{cluster: !slices.Contains([]string{"kill", "pause", "split", "skew", "stall"}, n.name)}
-		faults = append(faults, systemFault{n.name, needs, func(s *systemRun, rng *rand.Rand) { n.strike(s.f, rng) }})
+		faults = append(faults, systemFault{n.name, needs, func(s *systemRun, rng *rand.Rand) { n.inject(s.cluster, rng) }})
 	}
 	return faults
 }

@@ -130,7 +130,7 @@ func (c *systemClient) listEdges() error {
 // checkList reads all pages of a list with the order, window and page size of req.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
 	req.Vertex, req.Type, req.Direction, req.Consistency = l.vertex().ref(), l.kind.name, l.direction(), v.consistency
-	edges, err := pages(func(page string) (*pb.ListEdgesResponse, error) {
+	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		return d.graph.ListEdges(ctx, req)
 	})

@@ -39,7 +39,7 @@ func TestWholeSystem(t *testing.T) {
 	switch soak := soakDuration(t); {
 	case soak > 0:
 		newRedisServer(t) // Without Redis, skip once instead of once per seed.
-		for seed, end := seedOf(t, rand.Int63n(1e9)), time.Now().Add(soak); time.Now().Before(end); seed++ {
+		for seed, deadline := seedOf(t, rand.Int63n(1e9)), time.Now().Add(soak); time.Now().Before(deadline); seed++ {
 			runSeed(seed)
 		}
 	case os.Getenv("LIANA_SEED") != "":
@@ -59,7 +59,7 @@ func soakDuration(t *testing.T) time.Duration {
 		}
 		return d
 	}
-	if long() && os.Getenv("LIANA_SEED") == "" {
+	if isLongRun() && os.Getenv("LIANA_SEED") == "" {
 		return 30 * time.Minute
 	}
 	return 0
@@ -83,9 +83,9 @@ type systemRun struct {
 	abort  context.CancelCauseFunc // ends the run with its first failure
 	steps  lockedBuffer
 
-	f             *fleet
-	nodes         atomic.Pointer[[]*place] // a copy of f.places for other goroutines
-	cache         *redisWorld
+	cluster       *testCluster
+	nodes         atomic.Pointer[[]*clusterNode] // a copy of f.places for other goroutines
+	cache         *redisFaultEnv
 	source        *redisServer // the source of `liana verify`
 	cli, dir      string       // the liana command and its working directory
 	clients       []*systemClient
@@ -93,8 +93,8 @@ type systemRun struct {
 	watcher       *systemWatcher
 	schema        modelSchema
 	restoreModels []func() // reset each client's model to the latest backup
-	gateway       *place
-	draining      *place
+	gateway       *clusterNode
+	draining      *clusterNode
 }
 
 func startSystem(t *testing.T, cli string, seed int64) *systemRun {
@@ -111,7 +111,7 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
-	s.cache = &redisWorld{}
+	s.cache = &redisFaultEnv{}
 	if config.cache {
 		s.cache.servers = []*redisServer{startRedis(t)}
 		args = append(args, "--redis", s.cache.servers[0].addr)
@@ -120,8 +120,8 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	if config.cluster {
 		nodes = 3
 	}
-	s.f = newFleetOf(t, nodes, nodes, args...)
-	s.cache.f = s.f
+	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
+	s.cache.nodes = s.cluster
 	s.publishNodes()
 	for i := range 2 {
 		base := uint64(100 * (1 + 50*i + s.rng.Intn(49)))
@@ -205,7 +205,7 @@ func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, faul
 		wg.Wait()
 	}()
 	adminRunning.Go(func() {
-		some(adminDelay, 0, 300)
+		sleepBetween(adminDelay, 0, 300)
 		admin()
 	})
 	wg.Go(func() {
@@ -220,7 +220,7 @@ func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, faul
 			return !ended.Load()
 		})
 	})
-	some(faultDelay, 0, 500)
+	sleepBetween(faultDelay, 0, 500)
 	fault()
 }
 
@@ -262,7 +262,7 @@ func (s *systemRun) runStep(c *systemClient, rng *rand.Rand, writes []clientOp) 
 func forkRand(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewSource(rng.Int63())) }
 
 func (s *systemRun) publishNodes() {
-	nodes := slices.Clone(s.f.places)
+	nodes := slices.Clone(s.cluster.nodes)
 	s.nodes.Store(&nodes)
 }
 

@@ -37,7 +37,7 @@ func systemChecks() []systemCheck {
 }
 
 func (s *systemRun) awaitRecovery(rng *rand.Rand) error {
-	return s.awaitCluster(rng, "healthy", atRest)
+	return s.awaitCluster(rng, "healthy", isStable)
 }
 
 func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClusterResponse) bool) error {
@@ -52,7 +52,7 @@ func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClu
 
 // onEveryNode waits until a check passes on each node.
 func (s *systemRun) onEveryNode(rng *rand.Rand, check nodeCall) error {
-	for _, p := range s.f.places {
+	for _, p := range s.cluster.nodes {
 		if err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, p.daemon()) }); err != nil {
 			return fmt.Errorf("node %s: %w", p.peer, err)
 		}
@@ -244,7 +244,7 @@ func (s *systemRun) startWatcher(rng *rand.Rand) error {
 		for ; ctx.Err() == nil; time.Sleep(retryInterval) {
 			if d := s.drawNode(rng); d != nil {
 				if err := w.follow(ctx, d, req); ctx.Err() == nil && !isTransient(err) {
-					s.abort(fmt.Errorf("watching %s: %w", d.ready["peer"], err))
+					s.abort(fmt.Errorf("watching %s: %w", d.info["peer"], err))
 				}
 			}
 		}
@@ -287,12 +287,12 @@ func (s *systemRun) checkWatcher(rng *rand.Rand) error {
 // the bug from the other checks.
 func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 	nonzero := regexp.MustCompile(`(?m)^liana_(shard_misfits|cache_wrong|scrub_repaired)_total\S* [1-9].*`)
-	for _, p := range s.f.places {
+	for _, p := range s.cluster.nodes {
 		if line := nonzero.FindString(p.daemon().get("/metrics")); line != "" {
 			return fmt.Errorf("node %s reports %s", p.peer, line)
 		}
 	}
-	for _, p := range s.f.launched {
+	for _, p := range s.cluster.launched {
 		for _, text := range []string{"kv: corruption", "DATA RACE", "panic: "} {
 			if strings.Contains(p.stderr.String(), text) {
 				return fmt.Errorf("a node logged %q", text)

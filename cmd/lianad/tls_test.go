@@ -23,17 +23,17 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// authority certifies nodes.
-type authority struct {
+// testCA certifies nodes.
+type testCA struct {
 	t    *testing.T
 	dir  string
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
-	a := &authority{t: t, dir: t.TempDir()}
+	a := &testCA{t: t, dir: t.TempDir()}
 	a.cert = &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
@@ -43,7 +43,7 @@ func newAuthority(t *testing.T) *authority {
 	return a
 }
 
-func (a *authority) newKey() *ecdsa.PrivateKey {
+func (a *testCA) newKey() *ecdsa.PrivateKey {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -53,7 +53,7 @@ func (a *authority) newKey() *ecdsa.PrivateKey {
 }
 
 // sign writes a certificate for a key.
-func (a *authority) sign(file string, cert *x509.Certificate, key *ecdsa.PrivateKey) {
+func (a *testCA) sign(file string, cert *x509.Certificate, key *ecdsa.PrivateKey) {
 	a.t.Helper()
 	der, err := x509.CreateCertificate(rand.Reader, cert, a.cert, &key.PublicKey, a.key)
 	if err != nil {
@@ -62,7 +62,7 @@ func (a *authority) sign(file string, cert *x509.Certificate, key *ecdsa.Private
 	a.write(file, "CERTIFICATE", der)
 }
 
-func (a *authority) write(file, kind string, der []byte) {
+func (a *testCA) write(file, kind string, der []byte) {
 	a.t.Helper()
 	text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 	if err := os.WriteFile(filepath.Join(a.dir, file), text, 0o600); err != nil {
@@ -70,8 +70,8 @@ func (a *authority) write(file, kind string, der []byte) {
 	}
 }
 
-// node returns the configuration file of a node that is certified.
-func (a *authority) node(name string) string {
+// nodeConfig returns the configuration file of a node that is certified.
+func (a *testCA) nodeConfig(name string) string {
 	a.t.Helper()
 	a.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
 	return testenv.WriteFile(a.t, "liana.yaml", fmt.Sprintf("cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
@@ -79,7 +79,7 @@ func (a *authority) node(name string) string {
 }
 
 // issue writes a key and a certificate for it, <name>.key and <name>.pem.
-func (a *authority) issue(name string, cert *x509.Certificate) {
+func (a *testCA) issue(name string, cert *x509.Certificate) {
 	a.t.Helper()
 	key := a.newKey()
 	secret, err := x509.MarshalECPrivateKey(key)
@@ -93,50 +93,50 @@ func (a *authority) issue(name string, cert *x509.Certificate) {
 }
 
 // file is the path of one of its files.
-func (a *authority) file(name string) string { return filepath.Join(a.dir, name) }
+func (a *testCA) file(name string) string { return filepath.Join(a.dir, name) }
 
 // Three processes form a cluster whose connections to each other are encrypted and
 // certified at both ends: Raft's, the transfers of states and the calls. A leader is killed,
 // and its node comes back. One without a certificate, or of another authority, is not let
 // in, and its peer address says nothing to it.
-func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
+func TestClusterWithMutualTLS(t *testing.T) {
 	t.Parallel() // The test mostly waits.
 	testenv.Integration(t)
-	a := newAuthority(t)
-	f := newEmptyCluster(t)
-	confs := []string{a.node("one"), a.node("two"), a.node("three")}
-	f.add("--replication", "3", "--config", confs[0])
+	a := newTestCA(t)
+	tc := newEmptyCluster(t)
+	confs := []string{a.nodeConfig("one"), a.nodeConfig("two"), a.nodeConfig("three")}
+	tc.addNode("--replication", "3", "--config", confs[0])
 	for _, conf := range confs[1:] {
-		f.add("--join", f.places[0].peer, "--config", conf)
+		tc.addNode("--join", tc.nodes[0].peer, "--config", conf)
 	}
-	f.settled()
+	tc.waitForStable()
 	for i := range uint64(30) {
-		f.node(int(i%3)).add(i+1, i%5+1)
+		tc.node(int(i%3)).addLike(i+1, i%5+1)
 	}
-	at := f.leaderOfMost()
-	f.places[at].kill()
+	at := tc.busiestLeader()
+	tc.nodes[at].kill()
 	rng := mathrand.New(mathrand.NewSource(1))
 	for i := range uint64(30) {
-		until(t, f, rng, func(ctx context.Context, d *daemon) error {
+		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(i+101, i%5+1)})
 			return err
 		})
 	}
-	f.places[at].start("--peer-addr", f.places[at].peer, "--config", confs[at])
-	f.settled()
+	tc.nodes[at].start("--peer-addr", tc.nodes[at].peer, "--config", confs[at])
+	tc.waitForStable()
 	for n := range uint64(5) {
-		if got := f.node(at).countIn(n + 1); got != 12 {
+		if got := tc.node(at).countLikes(n + 1); got != 12 {
 			t.Errorf("note %d has %d likes, want 12", n+1, got)
 		}
 	}
-	f.converged()
+	tc.verifyConsistent()
 
 	var joining sync.WaitGroup
 	for name, conf := range map[string]string{
 		"without a certificate": testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
-		"of another authority":  newAuthority(t).node("stranger"),
+		"of another authority":  newTestCA(t).nodeConfig("stranger"),
 	} {
-		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", f.places[0].peer, "--config", conf)...)
+		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer, "--config", conf)...)
 		joining.Go(func() {
 			select {
 			case line := <-p.lines:
@@ -147,13 +147,13 @@ func TestAClusterWithTLSBetweenItsNodes(t *testing.T) {
 		})
 	}
 	joining.Wait()
-	if n := len(f.overview().GetNodes()); n != 3 {
+	if n := len(tc.overview().GetNodes()); n != 3 {
 		t.Errorf("the cluster has %d nodes", n)
 	}
 	waitFor(t, "the log of the node that was asked tells of a refusal", func() bool {
-		return strings.Contains(f.node(0).stderr.String(), "a connection was refused")
+		return strings.Contains(tc.node(0).stderr.String(), "a connection was refused")
 	})
-	if _, err := f.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{}); err != nil {
+	if _, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{}); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,11 +9,11 @@ import (
 // A batch read on another node must see the write whose token it passes, even if the written list
 // comes last and the write was too large for the token to list all its slots.
 func TestBatchReadsHonorTokensAcrossNodes(t *testing.T) {
-	t.Run("without cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, newTrio(t)) })
-	t.Run("with cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, newTrio(t, "--redis", startRedis(t).addr)) })
+	t.Run("without cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t)) })
+	t.Run("with cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", startRedis(t).addr)) })
 }
 
-func checkBatchReadsHonorTokens(t *testing.T, f *fleet) {
+func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 	const notes = 60
 	read := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 	for id := range uint64(notes) {
@@ -29,11 +29,11 @@ func checkBatchReadsHonorTokens(t *testing.T, f *fleet) {
 			write.Mutations = append(write.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: uint64(round + 1), DstId: id})
 		}
 		waitFor(t, "an acknowledged write", func() bool {
-			resp, err := f.node(round%3).graph.MutateEdges(testCtx(t), write)
+			resp, err := tc.node(round%3).graph.MutateEdges(testCtx(t), write)
 			read.Consistency = &pb.Consistency{Token: resp.GetToken()}
 			return err == nil && len(resp.GetErrors()) == 0
 		})
-		resp, err := f.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
+		resp, err := tc.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
 		if err != nil {
 			t.Fatal(err)
 		}

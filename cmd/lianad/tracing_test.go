@@ -54,8 +54,8 @@ func (c *collector) Export(_ context.Context, req *collectorpb.ExportTraceServic
 	return &collectorpb.ExportTraceServiceResponse{}, nil
 }
 
-// above is the span that another one lies below, nil where it is the first.
-func (c *collector) above(s *tracepb.Span) *tracepb.Span {
+// parentOf is the span that another one lies below, nil where it is the first.
+func (c *collector) parentOf(s *tracepb.Span) *tracepb.Span {
 	for _, p := range c.spans {
 		if bytes.Equal(p.GetSpanId(), s.GetParentSpanId()) && bytes.Equal(p.GetTraceId(), s.GetTraceId()) {
 			return p
@@ -66,21 +66,21 @@ func (c *collector) above(s *tracepb.Span) *tracepb.Span {
 
 // A call at a gateway is one trace down to the log of the node that leads the shard. The log of
 // slow calls tells the same steps.
-func TestTracesAndSlowCallsTellTheSteps(t *testing.T) {
+func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 	c := startCollector(t)
 	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
 	storage := startDaemon(t, t.TempDir(), "--config", cfg)
-	gateway := launch(t, startArgs(t.TempDir(), "--config", cfg, "--join", storage.ready["peer"], "--roles", "gateway")...).daemon()
-	gateway.add(1, 7)
-	storage.add(2, 7)
-	r := redis.NewClient(&redis.Options{Addr: storage.ready["resp"]})
+	gateway := launch(t, startArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...).daemon()
+	gateway.addLike(1, 7)
+	storage.addLike(2, 7)
+	r := redis.NewClient(&redis.Options{Addr: storage.info["resp"]})
 	defer r.Close()
 	if err := r.Incr(context.Background(), "k").Err(); err != nil {
 		t.Fatal(err)
 	}
 	for _, d := range []*daemon{gateway, storage} {
 		d.signal(syscall.SIGTERM)
-		d.wantEnd(exitOK)
+		d.wantExit(exitOK)
 	}
 	if log := storage.stderr.String(); !regexp.MustCompile(`slow call.*AddEdge.*steps_ms="storage \d+\.\d-\d+\.\d, log \d+\.\d-\d+\.\d, inverses `).MatchString(log) {
 		t.Errorf("no steps in the log of slow calls:\n%s", log)
@@ -90,20 +90,20 @@ func TestTracesAndSlowCallsTellTheSteps(t *testing.T) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	far := 0
+	remoteSpans := 0
 	for _, s := range c.spans {
 		if s.GetName() != "log" {
 			continue
 		}
-		way := ""
-		for up := s; up != nil; up = c.above(up) {
-			way = up.GetName() + " > " + way
+		path := ""
+		for up := s; up != nil; up = c.parentOf(up) {
+			path = up.GetName() + " > " + path
 		}
-		if regexp.MustCompile(`^liana\.v1\.Graph/AddEdge > [0-9a-f-]{36} > log > $`).MatchString(way) {
-			far++
+		if regexp.MustCompile(`^liana\.v1\.Graph/AddEdge > [0-9a-f-]{36} > log > $`).MatchString(path) {
+			remoteSpans++
 		}
 	}
-	if far != 1 {
-		t.Errorf("%d logs of the storage node lie below the call at the gateway; spans: %v", far, c.spans)
+	if remoteSpans != 1 {
+		t.Errorf("%d logs of the storage node lie below the call at the gateway; spans: %v", remoteSpans, c.spans)
 	}
 }

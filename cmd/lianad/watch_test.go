@@ -19,14 +19,14 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// copied is a copy of likes that follows changes: src and dst to the time.
-type copied struct {
+// edgeCopy is a copy of likes that follows changes: src and dst to the time.
+type edgeCopy struct {
 	mu    sync.Mutex
 	edges map[string]int64
 	token string
 }
 
-func (c *copied) put(kind, edge string, at int64) error {
+func (c *edgeCopy) put(kind, edge string, at int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, there := c.edges[edge]
@@ -45,16 +45,16 @@ func (c *copied) put(kind, edge string, at int64) error {
 	return nil
 }
 
-func (c *copied) same(want map[string]int64) bool {
+func (c *edgeCopy) equals(want map[string]int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fmt.Sprint(c.edges) == fmt.Sprint(want)
 }
 
 // watch follows changes through one node after the other, until ctx ends.
-func (c *copied) watch(ctx context.Context, f *fleet) error {
+func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 	for i := 0; ctx.Err() == nil; i++ {
-		p := f.places[i%len(f.places)]
+		p := tc.nodes[i%len(tc.nodes)]
 		p.mu.Lock()
 		d, up := p.d, p.up
 		p.mu.Unlock()
@@ -65,9 +65,9 @@ func (c *copied) watch(ctx context.Context, f *fleet) error {
 		req := &pb.WatchRequest{ResumeToken: c.token, Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"like"}, HeartbeatMs: 200}
 		c.mu.Unlock()
 		// A busy machine needs longer for what there is: each round has more time.
-		short, cancel := context.WithTimeout(ctx, time.Duration(1+i/len(f.places))*time.Second)
+		short, cancel := context.WithTimeout(ctx, time.Duration(1+i/len(tc.nodes))*time.Second)
 		var err error
-		if stream, away := d.changes.Watch(short, req); away == nil {
+		if stream, watchErr := d.changes.Watch(short, req); watchErr == nil {
 			err = c.drain(stream)
 		}
 		cancel()
@@ -79,7 +79,7 @@ func (c *copied) watch(ctx context.Context, f *fleet) error {
 }
 
 // drain takes changes until the stream ends, which it may in any way.
-func (c *copied) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) error {
+func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) error {
 	for {
 		m, err := stream.Recv()
 		if err != nil {
@@ -101,10 +101,10 @@ func (c *copied) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) erro
 
 func edgeText(src, dst uint64) string { return fmt.Sprintf("user:%d note:%d", src, dst) }
 
-// replay reads streams from their beginning: those of the founding, and what was split off
+// replayStreams reads streams from their beginning: those of the founding, and what was split off
 // once its parent's says so.
-func replay(ctx context.Context, r *redis.Client, shards int) (*copied, error) {
-	c := &copied{edges: map[string]int64{}}
+func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy, error) {
+	c := &edgeCopy{edges: map[string]int64{}}
 	var todo []string
 	for i := range shards {
 		todo = append(todo, strconv.Itoa(i))
@@ -133,13 +133,13 @@ func replay(ctx context.Context, r *redis.Client, shards int) (*copied, error) {
 	return c, nil
 }
 
-// liker writes likes of users of its own, one after the other, and knows what there is.
-type liker struct {
+// likeWriter writes likes of users of its own, one after the other, and knows what there is.
+type likeWriter struct {
 	base uint64
 	want map[string]int64
 }
 
-func (l *liker) run(f *fleet, rng *rand.Rand, stop <-chan struct{}) {
+func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
@@ -154,63 +154,63 @@ func (l *liker) run(f *fleet, rng *rand.Rand, stop <-chan struct{}) {
 		} else {
 			l.want[edgeText(src, dst)] = m.Time
 		}
-		if !f.mutate(rng, m) {
+		if !tc.mutate(rng, m) {
 			return
 		}
 	}
 }
 
-// watchFaults are what happens in TestWatchAndStreamsTellTheState, in this order.
-func watchFaults(t *testing.T, f *fleet, w *redisWorld, rng *rand.Rand) {
+// injectWatchFaults are what happens in TestWatchAndSinkDeliverEveryChangeOnce, in this order.
+func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *rand.Rand) {
 	// A node dies, and is sent the state of shards when it comes back: their logs are too short
 	// for it.
-	victim := f.leaderOfMost()
-	f.places[victim].kill()
-	f.fillLogs(t, rng)
-	f.restart(victim)
-	waitFor(t, "the node that was away is sent a state", func() bool { return f.node(victim).installs() > 0 })
+	victim := tc.busiestLeader()
+	tc.nodes[victim].kill()
+	tc.fillLogs(t, rng)
+	tc.restart(victim)
+	waitFor(t, "the node that was away is sent a state", func() bool { return tc.node(victim).shardsWithSnapshots() > 0 })
 	killRedis(w, rng) // it comes back empty
-	f.split(0, 0)
-	lostAnswers(w, rng)
-	move(f, rng) // all replicas of a node
-	f.split(0, 0)
-	cutNode(w, rng)
+	tc.split(0, 0)
+	dropReplies(w, rng)
+	drainAndReactivate(tc, rng) // all replicas of a node
+	tc.split(0, 0)
+	partitionNodeFromRedis(w, rng)
 }
 
 // A watch that goes from node to node, and the streams in Redis, tell exactly what is written
 // meanwhile, once each, over a leader's death, state sent to replicas, moves, splits, and a
 // Redis that fails.
-func TestWatchAndStreamsTellTheState(t *testing.T) {
+func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	server := startRedis(t)
 	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n  memtable_bytes: 1048576\n")
-	f := newFleet(t, 4, "--config", file)
-	shards := len(f.overview().GetShards()) - 1 // the catalog is none
+	tc := startCluster(t, 4, "--config", file)
+	shards := len(tc.overview().GetShards()) - 1 // the catalog is none
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching, writing sync.WaitGroup
 	defer watching.Wait()
 	defer cancel()
-	c := &copied{edges: map[string]int64{}}
+	c := &edgeCopy{edges: map[string]int64{}}
 	watching.Go(func() {
-		if err := c.watch(ctx, f); err != nil {
+		if err := c.watch(ctx, tc); err != nil {
 			t.Error(err)
 		}
 	})
 	seed := time.Now().UnixNano()
 	t.Logf("seed %d", seed)
 	rng, stop := rand.New(rand.NewSource(seed)), make(chan struct{})
-	likers := make([]*liker, 4)
+	likers := make([]*likeWriter, 4)
 	for i := range likers {
-		likers[i] = &liker{base: uint64(1000 * (i + 1)), want: map[string]int64{}}
+		likers[i] = &likeWriter{base: uint64(1000 * (i + 1)), want: map[string]int64{}}
 		r := rand.New(rand.NewSource(rng.Int63()))
-		writing.Go(func() { likers[i].run(f, r, stop) })
+		writing.Go(func() { likers[i].run(tc, r, stop) })
 	}
-	world := &redisWorld{f: f, servers: []*redisServer{server}}
-	watchFaults(t, f, world, rng)
-	if long() {
+	env := &redisFaultEnv{nodes: tc, servers: []*redisServer{server}}
+	injectWatchFaults(t, tc, env, rng)
+	if isLongRun() {
 		for range 40 {
 			all := redisNemeses()[:8] // the last evicts, and does not spare streams
-			all[rng.Intn(len(all))].strike(world, rng)
-			f.torment(rng, time.Now().Add(3*time.Second))
+			all[rng.Intn(len(all))].inject(env, rng)
+			tc.injectFaults(rng, time.Now().Add(3*time.Second))
 		}
 	}
 	close(stop)
@@ -222,29 +222,29 @@ func TestWatchAndStreamsTellTheState(t *testing.T) {
 	if t.Failed() || len(want) == 0 {
 		t.Fatalf("%d likes", len(want))
 	}
-	for end := time.Now().Add(2 * time.Minute); !c.same(want); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(2 * time.Minute); !c.equals(want); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatalf("the watch has %d edges, want %d", len(c.edges), len(want))
 		}
 	}
 	client := server.client()
 	defer client.Close()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		r, err := replay(ctx, client, shards)
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		r, err := replayStreams(ctx, client, shards)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.same(want) {
+		if r.equals(want) {
 			return
 		}
-		if time.Now().After(end) {
+		if time.Now().After(deadline) {
 			t.Fatalf("the streams have %d edges, want %d", len(r.edges), len(want))
 		}
 	}
 }
 
-// installs is how often replicas of a node have taken over the state of others.
-func (d *daemon) installs() (n int) {
+// shardsWithSnapshots is how often replicas of a node have taken over the state of others.
+func (d *daemon) shardsWithSnapshots() (n int) {
 	for line := range strings.Lines(d.get("/metrics")) {
 		if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "liana_shard_snapshots_applied_total{") && value != "0" {
 			n++
@@ -254,14 +254,14 @@ func (d *daemon) installs() (n int) {
 }
 
 // fillLogs writes more than logs of 1 MiB hold, in every shard.
-func (f *fleet) fillLogs(t *testing.T, rng *rand.Rand) {
+func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 	props := map[string]string{"p": strings.Repeat("x", 1000)}
 	for from := uint64(1); from < 12_000; from += 1000 {
 		var ms []*pb.Mutation
 		for i := range uint64(1000) {
 			ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "favorite", SrcId: from + i, DstId: 1 + i, Time: 1, Properties: props})
 		}
-		if !f.mutate(rng, ms...) {
+		if !tc.mutate(rng, ms...) {
 			t.Fatal("nobody takes a write")
 		}
 	}
@@ -269,9 +269,9 @@ func (f *fleet) fillLogs(t *testing.T, rng *rand.Rand) {
 
 // mutate writes until one node has acknowledged it, and reports whether one did. Repeating it
 // is harmless.
-func (f *fleet) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); {
-		p := f.places[rng.Intn(len(f.places))]
+func (tc *testCluster) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
+		p := tc.nodes[rng.Intn(len(tc.nodes))]
 		p.mu.Lock()
 		d, up := p.d, p.up
 		p.mu.Unlock()
@@ -285,6 +285,6 @@ func (f *fleet) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
 			return true
 		}
 	}
-	f.t.Error("nobody takes a write")
+	tc.t.Error("nobody takes a write")
 	return false
 }

@@ -15,15 +15,15 @@ func TestDefaultsAreValid(t *testing.T) {
 	}
 }
 
-func TestAFileOfCommentsIsTheDefaults(t *testing.T) {
+func TestEmptyFileKeepsDefaults(t *testing.T) {
 	c := DefaultConfig()
 	if err := c.DecodeYAML([]byte("# nothing\n")); err != nil || !reflect.DeepEqual(c, DefaultConfig()) {
 		t.Errorf("%+v, %v", c, err)
 	}
 }
 
-// keys are the YAML paths of a struct's fields.
-func keys(typ reflect.Type, prefix string) []string {
+// yamlKeys are the YAML paths of a struct's fields.
+func yamlKeys(typ reflect.Type, prefix string) []string {
 	var out []string
 	for i := range typ.NumField() {
 		f := typ.Field(i)
@@ -32,9 +32,9 @@ func keys(typ reflect.Type, prefix string) []string {
 		case name == "-":
 		case prefix+name == "sink.redis": // It has the same type as redis, and is documented by reference.
 		case opt == "inline":
-			out = append(out, keys(f.Type, prefix)...)
+			out = append(out, yamlKeys(f.Type, prefix)...)
 		case f.Type.Kind() == reflect.Struct:
-			out = append(out, keys(f.Type, prefix+name+".")...)
+			out = append(out, yamlKeys(f.Type, prefix+name+".")...)
 		default:
 			out = append(out, prefix+name)
 		}
@@ -48,7 +48,7 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc := string(b)
-	all := keys(reflect.TypeFor[Config](), "")
+	all := yamlKeys(reflect.TypeFor[Config](), "")
 	if len(all) < 20 {
 		t.Fatalf("keys %v", all)
 	}
@@ -68,7 +68,7 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 }
 
 // The table of the document has the defaults of the code.
-func TestTheDocumentedDefaultsAreTrue(t *testing.T) {
+func TestDocumentedDefaultsMatchCode(t *testing.T) {
 	b, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {
 		t.Fatal(err)
@@ -106,8 +106,8 @@ func TestTheDocumentedDefaultsAreTrue(t *testing.T) {
 		}
 		rows++
 	}
-	if rows != len(keys(reflect.TypeFor[Config](), "")) {
-		t.Errorf("%d rows for %d keys", rows, len(keys(reflect.TypeFor[Config](), "")))
+	if rows != len(yamlKeys(reflect.TypeFor[Config](), "")) {
+		t.Errorf("%d rows for %d keys", rows, len(yamlKeys(reflect.TypeFor[Config](), "")))
 	}
 }
 
@@ -121,7 +121,7 @@ func between(t *testing.T, s, from, to string) string {
 	return inside
 }
 
-func TestListsOfAddressesMayHaveSpaces(t *testing.T) {
+func TestAddressListsMayContainSpaces(t *testing.T) {
 	c := DefaultConfig()
 	c.Redis.Addrs = "a:1, b:2"
 	if got := splitAddrs(c.Redis.Addrs); !reflect.DeepEqual(got, []string{"a:1", "b:2"}) {

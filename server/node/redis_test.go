@@ -11,13 +11,13 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-func TestMistakesInTheConfigurationOfRedis(t *testing.T) {
+func TestInvalidRedisAndCacheConfig(t *testing.T) {
 	good := DefaultConfig()
 	good.Redis.Addrs = "127.0.0.1:6379"
 	if err := good.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	for says, change := range map[string]func(c *Config){
+	for want, change := range map[string]func(c *Config){
 		`redis.addrs: "localhost" is not host:port`:             func(c *Config) { c.Redis.Addrs = "127.0.0.1:1,localhost" },
 		"redis.addrs: required when":                            func(c *Config) { c.Redis.Addrs, c.Redis.Username = "", "u" },
 		"redis.cluster: cannot be combined":                     func(c *Config) { c.Redis.Cluster, c.Redis.SentinelMaster = true, "m" },
@@ -31,14 +31,14 @@ func TestMistakesInTheConfigurationOfRedis(t *testing.T) {
 	} {
 		c := good
 		change(&c)
-		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%v, want %q", err, says)
+		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
 		}
 	}
 }
 
 // Passwords come from files or the environment, and the configuration shows neither.
-func TestThePasswordOfRedis(t *testing.T) {
+func TestRedisPasswordSources(t *testing.T) {
 	t.Setenv(redisPasswordEnv, "from-env")
 	c := RedisConfig{Addrs: "127.0.0.1:1"}
 	o, err := c.clientOptions("redis", Host{})

@@ -27,15 +27,15 @@ import (
 
 var errOverflow = errors.New("past 64 bits")
 
-// counterDoor counts. It is gRPC, JSON or RESP.
-type counterDoor interface {
+// counterAPI counts. It is gRPC, JSON or RESP.
+type counterAPI interface {
 	incr(ref counterName, delta int64) (sum int64, token string, err error)
 	get(ref counterName, token string) (value int64, exists bool, err error)
 	remove(ref counterName) (changed bool, token string, err error)
 }
 
-// edgeDoor has edges from users to notes, and whole vertices. It is gRPC or JSON.
-type edgeDoor interface {
+// edgeAPI has edges from users to notes, and whole vertices. It is gRPC or JSON.
+type edgeAPI interface {
 	addEdge(e *pb.Edge) (changed bool, token string, err error)
 	deleteEdge(e *pb.Edge) (changed bool, token string, err error)
 	hasEdge(e *pb.Edge, token string) (bool, error)
@@ -51,7 +51,7 @@ const (
 	vertexDelete  vertexOp = "delete"
 	vertexHide    vertexOp = "hide"
 	vertexRestore vertexOp = "restore"
-	vertexLook    vertexOp = "look"
+	vertexStatus  vertexOp = "look"
 )
 
 // vertexName is a vertex of the default schema.
@@ -87,77 +87,77 @@ func (n counterName) ref() *pb.CounterRef {
 	return &pb.CounterRef{Vertex: n.vertex.ref(), Metric: n.metric}
 }
 
-// at is a read that sees a token; without one, all that was acknowledged.
-func at(token string) *pb.Consistency {
+// consistencyFor is a read that sees a token; without one, all that was acknowledged.
+func consistencyFor(token string) *pb.Consistency {
 	if token == "" {
 		return &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	}
 	return &pb.Consistency{Token: token}
 }
 
-// overflowOr tells a sum past 64 bits from other errors.
-func overflowOr(err error) error {
+// mapOverflow tells a sum past 64 bits from other errors.
+func mapOverflow(err error) error {
 	if status.Code(err) == codes.OutOfRange {
 		return errOverflow
 	}
 	return err
 }
 
-// grpcDoor is both doors over gRPC.
-type grpcDoor struct {
+// grpcAPI is both doors over gRPC.
+type grpcAPI struct {
 	t *testing.T
 	d *daemon
 }
 
-func (g grpcDoor) incr(ref counterName, delta int64) (int64, string, error) {
+func (g grpcAPI) incr(ref counterName, delta int64) (int64, string, error) {
 	resp, err := g.d.counters.IncrBy(testCtx(g.t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}})
-	return resp.GetValue(), resp.GetToken(), overflowOr(err)
+	return resp.GetValue(), resp.GetToken(), mapOverflow(err)
 }
 
-func (g grpcDoor) get(ref counterName, token string) (int64, bool, error) {
-	resp, err := g.d.counters.BatchGet(testCtx(g.t), &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{ref.ref()}, Consistency: at(token)})
+func (g grpcAPI) get(ref counterName, token string) (int64, bool, error) {
+	resp, err := g.d.counters.BatchGet(testCtx(g.t), &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{ref.ref()}, Consistency: consistencyFor(token)})
 	if err != nil {
 		return 0, false, err
 	}
 	return resp.GetCounters()[0].GetValue(), resp.GetCounters()[0].GetExists(), nil
 }
 
-func (g grpcDoor) remove(ref counterName) (bool, string, error) {
+func (g grpcAPI) remove(ref counterName) (bool, string, error) {
 	resp, err := g.d.counters.Delete(testCtx(g.t), &pb.DeleteCounterRequest{Counter: ref.ref()})
 	return resp.GetChanged(), resp.GetToken(), err
 }
 
-func (g grpcDoor) addEdge(e *pb.Edge) (bool, string, error) {
+func (g grpcAPI) addEdge(e *pb.Edge) (bool, string, error) {
 	resp, err := g.d.graph.AddEdge(testCtx(g.t), &pb.AddEdgeRequest{Edge: e})
 	return resp.GetChanged(), resp.GetToken(), err
 }
 
-func (g grpcDoor) deleteEdge(e *pb.Edge) (bool, string, error) {
+func (g grpcAPI) deleteEdge(e *pb.Edge) (bool, string, error) {
 	resp, err := g.d.graph.DeleteEdge(testCtx(g.t), &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
 	return resp.GetChanged(), resp.GetToken(), err
 }
 
-func (g grpcDoor) hasEdge(e *pb.Edge, token string) (bool, error) {
-	resp, err := g.d.graph.HasEdge(testCtx(g.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: at(token)})
+func (g grpcAPI) hasEdge(e *pb.Edge, token string) (bool, error) {
+	resp, err := g.d.graph.HasEdge(testCtx(g.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: consistencyFor(token)})
 	return resp.GetExists(), err
 }
 
-func (g grpcDoor) count(edge string, note uint64, token string) (uint64, error) {
+func (g grpcAPI) count(edge string, note uint64, token string) (uint64, error) {
 	resp, err := g.d.graph.CountEdges(testCtx(g.t), &pb.CountEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: note}, Type: edge, Direction: pb.Direction_IN, Consistency: at(token)})
+		Vertex: &pb.Vertex{Type: "note", Id: note}, Type: edge, Direction: pb.Direction_IN, Consistency: consistencyFor(token)})
 	return resp.GetCount(), err
 }
 
-func (g grpcDoor) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
+func (g grpcAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
 	req := &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: edge, Direction: pb.Direction_IN,
-		Order: pb.Order_ID_ASCENDING, PageSize: 3, Consistency: at(token)}
-	return pages(func(page string) (*pb.ListEdgesResponse, error) {
+		Order: pb.Order_ID_ASCENDING, PageSize: 3, Consistency: consistencyFor(token)}
+	return readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		return g.d.graph.ListEdges(testCtx(g.t), req)
 	})
 }
 
-func (g grpcDoor) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
+func (g grpcAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 	switch ctx := testCtx(g.t); op {
 	case vertexDelete:
 		return g.d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
@@ -170,8 +170,8 @@ func (g grpcDoor) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 	}
 }
 
-// pages reads a listing to its end.
-func pages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.Edge, error) {
+// readAllPages reads a listing to its end.
+func readAllPages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.Edge, error) {
 	var all []*pb.Edge
 	for page := ""; ; {
 		resp, err := read(page)
@@ -185,15 +185,15 @@ func pages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.Edge, e
 	}
 }
 
-// jsonDoor is both doors as JSON.
-type jsonDoor struct {
+// jsonAPI is both doors as JSON.
+type jsonAPI struct {
 	base   string
 	client *http.Client
 }
 
 // do sends req, where there is one, and reads the answer into resp, or the status of
 // an error.
-func (j jsonDoor) do(method, path string, req, resp proto.Message) error {
+func (j jsonAPI) do(method, path string, req, resp proto.Message) error {
 	var body []byte
 	if req != nil {
 		var err error
@@ -206,21 +206,21 @@ func (j jsonDoor) do(method, path string, req, resp proto.Message) error {
 		return err
 	}
 	r.Header.Set("Content-Type", "application/json")
-	answer, err := j.client.Do(r)
+	reply, err := j.client.Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
+	defer reply.Body.Close()
+	b, err := io.ReadAll(reply.Body)
 	if err != nil {
 		return err
 	}
-	if answer.StatusCode == http.StatusOK {
+	if reply.StatusCode == http.StatusOK {
 		return protojson.Unmarshal(b, resp)
 	}
 	st := &spb.Status{}
 	if err := protojson.Unmarshal(b, st); err != nil {
-		return fmt.Errorf("%s %s: %d %s: %w", method, path, answer.StatusCode, b, err)
+		return fmt.Errorf("%s %s: %d %s: %w", method, path, reply.StatusCode, b, err)
 	}
 	return status.ErrorProto(st)
 }
@@ -233,25 +233,25 @@ func counterPath(n counterName) string {
 	return n.vertex.path() + "/counters/" + n.metric
 }
 
-// seeing is the query of a read.
-func seeing(token string) string {
+// consistencyQuery is the query of a read.
+func consistencyQuery(token string) string {
 	if token == "" {
 		return "consistency.level=LINEARIZABLE"
 	}
 	return "consistency.token=" + url.QueryEscape(token)
 }
 
-func (j jsonDoor) incr(ref counterName, delta int64) (int64, string, error) {
+func (j jsonAPI) incr(ref counterName, delta int64) (int64, string, error) {
 	resp := &pb.IncrByResponse{}
 	err := j.do("POST", "/v1/counters:incr", &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}}, resp)
-	return resp.GetValue(), resp.GetToken(), overflowOr(err)
+	return resp.GetValue(), resp.GetToken(), mapOverflow(err)
 }
 
-func (j jsonDoor) get(ref counterName, token string) (int64, bool, error) {
+func (j jsonAPI) get(ref counterName, token string) (int64, bool, error) {
 	resp := &pb.GetCounterResponse{}
-	path := counterPath(ref) + "?" + seeing(token)
+	path := counterPath(ref) + "?" + consistencyQuery(token)
 	if ref.key == "" {
-		path = ref.vertex.path() + "/counters?metrics=" + ref.metric + "&" + seeing(token)
+		path = ref.vertex.path() + "/counters?metrics=" + ref.metric + "&" + consistencyQuery(token)
 	}
 	if err := j.do("GET", path, nil, resp); err != nil {
 		return 0, false, err
@@ -259,7 +259,7 @@ func (j jsonDoor) get(ref counterName, token string) (int64, bool, error) {
 	return resp.GetCounters()[0].GetValue(), resp.GetCounters()[0].GetExists(), nil
 }
 
-func (j jsonDoor) remove(ref counterName) (bool, string, error) {
+func (j jsonAPI) remove(ref counterName) (bool, string, error) {
 	resp := &pb.DeleteCounterResponse{}
 	err := j.do("DELETE", counterPath(ref), nil, resp)
 	return resp.GetChanged(), resp.GetToken(), err
@@ -269,55 +269,55 @@ func edgePath(e *pb.Edge) string {
 	return fmt.Sprintf("/v1/vertices/user/%d/edges/%s/note/%d", e.Src.Id, e.Type, e.Dst.Id)
 }
 
-func (j jsonDoor) addEdge(e *pb.Edge) (bool, string, error) {
+func (j jsonAPI) addEdge(e *pb.Edge) (bool, string, error) {
 	resp := &pb.AddEdgeResponse{}
 	err := j.do("POST", "/v1/edges", &pb.AddEdgeRequest{Edge: e}, resp)
 	return resp.GetChanged(), resp.GetToken(), err
 }
 
-func (j jsonDoor) deleteEdge(e *pb.Edge) (bool, string, error) {
+func (j jsonAPI) deleteEdge(e *pb.Edge) (bool, string, error) {
 	resp := &pb.DeleteEdgeResponse{}
 	err := j.do("DELETE", edgePath(e), nil, resp)
 	return resp.GetChanged(), resp.GetToken(), err
 }
 
-func (j jsonDoor) hasEdge(e *pb.Edge, token string) (bool, error) {
+func (j jsonAPI) hasEdge(e *pb.Edge, token string) (bool, error) {
 	resp := &pb.HasEdgeResponse{}
-	err := j.do("GET", edgePath(e)+":exists?"+seeing(token), nil, resp)
+	err := j.do("GET", edgePath(e)+":exists?"+consistencyQuery(token), nil, resp)
 	return resp.GetExists(), err
 }
 
-func (j jsonDoor) count(edge string, note uint64, token string) (uint64, error) {
+func (j jsonAPI) count(edge string, note uint64, token string) (uint64, error) {
 	resp := &pb.CountEdgesResponse{}
-	err := j.do("GET", fmt.Sprintf("/v1/vertices/note/%d/edges/%s:count?direction=IN&%s", note, edge, seeing(token)), nil, resp)
+	err := j.do("GET", fmt.Sprintf("/v1/vertices/note/%d/edges/%s:count?direction=IN&%s", note, edge, consistencyQuery(token)), nil, resp)
 	return resp.GetCount(), err
 }
 
-func (j jsonDoor) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
-	return pages(func(page string) (*pb.ListEdgesResponse, error) {
+func (j jsonAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
+	return readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		resp := &pb.ListEdgesResponse{}
-		path := fmt.Sprintf("/v1/vertices/note/%d/edges/%s?direction=IN&order=ID_ASCENDING&page_size=3&page_token=%s&%s", note, edge, page, seeing(token))
+		path := fmt.Sprintf("/v1/vertices/note/%d/edges/%s?direction=IN&order=ID_ASCENDING&page_size=3&page_token=%s&%s", note, edge, page, consistencyQuery(token))
 		return resp, j.do("GET", path, nil, resp)
 	})
 }
 
-func (j jsonDoor) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
+func (j jsonAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 	resp := &pb.VertexJob{}
 	switch op {
 	case vertexDelete:
 		return resp, j.do("DELETE", v.path(), nil, resp)
-	case vertexLook:
+	case vertexStatus:
 		return resp, j.do("GET", v.path()+"/job", nil, resp)
 	default:
 		return resp, j.do("POST", v.path()+":"+string(op), &pb.HideVertexRequest{}, resp)
 	}
 }
 
-// respDoor counts over the Redis protocol.
-type respDoor struct{ conn *respClient }
+// respAPI counts over the Redis protocol.
+type respAPI struct{ conn *respClient }
 
 // write does a command and takes its token.
-func (r respDoor) write(args ...string) (int64, string, error) {
+func (r respAPI) write(args ...string) (int64, string, error) {
 	reply, err := r.conn.do(args...)
 	if err != nil {
 		return 0, "", err
@@ -336,7 +336,7 @@ func (r respDoor) write(args ...string) (int64, string, error) {
 	return n, token.text, err
 }
 
-func (r respDoor) incr(ref counterName, delta int64) (int64, string, error) {
+func (r respAPI) incr(ref counterName, delta int64) (int64, string, error) {
 	by := strconv.FormatInt(delta, 10)
 	if ref.key != "" {
 		return r.write("INCRBY", ref.key, by)
@@ -344,7 +344,7 @@ func (r respDoor) incr(ref counterName, delta int64) (int64, string, error) {
 	return r.write("HINCRBY", ref.vertex.String(), ref.metric, by)
 }
 
-func (r respDoor) get(ref counterName, token string) (int64, bool, error) {
+func (r respAPI) get(ref counterName, token string) (int64, bool, error) {
 	if token != "" {
 		if reply, err := r.conn.do("LIANA.TOKEN", token); err != nil || reply.kind == '-' {
 			return 0, false, fmt.Errorf("token %s: %v: %w", token, reply, err)
@@ -362,7 +362,7 @@ func (r respDoor) get(ref counterName, token string) (int64, bool, error) {
 	return n, true, err
 }
 
-func (r respDoor) remove(ref counterName) (bool, string, error) {
+func (r respAPI) remove(ref counterName) (bool, string, error) {
 	args := []string{"DEL", ref.key}
 	if ref.key == "" {
 		args = []string{"HDEL", ref.vertex.String(), ref.metric}
@@ -371,7 +371,7 @@ func (r respDoor) remove(ref counterName) (bool, string, error) {
 	return n == 1, token, err
 }
 
-func (g grpcDoor) export() ([]*pb.Edge, error) {
+func (g grpcAPI) export() ([]*pb.Edge, error) {
 	stream, err := g.d.admin.ExportEdges(testCtx(g.t), &pb.ExportEdgesRequest{Type: "like"})
 	if err != nil {
 		return nil, err
@@ -389,7 +389,7 @@ func (g grpcDoor) export() ([]*pb.Edge, error) {
 	}
 }
 
-func (j jsonDoor) export() (all []*pb.Edge, err error) {
+func (j jsonAPI) export() (all []*pb.Edge, err error) {
 	err = j.stream(context.Background(), "/v1/edges:export?type=like", func(line []byte) error {
 		resp := &pb.ExportEdgesResponse{}
 		err := protojson.Unmarshal(line, resp)
@@ -400,17 +400,17 @@ func (j jsonDoor) export() (all []*pb.Edge, err error) {
 }
 
 // stream takes the messages of a call that streams, one a line.
-func (j jsonDoor) stream(ctx context.Context, path string, take func(message []byte) error) error {
+func (j jsonAPI) stream(ctx context.Context, path string, take func(message []byte) error) error {
 	req, err := http.NewRequestWithContext(ctx, "GET", j.base+path, nil)
 	if err != nil {
 		return err
 	}
-	answer, err := j.client.Do(req)
+	reply, err := j.client.Do(req)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	lines := bufio.NewScanner(answer.Body)
+	defer reply.Body.Close()
+	lines := bufio.NewScanner(reply.Body)
 	lines.Buffer(nil, 4<<20)
 	for lines.Scan() {
 		line, ok := strings.CutPrefix(lines.Text(), `{"result":`)
@@ -425,7 +425,7 @@ func (j jsonDoor) stream(ctx context.Context, path string, take func(message []b
 }
 
 // replay gives all changes that are kept, from the oldest on, until take returns an error.
-func (g grpcDoor) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
+func (g grpcAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
 	stream, err := g.d.changes.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST, HeartbeatMs: 100})
 	for err == nil {
 		var m *pb.WatchResponse
@@ -436,7 +436,7 @@ func (g grpcDoor) replay(ctx context.Context, take func(*pb.WatchResponse) error
 	return err
 }
 
-func (j jsonDoor) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
+func (j jsonAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
 	return j.stream(ctx, "/v1/changes:watch?start=OLDEST&heartbeat_ms=100", func(line []byte) error {
 		m := &pb.WatchResponse{}
 		if err := protojson.Unmarshal(line, m); err != nil {

@@ -18,30 +18,30 @@ import (
 // A process under test finds its faults here: the address of the switchboard, and the
 // name that it has there.
 const (
-	boardAddress = "LIANAD_TEST_BOARD"
-	boardName    = "LIANAD_TEST_NAME"
+	proxyAddrEnv = "LIANAD_TEST_BOARD"
+	proxyNameEnv = "LIANAD_TEST_NAME"
 )
 
 // faultyHost is the computer of a process under test: its clock, disk and network
 // have the faults that the test's switchboard tells. Without one they have none.
 func faultyHost() node.Host {
-	f := &faults{board: os.Getenv(boardAddress), name: os.Getenv(boardName)}
-	if f.board == "" {
+	f := &faultInjector{proxyAddr: os.Getenv(proxyAddrEnv), name: os.Getenv(proxyNameEnv)}
+	if f.proxyAddr == "" {
 		return node.Host{}
 	}
-	f.open.Store(closedChannel())
-	if err := f.follow(); err != nil {
+	f.diskReady.Store(closedChannel())
+	if err := f.subscribe(); err != nil {
 		fmt.Fprintf(os.Stderr, "faults: %v\n", err)
 		os.Exit(exitFailed)
 	}
 	return node.Host{Clock: f.clock(), FS: pebblekv.HookedFS(f.write), Dial: f.dial}
 }
 
-// faults are those of this process.
-type faults struct {
-	board, name string
-	skew        atomic.Int64                  // of the wall clock, ns
-	open        atomic.Pointer[chan struct{}] // closed while the disk works
+// faultInjector are those of this process.
+type faultInjector struct {
+	proxyAddr, name string
+	skew            atomic.Int64                  // of the wall clock, ns
+	diskReady       atomic.Pointer[chan struct{}] // closed while the disk works
 }
 
 func closedChannel() *chan struct{} {
@@ -50,10 +50,10 @@ func closedChannel() *chan struct{} {
 	return &ch
 }
 
-// follow takes the first order from the switchboard, and more as they come. The
+// subscribe takes the first order from the switchboard, and more as they come. The
 // process does not outlive the test.
-func (f *faults) follow() error {
-	conn, err := net.Dial("tcp", f.board)
+func (f *faultInjector) subscribe() error {
+	conn, err := net.Dial("tcp", f.proxyAddr)
 	if err != nil {
 		return err
 	}
@@ -64,39 +64,39 @@ func (f *faults) follow() error {
 	if !sc.Scan() {
 		return fmt.Errorf("no orders: %w", io.ErrUnexpectedEOF)
 	}
-	f.obey(sc.Text())
+	f.apply(sc.Text())
 	go func() {
 		for sc.Scan() {
-			f.obey(sc.Text())
+			f.apply(sc.Text())
 		}
 		os.Exit(exitFailed)
 	}()
 	return nil
 }
 
-func (f *faults) obey(order string) {
+func (f *faultInjector) apply(line string) {
 	var skew int64
 	var stalled bool
-	if _, err := fmt.Sscanf(order, "%d %t", &skew, &stalled); err != nil {
-		fmt.Fprintf(os.Stderr, "faults: order %q: %v\n", order, err)
+	if _, err := fmt.Sscanf(line, "%d %t", &skew, &stalled); err != nil {
+		fmt.Fprintf(os.Stderr, "faults: order %q: %v\n", line, err)
 		os.Exit(exitFailed)
 	}
 	f.skew.Store(skew)
 	select {
-	case <-*f.open.Load():
+	case <-*f.diskReady.Load():
 		if stalled {
 			ch := make(chan struct{})
-			f.open.Store(&ch)
+			f.diskReady.Store(&ch)
 		}
 	default:
 		if !stalled {
-			close(*f.open.Load())
+			close(*f.diskReady.Load())
 		}
 	}
 }
 
 // clock is the computer's, wrong by the skew.
-func (f *faults) clock() shard.Clock {
+func (f *faultInjector) clock() shard.Clock {
 	system := shard.SystemClock()
 	return func() (time.Time, time.Duration) {
 		wall, monotonic := system()
@@ -105,14 +105,14 @@ func (f *faults) clock() shard.Clock {
 }
 
 // write waits while the disk is stalled.
-func (f *faults) write(string) error {
-	<-*f.open.Load()
+func (f *faultInjector) write(string) error {
+	<-*f.diskReady.Load()
 	return nil
 }
 
 // dial connects to another node, or to Redis, through the switchboard.
-func (f *faults) dial(ctx context.Context, addr string) (net.Conn, error) {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", f.board)
+func (f *faultInjector) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", f.proxyAddr)
 	if err != nil {
 		return nil, err
 	}

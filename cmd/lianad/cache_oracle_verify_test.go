@@ -15,17 +15,17 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// atRest waits until all changes are in Redis, and compares all that is cached, as it lies
+// isStable waits until all changes are in Redis, and compares all that is cached, as it lies
 // in Redis and as gateways answer, with the storage.
-func (o *cacheOracle) atRest() {
+func (o *cacheOracle) verifyQuiescent() {
 	o.t.Helper()
-	o.fed()
+	o.waitForFeeder()
 	kinds := map[cache.Kind]int{}
-	o.world.everyMaster(func(c *redis.Client) {
+	o.env.everyMaster(func(c *redis.Client) {
 		err := rediscache.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
 			kinds[k.Kind]++
-			truth := o.stored(k, &e)
-			if err := e.Verify(&truth); err != nil {
+			want := o.stored(k, &e)
+			if err := e.Verify(&want); err != nil {
 				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Number, err)
 			}
 		})
@@ -37,16 +37,16 @@ func (o *cacheOracle) atRest() {
 	if kinds[cache.KindRow] < 10 || kinds[cache.KindWindow] < 10 || kinds[cache.KindChunk] < 1 {
 		o.t.Error("too little was cached to be compared")
 	}
-	for _, p := range o.parts {
-		for s := range p.chronicle.states { // any order: each is compared
+	for _, p := range o.subgraphs {
+		for s := range p.history.states { // any order: each is compared
 			if p.wide && s.dir != pb.Direction_IN {
 				continue // a thousand lists of one edge
 			}
-			want := p.chronicle.now(s)
+			want := p.history.latest(s)
 			for _, d := range o.gateways {
 				for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
 					if got := o.read(d, s, level); !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
-						o.t.Errorf("%v is %v through %s (%v), and was written as %v", s, got, d.ready["grpc"], level, want)
+						o.t.Errorf("%v is %v through %s (%v), and was written as %v", s, got, d.info["grpc"], level, want)
 					}
 				}
 			}
@@ -54,14 +54,14 @@ func (o *cacheOracle) atRest() {
 	}
 }
 
-// fed waits until the bound has passed since the last write, and the feeder has nothing left.
-func (o *cacheOracle) fed() {
+// waitForFeeder waits until the bound has passed since the last write, and the feeder has nothing left.
+func (o *cacheOracle) waitForFeeder() {
 	o.t.Helper()
 	time.Sleep(staleness) // the bound that is being tested
 	at := time.Now()
 	waitFor(o.t, "all changes are in Redis", func() bool {
 		done := true
-		for _, p := range o.world.f.places {
+		for _, p := range o.env.nodes.nodes {
 			var lag float64
 			_, text, there := strings.Cut(p.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
 			if there {
@@ -74,17 +74,17 @@ func (o *cacheOracle) fed() {
 }
 
 // read is a subject as a node answers now.
-func (o *cacheOracle) read(d *daemon, s subject, level pb.ReadLevel) (st state) {
+func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objectState) {
 	o.t.Helper()
 	c := &pb.Consistency{Level: level}
 	if s.dir == pb.Direction_DIRECTION_UNSPECIFIED {
-		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: s.of()}, Metrics: []string{s.name}, Consistency: c})
+		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c})
 		if err != nil {
 			o.t.Fatal(err)
 		}
-		return state{value: resp.GetCounters()[0].GetValue(), exists: resp.GetCounters()[0].GetExists()}
+		return objectState{value: resp.GetCounters()[0].GetValue(), exists: resp.GetCounters()[0].GetExists()}
 	}
-	req := &pb.ListEdgesRequest{Vertex: s.of(), Type: s.name, Direction: s.dir, PageSize: 10_000, Consistency: c}
+	req := &pb.ListEdgesRequest{Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: 10_000, Consistency: c}
 	resp, err := d.graph.ListEdges(testCtx(o.t), req)
 	if err != nil || resp.GetNextPageToken() != "" {
 		o.t.Fatalf("%v: %v", s, err)
@@ -107,7 +107,7 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 		return cache.Entry{Row: o.storedRow(k.Vertex, len(e.Row.Fields()))}
 	}
 	def, _ := o.schema.EdgeTypeByID(graph.EdgeType(k.Edge))
-	s := subject{o.schema.VertexTypeName(graph.VertexType(k.Vertex.Type)), k.Vertex.ID, def.Name, pb.Direction_OUT}
+	s := objectKey{o.schema.VertexTypeName(graph.VertexType(k.Vertex.Type)), k.Vertex.ID, def.Name, pb.Direction_OUT}
 	if k.In {
 		s.dir = pb.Direction_IN
 	}
@@ -133,9 +133,9 @@ func (o *cacheOracle) storedRow(v cache.Vertex, fields int) *cache.Row {
 		}
 	}
 	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(graph.VertexType(v.Type)), Id: v.ID}
-	exact := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	for _, m := range o.schema.Metrics(graph.VertexType(v.Type)) {
-		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: exact})
+		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable})
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -153,7 +153,7 @@ func (o *cacheOracle) storedRow(v cache.Vertex, fields int) *cache.Row {
 			if in {
 				dir = pb.Direction_IN
 			}
-			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir, Consistency: exact})
+			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir, Consistency: linearizable})
 			if err != nil || resp.GetCount() > math.MaxInt32 {
 				o.t.Fatal(resp, err)
 			}

@@ -15,16 +15,16 @@ import (
 
 // The tools of the tests are tested: a fault that does not happen proves nothing.
 
-// lines are two nodes of which one listens and sends back what it hears.
-type lines struct {
+// echoServer are two nodes of which one listens and sends back what it hears.
+type echoServer struct {
 	t     *testing.T
-	board *switchboard
+	proxy *faultProxy
 	addr  string
 }
 
-func newLines(t *testing.T) *lines {
+func startEchoServer(t *testing.T) *echoServer {
 	t.Helper()
-	b, err := newSwitchboard()
+	b, err := newFaultProxy()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,22 +49,22 @@ func newLines(t *testing.T) *lines {
 			}()
 		}
 	}()
-	b.know("b", l.Addr().String())
-	return &lines{t: t, board: b, addr: l.Addr().String()}
+	b.register("b", l.Addr().String())
+	return &echoServer{t: t, proxy: b, addr: l.Addr().String()}
 }
 
-func (l *lines) dial(within time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+func (l *echoServer) dial(timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	f := &faults{board: l.board.listener.Addr().String(), name: "a"}
-	conn, err := f.dial(ctx, l.addr)
+	injector := &faultInjector{proxyAddr: l.proxy.listener.Addr().String(), name: "a"}
+	conn, err := injector.dial(ctx, l.addr)
 	if err == nil {
 		l.t.Cleanup(func() { conn.Close() })
 	}
 	return conn, err
 }
 
-func (l *lines) mustDial() net.Conn {
+func (l *echoServer) mustDial() net.Conn {
 	l.t.Helper()
 	conn, err := l.dial(time.Minute)
 	if err != nil {
@@ -74,9 +74,9 @@ func (l *lines) mustDial() net.Conn {
 }
 
 // echo sends text and returns how long it took to come back; an error: it did not.
-func echo(conn net.Conn, text string, within time.Duration) (time.Duration, error) {
-	begun := time.Now()
-	_ = conn.SetDeadline(begun.Add(within))
+func echo(conn net.Conn, text string, timeout time.Duration) (time.Duration, error) {
+	start := time.Now()
+	_ = conn.SetDeadline(start.Add(timeout))
 	if _, err := io.WriteString(conn, text); err != nil {
 		return 0, err
 	}
@@ -87,81 +87,81 @@ func echo(conn net.Conn, text string, within time.Duration) (time.Duration, erro
 	if !bytes.Equal(got, []byte(text)) {
 		return 0, errors.New("other bytes came back")
 	}
-	return time.Since(begun), nil
+	return time.Since(start), nil
 }
 
-func TestSwitchboardCutsEitherDirection(t *testing.T) {
-	for _, way := range [][2]string{{"a", "b"}, {"b", "a"}} {
-		l := newLines(t)
+func TestFaultProxyBlocksEitherDirection(t *testing.T) {
+	for _, path := range [][2]string{{"a", "b"}, {"b", "a"}} {
+		l := startEchoServer(t)
 		conn := l.mustDial()
 		if _, err := echo(conn, "before", time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		l.board.set(way[0], way[1], wire{cut: true})
+		l.proxy.set(path[0], path[1], linkFault{blocked: true})
 		if _, err := echo(conn, "during", 200*time.Millisecond); err == nil {
-			t.Errorf("%v cut: it came back", way)
+			t.Errorf("%v cut: it came back", path)
 		}
 		if _, err := l.dial(200 * time.Millisecond); err == nil {
-			t.Errorf("%v cut: a new connection was made", way)
+			t.Errorf("%v cut: a new connection was made", path)
 		}
-		l.board.heal()
+		l.proxy.heal()
 		// What was sent comes late, and in order.
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		late := make([]byte, len("during"))
 		if _, err := io.ReadFull(conn, late); err != nil || string(late) != "during" {
-			t.Errorf("%v whole again: %q, %v", way, late, err)
+			t.Errorf("%v whole again: %q, %v", path, late, err)
 		}
 		l.mustDial()
 	}
 }
 
-func TestSwitchboardSlowsAndResets(t *testing.T) {
-	l := newLines(t)
+func TestFaultProxyDelaysAndResets(t *testing.T) {
+	l := startEchoServer(t)
 	conn := l.mustDial()
-	l.board.set("a", "b", wire{delay: 100 * time.Millisecond})
-	if took, err := echo(conn, "late", time.Minute); err != nil || took < 100*time.Millisecond {
-		t.Errorf("with a delay: %v, %v", took, err)
+	l.proxy.set("a", "b", linkFault{delay: 100 * time.Millisecond})
+	if elapsed, err := echo(conn, "late", time.Minute); err != nil || elapsed < 100*time.Millisecond {
+		t.Errorf("with a delay: %v, %v", elapsed, err)
 	}
-	l.board.set("a", "b", wire{rate: 100_000})
-	if took, err := echo(conn, string(make([]byte, 50_000)), time.Minute); err != nil || took < 400*time.Millisecond {
-		t.Errorf("50 kB at 100 kB/s: %v, %v", took, err)
+	l.proxy.set("a", "b", linkFault{rate: 100_000})
+	if elapsed, err := echo(conn, string(make([]byte, 50_000)), time.Minute); err != nil || elapsed < 400*time.Millisecond {
+		t.Errorf("50 kB at 100 kB/s: %v, %v", elapsed, err)
 	}
-	l.board.heal()
-	l.board.reset("b", "a")
+	l.proxy.heal()
+	l.proxy.reset("b", "a")
 	if _, err := echo(conn, "gone", 5*time.Second); err == nil {
 		t.Error("after a reset it came back")
 	}
 	l.mustDial()
 }
 
-// standStill stalls the disk of a node, and waits until it obeys: no write is acknowledged then.
-func (f *fleet) standStill(i int) {
-	f.t.Helper()
-	f.stall(i, true)
+// stallAndWait stalls the disk of a node, and waits until it obeys: no write is acknowledged then.
+func (tc *testCluster) stallAndWait(i int) {
+	tc.t.Helper()
+	tc.stall(i, true)
 	n := uint64(0)
-	waitFor(f.t, "the disk stands still", func() bool {
+	waitFor(tc.t, "the disk stands still", func() bool {
 		n++
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
-		_, err := f.node(i).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, n)})
+		_, err := tc.node(i).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, n)})
 		return err != nil
 	})
 }
 
 // A node obeys: its disk stands still, and its clock is the one that it is told.
 func TestFaultsReachANode(t *testing.T) {
-	f := newEmptyCluster(t)
-	f.add()
-	d := f.node(0)
-	d.add(1, 1)
-	f.standStill(0)
-	f.stall(0, false)
-	until(t, f, rand.New(rand.NewSource(1)), func(ctx context.Context, d *daemon) error {
+	tc := newEmptyCluster(t)
+	tc.addNode()
+	d := tc.node(0)
+	d.addLike(1, 1)
+	tc.stallAndWait(0)
+	tc.stall(0, false)
+	retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, d *daemon) error {
 		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, 1)})
 		return err
 	})
-	f.skew(0, time.Hour)
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	tc.skew(0, time.Hour)
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		e := like(3, uint64(time.Now().UnixNano()))
 		if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: e}); err != nil {
 			t.Fatal(err)
@@ -173,7 +173,7 @@ func TestFaultsReachANode(t *testing.T) {
 		if ahead := time.Until(time.UnixMicro(got.GetEdge().GetTime())); ahead > 55*time.Minute {
 			break
 		}
-		if time.Now().After(end) {
+		if time.Now().After(deadline) {
 			t.Fatal("the clock is not an hour ahead")
 		}
 	}

@@ -33,62 +33,62 @@ func (e edgeName) edge(at int64) *pb.Edge {
 	return &pb.Edge{Type: e.kind, Src: e.src().ref(), Dst: e.dst().ref(), Time: at}
 }
 
-// known is what there is to be seen: edges with their times, and counters.
-type known struct {
+// graphState is what there is to be seen: edges with their times, and counters.
+type graphState struct {
 	edges    map[edgeName]int64
 	counters map[counterName]int64
 }
 
-func newKnown() known { return known{map[edgeName]int64{}, map[counterName]int64{}} }
+func newGraphState() graphState { return graphState{map[edgeName]int64{}, map[counterName]int64{}} }
 
-// visitor goes in and out by all doors, alone with its own users, notes and keys, and
+// protocolClient goes in and out by all doors, alone with its own users, notes and keys, and
 // knows what it must find.
-type visitor struct {
+type protocolClient struct {
 	number   uint64
 	rnd      *rand.Rand
-	edges    []edgeDoor
-	counters []counterDoor
+	edges    []edgeAPI
+	counters []counterAPI
 
-	all    known               // hidden edges too, derived counters not
-	hidden map[vertexName]bool // vertices
-	met    map[counterName]bool
-	tokens map[string]string // the last of each thing
+	all     graphState          // hidden edges too, derived counters not
+	hidden  map[vertexName]bool // vertices
+	touched map[counterName]bool
+	tokens  map[string]string // the last of each thing
 }
 
-// things is how many users, notes and keys a visitor has of each kind.
-const things = 6
+// idsPerClient is how many users, notes and keys a visitor has of each kind.
+const idsPerClient = 6
 
-func (v *visitor) id() uint64 { return v.number*1000 + uint64(v.rnd.Intn(things)) + 1 }
+func (v *protocolClient) id() uint64 { return v.number*1000 + uint64(v.rnd.Intn(idsPerClient)) + 1 }
 
-func (v *visitor) name() counterName {
+func (v *protocolClient) name() counterName {
 	if v.rnd.Intn(2) == 0 {
 		return counterName{vertex: vertexName{"note", v.id()}, metric: pick(v.rnd, []string{"views", "shares"})}
 	}
 	return counterName{key: fmt.Sprintf(pick(v.rnd, []string{"k%d", "a/b:%d", "ключ %d", "%d?x=1&y=%%"}), v.id())}
 }
 
-// seen reports whether an edge is to be seen where it is there.
-func (v *visitor) seen(e edgeName) bool { return !v.hidden[e.src()] && !v.hidden[e.dst()] }
+// isVisible reports whether an edge is to be seen where it is there.
+func (v *protocolClient) isVisible(e edgeName) bool { return !v.hidden[e.src()] && !v.hidden[e.dst()] }
 
 // visible is what there is to be seen, with the likes that authors received.
-func (v *visitor) visible() known {
-	k := newKnown()
+func (v *protocolClient) visible() graphState {
+	k := newGraphState()
 	k.counters = maps.Clone(v.all.counters)
 	for e, at := range v.all.edges {
-		if v.seen(e) {
+		if v.isVisible(e) {
 			k.edges[e] = at
 		}
 	}
 	for e := range k.edges {
 		if n := countOf(k.edges, "like", e.note); e.kind == "published" && n > 0 {
-			k.counters[received(e.user)] += int64(n)
+			k.counters[likesReceived(e.user)] += int64(n)
 		}
 	}
 	return k
 }
 
-// received is the derived counter of an author.
-func received(user uint64) counterName {
+// likesReceived is the derived counter of an author.
+func likesReceived(user uint64) counterName {
 	return counterName{vertex: vertexName{"user", user}, metric: "likes_received"}
 }
 
@@ -102,7 +102,7 @@ func countOf(edges map[edgeName]int64, kind string, note uint64) (n uint64) {
 }
 
 // step does one thing by a door drawn at random, and compares.
-func (v *visitor) step() error {
+func (v *protocolClient) step() error {
 	switch n := v.rnd.Intn(40); {
 	case n == 0:
 		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexRestore}), vertexName{pick(v.rnd, []string{"user", "note"}), v.id()})
@@ -114,14 +114,14 @@ func (v *visitor) step() error {
 }
 
 // stepVertex has a job done on a vertex, to its end.
-func (v *visitor) stepVertex(op vertexOp, x vertexName) error {
+func (v *protocolClient) stepVertex(op vertexOp, x vertexName) error {
 	job, err := pick(v.rnd, v.edges).job(op, x)
-	for begun := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE && job.State != pb.VertexState_VERTEX_HIDDEN; {
-		if time.Since(begun) > time.Minute {
+	for start := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE && job.State != pb.VertexState_VERTEX_HIDDEN; {
+		if time.Since(start) > time.Minute {
 			return fmt.Errorf("%s %v: the job does not end: %v", op, x, job)
 		}
 		time.Sleep(10 * time.Millisecond)
-		job, err = pick(v.rnd, v.edges).job(vertexLook, x)
+		job, err = pick(v.rnd, v.edges).job(vertexStatus, x)
 	}
 	if err != nil {
 		return fmt.Errorf("%s %v: %w", op, x, err)
@@ -138,36 +138,36 @@ func (v *visitor) stepVertex(op vertexOp, x vertexName) error {
 	return nil
 }
 
-func (v *visitor) stepCounter(ref counterName, door counterDoor) error {
+func (v *protocolClient) stepCounter(ref counterName, api counterAPI) error {
 	var got, want any
 	var token string
 	var err error
 	sum, there := v.all.counters[ref]
-	v.met[ref] = true
+	v.touched[ref] = true
 	switch v.rnd.Intn(4) {
 	case 0:
-		got, token, err = door.remove(ref)
+		got, token, err = api.remove(ref)
 		want = there
 		delete(v.all.counters, ref)
 	case 1:
-		got, _, err = door.get(ref, v.tokens[ref.String()])
+		got, _, err = api.get(ref, v.tokens[ref.String()])
 		want = sum
 	default:
 		delta := pick(v.rnd, []int64{1, -1, 7, 1 << 53, math.MaxInt64, math.MinInt64 + 1})
 		if (delta > 0 && sum > math.MaxInt64-delta) || (delta < 0 && sum < math.MinInt64-delta) {
-			if _, _, err := door.incr(ref, delta); !errors.Is(err, errOverflow) {
-				return fmt.Errorf("%T: %v: %d and %d: %v, want an overflow", door, ref, sum, delta, err)
+			if _, _, err := api.incr(ref, delta); !errors.Is(err, errOverflow) {
+				return fmt.Errorf("%T: %v: %d and %d: %v, want an overflow", api, ref, sum, delta, err)
 			}
 			return nil
 		}
-		got, token, err = door.incr(ref, delta)
+		got, token, err = api.incr(ref, delta)
 		v.all.counters[ref] = sum + delta
 		want = sum + delta
 	}
-	return v.compare(door, ref.String(), got, want, token, err)
+	return v.compare(api, ref.String(), got, want, token, err)
 }
 
-func (v *visitor) stepEdge(e edgeName, door edgeDoor) error {
+func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 	var got, want any
 	var token string
 	var err error
@@ -175,21 +175,21 @@ func (v *visitor) stepEdge(e edgeName, door edgeDoor) error {
 	src, dst := e.src().String(), e.dst().String()
 	switch v.rnd.Intn(5) {
 	case 0:
-		got, token, err = door.deleteEdge(e.edge(0))
+		got, token, err = api.deleteEdge(e.edge(0))
 		want = there // hidden or not
 		delete(v.all.edges, e)
 	case 1:
-		got, err = door.hasEdge(e.edge(0), v.tokens[src])
-		want = there && v.seen(e)
+		got, err = api.hasEdge(e.edge(0), v.tokens[src])
+		want = there && v.isVisible(e)
 	case 2:
-		got, err = door.count(e.kind, e.note, v.tokens[dst])
+		got, err = api.count(e.kind, e.note, v.tokens[dst])
 		want = countOf(v.visible().edges, e.kind, e.note)
 	default:
 		at := int64(v.rnd.Intn(1e9)) + 1
-		got, token, err = door.addEdge(e.edge(at))
+		got, token, err = api.addEdge(e.edge(at))
 		if v.hidden[e.dst()] || v.hidden[e.src()] && !there {
 			if status.Code(err) != codes.FailedPrecondition {
-				return fmt.Errorf("%T: %v: %v, %w; want a refusal: an end is hidden", door, e, got, err)
+				return fmt.Errorf("%T: %v: %v, %w; want a refusal: an end is hidden", api, e, got, err)
 			}
 			return nil
 		}
@@ -201,12 +201,12 @@ func (v *visitor) stepEdge(e edgeName, door edgeDoor) error {
 	if token != "" {
 		v.tokens[dst] = token
 	}
-	return v.compare(door, src, got, want, token, err)
+	return v.compare(api, src, got, want, token, err)
 }
 
-func (v *visitor) compare(door any, what string, got, want any, token string, err error) error {
+func (v *protocolClient) compare(api any, what string, got, want any, token string, err error) error {
 	if err != nil || got != want {
-		return fmt.Errorf("%T: %s: %v, %w; want %v", door, what, got, err, want)
+		return fmt.Errorf("%T: %s: %v, %w; want %v", api, what, got, err, want)
 	}
 	if token != "" {
 		v.tokens[what] = token
@@ -214,45 +214,45 @@ func (v *visitor) compare(door any, what string, got, want any, token string, er
 	return nil
 }
 
-// look compares everything by every door.
-func (v *visitor) look() error {
+// verifyAll compares everything by every door.
+func (v *protocolClient) verifyAll() error {
 	want := v.visible()
-	for i := range uint64(things) {
+	for i := range uint64(idsPerClient) {
 		note := v.number*1000 + i + 1
 		for _, kind := range []string{"like", "published"} {
 			of := maps.Clone(want.edges)
 			maps.DeleteFunc(of, func(e edgeName, _ int64) bool { return e.kind != kind || e.note != note })
-			for _, door := range v.edges {
-				edges, err := door.list(kind, note, "")
+			for _, api := range v.edges {
+				edges, err := api.list(kind, note, "")
 				if got := timesOf(edges); err != nil || len(edges) != len(got) || !maps.Equal(got, of) {
-					return fmt.Errorf("%T: %s of note %d: %v, %w; want %v", door, kind, note, got, err, of)
+					return fmt.Errorf("%T: %s of note %d: %v, %w; want %v", api, kind, note, got, err, of)
 				}
 			}
 		}
-		if err := v.lookAtAuthor(note, want.counters[received(note)]); err != nil {
+		if err := v.verifyLikesReceived(note, want.counters[likesReceived(note)]); err != nil {
 			return err
 		}
 	}
-	for ref := range v.met {
+	for ref := range v.touched {
 		sum, there := want.counters[ref]
-		for _, door := range v.counters {
-			if got, exists, err := door.get(ref, v.tokens[ref.String()]); err != nil || got != sum || exists != there {
-				return fmt.Errorf("%T: %v: %d, %v, %w; want %d, %v", door, ref, got, exists, err, sum, there)
+		for _, api := range v.counters {
+			if got, exists, err := api.get(ref, v.tokens[ref.String()]); err != nil || got != sum || exists != there {
+				return fmt.Errorf("%T: %v: %d, %v, %w; want %d, %v", api, ref, got, exists, err, sum, there)
 			}
 		}
 	}
 	return nil
 }
 
-// lookAtAuthor compares a derived counter, which follows edges a moment later.
-func (v *visitor) lookAtAuthor(user uint64, want int64) error {
-	for _, door := range v.counters {
-		got, _, err := door.get(received(user), "")
-		for begun := time.Now(); err == nil && got != want && time.Since(begun) < time.Minute; got, _, err = door.get(received(user), "") {
+// verifyLikesReceived compares a derived counter, which follows edges a moment later.
+func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
+	for _, api := range v.counters {
+		got, _, err := api.get(likesReceived(user), "")
+		for start := time.Now(); err == nil && got != want && time.Since(start) < time.Minute; got, _, err = api.get(likesReceived(user), "") {
 			time.Sleep(5 * time.Millisecond)
 		}
 		if err != nil || got != want {
-			return fmt.Errorf("%T: %v: %d, %w; want %d", door, received(user), got, err, want)
+			return fmt.Errorf("%T: %v: %d, %w; want %d", api, likesReceived(user), got, err, want)
 		}
 	}
 	return nil
@@ -266,8 +266,8 @@ func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 	return times
 }
 
-// follow takes changes in. Those of a whole stream come once each.
-func (k known) follow(m *pb.WatchResponse) error {
+// apply takes changes in. Those of a whole stream come once each.
+func (k graphState) apply(m *pb.WatchResponse) error {
 	for _, c := range m.GetChanges() {
 		e := edgeName{c.GetEdge().GetType(), c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId()}
 		_, there := k.edges[e]
@@ -291,64 +291,64 @@ func (k known) follow(m *pb.WatchResponse) error {
 	return nil
 }
 
-// errSame ends a replay that has come to what there is.
-var errSame = errors.New("the same")
+// errCaughtUp ends a replay that has come to what there is.
+var errCaughtUp = errors.New("the same")
 
-// replayed fails unless all changes, taken into nothing, come to what there is.
-func replayed(t *testing.T, door string, want known, replay func(context.Context, func(*pb.WatchResponse) error) error) {
+// checkReplay fails unless all changes, taken into nothing, come to what there is.
+func checkReplay(t *testing.T, api string, want graphState, replay func(context.Context, func(*pb.WatchResponse) error) error) {
 	t.Helper()
-	k := newKnown()
+	k := newGraphState()
 	err := replay(testCtx(t), func(m *pb.WatchResponse) error {
-		if err := k.follow(m); err != nil {
+		if err := k.apply(m); err != nil {
 			return err
 		}
 		if len(m.GetChanges()) == 0 && reflect.DeepEqual(k, want) {
-			return errSame
+			return errCaughtUp
 		}
 		return nil
 	})
-	if !errors.Is(err, errSame) {
-		t.Errorf("the changes by %s end with %v and come to\n%v\nwant\n%v", door, err, k, want)
+	if !errors.Is(err, errCaughtUp) {
+		t.Errorf("the changes by %s end with %v and come to\n%v\nwant\n%v", api, err, k, want)
 	}
 }
 
 // Several callers go through all doors at once, each alone with its own things; what
 // comes in by one door is what the others show, and what the changes tell.
-func TestAllDoorsAreOneModel(t *testing.T) {
+func TestAllProtocolsMatchModel(t *testing.T) {
 	steps := 120
-	if long() {
+	if isLongRun() {
 		steps = 10_000
 	}
 	seed := seedOf(t, time.Now().UnixNano())
 	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
 	t.Cleanup(client.CloseIdleConnections)
-	overJSON, overGRPC := jsonDoor{"http://" + d.ready["http"], client}, grpcDoor{t, d}
+	overJSON, overGRPC := jsonAPI{"http://" + d.info["http"], client}, grpcAPI{t, d}
 
-	var visitors []*visitor
+	var clients []*protocolClient
 	var all errgroup.Group
 	for i := range 4 {
-		v := &visitor{
+		v := &protocolClient{
 			number: uint64(i), rnd: rand.New(rand.NewSource(seed + int64(i))),
-			edges:    []edgeDoor{overGRPC, overJSON},
-			counters: []counterDoor{overGRPC, overJSON, respDoor{dialRESP(t, d.ready["resp"])}},
-			all:      newKnown(), hidden: map[vertexName]bool{}, met: map[counterName]bool{}, tokens: map[string]string{},
+			edges:    []edgeAPI{overGRPC, overJSON},
+			counters: []counterAPI{overGRPC, overJSON, respAPI{dialRESP(t, d.info["resp"])}},
+			all:      newGraphState(), hidden: map[vertexName]bool{}, touched: map[counterName]bool{}, tokens: map[string]string{},
 		}
-		visitors = append(visitors, v)
+		clients = append(clients, v)
 		all.Go(func() error {
 			for range steps {
 				if err := v.step(); err != nil {
 					return err
 				}
 			}
-			return v.look()
+			return v.verifyAll()
 		})
 	}
 	if err := all.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	want := newKnown()
-	for _, v := range visitors {
+	want := newGraphState()
+	for _, v := range clients {
 		k := v.visible()
 		maps.Copy(want.edges, k.edges)
 		maps.Copy(want.counters, k.counters)
@@ -364,7 +364,7 @@ func TestAllDoorsAreOneModel(t *testing.T) {
 			t.Errorf("the export by %s has %v, %v; want %v", name, got, err, likes)
 		}
 	}
-	replayed(t, "gRPC", want, overGRPC.replay)
-	replayed(t, "JSON", want, overJSON.replay)
+	checkReplay(t, "gRPC", want, overGRPC.replay)
+	checkReplay(t, "JSON", want, overJSON.replay)
 	d.check()
 }

@@ -13,26 +13,26 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// journal is what writers know of their edges and of a counter across kills.
-type journal struct {
-	mu      sync.Mutex
-	state   map[[2]uint64]bool // last acknowledged: is the edge there
-	unsure  map[[2]uint64]bool // an operation after that was not answered
-	counted int64              // acknowledged increments without an id
-	tried   int64
-	withID  int64 // increments with an id, each repeated until acknowledged
+// crashModel is what writers know of their edges and of a counter across kills.
+type crashModel struct {
+	mu        sync.Mutex
+	state     map[[2]uint64]bool // last acknowledged: is the edge there
+	ambiguous map[[2]uint64]bool // an operation after that was not answered
+	acked     int64              // acknowledged increments without an id
+	attempted int64
+	withID    int64 // increments with an id, each repeated until acknowledged
 }
 
 // write adds and deletes edges of its own until the server is gone.
-func (j *journal) write(d *daemon, writer uint64, rng *rand.Rand) {
+func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	for {
 		k := [2]uint64{writer*1000 + uint64(rng.Intn(300)) + 1, uint64(rng.Intn(50)) + 1}
 		add := rng.Intn(4) > 0
 		j.mu.Lock()
-		j.unsure[k] = true
-		j.tried++
+		j.ambiguous[k] = true
+		j.attempted++
 		j.mu.Unlock()
 		var err error
 		e := like(k[0], k[1])
@@ -46,24 +46,24 @@ func (j *journal) write(d *daemon, writer uint64, rng *rand.Rand) {
 		}
 		j.mu.Lock()
 		j.state[k] = add
-		delete(j.unsure, k)
+		delete(j.ambiguous, k)
 		j.mu.Unlock()
 		if _, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "n"}, Delta: 1}}); err != nil {
 			return
 		}
 		j.mu.Lock()
-		j.counted++
+		j.acked++
 		j.mu.Unlock()
 	}
 }
 
 // verify compares a server that has come back with the journal.
-func (j *journal) verify(d *daemon) {
+func (j *crashModel) verify(d *daemon) {
 	d.t.Helper()
 	var srcs, dsts []uint64
 	var want []bool
 	for k, there := range j.state {
-		if !j.unsure[k] {
+		if !j.ambiguous[k] {
 			srcs, dsts, want = append(srcs, k[0]), append(dsts, k[1]), append(want, there)
 		}
 	}
@@ -80,8 +80,8 @@ func (j *journal) verify(d *daemon) {
 		}
 		srcs, dsts, want = srcs[n:], dsts[n:], want[n:]
 	}
-	if n := d.counter("n"); n < j.counted || n > j.tried {
-		d.t.Fatalf("counter %d, acknowledged %d, tried %d", n, j.counted, j.tried)
+	if n := d.counter("n"); n < j.acked || n > j.attempted {
+		d.t.Fatalf("counter %d, acknowledged %d, tried %d", n, j.acked, j.attempted)
 	}
 	if n := d.counter("once"); n != j.withID {
 		d.t.Fatalf("counter with request ids %d, want %d", n, j.withID)
@@ -121,18 +121,18 @@ func (d *daemon) check() {
 // Writes run while the process is killed at random moments. What was acknowledged is
 // there after each restart, increments with a request id count once however often
 // they are repeated across restarts, and the audit is clean.
-func TestKillsLoseNothingThatWasAcknowledged(t *testing.T) {
+func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	kills := 10
-	if long() {
+	if isLongRun() {
 		kills = 200
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
-	j := &journal{state: map[[2]uint64]bool{}, unsure: map[[2]uint64]bool{}}
+	j := &crashModel{state: map[[2]uint64]bool{}, ambiguous: map[[2]uint64]bool{}}
 	for kill := range kills {
 		d := startDaemon(t, dir)
 		j.verify(d)
-		j.repeatOnce(d, kill)
+		j.resendRequestIDs(d, kill)
 		if kill%5 == 4 {
 			d.check()
 		}
@@ -149,11 +149,11 @@ func TestKillsLoseNothingThatWasAcknowledged(t *testing.T) {
 	d := startDaemon(t, dir)
 	j.verify(d)
 	d.check()
-	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, j.counted, len(j.state))
+	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, j.acked, len(j.state))
 }
 
-// repeatOnce sends all ids of the last rounds again, and a new one.
-func (j *journal) repeatOnce(d *daemon, round int) {
+// resendRequestIDs sends all ids of the last rounds again, and a new one.
+func (j *crashModel) resendRequestIDs(d *daemon, round int) {
 	d.t.Helper()
 	for r := max(0, round-20); r <= round; r++ {
 		id := "round-" + time.Duration(r).String()

@@ -18,14 +18,14 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-func TestItServesStopsAndServesAgain(t *testing.T) {
+func TestDataAndTokensSurviveRestart(t *testing.T) {
 	dir, ctx := filepath.Join(t.TempDir(), "data"), testCtx(t)
 	d := startDaemon(t, dir)
-	if d.ready["data-dir"] != dir || d.ready["shards"] != "4" || !strings.HasPrefix(d.ready["resp"], "127.0.0.1:") || !strings.HasPrefix(d.ready["peer"], "127.0.0.1:") || d.ready["pid"] != pidText(d.process) {
-		t.Errorf("ready line %v", d.ready)
+	if d.info["data-dir"] != dir || d.info["shards"] != "4" || !strings.HasPrefix(d.info["resp"], "127.0.0.1:") || !strings.HasPrefix(d.info["peer"], "127.0.0.1:") || d.info["pid"] != pidText(d.process) {
+		t.Errorf("ready line %v", d.info)
 	}
 	for i := range uint64(20) {
-		d.add(i+1, 7)
+		d.addLike(i+1, 7)
 	}
 	incr, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 3}})
 	if err != nil || incr.Value != 3 {
@@ -45,10 +45,10 @@ func TestItServesStopsAndServesAgain(t *testing.T) {
 		}
 	}
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK, "msg=stopped")
+	d.wantExit(exitOK, "msg=stopped")
 
 	d = startDaemon(t, dir)
-	if n := d.countIn(7); n != 20 {
+	if n := d.countLikes(7); n != 20 {
 		t.Errorf("%d likes after a restart", n)
 	}
 	// Tokens and page tokens outlive a restart.
@@ -64,16 +64,16 @@ func TestItServesStopsAndServesAgain(t *testing.T) {
 		t.Errorf("%v became %v, %v", status1, status2, err)
 	}
 	d.signal(syscall.SIGINT)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 }
 
 // Who reads the log as JSON meets nothing else in it, whatever gRPC has to say.
-func TestAllOfTheLogIsInItsFormat(t *testing.T) {
+func TestJSONLogContainsOnlyJSON(t *testing.T) {
 	args := startArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json")
 	d := launchWith(t, []string{"GRPC_GO_LOG_SEVERITY_LEVEL=info"}, args...).daemon()
-	d.add(1, 7)
+	d.addLike(1, 7)
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 	for line := range strings.Lines(d.stderr.String()) {
 		if !json.Valid([]byte(line)) {
 			t.Fatalf("the log has the line %s", line)
@@ -81,18 +81,18 @@ func TestAllOfTheLogIsInItsFormat(t *testing.T) {
 	}
 }
 
-func TestASecondProcessIsRefused(t *testing.T) {
+func TestDataDirectoryIsLocked(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
 	second := launch(t, startArgs(dir)...)
-	second.wantEnd(exitFailed, "in use by another process (process "+pidText(d.process)+")", dir)
-	d.add(1, 1)
-	if n := d.countIn(1); n != 1 {
+	second.wantExit(exitFailed, "in use by another process (process "+pidText(d.process)+")", dir)
+	d.addLike(1, 1)
+	if n := d.countLikes(1); n != 1 {
 		t.Errorf("count %d", n)
 	}
 }
 
-func TestABusyPortLeavesNoDataDirectory(t *testing.T) {
+func TestBusyPortLeavesNoDataDirectory(t *testing.T) {
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -100,35 +100,35 @@ func TestABusyPortLeavesNoDataDirectory(t *testing.T) {
 	defer busy.Close()
 	dir := filepath.Join(t.TempDir(), "data")
 	p := launch(t, startArgs(dir, "--grpc-addr", busy.Addr().String())...)
-	p.wantEnd(exitFailed, "grpc_addr", "address already in use", "choose another address")
+	p.wantExit(exitFailed, "grpc_addr", "address already in use", "choose another address")
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("the directory was made: %v", err)
 	}
 }
 
 // A cluster begins with a shard for each processor that its founder may use.
-func TestTheFounderChoosesTheNumberOfShards(t *testing.T) {
+func TestNewClusterHasOneShardPerCore(t *testing.T) {
 	d := launchWith(t, []string{"GOMAXPROCS=5"}, startArgs(t.TempDir())...).daemon()
-	if d.ready["shards"] != "5" {
-		t.Errorf("ready line %v", d.ready)
+	if d.info["shards"] != "5" {
+		t.Errorf("ready line %v", d.info)
 	}
 }
 
-func TestADirectoryThatDoesNotFitIsRefused(t *testing.T) {
+func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir, "--shards", "2")
-	d.add(1, 1)
+	d.addLike(1, 1)
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 
-	launch(t, startArgs(dir, "--shards", "3")...).wantEnd(exitFailed, "it has 2, asked for were 3")
+	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "it has 2, asked for were 3")
 
 	d = launch(t, startArgs(dir)...).daemon() // what it has
-	if d.ready["shards"] != "2" || d.countIn(1) != 1 {
-		t.Errorf("ready line %v", d.ready)
+	if d.info["shards"] != "2" || d.countLikes(1) != 1 {
+		t.Errorf("ready line %v", d.info)
 	}
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 
 	identity := filepath.Join(dir, "LIANA")
 	b, err := os.ReadFile(identity)
@@ -139,16 +139,16 @@ func TestADirectoryThatDoesNotFitIsRefused(t *testing.T) {
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantEnd(exitFailed, "format 9", "use the version of Liana that made it")
+	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that made it")
 
 	// A directory put together from two: the identity of one, the data of another.
 	if err := os.Remove(identity); err != nil {
 		t.Fatal(err)
 	}
 	foreign := filepath.Join(t.TempDir(), "data")
-	f := startDaemon(t, foreign, "--shards", "2")
-	f.signal(syscall.SIGTERM)
-	f.wantEnd(exitOK)
+	second := startDaemon(t, foreign, "--shards", "2")
+	second.signal(syscall.SIGTERM)
+	second.wantExit(exitOK)
 	b, err = os.ReadFile(filepath.Join(foreign, "LIANA"))
 	if err != nil {
 		t.Fatal(err)
@@ -156,10 +156,10 @@ func TestADirectoryThatDoesNotFitIsRefused(t *testing.T) {
 	if err := os.WriteFile(identity, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantEnd(exitFailed, "does not belong to this node")
+	launch(t, startArgs(dir)...).wantExit(exitFailed, "does not belong to this node")
 }
 
-func TestASchemaIsPutIntoForceOrRefused(t *testing.T) {
+func TestSchemaFileIsAppliedOrRejected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	const schema = `
 vertices:
@@ -175,16 +175,16 @@ edges:
 		t.Errorf("schema: %v, %v", got, err)
 	}
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 
 	renamed := testenv.WriteFile(t, "renamed.yaml", strings.Replace(schema, "name: like", "name: likes", 1))
-	launch(t, startArgs(dir, "--schema", renamed)...).wantEnd(exitFailed, "edge type like (id 1) may not be removed")
+	launch(t, startArgs(dir, "--schema", renamed)...).wantExit(exitFailed, "edge type like (id 1) may not be removed")
 	broken := testenv.WriteFile(t, "broken.yaml", schema+"colour: red\n")
-	launch(t, startArgs(dir, "--schema", broken)...).wantEnd(exitUsage, "colour", "broken.yaml")
-	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantEnd(exitUsage, "/does/not/exist.yaml")
+	launch(t, startArgs(dir, "--schema", broken)...).wantExit(exitUsage, "colour", "broken.yaml")
+	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")
 }
 
-func TestAStopAnswersWritesAndEndsStreams(t *testing.T) {
+func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	d, ctx := startDaemon(t, filepath.Join(t.TempDir(), "data")), testCtx(t)
 	idle, err := d.graph.StreamMutations(ctx)
 	if err != nil {
@@ -212,13 +212,13 @@ func TestAStopAnswersWritesAndEndsStreams(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "all writers are running", func() bool { return d.countIn(2) == 16 })
+	waitFor(t, "all writers are running", func() bool { return d.countLikes(2) == 16 })
 	d.signal(syscall.SIGTERM)
 	_, err = idle.Recv()
 	if status.Code(err) != codes.Unavailable || reason(err) != "STOPPING" {
 		t.Errorf("idle stream: %v", err)
 	}
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 	wg.Wait()
 }
 
@@ -227,15 +227,15 @@ func reason(err error) string {
 	return r
 }
 
-func TestASecondSignalEndsItAtOnce(t *testing.T) {
-	f := newEmptyCluster(t)
-	f.add()
-	d := f.node(0)
+func TestSecondSignalForcesExit(t *testing.T) {
+	tc := newEmptyCluster(t)
+	tc.addNode()
+	d := tc.node(0)
 	idle, err := d.graph.StreamMutations(testCtx(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.standStill(0)
+	tc.stallAndWait(0)
 	var write sync.WaitGroup
 	write.Go(func() { _, _ = d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)}) })
 	waitFor(t, "a write holds the stop up", func() bool { return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n") })
@@ -251,11 +251,11 @@ func TestASecondSignalEndsItAtOnce(t *testing.T) {
 			_ = d.cmd.Process.Signal(syscall.SIGTERM)
 		}
 	}
-	d.wantEnd(exitForced, "exiting immediately")
+	d.wantExit(exitForced, "exiting immediately")
 	write.Wait()
 }
 
-func TestASignalHeardTwiceMeansOneStop(t *testing.T) {
+func TestDuplicateSignalStopsGracefully(t *testing.T) {
 	// A busy machine can deliver the signals too far apart, so the test retries.
 	// TestSuperviseBoundsTheShutdown checks the exact timing.
 	waitFor(t, "two simultaneous signals cause a graceful shutdown", func() bool {
@@ -266,12 +266,12 @@ func TestASignalHeardTwiceMeansOneStop(t *testing.T) {
 	})
 }
 
-func TestAFullDiskRefusesWritesOnly(t *testing.T) {
+func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
-	d.add(1, 1)
+	d.addLike(1, 1)
 	d.signal(syscall.SIGTERM)
-	d.wantEnd(exitOK)
+	d.wantExit(exitOK)
 
 	// No disk has this much free.
 	cfg := testenv.WriteFile(t, "liana.yaml", "disk:\n  reserve_bytes: 4611686018427387904\n")
@@ -285,7 +285,7 @@ func TestAFullDiskRefusesWritesOnly(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted || reason(err) != "DISK_FULL" {
 		t.Errorf("increment: %v", err)
 	}
-	if n := d.countIn(1); n != 1 {
+	if n := d.countLikes(1); n != 1 {
 		t.Errorf("count %d", n)
 	}
 	if body := d.get("/metrics"); !strings.Contains(body, "liana_disk_writes_rejected 2") {

@@ -21,18 +21,18 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// swinger adds and deletes edges of its own, whose ends lie in different shards. After
+// edgeToggler adds and deletes edges of its own, whose ends lie in different shards. After
 // each call that fails it looks at what it was told, and tries again.
-type swinger struct {
-	id    uint64
-	there map[uint64]bool // edges, by number, as they were acknowledged
-	tries int             // calls that failed and were made again
+type edgeToggler struct {
+	id      uint64
+	there   map[uint64]bool // edges, by number, as they were acknowledged
+	retries int             // calls that failed and were made again
 }
 
-const swingEdges = 8 // of each swinger
+const toggledEdges = 8 // of each swinger
 
 // edge goes from a user of shard 0 to a note of shard 1.
-func (s *swinger) edge(n uint64) *pb.Edge {
+func (s *edgeToggler) edge(n uint64) *pb.Edge {
 	src := s.id*1000 + 1
 	for shardOf(src) != 0 {
 		src++
@@ -44,17 +44,17 @@ func (s *swinger) edge(n uint64) *pb.Edge {
 	return like(src, dst)
 }
 
-func (s *swinger) run(t *testing.T, f *fleet, rng *rand.Rand, stop <-chan struct{}) {
+func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		n := uint64(rng.Intn(swingEdges))
+		n := uint64(rng.Intn(toggledEdges))
 		e, add, failed := s.edge(n), !s.there[n], 0
-		until(t, f, rng, func(ctx context.Context, d *daemon) error {
-			changed, err := swing(ctx, d, e, add)
+		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
+			changed, err := toggleEdge(ctx, d, e, add)
 			switch {
 			case err != nil:
 				failed++
@@ -66,11 +66,11 @@ func (s *swinger) run(t *testing.T, f *fleet, rng *rand.Rand, stop <-chan struct
 			}
 			return err
 		})
-		s.there[n], s.tries = add, s.tries+failed
+		s.there[n], s.retries = add, s.retries+failed
 	}
 }
 
-func swing(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed bool, err error) {
+func toggleEdge(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed bool, err error) {
 	if add {
 		r, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
 		return r.GetChanged(), err
@@ -90,38 +90,38 @@ func retryable(err error) bool {
 // CASES 21: the leader of the shard of the other end is stopped again and again, in each
 // way, while edges are added and deleted. Afterwards each edge has both of its ends or
 // neither, as it was acknowledged last, and counts are those of the edges.
-func TestCase21_BothEndsOrNeitherWhateverStops(t *testing.T) {
+func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
 	stops := 20
-	if long() {
+	if isLongRun() {
 		stops = 200
 	}
-	f := newTrio(t)
+	tc := startThreeNodes(t)
 	seed := time.Now().UnixNano()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	swingers := make([]*swinger, 16)
-	for i := range swingers {
-		swingers[i] = &swinger{id: uint64(i), there: map[uint64]bool{}}
+	togglers := make([]*edgeToggler, 16)
+	for i := range togglers {
+		togglers[i] = &edgeToggler{id: uint64(i), there: map[uint64]bool{}}
 		r := rand.New(rand.NewSource(rng.Int63()))
-		wg.Go(func() { swingers[i].run(t, f, r, stop) })
+		wg.Go(func() { togglers[i].run(t, tc, r, stop) })
 	}
 	for n := range stops {
-		f.stopLeader(1, n, rng)
+		tc.stopLeader(1, n, rng)
 	}
 	close(stop)
 	wg.Wait()
-	f.settled()
-	verifySwingers(f, swingers)
-	f.converged()
+	tc.waitForStable()
+	verifyTogglers(tc, togglers)
+	tc.verifyConsistent()
 }
 
 // stopLeader stops the leader of a shard, and waits until the shard has one.
-func (f *fleet) stopLeader(shard uint32, n int, rng *rand.Rand) {
-	f.t.Helper()
+func (tc *testCluster) stopLeader(shard uint32, n int, rng *rand.Rand) {
+	tc.t.Helper()
 	var at atomic.Pointer[pb.ClusterShard]
-	look := f.await("a leader", func(a *pb.GetClusterResponse) bool {
+	overview := tc.await("a leader", func(a *pb.GetClusterResponse) bool {
 		for _, s := range a.GetShards() {
 			if s.GetId() == shard && !s.GetCatalog() && s.GetLeader() != "" {
 				at.Store(s)
@@ -130,78 +130,78 @@ func (f *fleet) stopLeader(shard uint32, n int, rng *rand.Rand) {
 		}
 		return false
 	})
-	s, place := at.Load(), f.leads(look, shard)
+	s, leader := at.Load(), tc.leaderOfShard(overview, shard)
 	switch n % 5 {
 	case 0:
-		f.places[place].kill()
-		some(rng, 100, 800)
-		f.restart(place)
+		tc.nodes[leader].kill()
+		sleepBetween(rng, 100, 800)
+		tc.restart(leader)
 	case 1: // by surprise: it comes back and finds itself deposed
-		f.pauseFor(place, rng, 600, 1500)
+		tc.pauseFor(leader, rng, 600, 1500)
 	default:
 		to := s.GetReplicas()[rng.Intn(len(s.GetReplicas()))].GetReplica()
-		_ = f.transfer(s, to) // refused where that is the leader
-		some(rng, 50, 400)
+		_ = tc.transfer(s, to) // refused where that is the leader
+		sleepBetween(rng, 50, 400)
 	}
 }
 
-// verifySwingers reads both ends of all edges at all nodes.
-func verifySwingers(f *fleet, swingers []*swinger) {
-	f.t.Helper()
-	exact := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
-	in, tries := make([]uint64, swingEdges), 0
-	for i := range f.places {
+// verifyTogglers reads both ends of all edges at all nodes.
+func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
+	tc.t.Helper()
+	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+	in, tries := make([]uint64, toggledEdges), 0
+	for i := range tc.nodes {
 		clear(in)
-		for _, s := range swingers {
+		for _, s := range togglers {
 			out := uint64(0)
-			for n := range uint64(swingEdges) {
+			for n := range uint64(toggledEdges) {
 				e := s.edge(n)
-				r, err := f.node(i).graph.HasEdge(testCtx(f.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: exact})
+				r, err := tc.node(i).graph.HasEdge(testCtx(tc.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
 				if err != nil || r.GetExists() != s.there[n] {
-					f.t.Errorf("node %d: edge %d of swinger %d: %v, %v; acknowledged was %v", i, n, s.id, r.GetExists(), err, s.there[n])
+					tc.t.Errorf("node %d: edge %d of swinger %d: %v, %v; acknowledged was %v", i, n, s.id, r.GetExists(), err, s.there[n])
 				}
 				if s.there[n] {
 					in[n]++
 					out++
 				}
 			}
-			if got := f.count(i, s.edge(0).Src, pb.Direction_OUT); got != out {
-				f.t.Errorf("node %d: swinger %d likes %d notes, acknowledged were %d", i, s.id, got, out)
+			if got := tc.count(i, s.edge(0).Src, pb.Direction_OUT); got != out {
+				tc.t.Errorf("node %d: swinger %d likes %d notes, acknowledged were %d", i, s.id, got, out)
 			}
 		}
-		for n := range uint64(swingEdges) {
-			if got := f.count(i, swingers[0].edge(n).Dst, pb.Direction_IN); got != in[n] {
-				f.t.Errorf("node %d: note %d has %d likes, acknowledged were %d", i, n, got, in[n])
+		for n := range uint64(toggledEdges) {
+			if got := tc.count(i, togglers[0].edge(n).Dst, pb.Direction_IN); got != in[n] {
+				tc.t.Errorf("node %d: note %d has %d likes, acknowledged were %d", i, n, got, in[n])
 			}
 		}
 	}
-	for _, s := range swingers {
-		tries += s.tries
+	for _, s := range togglers {
+		tries += s.retries
 	}
-	f.t.Logf("%d calls failed and were made again", tries)
+	tc.t.Logf("%d calls failed and were made again", tries)
 	if tries == 0 {
-		f.t.Error("no call was at work when a leader stopped")
+		tc.t.Error("no call was at work when a leader stopped")
 	}
 }
 
-func (f *fleet) count(node int, v *pb.Vertex, dir pb.Direction) uint64 {
-	f.t.Helper()
-	r, err := f.node(node).graph.CountEdges(testCtx(f.t), &pb.CountEdgesRequest{
+func (tc *testCluster) count(node int, v *pb.Vertex, dir pb.Direction) uint64 {
+	tc.t.Helper()
+	r, err := tc.node(node).graph.CountEdges(testCtx(tc.t), &pb.CountEdgesRequest{
 		Vertex: v, Type: "like", Direction: dir, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 	})
 	if err != nil {
-		f.t.Fatal(fmt.Errorf("count of %v: %w", v, err))
+		tc.t.Fatal(fmt.Errorf("count of %v: %w", v, err))
 	}
 	return r.GetCount()
 }
 
 // A node that stops gives its shards away while others still reach it. Calls of theirs may keep
 // its port open for a while, and nobody new would be let in to the leaders behind it.
-func TestANodeThatStopsHandsOverBeforeItHangsUp(t *testing.T) {
-	f := newTrio(t)
+func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
+	tc := startThreeNodes(t)
 	for try := 1; ; try++ {
-		at := f.leaderOfMost()
-		id, p := f.id(at), f.places[at]
+		at := tc.busiestLeader()
+		id, p := tc.id(at), tc.nodes[at]
 		c, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
@@ -215,13 +215,13 @@ func TestANodeThatStopsHandsOverBeforeItHangsUp(t *testing.T) {
 		_, _ = peerv1.NewClusterClient(c).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
 		ended := make(chan error, 1)
 		go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
-		d := p.down()
+		d := p.markDown()
 		d.signal(syscall.SIGTERM)
-		f.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
+		tc.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
 			return len(leaders(a)) == len(a.GetShards()) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
 		})
 		late := len(ended) > 0
-		d.wantEnd(exitOK)
+		d.wantExit(exitOK)
 		t.Logf("the long call ended with: %v", <-ended)
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -232,7 +232,7 @@ func TestANodeThatStopsHandsOverBeforeItHangsUp(t *testing.T) {
 		if try == 4 {
 			t.Fatal("the port was closed before the shards had other leaders, each time")
 		}
-		f.restart(at) // a busy machine was too slow to look
-		f.settled()
+		tc.restart(at) // a busy machine was too slow to look
+		tc.waitForStable()
 	}
 }

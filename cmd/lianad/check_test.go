@@ -21,8 +21,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// checkAll has a node check the whole cluster.
-func (d *daemon) checkAll(ctx context.Context, req *pb.CheckRequest) (*pb.CheckResponse, error) {
+// runCheck has a node check the whole cluster.
+func (d *daemon) runCheck(ctx context.Context, req *pb.CheckRequest) (*pb.CheckResponse, error) {
 	stream, err := d.admin.Check(ctx, req)
 	if err != nil {
 		return nil, err
@@ -38,44 +38,44 @@ func (d *daemon) checkAll(ctx context.Context, req *pb.CheckRequest) (*pb.CheckR
 	}
 }
 
-// checked is the report of a check of the cluster that passed nothing over, which it
+// runFullCheck is the report of a check of the cluster that passed nothing over, which it
 // waits for.
-func (f *fleet) checked() *pb.CheckResponse {
-	f.t.Helper()
+func (tc *testCluster) runFullCheck() *pb.CheckResponse {
+	tc.t.Helper()
 	var r *pb.CheckResponse
 	var err error
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
-		r, err = f.node(0).checkAll(ctx, &pb.CheckRequest{Cluster: true})
+		r, err = tc.node(0).runCheck(ctx, &pb.CheckRequest{Cluster: true})
 		cancel()
 		if err == nil && r.GetSkipped() == 0 {
 			return r
 		}
 	}
-	f.t.Fatalf("no check came to its end: %v, %v", r, err)
+	tc.t.Fatalf("no check came to its end: %v, %v", r, err)
 	return nil
 }
 
-// converged fails the test unless all replicas of each shard say the same at the same
+// verifyConsistent fails the test unless all replicas of each shard say the same at the same
 // entry of its log, each list is sound, and each edge has its inverse wherever it lies.
-func (f *fleet) converged() {
-	f.t.Helper()
-	r := f.checked()
+func (tc *testCluster) verifyConsistent() {
+	tc.t.Helper()
+	r := tc.runFullCheck()
 	if r.GetFaults() > 0 {
-		f.t.Errorf("%d faults: %q", r.GetFaults(), r.GetFindings())
+		tc.t.Errorf("%d faults: %q", r.GetFaults(), r.GetFindings())
 	}
-	f.t.Logf("%d lists and %d ends of edges in all replicas: they agree", r.GetLists(), r.GetEdges())
+	tc.t.Logf("%d lists and %d ends of edges in all replicas: they agree", r.GetLists(), r.GetEdges())
 }
 
-// lose removes a list of a vertex from the data of a node while it is down: its
+// deleteList removes a list of a vertex from the data of a node while it is down: its
 // replica, and no other, forgets.
-func (p *place) lose(v graph.Vertex, dir graph.Direction) { p.spoil(v, dir, nil) }
+func (p *clusterNode) deleteList(v graph.Vertex, dir graph.Direction) { p.overwriteList(v, dir, nil) }
 
-// spoil puts bytes in the place of a list; nil: it is lost.
-func (p *place) spoil(v graph.Vertex, dir graph.Direction, with []byte) {
-	t := p.f.t
+// overwriteList puts bytes in the place of a list; nil: it is lost.
+func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []byte) {
+	t := p.cluster.t
 	t.Helper()
-	d := p.down()
+	d := p.markDown()
 	d.signal(syscall.SIGTERM)
 	d.wait()
 	dd, err := datadir.Open(p.dir, datadir.Options{})
@@ -115,9 +115,9 @@ func (p *place) spoil(v graph.Vertex, dir graph.Direction, with []byte) {
 	}
 }
 
-func expectFindings(t *testing.T, r *pb.CheckResponse, says ...string) {
+func expectFindings(t *testing.T, r *pb.CheckResponse, wantTexts ...string) {
 	t.Helper()
-	for _, s := range says {
+	for _, s := range wantTexts {
 		if !strings.Contains(strings.Join(r.GetFindings(), "\n"), s) {
 			t.Errorf("%d faults, none says %q: %q", r.GetFaults(), s, r.GetFindings())
 		}
@@ -125,54 +125,54 @@ func expectFindings(t *testing.T, r *pb.CheckResponse, says ...string) {
 }
 
 // What one replica has lost, the others have: a check of the cluster tells.
-func TestACheckOfTheClusterComparesReplicas(t *testing.T) {
-	f := newTrio(t)
+func TestClusterCheckComparesReplicas(t *testing.T) {
+	tc := startThreeNodes(t)
 	for i := range uint64(60) {
-		f.node(0).add(i+1, i%7+1)
+		tc.node(0).addLike(i+1, i%7+1)
 	}
-	f.converged()
-	f.places[1].lose(graph.Vertex{Type: 2, ID: 3}, graph.In)
-	f.restart(1)
-	f.settled()
-	r := f.checked()
+	tc.verifyConsistent()
+	tc.nodes[1].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
+	tc.restart(1)
+	tc.waitForStable()
+	r := tc.runFullCheck()
 	expectFindings(t, r, "says something else than others", "peer 3: the other end lacks it", "IN edges of type 1")
-	f.repairedUnderLoad()
+	tc.repairUnderLoad()
 }
 
 // An edge whose ends lie on different nodes, none of which has both, is looked at too.
-func TestACheckOfTheClusterComparesEndsOnDifferentNodes(t *testing.T) {
-	f := newFleetOf(t, 3, 1)
+func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
+	tc := startClusterWithReplication(t, 3, 1)
 	for i := range uint64(200) {
-		f.node(0).add(i+1, i%11+1)
+		tc.node(0).addLike(i+1, i%11+1)
 	}
 	spread := func() bool {
-		look := f.look()
-		for _, n := range look.GetNodes() {
+		overview := tc.tryOverview()
+		for _, n := range overview.GetNodes() {
 			if n.GetReplicas() == 0 {
 				return false
 			}
 		}
-		return atRest(look)
+		return isStable(overview)
 	}
-	for end := time.Now().Add(2 * time.Minute); !spread(); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not spread: %v", f.look())
+	for deadline := time.Now().Add(2 * time.Minute); !spread(); time.Sleep(200 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("not spread: %v", tc.tryOverview())
 		}
 	}
-	f.converged()
-	victim := f.holder(graph.Vertex{Type: 2, ID: 3})
-	f.places[victim].lose(graph.Vertex{Type: 2, ID: 3}, graph.In)
-	f.restart(victim)
-	f.settled()
-	r := f.checked()
+	tc.verifyConsistent()
+	victim := tc.leaderOfVertex(graph.Vertex{Type: 2, ID: 3})
+	tc.nodes[victim].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
+	tc.restart(victim)
+	tc.waitForStable()
+	r := tc.runFullCheck()
 	expectFindings(t, r, "-> 3: its ends in shards", "only the source's is there")
-	f.repairedUnderLoad()
+	tc.repairUnderLoad()
 }
 
-// repairedUnderLoad repairs the cluster while a note is liked, and wants every like to be
+// repairUnderLoad repairs the cluster while a note is liked, and wants every like to be
 // there afterwards, and nothing else to be wrong.
-func (f *fleet) repairedUnderLoad() {
-	t := f.t
+func (tc *testCluster) repairUnderLoad() {
+	t := tc.t
 	t.Helper()
 	var stop atomic.Bool
 	var writer sync.WaitGroup
@@ -180,13 +180,13 @@ func (f *fleet) repairedUnderLoad() {
 	writer.Go(func() {
 		for ctx := testCtx(t); likes == 0 || !stop.Load(); likes++ {
 			for ctx.Err() == nil {
-				if _, err := f.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)}); err == nil {
+				if _, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)}); err == nil {
 					break
 				}
 			}
 		}
 	})
-	r, err := f.node(0).checkAll(testCtx(t), &pb.CheckRequest{Repair: true})
+	r, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{Repair: true})
 	stop.Store(true)
 	writer.Wait()
 	if err != nil {
@@ -195,34 +195,34 @@ func (f *fleet) repairedUnderLoad() {
 	if r.GetRepairedFaults() == 0 || r.GetFaults() > 0 {
 		t.Errorf("%d repaired, %d left: %q, %q", r.GetRepairedFaults(), r.GetFaults(), r.GetRepaired(), r.GetFindings())
 	}
-	f.settled()
-	f.converged()
-	if got := f.node(0).countIn(500); got != likes || likes == 0 {
+	tc.waitForStable()
+	tc.verifyConsistent()
+	if got := tc.node(0).countLikes(500); got != likes || likes == 0 {
 		t.Errorf("%d likes, %d were acknowledged beside the repair", got, likes)
 	}
 }
 
 // A node checks itself now and then, and puts right what it finds; nobody has to ask.
-func TestWhatIsWrongIsRepairedInTheBackground(t *testing.T) {
+func TestScrubRepairsCorruption(t *testing.T) {
 	conf := testenv.WriteFile(t, "scrub.yaml", "cluster: {scrub_interval: 1s}\n")
-	f := newFleetOf(t, 1, 1, "--config", conf)
+	tc := startClusterWithReplication(t, 1, 1, "--config", conf)
 	for i := range uint64(30) {
-		f.node(0).add(i+1, i%3+1)
+		tc.node(0).addLike(i+1, i%3+1)
 	}
-	f.places[0].lose(graph.Vertex{Type: 2, ID: 3}, graph.In)
-	f.restart(0)
-	f.places[0].spoil(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("no list")) // which nobody else has
-	f.restart(0)
+	tc.nodes[0].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
+	tc.restart(0)
+	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("no list")) // which nobody else has
+	tc.restart(0)
 	count := func(note uint64) string {
-		r, err := f.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: "like", Direction: pb.Direction_IN})
+		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: "like", Direction: pb.Direction_IN})
 		return fmt.Sprint(r.GetCount(), err)
 	}
-	for end := time.Now().Add(2 * time.Minute); count(2)+count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(2 * time.Minute); count(2)+count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatalf("likes of notes 2 and 3, which have 10 each: %s, %s", count(2), count(3))
 		}
 	}
-	status, err := f.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{})
+	status, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,24 +231,24 @@ func TestWhatIsWrongIsRepairedInTheBackground(t *testing.T) {
 			t.Errorf("after the repair: %s", s.GetFault())
 		}
 	}
-	f.settled()
-	f.converged()
+	tc.waitForStable()
+	tc.verifyConsistent()
 }
 
-// holder is the node that leads the shard of a vertex.
-func (f *fleet) holder(v graph.Vertex) int {
-	f.t.Helper()
-	look := f.overview()
-	for _, s := range look.GetShards() {
+// leaderOfVertex is the node that leads the shard of a vertex.
+func (tc *testCluster) leaderOfVertex(v graph.Vertex) int {
+	tc.t.Helper()
+	overview := tc.overview()
+	for _, s := range overview.GetShards() {
 		if slot := uint32(graph.SlotOf(v)); s.GetCatalog() || slot < s.GetFirstSlot() || slot > s.GetLastSlot() {
 			continue
 		}
-		for i := range f.places {
-			if f.id(i) == s.GetLeader() {
+		for i := range tc.nodes {
+			if tc.id(i) == s.GetLeader() {
 				return i
 			}
 		}
 	}
-	f.t.Fatalf("nobody leads the shard of %v", v)
+	tc.t.Fatalf("nobody leads the shard of %v", v)
 	return 0
 }

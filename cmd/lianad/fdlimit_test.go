@@ -12,13 +12,13 @@ import (
 )
 
 // Whoever can connect, with or without a key, could end a node that has no file left for its storage.
-func TestConnectionsLeaveFilesToStorage(t *testing.T) {
+func TestConnectionsCannotExhaustFileDescriptors(t *testing.T) {
 	const files, clients = 200, 150
 	limited := []string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files), os.Args[0]}
 	d := launchCommand(t, nil, exec.Command("sh", append(limited, startArgs(t.TempDir())...)...)).daemon()
 	served := 0
 	for range clients {
-		conn, err := net.Dial("tcp", d.ready["resp"])
+		conn, err := net.Dial("tcp", d.info["resp"])
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,18 +18,18 @@ import (
 // cacheOracle is two gateways before a storage and a Redis that has faults, with writers
 // and readers that check each answer.
 type cacheOracle struct {
-	t        *testing.T
-	world    *redisWorld
-	gateways []*daemon
-	schema   *graph.Schema
-	parts    []*part
-	reads    atomic.Int64
-	stop     chan struct{}
-	clients  sync.WaitGroup
+	t         *testing.T
+	env       *redisFaultEnv
+	gateways  []*daemon
+	schema    *graph.Schema
+	subgraphs []*subgraph
+	reads     atomic.Int64
+	stop      chan struct{}
+	clients   sync.WaitGroup
 }
 
 // newCacheOracle starts the nodes, with the Redis at some addresses.
-func newCacheOracle(t *testing.T, w *redisWorld, addrs string) *cacheOracle {
+func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	t.Helper()
 	text := strings.Replace(graph.DefaultSchema().YAML(), "name: note\n", "name: note\n      ids: dense\n", 1)
 	schema, err := graph.ParseSchema([]byte(text))
@@ -38,41 +38,41 @@ func newCacheOracle(t *testing.T, w *redisWorld, addrs string) *cacheOracle {
 	}
 	// More patience with Redis than in service, where a busy machine is not the rule.
 	conf := testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
-	w.f = newFleetOf(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", testenv.WriteFile(t, "schema.yaml", text))
-	o := &cacheOracle{t: t, world: w, schema: schema, stop: make(chan struct{})}
+	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", testenv.WriteFile(t, "schema.yaml", text))
+	o := &cacheOracle{t: t, env: w, schema: schema, stop: make(chan struct{})}
 	for range 2 {
-		o.gateways = append(o.gateways, w.f.add("--join", w.f.places[0].peer, "--roles", "gateway").daemon())
+		o.gateways = append(o.gateways, w.nodes.addNode("--join", w.nodes.nodes[0].peer, "--roles", "gateway").daemon())
 	}
 	for i := range uint64(2) {
-		p := &part{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, chronicle: newChronicle()}
+		p := &subgraph{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
 		p.fill(1, 24) // enough for a chunk
-		o.parts = append(o.parts, p)
+		o.subgraphs = append(o.subgraphs, p)
 	}
-	wide := &part{o: o, base: 50_000, users: 1100, notes: 1, wide: true, chronicle: newChronicle()}
+	wide := &subgraph{o: o, base: 50_000, users: 1100, notes: 1, wide: true, history: newStateHistory()}
 	wide.fill(990, 1) // about as many as a window holds
-	o.parts = append(o.parts, wide)
+	o.subgraphs = append(o.subgraphs, wide)
 	return o
 }
 
 // fill has the first users of the part like its first notes.
-func (p *part) fill(users, notes uint64) {
+func (p *subgraph) fill(users, notes uint64) {
 	p.o.t.Helper()
-	made, req := map[subject]state{}, &pb.MutateEdgesRequest{}
+	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{}
 	for i := range users * notes {
 		user, note, at := p.base+1+i/notes, p.base+1+i%notes, int64(i+1)
 		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: user, DstId: note, Time: at})
-		made[likesOf(user)] = made[likesOf(user)].with(note, at)
-		made[likersOf(note)] = made[likersOf(note)].with(user, at)
+		written[likesOf(user)] = written[likesOf(user)].withEdge(note, at)
+		written[likersOf(note)] = written[likersOf(note)].withEdge(user, at)
 	}
-	p.chronicle.begin(made)
+	p.history.startWrite(written)
 	if _, err := p.o.gateways[0].graph.MutateEdges(testCtx(p.o.t), req); err != nil {
 		p.o.t.Fatal(err)
 	}
-	p.chronicle.end(made, "")
+	p.history.finishWrite(written, "")
 }
 
-// any is one of the gateways.
-func (o *cacheOracle) any(r *rand.Rand) *daemon { return o.gateways[r.Intn(len(o.gateways))] }
+// randomGateway is one of the gateways.
+func (o *cacheOracle) randomGateway(r *rand.Rand) *daemon { return o.gateways[r.Intn(len(o.gateways))] }
 
 func (o *cacheOracle) running() bool {
 	select {
@@ -84,10 +84,10 @@ func (o *cacheOracle) running() bool {
 }
 
 // run has all clients work while faults strike for a while, and some more.
-func (o *cacheOracle) run(length time.Duration, faults ...[]redisNemesis) {
+func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 	o.t.Helper()
 	rng := rand.New(rand.NewSource(seedOf(o.t, time.Now().UnixNano())))
-	for _, p := range o.parts {
+	for _, p := range o.subgraphs {
 		w := rand.New(rand.NewSource(rng.Int63()))
 		o.clients.Go(func() { p.run(w) })
 		for range 2 {
@@ -95,12 +95,12 @@ func (o *cacheOracle) run(length time.Duration, faults ...[]redisNemesis) {
 			o.clients.Go(rd.run)
 		}
 	}
-	o.used("at the beginning", 100)
-	o.torment(rng, length, faults)
-	o.used("after all faults", 500)
+	o.waitForHits("at the beginning", 100)
+	o.injectFaults(rng, duration, faults)
+	o.waitForHits("after all faults", 500)
 	// These events are sampled or depend on the read rate, so a slow machine needs more time for them.
 	for _, stat := range [][3]string{{"memory", "hits_total"}, {"redis", "misses_total", "stale"}, {"audit", "audit_matches_total"}} {
-		isPositive := func(d *daemon) bool { return d.figure(stat[0], stat[1], stat[2]) > 0 }
+		isPositive := func(d *daemon) bool { return d.cacheMetric(stat[0], stat[1], stat[2]) > 0 }
 		waitFor(o.t, fmt.Sprint(stat, " is positive"), func() bool { return !o.running() || slices.ContainsFunc(o.gateways, isPositive) })
 	}
 	close(o.stop)
@@ -108,13 +108,13 @@ func (o *cacheOracle) run(length time.Duration, faults ...[]redisNemesis) {
 	if o.t.Failed() {
 		o.t.FailNow()
 	}
-	o.atRest()
-	o.tell()
+	o.verifyQuiescent()
+	o.checkCoverage()
 }
 
-// torment strikes with one fault after the other, and leaves all well. Where there is time
+// injectFaults strikes with one fault after the other, and leaves all well. Where there is time
 // it strikes with all of them, those of the first group first.
-func (o *cacheOracle) torment(rng *rand.Rand, length time.Duration, groups [][]redisNemesis) {
+func (o *cacheOracle) injectFaults(rng *rand.Rand, duration time.Duration, groups [][]redisNemesis) {
 	o.t.Helper()
 	var all []redisNemesis
 	for _, g := range groups {
@@ -122,48 +122,48 @@ func (o *cacheOracle) torment(rng *rand.Rand, length time.Duration, groups [][]r
 			all = append(all, g[i])
 		}
 	}
-	struck := map[string]int{}
+	injected := map[string]int{}
 	// On a slow machine the time can run out before any fault has made a Redis request fail.
 	sawFailure := func() bool {
-		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.figure("redis", "misses_total", "unavailable") > 0 })
+		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.cacheMetric("redis", "misses_total", "unavailable") > 0 })
 	}
-	for n, end := 0, time.Now().Add(length); (time.Now().Before(end) || n < len(all) && !sawFailure()) && o.running(); n++ {
+	for n, deadline := 0, time.Now().Add(duration); (time.Now().Before(deadline) || n < len(all) && !sawFailure()) && o.running(); n++ {
 		one := all[n%len(all)]
 		if n >= len(all) {
 			one = all[rng.Intn(len(all))]
 		}
-		struck[one.name]++
-		one.strike(o.world, rng)
+		injected[one.name]++
+		one.inject(o.env, rng)
 		if rng.Intn(3) > 0 {
-			o.used("after "+one.name, 50)
+			o.waitForHits("after "+one.name, 50)
 		} else {
-			some(rng, 1, 300)
+			sleepBetween(rng, 1, 300)
 		}
 	}
-	var told []string
+	var output []string
 	for _, one := range all {
-		told = append(told, fmt.Sprintf("%s %d", one.name, struck[one.name]))
+		output = append(output, fmt.Sprintf("%s %d", one.name, injected[one.name]))
 	}
-	o.t.Logf("faults: %s", strings.Join(told, ", "))
+	o.t.Logf("faults: %s", strings.Join(output, ", "))
 }
 
-// used waits until entries in Redis have answered so often, through each gateway.
-func (o *cacheOracle) used(when string, hits float64) {
+// waitForHits waits until entries in Redis have answered so often, through each gateway.
+func (o *cacheOracle) waitForHits(when string, hits float64) {
 	o.t.Helper()
 	for _, d := range o.gateways {
-		from := d.figure("redis", "hits_total", "")
-		for end := time.Now().Add(2 * time.Minute); o.running() && d.figure("redis", "hits_total", "") < from+hits; time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(end) {
+		from := d.cacheMetric("redis", "hits_total", "")
+		for deadline := time.Now().Add(2 * time.Minute); o.running() && d.cacheMetric("redis", "hits_total", "") < from+hits; time.Sleep(20 * time.Millisecond) {
+			if time.Now().After(deadline) {
 				o.t.Logf("figures of the gateway: %s", d.get("/metrics"))
-				o.world.f.dump() // where does what stand?
+				o.env.nodes.dumpGoroutines() // where does what stand?
 				o.t.Fatalf("Redis does not answer %s", when)
 			}
 		}
 	}
 }
 
-// figure is one of a node's caches.
-func (d *daemon) figure(tier, name, reason string) (v float64) {
+// cacheMetric is one of a node's caches.
+func (d *daemon) cacheMetric(tier, name, reason string) (v float64) {
 	d.t.Helper()
 	line := fmt.Sprintf("\nliana_cache_%s{tier=%q} ", name, tier)
 	if reason != "" {
@@ -177,29 +177,29 @@ func (d *daemon) figure(tier, name, reason string) (v float64) {
 	return v
 }
 
-// tell logs what came of it, and fails where too little did.
-func (o *cacheOracle) tell() {
+// checkCoverage logs what came of it, and fails where too little did.
+func (o *cacheOracle) checkCoverage() {
 	o.t.Helper()
-	var told []string
+	var output []string
 	for _, f := range [][3]string{
 		{"reader", "hits_total"}, {"reader", "storage_reads_total"}, {"memory", "hits_total"}, {"redis", "hits_total"}, {"redis", "fills_total"}, {"redis", "fills_rejected_total"},
 		{"redis", "misses_total", "stale"}, {"redis", "misses_total", "unavailable"}, {"audit", "audit_matches_total"}, {"audit", "audit_mismatches_total"},
 	} {
 		sum := 0.0
 		for _, d := range o.gateways {
-			sum += d.figure(f[0], f[1], f[2])
+			sum += d.cacheMetric(f[0], f[1], f[2])
 		}
-		told = append(told, fmt.Sprintf("%s %s %s %.0f", f[0], f[1], f[2], sum))
+		output = append(output, fmt.Sprintf("%s %s %s %.0f", f[0], f[1], f[2], sum))
 		if (sum == 0) == (f[1] != "audit_mismatches_total") && f[1] != "fills_rejected_total" {
 			o.t.Errorf("%v: %v", f, sum)
 		}
 	}
-	o.t.Logf("%d answers checked; %s", o.reads.Load(), strings.Join(told, ", "))
+	o.t.Logf("%d answers checked; %s", o.reads.Load(), strings.Join(output, ", "))
 }
 
-// tormentFor is for how long faults strike.
-func tormentFor() time.Duration {
-	if long() {
+// faultDuration is for how long faults strike.
+func faultDuration() time.Duration {
+	if isLongRun() {
 		return 4 * time.Minute
 	}
 	return 15 * time.Second
@@ -208,15 +208,15 @@ func tormentFor() time.Duration {
 // Whatever happens to a Redis and on the way to it, no call fails, no answer is older than
 // its token or than the bound, and none of a state that never was; at rest, all that is
 // cached equals the storage.
-func TestOracleOfACacheInOneRedis(t *testing.T) {
+func TestCacheConsistencyUnderRedisFaults(t *testing.T) {
 	s := startRedis(t)
-	o := newCacheOracle(t, &redisWorld{servers: []*redisServer{s}}, s.addr)
-	o.run(tormentFor(), redisNemeses())
+	o := newCacheOracle(t, &redisFaultEnv{servers: []*redisServer{s}}, s.addr)
+	o.run(faultDuration(), redisNemeses())
 }
 
 // The same over a Redis Cluster, whose masters fail over and whose slots move.
-func TestOracleOfACacheInARedisCluster(t *testing.T) {
+func TestCacheConsistencyUnderRedisClusterFaults(t *testing.T) {
 	rc := startReplicatedRedisCluster(t)
-	o := newCacheOracle(t, &redisWorld{servers: rc.servers, cluster: rc}, rc.addrs())
-	o.run(tormentFor(), clusterNemeses(), redisNemeses())
+	o := newCacheOracle(t, &redisFaultEnv{servers: rc.servers, cluster: rc}, rc.addrs())
+	o.run(faultDuration(), clusterNemeses(), redisNemeses())
 }

@@ -52,8 +52,8 @@ func (s *redisServer) start() {
 	}
 	c := s.client()
 	defer c.Close()
-	for end := time.Now().Add(2 * time.Minute); c.Ping(context.Background()).Err() != nil; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(2 * time.Minute); c.Ping(context.Background()).Err() != nil; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
 			s.t.Fatal("redis-server does not answer")
 		}
 	}

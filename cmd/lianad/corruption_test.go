@@ -22,12 +22,12 @@ import (
 // bigLike is a like with a text, so that few of them fill blocks of tables.
 func bigLike(src, dst uint64) *pb.Edge {
 	e := like(src, dst)
-	e.Properties = map[string]string{"text": textOf(src)}
+	e.Properties = map[string]string{"text": incompressibleText(src)}
 	return e
 }
 
-// textOf is of 800 letters that no compression of repeats makes smaller.
-func textOf(src uint64) string {
+// incompressibleText is of 800 letters that no compression of repeats makes smaller.
+func incompressibleText(src uint64) string {
 	rng, b := rand.New(rand.NewSource(int64(src))), make([]byte, 800)
 	for i := range b {
 		b[i] = byte('a' + rng.Intn(26))
@@ -35,9 +35,9 @@ func textOf(src uint64) string {
 	return string(b)
 }
 
-// stores opens the stores of a node that is down.
-func (p *place) stores(do func(state, log *pebblekv.Store)) {
-	t := p.f.t
+// withStores opens the stores of a node that is down.
+func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
+	t := p.cluster.t
 	t.Helper()
 	dd, err := datadir.Open(p.dir, datadir.Options{})
 	if err != nil {
@@ -59,14 +59,14 @@ func (p *place) stores(do func(state, log *pebblekv.Store)) {
 }
 
 // stop ends a node in order.
-func (p *place) stop() {
-	d := p.down()
+func (p *clusterNode) stop() {
+	d := p.markDown()
 	d.signal(syscall.SIGTERM)
 	d.wait()
 }
 
-// spoilMeta makes the first row that a shard's machine reads another one.
-func spoilMeta(t *testing.T, state kv.Store, shard uint32) {
+// corruptShardMetadata makes the first row that a shard's machine reads another one.
+func corruptShardMetadata(t *testing.T, state kv.Store, shard uint32) {
 	t.Helper()
 	key := append(binary.BigEndian.AppendUint32([]byte{0xff, 0xf0}, shard), 'm')
 	b := state.NewBatch()
@@ -78,8 +78,8 @@ func spoilMeta(t *testing.T, state kv.Store, shard uint32) {
 	}
 }
 
-// spoilList makes the list of what a user likes another one.
-func spoilList(t *testing.T, state kv.Store, user uint64) {
+// corruptOutList makes the list of what a user likes another one.
+func corruptOutList(t *testing.T, state kv.Store, user uint64) {
 	t.Helper()
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(graph.Vertex{Type: 1, ID: user})))
 	prefix = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(prefix, 1), user)
@@ -101,8 +101,8 @@ func spoilList(t *testing.T, state kv.Store, user uint64) {
 	}
 }
 
-// cutLog takes the newest half of a shard's log away.
-func cutLog(t *testing.T, log kv.Store, shard uint32) {
+// truncateRaftLog takes the newest half of a shard's log away.
+func truncateRaftLog(t *testing.T, log kv.Store, shard uint32) {
 	t.Helper()
 	it, err := log.NewIter(kv.PrefixSpan(binary.BigEndian.AppendUint32([]byte{1}, shard)))
 	if err != nil {
@@ -123,8 +123,8 @@ func cutLog(t *testing.T, log kv.Store, shard uint32) {
 	}
 }
 
-// flip changes a byte of a text, as it lies in a table.
-func flip(t *testing.T, dir, text string) {
+// corruptTable changes a byte of a text, as it lies in a table.
+func corruptTable(t *testing.T, dir, text string) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil {
@@ -149,13 +149,13 @@ func flip(t *testing.T, dir, text string) {
 // CASES 23: data of a replica is damaged while its node is down, each of four shards in
 // another way. The node starts and serves the rest; who reads gets right answers; the replicas are
 // made anew from others, without anybody's help, and all are alike then.
-func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
-	f := newTrio(t)
+func TestCorruptReplicasAreRebuilt(t *testing.T) {
+	tc := startThreeNodes(t)
 	const likes = 400
-	f.addAll(likes, func(i uint64) *pb.Edge { return bigLike(i+1, i%20+1) })
+	tc.addAll(likes, func(i uint64) *pb.Edge { return bigLike(i+1, i%20+1) })
 	const victim = 1
-	p := f.places[victim]
-	before := replicasOn(f.overview(), f.id(victim))
+	p := tc.nodes[victim]
+	before := replicasOn(tc.overview(), tc.id(victim))
 	p.stop()
 	firstOf := func(shard uint32) uint64 {
 		src := uint64(1)
@@ -164,15 +164,15 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 		}
 		return src
 	}
-	p.stores(func(state, log *pebblekv.Store) {
-		spoilMeta(t, state, 1)
-		cutLog(t, log, 2)
-		spoilList(t, state, firstOf(3))
+	p.withStores(func(state, log *pebblekv.Store) {
+		corruptShardMetadata(t, state, 1)
+		truncateRaftLog(t, log, 2)
+		corruptOutList(t, state, firstOf(3))
 		if err := state.Compact(kv.Span{}); err != nil {
 			t.Fatal(err)
 		}
 	})
-	flip(t, filepath.Join(p.dir, "state"), textOf(firstOf(0)))
+	corruptTable(t, filepath.Join(p.dir, "state"), incompressibleText(firstOf(0)))
 	// What was to be a new state when the node went down, and never became one.
 	left := filepath.Join(p.dir, "state.incoming", "half")
 	if err := os.MkdirAll(left, 0o700); err != nil {
@@ -182,8 +182,8 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	node := launchWith(t, f.board.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	a := f.await("it tells of damage", func(a *pb.GetClusterResponse) bool { return remarked(a, "is damaged, another is made in its place") })
+	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
+	a := tc.await("it tells of damage", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is damaged, another is made in its place") })
 	t.Logf("remarks: %q", a.GetWarnings())
 	p.mu.Lock()
 	p.d, p.up = node.daemon(), true
@@ -195,9 +195,9 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 			t.Fatalf("edge %d: %v, %v", i, r.GetExists(), err)
 		}
 	}
-	a = f.await("all replicas are made anew", func(a *pb.GetClusterResponse) bool {
-		after := replicasOn(a, f.id(victim))
-		return atRest(a) && after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
+	a = tc.await("all replicas are made anew", func(a *pb.GetClusterResponse) bool {
+		after := replicasOn(a, tc.id(victim))
+		return isStable(a) && after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
 	})
 	if len(a.GetWarnings()) > 0 {
 		t.Errorf("remarks that are left: %q", a.GetWarnings())
@@ -205,18 +205,18 @@ func TestCase23_DamagedReplicasAreMadeAnew(t *testing.T) {
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the half state is still there: %v", err)
 	}
-	f.converged()
+	tc.verifyConsistent()
 	if text := p.d.stderr.String(); strings.Contains(text, "panic") {
 		t.Error("a panic")
 	}
-	reseed(t, f, victim)
+	checkNodeRebuild(t, tc, victim)
 }
 
-// reseed damages a node's store as a whole. Its process ends and says what to do, which is
+// checkNodeRebuild damages a node's store as a whole. Its process ends and says what to do, which is
 // done.
-func reseed(t *testing.T, f *fleet, victim int) {
+func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 	t.Helper()
-	p, lost := f.places[victim], f.id(victim)
+	p, lost := tc.nodes[victim], tc.id(victim)
 	p.stop()
 	manifests, err := filepath.Glob(filepath.Join(p.dir, "state", "MANIFEST-*"))
 	if err != nil || len(manifests) == 0 {
@@ -232,20 +232,20 @@ func reseed(t *testing.T, f *fleet, victim int) {
 			t.Fatal(err)
 		}
 	}
-	launchWith(t, f.board.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...).
-		wantEnd(exitFailed, "the data of this node cannot be used any more", "remove-node "+lost)
+	launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...).
+		wantExit(exitFailed, "the data of this node cannot be used any more", "remove-node "+lost)
 	if err := os.RemoveAll(p.dir); err != nil {
 		t.Fatal(err)
 	}
-	p.start("--join", f.places[0].peer, "--peer-addr", p.peer)
-	f.accepted("the lost node is removed", func() error {
-		_, err := f.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
+	p.start("--join", tc.nodes[0].peer, "--peer-addr", p.peer)
+	tc.retryWhileRejected("the lost node is removed", func() error {
+		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err
 	})
-	f.await("another node has its place", func(a *pb.GetClusterResponse) bool {
-		return without(a, lost) && nodeState(a, lost) == "removed" && atRest(a)
+	tc.await("another node has its place", func(a *pb.GetClusterResponse) bool {
+		return hasNoReplicas(a, lost) && nodeState(a, lost) == "removed" && isStable(a)
 	})
-	f.converged()
+	tc.verifyConsistent()
 }
 
 // replicasOn are the ids of a node's replicas, by shard.

@@ -23,19 +23,19 @@ func leaders(a *pb.GetClusterResponse) map[uint32]string {
 // CASES 22: a node is cut off, removed and joined to the network again. It learns that it
 // is out, and ends; no shard changes its leader for it. With an empty directory it comes
 // back as another node.
-func TestCase22_ANodeRemovedWhileItWasCutOffUpsetsNothing(t *testing.T) {
+func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	watched := 10 * time.Second
-	if long() {
+	if isLongRun() {
 		watched = time.Minute
 	}
-	f := newFleet(t, 4)
+	tc := startCluster(t, 4)
 	for i := range uint64(40) {
-		f.node(0).add(i+1, i%4+1)
+		tc.node(0).addLike(i+1, i%4+1)
 	}
 	out := 3
-	lost, d := f.id(out), f.places[out].down() // it is asked no more
-	f.isolate(out)
-	f.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
+	lost, d := tc.id(out), tc.nodes[out].markDown() // it is asked no more
+	tc.isolate(out)
+	tc.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
 		for _, leader := range leaders(a) {
 			if leader == lost {
 				return false
@@ -43,7 +43,7 @@ func TestCase22_ANodeRemovedWhileItWasCutOffUpsetsNothing(t *testing.T) {
 		}
 		return len(leaders(a)) == len(a.GetShards())
 	})
-	if _, err := f.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost}); err != nil {
+	if _, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost}); err != nil {
 		t.Fatal(err)
 	}
 	removed := func(a *pb.GetClusterResponse) bool {
@@ -54,20 +54,20 @@ func TestCase22_ANodeRemovedWhileItWasCutOffUpsetsNothing(t *testing.T) {
 		}
 		return false
 	}
-	f.await("it is removed", func(a *pb.GetClusterResponse) bool { return removed(a) && without(a, lost) && atRest(a) })
-	before, since, changes := leaders(f.overview()), time.Now(), 0
-	f.await("leaderships are spread over the nodes that are left", func(a *pb.GetClusterResponse) bool {
+	tc.await("it is removed", func(a *pb.GetClusterResponse) bool { return removed(a) && hasNoReplicas(a, lost) && isStable(a) })
+	before, since, changes := leaders(tc.overview()), time.Now(), 0
+	tc.await("leaderships are spread over the nodes that are left", func(a *pb.GetClusterResponse) bool {
 		if now := leaders(a); !maps.Equal(now, before) {
 			before, since = now, time.Now()
 		}
 		return time.Since(since) > 2*time.Second
 	})
-	f.board.heal()
-	looked := time.Now()
-	for end := time.Now().Add(watched); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		now := leaders(f.overview())
-		paused := time.Since(looked) > 700*time.Millisecond // leaders change where the whole machine stands still
-		looked = time.Now()
+	tc.proxy.heal()
+	lastPoll := time.Now()
+	for deadline := time.Now().Add(watched); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+		now := leaders(tc.overview())
+		paused := time.Since(lastPoll) > 700*time.Millisecond // leaders change where the whole machine stands still
+		lastPoll = time.Now()
 		for id, leader := range now {
 			if before[id] != leader {
 				t.Logf("shard %d: %s, %s before; the machine had paused: %v", id, leader, before[id], paused)
@@ -81,20 +81,20 @@ func TestCase22_ANodeRemovedWhileItWasCutOffUpsetsNothing(t *testing.T) {
 	if changes > 1 {
 		t.Errorf("%d changes of leaders within %v, at most one is right", changes, watched)
 	}
-	d.wantEnd(exitFailed, "does not come back under its id")
+	d.wantExit(exitFailed, "does not come back under its id")
 	// It does not come back by itself.
-	launchWith(t, f.board.env("3"), startArgs(f.places[out].dir, "--peer-addr", f.places[out].peer)...).
-		wantEnd(exitFailed, "does not come back under its id")
-	if err := os.RemoveAll(f.places[out].dir); err != nil {
+	launchWith(t, tc.proxy.env("3"), startArgs(tc.nodes[out].dir, "--peer-addr", tc.nodes[out].peer)...).
+		wantExit(exitFailed, "does not come back under its id")
+	if err := os.RemoveAll(tc.nodes[out].dir); err != nil {
 		t.Fatal(err)
 	}
-	f.join()
-	f.await("another node takes part", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) && atRest(a) })
+	tc.join()
+	tc.await("another node takes part", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) && isStable(a) })
 	for n := range uint64(4) {
-		if got := f.node(4).countIn(n + 1); got != 10 {
+		if got := tc.node(4).countLikes(n + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", n+1, got)
 		}
 	}
-	f.places = append(f.places[:out], f.places[out+1:]...)
-	f.converged()
+	tc.nodes = append(tc.nodes[:out], tc.nodes[out+1:]...)
+	tc.verifyConsistent()
 }

@@ -55,7 +55,7 @@ func startRedisClusterOf(t *testing.T, servers int, how ...string) *redisCluster
 		args = append(args, s.addr)
 	}
 	c.cli(append(args, how...)...)
-	c.agree()
+	c.waitForMembership()
 	return c
 }
 
@@ -71,11 +71,11 @@ func clusterCLI(args ...string) ([]byte, error) {
 	return exec.Command("redis-cli", append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
 }
 
-// settle waits until all servers agree who has which slots. Moves that a failover left half
+// waitForSlotAgreement waits until all servers agree who has which slots. Moves that a failover left half
 // done are put right as an operator would do it.
-func (c *redisCluster) settle() {
+func (c *redisCluster) waitForSlotAgreement() {
 	c.t.Helper()
-	c.agree()
+	c.waitForMembership()
 	waitFor(c.t, "the servers agree about all slots", func() bool {
 		_, err := clusterCLI("check", c.servers[0].addr)
 		if err != nil {
@@ -85,8 +85,8 @@ func (c *redisCluster) settle() {
 	})
 }
 
-// agree waits until all servers see all slots.
-func (c *redisCluster) agree() {
+// waitForMembership waits until all servers see all slots.
+func (c *redisCluster) waitForMembership() {
 	c.t.Helper()
 	for _, s := range c.servers {
 		one := s.client()
@@ -104,7 +104,7 @@ func (c *redisCluster) grow() {
 	s := startRedisNode(c.t)
 	c.cli("add-node", s.addr, c.servers[0].addr)
 	c.servers = append(c.servers, s)
-	c.agree()
+	c.waitForMembership()
 	one := s.client()
 	defer one.Close()
 	id, err := one.Do(context.Background(), "cluster", "myid").Text()
@@ -132,9 +132,9 @@ func (c *redisCluster) hits() int {
 	return n
 }
 
-// callers ask and write through gateways, each in its own part of the graph, and watch a
+// scalingWorkload ask and write through gateways, each in its own part of the graph, and watch a
 // counter that all of them raise.
-type callers struct {
+type scalingWorkload struct {
 	t        *testing.T
 	mu       sync.Mutex
 	gateways []*daemon
@@ -142,23 +142,23 @@ type callers struct {
 	done     sync.WaitGroup
 	reads    atomic.Uint64
 
-	raised []time.Time // when the counter's values were acknowledged, from 1 on
-	begun  atomic.Int64
+	ackTimes  []time.Time // when the counter's values were acknowledged, from 1 on
+	attempted atomic.Int64
 }
 
-func (c *callers) use(d *daemon) {
+func (c *scalingWorkload) addGateway(d *daemon) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gateways = append(c.gateways, d)
 }
 
-func (c *callers) some(r *rand.Rand) []*daemon {
+func (c *scalingWorkload) pickGateways(r *rand.Rand) []*daemon {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return []*daemon{c.gateways[r.Intn(len(c.gateways))], c.gateways[r.Intn(len(c.gateways))]}
 }
 
-func (c *callers) running() bool {
+func (c *scalingWorkload) running() bool {
 	select {
 	case <-c.stop:
 		return false
@@ -168,22 +168,22 @@ func (c *callers) running() bool {
 }
 
 // start has callers work until end. Their calls fail the test, not the goroutine's own.
-func (c *callers) start(seed int64) {
+func (c *scalingWorkload) start(seed int64) {
 	c.stop = make(chan struct{})
 	for i := range 3 {
 		c.done.Go(func() {
-			r, s := rand.New(rand.NewSource(seed+int64(i))), &seen{t: c.t, base: uint64(i+1) * 1000}
+			r, s := rand.New(rand.NewSource(seed+int64(i))), &clientSession{t: c.t, base: uint64(i+1) * 1000}
 			for c.running() {
-				ask(c.t, c.some(r), r, s, 50*time.Millisecond)
+				runWorkloadFor(c.t, c.pickGateways(r), r, s, 50*time.Millisecond)
 				c.reads.Add(1)
 			}
 		})
 	}
-	c.done.Go(func() { c.raise(rand.New(rand.NewSource(seed + 10))) })
-	c.done.Go(func() { c.watch(rand.New(rand.NewSource(seed + 11))) })
+	c.done.Go(func() { c.incrementLoop(rand.New(rand.NewSource(seed + 10))) })
+	c.done.Go(func() { c.readLoop(rand.New(rand.NewSource(seed + 11))) })
 }
 
-func (c *callers) end() {
+func (c *scalingWorkload) stopAndWait() {
 	c.t.Helper()
 	close(c.stop)
 	c.done.Wait()
@@ -192,80 +192,80 @@ func (c *callers) end() {
 	}
 }
 
-// watched is the counter that grows by one at a time.
-func watched() *pb.CounterRef { return &pb.CounterRef{Vertex: note(1), Metric: "shares"} }
+// sharedCounter is the counter that grows by one at a time.
+func sharedCounter() *pb.CounterRef { return &pb.CounterRef{Vertex: note(1), Metric: "shares"} }
 
-func (c *callers) raise(r *rand.Rand) {
+func (c *scalingWorkload) incrementLoop(r *rand.Rand) {
 	for c.running() {
-		c.begun.Add(1)
-		if _, err := c.some(r)[0].counters.IncrBy(testCtx(c.t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: watched(), Delta: 1}}); err != nil {
+		c.attempted.Add(1)
+		if _, err := c.pickGateways(r)[0].counters.IncrBy(testCtx(c.t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: sharedCounter(), Delta: 1}}); err != nil {
 			c.t.Errorf("increment: %v", err)
 			return
 		}
 		c.mu.Lock()
-		c.raised = append(c.raised, time.Now())
+		c.ackTimes = append(c.ackTimes, time.Now())
 		c.mu.Unlock()
 		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // it is a rate, nothing is waited for
 	}
 }
 
-// watch reads the counter without a token: it is at most a second old, and no value that it
+// readLoop reads the counter without a token: it is at most a second old, and no value that it
 // never had.
-func (c *callers) watch(r *rand.Rand) {
+func (c *scalingWorkload) readLoop(r *rand.Rand) {
 	for c.running() {
-		asked, least := time.Now(), int64(0)
+		sentAt, lowerBound := time.Now(), int64(0)
 		c.mu.Lock()
-		for i, at := range c.raised {
-			if asked.Sub(at) > time.Second {
-				least = int64(i + 1)
+		for i, at := range c.ackTimes {
+			if sentAt.Sub(at) > time.Second {
+				lowerBound = int64(i + 1)
 			}
 		}
 		c.mu.Unlock()
-		resp, err := c.some(r)[0].counters.Get(testCtx(c.t), &pb.GetCounterRequest{Counter: watched()})
+		resp, err := c.pickGateways(r)[0].counters.Get(testCtx(c.t), &pb.GetCounterRequest{Counter: sharedCounter()})
 		if err != nil {
 			c.t.Errorf("read: %v", err)
 			return
 		}
-		if got := resp.GetCounters()[0].GetValue(); got < least || got > c.begun.Load() {
-			c.t.Errorf("the counter was read as %d; it was %d a second before, and is %d at most", got, least, c.begun.Load())
+		if got := resp.GetCounters()[0].GetValue(); got < lowerBound || got > c.attempted.Load() {
+			c.t.Errorf("the counter was read as %d; it was %d a second before, and is %d at most", got, lowerBound, c.attempted.Load())
 		}
 	}
 }
 
 // The tiers grow and shrink apart, under load: gateways, Redis, storage. No answer is wrong,
 // and no call fails.
-func TestTiersScaleApart(t *testing.T) {
+func TestTiersScaleIndependently(t *testing.T) {
 	rc := startRedisCluster(t)
-	f := newFleetOf(t, 1, 1, "--redis", rc.addrs())
-	join := func(role string) *daemon { return f.add("--join", f.places[0].peer, "--roles", role).daemon() }
-	c := &callers{t: t, gateways: []*daemon{join("gateway"), join("gateway")}}
+	tc := startClusterWithReplication(t, 1, 1, "--redis", rc.addrs())
+	join := func(role string) *daemon { return tc.addNode("--join", tc.nodes[0].peer, "--roles", role).daemon() }
+	c := &scalingWorkload{t: t, gateways: []*daemon{join("gateway"), join("gateway")}}
 	c.start(time.Now().UnixNano())
-	pass := func(what string) { // some load, with the cache in use
+	waitForTraffic := func(what string) { // some load, with the cache in use
 		t.Helper()
 		reads, hits := c.reads.Load(), rc.hits()
 		waitFor(t, "reads by Redis "+what, func() bool {
 			return t.Failed() || c.reads.Load() > reads+40 && rc.hits() > hits+500
 		})
 	}
-	pass("at the beginning")
-	c.use(join("gateway"))
-	pass("with one more gateway")
+	waitForTraffic("at the beginning")
+	c.addGateway(join("gateway"))
+	waitForTraffic("with one more gateway")
 	rc.grow()
-	pass("with one more Redis")
+	waitForTraffic("with one more Redis")
 	rc.servers[1].kill()
-	pass("with one Redis less")
+	waitForTraffic("with one Redis less")
 	join("storage")
-	pass("with more storage")
-	f.settled()
-	c.end()
+	waitForTraffic("with more storage")
+	tc.waitForStable()
+	c.stopAndWait()
 	stats, err := c.gateways[0].cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
 	if err != nil || len(stats.GetUnreachableNodes()) > 0 {
 		t.Fatalf("%v, %v", stats, err)
 	}
 	for _, n := range stats.GetNodes() {
-		for _, fig := range n.GetStats() {
-			if fig.GetTier() == "audit" && fig.GetName() == "audit_mismatches_total" && fig.GetValue() > 0 {
-				t.Errorf("node %s: %v entries were not what the storage holds", n.GetNode(), fig.GetValue())
+		for _, stat := range n.GetStats() {
+			if stat.GetTier() == "audit" && stat.GetName() == "audit_mismatches_total" && stat.GetValue() > 0 {
+				t.Errorf("node %s: %v entries were not what the storage holds", n.GetNode(), stat.GetValue())
 			}
 		}
 	}
@@ -273,10 +273,10 @@ func TestTiersScaleApart(t *testing.T) {
 
 // Keys of one's own may have braces, which decide in a Redis Cluster where a key lies. They
 // are not cached, and keys of the cache have braces around the slot alone.
-func TestKeysWithBracesBesideARedisCluster(t *testing.T) {
+func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	rc := startRedisCluster(t)
 	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs())
-	c := dialRESP(t, d.ready["resp"])
+	c := dialRESP(t, d.info["resp"])
 	do := func(want string, args ...string) {
 		t.Helper()
 		if got, err := c.do(args...); err != nil || got.text != want {
@@ -307,14 +307,14 @@ func TestKeysWithBracesBesideARedisCluster(t *testing.T) {
 	}
 	waitFor(t, "the vertex is read from Redis", func() bool {
 		do("5", "HGET", "note:7", "views")
-		return d.figure("redis", "hits_total", "") > 0
+		return d.cacheMetric("redis", "hits_total", "") > 0
 	})
 	for i, key := range keys {
 		do(fmt.Sprint(i+1), "INCR", key)
 		do("1", "DEL", key)
 		do("", "GET", key)
 	}
-	ours := regexp.MustCompile(`^l2\{[0-9a-f]{3}\}[^{}]+$`)
+	cacheKeyPattern := regexp.MustCompile(`^l2\{[0-9a-f]{3}\}[^{}]+$`)
 	for _, s := range rc.servers {
 		one := s.client()
 		defer one.Close()
@@ -324,7 +324,7 @@ func TestKeysWithBracesBesideARedisCluster(t *testing.T) {
 			return len(found) >= 1000
 		})
 		for _, key := range found {
-			if !ours.MatchString(key) {
+			if !cacheKeyPattern.MatchString(key) {
 				t.Errorf("Redis has the key %q", key)
 			}
 		}

@@ -1,0 +1,306 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// testCluster is a cluster of processes whose connections to each other go through a
+// switchboard.
+type testCluster struct {
+	t          *testing.T
+	proxy      *faultProxy
+	nodes      []*clusterNode
+	commonArgs []string // arguments of every node
+	forgotten  int      // nodes that were removed from places
+
+	mu       sync.Mutex
+	launched []*process // all that ever ran
+}
+
+// clusterNode is where a node runs, over its restarts.
+type clusterNode struct {
+	cluster *testCluster
+	name    string // on the switchboard
+	dir     string
+	peer    string   // peer address
+	args    []string // additional arguments of this node
+	mu      sync.Mutex
+	d       *daemon
+	up      bool
+}
+
+// startCluster starts a cluster and waits until every shard has its three voters.
+func startCluster(t *testing.T, nodes int, args ...string) *testCluster {
+	t.Helper()
+	return startClusterWithReplication(t, nodes, 3, args...)
+}
+
+// startClusterWithReplication is startCluster with another number of voters.
+func startClusterWithReplication(t *testing.T, nodes, replication int, args ...string) *testCluster {
+	t.Helper()
+	testenv.Integration(t)
+	tc := newEmptyCluster(t, args...)
+	tc.addNode("--replication", fmt.Sprint(replication), "--shards", "4")
+	for range nodes - 1 {
+		tc.join()
+	}
+	tc.waitForStable()
+	return tc
+}
+
+// newEmptyCluster returns a cluster without nodes. args apply to every node that is added.
+func newEmptyCluster(t *testing.T, args ...string) *testCluster {
+	t.Helper()
+	proxy, err := newFaultProxy()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(proxy.close)
+	return &testCluster{t: t, proxy: proxy, commonArgs: args}
+}
+
+// startThreeNodes is a cluster of three.
+func startThreeNodes(t *testing.T, args ...string) *testCluster {
+	t.Helper()
+	return startCluster(t, 3, args...)
+}
+
+// addNode starts one more node.
+func (tc *testCluster) addNode(args ...string) *clusterNode {
+	tc.t.Helper()
+	p := &clusterNode{cluster: tc, name: fmt.Sprint(len(tc.nodes) + tc.forgotten), dir: filepath.Join(tc.t.TempDir(), "data")}
+	tc.nodes = append(tc.nodes, p)
+	p.start(append(args, "--peer-addr", freeport.Addr())...)
+	return p
+}
+
+// join adds a node through the first that runs.
+func (tc *testCluster) join() *clusterNode {
+	tc.t.Helper()
+	for _, p := range tc.nodes {
+		if p.up {
+			return tc.addNode("--join", p.peer)
+		}
+	}
+	tc.t.Fatal("no node to join")
+	return nil
+}
+
+// forget drops a node that has left the cluster, so that faults no longer choose it.
+func (tc *testCluster) forget(p *clusterNode) {
+	tc.nodes = slices.DeleteFunc(tc.nodes, func(other *clusterNode) bool { return other == p })
+	tc.forgotten++
+}
+
+// destroy kills a node and its data.
+func (p *clusterNode) destroy() {
+	p.cluster.t.Helper()
+	d := p.markDown()
+	d.signal(syscall.SIGKILL)
+	d.wait()
+	if err := os.RemoveAll(p.dir); err != nil {
+		p.cluster.t.Fatal(err)
+	}
+}
+
+func (p *clusterNode) start(args ...string) {
+	p.cluster.t.Helper()
+	p.waitForStart(p.launch(args...))
+}
+
+func (p *clusterNode) launch(args ...string) *process {
+	p.cluster.t.Helper()
+	launched := launchWith(p.cluster.t, p.cluster.proxy.env(p.name), startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)...)
+	p.cluster.mu.Lock()
+	defer p.cluster.mu.Unlock()
+	p.cluster.launched = append(p.cluster.launched, launched)
+	return launched
+}
+
+// waitForStart waits until the node serves.
+func (p *clusterNode) waitForStart(launched *process) {
+	p.cluster.t.Helper()
+	d := launched.daemon()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d.clustered = true
+	p.d, p.up, p.peer = d, true, d.info["peer"]
+	p.cluster.proxy.register(p.name, p.peer)
+}
+
+// restart starts the node again on its data and under its address.
+func (p *clusterNode) restart() {
+	p.cluster.t.Helper()
+	p.start("--peer-addr", p.peer)
+	p.daemon().awaitReady()
+}
+
+func (p *clusterNode) daemon() *daemon {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.d
+}
+
+// leaderLostQuorum reports whether a leader lost its followers, which no orderly stop of a node causes: only a
+// machine that is too busy.
+func (tc *testCluster) leaderLostQuorum() bool {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	return slices.ContainsFunc(tc.launched, func(p *process) bool {
+		return strings.Contains(p.stderr.String(), "failed to contact quorum of nodes, stepping down")
+	})
+}
+
+// markDown notes that the node is about to be ended.
+func (p *clusterNode) markDown() *daemon {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.up = false
+	return p.d
+}
+
+func (tc *testCluster) node(i int) *daemon { return tc.nodes[i].daemon() }
+func (tc *testCluster) restart(i int)      { tc.nodes[i].restart() }
+
+// tryOverview is what the first node that answers tells of the cluster, or nil.
+func (tc *testCluster) tryOverview() *pb.GetClusterResponse {
+	for _, p := range tc.nodes {
+		p.mu.Lock()
+		d, up := p.d, p.up
+		p.mu.Unlock()
+		if !up {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		resp, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+		cancel()
+		if err == nil {
+			return resp
+		}
+	}
+	return nil
+}
+
+func (tc *testCluster) overview() *pb.GetClusterResponse {
+	tc.t.Helper()
+	resp := tc.tryOverview()
+	if resp == nil {
+		tc.t.Fatal("no node tells of the cluster")
+	}
+	return resp
+}
+
+// waitForStable waits until every shard, and the catalog, has a leader and its voters, all
+// of them well, and nothing moves.
+func (tc *testCluster) waitForStable() {
+	tc.t.Helper()
+	var last *pb.GetClusterResponse
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+		if last = tc.tryOverview(); isStable(last) {
+			for _, p := range tc.nodes {
+				p.mu.Lock()
+				d, up := p.d, p.up
+				p.mu.Unlock()
+				if up {
+					d.awaitReady()
+				}
+			}
+			return
+		}
+	}
+	tc.dumpGoroutines()
+	tc.t.Fatalf("not at rest: %v", last)
+}
+
+// dumpGoroutines ends all nodes so that their logs tell where each goroutine stood.
+func (tc *testCluster) dumpGoroutines() {
+	for _, p := range tc.nodes {
+		p.mu.Lock()
+		d, up := p.d, p.up
+		p.up = false
+		p.mu.Unlock()
+		if up {
+			d.signal(syscall.SIGQUIT)
+			d.wait()
+		}
+	}
+}
+
+func isStable(a *pb.GetClusterResponse) bool {
+	for _, s := range a.GetShards() {
+		if s.GetLeader() == "" || s.GetMovingTo()+s.GetMovingFrom() != "" || s.GetSplittingAt() > 0 || len(s.GetReplicas()) != int(a.GetReplication()) {
+			return false
+		}
+		for _, r := range s.GetReplicas() {
+			if !r.GetVoter() || r.GetFault() != "" {
+				return false
+			}
+		}
+	}
+	return len(a.GetShards()) > 1
+}
+
+// busiestLeader is the node that leads most shards.
+func (tc *testCluster) busiestLeader() int {
+	count := map[string]int{}
+	for _, s := range tc.overview().GetShards() {
+		count[s.GetLeader()]++
+	}
+	best := 0
+	for i := range tc.nodes {
+		if count[tc.id(i)] > count[tc.id(best)] {
+			best = i
+		}
+	}
+	return best
+}
+
+func (tc *testCluster) id(i int) string {
+	for _, n := range tc.overview().GetNodes() {
+		if n.GetPeerAddr() == tc.nodes[i].peer {
+			return n.GetId()
+		}
+	}
+	return ""
+}
+
+// partition cuts two nodes off from each other.
+func (tc *testCluster) partition(i, j int) {
+	tc.blockLink(i, j)
+	tc.blockLink(j, i)
+}
+
+// blockLink has nothing of i arrive at j.
+func (tc *testCluster) blockLink(i, j int) {
+	tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{blocked: true})
+}
+
+// isolate cuts a node off from all others.
+func (tc *testCluster) isolate(i int) {
+	for j := range tc.nodes {
+		if j != i {
+			tc.partition(i, j)
+		}
+	}
+}
+
+func (tc *testCluster) skew(i int, by time.Duration) {
+	tc.proxy.setHostFaults(tc.nodes[i].name, func(o *hostFaults) { o.skew = by })
+}
+
+func (tc *testCluster) stall(i int, stalled bool) {
+	tc.proxy.setHostFaults(tc.nodes[i].name, func(o *hostFaults) { o.stalled = stalled })
+}

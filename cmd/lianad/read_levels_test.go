@@ -1,0 +1,334 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// staleness is the bound of reads of the level MINIMIZE_LATENCY.
+const staleness = time.Second
+
+// trackedCounter is a counter with one writer: what it was acknowledged to hold, and when.
+type trackedCounter struct {
+	key string
+
+	mu    sync.Mutex
+	acked []ackedValue
+}
+
+type ackedValue struct {
+	at    time.Time
+	value int64
+	token string
+}
+
+// last is the newest that was acknowledged up to a time.
+func (tr *trackedCounter) last(until time.Time) ackedValue {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for i := len(tr.acked) - 1; i >= 0; i-- {
+		if !tr.acked[i].at.After(until) {
+			return tr.acked[i]
+		}
+	}
+	return ackedValue{}
+}
+
+func (tr *trackedCounter) incr(ctx context.Context, d *daemon) error {
+	r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: tr.key}, Delta: 1}})
+	if err != nil {
+		return err
+	}
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.acked = append(tr.acked, ackedValue{time.Now(), r.GetValue(), r.GetToken()})
+	return nil
+}
+
+func (tr *trackedCounter) read(ctx context.Context, d *daemon, c *pb.Consistency) (int64, error) {
+	r, err := d.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: tr.key}, Consistency: c})
+	if err != nil {
+		return 0, err
+	}
+	return r.GetCounters()[0].GetValue(), nil
+}
+
+// levels are the reads that a test makes, with what each must show at least.
+func (tr *trackedCounter) levels(start time.Time) map[string]struct {
+	c        *pb.Consistency
+	minValue int64
+} {
+	fresh, old := tr.last(start), tr.last(start.Add(-staleness))
+	return map[string]struct {
+		c        *pb.Consistency
+		minValue int64
+	}{
+		"linearizable": {&pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}, fresh.value},
+		"with a token": {&pb.Consistency{Level: pb.ReadLevel_AT_LEAST_AS_FRESH, Token: fresh.token}, fresh.value},
+		"latency":      {&pb.Consistency{Level: pb.ReadLevel_MINIMIZE_LATENCY}, old.value},
+	}
+}
+
+// Each read level keeps what it promises, at every node.
+func TestReadLevels(t *testing.T) {
+	tc := startThreeNodes(t)
+	for _, c := range []struct {
+		name string
+		run  func(*testing.T, *testCluster)
+	}{
+		{"at a node that is cut off", testReadsOnPartitionedNode},
+		{"at a leader that stood still", testReadsOnPausedLeader},
+		{"linearizable reads share rounds", testReadIndexBatching},
+		{"under faults", testReadsUnderFaults},
+	} {
+		t.Run(c.name, func(t *testing.T) { c.run(t, tc) })
+		tc.proxy.heal()
+		tc.waitForStable()
+	}
+}
+
+// A node that is cut off refuses what it cannot answer: it never shows what is older
+// than a token, what is older than the bound, or an answer that nobody confirmed. Once
+// it is back it answers all.
+func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
+	var counters []*trackedCounter
+	for i := range 8 { // over all shards, and so all leaders
+		counters = append(counters, &trackedCounter{key: fmt.Sprintf("cut off %d", i)})
+	}
+	write := func(d *daemon) {
+		t.Helper()
+		for _, tr := range counters {
+			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
+		}
+	}
+	const isolated = 1
+	for _, how := range []struct {
+		name string
+		cut  func()
+	}{
+		{"from all", func() { tc.isolate(isolated) }},
+		{"unheard", func() { tc.blockLink(isolated, 0); tc.blockLink(isolated, 2) }},
+		{"deaf", func() { tc.blockLink(0, isolated); tc.blockLink(2, isolated) }},
+	} {
+		write(tc.node(isolated))
+		how.cut()
+		write(tc.node(0)) // the others go on
+		time.Sleep(staleness)
+		rejected := tc.readPartitioned(isolated, how.name, counters)
+		t.Logf("cut off (%s): %d of %d reads were refused", how.name, rejected, 3*len(counters))
+		tc.proxy.heal()
+		for _, tr := range counters {
+			for name, l := range tr.levels(time.Now()) {
+				retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error {
+					got, err := tr.read(ctx, tc.node(isolated), l.c)
+					if err == nil && got < l.minValue {
+						t.Errorf("back (%s), %s, %s: read %d, want %d at least", how.name, tr.key, name, got, l.minValue)
+					}
+					return err
+				})
+			}
+		}
+	}
+}
+
+// readPartitioned reads all tracks at all levels at a node that is cut off, and returns how
+// many of the reads were refused.
+func (tc *testCluster) readPartitioned(isolated int, how string, counters []*trackedCounter) int {
+	var rejected atomic.Int64
+	var wg sync.WaitGroup
+	for _, tr := range counters {
+		for name, l := range tr.levels(time.Now()) {
+			wg.Go(func() {
+				tc.withShortTimeout(func(ctx context.Context) {
+					got, err := tr.read(ctx, tc.node(isolated), l.c)
+					switch {
+					case err != nil:
+						rejected.Add(1)
+					case got < l.minValue:
+						tc.t.Errorf("cut off (%s), %s, %s: read %d, want %d at least", how, tr.key, name, got, l.minValue)
+					case name == "linearizable":
+						tc.t.Errorf("cut off (%s), %s: a linearizable read was answered, by nobody", how, tr.key)
+					}
+				})
+			})
+		}
+	}
+	wg.Wait()
+	return int(rejected.Load())
+}
+
+// Whatever happens to nodes and links.
+func testReadsUnderFaults(t *testing.T, tc *testCluster) {
+	seed := time.Now().UnixNano()
+	t.Logf("seed %d", seed)
+	rng := rand.New(rand.NewSource(seed))
+	stop := make(chan struct{})
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	served := map[string]int{}
+	for i := range 4 {
+		tr := &trackedCounter{key: fmt.Sprintf("faults %d", i)}
+		wg.Go(func() {
+			repeatUntilStopped(stop, func() { tc.withShortTimeout(func(ctx context.Context) { _ = tr.incr(ctx, tc.node(0)) }) })
+		})
+		for node := range tc.nodes {
+			wg.Go(func() {
+				repeatUntilStopped(stop, func() {
+					start := time.Now()
+					for name, l := range tr.levels(start) {
+						tc.withShortTimeout(func(ctx context.Context) {
+							got, err := tr.read(ctx, tc.node(node), l.c)
+							if err != nil {
+								return
+							}
+							mu.Lock()
+							served[name]++
+							mu.Unlock()
+							if got < l.minValue {
+								t.Errorf("node %d, %s, %s: read %d, want %d at least", node, tr.key, name, got, l.minValue)
+							}
+						})
+						break // one of them: begun is of this read
+					}
+				})
+			})
+		}
+	}
+	kinds := []string{"linearizable", "with a token", "latency"}
+	enough := func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return !slices.ContainsFunc(kinds, func(name string) bool { return served[name] < 50 })
+	}
+	start := time.Now()
+	for time.Since(start) < 8*time.Second || !enough() && time.Since(start) < 2*time.Minute {
+		switch rng.Intn(5) {
+		case 0:
+			d := tc.node(1 + rng.Intn(2))
+			d.signal(syscall.SIGSTOP)
+			sleepBetween(rng, 500, 2000)
+			d.signal(syscall.SIGCONT)
+		case 1:
+			isolateNode(tc, rng)
+		case 2:
+			partitionOneWay(tc, rng)
+		case 3:
+			slowLinks(tc, rng)
+		case 4:
+			stallDisk(tc, rng)
+		}
+		sleepBetween(rng, 200, 800)
+	}
+	close(stop)
+	wg.Wait()
+	t.Logf("answered: %v", served)
+	if !enough() {
+		t.Errorf("only so many reads were answered: %v", served)
+	}
+}
+
+// repeatUntilStopped calls do again and again.
+func repeatUntilStopped(stop <-chan struct{}, do func()) {
+	for {
+		select {
+		case <-stop:
+			return
+		case <-time.After(5 * time.Millisecond):
+			do()
+		}
+	}
+}
+
+func (tc *testCluster) withShortTimeout(do func(context.Context)) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	do(ctx)
+}
+
+// Linearizable reads that come at once share the rounds in which a leader has itself
+// confirmed, so a slow network costs them a round or two and not one each.
+func testReadIndexBatching(t *testing.T, tc *testCluster) {
+	const readers, delay = 200, 100 * time.Millisecond
+	tr := &trackedCounter{key: "shared"}
+	retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), tr.incr)
+	for i := range tc.nodes {
+		for j := range tc.nodes {
+			tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{delay: delay})
+		}
+	}
+	// A first read finds the leader, and how long a round takes.
+	first := time.Now()
+	if _, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil {
+		t.Fatal(err)
+	}
+	one := time.Since(first)
+	want := tr.last(time.Now()).value
+	// A busy machine can slow down one attempt, but with one round per read every attempt is too slow.
+	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
+		start := time.Now()
+		var wg sync.WaitGroup
+		for range readers {
+			wg.Go(func() {
+				if got, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil || got != want {
+					t.Errorf("got %d, %v; want %d", got, err, want)
+				}
+			})
+		}
+		wg.Wait()
+		elapsed := time.Since(start)
+		t.Logf("one read took %v, and %d concurrent reads took %v", one, readers, elapsed)
+		if elapsed < 2*delay {
+			t.Errorf("%d reads took %v, want at least one network round trip", readers, elapsed)
+		}
+		return elapsed <= readers*delay/4
+	})
+}
+
+// A leader that stood still wakes as one among others, and does not know it yet. It
+// answers none of the calls that waited for it by what it had before.
+func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
+	var counters []*trackedCounter
+	for i := range 8 {
+		counters = append(counters, &trackedCounter{key: fmt.Sprintf("stood still %d", i)})
+	}
+	write := func(d *daemon) {
+		t.Helper()
+		for _, tr := range counters {
+			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
+		}
+	}
+	for range 3 {
+		tc.waitForStable()
+		at := tc.busiestLeader()
+		write(tc.node(at))
+		tc.node(at).signal(syscall.SIGSTOP)
+		write(tc.node((at + 1) % 3)) // its shards have other leaders by then
+		time.Sleep(staleness)
+		var wg sync.WaitGroup
+		for range 10 {
+			for _, tr := range counters {
+				for name, l := range tr.levels(time.Now()) {
+					wg.Go(func() {
+						ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+						defer cancel()
+						if got, err := tr.read(ctx, tc.node(at), l.c); err == nil && got < l.minValue {
+							t.Errorf("%s, %s: read %d, want %d at least", tr.key, name, got, l.minValue)
+						}
+					})
+				}
+			}
+		}
+		time.Sleep(100 * time.Millisecond) // the calls lie in its sockets
+		tc.node(at).signal(syscall.SIGCONT)
+		wg.Wait()
+	}
+}
