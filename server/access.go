@@ -15,11 +15,11 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// callerKey is where the context of a call has its caller, once that is known.
+// callerKey is the context key of the *auth.Caller that checkHeaders has authorized.
 type callerKey struct{}
 
-// checkHeaders looks at a call of the gRPC port when its headers have come, and nothing else yet:
-// what nobody may ask is not read.
+// checkHeaders authorizes a gRPC call as soon as its headers arrive, so that the server does not
+// read the body of an unauthorized request.
 func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context.Context, error) {
 	start, conn, method := time.Now(), connFromContext(ctx), info.FullMethodName
 	caller, err := c.authorizeHeaders(ctx, method, info.Header)
@@ -46,23 +46,22 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 	return nil, err
 }
 
-// authorize says who makes a call, and why it may not be made. The caller is nil for calls that
-// are everybody's.
+// authorize authenticates the caller and checks its role. The caller is nil for health and
+// reflection, which are public.
 func (c *interceptor) authorize(ctx context.Context, method string) (*auth.Caller, error) {
 	if caller, ok := ctx.Value(callerKey{}).(*auth.Caller); ok {
-		return caller, nil // knock has looked
+		return caller, nil // checkHeaders has authorized the call.
 	}
 	header, _ := metadata.FromIncomingContext(ctx)
 	return c.authorizeHeaders(ctx, method, header)
 }
 
-// authorizeHeaders is admit for a call that nobody has looked at yet.
 func (c *interceptor) authorizeHeaders(ctx context.Context, method string, header metadata.MD) (*auth.Caller, error) {
 	if !isLianaMethod(method) {
 		return nil, nil
 	}
 	if !c.serving.Load() {
-		return nil, rpcerr.ErrNotReady // nor are the keys known
+		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
 	}
 	secret := ""
 	if v := header["authorization"]; len(v) > 0 {
@@ -78,11 +77,11 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	return caller, caller.CheckRole(c.methods.requiredRole(method))
 }
 
-// isForwarded reports whether headers say that a proxy asks for somebody else: who that is need
-// not be on the proxy's machine.
+// isForwarded reports whether a request came through a proxy. Such a request does not count as
+// local, even if the proxy is.
 func isForwarded(headers map[string][]string) bool {
 	const family = "x-forwarded-"
-	for name := range headers { // any order: one is enough
+	for name := range headers { // any order: one match is enough
 		if len(name) > len(family) && strings.EqualFold(name[:len(family)], family) ||
 			strings.EqualFold(name, "forwarded") || strings.EqualFold(name, "via") || strings.EqualFold(name, "x-real-ip") {
 			return true
@@ -91,7 +90,8 @@ func isForwarded(headers map[string][]string) bool {
 	return false
 }
 
-// authorizeRequest judges one request of a call that the caller may make.
+// authorizeRequest applies the checks that repeat for every request message: revocation, the rate
+// limit and edge type restrictions.
 func authorizeRequest(caller *auth.Caller, req any) error {
 	if caller == nil {
 		return nil
@@ -106,7 +106,7 @@ func authorizeRequest(caller *auth.Caller, req any) error {
 	return caller.CheckEdgeTypes(types)
 }
 
-// appendEdgeTypes adds the names of edge types that a request holds.
+// appendEdgeTypes appends the edge type names in m and its nested messages.
 func appendEdgeTypes(m protoreflect.Message, names []string) []string {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
@@ -129,7 +129,8 @@ func appendEdgeTypes(m protoreflect.Message, names []string) []string {
 	return names
 }
 
-// isEdgeType reports whether a field names an edge type. A test lists the fields that do.
+// isEdgeType reports whether a field holds edge type names. TestEdgeTypeFieldsAreRecognized checks
+// this naming convention against all request messages.
 func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	switch f.Name() {
 	case "type":
@@ -140,14 +141,14 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	return false
 }
 
-// authorizedStream is a stream whose caller is looked at again with each message: the key may have
-// been revoked since it began.
+// authorizedStream checks the caller again for each message, because a key can be revoked while the
+// stream is open.
 type authorizedStream struct {
 	grpc.ServerStream
 	caller *auth.Caller
-	// audited: the request is written down at the end, and so kept until then.
+	// If audited is set, firstRequest is kept for the audit record, which is written at the end.
 	audited      bool
-	firstRequest any // request
+	firstRequest any
 }
 
 func (s *authorizedStream) RecvMsg(m any) error {

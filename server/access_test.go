@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// keyring gives a server a key of each role, and one that is limited to likes.
+// keyring holds the secrets of one key per role, and of a write key restricted to likes.
 type keyring struct {
 	read, write, admin, likes string
 	keys                      []auth.Key
@@ -51,7 +51,7 @@ func (k *keyring) install(t *testing.T, s *Server) {
 	}
 }
 
-// revoke takes a key away by the name of its owner.
+// revoke removes the key with the given name.
 func (k *keyring) revoke(t *testing.T, s *Server, name string) {
 	t.Helper()
 	k.keys = slices.DeleteFunc(k.keys, func(key auth.Key) bool { return key.Name == name })
@@ -62,8 +62,8 @@ func withKey(ctx context.Context, secret string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+secret)
 }
 
-// A key that is limited to edge types is held to them by the names of fields: whoever adds
-// a field with "type" in its name looks here whether it names an edge type.
+// Edge type restrictions rely on field names. If this test fails for a new field with "type" in its
+// name, update isEdgeType or the exceptions below.
 func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	got := map[string]bool{}
 	seen := map[protoreflect.FullName]bool{}
@@ -94,11 +94,11 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	for name, edge := range got {
 		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "CountEdgesBatchRequest.vertex_type"
 		if edge != want {
-			t.Errorf("%s is taken for an edge type: %v", name, edge)
+			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)
 		}
 	}
 	if len(got) < 12 {
-		t.Errorf("only %d fields were seen", len(got))
+		t.Errorf("found %d fields, want at least 12", len(got))
 	}
 }
 
@@ -150,7 +150,7 @@ func TestGRPCEnforcesRoles(t *testing.T) {
 				t.Errorf("%s with %q: %v, want %v", c.what, secret, err, want)
 			}
 			if err != nil && secret != "" && strings.Contains(err.Error(), secret) {
-				t.Errorf("the error tells the key: %v", err)
+				t.Errorf("the error leaks the key: %v", err)
 			}
 		}
 	}
@@ -192,7 +192,6 @@ func TestHTTPEnforcesRoles(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// A stream ends with its key, whatever began before.
 func TestRevokingKeyEndsItsStreams(t *testing.T) {
 	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
@@ -214,26 +213,27 @@ func TestRevokingKeyEndsItsStreams(t *testing.T) {
 	}
 	k.revoke(t, r.Server, "reader")
 	if err := send(2); err != nil {
-		t.Errorf("another's key was revoked: %v", err)
+		t.Errorf("send after revoking an unrelated key: %v", err)
 	}
 	k.revoke(t, r.Server, "writer")
 	if err := send(3); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("after its key was revoked: %v", err)
+		t.Errorf("send with a revoked key: got %v, want Unauthenticated", err)
 	}
 }
 
-// Without keys the own machine may do everything; a proxy on it asks for others.
+// Local clients have full access until a key exists. A local proxy must not extend that access to
+// remote clients.
 func TestProxiedRequestsAreNotLocal(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for _, name := range []string{"X-Forwarded-For", "Forwarded", "Via", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		for _, path := range []string{"/v1/schema", "/metrics", "/console/"} {
 			if got := doHTTP(t, r.Server, "GET", path, "", name, "for=10.0.0.1"); got.code != 401 {
-				t.Errorf("%s with %s: %d", path, name, got.code)
+				t.Errorf("%s with header %s: got status %d, want 401", path, name, got.code)
 			}
 		}
 		ctx := metadata.AppendToOutgoingContext(testCtx(t), name, "10.0.0.1")
 		if _, err := r.admin.GetSchema(ctx, &pb.GetSchemaRequest{}); status.Code(err) != codes.Unauthenticated {
-			t.Errorf("by gRPC with %s: %v", name, err)
+			t.Errorf("gRPC with header %s: got %v, want Unauthenticated", name, err)
 		}
 	}
 }

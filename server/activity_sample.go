@@ -49,12 +49,12 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	return node
 }
 
-// serverErrorCodes are the codes that are the server's fault, or its load's.
+// serverErrorCodes are the status codes that indicate a server failure or overload.
 var serverErrorCodes = []codes.Code{
 	codes.Unknown, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.Unavailable, codes.DataLoss,
 }
 
-// sample reads the metrics of calls.
+// sample returns the current values of the cumulative call metrics.
 func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample {
 	out := activity.Sample{At: now, CPU: processCPUTime()}
 	for _, name := range m.names {
@@ -79,7 +79,7 @@ func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample
 	return out
 }
 
-// readCallStats are the calls of a histogram, whose buckets are those of activity.
+// readCallStats converts a histogram whose buckets are activity.LatencyBounds.
 func readCallStats(h prometheus.Observer) (c activity.CallStats) {
 	d := readMetric(h.(prometheus.Metric)).GetHistogram()
 	c.Count = d.GetSampleCount()
@@ -94,11 +94,11 @@ func readCallStats(h prometheus.Observer) (c activity.CallStats) {
 
 func readMetric(m prometheus.Metric) *dto.Metric {
 	out := new(dto.Metric)
-	_ = m.Write(out) // fails for none of these
+	_ = m.Write(out) // Counters and histograms cannot fail.
 	return out
 }
 
-// processCPUTime is what the process has used.
+// processCPUTime returns the user and system CPU time of the process.
 func processCPUTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -107,7 +107,7 @@ func processCPUTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// memoryBytes is what Go holds for the process, without what it has given back.
+// memoryBytes returns the memory that the Go runtime has mapped and not released.
 func memoryBytes() uint64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
-// mirrorPeer is a node that answers as this one does.
+// mirrorPeer is a peer that reports the same activity as the local node.
 type mirrorPeer struct {
 	pb.ActivityClient
 	local pb.ActivityServer
@@ -39,7 +39,6 @@ func (o mirrorPeer) GetListShape(context.Context, *pb.GetListShapeRequest, ...gr
 	return &pb.GetListShapeResponse{Count: 55}, nil
 }
 
-// unreachablePeer is a node that does not answer.
 type unreachablePeer struct{ pb.ActivityClient }
 
 func (unreachablePeer) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
@@ -84,13 +83,13 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		reads, writes = reads+heat.GetReads()[i], writes+heat.GetWrites()[i]
 	}
 	if reads != 14 || writes != 3 {
-		t.Errorf("%d reads and %d writes", reads, writes)
+		t.Errorf("got %d reads and %d writes, want 14 and 3", reads, writes)
 	}
 	longest, err := c.ListLongest(testCtx(t), &pb.ListLongestRequest{})
 	if err != nil || len(longest.GetLists()) != 1 || longest.GetLists()[0].GetDirection() != pb.Direction_IN {
 		t.Errorf("longest: %v, %v", longest, err)
 	}
-	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // the second list is on the other node only
+	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // Only the peer has the second list.
 		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: &pb.Vertex{Type: "note", Id: id}, Type: "like", Direction: pb.Direction_IN})
 		if err != nil || shape.GetCount() != want {
 			t.Errorf("note %d: %v, %v", id, shape, err)
@@ -113,7 +112,7 @@ func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 	_, many := c.ListLongest(testCtx(t), &pb.ListLongestRequest{Limit: 101})
 	for _, err := range []error{long, heat, many} {
 		if status.Code(err) != codes.InvalidArgument {
-			t.Errorf("want InvalidArgument: %v", err)
+			t.Errorf("got %v, want InvalidArgument", err)
 		}
 	}
 }

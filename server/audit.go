@@ -20,10 +20,10 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// auditLog writes down who made the calls that are for admins, with what, and how they ended.
+// auditLog records the caller, request and status of each call that requires the admin role.
 type auditLog struct {
 	log  *slog.Logger
-	file *os.File // nil: the log of the process
+	file *os.File // nil if records go to the process log
 	// denials limits the records of denied calls, so that a client with a low-privilege key cannot
 	// fill the disk. The audit file bypasses the rate limit of the process log.
 	denials    *rate.Limiter
@@ -49,11 +49,12 @@ func openAuditLog(path string, log *slog.Logger) (*auditLog, error) {
 
 func (a *auditLog) close() {
 	if a.file != nil {
-		_ = a.file.Close() // each line went to the file as it was written
+		_ = a.file.Close() // Writes are unbuffered, so nothing is lost.
 	}
 }
 
-// auditCall writes a call down. req is what it was asked with, nil where it did not come so far.
+// auditCall records a finished admin call or a failed authentication. req is nil if the call was
+// rejected before its request was read.
 func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error) {
 	if !isLianaMethod(method) {
 		return
@@ -67,12 +68,10 @@ func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth
 	}
 }
 
-// logAuthFailure notes that somebody was refused whom nobody knows.
 func (c *interceptor) logAuthFailure(method, from, reason string) {
 	c.log.Warn("authentication failed", "method", method, "peer", from, "reason", reason)
 }
 
-// write makes the line of one call for admins.
 func (a *auditLog) write(method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code) {
 	var attrs []any
 	if code == codes.PermissionDenied {
@@ -89,11 +88,11 @@ func (a *auditLog) write(method string, caller *auth.Caller, from string, reques
 		"duration", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
 }
 
-// maxLoggedString bounds what is told of a text in a request.
+// maxLoggedString is the length in bytes at which client-supplied strings are truncated in logs.
 const maxLoggedString = 64
 
-// summarizeRequest is a request in a line: its own fields that are numbers and short texts. A field that
-// is marked debug_redact in its .proto file is a secret.
+// summarizeRequest formats the top-level scalar fields of req on one line. It hides the values of
+// fields that have the debug_redact option.
 func summarizeRequest(req any) string {
 	m, ok := req.(proto.Message)
 	if !ok {

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// Every call for admins leaves a line, whatever became of it, and no line has a secret.
+// Every admin call is recorded regardless of its outcome, and no record contains a secret.
 func TestAdminCallsAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	r := newTestEnv(t, func(c *Config) { c.AuditFile = path })
@@ -26,15 +26,15 @@ func TestAdminCallsAreAudited(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.admin), &pb.PutSchemaRequest{Yaml: strings.Repeat("x", 1000)}); err == nil {
-		t.Fatal("a schema of nonsense")
+		t.Fatal("PutSchema accepted an invalid schema")
 	}
 	if _, err := r.admin.GetSchema(withKey(testCtx(t), k.admin), &pb.GetSchemaRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	// Who means to revoke a key may name all of it.
+	// A user may pass the whole secret instead of the key ID by mistake.
 	keys := pb.NewAuthClient(r.conn)
 	if _, err := keys.RevokeKey(withKey(testCtx(t), k.admin), &pb.RevokeKeyRequest{Id: k.read}); err == nil || strings.Contains(err.Error(), k.read) {
-		t.Fatalf("a key for an id: %v", err)
+		t.Fatalf("RevokeKey with a secret: got %v, want an error that hides the secret", err)
 	}
 	stream, err := r.admin.ExportEdges(withKey(testCtx(t), k.admin), &pb.ExportEdgesRequest{Type: "like"})
 	if err != nil {
@@ -43,7 +43,7 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	for err == nil {
 		_, err = stream.Recv()
 	}
-	waitFor(t, "the line of the export", func() bool {
+	waitFor(t, "the audit record of the export", func() bool {
 		text, _ := os.ReadFile(path)
 		return strings.Count(string(text), "\n") >= 4
 	})
@@ -59,7 +59,7 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	if len(lines) != len(want) {
-		t.Fatalf("%d lines:\n%s", len(lines), text)
+		t.Fatalf("got %d records, want 4:\n%s", len(lines), text)
 	}
 	for i, line := range lines {
 		var got map[string]string
@@ -74,12 +74,12 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	}
 	for _, secret := range []string{k.read, k.admin} {
 		if strings.Contains(string(text), secret) {
-			t.Error("a secret is written down")
+			t.Error("the audit log contains a secret")
 		}
 	}
 }
 
-// Profiles are for admins too; and who may not have them cannot fill the disk with asking.
+// Profile requests are audited. Denied requests are rate limited so that they cannot fill the disk.
 func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	r := newTestEnv(t, func(c *Config) { c.AuditFile = path })
@@ -96,7 +96,7 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 		t.Fatal(got.code)
 	}
 	var text string
-	waitFor(t, "the line of the profile", func() bool {
+	waitFor(t, "the audit record of the profile", func() bool {
 		b, _ := os.ReadFile(path)
 		text = string(b)
 		return strings.Contains(text, `"caller":"ops (`)
@@ -105,7 +105,7 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 		t.Error(text)
 	}
 	if n := strings.Count(text, "PermissionDenied"); n == 0 || n > maxDenialsPerSecond*seconds {
-		t.Errorf("%d lines of %d refusals in %d s", n, requested, seconds)
+		t.Errorf("got %d records for %d denials in %d s, want some but within the rate limit", n, requested, seconds)
 	}
 }
 

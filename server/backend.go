@@ -23,29 +23,30 @@ type Backend interface {
 // DataBackend reads and writes data on any shard of the cluster.
 type DataBackend interface {
 	api.DataBackend
-	// EditCounters makes edits, those of one shard together and in their order.
+	// EditCounters serves the Redis protocol. Edits on the same shard are applied together, in
+	// order.
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 }
 
-// LocalBackend is what operators ask.
+// LocalBackend reports on the replicas of this node.
 type LocalBackend interface {
 	api.LocalBackend
-	// Timeline is the number that all tokens of the cluster carry.
+	// Timeline returns the timeline ID in the cluster's consistency tokens. A restore changes it.
 	Timeline() uint64
-	// Ready is nil when every shard serves.
+	// Ready returns nil if all shards are serving.
 	Ready() error
 	ReplicaHealth() []graph.ReplicaHealth
-	// SlotActivity tells of each slot the reads and changes since the start.
+	// SlotActivity calls emit with each slot's read and write counts since the node started.
 	SlotActivity(emit func(slot graph.Slot, reads, writes uint64))
 }
 
-// Store names an engine whose figures become metrics.
+// Store is a storage engine whose statistics are exported as metrics.
 type Store struct {
-	Name  string // e.g. "state"
+	Name  string // the value of the store label, such as "state"
 	Stats func() kv.Stats
 }
 
-// Attachment is what a server serves, once it is open.
+// Attachment holds the components that a Server needs once the node's storage is open.
 type Attachment struct {
 	Backend Backend
 	Node    Node
@@ -56,15 +57,15 @@ type Attachment struct {
 	Backup  backend.Backup     // may be nil
 	// Sinks, if non-nil, returns the progress of the change streams that this node writes.
 	Sinks func() []health.Sink
-	// ActivityPeers are the other nodes by id, to ask what they are busy with; nil: there are none.
+	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.
 	ActivityPeers func() map[string]pb.ActivityClient
 	// Admission is the admission control of Backend. It may be nil.
 	Admission Admission
-	// Metrics are shown beside the server's own.
+	// Metrics are additional collectors for /metrics.
 	Metrics []prometheus.Collector
 }
 
-// Node says who serves.
+// Node identifies the local node.
 type Node struct {
 	Version   string
 	ClusterID string

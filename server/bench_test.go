@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// benchClient is a client of a server on a fake, on the same machine.
+// benchClient starts a server with a fake backend and connects to it.
 func benchClient(b *testing.B) (*Server, pb.GraphClient) {
 	b.Helper()
 	s, err := Listen(testConfig(), slog.New(slog.DiscardHandler))
@@ -36,7 +36,7 @@ func benchClient(b *testing.B) (*Server, pb.GraphClient) {
 	return s, pb.NewGraphClient(conn)
 }
 
-// inParallel runs call b.N times by 64 callers.
+// inParallel runs call b.N times from 64 goroutines.
 func inParallel(b *testing.B, call func(i uint64) error) {
 	b.Helper()
 	var next atomic.Int64
@@ -58,8 +58,8 @@ func inParallel(b *testing.B, call func(i uint64) error) {
 	b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/1e3/float64(b.N), "cpu-µs/op")
 }
 
-// cpuTime is what the process has used, client and server together: a figure
-// that other load on the machine does not change much.
+// cpuTime returns the CPU time of client and server together. It is less sensitive to other load on
+// the machine than elapsed time.
 func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -76,7 +76,7 @@ func BenchmarkAddEdge(b *testing.B) {
 	})
 }
 
-// What API keys cost a call: compare the two.
+// The difference between the two cases is the cost of API key authentication.
 func BenchmarkHasEdges100(b *testing.B) {
 	b.Run("open", func(b *testing.B) { hasEdges100(b, "") })
 	key, secret := auth.GenerateKey(auth.Key{Name: "feed", Role: auth.Read})

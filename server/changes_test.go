@@ -16,7 +16,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// addLargeLikes adds n likes with properties of nearly 1 KiB, in batches as large as a message may be.
+// addLargeLikes adds n likes with almost 1 KiB of properties each, in batches near the message
+// limit.
 func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	t.Helper()
 	props := map[string]string{"p": strings.Repeat("x", 1000)}
@@ -31,13 +32,13 @@ func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	}
 }
 
-// receiveChanges reads changes until there are n, and returns the last token.
+// receiveChanges reads n changes and returns the last resume token.
 func receiveChanges(t *testing.T, stream grpc.ServerStreamingClient[pb.WatchResponse], n int) (token string) {
 	t.Helper()
 	for n > 0 {
 		m, err := stream.Recv()
 		if err != nil {
-			t.Fatalf("%d changes before the last: %v", n, err)
+			t.Fatalf("Recv with %d changes remaining: %v", n, err)
 		}
 		n -= len(m.Changes)
 		if m.ResumeToken != "" {
@@ -47,15 +48,15 @@ func receiveChanges(t *testing.T, stream grpc.ServerStreamingClient[pb.WatchResp
 	return token
 }
 
-// longCtx is testCtx for what takes its time on a busy machine.
+// longCtx is like testCtx with a longer timeout.
 func longCtx(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// CASES 36: a client with gRPC's default limits takes every message of a watch, however
-// large the batches were; the token comes with the last part of one.
+// Watch splits large batches into messages that a default gRPC client accepts. The token in the
+// last message resumes after the whole batch.
 func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), longCtx(t)
 	c := pb.NewChangesClient(r.conn)
@@ -80,12 +81,12 @@ func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 	}
 	for i, x := range got {
 		if x.Edge.Src.Id != 8 || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 || i > 0 && x.Position <= got[i-1].Position {
-			t.Errorf("change %d behind the token: %v", i, x)
+			t.Errorf("unexpected change %d after resuming: %v", i, x)
 		}
 	}
 }
 
-// CASES 37: idle watches do not hold up a stop; each ends with a place to go on from.
+// Idle watches must not delay shutdown.
 func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	c := pb.NewChangesClient(r.conn)
@@ -102,21 +103,21 @@ func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 	start := time.Now()
 	stop(t, r.Server)
 	if elapsed := time.Since(start); elapsed > promptLimit {
-		t.Errorf("the stop took %v", elapsed)
+		t.Errorf("Stop took too long: %v", elapsed)
 	}
 	for i, s := range streams {
 		_, err := s.Recv()
 		if info := wantError(t, err, codes.Unavailable, "STOPPING", ""); info.Metadata["resume_token"] == "" {
-			t.Errorf("stream %d has no resume point", i)
+			t.Errorf("stream %d ended without a resume token", i)
 		}
 	}
 }
 
-// CASES 38: a watcher that stops reading is cut with a place to go on from; a hundred others
-// have everything meanwhile, and writes go on. The long form is a test of lianabench.
+// A watcher that stops reading is disconnected with a resume token. It delays neither writes nor
+// other watchers.
 func TestStalledWatcherIsDisconnected(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) { cfg.Limits.MaxCallTime = 10 * time.Second }), longCtx(t)
-	const healthy, rounds, changes = 100, 3, 300 // each round fills the window of a stream
+	const healthy, rounds, changes = 100, 3, 300 // Each round fills a flow control window.
 	stalled, err := pb.NewChangesClient(dial(t, r.Server)).Watch(ctx, &pb.WatchRequest{HeartbeatMs: 100})
 	if err != nil {
 		t.Fatal(err)
@@ -153,7 +154,7 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 	}
 	for r.interceptor.streams.Load() > healthy {
 		if ctx.Err() != nil {
-			t.Fatal("the stalled watcher was not cut")
+			t.Fatal("the stalled watcher was not disconnected")
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -171,12 +172,12 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n >= rounds*changes {
-		t.Fatalf("it took all %d changes", n)
+		t.Fatalf("the stalled watcher received all %d changes", n)
 	}
 	receiveChanges(t, rest, rounds*changes-n)
 }
 
-// staleSchemaBackend is a node that has not heard of the schema of its shards yet.
+// staleSchemaBackend simulates a node whose schema is older than that of its shards.
 type staleSchemaBackend struct {
 	routedStore
 	known atomic.Pointer[graph.Schema]
@@ -184,8 +185,8 @@ type staleSchemaBackend struct {
 
 func (o *staleSchemaBackend) Schema() *graph.Schema { return o.known.Load() }
 
-// A change of a type that a node does not know yet has neither its name nor its end: the watch
-// ends, and its token goes on there once the node knows.
+// A node cannot encode a change whose type is missing from its schema. The watch fails, and resumes
+// at that change once the node has the new schema.
 func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 	b, ctx := &staleSchemaBackend{routedStore: openGraph(t)}, testCtx(t)
 	b.known.Store(b.routedStore.Schema())
@@ -203,7 +204,7 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 	for err == nil {
 		var m *pb.WatchResponse
 		if m, err = stream.Recv(); len(m.GetChanges()) > 0 {
-			t.Fatalf("told: %v", m)
+			t.Fatalf("unexpected response: %v", m)
 		}
 	}
 	token := wantError(t, err, codes.Unavailable, "TOKEN_NOT_REACHED", "").Metadata["resume_token"]
@@ -218,7 +219,7 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 		}
 		if len(m.Changes) > 0 {
 			if e := m.Changes[0].Edge; e.Type != "like" || e.Dst.GetId() != 2 {
-				t.Errorf("told: %v", m)
+				t.Errorf("unexpected response: %v", m)
 			}
 			return
 		}

@@ -16,26 +16,26 @@ import (
 	"github.com/lianadb/liana/server/internal/tracing"
 )
 
-// Config says where the server listens and how much it takes on. Each field is
-// described in docs/configuration.md under its YAML name.
+// Config holds the addresses, security settings and limits of a Server. docs/configuration.md
+// describes each field under its YAML name.
 type Config struct {
-	// Addresses, host:port; port 0 takes a free one.
+	// The listen addresses have the form host:port. Port 0 selects a free port.
 	GRPCAddr string `yaml:"grpc_addr"`
 	HTTPAddr string `yaml:"http_addr"`
 	RESPAddr string `yaml:"resp_addr"`
 	PeerAddr string `yaml:"peer_addr"`
-	// TLS is that of the ports for clients.
+	// TLS applies to the gRPC, HTTP and Redis-protocol ports.
 	TLS TLSConfig `yaml:"tls"`
-	// Insecure permits addresses that other machines can reach without TLS, and lets who
-	// comes from there do everything while there are no API keys.
+	// Insecure allows non-loopback addresses without TLS. It also gives remote clients full access
+	// until the first API key is created.
 	Insecure bool       `yaml:"insecure"`
 	HTTP     HTTPConfig `yaml:"http"`
 	Auth     AuthConfig `yaml:"auth"`
-	// AuditFile gets a line for each call that only admins may make; empty: the log does.
+	// AuditFile receives one JSON record per admin call. If it is empty, the process log does.
 	AuditFile string `yaml:"audit_file"`
-	// StopTimeout bounds a graceful stop, from the signal to the end of the process.
+	// StopTimeout limits a graceful shutdown, from the signal until the process exits.
 	StopTimeout time.Duration `yaml:"stop_timeout"`
-	// SlowCall: calls that take longer are logged; 0: none are.
+	// SlowCall is the duration above which calls are logged. Zero disables this logging.
 	SlowCall time.Duration  `yaml:"slow_call_threshold"`
 	Tracing  tracing.Config `yaml:"tracing"`
 	Limits   Limits         `yaml:"limits"`
@@ -43,13 +43,12 @@ type Config struct {
 	Disk     DiskConfig     `yaml:"disk"`
 }
 
-// AuthConfig is about API keys.
+// AuthConfig configures authentication.
 type AuthConfig struct {
-	// AdminKeyFile holds a secret that this node takes as an admin's key.
+	// AdminKeyFile contains a secret that this node accepts as an admin key.
 	AdminKeyFile string `yaml:"admin_key_file"`
 }
 
-// newAuthenticator returns who decides about callers.
 func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	g := auth.NewAuthenticator(c.Insecure)
 	if c.Auth.AdminKeyFile == "" {
@@ -58,7 +57,7 @@ func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	text, err := os.ReadFile(c.Auth.AdminKeyFile)
 	secret := strings.TrimSpace(string(text))
 	if err == nil && (len(secret) < auth.MinAdminSecretLen || strings.ContainsAny(secret, " \t\r\n")) {
-		err = fmt.Errorf("%s does not hold one secret of %d characters or more", c.Auth.AdminKeyFile, auth.MinAdminSecretLen)
+		err = fmt.Errorf("%s must contain a single secret of at least %d characters", c.Auth.AdminKeyFile, auth.MinAdminSecretLen)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("auth.admin_key_file: %w", err)
@@ -67,24 +66,23 @@ func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	return g, nil
 }
 
-// TLSConfig names PEM files.
+// TLSConfig holds the paths of PEM files.
 type TLSConfig struct {
-	// Cert and Key are the server's certificate and its key. With them the ports for clients
-	// speak TLS only.
+	// Cert and Key are the server's certificate and private key. If set, clients must use TLS.
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
-	// ClientCA certifies clients: others are refused. Empty: clients need no certificate.
+	// ClientCA, if set, requires clients to present a certificate signed by this CA.
 	ClientCA string `yaml:"client_ca"`
 }
 
 func (t TLSConfig) validate() error {
 	if (t.Cert == "") != (t.Key == "") || t.ClientCA != "" && t.Cert == "" {
-		return errors.New("tls: cert and key belong together, and client_ca needs both")
+		return errors.New("tls: cert and key must be set together, and client_ca requires both")
 	}
 	return nil
 }
 
-// load reads the files, and goes on following them; nil where none are named.
+// load returns certificates that reload when their files change, or nil if TLS is disabled.
 func (t TLSConfig) load(log *slog.Logger) (*auth.Certificates, error) {
 	if t.Cert == "" {
 		return nil, nil
@@ -96,43 +94,39 @@ func (t TLSConfig) load(log *slog.Logger) (*auth.Certificates, error) {
 	return certs, nil
 }
 
-// Limits bound what clients can ask of the process at once.
+// Limits bounds the resources that clients can use.
 type Limits struct {
-	// MaxMessageBytes is the largest request that is read.
+	// MaxMessageBytes is the maximum size of a request.
 	MaxMessageBytes int `yaml:"max_message_bytes"`
-	// MaxConnections bounds the open connections of the gRPC port, and those of the HTTP
-	// port; more are closed.
+	// MaxConnections limits the open connections on each of the gRPC and HTTP ports.
 	MaxConnections int `yaml:"max_connections"`
-	// MaxConnectionCalls bounds the calls in flight on one connection; a client
-	// waits for more.
+	// MaxConnectionCalls limits the concurrent calls on one connection. Clients queue further
+	// calls.
 	MaxConnectionCalls uint32 `yaml:"-"`
-	// MaxCalls bounds the calls in flight on all connections; more are refused with
-	// RESOURCE_EXHAUSTED.
+	// MaxCalls limits the concurrent unary calls. Further calls fail with RESOURCE_EXHAUSTED.
 	MaxCalls int `yaml:"max_calls"`
-	// MaxCallBytes bounds the requests being handled together, streams included, in
-	// bytes as they were sent; decoded they take about three times that.
+	// MaxCallBytes limits the total encoded size of the requests in flight, including stream
+	// messages. Decoded requests use about three times as much memory.
 	MaxCallBytes int `yaml:"max_call_bytes"`
-	// MaxStreams bounds the open streams, as MaxCalls does calls.
+	// MaxStreams limits the open streams. Further streams fail with RESOURCE_EXHAUSTED.
 	MaxStreams int `yaml:"max_streams"`
-	// MaxCallTime is the deadline of a call (or of a batch in a stream) that has
-	// none, and the latest that a client can ask for.
+	// MaxCallTime is the default and maximum timeout of a unary call or of one batch in a stream.
 	MaxCallTime time.Duration `yaml:"request_timeout"`
 }
 
-// HTTPConfig says which browsers may use the HTTP port.
+// HTTPConfig controls browser access to the HTTP port.
 type HTTPConfig struct {
-	// CORSOrigins are the origins of web pages, such as https://app.example.com, with
-	// commas between, that may call the JSON API; * is all. Empty: none but its own.
+	// CORSOrigins is a comma-separated list of other origins that may call the JSON API, such as
+	// https://app.example.com. The value * allows all origins.
 	CORSOrigins string `yaml:"cors_origins"`
-	// Hosts are the names of this server, with commas between, beside localhost, the
-	// host of http_addr and IP addresses. Requests for another name are refused.
+	// Hosts is a comma-separated list of names that are accepted in the Host header, in addition to
+	// localhost, IP addresses and the host of HTTPAddr.
 	Hosts string `yaml:"hosts"`
 }
 
 func (h HTTPConfig) origins() []string { return splitList(h.CORSOrigins) }
 func (h HTTPConfig) hosts() []string   { return splitList(h.Hosts) }
 
-// splitList are the parts of a list with commas between.
 func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
@@ -142,26 +136,25 @@ func (h HTTPConfig) validate() error {
 	for _, o := range h.origins() {
 		u, err := url.Parse(o)
 		if o != "*" && (err != nil || u.Host == "" || o != u.Scheme+"://"+u.Host) {
-			errs = append(errs, fmt.Errorf("http.cors_origins: %q is no origin, such as https://app.example.com, without a path, or *", o))
+			errs = append(errs, fmt.Errorf("http.cors_origins: invalid origin %q; use * or a URL without a path, such as https://app.example.com", o))
 		}
 	}
 	for _, n := range h.hosts() {
 		if strings.ContainsAny(n, ":/") {
-			errs = append(errs, fmt.Errorf("http.hosts: %q is no host name; leave scheme and port away", n))
+			errs = append(errs, fmt.Errorf("http.hosts: invalid host name %q; omit the scheme and port", n))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// DiskConfig says how much of the disk stays free.
+// DiskConfig configures the disk space reserve.
 type DiskConfig struct {
-	// ReserveBytes: with less free space writes are refused, and deletes with
-	// less than half; 0: never.
+	// ReserveBytes is the free space below which writes are rejected. Deletes are accepted down to
+	// half of it. Zero disables the reserve.
 	ReserveBytes uint64 `yaml:"reserve_bytes"`
 }
 
-// Defaults is a server for one machine, on the ports 7400 to 7403 of the
-// loopback address.
+// Defaults returns a configuration that listens on loopback ports 7400 to 7403.
 func Defaults() Config {
 	return Config{
 		GRPCAddr:    "127.0.0.1:7400",
@@ -171,11 +164,11 @@ func Defaults() Config {
 		StopTimeout: 10 * time.Second,
 		SlowCall:    500 * time.Millisecond,
 		Limits: Limits{
-			MaxMessageBytes:    4 << 20, // what a default gRPC client sends and takes
+			MaxMessageBytes:    4 << 20, // gRPC's default
 			MaxConnections:     10_000,
 			MaxConnectionCalls: 1024,
 			MaxCalls:           8192,
-			MaxCallBytes:       64 << 20, // the largest message 16 times
+			MaxCallBytes:       64 << 20, // 16 messages of the maximum size
 			MaxStreams:         256,
 			MaxCallTime:        30 * time.Second,
 		},
@@ -184,7 +177,7 @@ func Defaults() Config {
 	}
 }
 
-// Validate names every field that is wrong, by its YAML name.
+// Validate returns an error that lists every invalid field by its YAML name.
 func (c Config) Validate() error {
 	return errors.Join(c.validateAddrs(), c.validateDurations(), c.Tracing.Validate(), c.TLS.validate(), c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
 }
@@ -201,10 +194,10 @@ func (c Config) validateAddrs() error {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %q is not host:port, such as 127.0.0.1:7400: %w", a.field, a.addr, err))
 		case a.field != "peer_addr" && !c.Insecure && c.TLS.Cert == "" && !auth.IsLoopback(host):
-			errs = append(errs, fmt.Errorf("%s: %s can be reached from other machines; name a certificate in tls (docs/security.md),"+
-				" use a 127.0.0.1 address, or start with --insecure where the network is trusted", a.field, a.addr))
+			errs = append(errs, fmt.Errorf("%s: %s can be reached from other machines; configure a TLS certificate (see docs/security.md),"+
+				" listen on 127.0.0.1, or use --insecure on a trusted network", a.field, a.addr))
 		case port != 0 && taken[a.addr] != "":
-			errs = append(errs, fmt.Errorf("%s: %s is the %s too", a.field, a.addr, taken[a.addr]))
+			errs = append(errs, fmt.Errorf("%s: %s is already used by %s", a.field, a.addr, taken[a.addr]))
 		}
 		taken[a.addr] = a.field
 	}
@@ -222,19 +215,19 @@ func splitAddr(addr string) (host string, port int, err error) {
 	}
 	port, err = strconv.Atoi(text)
 	if err != nil || port < 0 || port > 65535 {
-		return "", 0, fmt.Errorf("port %q is not 0 to 65535", text)
+		return "", 0, fmt.Errorf("invalid port %q (allowed: 0 to 65535)", text)
 	}
 	return host, port, nil
 }
 
-// IsLoopback reports whether only this machine reaches an address.
+// IsLoopback reports whether addr is reachable only from this machine.
 func IsLoopback(addr string) bool {
 	host, _, err := splitAddr(addr)
-	return err != nil || auth.IsLoopback(host) // what is no address is told of elsewhere
+	return err != nil || auth.IsLoopback(host) // Validate reports malformed addresses.
 }
 
-// The bounds of the configuration itself. The least message holds an edge with
-// the largest properties; the most is what the peers of gRPC agree on as sane.
+// Bounds on configuration values. The minimum message size fits an edge with the largest
+// properties.
 const (
 	minMessageBytes = 64 << 10
 	maxMessageBytes = 64 << 20

@@ -13,7 +13,7 @@ func TestDefaultsAreValidAndUseLoopback(t *testing.T) {
 	}
 	for _, addr := range []string{c.GRPCAddr, c.HTTPAddr, c.RESPAddr, c.PeerAddr} {
 		if !strings.HasPrefix(addr, "127.0.0.1:740") {
-			t.Errorf("address %s", addr)
+			t.Errorf("default address %s, want a loopback port from 7400", addr)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestValidateNamesTheField(t *testing.T) {
 	both := Defaults()
 	both.GRPCAddr, both.StopTimeout = "x", 0
 	if err := both.Validate(); !strings.Contains(err.Error(), "grpc_addr") || !strings.Contains(err.Error(), "stop_timeout") {
-		t.Errorf("only one of two mistakes: %v", err)
+		t.Errorf("got %v, want both invalid fields", err)
 	}
 	remote := Defaults()
 	remote.GRPCAddr, remote.Insecure = "0.0.0.0:7400", true

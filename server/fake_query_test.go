@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 )
 
-// The fake answers no questions that take many lists: these are tested on the real domain.
+// These methods are stubs. The corresponding RPCs are tested with a real graph.
 
 func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseEnd, error) {
 	return query.TraverseEnd{}, f.read(ctx, opts)
@@ -30,7 +30,7 @@ func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
 	return nil, f.read(ctx, graph.ReadOptions{})
 }
 
-// Watch tells nothing but where it begins.
+// Watch emits only the initial resume token.
 func (f *fakeBackend) Watch(ctx context.Context, _ watch.Query, emit func(watch.Batch) error) error {
 	if err := emit(watch.Batch{Token: "here"}); err != nil {
 		return err

@@ -20,7 +20,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// fakeBackend is a Backend in a map: enough of the domain to see what a request became.
+// fakeBackend is a minimal in-memory Backend for testing how requests are decoded.
 type fakeBackend struct {
 	schema *graph.Schema
 
@@ -29,9 +29,9 @@ type fakeBackend struct {
 	counters map[graph.CounterRef]graph.CounterValue
 	calls    int
 
-	// Set by a test; each may be nil.
+	// Tests may set these fields with hook.
 	onMutate func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
-	onRead   func(ctx context.Context) error // before every read
+	onRead   func(ctx context.Context) error // called before every read
 	onCheck  func(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
 	onEdit   func([]graph.CounterEdit) ([]graph.EditResult, error)
 	replicas []graph.ReplicaHealth
@@ -50,7 +50,7 @@ func newFakeBackend() *fakeBackend {
 	}
 }
 
-// hook sets a field of the fake while calls may be running.
+// hook runs set under the lock, so that it is safe while calls are running.
 func (f *fakeBackend) hook(set func(*fakeBackend)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -110,7 +110,7 @@ func (f *fakeBackend) read(ctx context.Context, opts graph.ReadOptions) error {
 	hook := f.onRead
 	f.mu.Unlock()
 	if opts.Token == "bad" {
-		return &graph.InvalidError{Field: "token", Limit: "as an earlier answer gave it", Msg: "not a token"}
+		return &graph.InvalidError{Field: "token", Limit: "a token from an earlier response", Msg: "not a token"}
 	}
 	if hook == nil {
 		return nil
@@ -186,7 +186,7 @@ func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q g
 	if q.PageToken != "" {
 		var err error
 		if from, err = strconv.Atoi(q.PageToken); err != nil {
-			return graph.ListPage{}, &graph.InvalidError{Field: "page_token", Limit: "as an earlier page gave it", Msg: "malformed"}
+			return graph.ListPage{}, &graph.InvalidError{Field: "page_token", Limit: "a token from the previous page", Msg: "malformed"}
 		}
 	}
 	all := f.list(q.List, q.Window)
@@ -308,9 +308,9 @@ func (f *fakeBackend) Check(ctx context.Context, progress func(store.CheckProgre
 	return store.CheckReport{Lists: 2, Edges: 6}, nil
 }
 
-// fakeExporter is what a fake has to export.
+// fakeExporter exports the contents of a fakeBackend.
 type fakeExporter struct {
-	backend.Backup // not called
+	backend.Backup // Only Export is implemented.
 	*fakeBackend
 }
 
@@ -336,7 +336,7 @@ func (f *fakeBackend) LongestLists(n int) []graph.ListCount {
 	return []graph.ListCount{{List: f.longest(), Count: 1234}}[:min(n, 1)]
 }
 
-// longest is the list of the note that the fake calls its longest.
+// longest returns the list that LongestLists reports.
 func (f *fakeBackend) longest() graph.ListKey {
 	def, _ := f.schema.EdgeType("like")
 	return graph.ListKey{Vertex: graph.Vertex{Type: def.To, ID: 7}, Type: def.ID, Dir: graph.In}

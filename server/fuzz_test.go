@@ -17,7 +17,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// directCaller is the services without a network: a request goes in as bytes.
+// directCaller invokes the Graph and Counters handlers through the interceptor, without a network.
 type directCaller struct {
 	calls *interceptor
 	descs map[*grpc.ServiceDesc]any
@@ -25,7 +25,7 @@ type directCaller struct {
 
 func newDirectCaller(t testing.TB) *directCaller {
 	cfg := testConfig()
-	cfg.Insecure = true // these calls come from nowhere
+	cfg.Insecure = true // The calls have no peer address, so they do not count as local.
 	c := newTestInterceptor(t, cfg, newCallMetrics(prometheus.NewRegistry()))
 	s := &Server{interceptor: c, log: c.log}
 	s.Attach(Attachment{Backend: newFakeBackend()})
@@ -40,7 +40,7 @@ func (d *directCaller) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	}
 }
 
-// send calls method with the request that fill makes, as a connection would.
+// send invokes m with a request that fill populates.
 func (d *directCaller) send(desc *grpc.ServiceDesc, m grpc.MethodDesc, fill func(proto.Message) error) error {
 	_, err := m.Handler(d.descs[desc], context.Background(), func(req any) error { return fill(req.(proto.Message)) }, d.calls.unary)
 	return err
@@ -77,7 +77,7 @@ func FuzzRequests(f *testing.F) {
 			m := desc.Methods[int(which)%len(desc.Methods)]
 			err := d.send(desc, m, func(req proto.Message) error {
 				if err := proto.Unmarshal(b, req); err != nil {
-					return status.Error(codes.InvalidArgument, "no such message")
+					return status.Error(codes.InvalidArgument, "malformed message")
 				}
 				return nil
 			})
@@ -86,8 +86,8 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// Requests that are well formed and wrong in every field at random: the fuzzer
-// seldom gets past the names.
+// Well-formed requests with random values reach more code than the fuzzer, which rarely guesses
+// valid type names.
 func TestRandomRequestsCauseNoServerErrors(t *testing.T) {
 	d := newDirectCaller(t)
 	seed := rand.Uint64()

@@ -15,7 +15,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// openGraph is the real domain, on engines in memory.
+// openGraph opens a real graph with in-memory storage.
 func openGraph(t *testing.T) routedStore {
 	t.Helper()
 	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
@@ -48,8 +48,8 @@ type routedStore struct {
 // localStore embeds the store one level deeper, so that the router's methods take precedence.
 type localStore struct{ *store.Store }
 
-// CASES 40: times that a client cannot mean are refused, whatever unit it
-// thinks in, and the rest is stored as it is.
+// Negative and far-future times, such as those in nanoseconds, are rejected. All other times are
+// stored unchanged.
 func TestEdgeTimeValidation(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	now := time.Now()
@@ -58,10 +58,11 @@ func TestEdgeTimeValidation(t *testing.T) {
 		e.Time = at
 		_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
 		if info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "edge.time"); info.Metadata["limit"] == "" {
-			t.Errorf("%d: no limit", i)
+			t.Errorf("case %d: the error metadata has no limit", i)
 		}
 	}
-	for i, at := range []int64{1, 0, now.UnixMicro(), now.Add(4 * time.Minute).UnixMicro(), now.Unix()} { // the last: seconds
+	// The last time is in seconds, which looks like a valid time in 1970.
+	for i, at := range []int64{1, 0, now.UnixMicro(), now.Add(4 * time.Minute).UnixMicro(), now.Unix()} {
 		e := like(1, uint64(i+1))
 		e.Time = at
 		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil {
@@ -80,7 +81,7 @@ func TestEdgeTimeValidation(t *testing.T) {
 		}
 		for _, e := range page.Edges {
 			if e.Time > last {
-				t.Errorf("%d after %d", e.Time, last)
+				t.Errorf("time %d follows %d, want newest first", e.Time, last)
 			}
 			last = e.Time
 			seen++
@@ -90,12 +91,12 @@ func TestEdgeTimeValidation(t *testing.T) {
 		}
 	}
 	if seen != 5 {
-		t.Errorf("listed %d", seen)
+		t.Errorf("listed %d edges, want 5", seen)
 	}
 }
 
-// CASES 11: page tokens that are foreign, cut or altered are refused; one
-// outlives the edges that it points between.
+// Truncated or altered page tokens, and tokens of other queries, are rejected. A token stays valid
+// after the edges around it are deleted.
 func TestPageTokensAreChecked(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	for i := range uint64(10) {
@@ -145,16 +146,16 @@ func TestPageTokensAreChecked(t *testing.T) {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.PageToken, q.Order = token, pb.Order_OLDEST_FIRST })
 			return err
 		},
-		"other list":     foreign,
-		"a read's token": func() error { _, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = first.Token }); return err },
-		"as a read token": func() error {
+		"other list":        foreign,
+		"consistency token": func() error { _, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = first.Token }); return err },
+		"used as a consistency token": func() error {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.Consistency = &pb.Consistency{Token: token} })
 			return err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			field := "page_token"
-			if name == "as a read token" {
+			if name == "used as a consistency token" {
 				field = "consistency.token"
 			}
 			wantError(t, call(), codes.InvalidArgument, "INVALID_FIELD", field)
@@ -167,11 +168,10 @@ func TestPageTokensAreChecked(t *testing.T) {
 	}
 	rest, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = token })
 	if err != nil || len(rest.Edges) != 0 || rest.NextPageToken != "" {
-		t.Errorf("after the list has shrunk to nothing: %v, %v", rest, err)
+		t.Errorf("after deleting all edges: got %v, %v; want an empty last page", rest, err)
 	}
 }
 
-// The whole API on the whole domain, read back at each level.
 func TestServicesWithRealGraph(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	stream, err := r.graph.StreamMutations(ctx)
@@ -200,7 +200,7 @@ func TestServicesWithRealGraph(t *testing.T) {
 			t.Errorf("%v: %v, %v", c, in, err)
 		}
 	}
-	for range 2 { // a retry
+	for range 2 { // The second call is a retry.
 		incr, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{
 			Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 5}, RequestId: "once",
 		})

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// NodeHealth collects the facts that the health model needs about this node. It performs no I/O.
+// NodeHealth collects this node's input to the health model. It performs no I/O.
 func (a *Attachment) NodeHealth() health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	if a.Cluster != nil {
@@ -43,9 +43,9 @@ func (s *Server) Readiness() error { return s.recentHealth().NotReady }
 func (e emitter) health(r health.Report) {
 	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", boolToFloat(r.NotReady == nil))
 	for _, s := range health.States() {
-		e.gauge("liana_health_state", "1 for the state of the cluster as this node sees it.", boolToFloat(s == r.State()), "state", s.String())
+		e.gauge("liana_health_state", "1 for the current health state of the cluster as seen by this node, 0 for the others.", boolToFloat(s == r.State()), "state", s.String())
 	}
 	for _, c := range health.Conditions() {
-		e.gauge("liana_health_problems", "Problems that this node observes.", float64(r.Count(c)), "condition", string(c))
+		e.gauge("liana_health_problems", "Health problems that this node observes.", float64(r.Count(c)), "condition", string(c))
 	}
 }

@@ -23,10 +23,9 @@ import (
 	"github.com/lianadb/liana/server/internal/web"
 )
 
-// newHTTP serves the API as JSON, and what machines and people look at: health,
-// metrics, profiles.
+// newHTTP returns the server for the JSON API, console, health probes, metrics and profiles.
 func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.Server {
-	// What probes and scrapers ask for is there under any name of the server.
+	// Probes and scrapers are exempt from the Host check, because they use arbitrary host names.
 	root := http.NewServeMux()
 	root.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	root.HandleFunc("GET /readyz", s.readyz)
@@ -34,7 +33,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 
 	mux := http.NewServeMux()
 	gateway.Mount(mux)
-	// Profiles are of the memory, too, and taking them costs time.
+	// Profiles require an admin because they expose process internals and are expensive.
 	for path, page := range map[string]http.HandlerFunc{ // any order
 		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
@@ -57,20 +56,19 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 // it sends an answer. That then has the rest of request_timeout to go out.
 const unreadBodyTimeout = 10 * time.Second
 
-// withBodyDeadline gives the body of a request its time. Who reads a body sets another.
+// withBodyDeadline sets a default read deadline. Handlers that read the body override it.
 func withBodyDeadline(d time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
-			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(d)) // a connection without has none
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(d)) // best effort
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// authenticate returns the sender of a request.
 func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
 	if s.attached.Load() == nil {
-		return nil, rpcerr.ErrNotReady // nor are the keys known
+		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
 	}
 	return s.interceptor.authenticator.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
 		localAddr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
@@ -79,7 +77,6 @@ func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
 	})
 }
 
-// authenticateAndLog is like identify, but logs a failed authentication.
 func (s *Server) authenticateAndLog(r *http.Request) (*auth.Caller, error) {
 	caller, err := s.authenticate(r)
 	if err != nil && !errors.Is(err, rpcerr.ErrNotReady) {
@@ -88,12 +85,12 @@ func (s *Server) authenticateAndLog(r *http.Request) (*auth.Caller, error) {
 	return caller, err
 }
 
-// requestName names a request in logs. What follows the path may be anything.
+// requestName identifies a request in logs. It omits the query, which may contain sensitive data.
 func requestName(r *http.Request) string {
 	return r.Method + " " + rpcerr.Truncate(r.URL.Path, maxLoggedString)
 }
 
-// authenticationStatus is nil for a request whose sender somebody knows, else a status.
+// authenticationStatus returns a gRPC status error if r is not authenticated.
 func (s *Server) authenticationStatus(r *http.Request) error {
 	if _, err := s.authenticateAndLog(r); err != nil {
 		return rpcerr.Classify(err).Status()
@@ -101,16 +98,17 @@ func (s *Server) authenticationStatus(r *http.Request) error {
 	return nil
 }
 
-// reserveBodyBytes counts bytes of the bodies of requests, which are read whole before anything else sees them.
+// reserveBodyBytes charges n bytes to the budget for HTTP bodies, or releases them if n is
+// negative. The gateway buffers a whole body before the interceptor can count it.
 func (s *Server) reserveBodyBytes(n int) error {
 	limit := s.cfg.Limits.MaxCallBytes
 	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
 		return nil
 	}
-	return rpcerr.Classify(fmt.Errorf("%w (allowed: %d bytes of bodies)", rpcerr.ErrTooManyCalls, limit)).Status()
+	return rpcerr.Classify(fmt.Errorf("%w (allowed: %d bytes of request bodies)", rpcerr.ErrTooManyCalls, limit)).Status()
 }
 
-// requireRole lets those through to next who have a role. What takes an admin is written down.
+// requireRole restricts next to callers with the given role. It audits admin endpoints.
 func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start, code := time.Now(), codes.OK
@@ -136,7 +134,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 		switch code {
 		case codes.Unauthenticated:
 			status = http.StatusUnauthorized
-			w.Header().Set("WWW-Authenticate", `Basic realm="an API key of Liana as the password"`)
+			w.Header().Set("WWW-Authenticate", `Basic realm="Enter a Liana API key as the password"`)
 		case codes.ResourceExhausted:
 			status = http.StatusTooManyRequests
 		case codes.Unavailable:
@@ -153,13 +151,12 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	}
 	pages := console.New(s.inproc, func(err error) { s.log.Error("console", "error", err) })
 	return web.New(web.Config{
-		Console: s.requireRole(auth.Read, pages.Handler()), // a browser asks its user for the key
+		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
 		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.MaxCallTime,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})
 }
 
-// readyzResponse is the answer of /readyz.
 type readyzResponse struct {
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason,omitempty"`
@@ -177,7 +174,7 @@ type readyzShard struct {
 	Position      uint64 `json:"position"`
 	OutboxPending uint64 `json:"outbox_pending"`
 	Fault         string `json:"fault,omitempty"`
-	DiskSlow      string `json:"disk_slow,omitempty"` // of the disk under it
+	DiskSlow      string `json:"disk_slow,omitempty"` // describes the disk problem, if any
 }
 
 func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
@@ -203,7 +200,7 @@ func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
 	if !body.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_ = json.NewEncoder(w).Encode(body) // the client is gone
+	_ = json.NewEncoder(w).Encode(body) // This fails only if the client has disconnected.
 }
 
 const indexPage = `<!doctype html>

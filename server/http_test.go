@@ -40,7 +40,7 @@ func TestHTTPOperationalEndpoints(t *testing.T) {
 		}
 	}
 	if code, _ := get(t, r.Server, "/nothing"); code != 404 {
-		t.Errorf("/nothing: %d", code)
+		t.Errorf("/nothing returned %d, want 404", code)
 	}
 	_, body := get(t, r.Server, "/readyz")
 	var ready readyzResponse
@@ -49,8 +49,7 @@ func TestHTTPOperationalEndpoints(t *testing.T) {
 	}
 }
 
-// The names are an interface: dashboards and alerts use them. A change of the
-// golden file belongs into the release notes.
+// Dashboards and alerts depend on metric names. List changes to the golden file in the changelog.
 func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	cfg := testConfig()
 	s, err := Listen(cfg, slog.New(slog.DiscardHandler))
@@ -74,7 +73,7 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 		`liana_store_disk_bytes{store="state"} 77`, `liana_build_info{version="v"} 1`, `go_goroutines`, `process_resident_memory_bytes`,
 	} {
 		if !strings.Contains(body, want) {
-			t.Errorf("no %s", want)
+			t.Errorf("/metrics does not contain %s", want)
 		}
 	}
 	var names []string
@@ -93,6 +92,6 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	}
 	want, err := os.ReadFile(golden)
 	if err != nil || got != string(want) {
-		t.Errorf("%v; LIANA_REWRITE=1 rewrites %s, which differs from:\n%s", err, golden, got)
+		t.Errorf("metric names differ (read error: %v); set LIANA_REWRITE=1 to update %s to:\n%s", err, golden, got)
 	}
 }

@@ -23,13 +23,13 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// interceptor is what every call passes through: admission, who makes it, deadline, the guard
-// against panics, metrics, the log of slow calls, and the turning of errors into
-// statuses. The services embed it to reach the domain.
+// interceptor wraps every gRPC and JSON call. It enforces limits, authorizes the caller, sets a
+// deadline, recovers from panics, converts errors to statuses, and records metrics and logs. The
+// order of these steps matters, so they are in one function instead of an interceptor chain.
 type interceptor struct {
 	limits        Limits
 	slowThreshold time.Duration
-	tracer        calltrace.Tracer // nil: nobody traces
+	tracer        calltrace.Tracer // nil if tracing is disabled
 	log           *slog.Logger
 	metrics       *callMetrics
 	authenticator *auth.Authenticator
@@ -39,16 +39,15 @@ type interceptor struct {
 	serving atomic.Bool
 
 	inFlight      atomic.Int64
-	streams       atomic.Int64 // of Liana's own services
-	publicStreams atomic.Int64 // streams of health and reflection
-	requestBytes  atomic.Int64 // of the requests being handled
+	streams       atomic.Int64 // open streams of Liana's services
+	publicStreams atomic.Int64 // open health and reflection streams
+	requestBytes  atomic.Int64 // encoded size of the requests in flight
 
-	// stopping ends when the server begins to stop: streams end then, calls are
-	// answered.
+	// stopping is canceled when shutdown starts. That ends streams but not unary calls.
 	stopping context.Context
 	stop     context.CancelFunc
-	// streamIO are goroutines that wait for a client's next message, or for a client to
-	// take one. They end with their stream, a little after its handler.
+	// streamIO tracks the goroutines that call SendMsg and RecvMsg, which gRPC cannot interrupt.
+	// They exit when their stream closes, shortly after its handler returns.
 	streamIO sync.WaitGroup
 
 	rejections      admission.Pacer
@@ -75,11 +74,12 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	}, nil
 }
 
-// isLianaMethod reports whether a method is Liana's own: health and reflection need no key, and
-// answer while the server starts.
+// isLianaMethod distinguishes Liana's services from health and reflection, which need no API key
+// and are available during startup.
 func isLianaMethod(method string) bool { return strings.HasPrefix(method, "/liana.") }
 
-// checkCapacity admits a call that is counted in n, which must not pass limit.
+// checkCapacity rejects a call if the server is starting or n exceeds limit. The caller has already
+// counted the call in n.
 func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) error {
 	if isLianaMethod(method) && !c.serving.Load() {
 		return rpcerr.ErrNotReady
@@ -109,7 +109,7 @@ func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()
-	if isLianaMethod(info.FullMethod) { // health answers under any load
+	if isLianaMethod(info.FullMethod) { // Health checks are exempt from the limits.
 		if err := c.checkCapacity(info.FullMethod, &c.inFlight, c.maxCalls(info.FullMethod)); err != nil {
 			return nil, err
 		}
@@ -143,9 +143,9 @@ func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) 
 	return start.Add(limit)
 }
 
-// ReserveBytes counts the bytes of a request, which the caller takes off again, error or
-// not. What is refused has been read and decoded: the bound is on what waits for
-// disks and other nodes, and keeps its bytes meanwhile.
+// ReserveBytes charges req to the budget for requests in flight. The caller must release size even
+// after an error. gRPC has already decoded the request, so the budget bounds only the memory of
+// requests that wait for disks and other nodes.
 func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 	if m, ok := req.(proto.Message); ok {
 		size = int64(proto.Size(m))
@@ -159,9 +159,9 @@ func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 // ReleaseBytes undoes ReserveBytes.
 func (c *interceptor) ReleaseBytes(size int64) { c.requestBytes.Add(-size) }
 
-// streamCounter returns where the streams of a method are counted, and how many there may be.
-// Clients watch the health with each of their connections, and need no key for it: that must
-// not keep out who reads and writes.
+// streamCounter returns the stream count and limit that apply to a method. Health watches are
+// counted separately, because every connection may open one without a key and they must not crowd
+// out data streams.
 func (c *interceptor) streamCounter(method string) (open *atomic.Int64, limit int) {
 	if isLianaMethod(method) {
 		return &c.streams, c.limits.MaxStreams
@@ -173,7 +173,8 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	start := time.Now()
 	tracedCtx, _ := c.startTrace(ss.Context(), start)
 	ctx, cancel := context.WithCancelCause(tracedCtx)
-	// A stream of the client's is read by goroutines that may outlive its handler.
+	// The requests of a client stream are not audited, because the goroutines that read them may
+	// outlive the handler.
 	in := &authorizedStream{ServerStream: ss, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)
@@ -191,8 +192,7 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	}
 	ss = in
 	if info.IsClientStream {
-		// What is being handled when the server stops is answered: only the wait for
-		// the client's next message ends.
+		// Shutdown lets the current message finish and interrupts only the wait for the next one.
 		return handle(srv, &clientStream{ServerStream: ss, interceptor: c})
 	}
 	defer context.AfterFunc(c.stopping, func() { cancel(rpcerr.ErrStopping) })()
@@ -203,8 +203,8 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	return err
 }
 
-// serverStream ends when its context does, and when its client does not read: what
-// a check or an export holds meanwhile, others wait for.
+// serverStream makes SendMsg fail if the context is done or the client stops reading. Otherwise a
+// stalled client could hold a snapshot and block other checks and exports indefinitely.
 type serverStream struct {
 	grpc.ServerStream
 	ctx         context.Context
@@ -230,16 +230,16 @@ func (s *serverStream) SendMsg(m any) error {
 			if s.ctx.Err() != nil {
 				return context.Cause(s.ctx)
 			}
-			return fmt.Errorf("%w (allowed: %v for a message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.MaxCallTime)
+			return fmt.Errorf("%w (allowed: %v per message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.MaxCallTime)
 		}
 	}
 }
 
-// finalSendTimeout is how long a stream that ends waits for its client to take a message
-// all the same, such as that of the health service that says so.
+// finalSendTimeout is how long SendMsg still waits after the context is done. It lets a last
+// message through, such as the health service's NOT_SERVING.
 const finalSendTimeout = 100 * time.Millisecond
 
-// clientStream is a stream whose RecvMsg ends when the server stops.
+// clientStream makes RecvMsg fail when the server stops.
 type clientStream struct {
 	grpc.ServerStream
 	interceptor *interceptor
@@ -256,17 +256,18 @@ func (s *clientStream) RecvMsg(m any) error {
 	}
 }
 
-// panicToError turns a panic into an error; the process goes on.
+// panicToError logs a recovered panic and returns an internal error. Without a panic it returns
+// err.
 func (c *interceptor) panicToError(method string, panicked any, err error) error {
 	if panicked == nil {
 		return err
 	}
 	c.metrics.panics.Inc()
-	c.log.Error("panic in a call", "method", method, "panic", panicked, "stack", string(debug.Stack()))
+	c.log.Error("panic in request handler", "method", method, "panic", panicked, "stack", string(debug.Stack()))
 	return errors.New("panic")
 }
 
-// finishCall counts a call and makes the status of its error.
+// finishCall records the metrics of a call and converts its error to a gRPC status.
 func (c *interceptor) finishCall(ctx context.Context, method string, start time.Time, err error) error {
 	if err != nil {
 		err = c.status(ctx, method, err)
@@ -275,7 +276,8 @@ func (c *interceptor) finishCall(ctx context.Context, method string, start time.
 	return err
 }
 
-// startTrace notes the steps of a call, for the log of slow ones or for traces; nil: nobody wants them.
+// startTrace starts recording the steps of a call. The trace is nil if both tracing and slow call
+// logging are disabled.
 func (c *interceptor) startTrace(ctx context.Context, start time.Time) (context.Context, *calltrace.Trace) {
 	if c.slowThreshold == 0 && c.tracer == nil {
 		return ctx, nil
@@ -283,7 +285,7 @@ func (c *interceptor) startTrace(ctx context.Context, start time.Time) (context.
 	return calltrace.New(ctx, start, c.tracer)
 }
 
-// logSlow tells of a call that took long, at which steps, and what more there is.
+// logSlow logs a call and the timing of its steps if it exceeded the threshold.
 func (c *interceptor) logSlow(method string, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any) {
 	if c.slowThreshold == 0 || elapsed < c.slowThreshold {
 		return
@@ -299,7 +301,7 @@ type lazyString func() string
 func (f lazyString) LogValue() slog.Value { return slog.StringValue(f()) }
 
 func (c *interceptor) status(ctx context.Context, method string, err error) error {
-	if st, ok := status.FromError(err); ok { // of grpc's own services
+	if st, ok := status.FromError(err); ok { // gRPC's own services return statuses.
 		return st.Err()
 	}
 	return rpcerr.Report(ctx, c.log, err, "method", method).Status()

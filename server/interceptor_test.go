@@ -24,12 +24,12 @@ import (
 
 var hasRequest = &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}
 
-// waitFor waits until a condition holds.
+// waitFor polls until ok returns true.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("waited for %s in vain", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	if strings.Contains(err.Error(), "planted") || !strings.Contains(err.Error(), "reference") {
-		t.Errorf("the client reads %q", err)
+		t.Errorf("got client error %q, want a log reference without internal details", err)
 	}
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
@@ -70,7 +70,7 @@ func TestUnknownErrorIsHiddenFromClient(t *testing.T) {
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	if strings.Contains(err.Error(), "secret") {
-		t.Errorf("the client reads %q", err)
+		t.Errorf("got client error %q, want a log reference without internal details", err)
 	}
 }
 
@@ -89,16 +89,16 @@ func TestConcurrentCallLimit(t *testing.T) {
 	waitFor(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	if info := wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", ""); info.Metadata["retryable"] != "true" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	// Health answers all the same.
+	// Health checks are exempt from the limit.
 	if _, err := healthpb.NewHealthClient(r.conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 		t.Errorf("health: %v", err)
 	}
 	close(release)
 	wg.Wait()
 	if _, err := r.graph.HasEdge(ctx, hasRequest); err != nil {
-		t.Errorf("afterwards: %v", err)
+		t.Errorf("call after the load ended: %v", err)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestConcurrentStreamLimit(t *testing.T) {
 	}
 }
 
-// Who watches the health needs no key, and keeps nobody out.
+// Health watches need no key, so they must not use up the limit for data streams.
 func TestHealthWatchesHaveSeparateLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxStreams, c.Limits.MaxConnections = 1, 2 }), testCtx(t)
 	watch := func() error {
@@ -145,7 +145,7 @@ func TestHealthWatchesHaveSeparateLimit(t *testing.T) {
 	}
 	sendBatch(t, stream, 1, like(1, 1))
 	if _, err := stream.Recv(); err != nil {
-		t.Errorf("a stream beside watches of the health: %v", err)
+		t.Errorf("data stream while health watches are at their limit: %v", err)
 	}
 }
 
@@ -184,7 +184,7 @@ func TestEveryCallHasADeadline(t *testing.T) {
 	})
 	_, err := r.graph.HasEdge(context.Background(), hasRequest)
 	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
-	_, err = r.graph.HasEdge(ctx, hasRequest) // asks for 20 s
+	_, err = r.graph.HasEdge(ctx, hasRequest) // The client's deadline is later than the limit.
 	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 	stream, err := r.graph.StreamMutations(ctx)
 	if err != nil {
@@ -193,7 +193,7 @@ func TestEveryCallHasADeadline(t *testing.T) {
 	sendBatch(t, stream, 7, like(1, 1))
 	_, err = stream.Recv()
 	if info := wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1)})
 	info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", "")
 	if info.Metadata["changed"] != "true" || info.Metadata["token"] != "token-hook" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: 2}}})
 	if err != nil || resp.Outcomes[0] != pb.Outcome_INVERSE_PENDING || resp.Errors[0].Reason != "INVERSE_PENDING" {
@@ -232,39 +232,39 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 		return h.Status
 	}
 	if got := serving(""); got != healthpb.HealthCheckResponse_NOT_SERVING {
-		t.Errorf("health %v", got)
+		t.Errorf("health = %v, want NOT_SERVING", got)
 	}
 	_, err = pb.NewGraphClient(conn).HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Unavailable, "NOT_READY", "")
 	if code, _ := get(t, s, "/healthz"); code != 200 {
-		t.Errorf("/healthz %d", code)
+		t.Errorf("/healthz returned %d, want 200", code)
 	}
 	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "starting") {
-		t.Errorf("/readyz %d %s", code, body)
+		t.Errorf("/readyz returned %d %s, want 503 with the reason", code, body)
 	}
 
 	f := newFakeBackend()
 	f.notReady = errors.New("shard 2 has no leader")
 	s.Attach(Attachment{Backend: f})
 	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"planted"`) {
-		t.Errorf("/readyz %d %s", code, body)
+		t.Errorf("/readyz returned %d %s, want 503 with the reason", code, body)
 	}
 	select {
 	case <-s.Ready():
-		t.Error("ready without a leader")
+		t.Error("the server became ready without a leader")
 	case <-time.After(3 * readyInterval):
 	}
 	f.hook(func(f *fakeBackend) { f.notReady = nil })
 	<-s.Ready()
 	for _, service := range []string{"", "liana.v1.Graph", "liana.v1.Counters", "liana.v1.Admin"} {
 		if got := serving(service); got != healthpb.HealthCheckResponse_SERVING {
-			t.Errorf("health of %q: %v", service, got)
+			t.Errorf("health of %q = %v, want SERVING", service, got)
 		}
 	}
 	f.hook(func(f *fakeBackend) { f.notReady = errors.New("shard 1 has no leader") })
 	waitFor(t, "NOT_SERVING", func() bool { return serving("liana.v1.Graph") == healthpb.HealthCheckResponse_NOT_SERVING })
 	if code, _ := get(t, s, "/healthz"); code != 200 {
-		t.Errorf("/healthz %d", code)
+		t.Errorf("/healthz returned %d, want 200", code)
 	}
 }
 
@@ -278,7 +278,7 @@ func TestListenFailureReleasesOtherPorts(t *testing.T) {
 	cfg.HTTPAddr = busy.Addr().String()
 	cfg.GRPCAddr = freeport.Addr()
 	if _, err := Listen(cfg, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "http_addr") {
-		t.Fatalf("error %v", err)
+		t.Fatalf("unexpected error: %v", err)
 	}
 	again, err := net.Listen("tcp", cfg.GRPCAddr)
 	if err != nil {
@@ -295,13 +295,13 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	}
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms})
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("error %v", err)
+		t.Errorf("unexpected error: %v", err)
 	}
 	if _, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms[:1000]}); err != nil {
 		t.Errorf("a message under the limit: %v", err)
 	}
 	if len(r.fake.edges) != 1000 {
-		t.Errorf("%d edges", len(r.fake.edges))
+		t.Errorf("unexpected number of edges: %d", len(r.fake.edges))
 	}
 }
 

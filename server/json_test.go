@@ -17,14 +17,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// httpResponse is an answer of the HTTP port.
 type httpResponse struct {
 	code   int
 	header http.Header
 	text   string
 }
 
-// field finds a value of a JSON answer by the names on the way to it.
+// field returns the JSON value at a path of object keys and array indexes, or nil.
 func (s httpResponse) field(path ...any) any {
 	var v any
 	if json.Unmarshal([]byte(s.text), &v) != nil {
@@ -47,7 +46,7 @@ func (s httpResponse) field(path ...any) any {
 	return v
 }
 
-// doHTTP sends one request; headers are pairs of name and value, and Host is one.
+// doHTTP sends a request. headers holds alternating names and values, and may include Host.
 func doHTTP(t *testing.T, s *Server, method, path, body string, headers ...string) httpResponse {
 	t.Helper()
 	req, err := http.NewRequestWithContext(testCtx(t), method, "http://"+s.HTTPAddr()+path, strings.NewReader(body))
@@ -76,7 +75,7 @@ func doHTTP(t *testing.T, s *Server, method, path, body string, headers ...strin
 	return httpResponse{resp.StatusCode, resp.Header, string(b)}
 }
 
-// wantHTTPError checks an error of the HTTP port: google.rpc.Status with our reason.
+// wantHTTPError checks the HTTP status, and the reason and field in the google.rpc.Status body.
 func wantHTTPError(t *testing.T, s httpResponse, code int, reason, field string) {
 	t.Helper()
 	if s.code != code || s.field("details", 0, "reason") != reason || s.field("details", 0, "domain") != "liana.dev" {
@@ -95,7 +94,7 @@ func TestJSONRoutes(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for _, step := range []struct {
 		method, path, body string
-		want               string // in the answer
+		want               string // substring of the response
 	}{
 		{"POST", "/v1/edges", likeJSON, `"changed":true`},
 		{"POST", "/v1/edges", likeJSON, `"changed":false`},
@@ -141,7 +140,7 @@ func TestJSONAcceptsConsistencyToken(t *testing.T) {
 	r := newTestEnv(t, nil)
 	token, _ := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON).field("token").(string)
 	if token == "" {
-		t.Fatal("a write gives no token")
+		t.Fatal("the write returned no token")
 	}
 	if got := doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token="+token, ""); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
@@ -149,7 +148,6 @@ func TestJSONAcceptsConsistencyToken(t *testing.T) {
 	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token=bad", ""), 400, "INVALID_FIELD", "consistency.token")
 }
 
-// Who gets an enum's name wrong is told the right ones.
 func TestJSONErrorListsEnumValues(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for _, c := range []struct{ method, path, body, field, limit string }{
@@ -227,7 +225,7 @@ func TestNestedJSONIsBounded(t *testing.T) {
 	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", deep), 400, "INVALID_FIELD", "")
 }
 
-// A page of another origin can post a form or plain text without asking.
+// A page from another origin can post forms and plain text without a CORS preflight.
 func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "https://app.example.com, http://localhost:3000" })
 	for _, kind := range []string{"text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "", "text/plain; application/json", "application/jsonx"} {
@@ -235,7 +233,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	}
 	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "INVALID_BODY", "")
 	if got := doHTTP(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type", "application/x-www-form-urlencoded"); got.code != 415 {
-		t.Errorf("an overridden method: %d", got.code)
+		t.Errorf("method override: got status %d, want 415", got.code)
 	}
 	for _, headers := range [][]string{
 		{"Origin", "https://evil.example.com"}, {"Origin", "null"}, {"Origin", "http://localhost"},
@@ -291,7 +289,7 @@ func TestUnknownHostIsRejected(t *testing.T) {
 		}
 		for _, host := range []string{"localhost", "localhost:9", "127.0.0.1", "[::1]:7401", "[::1]", "10.1.2.3:80", "Liana.Internal:7401"} {
 			if got := doHTTP(t, r.Server, "GET", path, "", "Host", host); got.code != 200 {
-				t.Errorf("%s as %s: %d", path, host, got.code)
+				t.Errorf("%s with Host %s: got status %d, want 200", path, host, got.code)
 			}
 		}
 	}
@@ -320,7 +318,7 @@ func TestJSONErrorsUseRPCStatus(t *testing.T) {
 		t.Errorf("%d calls and bytes are still counted", n)
 	}
 	if _, body := get(t, r.Server, "/metrics"); !strings.Contains(body, `liana_grpc_calls_total{code="Internal",method="liana.v1.Graph/GetEdge"} 1`) {
-		t.Error("calls by JSON are not counted")
+		t.Error("the JSON call is missing from the metrics")
 	}
 }
 
@@ -329,7 +327,7 @@ func TestLimitsApplyToJSON(t *testing.T) {
 	large := `{"edge": {"type": "` + strings.Repeat("x", 64<<10) + `"}}`
 	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", large), 413, "BODY_TOO_LARGE", "")
 	if got := doHTTP(t, r.Server, "GET", "/v1/status", "", "X-Long", strings.Repeat("x", 32<<10)); got.code != 431 {
-		t.Errorf("a long header: %d", got.code)
+		t.Errorf("oversized header: got status %d, want 431", got.code)
 	}
 
 	start, release := make(chan struct{}), make(chan struct{})
@@ -359,7 +357,7 @@ func TestDeadlinesApplyToJSON(t *testing.T) {
 	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, "", "Grpc-Timeout", "soon"), 400, "INVALID_FIELD", "")
 }
 
-// A client that sends half a body does not hold its connection for ever.
+// A client that sends half a body must not hold its connection indefinitely.
 func TestSlowBodyTimesOut(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
@@ -378,8 +376,8 @@ func TestSlowBodyTimesOut(t *testing.T) {
 	wantHTTPError(t, httpResponse{resp.StatusCode, resp.Header, string(b)}, 408, "BODY_TIMEOUT", "")
 }
 
-// Bodies are read whole before their calls are counted: a thousand clients that send all but the
-// end of theirs take no more than the requests in flight may.
+// The gateway buffers a body before the interceptor counts the call. Incomplete bodies must
+// therefore have their own memory limit.
 func TestHalfSentBodiesAreBounded(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
@@ -389,20 +387,20 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 	defer conn.Close()
 	const part = minMessageBytes - 10
 	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
-	waitFor(t, "what came of the body is counted", func() bool { return r.httpBodyBytes.Load() == part })
+	waitFor(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "TOO_MANY_CALLS", "")
 	if got.header.Get("Retry-After") == "" {
-		t.Errorf("%v: it does not say when to come again", got.header)
+		t.Errorf("headers %v lack Retry-After", got.header)
 	}
 	_ = conn.Close()
-	waitFor(t, "the body is forgotten", func() bool { return r.httpBodyBytes.Load() == 0 })
+	waitFor(t, "the body bytes to be released", func() bool { return r.httpBodyBytes.Load() == 0 })
 	if got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}
 }
 
-// Nobody asks for the body of these, but net/http waits for it before it answers.
+// net/http drains a request body before it responds, even if the handler ignores the body.
 func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
 	for _, c := range []struct {
@@ -429,7 +427,6 @@ func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 	}
 }
 
-// One connection serves one call after the other, also past the deadline of a body.
 func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 2 * time.Second })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
@@ -441,7 +438,7 @@ func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
 	in := bufio.NewReader(conn)
 	for i := range 2 {
 		if i > 0 {
-			time.Sleep(2100 * time.Millisecond) // past the deadlines of the call before
+			time.Sleep(2100 * time.Millisecond) // Outlast the deadlines of the previous call.
 		}
 		fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(likeJSON), likeJSON)
 		resp, err := http.ReadResponse(in, nil)
@@ -494,7 +491,7 @@ func TestStopWaitsForJSONCalls(t *testing.T) {
 	wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/edges:export", ""), 503, "STOPPING", "")
 	close(release)
 	if got := <-response; got.code != 200 {
-		t.Errorf("a call under way: %d %s", got.code, got.text)
+		t.Errorf("call in flight: got %d %s, want 200", got.code, got.text)
 	}
 	if err := <-stopped; err != nil {
 		t.Error(err)
@@ -519,12 +516,11 @@ func TestStopTimeoutCancelsJSONCalls(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(ctx); err == nil || !strings.Contains(err.Error(), "1 calls") {
-		t.Errorf("%v, want one call unanswered", err)
+		t.Errorf("got %v, want an error about one canceled call", err)
 	}
 	<-ended
 }
 
-// A client of an export that goes away ends it.
 func TestExportEndsWhenClientDisconnects(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for i := range uint64(40 * exportMessageRows) {
@@ -542,7 +538,7 @@ func TestExportEndsWhenClientDisconnects(t *testing.T) {
 	deadline := time.Now().Add(time.Minute)
 	for r.interceptor.streams.Load() > 0 {
 		if time.Now().After(deadline) {
-			t.Fatal("the export goes on")
+			t.Fatal("the export is still running")
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -562,7 +558,6 @@ func TestOpenAPIDocumentAndDocsPage(t *testing.T) {
 	}
 }
 
-// A client that asks for pages and does not read them is cut.
 func TestStalledHTTPClientIsDisconnected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 500 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
@@ -579,7 +574,7 @@ func TestStalledHTTPClientIsDisconnected(t *testing.T) {
 	time.Sleep(3 * time.Second)
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, _ := io.Copy(io.Discard, conn); n > requested*100_000 {
-		t.Errorf("%d bytes waited for it", n)
+		t.Errorf("read %d bytes, want the connection closed earlier", n)
 	}
 	_ = conn.Close()
 	<-sent

@@ -14,7 +14,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// bigBatch is a request of about 40,000 bytes.
+// bigBatch returns about 40,000 bytes of mutations.
 func bigBatch(src uint64) []*pb.Mutation {
 	ms := make([]*pb.Mutation, 50)
 	for i := range ms {
@@ -26,8 +26,8 @@ func bigBatch(src uint64) []*pb.Mutation {
 	return ms
 }
 
-// newEnvWithRoomForOneBatch lets the requests of one big batch in at once, and not of two. Those of
-// source 1 wait for release.
+// newEnvWithRoomForOneBatch starts a server whose byte budget fits only one bigBatch. Batches from
+// source 1 block until release is closed, and batches from source 13 panic.
 func newEnvWithRoomForOneBatch(t *testing.T) (r *testEnv, release chan struct{}) {
 	r = newTestEnv(t, func(c *Config) {
 		c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes
@@ -66,7 +66,7 @@ func TestRequestByteLimit(t *testing.T) {
 	waitFor(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	info := wantError(t, big(2), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
 	if info.Metadata["retryable"] != "true" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	if _, err := r.graph.HasEdge(ctx, hasRequest); err != nil {
 		t.Errorf("a small call: %v", err)
@@ -83,14 +83,14 @@ func TestRequestByteLimit(t *testing.T) {
 	}
 	_, err = stream.Recv()
 	if info := wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	close(release)
 	wg.Wait()
 	if err := big(2); err != nil {
-		t.Errorf("afterwards: %v", err)
+		t.Errorf("call after the load ended: %v", err)
 	}
-	waitFor(t, "nothing in flight", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	waitFor(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
 func TestRequestByteLimitIncludesStreams(t *testing.T) {
@@ -114,14 +114,14 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "nothing in flight", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	waitFor(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 	_, err = open(13).Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	waitFor(t, "nothing in flight after a panic", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	waitFor(t, "all request bytes to be released after a panic", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
-// openStalledExport opens an export that is larger than what a client's window takes, and reads
-// one message of it.
+// openStalledExport starts an export that exceeds the flow control window and reads only its first
+// message.
 func openStalledExport(t *testing.T, r *testEnv) pb.Admin_ExportEdgesClient {
 	t.Helper()
 	stream, err := r.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{})
@@ -140,13 +140,12 @@ func addManyEdges(f *fakeBackend) {
 	}
 }
 
-// TestSlowConsumerIsDisconnected: clients that do not read would hold all the checks
-// and exports that there may be.
+// Clients that stop reading must not block other checks and exports indefinitely.
 func TestSlowConsumerIsDisconnected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = time.Second })
 	addManyEdges(r.fake)
 	first, second := openStalledExport(t, r), openStalledExport(t, r)
-	waitFor(t, "a check that may begin", func() bool {
+	waitFor(t, "a check to be admitted", func() bool {
 		check, err := r.admin.Check(testCtx(t), &pb.CheckRequest{})
 		if err == nil {
 			_, err = check.Recv()
@@ -175,12 +174,12 @@ func TestStopDoesNotWaitForSlowConsumer(t *testing.T) {
 	<-r.interceptor.stopping.Done()
 	time.Sleep(300 * time.Millisecond)
 	var err error
-	for err == nil { // gRPC keeps the connection until its client has read the end
+	for err == nil { // gRPC keeps the connection until the client has drained the stream.
 		_, err = stream.Recv()
 	}
 	wantError(t, err, codes.Unavailable, "STOPPING", "")
 	<-stopped
 	if elapsed := time.Since(start); elapsed > promptLimit {
-		t.Errorf("took %v", elapsed)
+		t.Errorf("Stop took too long: %v", elapsed)
 	}
 }

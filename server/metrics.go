@@ -12,19 +12,19 @@ import (
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
-// callMetrics count calls. The series of a method are made once, so that a call
-// looks nothing up by text but its method.
+// callMetrics holds the request metrics. The series of each method are created in advance, so
+// recording a call needs only one map lookup.
 type callMetrics struct {
 	total    *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	outcomes [outcomeCount]prometheus.Counter
 	panics   prometheus.Counter
-	// respSeconds are the batches of the Redis-protocol port.
+	// respSeconds measures command batches on the Redis-protocol port.
 	respSeconds prometheus.Histogram
-	// batchSeconds are the batches of streams of mutations.
+	// batchSeconds measures the batches of StreamMutations.
 	batchSeconds prometheus.Histogram
 	methods      map[string]*methodMetrics
-	names        []string // of methods, in the order in which they were added
+	names        []string // keys of methods, in insertion order
 }
 
 type methodMetrics struct {
@@ -35,33 +35,33 @@ type methodMetrics struct {
 // outcomeCount is the number of values of pb.Outcome.
 const outcomeCount = 6
 
-// otherMethods gathers what is not one of the registered methods.
+// otherMethods is the label value for calls of unknown methods.
 const otherMethods = "other"
 
 func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 	m := &callMetrics{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_grpc_calls_total", Help: "Calls answered, by method and status code.",
+			Name: "liana_grpc_calls_total", Help: "Completed gRPC and JSON calls.",
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "liana_grpc_call_seconds", Help: "Time from a request's arrival to its answer.",
+			Name: "liana_grpc_call_seconds", Help: "Latency of gRPC and JSON calls. For a stream, its lifetime.",
 			Buckets: activity.LatencyBounds(), // 50 µs to 6.6 s
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "liana_grpc_panics_total", Help: "Calls that ended in a panic.",
+			Name: "liana_grpc_panics_total", Help: "Calls whose handler panicked.",
 		}),
 		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "liana_resp_batch_seconds", Help: "Time from the arrival of commands on a connection to their replies.",
+			Name: "liana_resp_batch_seconds", Help: "Latency of Redis command batches.",
 			Buckets: activity.LatencyBounds(),
 		}),
 		batchSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "liana_grpc_stream_batch_seconds", Help: "Time from the arrival of a batch on a stream of mutations to its answer.",
+			Name: "liana_grpc_stream_batch_seconds", Help: "Latency of the batches in StreamMutations.",
 			Buckets: activity.LatencyBounds(),
 		}),
 		methods: map[string]*methodMetrics{},
 	}
 	outcomes := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "liana_mutations_total", Help: "Mutations of edges, by outcome.",
+		Name: "liana_mutations_total", Help: "Edge mutations by outcome.",
 	}, []string{"outcome"})
 	for n, name := range pb.Outcome_name {
 		if n != 0 {
@@ -73,7 +73,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 	return m
 }
 
-// addMethod makes the series of a method, named "/package.Service/Method".
+// addMethod creates the series for a method of the form "/package.Service/Method".
 func (m *callMetrics) addMethod(fullMethod string) {
 	name := strings.TrimPrefix(fullMethod, "/")
 	mm := &methodMetrics{seconds: m.seconds.WithLabelValues(name)}
@@ -95,7 +95,7 @@ func (m *callMetrics) observe(fullMethod string, code codes.Code, elapsed time.D
 	mm.seconds.Observe(elapsed.Seconds())
 }
 
-// CountOutcomes counts outcomes, all at once: a batch has up to 10,000.
+// CountOutcomes implements api.Metrics. It updates each shared counter once per batch.
 func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
 	var n [outcomeCount]int
 	for _, o := range outcomes {
@@ -111,8 +111,7 @@ func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
 // ObserveStreamBatch implements api.Metrics.
 func (m *callMetrics) ObserveStreamBatch(d time.Duration) { m.batchSeconds.Observe(d.Seconds()) }
 
-// nodeCollector reads the figures of shards, engines and the disk when they are
-// asked for.
+// nodeCollector reads the statistics of shards, storage engines and the disk at scrape time.
 type nodeCollector struct {
 	server *Server
 }
@@ -124,7 +123,8 @@ func newRegistry() *prometheus.Registry {
 	return reg
 }
 
-// Describe sends nothing: which shards and engines there are is not known yet.
+// Describe sends nothing, which makes this an unchecked collector. The set of metrics is not known
+// at registration.
 func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -132,19 +132,19 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	s := n.server
 	emit := emitter{ch: ch}
 	emit.health(s.recentHealth())
-	emit.gauge("liana_grpc_calls_in_flight", "Calls being handled.", float64(s.interceptor.inFlight.Load()))
-	emit.gauge("liana_grpc_request_bytes_in_flight", "Bytes of the requests being handled.", float64(s.interceptor.requestBytes.Load()))
-	emit.gauge("liana_grpc_streams_open", "Open streams.", float64(s.interceptor.streams.Load()))
+	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.inFlight.Load()))
+	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.", float64(s.interceptor.requestBytes.Load()))
+	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health and reflection.", float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
 	a := s.attached.Load()
 	if a == nil {
 		return
 	}
-	emit.gauge("liana_build_info", "Always 1.", 1, "version", a.Node.Version)
+	emit.gauge("liana_build_info", "Always 1. The label holds the version of the binary.", 1, "version", a.Node.Version)
 	if a.Disk != nil {
 		free, level := a.Disk.State()
-		emit.gauge("liana_disk_free_bytes", "Free space under the data directory.", float64(free))
-		emit.gauge("liana_disk_writes_rejected", "1 while writes are refused for lack of space, 2 deletes too.", float64(level))
+		emit.gauge("liana_disk_free_bytes", "Free space on the file system of the data directory.", float64(free))
+		emit.gauge("liana_disk_writes_rejected", "1 if writes are rejected for lack of disk space, 2 if deletes are also rejected.", float64(level))
 	}
 	for _, st := range a.Backend.Status() {
 		emit.shard(st)

@@ -57,11 +57,11 @@ func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEd
 	return results, err
 }
 
-// admission sends the metrics of one class of writes.
+// admission emits the metrics of one class of writes.
 func (e emitter) admission(class string, s admission.Stats) {
-	e.gauge("liana_admission_limit_items", "Current limit on the items of writes in flight.", float64(s.Limit), "class", class)
-	e.gauge("liana_admission_in_flight_items", "Items of admitted writes that have not finished.", float64(s.InFlight), "class", class)
-	e.gauge("liana_admission_queued_items", "Items of writes that wait for admission.", float64(s.Queued), "class", class)
+	e.gauge("liana_admission_limit_items", "Current limit on write items in flight.", float64(s.Limit), "class", class)
+	e.gauge("liana_admission_in_flight_items", "Admitted write items that have not finished.", float64(s.InFlight), "class", class)
+	e.gauge("liana_admission_queued_items", "Write items waiting for admission.", float64(s.Queued), "class", class)
 	e.gauge("liana_admission_queue_delay_seconds", "Expected wait for admission.", s.QueueDelay.Seconds(), "class", class)
 	e.counter("liana_admission_rejected_total", "Writes rejected with OVERLOADED.", float64(s.Rejected), "class", class)
 }

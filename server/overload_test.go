@@ -39,7 +39,7 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 	}
 	_, err = stream.Recv()
 	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
@@ -121,7 +121,7 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 	}
 }
 
-// shedAbove is admission control with a queue that rejects writes of more items than its value.
+// shedAbove is a congested Admission that rejects writes with more than this many items.
 type shedAbove int
 
 func (shedAbove) AdmissionStats() (small, batch admission.Stats) {

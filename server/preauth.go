@@ -38,7 +38,7 @@ type preAuthConn struct {
 	mu           sync.Mutex
 	newest       uint32                 // stream of the last HEADERS frame received
 	open         map[uint32]preAuthCall // by stream
-	requestBytes int                    // of all open calls
+	requestBytes int                    // total for all open calls
 }
 
 // preAuthCall holds the bytes that are reserved for an open call.
@@ -48,7 +48,7 @@ func (c *preAuthConn) Read(b []byte) (int, error) {
 	if c.limited.Authenticated() {
 		return c.Conn.Read(b)
 	}
-	// Without read-ahead, the call that gRPC passes to guest is that of the newest HEADERS frame.
+	// Avoid reading ahead, so that admitCall always refers to the newest HEADERS frame.
 	n, err := c.Conn.Read(b[:min(len(b), c.in.remaining())])
 	c.in.scan(b[:n], c.onReceive)
 	return n, err
@@ -135,7 +135,7 @@ func (r *earlyRejections) allow(ctx context.Context) bool {
 	return true
 }
 
-// preAuthCredentials makes a visitor of each connection, and tells their calls.
+// preAuthCredentials wraps each connection in a preAuthConn after the TLS handshake.
 type preAuthCredentials struct {
 	credentials.TransportCredentials
 }
@@ -149,13 +149,13 @@ func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credential
 	return c, connInfo{info, c}, nil
 }
 
-// connInfo is what the calls of a connection know of it.
+// connInfo makes a connection available to its calls through peer.Peer.AuthInfo.
 type connInfo struct {
 	credentials.AuthInfo
 	conn *preAuthConn
 }
 
-// connFromContext returns on which connection of the gRPC port a call has come.
+// connFromContext returns the connection of a call on the gRPC port.
 func connFromContext(ctx context.Context) *preAuthConn {
 	p, _ := peer.FromContext(ctx)
 	return p.AuthInfo.(connInfo).conn

@@ -28,7 +28,7 @@ func (h frameHeader) endsResponse() bool {
 // frameScanner finds the frame headers in one direction of an HTTP/2 connection.
 type frameScanner struct {
 	header frameHeader
-	filled int // bytes of header
+	filled int // bytes of the header read so far
 	skip   int // bytes before the next header
 }
 

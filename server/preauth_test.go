@@ -14,8 +14,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// gRPC keeps the half of a request for as long as its sender likes, and asks nobody: a stranger
-// must not make it keep a thousand of 4 MB.
+// gRPC buffers an incomplete request indefinitely without calling the application. An
+// unauthenticated client must not be able to use that to exhaust memory.
 func TestPreAuthByteLimit(t *testing.T) {
 	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
@@ -25,16 +25,16 @@ func TestPreAuthByteLimit(t *testing.T) {
 	conn := dial(t, r.Server)
 	health := healthpb.NewHealthClient(conn)
 	if _, err := health.Check(ctx, large); status.Code(err) != codes.Unavailable {
-		t.Errorf("3 MB of somebody without a key: %v", err)
+		t.Errorf("3 MB without a key: got %v, want Unavailable", err)
 	}
 	watch, err := health.Watch(ctx, &healthpb.HealthCheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := watch.Recv(); err != nil {
-		t.Errorf("the health: %v", err)
+		t.Errorf("health watch: %v", err)
 	}
-	// A watch whose request is whole costs nothing more, and does not keep what follows from being answered.
+	// An open health watch must not prevent the response to a later call.
 	batch := &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{1}, DstIds: make([]uint64, 300_000)}
 	_, err = pb.NewGraphClient(conn).HasEdges(ctx, batch)
 	wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
@@ -57,7 +57,7 @@ func TestPreAuthCallLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = s.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}) // Recv tells
+		_ = s.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}) // Recv reports the error.
 		_, err = s.Recv()
 		return err
 	}
@@ -75,12 +75,13 @@ func TestPreAuthCallLimit(t *testing.T) {
 	}
 }
 
-// Probes come one after the other for as long as the server lives, or for all services at once.
+// Probes may repeat indefinitely on one connection, or check all services concurrently.
 func TestHealthProbesStayWithinPreAuthLimits(t *testing.T) {
 	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	ctx := testCtx(t)
-	// A fixed window ends pings of the client, which let the server forget what was sent.
+	// A fixed window disables the client's pings, so the test cannot depend on them to release
+	// reserved bytes.
 	health := healthpb.NewHealthClient(dial(t, r.Server, grpc.WithInitialConnWindowSize(1<<20), grpc.WithInitialWindowSize(1<<20)))
 	for i := range 4000 {
 		if _, err := health.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {

@@ -11,8 +11,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// addSocialGraph has users 2 to 9 followed by user 1, the even ones back, and note 5 liked by 1, 2,
-// 3 and 20.
+// addSocialGraph makes user 1 follow users 2 to 9, of whom the even ones follow back. Users 1, 2, 3
+// and 20 like note 5.
 func addSocialGraph(t *testing.T, r *testEnv) {
 	t.Helper()
 	ctx := testCtx(t)

@@ -13,8 +13,7 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// listenRESP binds the Redis-protocol port. It serves what is attached, with the errors of
-// the one table.
+// listenRESP binds the Redis-protocol port.
 func (s *Server) listenRESP() (*resp.Server, error) {
 	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
 		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
@@ -31,7 +30,8 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 	return p, nil
 }
 
-// traceRESPBatch notes the steps of a batch of commands, as follow does for a call.
+// traceRESPBatch starts tracing a batch of commands, which is named after its first command. The
+// returned function finishes the trace and takes the number of commands.
 func (c *interceptor) traceRESPBatch(ctx context.Context, start time.Time, first string, from net.Addr) (context.Context, func(int)) {
 	span := func() {}
 	if c.tracer != nil {
@@ -46,7 +46,7 @@ func (c *interceptor) traceRESPBatch(ctx context.Context, start time.Time, first
 	}
 }
 
-// auditRESPCommand writes a command down, as witness does a call. text is the error that answered it.
+// auditRESPCommand records an admin command. text is its error reply, or empty on success.
 func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, command, request, text string) {
 	code := codes.OK
 	switch {
@@ -65,7 +65,7 @@ func (s *Server) respBackend() resp.Backend {
 	return nil
 }
 
-// version is the version of the program, empty while the node starts.
+// version returns the version of the binary, or "" before Attach.
 func (s *Server) version() string {
 	if a := s.attached.Load(); a != nil {
 		return a.Node.Version
@@ -73,21 +73,20 @@ func (s *Server) version() string {
 	return ""
 }
 
-// resp sends the figures of the Redis-protocol port.
 func (e emitter) resp(f resp.Stats) {
-	e.gauge("liana_resp_connections", "Open connections of the Redis-protocol port.", float64(f.Connections))
-	e.gauge("liana_resp_buffer_bytes", "Buffers of its connections, beyond the few KiB that each has.", float64(f.BufferBytes))
-	e.counter("liana_resp_connections_total", "Connections accepted.", float64(f.Accepted))
-	e.counter("liana_resp_connections_rejected_total", "Connections refused: there were too many.", float64(f.Rejected))
-	e.counter("liana_resp_panics_total", "Commands that ended in a panic.", float64(f.Panics))
-	e.counter("liana_resp_bytes_read_total", "Bytes of commands.", float64(f.BytesIn))
-	e.counter("liana_resp_bytes_written_total", "Bytes of replies.", float64(f.BytesOut))
-	e.counter("liana_resp_batches_total", "Batches in which commands were executed.", float64(f.Batches))
+	e.gauge("liana_resp_connections", "Open Redis-protocol connections.", float64(f.Connections))
+	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.", float64(f.BufferBytes))
+	e.counter("liana_resp_connections_total", "Redis-protocol connections accepted.", float64(f.Accepted))
+	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.", float64(f.Rejected))
+	e.counter("liana_resp_panics_total", "Redis commands whose handler panicked.", float64(f.Panics))
+	e.counter("liana_resp_bytes_read_total", "Bytes received from Redis clients.", float64(f.BytesIn))
+	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(f.BytesOut))
+	e.counter("liana_resp_batches_total", "Redis command batches executed.", float64(f.Batches))
 	for _, end := range f.Disconnects {
-		e.counter("liana_resp_connections_terminated_total", "Connections that the server ended, by reason.", float64(end.N), "reason", end.Reason)
+		e.counter("liana_resp_connections_terminated_total", "Connections closed by the server.", float64(end.N), "reason", end.Reason)
 	}
 	for _, c := range f.Commands {
-		e.counter("liana_resp_commands_total", "Commands answered.", float64(c.Calls), "command", c.Name)
-		e.counter("liana_resp_command_errors_total", "Commands answered with an error.", float64(c.Errors), "command", c.Name)
+		e.counter("liana_resp_commands_total", "Redis commands processed.", float64(c.Calls), "command", c.Name)
+		e.counter("liana_resp_command_errors_total", "Redis commands that returned an error.", float64(c.Errors), "command", c.Name)
 	}
 }

@@ -32,19 +32,17 @@ import (
 	"github.com/lianadb/liana/server/internal/tracing"
 )
 
-// Server listens and answers. It starts without a domain: health says
-// NOT_SERVING and calls get UNAVAILABLE until Attach gives it one, so that who
-// watches sees a starting server and not a dead one.
+// Server serves the gRPC, HTTP and Redis-protocol ports of a node.
 type Server struct {
 	cfg           Config
 	log           *slog.Logger
-	certs         *auth.Certificates // nil: no TLS
+	certs         *auth.Certificates // nil if TLS is disabled
 	interceptor   *interceptor
 	health        *health.Server
 	grpc          *grpc.Server
-	inproc        *inproc.Conn // the services, for the HTTP door
+	inproc        *inproc.Conn // connects the JSON gateway and the console to the services
 	http          *http.Server
-	httpBodyBytes atomic.Int64 // bytes of bodies that the HTTP door has in hand
+	httpBodyBytes atomic.Int64 // size of the buffered HTTP request bodies
 
 	grpcListener, httpListener *connlimit.Listener
 	resp                       *resp.Server
@@ -52,15 +50,15 @@ type Server struct {
 	attached                   atomic.Pointer[Attachment] // nil until Attach
 	recorder                   *activity.Recorder
 	started                    time.Time
-	tracer                     *tracing.Tracer // nil: nobody traces
+	tracer                     *tracing.Tracer // nil if tracing is disabled
 
 	ready      chan struct{} // closed when the server is ready for the first time
 	failed     chan error
-	background sync.WaitGroup // the serving goroutines and the watch of readiness
+	background sync.WaitGroup // the goroutines that serve starts
 }
 
-// Listen binds the addresses of cfg and begins to answer. Nothing is bound when
-// it fails.
+// Listen binds the client ports and starts serving. Calls fail with NOT_READY until Attach. If
+// Listen fails, no port stays bound.
 func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -127,7 +125,7 @@ func listen(field, addr string, limit int) (*connlimit.Listener, error) {
 }
 
 func bindError(field string, err error) error {
-	return fmt.Errorf("%s: %w; stop what listens there, or choose another address", field, err)
+	return fmt.Errorf("%s: %w; stop the process that uses the port, or choose another address", field, err)
 }
 
 func (s *Server) newGRPC() *grpc.Server {
@@ -195,7 +193,7 @@ func (s *Server) serveHTTP() error {
 	return s.http.ServeTLS(s.httpListener, "", "")
 }
 
-// Attach gives the server what it serves. It is called once.
+// Attach provides the backend and starts accepting calls. It must be called only once.
 func (s *Server) Attach(a Attachment) {
 	c := s.interceptor
 	s.services.Attach(api.Dependencies{
@@ -215,50 +213,50 @@ func (s *Server) Attach(a Attachment) {
 // Activity returns the Activity service for the peer port, which reports only on this node.
 func (s *Server) Activity() pb.ActivityServer { return s.services.LocalActivity() }
 
-// Authenticator knows the API keys, once somebody tells it of them.
+// Authenticator returns the server's authenticator. The caller must keep its API keys up to date.
 func (s *Server) Authenticator() *auth.Authenticator { return s.interceptor.authenticator }
 
-// GRPCAddr and HTTPAddr are the addresses that were bound.
+// GRPCAddr returns the bound address of the gRPC port.
 func (s *Server) GRPCAddr() string { return s.grpcListener.Addr().String() }
 
-// HTTPAddr is where the HTTP port is.
+// HTTPAddr returns the bound address of the HTTP port.
 func (s *Server) HTTPAddr() string { return s.httpListener.Addr().String() }
 
-// RESPAddr is where the Redis-protocol port is.
+// RESPAddr returns the bound address of the Redis-protocol port.
 func (s *Server) RESPAddr() string { return s.resp.Addr() }
 
-// Ready is closed when every shard serves for the first time.
+// Ready returns a channel that is closed when the node first becomes ready.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Tracer makes spans of the steps of calls; nil: nobody traces.
+// Tracer returns the server's tracer, or nil if tracing is disabled.
 func (s *Server) Tracer() calltrace.Tracer { return s.interceptor.tracer }
 
-// Failed tells of a port that can no longer be served.
+// Failed returns a channel that receives an error if a listener fails.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// maxIdle is how long a connection of the gRPC port may be open without a call. Clients that
-// are told to leave connect again by themselves.
+// maxIdle is how long a gRPC connection may stay open without calls. Clients reconnect
+// automatically.
 const maxIdle = 10 * time.Minute
 
-// streamWorkers are goroutines that serve calls one after the other, with stacks
-// that have grown already. With more calls at once, gRPC starts others.
+// streamWorkers is the number of reusable handler goroutines, which avoid growing a new stack for
+// each call. gRPC starts more goroutines if all are busy.
 const streamWorkers = 128
 
-// Windows of flow control for what clients send, per call and per connection. Named, they
-// stay as they are: else gRPC measures each connection with a ping for nearly every message.
+// Flow control windows for requests. Setting them disables gRPC's bandwidth estimation, which would
+// send a ping for almost every message.
 const (
 	callWindow = 1 << 20
 	connWindow = 2 << 20
 )
 
-// Times between two looks at the shards: until they serve, and from then on. Each look
-// is at all of them, and of an idle node with many that would be a good part of the work.
+// Readiness polling intervals before and after the node first becomes ready. Each poll visits all
+// shards, so frequent polling would dominate the CPU use of an idle node.
 const (
 	readyInterval  = 50 * time.Millisecond
 	healthInterval = 250 * time.Millisecond
 )
 
-// watchReadiness keeps the health service in step with the shards.
+// watchReadiness keeps the gRPC health service in sync with Readiness.
 func (s *Server) watchReadiness() {
 	tick := time.NewTicker(readyInterval)
 	defer tick.Stop()
@@ -300,10 +298,9 @@ func (s *Server) setHealth(serving bool) {
 	}
 }
 
-// Stop ends the server: health turns to NOT_SERVING, streams end with
-// UNAVAILABLE, calls in flight are answered. When ctx ends before they are, their
-// contexts are cancelled and the error says so. It is called once, and returns
-// when no call is running any more.
+// Stop shuts the server down and returns when no call is running. It reports NOT_SERVING, ends
+// streams with UNAVAILABLE, and waits for unary calls. If ctx is done first, it cancels the
+// remaining calls and returns an error. It must be called only once.
 func (s *Server) Stop(ctx context.Context) error {
 	s.health.Shutdown()
 	s.interceptor.stop()
@@ -321,9 +318,9 @@ func (s *Server) Stop(ctx context.Context) error {
 	select {
 	case <-graceful:
 	case <-ctx.Done():
-		err = fmt.Errorf("stopped with %d calls and %d streams unanswered", s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
+		err = fmt.Errorf("shutdown timed out; canceled %d calls and %d streams", s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
 		s.grpc.Stop()
-		_ = s.http.Close() // ends the contexts of what came in there
+		_ = s.http.Close() // This cancels the JSON calls.
 		<-graceful
 	}
 	err = errors.Join(err, <-redis)
@@ -346,7 +343,7 @@ func (s *Server) stopGRPC() {
 	s.grpc.GracefulStop()
 }
 
-// httpGrace is what a scrape under way gets; a profile of half a minute is cut.
+// httpGrace lets a metrics scrape finish during shutdown, but not a long CPU profile.
 const httpGrace = 500 * time.Millisecond
 
 func (s *Server) stopHTTP(ctx context.Context) {

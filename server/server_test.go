@@ -31,7 +31,7 @@ const (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// testEnv is a server on a fake, with clients.
+// testEnv is a running server with connected clients.
 type testEnv struct {
 	*Server
 	fake     *fakeBackend
@@ -47,7 +47,7 @@ func testConfig() Config {
 	return cfg
 }
 
-// newTestEnv serves a fake until the end of the test.
+// newTestEnv serves a fakeBackend until the test ends. change, if non-nil, edits the configuration.
 func newTestEnv(t *testing.T, change func(*Config)) *testEnv {
 	t.Helper()
 	f := newFakeBackend()
@@ -98,7 +98,6 @@ func dial(t *testing.T, s *Server, options ...grpc.DialOption) *grpc.ClientConn 
 	return conn
 }
 
-// Who has connected and says nothing does not hold up a stop.
 func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	r := serveBackend(t, openGraph(t), nil)
 	silent, err := net.Dial("tcp", r.GRPCAddr())
@@ -106,11 +105,11 @@ func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	time.Sleep(20 * time.Millisecond) // it is accepted
+	time.Sleep(20 * time.Millisecond) // Give the server a chance to accept the connection.
 	start := time.Now()
 	stop(t, r.Server)
-	if elapsed := time.Since(start); elapsed > 5*time.Second { // gRPC gives a handshake 10 s
-		t.Errorf("the stop took %v", elapsed)
+	if elapsed := time.Since(start); elapsed > 5*time.Second { // The handshake timeout is 10 s.
+		t.Errorf("Stop took too long: %v", elapsed)
 	}
 }
 
@@ -123,8 +122,7 @@ func stop(t *testing.T, s *Server) {
 	}
 }
 
-// testWriter is a log that shows with the test that failed. Nothing is written
-// after the test's end: the server has stopped by then.
+// testWriter sends the server's log to t.Log. The server stops before the test ends.
 type testWriter struct{ t *testing.T }
 
 func (w testWriter) Write(b []byte) (int, error) {
@@ -132,7 +130,8 @@ func (w testWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// promptLimit is for what has nothing to wait for: it is less than calls and streams may take.
+// promptLimit bounds operations that should not wait. It is generous, but below the request
+// timeout.
 const promptLimit = 15 * time.Second
 
 func testCtx(t *testing.T) context.Context {
@@ -148,7 +147,7 @@ func like(src, dst uint64) *pb.Edge {
 	return &pb.Edge{Src: user(src), Type: "like", Dst: note(dst), Time: 1000}
 }
 
-// wantError checks code, reason and field of an error, and that it is ours.
+// wantError checks the code, domain, reason and field of a gRPC error.
 func wantError(t *testing.T, err error, code codes.Code, reason, field string) *errdetails.ErrorInfo {
 	t.Helper()
 	st := status.Convert(err)
@@ -264,11 +263,11 @@ func TestCountersRoundTrip(t *testing.T) {
 	}
 	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 1, Max: &limit}})
 	if err != nil || incr.Value != 5 || incr.Changed {
-		t.Fatalf("past its cap: %v, %v", incr, err)
+		t.Fatalf("increment beyond max: %v, %v", incr, err)
 	}
 	_, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: math.MaxInt64}})
 	if info := wantError(t, err, codes.OutOfRange, "OVERFLOW", "increment.delta"); info.Metadata["limit"] == "" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	batch, err := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{
 		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, {Counter: views, Delta: math.MaxInt64}, {Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
@@ -327,7 +326,7 @@ func TestAdmin(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := whole.Recv(); status.Code(err) != codes.Unimplemented {
-		t.Fatalf("a check of no cluster: %v", err)
+		t.Fatalf("cluster check without a cluster: got %v, want Unimplemented", err)
 	}
 	for i := range uint64(2500) {
 		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: i + 1, Props: []byte("\x01k\x01v")})
@@ -346,11 +345,11 @@ func TestAdmin(t *testing.T) {
 			t.Fatal(err)
 		}
 		if e := m.Edges[0]; e.Src.Type != "user" || e.Properties["k"] != "v" {
-			t.Fatalf("exported %v", e)
+			t.Fatalf("unexpected exported edge: %v", e)
 		}
 		total += len(m.Edges)
 	}
 	if total != 2500 {
-		t.Errorf("exported %d", total)
+		t.Errorf("exported %d edges, want 2500", total)
 	}
 }

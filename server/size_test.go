@@ -14,10 +14,10 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// clientLimit is what a gRPC client takes in one message by default.
+// clientLimit is the default maximum message size of a gRPC client.
 const clientLimit = 4 << 20
 
-// longNameSchema is a schema with the longest names that there can be.
+// longNameSchema returns a schema whose names have the maximum length.
 func longNameSchema(t *testing.T) *graph.Schema {
 	t.Helper()
 	name := func(c string) string { return strings.Repeat(c, 63) }
@@ -34,10 +34,8 @@ edges:
 	return s
 }
 
-// CASES 36: the largest pages that there can be pass a default client, whatever
-// their edges are made of.
 func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
-	many := map[string]string{} // as many pairs as fit: the worst ratio on the wire
+	many := map[string]string{} // Many small pairs have the highest encoding overhead.
 	for i := range 200 {
 		many[fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26)] = ""
 	}
@@ -79,10 +77,10 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 				req.PageToken = page.NextPageToken
 			}
 			if uint64(len(seen)) != c.edges {
-				t.Errorf("%d edges", len(seen))
+				t.Errorf("unexpected number of edges: %d", len(seen))
 			}
 			if largest > clientLimit {
-				t.Errorf("a page of %d bytes", largest)
+				t.Errorf("a page of %d bytes exceeds the client limit", largest)
 			}
 			t.Logf("largest page: %d bytes", largest)
 		})
@@ -111,7 +109,7 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 		worst.Errors = append(worst.Errors, &pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
 	}
 	if n := proto.Size(worst); n > clientLimit {
-		t.Errorf("a batch whose every mutation failed takes %d bytes", n)
+		t.Errorf("the response to a completely failed batch has %d bytes, which exceeds the client limit", n)
 	}
 	if _, err := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: incs}); err != nil {
 		t.Errorf("increments: %v", err)
@@ -122,7 +120,7 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	ms := make([]*pb.Mutation, 0, 2*query.MaxManyMembers)
 	for i := range uint64(query.MaxManyMembers) {
-		at := int64(1<<50 + i) // as long on the wire as times are
+		at := int64(1<<50 + i) // has the encoded length of a real timestamp
 		ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "follow", SrcId: 1, DstId: graph.MaxID - i, Time: at},
 			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: graph.MaxID - i, DstId: 7, Time: at})
 	}

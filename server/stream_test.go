@@ -27,7 +27,7 @@ func sendBatch(t *testing.T, s pb.Graph_StreamMutationsClient, sequence uint64, 
 			Op: pb.MutationOp_ADD, Type: e.Type, SrcId: e.Src.GetId(), DstId: e.Dst.GetId(), Time: e.Time,
 		})
 	}
-	if err := s.Send(req); err != nil && !errors.Is(err, io.EOF) { // it has ended, and Recv says why
+	if err := s.Send(req); err != nil && !errors.Is(err, io.EOF) { // After EOF, Recv returns the error.
 		t.Fatal(err)
 	}
 }
@@ -39,7 +39,7 @@ func TestStreamAppliesBatchesInOrder(t *testing.T) {
 	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(_ context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
 			if running.Add(1) != 1 {
-				t.Error("two batches of a stream run at once")
+				t.Error("two batches of a stream ran concurrently")
 			}
 			if before := last.Swap(ms[0].Dst); ms[0].Dst != before+1 {
 				t.Errorf("batch %d after %d", ms[0].Dst, before)
@@ -65,7 +65,7 @@ func TestStreamAppliesBatchesInOrder(t *testing.T) {
 	for i := range uint64(n) {
 		resp, err := stream.Recv()
 		if err != nil || resp.Sequence != 100+i || resp.Outcomes[0] != pb.Outcome_CHANGED {
-			t.Fatalf("answer %d: %v, %v", i, resp, err)
+			t.Fatalf("response %d: %v, %v", i, resp, err)
 		}
 	}
 	if _, err := stream.Recv(); err != io.EOF {
@@ -74,8 +74,8 @@ func TestStreamAppliesBatchesInOrder(t *testing.T) {
 	wg.Wait()
 }
 
-// A client that does not stop sending is held back by flow control: the server
-// has one batch in work, one read and what fits the window.
+// Flow control blocks a fast client. The server holds the current batch, the next one, and the
+// contents of the flow control window.
 func TestStreamAppliesBackpressure(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release, started := make(chan struct{}), make(chan struct{}, 1000)
@@ -106,7 +106,7 @@ func TestStreamAppliesBackpressure(t *testing.T) {
 	<-started
 	time.Sleep(200 * time.Millisecond)
 	if got := sent.Load(); got >= n/2 {
-		t.Errorf("%d batches were taken while the first was in work", got)
+		t.Errorf("the client sent %d batches while the first was blocked", got)
 	}
 	close(release)
 	for range n {
@@ -132,14 +132,14 @@ func TestRejectedBatchEndsStream(t *testing.T) {
 	_, err = stream.Recv()
 	info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "mutations[1].dst_id")
 	if info.Metadata["sequence"] != "2" {
-		t.Errorf("metadata %v", info.Metadata)
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	if len(r.fake.edges) != 1 {
-		t.Errorf("%d edges: what follows a refused batch must not overtake it", len(r.fake.edges))
+		t.Errorf("got %d edges, want 1: batches after a rejected one must not be applied", len(r.fake.edges))
 	}
 }
 
-// CASES 37: idle streams, long ones and writes in flight, then a stop.
+// The server stops while it has idle streams, long-running streams and writes in flight.
 func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release, entered := make(chan struct{}), make(chan struct{}, 100)
@@ -168,7 +168,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	sendBatch(t, busy, 1, like(1, 1))
-	sendBatch(t, busy, 2, like(1, 2)) // read ahead, not begun
+	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
 	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -233,10 +233,10 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		t.Errorf("stop: %v", err)
 	}
 	if elapsed := time.Since(start); elapsed > promptLimit {
-		t.Errorf("took %v", elapsed)
+		t.Errorf("Stop took too long: %v", elapsed)
 	}
 	if _, err := r.graph.HasEdge(ctx, hasRequest); status.Code(err) != codes.Unavailable {
-		t.Errorf("after the stop: %v", err)
+		t.Errorf("call after Stop: got %v, want Unavailable", err)
 	}
 }
 
@@ -255,7 +255,7 @@ func TestStopTimeoutCancelsCalls(t *testing.T) {
 	short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(short); err == nil {
-		t.Error("a stop with an unanswered call says nothing")
+		t.Error("Stop returned nil although it canceled a call")
 	}
 	wg.Wait()
 }

@@ -12,14 +12,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// invalidRequest is a request that is refused, and the field that is named.
+// invalidRequest holds the error of a rejected request and the field that it must report.
 type invalidRequest struct {
 	name  string
 	err   error
 	field string
 }
 
-// sendInvalidRequests sends every kind of wrong request.
 func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 	ctx := testCtx(t)
 	edge := func(change func(*pb.Edge)) error {
@@ -101,7 +100,7 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: 1, DstId: 2, Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
 		{"no dst_ids", has([]uint64{1}, nil), "dst_ids"},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
-		{"neither one nor pairs", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
+		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
 		{"many dst_ids", has([]uint64{1}, make([]uint64, graph.MaxBatch+1)), "dst_ids"},
 		{"dst_ids, id 0", has([]uint64{1}, []uint64{1, 0}), "dst_ids[1]"},
 		{"page_size -1", list(func(r *pb.ListEdgesRequest) { r.PageSize = -1 }), "page_size"},
@@ -109,16 +108,16 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"page_token", list(func(r *pb.ListEdgesRequest) { r.PageToken = "\x01\x02" }), "page_token"},
 		{"order", list(func(r *pb.ListEdgesRequest) { r.Order = -3 }), "order"},
 		{"direction", list(func(r *pb.ListEdgesRequest) { r.Direction = 5 }), "direction"},
-		{"a note likes nothing", list(func(r *pb.ListEdgesRequest) { r.Vertex = note(1) }), "vertex.type"},
-		{"nobody likes a user", list(func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN }), "vertex.type"},
+		{"outgoing likes of a note", list(func(r *pb.ListEdgesRequest) { r.Vertex = note(1) }), "vertex.type"},
+		{"incoming likes of a user", list(func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN }), "vertex.type"},
 		{"no vertex", list(func(r *pb.ListEdgesRequest) { r.Vertex = nil }), "vertex.type"},
 		{"no vertices", counts(nil, &pb.ListKind{Type: "like"}), "vertices"},
 		{"no lists", counts([]*pb.Vertex{user(1)}), "lists"},
 		{"too many counts", counts(make([]*pb.Vertex, 5001), &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices"},
 		{"unknown list", counts([]*pb.Vertex{user(1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "x"}), "lists[1].type"},
 		{"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}), "vertices[1].type"},
-		{"vertices twice", countsOf(&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, VertexType: "user", VertexIds: []uint64{1}}), "vertices"},
-		{"ids of no type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []uint64{1}}), "vertex_type"},
+		{"both vertices and vertex_ids", countsOf(&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, VertexType: "user", VertexIds: []uint64{1}}), "vertices"},
+		{"ids without a type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []uint64{1}}), "vertex_type"},
 		{"a type without ids", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user"}), "vertex_ids"},
 		{"ids of another type", countsOf(&pb.CountEdgesBatchRequest{VertexType: "note", VertexIds: []uint64{1}}), "vertex_type"},
 		{"an id of 0", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []uint64{1, 0}}), "vertex_ids[1]"},
@@ -148,18 +147,18 @@ func TestInvalidRequestsReportField(t *testing.T) {
 				t.Run(c.name, func(t *testing.T) {
 					info := wantError(t, c.err, codes.InvalidArgument, "INVALID_FIELD", c.field)
 					if info.Metadata["limit"] == "" || info.Metadata["retryable"] != "false" {
-						t.Errorf("metadata %v", info.Metadata)
+						t.Errorf("unexpected error metadata: %v", info.Metadata)
 					}
 				})
 			}
 			report, err := b.Check(testCtx(t), func(store.CheckProgress) {})
 			if err != nil || (name == "graph" && report.Edges+report.Counters != 0) {
-				t.Errorf("something was changed: %+v, %v", report, err)
+				t.Errorf("invalid requests changed data: %+v, %v", report, err)
 			}
 		})
 	}
 	if len(f.edges) != 0 || len(f.counters) != 0 {
-		t.Errorf("something was changed: %v, %v", f.edges, f.counters)
+		t.Errorf("invalid requests changed data: %v, %v", f.edges, f.counters)
 	}
 }
 
@@ -182,7 +181,7 @@ func TestDerivedMetricWritesReportField(t *testing.T) {
 				t.Run(c.name, func(t *testing.T) {
 					wantError(t, c.err, codes.FailedPrecondition, "DERIVED_METRIC", c.field)
 					if !strings.Contains(c.err.Error(), c.field+": likes_received: ") {
-						t.Errorf("the message is %v", c.err)
+						t.Errorf("got %v, want the field and metric in the message", c.err)
 					}
 				})
 			}

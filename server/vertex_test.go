@@ -10,7 +10,6 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Vertices are hidden, restored and deleted over the wire; the states are told.
 func TestVertexJobs(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	addSocialGraph(t, r)

@@ -11,22 +11,20 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Level says what the free space permits.
+// Level classifies the free space relative to the reserve.
 type Level int32
 
-// The levels.
+// The levels, from best to worst.
 const (
-	OK        Level = iota // everything
-	Low                    // deletes only: they are how people make room
-	Exhausted              // nothing
+	OK        Level = iota // All writes are accepted.
+	Low                    // Only deletes are accepted, because they free space.
+	Exhausted              // All writes are rejected.
 )
 
-// Monitor watches the free space under a directory. Its Admit goes into
-// graph.Config: writes are refused before the log, where nothing has changed yet,
-// since an engine that meets a full disk can only end the process.
+// Monitor polls the free space of a file system and decides whether to accept writes.
 type Monitor struct {
 	reserve uint64
-	free    func() (uint64, error) // bytes left on the file system
+	free    func() (uint64, error) // returns the available bytes
 	log     *slog.Logger
 
 	level    atomic.Int32
@@ -37,20 +35,19 @@ type Monitor struct {
 	watcher sync.WaitGroup
 }
 
-// pollInterval is the time between two looks. What can be written between them
-// must fit into half the reserve.
+// pollInterval must be short enough that the writes between two polls fit in half the reserve.
 const pollInterval = time.Second
 
 // A disk returns to a better level only with reserve/hysteresisDivisor bytes to spare.
 const hysteresisDivisor = 16
 
-// NewMonitor watches the file system of path until Close. A reserve of 0 admits
-// everything.
+// NewMonitor monitors the file system of path until Close. reserve is in bytes. If it is 0, all
+// writes are accepted.
 func NewMonitor(path string, reserve uint64, log *slog.Logger) *Monitor {
 	return NewMonitorFunc(func() (uint64, error) { return freeBytes(path) }, reserve, log)
 }
 
-// NewMonitorFunc is NewMonitor with a function that returns the free bytes.
+// NewMonitorFunc is like NewMonitor, but gets the available bytes from free.
 func NewMonitorFunc(free func() (uint64, error), reserve uint64, log *slog.Logger) *Monitor {
 	return newMonitor(free, reserve, pollInterval, log)
 }
@@ -76,17 +73,16 @@ func newMonitor(free func() (uint64, error), reserve uint64, interval time.Durat
 func freeBytes(path string) (uint64, error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(path, &st); err != nil {
-		return 0, fmt.Errorf("free space: %w", err)
+		return 0, fmt.Errorf("read free disk space: %w", err)
 	}
 	return uint64(st.Bavail) * uint64(st.Bsize), nil
 }
 
-// poll measures and sets the level. A file system that does not answer leaves
-// it as it is.
+// poll updates the level. It keeps the previous level if the free space cannot be read.
 func (m *Monitor) poll() {
 	free, err := m.free()
 	if err != nil {
-		m.log.Warn("disk: cannot read the free space", "error", err)
+		m.log.Warn("cannot read free disk space", "error", err)
 		return
 	}
 	m.lastFree.Store(free)
@@ -101,15 +97,14 @@ func (m *Monitor) poll() {
 	}
 	m.level.Store(int32(after))
 	if after > before {
-		m.log.Error("disk: space is below the reserve, writes are refused", "free_bytes", free, "reserve_bytes", m.reserve,
+		m.log.Error("free disk space is below the reserve; rejecting writes", "free_bytes", free, "reserve_bytes", m.reserve,
 			"deletes_refused", after == Exhausted)
 	} else {
-		m.log.Info("disk: space is back", "free_bytes", free, "reserve_bytes", m.reserve, "writes_refused", after != OK)
+		m.log.Info("free disk space has increased", "free_bytes", free, "reserve_bytes", m.reserve, "writes_refused", after != OK)
 	}
 }
 
-// nextLevel asks for a sixteenth more than the reserve to leave a level, so that
-// it does not flap.
+// nextLevel applies hysteresis, so that the level does not flap around a threshold.
 func nextLevel(free, reserve uint64, before Level) Level {
 	isBelow := func(level Level, bytes uint64) bool {
 		if before >= level {
@@ -128,7 +123,7 @@ func nextLevel(free, reserve uint64, before Level) Level {
 	return OK
 }
 
-// Admit is nil where a write (or a delete) may go on, else graph.ErrDiskFull.
+// Admit returns an error that wraps graph.ErrDiskFull if a write must be rejected.
 func (m *Monitor) Admit(isDelete bool) error {
 	level := Level(m.level.Load())
 	if level == OK || (level == Low && isDelete) {
@@ -160,12 +155,12 @@ func (m *Monitor) Shortfall() uint64 {
 // Reserve returns the free space in bytes below which writes are rejected.
 func (m *Monitor) Reserve() uint64 { return m.reserve }
 
-// State is the free space as last seen, and what it permits.
+// State returns the free bytes and the level at the last poll.
 func (m *Monitor) State() (free uint64, level Level) {
 	return m.lastFree.Load(), Level(m.level.Load())
 }
 
-// Close ends the watch. It is called once.
+// Close stops polling. It must be called only once.
 func (m *Monitor) Close() {
 	close(m.stop)
 	m.watcher.Wait()

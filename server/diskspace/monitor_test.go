@@ -21,7 +21,7 @@ func TestDiskLevels(t *testing.T) {
 		{1599, OK, Low},
 		{800, OK, Low},
 		{799, OK, Exhausted},
-		{1650, Low, Low}, // it takes a sixteenth more to go back
+		{1650, Low, Low}, // Recovery needs an extra sixteenth of the reserve.
 		{1700, Low, OK},
 		{850, Exhausted, Exhausted},
 		{900, Exhausted, Low},
@@ -30,11 +30,11 @@ func TestDiskLevels(t *testing.T) {
 	}
 	for _, c := range cases {
 		if got := nextLevel(c.free, reserve, c.before); got != c.want {
-			t.Errorf("%d bytes free, at level %d: %d, want %d", c.free, c.before, got, c.want)
+			t.Errorf("nextLevel(free=%d, before=%d) = %d, want %d", c.free, c.before, got, c.want)
 		}
 	}
 	if got := nextLevel(0, 0, OK); got != OK {
-		t.Errorf("no reserve: %d", got)
+		t.Errorf("level without a reserve = %d, want OK", got)
 	}
 }
 
@@ -52,28 +52,28 @@ func TestMonitorRejectsWritesUntilSpaceIsFreed(t *testing.T) {
 	rejects := func(isDelete bool) bool {
 		err := g.Admit(isDelete)
 		if err != nil && !errors.Is(err, graph.ErrDiskFull) {
-			t.Fatalf("error %v", err)
+			t.Fatalf("unexpected error: %v", err)
 		}
 		return err != nil
 	}
 	if rejects(false) || rejects(true) {
-		t.Fatal("refused with room")
+		t.Fatal("a write was rejected despite enough free space")
 	}
 	free.Store(999)
-	waitFor(t, "writes to be refused", func() bool { return rejects(false) })
+	waitFor(t, "writes to be rejected", func() bool { return rejects(false) })
 	if rejects(true) {
-		t.Error("a delete is refused above half the reserve")
+		t.Error("a delete was rejected with more than half the reserve free")
 	}
 	free.Store(499)
-	waitFor(t, "deletes to be refused", func() bool { return rejects(true) })
+	waitFor(t, "deletes to be rejected", func() bool { return rejects(true) })
 	broken.Store(true)
 	time.Sleep(10 * time.Millisecond)
 	if !rejects(true) {
-		t.Error("a file system that does not answer counts as room")
+		t.Error("a delete was accepted after reading the free space failed")
 	}
 	broken.Store(false)
 	free.Store(10_000)
-	waitFor(t, "writes to go on", func() bool { return !rejects(false) })
+	waitFor(t, "writes to be accepted again", func() bool { return !rejects(false) })
 }
 
 func TestFreeBytesReadsTheFileSystem(t *testing.T) {
@@ -81,7 +81,7 @@ func TestFreeBytesReadsTheFileSystem(t *testing.T) {
 		t.Errorf("%d, %v", free, err)
 	}
 	if _, err := freeBytes("/does/not/exist"); err == nil {
-		t.Error("no error for a path that is not there")
+		t.Error("freeBytes succeeded for a nonexistent path")
 	}
 }
 

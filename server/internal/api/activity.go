@@ -15,15 +15,15 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// activityService is liana.v1.Activity of all nodes: what each tells of itself, put together.
+// activityService implements liana.v1.Activity by merging the responses of all nodes.
 type activityService struct {
 	pb.UnimplementedActivityServer
 	peers func() map[string]pb.ActivityClient // may be nil
 	local *localActivity
 }
 
-// gather takes this node's answer first, then those of the others. An error is this node's: most
-// are mistakes in the request, which the others would find too.
+// gather merges the local response, then those of the other nodes. It stops at a local error, which
+// usually means that the request is invalid.
 func gather[Req, R any](ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
 	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),
 ) (unreachable []string, err error) {
@@ -75,7 +75,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		edgeType   string
 		direction  pb.Direction
 	}
-	longest := map[key]*pb.LongList{} // replicas know the same ones
+	longest := map[key]*pb.LongList{} // Several replicas report the same list.
 	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest, func(r *pb.ListLongestResponse) {
 		for _, l := range r.GetLists() {
 			k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
@@ -99,7 +99,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	return out, nil
 }
 
-// GetListShape is answered by any node with a replica of the list.
+// GetListShape falls back to the other nodes if this node has no replica of the list.
 func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
 	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {

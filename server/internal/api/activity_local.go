@@ -14,15 +14,14 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// listInspector tells what the replicas of this node are busy with.
 type listInspector interface {
-	// LongestLists are the n longest that were opened since the start.
+	// LongestLists returns the n longest lists accessed since the node started.
 	LongestLists(n int) []graph.ListCount
-	// ListShape tells how a list lies in pages; shard.ErrNotLeader: it is not on this node.
+	// ListShape returns the page layout of a list, or kv.ErrNotLeader if this node has no replica.
 	ListShape(ctx context.Context, l graph.ListKey) (edgelist.Shape, error)
 }
 
-// The times that can be asked for, in minutes.
+// Defaults and limits of request fields.
 const (
 	defaultMinutes     = 15
 	maxMinutes         = 60
@@ -31,7 +30,7 @@ const (
 	maxLongest         = 100
 )
 
-// localActivity is liana.v1.Activity of this node alone, as other nodes ask for it.
+// localActivity implements liana.v1.Activity for this node only.
 type localActivity struct {
 	pb.UnimplementedActivityServer
 	// deps is atomic because requests from peers bypass the interceptor and may precede Attach.
@@ -52,7 +51,6 @@ func (o *localActivity) attached() (*activityDeps, error) {
 	return nil, rpcerr.ErrNotReady
 }
 
-// decodeMinutes is the time that a request asks for.
 func decodeMinutes(requested uint32, defaultValue, limit int) (int, error) {
 	switch {
 	case requested == 0:
@@ -102,7 +100,7 @@ func (o *localActivity) ListLongest(_ context.Context, req *pb.ListLongestReques
 	for _, l := range a.lists.LongestLists(n) {
 		def, ok := s.EdgeTypeByID(l.List.Type)
 		if !ok {
-			continue // of a schema that this node has not heard of yet
+			continue // This node has not received the new schema yet.
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
 			Vertex: &pb.Vertex{Type: s.VertexTypeName(l.List.Vertex.Type), Id: l.List.Vertex.ID},

@@ -18,11 +18,11 @@ import (
 
 type replicaInspector interface {
 	Status() []store.ShardStatus
-	// Check proves the stored data; progress is called from one goroutine.
+	// Check verifies the data on this node. It calls progress from one goroutine.
 	Check(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
 }
 
-// adminService is liana.v1.Admin.
+// adminService implements liana.v1.Admin.
 type adminService struct {
 	pb.UnimplementedAdminServer
 	schema  schemaFunc
@@ -30,11 +30,11 @@ type adminService struct {
 	node    Node
 	cluster backend.Cluster // may be nil
 	backup  backend.Backup  // may be nil
-	// scans bounds the checks and exports that run at once: each reads all data.
+	// scans is a semaphore for checks and exports, each of which reads all data.
 	scans chan struct{}
 }
 
-// maxScans lets an export run beside a check, and no more.
+// maxScans allows an export to run concurrently with a check.
 const maxScans = 2
 
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
@@ -95,7 +95,7 @@ func (s *adminService) startScan() (end func(), err error) {
 	}
 }
 
-// maxFindings bounds the findings that a Check tells.
+// maxFindings limits the findings in a CheckResponse.
 const maxFindings = 1000
 
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {

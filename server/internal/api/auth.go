@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// authService is liana.v1.Auth.
+// authService implements liana.v1.Auth.
 type authService struct {
 	pb.UnimplementedAuthServer
 	schema  schemaFunc
@@ -44,10 +44,10 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	}
 	err = s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
-			return nil, invalidField("id", "an unused id", "key %s already exists", key.ID)
+			return nil, invalidField("id", "an unused ID", "key %s already exists", key.ID)
 		}
 		if len(keys) == 0 && role != auth.Admin {
-			return nil, invalidField("role", "admin for the first key", "%v: from the first key on every call needs one, and only an admin can make others", role)
+			return nil, invalidField("role", "admin for the first key", "a first key with role %v would lock you out, because only an admin can create more keys", role)
 		}
 		keys = append(slices.Clone(keys), key)
 		if _, err := auth.Encode(keys); err != nil {
@@ -86,10 +86,10 @@ func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (
 	return &pb.RevokeKeyResponse{}, s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
 		if len(rest) == len(keys) {
-			return nil, invalidField("id", "the id of a key, as ListKeys tells it", "%.64q is none", auth.Redact(req.GetId()))
+			return nil, invalidField("id", "an ID returned by ListKeys", "key %.64q does not exist", auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
-			return nil, invalidField("id", "not the last key with the role admin", "%s: nobody could make or revoke keys any more; make another first", req.GetId())
+			return nil, invalidField("id", "any key except the last admin key", "%s is the last admin key; create another before revoking it", req.GetId())
 		}
 		return rest, nil
 	})

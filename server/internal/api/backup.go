@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// backupService is liana.v1.Backup.
+// backupService implements liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
 	backup backend.Backup // may be nil

@@ -7,21 +7,20 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// cacheService is liana.v1.Cache.
+// cacheService implements liana.v1.Cache.
 type cacheService struct {
 	pb.UnimplementedCacheServer
 	schema schemaFunc
 	cache  backend.Cache // may be nil
 }
 
-// The numbers of keys that can be asked for.
+// Defaults and limits of request fields.
 const (
 	defaultHotKeys  = 20
 	defaultWarmKeys = 1000
 	maxHotKeys      = 4096
 )
 
-// decodeKeyCount is the number of keys that a request asks for.
 func decodeKeyCount(field string, requested uint32, defaultValue int) (int, error) {
 	switch {
 	case requested == 0:

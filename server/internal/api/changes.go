@@ -17,20 +17,20 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// changeWatcher tells changes.
 type changeWatcher interface {
-	// Watch calls tell from one goroutine until ctx ends, or tell fails.
+	// Watch calls emit from one goroutine until ctx is done or emit fails.
 	Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error
 }
 
-// changeService is liana.v1.Changes.
+// changeService implements liana.v1.Changes.
 type changeService struct {
 	pb.UnimplementedChangesServer
 	schema  schemaFunc
 	backend changeWatcher
 }
 
-// Bounds of one message of a watch. A change is far smaller than what is left to 4 MiB.
+// Limits of one WatchResponse. The last change may exceed the byte limit, but the message stays far
+// below 4 MiB.
 const (
 	watchMessageBytes   = 1 << 20
 	watchMessageChanges = 10_000
@@ -52,7 +52,7 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 		token = w.Token
 		return nil
 	})
-	// Why the stream ends says more than what that did to a call.
+	// The cause of a cancellation is more informative than the resulting error.
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}
@@ -62,7 +62,7 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	return rpcerr.WithMetadata(err, watchErrorMetadata(err, token)...)
 }
 
-// watchErrorMetadata are what a client needs to know of the end of a watch.
+// watchErrorMetadata returns the key-value pairs that a client needs to resume a failed watch.
 func watchErrorMetadata(err error, token string) (pairs []string) {
 	if token != "" {
 		pairs = append(pairs, "resume_token", token)
@@ -74,7 +74,6 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	return pairs
 }
 
-// decodeWatch is a request as the domain's query.
 func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
@@ -85,7 +84,7 @@ func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	case pb.WatchStart_OLDEST:
 		q.Start = watch.StartOldest
 	default:
-		return q, invalidField("start", "NOW, OLDEST", "unknown number %d", req.GetStart())
+		return q, invalidField("start", "NOW, OLDEST", "unknown enum value %d", req.GetStart())
 	}
 	var err error
 	q.Filter, err = n.decodeChangeFilter(req)
@@ -95,7 +94,7 @@ func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
-			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown number %d", k)
+			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown enum value %d", k)
 		}
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
@@ -126,10 +125,11 @@ func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, e
 	return f, nil
 }
 
-// encodedChange is a change as all watches send it: the bytes that it takes of a WatchResponse.
+// encodedChange is the wire encoding of one element of WatchResponse.changes, including its tag.
+// All watchers share it.
 type encodedChange []byte
 
-// changesField is the number of WatchResponse.changes.
+// changesField is the field number of WatchResponse.changes.
 const changesField = 1
 
 func (n schemaCodec) marshalChange(c *graph.Change) (any, error) {
@@ -143,9 +143,9 @@ func (n schemaCodec) marshalChange(c *graph.Change) (any, error) {
 	return encodedChange(b), err
 }
 
-// sendChanges sends a part of a watch in as many messages as it takes. The token comes with
-// the last. Changes go into a message as fields that it does not know, which are sent as they
-// are: so each is encoded once, however many watch.
+// sendChanges sends a batch of changes in one or more messages, with the resume token in the last.
+// It stores the encoded changes as unknown fields, which protobuf copies verbatim. Each change is
+// therefore encoded once, regardless of the number of watchers.
 func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
 	for {
 		size, n := 0, 0
@@ -194,8 +194,8 @@ func (n schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 
 func (n schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
 	if c.Key != "" {
-		// The Redis-protocol port takes keys that are no text, and a message with one cannot be
-		// sent: it would end every watch that comes to it.
+		// Redis clients can create keys that are not valid UTF-8. Protobuf cannot encode such a
+		// string, which would fail every watch that reaches the change.
 		return &pb.CounterRef{Key: strings.ToValidUTF8(c.Key, "\uFFFD")}
 	}
 	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: n.VertexTypeName(c.Vertex.Type), Id: c.Vertex.ID}}

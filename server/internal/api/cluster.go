@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// clusterService is liana.v1.Cluster.
+// clusterService implements liana.v1.Cluster.
 type clusterService struct {
 	pb.UnimplementedClusterServer
 	cluster    backend.Cluster // may be nil
@@ -28,10 +28,9 @@ func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest
 	return overview, nil
 }
 
-// updateNode makes a change that concerns one node.
 func (s *clusterService) updateNode(ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error) error {
 	if node == "" {
-		return invalidField("node", "the id of a node of the cluster", "is empty")
+		return invalidField("node", "the ID of a cluster node", "is empty")
 	}
 	if s.cluster == nil {
 		return backend.ErrNoCluster
@@ -57,7 +56,7 @@ func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.Serve
 	}
 	if at := req.GetAt(); at >= graph.NumSlots {
 		return &graph.InvalidError{
-			Field: "at", Limit: fmt.Sprintf("1 to %d, or 0 for the middle", graph.NumSlots-1), Msg: fmt.Sprint(at),
+			Field: "at", Limit: fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), Msg: fmt.Sprint(at),
 		}
 	}
 	return s.cluster.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)

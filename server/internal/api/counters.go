@@ -11,16 +11,15 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// counterStore reads and writes counters.
 type counterStore interface {
 	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error)
-	// GetCounters answers refs one by one, in their order.
+	// GetCounters returns one value per element of refs.
 	GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
 	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error)
 	DeleteCounter(ctx context.Context, ref graph.CounterRef) (changed bool, token string, err error)
 }
 
-// counterService is liana.v1.Counters.
+// counterService implements liana.v1.Counters.
 type counterService struct {
 	pb.UnimplementedCountersServer
 	schema  schemaFunc
@@ -28,7 +27,7 @@ type counterService struct {
 	log     *slog.Logger
 }
 
-// Where the fields of the domain's arguments lie in a request for one counter.
+// Field mappings for requests with a single counter.
 var (
 	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
 	counterFields   = fieldMap{"token", "consistency.token", "counters[0]", "counter"}
@@ -61,7 +60,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	for i, p := range req.GetIncrements() {
 		var err error
 		if incs[i], err = decodeIncrement(n, "increment", p); err != nil {
-			_, err = decodeIncrement(n, elementPath("increments", i), p) // again, to name the field
+			_, err = decodeIncrement(n, elementPath("increments", i), p) // Build the path only on failure.
 			return nil, err
 		}
 	}
@@ -104,7 +103,7 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	if len(refs) == 0 { // all metrics of a type that has none
+	if len(refs) == 0 { // The vertex type has no metrics.
 		return &pb.GetCounterResponse{}, nil
 	}
 	values, token, err := s.backend.GetCounters(ctx, opts, refs)
@@ -114,8 +113,8 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	return &pb.GetCounterResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
-// decodeGet names the counters that a Get asks for: a key, or the given metrics
-// of a vertex, or all of them.
+// decodeGet returns the requested counters, both by name and by ID. If the request names a vertex
+// but no metric, it returns all metrics of the vertex.
 func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
@@ -124,7 +123,7 @@ func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []gr
 	}
 	if ref.GetKey() != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, nil, invalidField("metrics", "with a vertex", "a key has no metrics")
+			return nil, nil, invalidField("metrics", "only with counter.vertex", "cannot be used without a vertex")
 		}
 		r, err := n.decodeCounter("counter", ref)
 		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
@@ -157,8 +156,8 @@ func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []gr
 	return requested, refs, nil
 }
 
-// maxKeyBytes bounds the keys of a BatchGet together: the answer repeats them and
-// must pass a client with gRPC's default limit of 4 MiB.
+// maxKeyBytes limits the total size of the keys in a BatchGet, because the response repeats them
+// and must stay below 4 MiB.
 const maxKeyBytes = 3 << 20
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
@@ -189,7 +188,6 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 	return &pb.BatchGetCountersResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
-// encodeCounters answers under the names that were asked for.
 func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*pb.Counter {
 	out := make([]*pb.Counter, len(values))
 	for i, v := range values {

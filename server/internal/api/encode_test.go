@@ -13,10 +13,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// clientLimit is what a gRPC client takes in one message by default.
+// clientLimit is the default maximum message size of a gRPC client.
 const clientLimit = 4 << 20
 
-// longNameSchema is a schema with the longest names that there can be.
+// longNameSchema returns a schema whose names have the maximum length.
 func longNameSchema(t *testing.T) *graph.Schema {
 	t.Helper()
 	name := func(c string) string { return strings.Repeat(c, 63) }
@@ -54,11 +54,11 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 	}
 	emit := proto.Size(&pb.ListEdgesResponse{Edges: edges})
 	if over := long.edgeOverhead(longDef); over < emit {
-		t.Errorf("an edge takes %d bytes on the wire, counted with %d", emit, over)
+		t.Errorf("an encoded edge takes %d bytes, want at most the estimate of %d", emit, over)
 	}
 }
 
-// A key that is no text, as the Redis-protocol port takes it, must not end every watch.
+// Redis clients can create keys that are not valid UTF-8. Such keys must not break watches.
 func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 	for _, key := range []string{"\xff\x00", "plain", "\u00e9"} {
 		ref := schemaCodec{graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})

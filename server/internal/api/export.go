@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// exportMessageRows bounds the edges or counters of one message of an export: with the longest
-// names and the largest properties it stays under 4 MiB.
+// exportMessageRows keeps an export message below 4 MiB even with the longest names and the largest
+// properties.
 const exportMessageRows = 1000
 
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
@@ -40,8 +40,8 @@ func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.S
 	})
 }
 
-// export calls do with each part, and the names of that moment: what is exported may be younger
-// than the call.
+// export calls visit with each part. It reads the schema again for each part, because the snapshot
+// may contain types that were added after the call started.
 func (s *adminService) export(stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.Exported, float64) error) error {
 	if s.backup == nil {
 		return backend.ErrNoCluster
@@ -56,8 +56,8 @@ func (s *adminService) export(stream grpc.ServerStream, q store.ExportQuery, vis
 	})
 }
 
-// sendInChunks sends rows in messages that are not too long; where there are none, one without any,
-// which tells how far the export is.
+// sendInChunks sends rows in messages of limited size. If there are no rows, it sends one empty
+// message to report progress.
 func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), send func([]Wire) error) error {
 	for first := true; first || len(rows) > 0; first = false {
 		out := make([]Wire, min(len(rows), exportMessageRows))

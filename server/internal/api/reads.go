@@ -9,22 +9,19 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// edgeReader reads edges. Each answer comes with a token.
 type edgeReader interface {
-	// HasEdges fills exists, one for each of dsts. srcs holds one source for all, or
-	// one for each.
+	// HasEdges sets exists[i] for dsts[i]. srcs holds a single source, or one per destination.
 	HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
-	// GetEdge fails with graph.ErrNoEdge where there is none.
+	// GetEdge returns graph.ErrNoEdge if the edge does not exist.
 	GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
-	// CountEdges fills counts, one for each of lists.
+	// CountEdges sets counts[i] for lists[i].
 	CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 }
 
-// Where the fields of the domain's arguments lie in a request.
+// Field mappings for read requests.
 var (
-	readFields = fieldMap{"token", "consistency.token"}
-	// edgeReadFields is for a request for one edge.
+	readFields     = fieldMap{"token", "consistency.token"}
 	edgeReadFields = fieldMap{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
 )
 
@@ -59,7 +56,7 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 		return nil, batchSizeError("dst_ids", len(dsts))
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return nil, invalidField("src_ids", "1, or as many as dst_ids", "%d ids", len(srcs))
+		return nil, invalidField("src_ids", "one ID, or as many as dst_ids", "has %d IDs", len(srcs))
 	}
 	exists := make([]bool, len(dsts))
 	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
@@ -143,7 +140,7 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	var lists []graph.ListKey
 	switch byID := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
 	case byID && len(req.GetVertices()) > 0:
-		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids", "there are both")
+		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids", "cannot be combined with vertex_type or vertex_ids")
 	case byID:
 		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), req.GetVertexIds(), req.GetLists())
 	default:
@@ -160,7 +157,7 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
-// decodeLists is vertices x kinds, by vertex.
+// decodeLists returns the key of each list kind for each vertex, grouped by vertex.
 func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
 	defs, dirs, err := decodeKinds(n, "vertices", len(vertices), kinds)
 	if err != nil {
@@ -170,7 +167,7 @@ func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]
 	for i, pv := range vertices {
 		v, err := n.decodeVertex("vertex", pv)
 		if err == nil {
-			err = checkID("vertex.id", v.ID) // the domain does not say which vertex it was
+			err = checkID("vertex.id", v.ID) // The backend's error would not identify the vertex.
 		}
 		if err != nil {
 			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
@@ -186,7 +183,7 @@ func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]
 	return lists, nil
 }
 
-// decodeKinds are the kinds of the lists that are asked for of so many vertices.
+// decodeKinds resolves the list kinds and checks the size of the batch.
 func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
 		return nil, nil, batchSizeError("lists", len(kinds))
@@ -209,7 +206,7 @@ func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind
 	return defs, dirs, nil
 }
 
-// decodeListsByID is decodeLists for vertices of one type.
+// decodeListsByID is like decodeLists for vertices of a single type.
 func decodeListsByID(n schemaCodec, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
 	defs, dirs, err := decodeKinds(n, "vertex_ids", len(ids), kinds)
 	if err != nil {
@@ -225,7 +222,7 @@ func decodeListsByID(n schemaCodec, vertexType string, ids []uint64, kinds []*pb
 	}
 	lists := make([]graph.ListKey, 0, len(ids)*len(kinds))
 	for i, id := range ids {
-		if checkID("", id) != nil { // a path is made only where it is told
+		if checkID("", id) != nil { // Build the path only on failure.
 			return nil, checkID(elementPath("vertex_ids", i), id)
 		}
 		for _, l := range templates {
@@ -268,13 +265,13 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, nil
 }
 
-// A page must pass a client with gRPC's default limit of 4 MiB. Properties take
-// at most three times their stored size on the wire (each pair gets an entry
-// and two fields around it), so 3 MiB are left to them.
+// maxPageOverhead is the part of a 4 MiB message that remains for everything except properties. On
+// the wire, properties take at most three times their stored size, because each pair becomes a map
+// entry with two fields.
 const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 
-// pageSize is the number of edges to ask for: fewer than the client wants where
-// long names would make the page too large.
+// pageSize validates the requested page size and reduces it if long type names would make the
+// response too large.
 func pageSize(requested int32, overhead int) (int, error) {
 	if requested == 0 {
 		requested = graph.DefaultPageSize
@@ -285,15 +282,15 @@ func pageSize(requested int32, overhead int) (int, error) {
 	return min(int(requested), maxPageOverhead/overhead), nil
 }
 
-// edgeOverhead is the most bytes that an edge without properties takes on the wire.
+// edgeOverhead returns the maximum encoded size of an edge without properties.
 func (n schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
-	// An edge has its own tag and length, those of five strings and messages (two
-	// bytes each: all are under 128), three numbers of at most 1+10.
+	// The edge's tag and length take 4 bytes. Five strings and messages shorter than 128 bytes need
+	// 2 bytes of framing each. Three integers take at most 11 bytes each.
 	return 4 + 5*2 + 3*11 + len(def.Name) + len(n.VertexTypeName(def.From)) + len(n.VertexTypeName(def.To))
 }
 
-// encodePage makes the messages of a page of owner's list. They share what all
-// of them have.
+// encodePage converts a page of owner's list. To save allocations, the edges share the owner
+// message and their backing arrays.
 func (n schemaCodec) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
 	peerType := n.VertexTypeName(def.To)
 	if dir == graph.In {

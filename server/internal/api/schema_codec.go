@@ -15,8 +15,8 @@ type schemaFunc func() *graph.Schema
 
 func (f schemaFunc) codec() schemaCodec { return schemaCodec{f()} }
 
-// schemaCodec turns the names of requests into the schema's numbers. A name that the
-// schema does not have is an error that says which there are.
+// schemaCodec converts between API messages, which use names, and graph types, which use the
+// numeric IDs of a schema. Its field parameters are request paths for error messages.
 type schemaCodec struct {
 	*graph.Schema
 }
@@ -45,8 +45,7 @@ func (n schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, err
 	return graph.Vertex{}, unknownNameError(field+".type", v.GetType(), "vertex type", known)
 }
 
-// decodeEndpoint is the id of one end of an edge, whose type must be the one that the
-// edge's type gives it.
+// decodeEndpoint returns the ID of an edge's source or destination, which must have type want.
 func (n schemaCodec) decodeEndpoint(field string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType) (uint64, error) {
 	if t, ok := n.VertexType(v.GetType()); ok && t == want {
 		return v.GetId(), nil
@@ -58,7 +57,7 @@ func (n schemaCodec) decodeEndpoint(field string, v *pb.Vertex, def *graph.EdgeT
 	return 0, invalidField(field+".type", allowed, "%q is no end of %s here", v.GetType(), def.Name)
 }
 
-// decodeEndpoints are the ids of both ends of an edge.
+// decodeEndpoints returns the type, source ID and destination ID of an edge.
 func (n schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
 	if def, err = n.decodeEdgeType(prefix+"type", name); err != nil {
 		return nil, 0, 0, err
@@ -70,8 +69,8 @@ func (n schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (
 	return def, s, d, err
 }
 
-// listKey names an edge list. An edge type that cannot leave (or reach) vertices of
-// this type is an error, not an empty list.
+// listKey returns the key of an edge list. It rejects a list that the schema does not allow,
+// because an empty result would hide the client's mistake.
 func (n schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeDef, dir graph.Direction) (graph.ListKey, error) {
 	want, how, other, turned := def.From, "leave", def.To, "reach it: ask for direction IN"
 	if dir == graph.In {
@@ -91,12 +90,12 @@ func (n schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeDe
 func (n schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	if ref.GetKey() != "" {
 		if ref.GetVertex() != nil || ref.GetMetric() != "" {
-			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "it has both a key and a vertex")
+			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "key cannot be combined with vertex or metric")
 		}
 		return graph.CounterRef{Key: ref.GetKey()}, nil
 	}
 	if ref.GetVertex() == nil {
-		return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "it names no counter")
+		return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "needs a vertex or a key")
 	}
 	v, err := n.decodeVertex(field+".vertex", ref.GetVertex())
 	if err != nil {
@@ -106,7 +105,7 @@ func (n schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Coun
 	return graph.CounterRef{Vertex: v, Metric: m}, err
 }
 
-// decodeWritableCounter is counter for a write: derived metrics follow from edges alone.
+// decodeWritableCounter is like decodeCounter, but rejects derived metrics, which are read-only.
 func (n schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	r, err := n.decodeCounter(field, ref)
 	if err != nil || r.Key != "" {
@@ -130,7 +129,7 @@ func (n schemaCodec) decodeMetric(field string, t graph.VertexType, name string)
 	return 0, unknownNameError(field, name, n.VertexTypeName(t)+" metric", known)
 }
 
-// maxKnownNames bounds the names that an error lists.
+// maxKnownNames limits the valid names that an error suggests.
 const maxKnownNames = 8
 
 func unknownNameError(field, name, kind string, known []string) error {
@@ -144,12 +143,12 @@ func unknownNameError(field, name, kind string, known []string) error {
 	if name == "" {
 		return invalidField(field, limit, "is missing")
 	}
-	return invalidField(field, limit, "no %s %q", kind, rpcerr.Truncate(name, 64))
+	return invalidField(field, limit, "unknown %s %q", kind, rpcerr.Truncate(name, 64))
 }
 
-// fieldMap renames the fields of the domain's errors, which speak of its own
-// arguments, to those of the request: pairs of from and to. A path also renames
-// what lies below it.
+// fieldMap translates the field paths in a backend's validation errors, such as
+// mutations[0].src_id, to the paths that the client wrote, such as edge.src.id. It holds
+// alternating old and new path prefixes.
 type fieldMap []string
 
 func (p fieldMap) rename(err error) error {
@@ -166,7 +165,7 @@ func (p fieldMap) rename(err error) error {
 	return err
 }
 
-// prefixField puts the field of a mistake under a path.
+// prefixField prepends path to the field of a validation error.
 func prefixField(path string, err error) error {
 	invalidErr, ok := asInvalid(err)
 	if !ok {
@@ -182,20 +181,19 @@ func asInvalid(err error) (*graph.InvalidError, bool) {
 
 func checkID(field string, id uint64) error {
 	if id < graph.MinID || id > graph.MaxID {
-		return invalidField(field, "1 to 18446744073709551614", "id %d", id)
+		return invalidField(field, "1 to 18446744073709551614", "ID %d is out of range", id)
 	}
 	return nil
 }
 
-// batchSizeError is the mistake of an empty or too large batch.
+// batchSizeError reports an empty or oversized batch.
 func batchSizeError(field string, n int) error {
-	return invalidField(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "%d elements", n)
+	return invalidField(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "has %d elements", n)
 }
 
-// elementPath is the path of one element of a repeated field.
 func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// invalidField is a mistake in a request, found while decoding it.
+// invalidField returns a validation error. limit describes the allowed values.
 func invalidField(field, limit, format string, args ...any) error {
 	return &graph.InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
 }

@@ -8,14 +8,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// setQuerier answers questions that take many lists.
 type setQuerier interface {
 	Combine(ctx context.Context, opts graph.ReadOptions, q query.SetQuery) (query.SetPage, error)
-	// IntersectMany answers for each of q's lists, in their order.
+	// IntersectMany returns one result per element of q.Lists.
 	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error)
 }
 
-// setRequest is a request for a page of two lists combined.
+// setRequest is an Intersect, Difference or Union request.
 type setRequest interface {
 	GetA() *pb.EdgeList
 	GetB() *pb.EdgeList
@@ -25,7 +24,7 @@ type setRequest interface {
 	GetConsistency() *pb.Consistency
 }
 
-// combine answers a setRequest. kind is the type of the members.
+// combine runs a set operation. It returns a page and the vertex type of its members.
 func (s *graphService) combine(ctx context.Context, op query.SetOp, req setRequest) (page query.SetPage, memberType string, err error) {
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
@@ -43,7 +42,7 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 	return page, memberType, readFields.rename(err)
 }
 
-// decodeSetSide is an edge list as one side of a set query, and the type of its members.
+// decodeSetSide returns an operand of a set operation and the vertex type of its members.
 func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, string, error) {
 	list, def, err := decodeList(n, l)
 	if err != nil {
@@ -52,7 +51,7 @@ func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide,
 	return query.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, n.memberType(def, list.Dir), nil
 }
 
-// memberType is the type of the vertices at the other ends of lists.
+// memberType returns the type of the vertices that a list points to.
 func (n schemaCodec) memberType(def *graph.EdgeTypeDef, dir graph.Direction) string {
 	if dir == graph.In {
 		return n.VertexTypeName(def.From)

@@ -35,20 +35,18 @@ type Limiter interface {
 
 type (
 	mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.StreamMutationsResponse]
-	// receivedBatch is what one Recv returned.
+	// receivedBatch is the result of one Recv.
 	receivedBatch struct {
 		req  *pb.StreamMutationsRequest
 		err  error
-		size int64 // held
+		size int64 // bytes reserved with the Limiter
 	}
 )
 
-// StreamMutations applies batches one after the other, so that the mutations
-// of a source vertex keep their order across batches, and reads the next batch
-// meanwhile. What a client sends beyond that waits in its own flow-control
-// window. A batch that is refused as a whole ends the stream: those behind it
-// must not overtake it. The client goes on with a new stream after the last
-// sequence that was answered.
+// StreamMutations applies one batch at a time, so that the mutations of a source vertex stay in
+// order across batches. It reads one batch ahead and relies on HTTP/2 flow control for
+// backpressure. A rejected batch ends the stream, because later batches must not overtake it. The
+// client resumes on a new stream after the last acknowledged sequence number.
 func (s *graphService) StreamMutations(stream mutationStream) error {
 	next, done := make(chan receivedBatch), make(chan struct{})
 	defer close(done)
@@ -72,7 +70,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			return rpcerr.ErrStopping
 		default:
 		}
-		r := <-next // a stop ends Recv
+		r := <-next // Shutdown interrupts Recv.
 		if errors.Is(r.err, io.EOF) {
 			return nil
 		}
@@ -91,7 +89,7 @@ func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) er
 	return s.applyAndRespond(stream, r.req)
 }
 
-// receive waits for a batch, and refuses it when too much is being handled.
+// receive reads the next batch and reserves memory for it.
 func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 	if r.req, r.err = stream.Recv(); r.err != nil {
 		return r
@@ -102,7 +100,7 @@ func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 	return r
 }
 
-// withSequence tells which batch an error refuses.
+// withSequence adds the sequence number of the rejected batch to err.
 func withSequence(req *pb.StreamMutationsRequest, err error) error {
 	return rpcerr.WithMetadata(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
 }

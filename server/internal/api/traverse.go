@@ -11,12 +11,11 @@ import (
 )
 
 type traverser interface {
-	// Traverse calls tell from one goroutine, in order of depth.
+	// Traverse calls emit from one goroutine, in order of depth.
 	Traverse(ctx context.Context, opts graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error) (query.TraverseEnd, error)
 }
 
-// traverseMessageVertices bounds the vertices of one message of a traversal: with the longest
-// names it stays well under 4 MiB.
+// traverseMessageVertices keeps a TraverseResponse well below 4 MiB even with the longest names.
 const traverseMessageVertices = 2000
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {

@@ -9,10 +9,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexJobRunner deletes, hides and restores vertices, by jobs in the background.
+// vertexJobRunner deletes, hides and restores vertices in background jobs.
 type vertexJobRunner interface {
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
-	// Jobs are those at work, by shard.
+	// Jobs returns the running jobs of each shard.
 	Jobs(ctx context.Context) ([]graph.ShardJobs, error)
 }
 
@@ -45,7 +45,7 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	return n.encodeVertexJob(job), nil
 }
 
-// maxListedJobs bounds the vertices of an answer: with the longest names it stays under 4 MiB.
+// maxListedJobs keeps a ListJobsResponse below 4 MiB even with the longest names.
 const maxListedJobs = 10_000
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
@@ -55,7 +55,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	}
 	n := s.schema.codec()
 	resp := &pb.ListJobsResponse{}
-	remaining := map[graph.Backfill]float64{} // by name, the share of all slots that is not counted
+	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
 	for _, shard := range all {
 		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {
 			resp.Vertices = append(resp.Vertices, n.encodeVertexJob(j))

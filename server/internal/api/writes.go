@@ -10,15 +10,13 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// edgeWriter changes edges.
 type edgeWriter interface {
-	// Mutate applies ms; those of one source vertex in their order. An error refuses
-	// the call as a whole: nothing was changed. What became of each mutation is in
-	// the results, which have the length of ms.
+	// Mutate applies ms and returns one result per mutation. Mutations with the same source vertex
+	// are applied in order. An error means that nothing was changed.
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error)
 }
 
-// graphService is liana.v1.Graph.
+// graphService implements liana.v1.Graph.
 type graphService struct {
 	pb.UnimplementedGraphServer
 	schema  schemaFunc
@@ -28,7 +26,7 @@ type graphService struct {
 	log     *slog.Logger
 }
 
-// Where the fields of the domain's only mutation lie in a request.
+// Field mappings for requests with a single mutation.
 var (
 	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0]", "edge",
@@ -81,8 +79,8 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 	return &pb.DeleteEdgeResponse{Changed: changed, Token: token}, nil
 }
 
-// mutateOne applies one mutation. An edge that is durable without its inverse
-// is an error that carries what the answer would have said.
+// mutateOne applies a single mutation. If only the forward edge is durable, it returns an error
+// whose metadata carries the fields of the response.
 func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
@@ -121,14 +119,13 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: b.token}, nil
 }
 
-// batchResult is what became of a batch.
 type batchResult struct {
 	outcomes []pb.Outcome
 	errors   []*pb.MutationError
 	token    string
 }
 
-// mutateBatch applies a batch. An error refuses it as a whole.
+// mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait) (batchResult, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
@@ -172,7 +169,7 @@ func decodeMutations(n schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, err
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		if op == graph.OpDelete && m.GetTime() != 0 {
-			return nil, invalidField(elementPath("mutations", i)+".time", "0 with DELETE", "a DELETE removes the edge whatever its time; omit the time")
+			return nil, invalidField(elementPath("mutations", i)+".time", "0 with DELETE", "DELETE removes the edge regardless of its time; omit the time")
 		}
 		if op == graph.OpDelete && len(m.GetProperties()) > 0 {
 			return nil, invalidField(elementPath("mutations", i)+".properties", "none with DELETE", "a DELETE removes the whole edge; use UPDATE to remove properties")

@@ -7,11 +7,11 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Backup reads the state of a cluster for backups and exports, and puts that of a backup in
-// its place. The calls are those of liana.v1.Backup.
+// Backup exports, backs up and restores the data of a cluster. Except for Export, its methods
+// correspond to those of liana.v1.Backup.
 type Backup interface {
-	// Export hands on edges or counters of all shards, as they were at one moment after the
-	// call began, and how much was read (0 to 1).
+	// Export reads edges or counters from a snapshot of all shards taken after the call starts. It
+	// calls visit with each part and the progress from 0 to 1.
 	Export(ctx context.Context, q store.ExportQuery, visit func(part store.Exported, done float64) error) error
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)

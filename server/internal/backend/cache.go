@@ -8,30 +8,30 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Cache is what operators ask of the caches before the storage.
+// Cache inspects and manages the read caches of all gateways.
 type Cache interface {
-	// Figures are those of this node's caches.
+	// LocalStats returns the cache statistics of this node.
 	Figures() []CacheStat
-	// HotKeys returns the n keys that all gateways together are asked for most.
+	// HotKeys returns the n most frequently read keys across all gateways.
 	HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error)
 	// Warm loads the n hottest entries into Redis.
 	Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error)
 	Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error)
-	// Drop has all that is cached of a vertex read anew.
+	// Drop invalidates the cached entries of a vertex.
 	Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error)
 }
 
-// CacheStat is a number of a tier: the metric liana_cache_<Name>, a counter where that
-// ends with _total.
+// CacheStat is one statistic of a cache tier. It is exported as the metric liana_cache_<Name>,
+// which is a counter if Name ends in _total and a gauge otherwise.
 type CacheStat struct {
 	Tier, Name string
-	Reason     string // of misses; else empty
+	Reason     string // the cause of a miss; empty for other statistics
 	Help       string
 	Value      float64
 }
 
-// ErrCacheDisabled: there is no cache.
-var ErrCacheDisabled = errors.New("no cache: the cluster's nodes were started without a Redis (--redis)")
+// ErrCacheDisabled means that the node has no cache.
+var ErrCacheDisabled = errors.New("caching is disabled on this node; start the nodes with --redis and connect to a gateway")
 
-// ErrCacheUnavailable: what was to be done in Redis is not done.
-var ErrCacheUnavailable = errors.New("redis does not answer")
+// ErrCacheUnavailable means that an operation failed because Redis did not respond.
+var ErrCacheUnavailable = errors.New("the Redis cache is unavailable")

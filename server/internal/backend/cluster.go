@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// Cluster is what operators ask of the cluster that a node belongs to.
+// Cluster manages the cluster to which this node belongs.
 type Cluster interface {
 	// Overview polls all nodes. It returns the layout of the cluster and the input for the health
 	// model, which is nil while the cluster has no map.
@@ -24,41 +24,40 @@ type Cluster interface {
 	Drain(ctx context.Context, node string) error
 	Activate(ctx context.Context, node string) error
 	Remove(ctx context.Context, node string) error
-	// SplitShard calls progress from one goroutine until the shard is two. at is the first
-	// slot of the new one; 0: where the data has its middle.
+	// SplitShard calls progress from one goroutine until the split completes. at is the first slot
+	// of the new shard, or 0 to split the data into equal halves.
 	SplitShard(ctx context.Context, shard uint32, at uint16, progress func(*pb.SplitShardResponse) error) error
-	// Rebalance calls progress from one goroutine until the cluster is even.
+	// Rebalance calls progress from one goroutine until the replicas are evenly distributed.
 	Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error
 	SetReplication(ctx context.Context, replicas int) error
-	// Check checks all nodes, that the replicas of a shard say the same, and edges whose
-	// ends lie on different nodes. With repair it puts right what is wrong.
+	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
+	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error)
-	// Scrubbed tells of the checks that this node made by itself.
+	// ScrubStats returns the results of the background checks that this node has run.
 	Scrubbed() ScrubStats
-	// PutSchema puts a schema into force that extends the present one, and returns the one
-	// that is in force then.
+	// PutSchema applies a schema that extends the current one and returns the resulting schema.
 	PutSchema(ctx context.Context, next *graph.Schema) (now *graph.Schema, changed bool, err error)
-	// EditKeys puts what edit makes of the API keys in their place. Where another edit came
-	// first it calls edit again; an error of edit changes nothing.
+	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
+	// concurrent update. If edit fails, nothing is changed.
 	EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error
 }
 
-// ScrubStats is what came of the checks in the background.
+// ScrubStats describes the most recent scrub, which is a background check of the cluster.
 type ScrubStats struct {
-	Ended    time.Time // of the last one; zero: there was none
+	Ended    time.Time // zero if no scrub has finished
 	Took     time.Duration
 	Edges    uint64
-	Faults   uint64 // that it could not put right
-	Repaired uint64 // by all since the start of the process
+	Faults   uint64 // faults that could not be repaired
+	Repaired uint64 // total of all scrubs since the process started
 }
 
 var (
 	// ErrBootstrapping rejects a write to a new cluster whose shards do not have all their
 	// voters yet. Nothing was changed.
 	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
-	// ErrNoCluster: the server was attached without a cluster.
-	ErrNoCluster = errors.New("the node has no cluster")
-	// ErrOperationRejected: an operation on the cluster is not possible now, or never. Its
-	// text says what to do.
+	// ErrNoCluster means that the server has no Cluster backend.
+	ErrNoCluster = errors.New("the node is not part of a cluster")
+	// ErrOperationRejected means that a cluster operation is not possible. The wrapping error
+	// explains the cause and the remedy.
 	ErrOperationRejected = errors.New("refused")
 )

@@ -7,17 +7,16 @@ import (
 	"time"
 )
 
-// fanOutTimeout bounds the wait for another node.
 const fanOutTimeout = 2 * time.Second
 
-// FanOut asks all nodes at once and returns the ids of those that did not answer in time. take
-// is called by one goroutine at a time.
+// FanOut calls all nodes concurrently and passes each response to merge, one at a time. It returns
+// the sorted IDs of the nodes that failed or did not respond within two seconds.
 func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), merge func(node string, r R)) (unreachable []string) {
 	ctx, cancel := context.WithTimeout(ctx, fanOutTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for id, n := range nodes { // any order: answers are sorted by who takes them
+	for id, n := range nodes { // any order: callers sort the responses
 		wg.Go(func() {
 			r, err := call(ctx, n)
 			mu.Lock()

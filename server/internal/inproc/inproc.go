@@ -13,16 +13,15 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Conn is a connection to the services of this process that has no socket. The HTTP
-// door calls through it, and so meets the interceptors that every other call meets.
+// Conn is both a grpc.ServiceRegistrar and a grpc.ClientConnInterface for the registered services.
 type Conn struct {
 	unary         grpc.UnaryServerInterceptor
 	stream        grpc.StreamServerInterceptor
 	errClosed     error
 	unaryMethods  map[string]unaryMethod
 	streamMethods map[string]streamMethod
-	// running is held for reading by each call, and for writing for ever once the
-	// server has stopped: no call begins then, and none is under way.
+	// Each call holds running for reading. Close locks it permanently for writing, and TryRLock
+	// fails as soon as Close is waiting.
 	running sync.RWMutex
 }
 
@@ -45,7 +44,7 @@ func New(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor,
 	}
 }
 
-// RegisterService makes a service reachable. It makes local a grpc.ServiceRegistrar.
+// RegisterService implements grpc.ServiceRegistrar.
 func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for _, m := range desc.Methods {
 		c.unaryMethods["/"+desc.ServiceName+"/"+m.MethodName] = unaryMethod{impl, m.Handler}
@@ -58,10 +57,10 @@ func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	}
 }
 
-// Close lets no call begin any more and returns when none is under way.
+// Close rejects new calls and waits for the running ones. It must be called only once.
 func (c *Conn) Close() { c.running.Lock() }
 
-// Invoke is of grpc.ClientConnInterface.
+// Invoke implements grpc.ClientConnInterface.
 func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	m, ok := c.unaryMethods[method]
 	if !ok {
@@ -78,9 +77,9 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	return shallowCopy(reply, response)
 }
 
-// shallowCopy makes to what from is. Both share what lies below the first level: a message
-// that was sent is not changed by its sender. What was put in as bytes, as changes are, is
-// read as a client of gRPC reads it.
+// shallowCopy copies the top-level fields of a message. Nested values are shared, so a sender must
+// not modify a message after sending it. Pre-encoded fields, which Watch stores as unknown fields,
+// are decoded as they would be by a remote client.
 func shallowCopy(to, from any) error {
 	dst, src := to.(proto.Message).ProtoReflect(), from.(proto.Message).ProtoReflect()
 	src.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -93,41 +92,40 @@ func shallowCopy(to, from any) error {
 	return nil
 }
 
-// NewStream is of grpc.ClientConnInterface. There are streams from the server only:
-// one request, many answers.
+// NewStream implements grpc.ClientConnInterface. It supports only server-streaming methods.
 func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	s, ok := c.streamMethods[method]
 	if !ok || s.info.IsClientStream {
-		return nil, status.Errorf(codes.Unimplemented, "no stream from the server: %s", method)
+		return nil, status.Errorf(codes.Unimplemented, "%s is not a server-streaming method", method)
 	}
 	return &clientSide{conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), started: make(chan struct{}), done: make(chan struct{})}, nil
 }
 
-// clientSide is the client's end of a stream.
+// clientSide implements grpc.ClientStream.
 type clientSide struct {
 	conn *Conn
 	streamMethod
 	ctx       context.Context
 	request   any
-	responses chan any // each is taken before the next is made
+	responses chan any // unbuffered, for backpressure
 	startOnce sync.Once
-	started   chan struct{} // closed at the first answer or header
-	done      chan struct{} // closed at the end; err is set then
+	started   chan struct{} // closed at the first response or header
+	done      chan struct{} // closed after err is set
 	err       error
 }
 
-// SendMsg takes the request.
+// SendMsg stores the request.
 func (c *clientSide) SendMsg(m any) error {
 	c.request = m
 	return nil
 }
 
-// CloseSend begins the call.
+// CloseSend starts the handler.
 func (c *clientSide) CloseSend() error {
 	if !c.conn.running.TryRLock() {
 		c.err = c.conn.errClosed
 		close(c.done)
-		return nil // told by Header and RecvMsg, as every error of a stream
+		return nil // Header and RecvMsg report the errors of a stream.
 	}
 	go func() {
 		defer c.conn.running.RUnlock()
@@ -137,8 +135,8 @@ func (c *clientSide) CloseSend() error {
 	return nil
 }
 
-// Header returns when there is a first answer: until then an error can be told as that
-// of the whole call.
+// Header waits for the first response, so that the gateway can report an early failure with an HTTP
+// error status.
 func (c *clientSide) Header() (metadata.MD, error) {
 	select {
 	case <-c.started:
@@ -163,7 +161,7 @@ func (c *clientSide) RecvMsg(m any) error {
 func (c *clientSide) Trailer() metadata.MD     { return nil }
 func (c *clientSide) Context() context.Context { return c.ctx }
 
-// serverSide is the service's end.
+// serverSide implements grpc.ServerStream.
 type serverSide struct {
 	call        *clientSide
 	requestRead bool

@@ -21,12 +21,12 @@ func TestEveryCallAndReasonIsDocumented(t *testing.T) {
 	for _, desc := range []grpc.ServiceDesc{pb.Graph_ServiceDesc, pb.Counters_ServiceDesc, pb.Changes_ServiceDesc, pb.Admin_ServiceDesc, pb.Cache_ServiceDesc, pb.Activity_ServiceDesc} {
 		for _, m := range desc.Methods {
 			if !strings.Contains(doc, "`"+m.MethodName+"`") {
-				t.Errorf("docs/api.md does not name %s", m.MethodName)
+				t.Errorf("docs/api.md does not mention %s", m.MethodName)
 			}
 		}
 		for _, s := range desc.Streams {
 			if !strings.Contains(doc, "`"+s.StreamName+"`") {
-				t.Errorf("docs/api.md does not name %s", s.StreamName)
+				t.Errorf("docs/api.md does not mention %s", s.StreamName)
 			}
 		}
 	}
@@ -47,7 +47,7 @@ func TestEveryCallAndReasonIsDocumented(t *testing.T) {
 	for line := range strings.Lines(doc[strings.Index(doc, "| reason |"):]) {
 		cells := strings.Split(line, "`")
 		if strings.HasPrefix(line, "| `") && !known[cells[1]] {
-			t.Errorf("docs/api.md explains %s, which nobody gets", cells[1])
+			t.Errorf("docs/api.md documents %s, which the server never returns", cells[1])
 		}
 	}
 }

@@ -28,46 +28,44 @@ import (
 	"github.com/lianadb/liana/server/internal/resp"
 )
 
-// errorDomain marks the reasons as ours.
+// errorDomain is the domain of every google.rpc.ErrorInfo.
 const errorDomain = "liana.dev"
 
-// Errors of the door itself.
+// Errors that originate in the server and not in a backend.
 var (
 	ErrNotReady     = errors.New("the server is starting")
 	ErrStopping     = errors.New("the server is stopping")
 	ErrTooManyCalls = errors.New("too many calls in flight")
-	ErrSlowConsumer = errors.New("the client does not read its stream")
-	ErrTooManyScans = errors.New("another check or export is running")
+	ErrSlowConsumer = errors.New("the client did not read the stream in time")
+	ErrTooManyScans = errors.New("too many checks or exports are running")
 	ErrSlowWatcher  = errors.New("the client did not read the watch stream in time")
 )
 
-// reasonInvalid is the reason of a mistake in a request (graph.InvalidError).
+// reasonInvalid is the reason of a graph.InvalidError.
 const reasonInvalid = "INVALID_FIELD"
 
-// reasonInternal is the reason of an error that no rule names.
+// reasonInternal is the reason of an error that matches no rule.
 const reasonInternal = "INTERNAL"
 
-// rule says what an error becomes.
+// rule describes how clients see the errors that wrap target.
 type rule struct {
 	target error
 	Code   codes.Code
 	Reason string
-	// retryAfter > 0: the same request may succeed later, not before that time.
+	// retryAfter is the suggested retry delay, or 0 if the error is not retryable.
 	retryAfter time.Duration
-	// fullText: the error's whole text is for the client. Without it the client gets
-	// the text of is alone; what it wraps may name files and keys.
+	// fullText exposes the whole error text. By default clients see only the text of target,
+	// because errors from lower layers may contain file paths and keys.
 	fullText bool
-	// longText: its text tells what to do, and is cut at maxLongMessageLen only.
+	// longText raises the length limit to maxLongMessageLen.
 	longText bool
-	// respPrefix is how the error begins on the Redis-protocol port. Empty: ERR, or TRYAGAIN where
-	// repeating helps.
+	// respPrefix overrides the default Redis error prefix, which is TRYAGAIN or ERR.
 	respPrefix string
 }
 
-// rules is the one table from errors to codes. The first rule that fits counts:
-// what says most about the outcome of a write comes first, since errors wrap
-// their causes. An error without a rule is INTERNAL: no call should meet it.
-// docs/api.md explains the reasons.
+// rules is searched in order. Rules about the outcome of a write come first, because those errors
+// wrap their cause: an unknown outcome must not be reported as the timeout that caused it.
+// docs/api.md documents every reason.
 var rules = []rule{
 	{target: graph.ErrInversePending, Code: codes.Aborted, Reason: "INVERSE_PENDING", fullText: true},
 	{target: kv.ErrOutcomeUnknown, Code: codes.Unknown, Reason: "OUTCOME_UNKNOWN", respPrefix: resp.UnknownOutcome},
@@ -139,21 +137,20 @@ const (
 	later = time.Second
 )
 
-// maxMessageLen bounds a message: 10,000 of them, with the rest of an answer, stay
-// under what a default client takes.
+// maxMessageLen keeps a response with 10,000 error messages below gRPC's default limit of 4 MiB.
 const maxMessageLen = 256
 
-// maxLongMessageLen bounds a message with steps to take. There is one an answer.
+// maxLongMessageLen applies to messages with instructions, which occur only once per response.
 const maxLongMessageLen = 1024
 
-// Error is an error as a client sees it.
+// Error is the client-facing form of an error: a Code, a stable Reason and a Message.
 type Error struct {
 	rule
 	Message  string
 	metadata map[string]string
 }
 
-// judge finds what err becomes.
+// Classify returns the client-facing form of err. Unknown errors become INTERNAL.
 func Classify(err error) Error {
 	var v Error
 	var invalidErr *graph.InvalidError
@@ -222,7 +219,7 @@ func (v Error) RESP() string {
 	return cmp.Or(v.respPrefix, prefix) + " " + v.Message
 }
 
-// Status is v on the wire.
+// Status returns a gRPC status with an ErrorInfo and, if the error is retryable, a RetryInfo.
 func (v Error) Status() error {
 	meta := map[string]string{"retryable": strconv.FormatBool(v.Retryable())}
 	maps.Copy(meta, v.metadata)
@@ -235,13 +232,13 @@ func (v Error) Status() error {
 	} else {
 		full, err = st.WithDetails(info)
 	}
-	if err != nil { // strings that are not UTF-8
+	if err != nil { // The metadata is not valid UTF-8.
 		return st.Err()
 	}
 	return full.Err()
 }
 
-// Truncate shortens text to at most n bytes, at a character's edge.
+// Truncate shortens text to at most n bytes without splitting a UTF-8 sequence.
 func Truncate(text string, n int) string {
 	if len(text) <= n {
 		return text
@@ -254,7 +251,6 @@ func Truncate(text string, n int) string {
 	return text[:end] + mark
 }
 
-// metadataError is an error with facts for its ErrorInfo.
 type metadataError struct {
 	error
 	meta map[string]string
@@ -270,8 +266,7 @@ func WithMetadata(err error, keysAndValues ...string) error {
 	return &metadataError{error: err, meta: meta}
 }
 
-// FirstLine is what of a fault is for the outside: a bug's has a stack behind it,
-// which is in the log.
+// FirstLine returns the first line of text, truncated. It keeps stack traces out of responses.
 func FirstLine(text string) string {
 	line, _, _ := strings.Cut(text, "\n")
 	return Truncate(line, maxMessageLen)

@@ -22,8 +22,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// expectedErrors says for each exported error of the packages below what a client
-// gets.
+// expectedErrors lists how clients see each exported error of the storage packages.
 var expectedErrors = map[string]struct {
 	err       error
 	code      codes.Code
@@ -91,17 +90,17 @@ func TestEveryExportedErrorIsClassified(t *testing.T) {
 	}
 	for name := range found {
 		if _, ok := expectedErrors[name]; !ok {
-			t.Errorf("%s has no row: say in errors.go what it becomes, explain its reason in docs/api.md, and add the row here", name)
+			t.Errorf("%s is not classified: add it to rules, docs/api.md and expectedErrors", name)
 		}
 	}
 	for name := range expectedErrors {
 		if !found[name] {
-			t.Errorf("%s is gone: take its row and its rule away", name)
+			t.Errorf("%s no longer exists: remove it from rules and expectedErrors", name)
 		}
 	}
 }
 
-// exportedErrors are the package variables Err… of a directory.
+// exportedErrors returns the package-level variables in dir whose names start with Err.
 func exportedErrors(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -150,15 +149,14 @@ func TestClassify(t *testing.T) {
 			}
 		}
 		if strings.HasPrefix(name, "graph.") {
-			continue // the domain's own texts name nothing of the machine
+			continue // Errors from package graph contain no file paths.
 		}
 		if v := Classify(fmt.Errorf("%w: open %s", row.err, secret)); strings.Contains(v.Message, secret) {
-			t.Errorf("%s tells a client %q", name, v.Message)
+			t.Errorf("%s leaks a file path: %q", name, v.Message)
 		}
 	}
 }
 
-// What is known about a write's outcome counts, not the cause that it wraps.
 func TestWriteOutcomeTakesPrecedenceOverCause(t *testing.T) {
 	cases := []struct {
 		err    error
@@ -185,9 +183,9 @@ func TestMessagesAreBounded(t *testing.T) {
 	err := &graph.InvalidError{Field: "f", Limit: "l", Msg: strings.Repeat("é", 1000)}
 	v := Classify(err)
 	if len(v.Message) > maxMessageLen || !utf8.ValidString(v.Message) {
-		t.Errorf("%d bytes, valid: %v", len(v.Message), utf8.ValidString(v.Message))
+		t.Errorf("the message has %d bytes (valid UTF-8: %v), want it truncated and valid", len(v.Message), utf8.ValidString(v.Message))
 	}
 	if st := status.Convert(v.Status()); len(st.Details()) != 1 {
-		t.Errorf("details %v", st.Details())
+		t.Errorf("details = %v, want one ErrorInfo", st.Details())
 	}
 }
