@@ -42,7 +42,7 @@ func (o mirrorPeer) GetListShape(context.Context, *pb.GetListShapeRequest, ...gr
 type unreachablePeer struct{ pb.ActivityClient }
 
 func (unreachablePeer) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
-	return nil, status.Error(codes.Unavailable, "gone")
+	return nil, status.Error(codes.Unavailable, "unreachable")
 }
 
 func TestActivityMergesAllNodes(t *testing.T) {

@@ -116,7 +116,7 @@ func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 // A watcher that stops reading is disconnected with a resume token. It delays neither writes nor
 // other watchers.
 func TestStalledWatcherIsDisconnected(t *testing.T) {
-	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) { cfg.Limits.MaxCallTime = 10 * time.Second }), longCtx(t)
+	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) { cfg.Limits.RequestTimeout = 10 * time.Second }), longCtx(t)
 	const healthy, rounds, changes = 100, 3, 300 // Each round fills a flow control window.
 	stalled, err := pb.NewChangesClient(dial(t, r.Server)).Watch(ctx, &pb.WatchRequest{HeartbeatMs: 100})
 	if err != nil {

@@ -35,12 +35,12 @@ type Config struct {
 	AuditFile string `yaml:"audit_file"`
 	// StopTimeout limits a graceful shutdown, from the signal until the process exits.
 	StopTimeout time.Duration `yaml:"stop_timeout"`
-	// SlowCall is the duration above which calls are logged. Zero disables this logging.
-	SlowCall time.Duration  `yaml:"slow_call_threshold"`
-	Tracing  tracing.Config `yaml:"tracing"`
-	Limits   Limits         `yaml:"limits"`
-	RESP     resp.Config    `yaml:"resp"`
-	Disk     DiskConfig     `yaml:"disk"`
+	// SlowCallThreshold is the duration above which calls are logged. Zero disables this logging.
+	SlowCallThreshold time.Duration  `yaml:"slow_call_threshold"`
+	Tracing           tracing.Config `yaml:"tracing"`
+	Limits            Limits         `yaml:"limits"`
+	RESP              resp.Config    `yaml:"resp"`
+	Disk              DiskConfig     `yaml:"disk"`
 }
 
 // AuthConfig configures authentication.
@@ -50,9 +50,9 @@ type AuthConfig struct {
 }
 
 func (c Config) newAuthenticator() (*auth.Authenticator, error) {
-	g := auth.NewAuthenticator(c.Insecure)
+	a := auth.NewAuthenticator(c.Insecure)
 	if c.Auth.AdminKeyFile == "" {
-		return g, nil
+		return a, nil
 	}
 	text, err := os.ReadFile(c.Auth.AdminKeyFile)
 	secret := strings.TrimSpace(string(text))
@@ -62,8 +62,8 @@ func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("auth.admin_key_file: %w", err)
 	}
-	g.SetAdminSecret(secret)
-	return g, nil
+	a.SetAdminSecret(secret)
+	return a, nil
 }
 
 // TLSConfig holds the paths of PEM files.
@@ -110,8 +110,8 @@ type Limits struct {
 	MaxCallBytes int `yaml:"max_call_bytes"`
 	// MaxStreams limits the open streams. Further streams fail with RESOURCE_EXHAUSTED.
 	MaxStreams int `yaml:"max_streams"`
-	// MaxCallTime is the default and maximum timeout of a unary call or of one batch in a stream.
-	MaxCallTime time.Duration `yaml:"request_timeout"`
+	// RequestTimeout is the default and maximum timeout of a unary call or of one batch in a stream.
+	RequestTimeout time.Duration `yaml:"request_timeout"`
 }
 
 // HTTPConfig controls browser access to the HTTP port.
@@ -157,12 +157,12 @@ type DiskConfig struct {
 // Defaults returns a configuration that listens on loopback ports 7400 to 7403.
 func Defaults() Config {
 	return Config{
-		GRPCAddr:    "127.0.0.1:7400",
-		HTTPAddr:    "127.0.0.1:7401",
-		RESPAddr:    "127.0.0.1:7402",
-		PeerAddr:    "127.0.0.1:7403",
-		StopTimeout: 10 * time.Second,
-		SlowCall:    500 * time.Millisecond,
+		GRPCAddr:          "127.0.0.1:7400",
+		HTTPAddr:          "127.0.0.1:7401",
+		RESPAddr:          "127.0.0.1:7402",
+		PeerAddr:          "127.0.0.1:7403",
+		StopTimeout:       10 * time.Second,
+		SlowCallThreshold: 500 * time.Millisecond,
 		Limits: Limits{
 			MaxMessageBytes:    4 << 20, // gRPC's default
 			MaxConnections:     10_000,
@@ -170,7 +170,7 @@ func Defaults() Config {
 			MaxCalls:           8192,
 			MaxCallBytes:       64 << 20, // 16 messages of the maximum size
 			MaxStreams:         256,
-			MaxCallTime:        30 * time.Second,
+			RequestTimeout:     30 * time.Second,
 		},
 		RESP: resp.Defaults(),
 		Disk: DiskConfig{ReserveBytes: 512 << 20},
@@ -207,9 +207,9 @@ func (c Config) validateAddrs() error {
 func splitAddr(addr string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
-		var invalidErr *net.AddrError
-		if errors.As(err, &invalidErr) {
-			return "", 0, errors.New(invalidErr.Err)
+		var addrErr *net.AddrError
+		if errors.As(err, &addrErr) {
+			return "", 0, errors.New(addrErr.Err)
 		}
 		return "", 0, err
 	}
@@ -239,8 +239,8 @@ func (c Config) validateDurations() error {
 	if c.StopTimeout < 100*time.Millisecond || c.StopTimeout > maxStopTimeout {
 		errs = append(errs, fmt.Errorf("stop_timeout: %v (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))
 	}
-	if c.SlowCall < 0 {
-		errs = append(errs, fmt.Errorf("slow_call_threshold: %v (allowed: 0 or more)", c.SlowCall))
+	if c.SlowCallThreshold < 0 {
+		errs = append(errs, fmt.Errorf("slow_call_threshold: %v (allowed: 0 or more)", c.SlowCallThreshold))
 	}
 	return errors.Join(errs...)
 }
@@ -262,8 +262,8 @@ func (l Limits) validate() error {
 	if l.MaxStreams < 1 {
 		errs = append(errs, fmt.Errorf("limits.max_streams: %d (allowed: 1 or more)", l.MaxStreams))
 	}
-	if l.MaxCallTime < time.Millisecond {
-		errs = append(errs, fmt.Errorf("limits.request_timeout: %v (allowed: 1ms or more)", l.MaxCallTime))
+	if l.RequestTimeout < time.Millisecond {
+		errs = append(errs, fmt.Errorf("limits.request_timeout: %v (allowed: 1ms or more)", l.RequestTimeout))
 	}
 	return errors.Join(errs...)
 }

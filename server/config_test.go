@@ -36,7 +36,7 @@ func TestValidateNamesTheField(t *testing.T) {
 		{"http_addr: [::]:7401 can be reached", func(c *Config) { c.HTTPAddr = "[::]:7401" }},
 		{"grpc_addr: liana.example:7400 can be reached", func(c *Config) { c.GRPCAddr = "liana.example:7400" }},
 		{"stop_timeout", func(c *Config) { c.StopTimeout = 0 }},
-		{"slow_call_threshold", func(c *Config) { c.SlowCall = -time.Second }},
+		{"slow_call_threshold", func(c *Config) { c.SlowCallThreshold = -time.Second }},
 		{"http.cors_origins", func(c *Config) { c.HTTP.CORSOrigins = "app.example.com" }},
 		{"http.cors_origins", func(c *Config) { c.HTTP.CORSOrigins = "https://a.example.com, https://b.example.com/" }},
 		{"http.hosts", func(c *Config) { c.HTTP.Hosts = "liana:7401" }},
@@ -44,7 +44,7 @@ func TestValidateNamesTheField(t *testing.T) {
 		{"limits.max_calls", func(c *Config) { c.Limits.MaxCalls = 0 }},
 		{"limits.max_call_bytes", func(c *Config) { c.Limits.MaxCallBytes = c.Limits.MaxMessageBytes - 1 }},
 		{"limits.max_streams", func(c *Config) { c.Limits.MaxStreams = -1 }},
-		{"limits.request_timeout", func(c *Config) { c.Limits.MaxCallTime = 0 }},
+		{"limits.request_timeout", func(c *Config) { c.Limits.RequestTimeout = 0 }},
 	}
 	for _, c := range cases {
 		cfg := Defaults()

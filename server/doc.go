@@ -1,10 +1,29 @@
-// Package server is Liana's doors to the network: the gRPC services, health
-// and reflection, and the HTTP port with metrics and profiles.
+// Package server serves the client ports of a node: gRPC, HTTP (JSON API, console, probes, metrics
+// and profiles) and the Redis protocol. It owns no storage. Package server/node opens the storage
+// and passes it to [Server.Attach].
 //
-// A service decodes (names to the schema's numbers), calls the domain and
-// encodes; it decides nothing. The domain is what the interfaces of backend.go
-// say. Every error becomes a status in one place, errors.go.
+// # Requests
 //
-// The way of a call: calls.go (admission, deadline, metrics, panics, status) ->
-// edges.go, reads.go, stream.go, counters.go or admin.go -> names.go -> Backend.
+// A gRPC call passes through these steps:
+//
+//  1. The caller is authorized from the headers, before the body is read (access.go). Connections
+//     that have not presented a key have tight limits (preauth.go).
+//  2. Under overload, a batch write may be rejected before it is decoded (shed.go).
+//  3. The interceptor applies [Limits] and sets a deadline (interceptor.go).
+//  4. A handler in internal/api calls the [Backend].
+//  5. The interceptor converts an error with internal/rpcerr, and records metrics and audit logs.
+//
+// JSON calls enter at step 3 through internal/inproc and are authorized there. The role and
+// request class of each method are declared in its .proto file (methods.go).
+//
+// The router decides which writes to admit. This package paces the rejections and reserves
+// capacity, so that queued writes cannot lock out point reads (overload.go).
+//
+// # Startup and shutdown
+//
+// The ports open before the storage does, so that a node that is replaying its log does not look
+// dead. Until Attach, the health service reports NOT_SERVING and calls fail with NOT_READY.
+//
+// gRPC's graceful stop would wait indefinitely for idle streams. [Server.Stop] therefore cancels
+// server streams, and ends client streams after their current message.
 package server

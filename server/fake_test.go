@@ -282,7 +282,7 @@ func (f *fakeBackend) Timeline() uint64 { return 7 }
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
 func (f *fakeBackend) Status() []store.ShardStatus {
-	return []store.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "planted\ngoroutine 7 [running]: /srv/secret.go"}}
+	return []store.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "injected\ngoroutine 7 [running]: /srv/secret.go"}}
 }
 
 func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {
@@ -344,14 +344,14 @@ func (f *fakeBackend) longest() graph.ListKey {
 
 func (f *fakeBackend) ListShape(_ context.Context, l graph.ListKey) (edgelist.Shape, error) {
 	if l != f.longest() {
-		return edgelist.Shape{}, fmt.Errorf("planted: %w", kv.ErrNotLeader)
+		return edgelist.Shape{}, fmt.Errorf("injected: %w", kv.ErrNotLeader)
 	}
 	s := edgelist.Shape{Count: 1234, Tree: true}
 	s.Trees[0], s.Trees[1] = edgelist.TreeStats{Height: 1, Leaves: 5, Branches: 1}, edgelist.TreeStats{Height: 1, Leaves: 4, Branches: 1}
 	return s, nil
 }
 
-var errInjected = errors.New("planted: /var/lib/liana/secret")
+var errInjected = errors.New("injected: /var/lib/liana/secret")
 
 func checkID(field string, id uint64) error {
 	if id < graph.MinID || id > graph.MaxID {

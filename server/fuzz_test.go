@@ -19,8 +19,8 @@ import (
 
 // directCaller invokes the Graph and Counters handlers through the interceptor, without a network.
 type directCaller struct {
-	calls *interceptor
-	descs map[*grpc.ServiceDesc]any
+	interceptor *interceptor
+	descs       map[*grpc.ServiceDesc]any
 }
 
 func newDirectCaller(t testing.TB) *directCaller {
@@ -29,7 +29,7 @@ func newDirectCaller(t testing.TB) *directCaller {
 	c := newTestInterceptor(t, cfg, newCallMetrics(prometheus.NewRegistry()))
 	s := &Server{interceptor: c, log: c.log}
 	s.Attach(Attachment{Backend: newFakeBackend()})
-	d := &directCaller{calls: c, descs: map[*grpc.ServiceDesc]any{}}
+	d := &directCaller{interceptor: c, descs: map[*grpc.ServiceDesc]any{}}
 	s.services.Register(d)
 	return d
 }
@@ -42,7 +42,7 @@ func (d *directCaller) RegisterService(desc *grpc.ServiceDesc, impl any) {
 
 // send invokes m with a request that fill populates.
 func (d *directCaller) send(desc *grpc.ServiceDesc, m grpc.MethodDesc, fill func(proto.Message) error) error {
-	_, err := m.Handler(d.descs[desc], context.Background(), func(req any) error { return fill(req.(proto.Message)) }, d.calls.unary)
+	_, err := m.Handler(d.descs[desc], context.Background(), func(req any) error { return fill(req.(proto.Message)) }, d.interceptor.unary)
 	return err
 }
 

@@ -122,7 +122,7 @@ func TestPageTokensAreChecked(t *testing.T) {
 		return err
 	}
 	for name, call := range map[string]func() error{
-		"cut": func() error {
+		"truncated": func() error {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = token[:len(token)-1] })
 			return err
 		},

@@ -42,7 +42,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	mux.HandleFunc("GET /{$}", serveIndex)
 	root.Handle("/", gateway.CheckHost(mux))
 	return &http.Server{
-		Handler:           withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.MaxCallTime/2), s.limitUnauthenticated(gateway.Handler(root))),
+		Handler:           withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.RequestTimeout/2), s.limitUnauthenticated(gateway.Handler(root))),
 		ConnContext:       withConn,
 		HTTP2:             &http.HTTP2Config{MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer},
 		ReadHeaderTimeout: 5 * time.Second,
@@ -52,8 +52,8 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	}
 }
 
-// unreadBodyTimeout is how long a body may take that nobody has asked for: net/http waits for it before
-// it sends an answer. That then has the rest of request_timeout to go out.
+// unreadBodyTimeout limits the wait for a request body that the handler ignores. net/http drains
+// the body before it responds, so this must leave part of the request timeout for the response.
 const unreadBodyTimeout = 10 * time.Second
 
 // withBodyDeadline sets a default read deadline. Handlers that read the body override it.
@@ -149,10 +149,10 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	pages := console.New(s.inproc, func(err error) { s.log.Error("console", "error", err) })
+	pages := console.New(s.inproc, func(err error) { s.log.Error("console request failed", "error", err) })
 	return web.New(web.Config{
 		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
-		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.MaxCallTime,
+		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})
 }
@@ -207,14 +207,14 @@ const indexPage = `<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Liana</title>
 <style>body{font:16px/1.5 system-ui,sans-serif;max-width:40rem;margin:3rem auto;padding:0 1rem}</style>
 <h1>Liana</h1>
-<p>A store for likes, follows and counters. Clients use the gRPC port, or JSON here.</p>
+<p>A store for likes, follows and counters. Clients use the gRPC port or the JSON API on this port.</p>
 <ul>
-<li><a href="/console/">/console/</a> the cluster at a glance, and what is in it
-<li><a href="/docs">/docs</a> the API as JSON, call by call
-<li><a href="/openapi.json">/openapi.json</a> the same for machines
-<li><a href="/healthz">/healthz</a> the process lives
+<li><a href="/console/">/console/</a> cluster dashboard and data explorer
+<li><a href="/docs">/docs</a> JSON API reference
+<li><a href="/openapi.json">/openapi.json</a> OpenAPI specification
+<li><a href="/healthz">/healthz</a> liveness probe
 <li><a href="/readyz">/readyz</a> readiness of this node and health of the cluster
-<li><a href="/metrics">/metrics</a> figures for Prometheus
+<li><a href="/metrics">/metrics</a> Prometheus metrics
 <li><a href="/debug/pprof/">/debug/pprof/</a> profiles of the running process
 </ul>
 </html>

@@ -69,7 +69,7 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
-		limits: cfg.Limits, slowThreshold: cfg.SlowCall, log: log, metrics: m, stopping: ctx, stop: cancel,
+		limits: cfg.Limits, slowThreshold: cfg.SlowCallThreshold, log: log, metrics: m, stopping: ctx, stop: cancel,
 		authenticator: authenticator, methods: methods, audit: audit,
 	}, nil
 }
@@ -124,7 +124,7 @@ func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithDeadline(ctx, handlerDeadline(ctx, start, c.limits.MaxCallTime))
+	ctx, cancel := context.WithDeadline(ctx, handlerDeadline(ctx, start, c.limits.RequestTimeout))
 	defer cancel()
 	return handle(ctx, req)
 }
@@ -216,8 +216,8 @@ func (s *serverStream) Context() context.Context { return s.ctx }
 func (s *serverStream) SendMsg(m any) error {
 	done := make(chan error, 1)
 	s.interceptor.streamIO.Go(func() { done <- s.ServerStream.SendMsg(m) })
-	limit := time.NewTimer(s.interceptor.limits.MaxCallTime)
-	defer limit.Stop()
+	timeout := time.NewTimer(s.interceptor.limits.RequestTimeout)
+	defer timeout.Stop()
 	ended := s.ctx.Done()
 	for {
 		select {
@@ -225,12 +225,12 @@ func (s *serverStream) SendMsg(m any) error {
 			return err
 		case <-ended:
 			ended = nil
-			limit.Reset(finalSendTimeout)
-		case <-limit.C:
+			timeout.Reset(finalSendTimeout)
+		case <-timeout.C:
 			if s.ctx.Err() != nil {
 				return context.Cause(s.ctx)
 			}
-			return fmt.Errorf("%w (allowed: %v per message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.MaxCallTime)
+			return fmt.Errorf("%w (allowed: %v per message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.RequestTimeout)
 		}
 	}
 }

@@ -25,26 +25,26 @@ import (
 var hasRequest = &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}
 
 // waitFor polls until ok returns true.
-func waitFor(t *testing.T, what string, ok func() bool) {
+func waitFor(t *testing.T, name string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for %s", what)
+			t.Fatalf("timed out waiting for %s", name)
 		}
 	}
 }
 
 func TestPanicFailsOnlyItsCall(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
-	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { panic("planted") } })
+	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { panic("injected") } })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	if strings.Contains(err.Error(), "planted") || !strings.Contains(err.Error(), "reference") {
+	if strings.Contains(err.Error(), "injected") || !strings.Contains(err.Error(), "reference") {
 		t.Errorf("got client error %q, want a log reference without internal details", err)
 	}
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
-		f.onCheck = func(context.Context, func(store.CheckProgress)) (store.CheckReport, error) { panic("planted") }
+		f.onCheck = func(context.Context, func(store.CheckProgress)) (store.CheckReport, error) { panic("injected") }
 	})
 	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
@@ -174,7 +174,7 @@ func TestConcurrentScanLimit(t *testing.T) {
 }
 
 func TestEveryCallHasADeadline(t *testing.T) {
-	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 30 * time.Millisecond }), testCtx(t)
+	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 30 * time.Millisecond }), testCtx(t)
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		f.onMutate = func(ctx context.Context, _ []graph.Mutation) ([]graph.MutationResult, error) {
@@ -246,7 +246,7 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 	f := newFakeBackend()
 	f.notReady = errors.New("shard 2 has no leader")
 	s.Attach(Attachment{Backend: f})
-	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"planted"`) {
+	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"injected"`) {
 		t.Errorf("/readyz returned %d %s, want 503 with the reason", code, body)
 	}
 	select {

@@ -344,7 +344,7 @@ func TestLimitsApplyToJSON(t *testing.T) {
 
 func TestDeadlinesApplyToJSON(t *testing.T) {
 	waits := func(f *fakeBackend) { f.onRead = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() } }
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 100 * time.Millisecond })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 100 * time.Millisecond })
 	r.fake.hook(waits)
 	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 504, "DEADLINE_EXCEEDED", "")
 	r = newTestEnv(t, nil)
@@ -359,7 +359,7 @@ func TestDeadlinesApplyToJSON(t *testing.T) {
 
 // A client that sends half a body must not hold its connection indefinitely.
 func TestSlowBodyTimesOut(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 200 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -402,7 +402,7 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 
 // net/http drains a request body before it responds, even if the handler ignores the body.
 func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 200 * time.Millisecond })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 200 * time.Millisecond })
 	for _, c := range []struct {
 		request string
 		code    int
@@ -428,7 +428,7 @@ func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 }
 
 func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 2 * time.Second })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 2 * time.Second })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -559,7 +559,7 @@ func TestOpenAPIDocumentAndDocsPage(t *testing.T) {
 }
 
 func TestStalledHTTPClientIsDisconnected(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = 500 * time.Millisecond })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 500 * time.Millisecond })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func newEnvWithRoomForOneBatch(t *testing.T) (r *testEnv, release chan struct{})
 				case <-ctx.Done():
 				}
 			case 13:
-				panic("planted")
+				panic("injected")
 			}
 			return make([]graph.MutationResult, len(ms)), nil
 		}
@@ -142,7 +142,7 @@ func addManyEdges(f *fakeBackend) {
 
 // Clients that stop reading must not block other checks and exports indefinitely.
 func TestSlowConsumerIsDisconnected(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxCallTime = time.Second })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = time.Second })
 	addManyEdges(r.fake)
 	first, second := openStalledExport(t, r), openStalledExport(t, r)
 	waitFor(t, "a check to be admitted", func() bool {

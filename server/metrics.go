@@ -150,7 +150,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		emit.shard(st)
 	}
 	if a.Cluster != nil {
-		emit.scrub(a.Cluster.Scrubbed())
+		emit.scrub(a.Cluster.ScrubStats())
 	}
 	if a.Admission != nil {
 		small, batch := a.Admission.AdmissionStats()
@@ -158,7 +158,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		emit.admission("batch", batch)
 	}
 	if a.Cache != nil {
-		for _, f := range a.Cache.Figures() {
+		for _, f := range a.Cache.LocalStats() {
 			emit.cache(f)
 		}
 	}

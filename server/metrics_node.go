@@ -70,25 +70,25 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 
 // scrub emits nothing until this node has completed a scrub.
 func (e emitter) scrub(s backend.ScrubStats) {
-	if s.Ended.IsZero() {
+	if s.EndTime.IsZero() {
 		return
 	}
-	e.gauge("liana_scrub_ended_timestamp_seconds", "Unix time at which the last scrub finished.", float64(s.Ended.Unix()))
-	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Took.Seconds())
+	e.gauge("liana_scrub_ended_timestamp_seconds", "Unix time at which the last scrub finished.", float64(s.EndTime.Unix()))
+	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Duration.Seconds())
 	e.gauge("liana_scrub_faults", "Faults that the last scrub could not repair.", float64(s.Faults))
 	e.counter("liana_scrub_repaired_total", "Faults repaired by scrubs.", float64(s.Repaired))
 }
 
-func (e emitter) cache(f backend.CacheStat) {
-	labels := []string{"tier", f.Tier}
-	if f.Reason != "" {
-		labels = append(labels, "reason", f.Reason)
+func (e emitter) cache(stat backend.CacheStat) {
+	labels := []string{"tier", stat.Tier}
+	if stat.Reason != "" {
+		labels = append(labels, "reason", stat.Reason)
 	}
 	kind := prometheus.GaugeValue
-	if strings.HasSuffix(f.Name, "_total") {
+	if strings.HasSuffix(stat.Name, "_total") {
 		kind = prometheus.CounterValue
 	}
-	e.send(kind, "liana_cache_"+f.Name, f.Help, f.Value, labels)
+	e.send(kind, "liana_cache_"+stat.Name, stat.Help, stat.Value, labels)
 }
 
 func (e emitter) store(name string, s kv.Stats) {
@@ -99,9 +99,9 @@ func (e emitter) store(name string, s kv.Stats) {
 	gauge("block_cache_bytes", "Memory used by the block cache.", float64(s.BlockCacheBytes))
 	counter("block_cache_hits_total", "Block cache hits.", float64(s.BlockCacheHits))
 	counter("block_cache_misses_total", "Block cache misses.", float64(s.BlockCacheMisses))
-	counter("compactions_total", "Compactions.", float64(s.Compactions))
+	counter("compactions_total", "Completed compactions.", float64(s.Compactions))
 	gauge("compaction_debt_bytes", "Estimated bytes that need to be compacted.", float64(s.CompactionDebt))
-	counter("flushes_total", "Flushes.", float64(s.Flushes))
+	counter("flushes_total", "Completed memtable flushes.", float64(s.Flushes))
 	gauge("l0_files", "SSTables in level 0.", float64(s.L0Files))
 	gauge("read_amplification", "LSM levels that a read may have to search.", float64(s.ReadAmplification))
 	counter("write_stalls_total", "Write stalls caused by pending flushes or compactions.", float64(s.WriteStalls))

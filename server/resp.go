@@ -33,13 +33,13 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 // traceRESPBatch starts tracing a batch of commands, which is named after its first command. The
 // returned function finishes the trace and takes the number of commands.
 func (c *interceptor) traceRESPBatch(ctx context.Context, start time.Time, first string, from net.Addr) (context.Context, func(int)) {
-	span := func() {}
+	endSpan := func() {}
 	if c.tracer != nil {
-		ctx, span = c.tracer.Start(ctx, "resp "+first)
+		ctx, endSpan = c.tracer.Start(ctx, "resp "+first)
 	}
 	ctx, trace := c.startTrace(ctx, start)
 	return ctx, func(commands int) {
-		span()
+		endSpan()
 		elapsed := time.Since(start)
 		c.metrics.respSeconds.Observe(elapsed.Seconds())
 		c.logSlow("resp "+first, from.String, elapsed, trace, "commands", commands)
@@ -73,19 +73,19 @@ func (s *Server) version() string {
 	return ""
 }
 
-func (e emitter) resp(f resp.Stats) {
-	e.gauge("liana_resp_connections", "Open Redis-protocol connections.", float64(f.Connections))
-	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.", float64(f.BufferBytes))
-	e.counter("liana_resp_connections_total", "Redis-protocol connections accepted.", float64(f.Accepted))
-	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.", float64(f.Rejected))
-	e.counter("liana_resp_panics_total", "Redis commands whose handler panicked.", float64(f.Panics))
-	e.counter("liana_resp_bytes_read_total", "Bytes received from Redis clients.", float64(f.BytesIn))
-	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(f.BytesOut))
-	e.counter("liana_resp_batches_total", "Redis command batches executed.", float64(f.Batches))
-	for _, end := range f.Disconnects {
-		e.counter("liana_resp_connections_terminated_total", "Connections closed by the server.", float64(end.N), "reason", end.Reason)
+func (e emitter) resp(stats resp.Stats) {
+	e.gauge("liana_resp_connections", "Open Redis-protocol connections.", float64(stats.Connections))
+	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.", float64(stats.BufferBytes))
+	e.counter("liana_resp_connections_total", "Redis-protocol connections accepted.", float64(stats.Accepted))
+	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.", float64(stats.Rejected))
+	e.counter("liana_resp_panics_total", "Redis commands whose handler panicked.", float64(stats.Panics))
+	e.counter("liana_resp_bytes_read_total", "Bytes received from Redis clients.", float64(stats.BytesIn))
+	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(stats.BytesOut))
+	e.counter("liana_resp_batches_total", "Redis command batches executed.", float64(stats.Batches))
+	for _, d := range stats.Disconnects {
+		e.counter("liana_resp_connections_terminated_total", "Connections closed by the server.", float64(d.N), "reason", d.Reason)
 	}
-	for _, c := range f.Commands {
+	for _, c := range stats.Commands {
 		e.counter("liana_resp_commands_total", "Redis commands processed.", float64(c.Calls), "command", c.Name)
 		e.counter("liana_resp_command_errors_total", "Redis commands that returned an error.", float64(c.Errors), "command", c.Name)
 	}

@@ -202,7 +202,7 @@ func (s *Server) Attach(a Attachment) {
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
 			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },
 		},
-		Streams:  api.StreamConfig{Limiter: c, BatchTimeout: c.limits.MaxCallTime, Stopping: c.stopping.Done(), Go: c.streamIO.Go},
+		Streams:  api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(), Go: c.streamIO.Go},
 		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
 		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
 	})
@@ -312,8 +312,8 @@ func (s *Server) Stop(ctx context.Context) error {
 		servers.Wait()
 		close(graceful)
 	}()
-	redis := make(chan error, 1)
-	go func() { redis <- s.resp.Stop(ctx) }()
+	respErr := make(chan error, 1)
+	go func() { respErr <- s.resp.Stop(ctx) }()
 	var err error
 	select {
 	case <-graceful:
@@ -323,7 +323,7 @@ func (s *Server) Stop(ctx context.Context) error {
 		_ = s.http.Close() // This cancels the JSON calls.
 		<-graceful
 	}
-	err = errors.Join(err, <-redis)
+	err = errors.Join(err, <-respErr)
 	s.stopHTTP(ctx)
 	if s.tracer != nil {
 		s.tracer.Close()

@@ -248,7 +248,7 @@ func TestStopTimeoutCancelsCalls(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if _, err := r.graph.HasEdge(ctx, hasRequest); err == nil {
-			t.Error("answered")
+			t.Error("the call succeeded, want it canceled")
 		}
 	})
 	waitFor(t, "the call", func() bool { return r.interceptor.inFlight.Load() == 1 })

@@ -65,12 +65,12 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = backend.ScrubStats{Ended: time.Now(), Took: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
+	s.last = backend.ScrubStats{EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
 	return s.interval
 }
 
-// Scrubbed returns the stats of the scrubs that this node has run.
-func (m *Member) Scrubbed() backend.ScrubStats {
+// ScrubStats returns the stats of the scrubs that this node has run.
+func (m *Member) ScrubStats() backend.ScrubStats {
 	m.scrub.mu.Lock()
 	defer m.scrub.mu.Unlock()
 	return m.scrub.last
@@ -84,5 +84,5 @@ func (s *Scrubber) Warning() string {
 		return ""
 	}
 	return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: run `liana check --cluster` for details",
-		s.last.Ended.UTC().Format(time.RFC3339), s.last.Faults)
+		s.last.EndTime.UTC().Format(time.RFC3339), s.last.Faults)
 }

@@ -1,3 +1,5 @@
+// Package diskspace keeps a reserve of free disk space. A storage engine that runs out of space can
+// only terminate the process, so writes are rejected earlier, before they reach the Raft log.
 package diskspace
 
 import (
@@ -98,9 +100,9 @@ func (m *Monitor) poll() {
 	m.level.Store(int32(after))
 	if after > before {
 		m.log.Error("free disk space is below the reserve; rejecting writes", "free_bytes", free, "reserve_bytes", m.reserve,
-			"deletes_refused", after == Exhausted)
+			"deletes_rejected", after == Exhausted)
 	} else {
-		m.log.Info("free disk space has increased", "free_bytes", free, "reserve_bytes", m.reserve, "writes_refused", after != OK)
+		m.log.Info("free disk space has increased", "free_bytes", free, "reserve_bytes", m.reserve, "writes_rejected", after != OK)
 	}
 }
 

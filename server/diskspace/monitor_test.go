@@ -44,7 +44,7 @@ func TestMonitorRejectsWritesUntilSpaceIsFreed(t *testing.T) {
 	free.Store(10_000)
 	g := newMonitor(func() (uint64, error) {
 		if broken.Load() {
-			return 0, errors.New("planted")
+			return 0, errors.New("injected")
 		}
 		return free.Load(), nil
 	}, 1000, time.Millisecond, slog.New(slog.DiscardHandler))

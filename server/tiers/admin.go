@@ -62,7 +62,7 @@ func (l *local) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.
 // CacheStats implements peer.Copies.
 func (l *local) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
 	out := &peerv1.CacheStatsResponse{}
-	for _, f := range l.p.Figures() {
+	for _, f := range l.p.LocalStats() {
 		out.Stats = append(out.Stats, &peerv1.CacheStat{Tier: f.Tier, Name: f.Name, Reason: f.Reason, Value: f.Value})
 	}
 	return out, nil

@@ -6,8 +6,8 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// Figures are the numbers of this node's caches. They count from its start.
-func (p *Admin) Figures() []backend.CacheStat {
+// LocalStats are the numbers of this node's caches. They count from its start.
+func (p *Admin) LocalStats() []backend.CacheStat {
 	var f figures
 	if p.Reader != nil {
 		f.gateway(p)

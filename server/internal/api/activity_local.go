@@ -44,8 +44,8 @@ type activityDeps struct {
 	usage    func() *pb.NodeActivity
 }
 
-func (o *localActivity) attached() (*activityDeps, error) {
-	if a := o.deps.Load(); a != nil {
+func (s *localActivity) attached() (*activityDeps, error) {
+	if a := s.deps.Load(); a != nil {
 		return a, nil
 	}
 	return nil, rpcerr.ErrNotReady
@@ -61,12 +61,12 @@ func decodeMinutes(requested uint32, defaultValue, limit int) (int, error) {
 	return int(requested), nil
 }
 
-func (o *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
+func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
 	n, err := decodeMinutes(req.GetMinutes(), defaultMinutes, maxMinutes)
 	if err != nil {
 		return nil, err
 	}
-	a, err := o.attached()
+	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}
@@ -75,35 +75,35 @@ func (o *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
 }
 
-func (o *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
+func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
 	n, err := decodeMinutes(req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
 	}
-	a, err := o.attached()
+	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}
 	return a.recorder.HeatMap(time.Now(), n), nil
 }
 
-func (o *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
+func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
 	n := int(cmp.Or(req.GetLimit(), defaultLongest))
 	if n > maxLongest {
 		return nil, invalidField("limit", fmt.Sprintf("1 to %d, or 0 for %d", maxLongest, defaultLongest), "%d", n)
 	}
-	a, err := o.attached()
+	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}
-	out, s := &pb.ListLongestResponse{}, a.schema()
+	out, schema := &pb.ListLongestResponse{}, a.schema()
 	for _, l := range a.lists.LongestLists(n) {
-		def, ok := s.EdgeTypeByID(l.List.Type)
+		def, ok := schema.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // This node has not received the new schema yet.
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
-			Vertex: &pb.Vertex{Type: s.VertexTypeName(l.List.Vertex.Type), Id: l.List.Vertex.ID},
+			Vertex: &pb.Vertex{Type: schema.VertexTypeName(l.List.Vertex.Type), Id: l.List.Vertex.ID},
 			Type:   def.Name, Direction: encodeDirection(l.List.Dir), Count: l.Count,
 		})
 	}
@@ -117,8 +117,8 @@ func encodeDirection(d graph.Direction) pb.Direction {
 	return pb.Direction_OUT
 }
 
-func (o *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
-	a, err := o.attached()
+func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
+	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}

@@ -37,8 +37,8 @@ const (
 )
 
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
-	n := s.schema.codec()
-	q, err := n.decodeWatch(req)
+	sc := s.schema.codec()
+	q, err := sc.decodeWatch(req)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	return pairs
 }
 
-func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
+func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
 		return q, invalidField("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
@@ -87,11 +87,11 @@ func (n schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 		return q, invalidField("start", "NOW, OLDEST", "unknown enum value %d", req.GetStart())
 	}
 	var err error
-	q.Filter, err = n.decodeChangeFilter(req)
+	q.Filter, err = sc.decodeChangeFilter(req)
 	return q, err
 }
 
-func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
+func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
 			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown enum value %d", k)
@@ -99,21 +99,21 @@ func (n schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, e
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
 	for i, name := range req.GetEdgeTypes() {
-		def, err := n.decodeEdgeType(elementPath("edge_types", i), name)
+		def, err := sc.decodeEdgeType(elementPath("edge_types", i), name)
 		if err != nil {
 			return f, err
 		}
 		f.EdgeTypes = append(f.EdgeTypes, def.ID)
 	}
 	for i, name := range req.GetVertexTypes() {
-		v, err := n.decodeVertex("", &pb.Vertex{Type: name})
+		v, err := sc.decodeVertex("", &pb.Vertex{Type: name})
 		if err != nil {
 			return f, fieldMap{".type", elementPath("vertex_types", i)}.rename(err)
 		}
 		f.VertexTypes = append(f.VertexTypes, v.Type)
 	}
 	if req.GetVertex() != nil {
-		v, err := n.decodeVertex("vertex", req.GetVertex())
+		v, err := sc.decodeVertex("vertex", req.GetVertex())
 		if err != nil {
 			return f, err
 		}
@@ -132,8 +132,8 @@ type encodedChange []byte
 // changesField is the field number of WatchResponse.changes.
 const changesField = 1
 
-func (n schemaCodec) marshalChange(c *graph.Change) (any, error) {
-	out, err := n.encodeChange(c)
+func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
+	out, err := sc.encodeChange(c)
 	if err != nil {
 		return nil, err
 	}
@@ -169,37 +169,37 @@ func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Ba
 	}
 }
 
-func (n schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
-	if err := n.Covers(c); err != nil {
+func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
+	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
 	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Deleted, out.Expires = n.encodeCounter(c.Counter), c.Value, c.Gone, c.Expires
+		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter), c.Value, c.Gone, c.Expires
 		return out, nil
 	}
 	props, err := graph.DecodeProps(c.Edge.Props)
 	if err != nil {
 		return nil, err
 	}
-	def, _ := n.EdgeTypeByID(c.List.Type)
+	def, _ := sc.EdgeTypeByID(c.List.Type)
 	out.OldTime = c.OldTime
 	out.Edge = &pb.Edge{
 		Type: def.Name, Time: c.Edge.Time, Properties: props,
-		Src: &pb.Vertex{Type: n.VertexTypeName(c.List.Vertex.Type), Id: c.List.Vertex.ID},
-		Dst: &pb.Vertex{Type: n.VertexTypeName(def.To), Id: c.Edge.Peer},
+		Src: &pb.Vertex{Type: sc.VertexTypeName(c.List.Vertex.Type), Id: c.List.Vertex.ID},
+		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: c.Edge.Peer},
 	}
 	return out, nil
 }
 
-func (n schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
+func (sc schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
 	if c.Key != "" {
 		// Redis clients can create keys that are not valid UTF-8. Protobuf cannot encode such a
 		// string, which would fail every watch that reaches the change.
 		return &pb.CounterRef{Key: strings.ToValidUTF8(c.Key, "\uFFFD")}
 	}
-	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: n.VertexTypeName(c.Vertex.Type), Id: c.Vertex.ID}}
-	if def, ok := n.MetricByID(c.Vertex.Type, c.Metric); ok {
+	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: sc.VertexTypeName(c.Vertex.Type), Id: c.Vertex.ID}}
+	if def, ok := sc.MetricByID(c.Vertex.Type, c.Metric); ok {
 		out.Metric = def.Name
 	}
 	return out

@@ -52,15 +52,15 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
-	n := s.schema.codec()
+	sc := s.schema.codec()
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	incs := make([]graph.Increment, len(req.GetIncrements()))
 	for i, p := range req.GetIncrements() {
 		var err error
-		if incs[i], err = decodeIncrement(n, "increment", p); err != nil {
-			_, err = decodeIncrement(n, elementPath("increments", i), p) // Build the path only on failure.
+		if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
+			_, err = decodeIncrement(sc, elementPath("increments", i), p) // Build the path only on failure.
 			return nil, err
 		}
 	}
@@ -79,8 +79,8 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	return resp, nil
 }
 
-func decodeIncrement(n schemaCodec, field string, p *pb.Increment) (graph.Increment, error) {
-	ref, err := n.decodeWritableCounter(field+".counter", p.GetCounter())
+func decodeIncrement(sc schemaCodec, field string, p *pb.Increment) (graph.Increment, error) {
+	ref, err := sc.decodeWritableCounter(field+".counter", p.GetCounter())
 	if err != nil {
 		return graph.Increment{}, err
 	}
@@ -115,7 +115,7 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 
 // decodeGet returns the requested counters, both by name and by ID. If the request names a vertex
 // but no metric, it returns all metrics of the vertex.
-func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
+func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
 	if len(wanted) > graph.MaxBatch {
@@ -125,28 +125,28 @@ func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []gr
 		if len(wanted) > 0 {
 			return nil, nil, invalidField("metrics", "only with counter.vertex", "cannot be used without a vertex")
 		}
-		r, err := n.decodeCounter("counter", ref)
+		r, err := sc.decodeCounter("counter", ref)
 		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
 	}
-	v, err := n.decodeVertex("counter.vertex", ref.GetVertex())
+	v, err := sc.decodeVertex("counter.vertex", ref.GetVertex())
 	if err != nil {
 		return nil, nil, err
 	}
 	if ref.GetMetric() != "" {
-		if _, err := n.decodeMetric("counter.metric", v.Type, ref.GetMetric()); err != nil {
+		if _, err := sc.decodeMetric("counter.metric", v.Type, ref.GetMetric()); err != nil {
 			return nil, nil, err
 		}
 		wanted = append([]string{ref.GetMetric()}, wanted...)
 	}
 	if len(wanted) == 0 {
-		for _, m := range n.Metrics(v.Type) {
+		for _, m := range sc.Metrics(v.Type) {
 			wanted = append(wanted, m.Name)
 		}
 	}
 	requested := make([]*pb.CounterRef, len(wanted))
 	refs := make([]graph.CounterRef, len(wanted))
 	for i, name := range wanted {
-		m, err := n.decodeMetric(elementPath("metrics", i), v.Type, name)
+		m, err := sc.decodeMetric(elementPath("metrics", i), v.Type, name)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -161,7 +161,7 @@ func decodeGet(n schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []gr
 const maxKeyBytes = 3 << 20
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
-	n := s.schema.codec()
+	sc := s.schema.codec()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 	refs := make([]graph.CounterRef, len(requested))
 	keys := 0
 	for i, ref := range requested {
-		if refs[i], err = n.decodeCounter("counter", ref); err != nil {
+		if refs[i], err = sc.decodeCounter("counter", ref); err != nil {
 			return nil, fieldMap{"counter", elementPath("counters", i)}.rename(err)
 		}
 		keys += len(ref.GetKey())

@@ -25,16 +25,16 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 		}
 		q.Edges = def.ID
 	}
-	return s.export(stream, q, func(n schemaCodec, part store.Exported, done float64) error {
-		return sendInChunks(part.Edges, n.encodeExportedEdge, func(edges []*pb.Edge) error {
+	return s.export(stream, q, func(sc schemaCodec, part store.Exported, done float64) error {
+		return sendInChunks(part.Edges, sc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
 	})
 }
 
 func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse]) error {
-	return s.export(stream, store.ExportQuery{Counters: true}, func(n schemaCodec, part store.Exported, done float64) error {
-		return sendInChunks(part.Counters, n.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
+	return s.export(stream, store.ExportQuery{Counters: true}, func(sc schemaCodec, part store.Exported, done float64) error {
+		return sendInChunks(part.Counters, sc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
 	})
@@ -75,8 +75,8 @@ func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), sen
 	return nil
 }
 
-func (n schemaCodec) encodeExportedEdge(e store.ExportedEdge) (*pb.Edge, error) {
-	def, ok := n.EdgeTypeByID(e.Type)
+func (sc schemaCodec) encodeExportedEdge(e store.ExportedEdge) (*pb.Edge, error) {
+	def, ok := sc.EdgeTypeByID(e.Type)
 	if !ok {
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)
 	}
@@ -85,16 +85,16 @@ func (n schemaCodec) encodeExportedEdge(e store.ExportedEdge) (*pb.Edge, error) 
 		return nil, err
 	}
 	return &pb.Edge{
-		Src: &pb.Vertex{Type: n.VertexTypeName(def.From), Id: e.Src}, Type: def.Name,
-		Dst: &pb.Vertex{Type: n.VertexTypeName(def.To), Id: e.Dst}, Time: e.Time, Properties: props,
+		Src: &pb.Vertex{Type: sc.VertexTypeName(def.From), Id: e.Src}, Type: def.Name,
+		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: e.Dst}, Time: e.Time, Properties: props,
 	}, nil
 }
 
-func (n schemaCodec) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {
+func (sc schemaCodec) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {
 	out := &pb.ExportedCounter{Value: c.Value, ExpireAt: c.ExpireAt}
 	switch key := c.Counter.Key; {
 	case key == "":
-		ref := n.encodeCounter(c.Counter)
+		ref := sc.encodeCounter(c.Counter)
 		out.Vertex, out.Metric = ref.GetVertex(), ref.GetMetric()
 	case utf8.ValidString(key):
 		out.Key = key

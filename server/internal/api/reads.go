@@ -115,8 +115,8 @@ type listRequest interface {
 	GetDirection() pb.Direction
 }
 
-func decodeList(n schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, error) {
-	def, err := n.decodeEdgeType("type", req.GetType())
+func decodeList(sc schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, error) {
+	def, err := sc.decodeEdgeType("type", req.GetType())
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
@@ -124,11 +124,11 @@ func decodeList(n schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeD
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
-	v, err := n.decodeVertex("vertex", req.GetVertex())
+	v, err := sc.decodeVertex("vertex", req.GetVertex())
 	if err != nil {
 		return graph.ListKey{}, nil, err
 	}
-	list, err := n.listKey("vertex", v, def, dir)
+	list, err := sc.listKey("vertex", v, def, dir)
 	return list, def, err
 }
 
@@ -158,14 +158,14 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 }
 
 // decodeLists returns the key of each list kind for each vertex, grouped by vertex.
-func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
-	defs, dirs, err := decodeKinds(n, "vertices", len(vertices), kinds)
+func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
+	defs, dirs, err := decodeKinds(sc, "vertices", len(vertices), kinds)
 	if err != nil {
 		return nil, err
 	}
 	lists := make([]graph.ListKey, 0, len(vertices)*len(kinds))
 	for i, pv := range vertices {
-		v, err := n.decodeVertex("vertex", pv)
+		v, err := sc.decodeVertex("vertex", pv)
 		if err == nil {
 			err = checkID("vertex.id", v.ID) // The backend's error would not identify the vertex.
 		}
@@ -173,7 +173,7 @@ func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]
 			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 		}
 		for j := range kinds {
-			list, err := n.listKey("vertex", v, defs[j], dirs[j])
+			list, err := sc.listKey("vertex", v, defs[j], dirs[j])
 			if err != nil {
 				return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 			}
@@ -184,7 +184,7 @@ func decodeLists(n schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]
 }
 
 // decodeKinds resolves the list kinds and checks the size of the batch.
-func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
+func decodeKinds(sc schemaCodec, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
 		return nil, nil, batchSizeError("lists", len(kinds))
 	}
@@ -196,7 +196,7 @@ func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind
 	dirs := make([]graph.Direction, len(kinds))
 	for j, k := range kinds {
 		var err error
-		if defs[j], err = n.decodeEdgeType(elementPath("lists", j)+".type", k.GetType()); err != nil {
+		if defs[j], err = sc.decodeEdgeType(elementPath("lists", j)+".type", k.GetType()); err != nil {
 			return nil, nil, err
 		}
 		if dirs[j], err = decodeDirection(elementPath("lists", j)+".direction", k.GetDirection()); err != nil {
@@ -207,15 +207,15 @@ func decodeKinds(n schemaCodec, field string, vertices int, kinds []*pb.ListKind
 }
 
 // decodeListsByID is like decodeLists for vertices of a single type.
-func decodeListsByID(n schemaCodec, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
-	defs, dirs, err := decodeKinds(n, "vertex_ids", len(ids), kinds)
+func decodeListsByID(sc schemaCodec, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
+	defs, dirs, err := decodeKinds(sc, "vertex_ids", len(ids), kinds)
 	if err != nil {
 		return nil, err
 	}
-	v, err := n.decodeVertex("vertex", &pb.Vertex{Type: vertexType})
+	v, err := sc.decodeVertex("vertex", &pb.Vertex{Type: vertexType})
 	templates := make([]graph.ListKey, len(kinds))
 	for j := 0; err == nil && j < len(kinds); j++ {
-		templates[j], err = n.listKey("vertex", v, defs[j], dirs[j])
+		templates[j], err = sc.listKey("vertex", v, defs[j], dirs[j])
 	}
 	if err != nil {
 		return nil, fieldMap{"vertex.type", "vertex_type"}.rename(err)
@@ -238,8 +238,8 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	n := s.schema.codec()
-	list, def, err := decodeList(n, req)
+	sc := s.schema.codec()
+	list, def, err := decodeList(sc, req)
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	size, err := pageSize(req.GetPageSize(), n.edgeOverhead(def))
+	size, err := pageSize(req.GetPageSize(), sc.edgeOverhead(def))
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +258,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
-	edges, err := n.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
+	edges, err := sc.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
 	if err != nil {
 		return nil, err
 	}
@@ -283,18 +283,18 @@ func pageSize(requested int32, overhead int) (int, error) {
 }
 
 // edgeOverhead returns the maximum encoded size of an edge without properties.
-func (n schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
+func (sc schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
 	// The edge's tag and length take 4 bytes. Five strings and messages shorter than 128 bytes need
 	// 2 bytes of framing each. Three integers take at most 11 bytes each.
-	return 4 + 5*2 + 3*11 + len(def.Name) + len(n.VertexTypeName(def.From)) + len(n.VertexTypeName(def.To))
+	return 4 + 5*2 + 3*11 + len(def.Name) + len(sc.VertexTypeName(def.From)) + len(sc.VertexTypeName(def.To))
 }
 
 // encodePage converts a page of owner's list. To save allocations, the edges share the owner
 // message and their backing arrays.
-func (n schemaCodec) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
-	peerType := n.VertexTypeName(def.To)
+func (sc schemaCodec) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
+	peerType := sc.VertexTypeName(def.To)
 	if dir == graph.In {
-		peerType = n.VertexTypeName(def.From)
+		peerType = sc.VertexTypeName(def.From)
 	}
 	edges := make([]*pb.Edge, len(page))
 	messages := make([]pb.Edge, len(page))

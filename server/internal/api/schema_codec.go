@@ -21,73 +21,75 @@ type schemaCodec struct {
 	*graph.Schema
 }
 
-func (n schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, error) {
-	def, ok := n.EdgeType(name)
+func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, error) {
+	def, ok := sc.EdgeType(name)
 	if ok {
 		return def, nil
 	}
 	var known []string
-	for _, d := range n.EdgeTypes() {
+	for _, d := range sc.EdgeTypes() {
 		known = append(known, d.Name)
 	}
 	return nil, unknownNameError(field, name, "edge type", known)
 }
 
-func (n schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, error) {
-	t, ok := n.VertexType(v.GetType())
+func (sc schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, error) {
+	t, ok := sc.VertexType(v.GetType())
 	if ok {
 		return graph.Vertex{Type: t, ID: v.GetId()}, nil
 	}
 	var known []string
-	for _, d := range n.VertexTypes() {
+	for _, d := range sc.VertexTypes() {
 		known = append(known, d.Name)
 	}
 	return graph.Vertex{}, unknownNameError(field+".type", v.GetType(), "vertex type", known)
 }
 
 // decodeEndpoint returns the ID of an edge's source or destination, which must have type want.
-func (n schemaCodec) decodeEndpoint(field string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType) (uint64, error) {
-	if t, ok := n.VertexType(v.GetType()); ok && t == want {
+func (sc schemaCodec) decodeEndpoint(
+	field, side string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType,
+) (uint64, error) {
+	if t, ok := sc.VertexType(v.GetType()); ok && t == want {
 		return v.GetId(), nil
 	}
-	allowed := n.VertexTypeName(want)
+	allowed := sc.VertexTypeName(want)
 	if v.GetType() == "" {
 		return 0, invalidField(field+".type", allowed, "is missing")
 	}
-	return 0, invalidField(field+".type", allowed, "%q is no end of %s here", v.GetType(), def.Name)
+	return 0, invalidField(field+".type", allowed, "edge type %q does not accept %s type %q", def.Name, side, v.GetType())
 }
 
 // decodeEndpoints returns the type, source ID and destination ID of an edge.
-func (n schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
-	if def, err = n.decodeEdgeType(prefix+"type", name); err != nil {
+func (sc schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
+	if def, err = sc.decodeEdgeType(prefix+"type", name); err != nil {
 		return nil, 0, 0, err
 	}
-	if s, err = n.decodeEndpoint(prefix+"src", src, def, def.From); err != nil {
+	if s, err = sc.decodeEndpoint(prefix+"src", "source", src, def, def.From); err != nil {
 		return nil, 0, 0, err
 	}
-	d, err = n.decodeEndpoint(prefix+"dst", dst, def, def.To)
+	d, err = sc.decodeEndpoint(prefix+"dst", "destination", dst, def, def.To)
 	return def, s, d, err
 }
 
 // listKey returns the key of an edge list. It rejects a list that the schema does not allow,
 // because an empty result would hide the client's mistake.
-func (n schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeDef, dir graph.Direction) (graph.ListKey, error) {
-	want, how, other, turned := def.From, "leave", def.To, "reach it: ask for direction IN"
+func (sc schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeDef, dir graph.Direction) (graph.ListKey, error) {
+	want, other, adjective, opposite := def.From, def.To, "outgoing", "IN"
 	if dir == graph.In {
-		want, how, other, turned = def.To, "reach", def.From, "leave it: ask for direction OUT"
+		want, other, adjective, opposite = def.To, def.From, "incoming", "OUT"
 	}
 	if v.Type != want {
 		hint := ""
 		if v.Type == other {
-			hint = "; they " + turned
+			hint = "; use direction " + opposite
 		}
-		return graph.ListKey{}, invalidField(field+".type", n.VertexTypeName(want),
-			"edges of type %s do not %s a %s%s", def.Name, how, n.VertexTypeName(v.Type), hint)
+		return graph.ListKey{}, invalidField(field+".type", sc.VertexTypeName(want),
+			"vertex type %q has no %s %q edges%s", sc.VertexTypeName(v.Type), adjective, def.Name, hint)
 	}
 	return graph.ListKey{Vertex: v, Type: def.ID, Dir: dir}, nil
 }
 
-func (n schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
+func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	if ref.GetKey() != "" {
 		if ref.GetVertex() != nil || ref.GetMetric() != "" {
 			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "key cannot be combined with vertex or metric")
@@ -97,36 +99,36 @@ func (n schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Coun
 	if ref.GetVertex() == nil {
 		return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "needs a vertex or a key")
 	}
-	v, err := n.decodeVertex(field+".vertex", ref.GetVertex())
+	v, err := sc.decodeVertex(field+".vertex", ref.GetVertex())
 	if err != nil {
 		return graph.CounterRef{}, err
 	}
-	m, err := n.decodeMetric(field+".metric", v.Type, ref.GetMetric())
+	m, err := sc.decodeMetric(field+".metric", v.Type, ref.GetMetric())
 	return graph.CounterRef{Vertex: v, Metric: m}, err
 }
 
 // decodeWritableCounter is like decodeCounter, but rejects derived metrics, which are read-only.
-func (n schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
-	r, err := n.decodeCounter(field, ref)
+func (sc schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
+	r, err := sc.decodeCounter(field, ref)
 	if err != nil || r.Key != "" {
 		return r, err
 	}
-	if def, ok := n.MetricByID(r.Vertex.Type, r.Metric); ok && def.Derived {
+	if def, ok := sc.MetricByID(r.Vertex.Type, r.Metric); ok && def.Derived {
 		field += ".metric"
 		return r, rpcerr.WithMetadata(fmt.Errorf("%s: %s: %w", field, def.Name, graph.ErrDerived), "field", field)
 	}
 	return r, nil
 }
 
-func (n schemaCodec) decodeMetric(field string, t graph.VertexType, name string) (graph.Metric, error) {
-	if def, ok := n.Metric(t, name); ok {
+func (sc schemaCodec) decodeMetric(field string, t graph.VertexType, name string) (graph.Metric, error) {
+	if def, ok := sc.Metric(t, name); ok {
 		return def.ID, nil
 	}
 	var known []string
-	for _, d := range n.Metrics(t) {
+	for _, d := range sc.Metrics(t) {
 		known = append(known, d.Name)
 	}
-	return 0, unknownNameError(field, name, n.VertexTypeName(t)+" metric", known)
+	return 0, unknownNameError(field, name, sc.VertexTypeName(t)+" metric", known)
 }
 
 // maxKnownNames limits the valid names that an error suggests.

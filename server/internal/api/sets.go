@@ -30,12 +30,12 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 	if err != nil {
 		return page, "", err
 	}
-	n := s.schema.codec()
+	sc := s.schema.codec()
 	q := query.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
-	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
+	if q.A, memberType, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 		return page, "", err
 	}
-	if q.B, _, err = n.decodeSetSide("b", req.GetB()); err != nil {
+	if q.B, _, err = sc.decodeSetSide("b", req.GetB()); err != nil {
 		return page, "", err
 	}
 	page, err = s.backend.Combine(ctx, opts, q)
@@ -43,20 +43,20 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 }
 
 // decodeSetSide returns an operand of a set operation and the vertex type of its members.
-func (n schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, string, error) {
-	list, def, err := decodeList(n, l)
+func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, string, error) {
+	list, def, err := decodeList(sc, l)
 	if err != nil {
 		return query.SetSide{}, "", prefixField(field, err)
 	}
-	return query.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, n.memberType(def, list.Dir), nil
+	return query.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, sc.memberType(def, list.Dir), nil
 }
 
 // memberType returns the type of the vertices that a list points to.
-func (n schemaCodec) memberType(def *graph.EdgeTypeDef, dir graph.Direction) string {
+func (sc schemaCodec) memberType(def *graph.EdgeTypeDef, dir graph.Direction) string {
 	if dir == graph.In {
-		return n.VertexTypeName(def.From)
+		return sc.VertexTypeName(def.From)
 	}
-	return n.VertexTypeName(def.To)
+	return sc.VertexTypeName(def.To)
 }
 
 func encodeMembers(ms []query.SetMember) []*pb.SetMember {
@@ -113,8 +113,8 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	if err != nil {
 		return nil, err
 	}
-	n := s.schema.codec()
-	q, memberType, err := n.decodeIntersectMany(req)
+	sc := s.schema.codec()
+	q, memberType, err := sc.decodeIntersectMany(req)
 	if err != nil {
 		return nil, err
 	}
@@ -129,14 +129,14 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	return resp, nil
 }
 
-func (n schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, memberType string, err error) {
+func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, memberType string, err error) {
 	q = query.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
-	if q.A, memberType, err = n.decodeSetSide("a", req.GetA()); err != nil {
+	if q.A, memberType, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 		return q, "", err
 	}
 	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
 		return q, "", invalidField("vertices", "1 to 1000", "%d vertices", k)
 	}
-	q.Lists, err = decodeLists(n, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
+	q.Lists, err = decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
 	return q, memberType, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
 }

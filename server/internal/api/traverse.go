@@ -23,15 +23,15 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
-	n := s.schema.codec()
-	q, err := n.decodeTraversal(req)
+	sc := s.schema.codec()
+	q, err := sc.decodeTraversal(req)
 	if err != nil {
 		return err
 	}
 	end, err := s.backend.Traverse(stream.Context(), opts, q, func(rs []query.Reached) error {
 		for len(rs) > 0 {
 			k := min(len(rs), traverseMessageVertices)
-			if err := stream.Send(&pb.TraverseResponse{Vertices: n.encodeReached(rs[:k])}); err != nil {
+			if err := stream.Send(&pb.TraverseResponse{Vertices: sc.encodeReached(rs[:k])}); err != nil {
 				return err
 			}
 			rs = rs[k:]
@@ -44,10 +44,10 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
 }
 
-func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQuery, error) {
+func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQuery, error) {
 	q := query.TraverseQuery{Depth: int(req.GetDepth()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
 	var err error
-	if q.Start, err = n.decodeVertex("start", req.GetStart()); err != nil {
+	if q.Start, err = sc.decodeVertex("start", req.GetStart()); err != nil {
 		return q, err
 	}
 	if k := len(req.GetSteps()); k > query.MaxDepth {
@@ -55,7 +55,7 @@ func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQue
 	}
 	for i, st := range req.GetSteps() {
 		step := query.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
-		def, err := n.decodeEdgeType(elementPath("steps", i)+".type", st.GetType())
+		def, err := sc.decodeEdgeType(elementPath("steps", i)+".type", st.GetType())
 		if err != nil {
 			return q, err
 		}
@@ -71,13 +71,13 @@ func (n schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQue
 	return q, nil
 }
 
-func (n schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
+func (sc schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	out := make([]*pb.ReachedVertex, len(rs))
 	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
 		x, from := &ends[2*i], &ends[2*i+1]
-		x.Type, x.Id = n.VertexTypeName(r.Vertex.Type), r.Vertex.ID
-		from.Type, from.Id = n.VertexTypeName(r.From.Type), r.From.ID
+		x.Type, x.Id = sc.VertexTypeName(r.Vertex.Type), r.Vertex.ID
+		from.Type, from.Id = sc.VertexTypeName(r.From.Type), r.From.ID
 		m := &messages[i]
 		m.Vertex, m.Depth, m.From = x, uint32(r.Depth), from
 		out[i] = m

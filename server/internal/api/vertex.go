@@ -33,8 +33,8 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 }
 
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
-	n := s.schema.codec()
-	x, err := n.decodeVertex("vertex", v)
+	sc := s.schema.codec()
+	x, err := sc.decodeVertex("vertex", v)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	if err != nil {
 		return nil, err
 	}
-	return n.encodeVertexJob(job), nil
+	return sc.encodeVertexJob(job), nil
 }
 
 // maxListedJobs keeps a ListJobsResponse below 4 MiB even with the longest names.
@@ -53,12 +53,12 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	n := s.schema.codec()
+	sc := s.schema.codec()
 	resp := &pb.ListJobsResponse{}
 	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
 	for _, shard := range all {
 		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {
-			resp.Vertices = append(resp.Vertices, n.encodeVertexJob(j))
+			resp.Vertices = append(resp.Vertices, sc.encodeVertexJob(j))
 		}
 		for _, b := range shard.Backfills {
 			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.Share
@@ -69,14 +69,14 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	})
 	for _, b := range order {
 		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
-		resp.Backfills = append(resp.Backfills, encodeBackfills(n.Schema, []graph.Backfill{b})...)
+		resp.Backfills = append(resp.Backfills, encodeBackfills(sc.Schema, []graph.Backfill{b})...)
 	}
 	return resp, nil
 }
 
-func (n schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
+func (sc schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
-		Vertex: &pb.Vertex{Type: n.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
+		Vertex: &pb.Vertex{Type: sc.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
 		State:  encodeVertexState(j.State), StartTime: j.Began, Total: j.Total, Done: j.Done,
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"strconv"
@@ -96,19 +97,12 @@ func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.
 	case r.Outcome == graph.Missing:
 		return false, "", graph.ErrNoEdge
 	case r.Outcome == graph.InversePending:
-		return false, "", rpcerr.WithMetadata(pending(r.Err), "changed", strconv.FormatBool(r.Changed), "token", token)
+		err := cmp.Or(r.Err, graph.ErrInversePending)
+		return false, "", rpcerr.WithMetadata(err, "changed", strconv.FormatBool(r.Changed), "token", token)
 	case r.Err != nil:
 		return false, "", p.rename(r.Err)
 	}
 	return r.Changed, token, nil
-}
-
-// pending is the error of an outcome that always has this reason.
-func pending(err error) error {
-	if err == nil {
-		return graph.ErrInversePending
-	}
-	return err
 }
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
@@ -154,7 +148,7 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 	return a, nil
 }
 
-func decodeMutations(n schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
@@ -164,7 +158,7 @@ func decodeMutations(n schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, err
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		def, err := n.decodeEdgeType("type", m.GetType())
+		def, err := sc.decodeEdgeType("type", m.GetType())
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}

@@ -1,3 +1,5 @@
+// Package backend defines the contracts between the API handlers and the components that manage
+// the cluster, backups and caches. Both sides import it, so neither needs to import the other.
 package backend
 
 import (
@@ -34,9 +36,9 @@ type Cluster interface {
 	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error)
 	// ScrubStats returns the results of the background checks that this node has run.
-	Scrubbed() ScrubStats
+	ScrubStats() ScrubStats
 	// PutSchema applies a schema that extends the current one and returns the resulting schema.
-	PutSchema(ctx context.Context, next *graph.Schema) (now *graph.Schema, changed bool, err error)
+	PutSchema(ctx context.Context, next *graph.Schema) (current *graph.Schema, changed bool, err error)
 	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
 	// concurrent update. If edit fails, nothing is changed.
 	EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error
@@ -44,8 +46,8 @@ type Cluster interface {
 
 // ScrubStats describes the most recent scrub, which is a background check of the cluster.
 type ScrubStats struct {
-	Ended    time.Time // zero if no scrub has finished
-	Took     time.Duration
+	EndTime  time.Time // zero if no scrub has finished
+	Duration time.Duration
 	Edges    uint64
 	Faults   uint64 // faults that could not be repaired
 	Repaired uint64 // total of all scrubs since the process started
@@ -59,5 +61,5 @@ var (
 	ErrNoCluster = errors.New("the node is not part of a cluster")
 	// ErrOperationRejected means that a cluster operation is not possible. The wrapping error
 	// explains the cause and the remedy.
-	ErrOperationRejected = errors.New("refused")
+	ErrOperationRejected = errors.New("operation rejected")
 )

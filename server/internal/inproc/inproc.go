@@ -1,3 +1,5 @@
+// Package inproc calls gRPC services in the same process, without a socket or serialization. The
+// handlers receive the caller's context, and calls pass through the server's interceptors.
 package inproc
 
 import (

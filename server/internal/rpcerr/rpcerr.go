@@ -1,3 +1,8 @@
+// Package rpcerr converts Go errors to the errors that clients see. One table serves gRPC statuses,
+// the per-item errors of batches, and Redis error replies.
+//
+// A status carries a google.rpc.ErrorInfo with a stable reason and the metadata key "retryable".
+// Validation errors add the keys "field" and "limit".
 package rpcerr
 
 import (
@@ -152,28 +157,28 @@ type Error struct {
 
 // Classify returns the client-facing form of err. Unknown errors become INTERNAL.
 func Classify(err error) Error {
-	var v Error
+	var e Error
 	var invalidErr *graph.InvalidError
 	switch {
 	case errors.As(err, &invalidErr):
-		v = Error{rule: rule{Code: codes.InvalidArgument, Reason: reasonInvalid}, Message: invalidErr.Error(),
+		e = Error{rule: rule{Code: codes.InvalidArgument, Reason: reasonInvalid}, Message: invalidErr.Error(),
 			metadata: map[string]string{"field": invalidErr.Field, "limit": invalidErr.Limit}}
 	default:
-		v = matchRule(err)
+		e = matchRule(err)
 	}
 	var extra *metadataError
 	if errors.As(err, &extra) {
-		if v.metadata == nil {
-			v.metadata = map[string]string{}
+		if e.metadata == nil {
+			e.metadata = map[string]string{}
 		}
-		maps.Copy(v.metadata, extra.meta)
+		maps.Copy(e.metadata, extra.meta)
 	}
 	limit := maxMessageLen
-	if v.longText {
+	if e.longText {
 		limit = maxLongMessageLen
 	}
-	v.Message = Truncate(v.Message, limit)
-	return v
+	e.Message = Truncate(e.Message, limit)
+	return e
 }
 
 func matchRule(err error) Error {
@@ -193,42 +198,42 @@ func matchRule(err error) Error {
 // Report classifies err. If it indicates a bug or data loss, Report also logs it with attrs and
 // adds a reference to the message, which lets an operator find the details in the log.
 func Report(ctx context.Context, log *slog.Logger, err error, attrs ...any) Error {
-	v := Classify(err)
-	if v.Code != codes.Internal && v.Code != codes.DataLoss {
-		return v
+	e := Classify(err)
+	if e.Code != codes.Internal && e.Code != codes.DataLoss {
+		return e
 	}
 	if p, ok := peer.FromContext(ctx); ok {
 		attrs = append(attrs, "peer", p.Addr.String())
 	}
 	ref := fmt.Sprintf("%08x", rand.Uint32())
-	log.Error("call failed", append(attrs, "reason", v.Reason, "error", err, "reference", ref)...)
-	v.Message += " (reference " + ref + " in the server's log)"
-	return v
+	log.Error("call failed", append(attrs, "reason", e.Reason, "error", err, "reference", ref)...)
+	e.Message += " (reference " + ref + " in the server's log)"
+	return e
 }
 
 // Retryable reports whether the same request may succeed later.
-func (v Error) Retryable() bool { return v.retryAfter > 0 }
+func (e Error) Retryable() bool { return e.retryAfter > 0 }
 
 // RESP formats the error for the Redis protocol. Redis clients automatically retry errors that
 // start with TRYAGAIN or LOADING, so those prefixes must imply that nothing was changed.
-func (v Error) RESP() string {
+func (e Error) RESP() string {
 	prefix := "ERR"
-	if v.Retryable() {
+	if e.Retryable() {
 		prefix = "TRYAGAIN"
 	}
-	return cmp.Or(v.respPrefix, prefix) + " " + v.Message
+	return cmp.Or(e.respPrefix, prefix) + " " + e.Message
 }
 
 // Status returns a gRPC status with an ErrorInfo and, if the error is retryable, a RetryInfo.
-func (v Error) Status() error {
-	meta := map[string]string{"retryable": strconv.FormatBool(v.Retryable())}
-	maps.Copy(meta, v.metadata)
-	info := &errdetails.ErrorInfo{Reason: v.Reason, Domain: errorDomain, Metadata: meta}
-	st := status.New(v.Code, v.Message)
+func (e Error) Status() error {
+	meta := map[string]string{"retryable": strconv.FormatBool(e.Retryable())}
+	maps.Copy(meta, e.metadata)
+	info := &errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain, Metadata: meta}
+	st := status.New(e.Code, e.Message)
 	var err error
 	var full *status.Status
-	if v.Retryable() {
-		full, err = st.WithDetails(info, &errdetails.RetryInfo{RetryDelay: durationpb.New(v.retryAfter)})
+	if e.Retryable() {
+		full, err = st.WithDetails(info, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.retryAfter)})
 	} else {
 		full, err = st.WithDetails(info)
 	}
@@ -258,6 +263,7 @@ type metadataError struct {
 
 func (a *metadataError) Unwrap() error { return a.error }
 
+// WithMetadata wraps err with key-value pairs for its ErrorInfo.
 func WithMetadata(err error, keysAndValues ...string) error {
 	meta := make(map[string]string, len(keysAndValues)/2)
 	for i := 0; i+1 < len(keysAndValues); i += 2 {

@@ -170,7 +170,7 @@ func TestWriteOutcomeTakesPrecedenceOverCause(t *testing.T) {
 		{fmt.Errorf("%w: %w", graph.ErrNotFresh, context.DeadlineExceeded), codes.Unavailable, "TOKEN_NOT_REACHED"},
 		{context.DeadlineExceeded, codes.DeadlineExceeded, "DEADLINE_EXCEEDED"},
 		{context.Canceled, codes.Canceled, "CANCELED"},
-		{errors.New("planted"), codes.Internal, "INTERNAL"},
+		{errors.New("injected"), codes.Internal, "INTERNAL"},
 	}
 	for _, c := range cases {
 		if v := Classify(c.err); v.Code != c.code || v.Reason != c.reason {
