@@ -40,12 +40,12 @@ func (m *pageMap) Remove(id PageID) error {
 	return nil
 }
 
-// scattered is a 62-bit id for each i, no two the same.
-func scattered(i int) uint64 { return (uint64(i)*0x9E3779B97F4A7C15 ^ 0x5DEECE66D) & (1<<62 - 1) }
+// scatteredID is a 62-bit id for each i, no two the same.
+func scatteredID(i int) uint64 { return (uint64(i)*0x9E3779B97F4A7C15 ^ 0x5DEECE66D) & (1<<62 - 1) }
 
-// arrival is the time of the i-th like, some microseconds after the one before.
-func arrival(i int) int64 {
-	return 1_700_000_000_000_000 + int64(i)*37_000 + int64(scattered(i)%20_000)
+// arrivalTime is the time of the i-th like, some microseconds after the one before.
+func arrivalTime(i int) int64 {
+	return 1_700_000_000_000_000 + int64(i)*37_000 + int64(scatteredID(i)%20_000)
 }
 
 // cpuTime is the processor time of this process. On a busy machine it says more
@@ -74,7 +74,7 @@ func benchList(b testing.TB, n, group int, opt *Options) *pageMap {
 			b.Fatal(err)
 		}
 		for range min(group, n-i) {
-			if _, err := w.Insert(Edge{Peer: scattered(i), Time: arrival(i)}); err != nil {
+			if _, err := w.Insert(Edge{Peer: scatteredID(i), Time: arrivalTime(i)}); err != nil {
 				b.Fatal(err)
 			}
 			i++
@@ -101,7 +101,7 @@ func BenchmarkHas(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				if ok, err := l.Has(scattered(rng.IntN(n))); !ok || err != nil {
+				if ok, err := l.Has(scatteredID(rng.IntN(n))); !ok || err != nil {
 					b.Fatal(ok, err)
 				}
 			}
@@ -129,10 +129,10 @@ func BenchmarkInsert(b *testing.B) {
 					}
 					for range group {
 						if next-oldest <= n {
-							_, err = w.Insert(Edge{Peer: scattered(next), Time: arrival(next)})
+							_, err = w.Insert(Edge{Peer: scatteredID(next), Time: arrivalTime(next)})
 							next++
 						} else {
-							_, _, err = w.Delete(scattered(oldest))
+							_, _, err = w.Delete(scatteredID(oldest))
 							oldest++
 						}
 						if err != nil {
@@ -196,7 +196,7 @@ func BenchmarkCountWindow(b *testing.B) {
 			defer reportCPU(b, cpuTime())
 			for range b.N {
 				l, _ := Open(m)
-				from := arrival(rng.IntN(n))
+				from := arrivalTime(rng.IntN(n))
 				if _, err := l.CountWindow(from, from+1e9); err != nil {
 					b.Fatal(err)
 				}
@@ -225,13 +225,13 @@ func foldInput(n, chain int) ([]byte, [][]byte) {
 	var rows, drops table
 	rows.reset(kindIDLeaf)
 	for i := range n {
-		rows.append(&row{id: uint64(i) << 51, time: arrival(i)})
+		rows.append(&row{id: uint64(i) << 51, time: arrivalTime(i)})
 	}
 	base := appendPage(nil, 0, 0, &rows)
 	var operands [][]byte
 	for i := range chain {
 		rows.reset(kindIDLeaf)
-		rows.append(&row{id: scattered(i), time: arrival(1000 + i)})
+		rows.append(&row{id: scatteredID(i), time: arrivalTime(1000 + i)})
 		operands = append(operands, appendOperand(nil, kindIDLeaf, 1, 0, &rows, &drops))
 	}
 	return base, operands
@@ -271,14 +271,14 @@ func BenchmarkThresholds(b *testing.B) {
 			}
 			b.ReportMetric(float64(stats.Bytes)/n, "B/edge")
 			b.ReportMetric(float64(stats.Pages), "pages")
-			b.ReportMetric(cpuEach(n, func(i int) {
+			b.ReportMetric(cpuPerCall(n, func(i int) {
 				l, _ := Open(m)
-				if ok, err := l.Has(scattered(i)); !ok || err != nil {
+				if ok, err := l.Has(scatteredID(i)); !ok || err != nil {
 					b.Fatal(ok, err)
 				}
 			}), "cpu-ns/has")
 			base, operands := foldInput(split*7/10, 32)
-			b.ReportMetric(cpuEach(1000, func(int) {
+			b.ReportMetric(cpuPerCall(1000, func(int) {
 				if _, err := Fold(base, operands); err != nil {
 					b.Fatal(err)
 				}
@@ -288,8 +288,8 @@ func BenchmarkThresholds(b *testing.B) {
 	}
 }
 
-// cpuEach is the processor time of one of n calls, in nanoseconds.
-func cpuEach(n int, do func(i int)) float64 {
+// cpuPerCall is the processor time of one of n calls, in nanoseconds.
+func cpuPerCall(n int, do func(i int)) float64 {
 	start := cpuTime()
 	for i := range n {
 		do(i)

@@ -32,16 +32,16 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	}
 	c := checker{list: l, used: make(map[PageID]bool)}
 	c.stats.Count, c.stats.Version = l.Count(), l.Version()
-	if err := c.page(PageID{}, l.head); err != nil {
+	if err := c.checkPage(PageID{}, l.head); err != nil {
 		return c.stats, err
 	}
 	if l.head.tree == nil {
-		err = c.packed()
+		err = c.checkPacked()
 	} else {
-		err = c.trees()
+		err = c.checkTrees()
 	}
 	if err == nil && pages != nil {
-		err = c.orphans(pages)
+		err = c.checkOrphans(pages)
 	}
 	return c.stats, err
 }
@@ -51,11 +51,11 @@ type checker struct {
 	used      map[PageID]bool
 	stats     Stats
 	propBytes uint64
-	digests   [2]uint64 // by order: sums over the edges of the leaves
+	checksums [2]uint64 // by order: sums over the edges of the leaves
 }
 
-// page proves what holds for each page alone.
-func (c *checker) page(id PageID, p *Page) error {
+// checkPage proves what holds for each page alone.
+func (c *checker) checkPage(id PageID, p *Page) error {
 	if c.used[id] {
 		return corruptf("page %s is used twice", id)
 	}
@@ -65,22 +65,22 @@ func (c *checker) page(id PageID, p *Page) error {
 		c.stats.Bytes += len(p.tree.append(nil))
 		return nil
 	}
-	rows := decoded(p)
+	rows := decodeRows(p)
 	size := len(appendPage(nil, 0, p.version, rows))
 	c.stats.Bytes += size
 	c.stats.MaxPageBytes = max(c.stats.MaxPageBytes, size)
-	blob := rows.propsLen()
+	propBytes := rows.propsLen()
 	if i, ok := rows.sorted(); !ok {
 		return corruptf("page %s: entries %d and %d are out of order", id, i-1, i)
 	}
 	largest := &c.stats.MaxLeafEntries
-	if p.kind.branch() {
+	if p.kind.isBranch() {
 		largest = &c.stats.MaxBranchEntries
 	}
 	*largest = max(*largest, rows.n)
 	switch {
-	case rows.n != p.live || blob != p.blob:
-		return corruptf("page %s: %d entries and %d bytes of properties, %d and %d were counted", id, rows.n, blob, p.live, p.blob)
+	case rows.n != p.live || propBytes != p.propBytes:
+		return corruptf("page %s: %d entries and %d bytes of properties, %d and %d were counted", id, rows.n, propBytes, p.live, p.propBytes)
 	case size > maxPageBytes:
 		return corruptf("page %s: %d bytes, at most %d", id, size, maxPageBytes)
 	case size > p.sizeBound():
@@ -89,7 +89,7 @@ func (c *checker) page(id PageID, p *Page) error {
 	return nil
 }
 
-func (c *checker) packed() error {
+func (c *checker) checkPacked() error {
 	var r row
 	for cur := c.list.head.first(); cur.next(&r); {
 		if len(r.props) > 0 {
@@ -99,13 +99,13 @@ func (c *checker) packed() error {
 	return nil
 }
 
-func (c *checker) trees() error {
+func (c *checker) checkTrees() error {
 	t := c.list.head.tree
 	c.stats.Tree = true
 	for o := range t.roots {
 		root := t.roots[o]
 		c.stats.Trees[o].Height = int(root.height)
-		n, err := c.subtree(Order(o), root.no, root.height, minKey(), nil)
+		n, err := c.checkSubtree(Order(o), root.num, root.height, minKey(), nil)
 		if err != nil {
 			return err
 		}
@@ -117,24 +117,24 @@ func (c *checker) trees() error {
 		return corruptf("%d edges have %d bytes of properties, the head says %d and %d",
 			c.stats.WithProps, c.propBytes, t.withProps, t.propBytes)
 	}
-	return c.same()
+	return c.checkTreesMatch()
 }
 
-// subtree proves one page and all below it: each key k has lower <= k, and
+// checkSubtree proves one page and all below it: each key k has lower <= k, and
 // k < upper when there is one. It returns the number of edges.
-func (c *checker) subtree(o Order, no uint32, level uint8, lower Key, upper *Key) (uint64, error) {
-	p, err := c.list.node(o, no, level)
+func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, upper *Key) (uint64, error) {
+	p, err := c.list.loadNode(o, num, level)
 	if err != nil {
 		return 0, err
 	}
-	id := PageID{Order: o, Num: no}
-	if uint64(no) >= c.list.head.tree.next {
-		return 0, corruptf("page %s: the head gives out %d next", id, c.list.head.tree.next)
+	id := PageID{Order: o, Num: num}
+	if uint64(num) >= c.list.head.tree.nextPage {
+		return 0, corruptf("page %s: the head gives out %d next", id, c.list.head.tree.nextPage)
 	}
-	if err := c.page(id, p); err != nil {
+	if err := c.checkPage(id, p); err != nil {
 		return 0, err
 	}
-	rows := decoded(p)
+	rows := decodeRows(p)
 	for i := range rows.n {
 		k := rows.keyAt(o, i)
 		if o.compare(k, lower) < 0 || upper != nil && o.compare(k, *upper) >= 0 {
@@ -142,7 +142,7 @@ func (c *checker) subtree(o Order, no uint32, level uint8, lower Key, upper *Key
 		}
 	}
 	if level == 0 {
-		c.leaf(o, rows)
+		c.countLeaf(o, rows)
 		return uint64(rows.n), nil
 	}
 	c.stats.Trees[o].Branches++
@@ -152,11 +152,11 @@ func (c *checker) subtree(o Order, no uint32, level uint8, lower Key, upper *Key
 	if rows.n == 1 {
 		return 0, corruptf("page %s: a branch with one child", id)
 	}
-	return c.children(o, id, level, rows, upper)
+	return c.checkChildren(o, id, level, rows, upper)
 }
 
-// children proves the pages below a branch.
-func (c *checker) children(o Order, id PageID, level uint8, rows *table, upper *Key) (uint64, error) {
+// checkChildren proves the pages below a branch.
+func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, upper *Key) (uint64, error) {
 	var total uint64
 	for i := range rows.n {
 		bound := upper
@@ -165,7 +165,7 @@ func (c *checker) children(o Order, id PageID, level uint8, rows *table, upper *
 			bound = &k
 		}
 		r := rows.at(i)
-		n, err := c.subtree(o, r.child, level-1, r.key(o), bound)
+		n, err := c.checkSubtree(o, r.child, level-1, r.key(o), bound)
 		if err != nil {
 			return 0, err
 		}
@@ -177,10 +177,10 @@ func (c *checker) children(o Order, id PageID, level uint8, rows *table, upper *
 	return total, nil
 }
 
-func (c *checker) leaf(o Order, rows *table) {
+func (c *checker) countLeaf(o Order, rows *table) {
 	c.stats.Trees[o].Leaves++
 	for i := range rows.n {
-		c.digests[o] += digest(rows.cols[colID][i], rows.cols[colTime][i])
+		c.checksums[o] += hashEdge(rows.cols[colID][i], rows.cols[colTime][i])
 	}
 	for _, b := range rows.props {
 		if len(b) > 0 {
@@ -190,18 +190,18 @@ func (c *checker) leaf(o Order, rows *table) {
 	}
 }
 
-// decoded returns the entries of p.
-func decoded(p *Page) *table {
+// decodeRows returns the entries of p.
+func decodeRows(p *Page) *table {
 	t := new(table)
 	t.reset(p.kind)
 	p.appendRows(t)
 	return t
 }
 
-// digest is a hash of an edge. Sums of digests compare sets of edges in whatever
+// hashEdge is a hash of an edge. Sums of digests compare sets of edges in whatever
 // order they come: that two which differ have the same sum has the chance of one
 // in 2^64.
-func digest(id, time uint64) uint64 { return mix(mix(id) + time) }
+func hashEdge(id, time uint64) uint64 { return mix(mix(id) + time) }
 
 // mix is the finalizer of splitmix64, after its step.
 func mix(x uint64) uint64 {
@@ -211,19 +211,19 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// same proves that both trees hold the same edges, by their digests: looking for
+// checkTreesMatch proves that both trees hold the same edges, by their digests: looking for
 // each edge of one in the other would read a page an edge. Where they differ it
 // does that, to say which. They hold equally many, and within a tree no two are
 // the same, so looking from one side is enough.
-func (c *checker) same() error {
-	if c.digests[ByID] == c.digests[ByTime] {
+func (c *checker) checkTreesMatch() error {
+	if c.checksums[ByID] == c.checksums[ByTime] {
 		return nil
 	}
 	it := c.list.Iter(Query{})
 	for it.Next() {
 		e := it.Edge()
 		k := Key{Time: e.Time, ID: e.Peer}
-		leaf, err := c.list.leaf(ByTime, k)
+		leaf, err := c.list.findLeaf(ByTime, k)
 		if err != nil {
 			return err
 		}
@@ -234,7 +234,7 @@ func (c *checker) same() error {
 	return it.Err()
 }
 
-func (c *checker) orphans(pages func() ([]PageID, error)) error {
+func (c *checker) checkOrphans(pages func() ([]PageID, error)) error {
 	ids, err := pages()
 	if err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestCheckFindsWhatIsWrong damages a sound list in every way that Check is there
+// TestCheckDetectsCorruption damages a sound list in every way that Check is there
 // to find, one at a time.
-func TestCheckFindsWhatIsWrong(t *testing.T) {
+func TestCheckDetectsCorruption(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	build := func() (*pageMap, *Page) {
 		m := newPageMap()
@@ -31,13 +31,13 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 		m.pages[PageID{}] = head
 		return m, head
 	}
-	// page finds a page of a kind, not the first of its level, and edits its rows.
-	page := func(m *pageMap, k kind, edit func(rows *table)) {
+	// editPage finds a page of a kind, not the first of its level, and edits its rows.
+	editPage := func(m *pageMap, k kind, edit func(rows *table)) {
 		ids := slices.SortedFunc(maps.Keys(m.pages), func(a, b PageID) int { return cmp.Compare(a.pack(), b.pack()) })
 		slices.Reverse(ids)
 		for _, id := range ids {
-			if p := m.pages[id]; p.kind == k && decoded(p).keyAt(k.order(), 0) != k.order().key(minKey().Time, 0) {
-				rows := decoded(p)
+			if p := m.pages[id]; p.kind == k && decodeRows(p).keyAt(k.order(), 0) != k.order().key(minKey().Time, 0) {
+				rows := decodeRows(p)
 				edit(rows)
 				n, err := DecodePage(appendPage(nil, 0, 0, rows))
 				if err != nil {
@@ -49,39 +49,41 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 		}
 		t.Fatalf("no page of kind %d", k)
 	}
-	for what, damage := range map[string]func(m *pageMap, head *Page){
+	for want, corrupt := range map[string]func(m *pageMap, head *Page){
 		"the head counts":           func(_ *pageMap, head *Page) { head.tree.count++ },
 		"the head says":             func(_ *pageMap, head *Page) { head.tree.withProps-- },
 		"bytes of properties":       func(_ *pageMap, head *Page) { head.tree.propBytes++ },
 		"at height":                 func(_ *pageMap, head *Page) { head.tree.roots[ByTime].height-- },
-		"the head gives out":        func(_ *pageMap, head *Page) { head.tree.next = uint64(head.tree.roots[ByID].no) },
+		"the head gives out":        func(_ *pageMap, head *Page) { head.tree.nextPage = uint64(head.tree.roots[ByID].num) },
 		"belongs to no tree":        func(m *pageMap, _ *Page) { m.pages[PageID{ByTime, 9999}] = m.pages[PageID{}] },
-		"is missing":                func(m *pageMap, head *Page) { delete(m.pages, PageID{ByID, head.tree.roots[ByID].no}) },
-		"outside of its separators": func(m *pageMap, _ *Page) { page(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 }) },
-		"are out of order":          func(m *pageMap, _ *Page) { page(m, kindTimeLeaf, func(r *table) { slices.Reverse(r.cols[colTime]) }) },
-		"were counted":              func(m *pageMap, _ *Page) { page(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ }) },
-		"edges, ":                   func(m *pageMap, _ *Page) { page(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) }) },
-		"by-id tree only":           func(m *pageMap, _ *Page) { page(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 }) },
-		"is used twice": func(m *pageMap, _ *Page) {
-			page(m, kindIDBranch, func(r *table) { r.cols[colChild][1] = r.cols[colChild][0] })
+		"is missing":                func(m *pageMap, head *Page) { delete(m.pages, PageID{ByID, head.tree.roots[ByID].num}) },
+		"outside of its separators": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 }) },
+		"are out of order": func(m *pageMap, _ *Page) {
+			editPage(m, kindTimeLeaf, func(r *table) { slices.Reverse(r.cols[colTime]) })
 		},
-		"is not the branch's own": func(m *pageMap, _ *Page) { page(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ }) },
-		"a branch with one child": func(m *pageMap, _ *Page) { page(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) }) },
+		"were counted":    func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ }) },
+		"edges, ":         func(m *pageMap, _ *Page) { editPage(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) }) },
+		"by-id tree only": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 }) },
+		"is used twice": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDBranch, func(r *table) { r.cols[colChild][1] = r.cols[colChild][0] })
+		},
+		"is not the branch's own": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ }) },
+		"a branch with one child": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) }) },
 	} {
 		m, head := build()
 		pages := func() ([]PageID, error) { return slices.Collect(maps.Keys(m.pages)), nil }
 		if _, err := Check(m, pages); err != nil {
 			t.Fatalf("sound list: %v", err)
 		}
-		damage(m, head)
+		corrupt(m, head)
 		_, err := Check(m, pages)
-		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) {
-			t.Errorf("%q was expected, Check says: %v", what, err)
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q was expected, Check says: %v", want, err)
 		}
 	}
 }
 
-func TestCheckOfAnAbsentList(t *testing.T) {
+func TestCheckAbsentList(t *testing.T) {
 	none := func() ([]PageID, error) { return nil, nil }
 	if s, err := Check(mapSource{}, none); err != nil || s.Count != 0 {
 		t.Fatal(s, err)
@@ -92,13 +94,13 @@ func TestCheckOfAnAbsentList(t *testing.T) {
 	}
 }
 
-// TestMissingAndForeignPagesAreErrors asks every question of a list whose tree
+// TestMissingOrWrongKindPagesAreCorruption asks every question of a list whose tree
 // pages are gone, or are of another kind.
-func TestMissingAndForeignPagesAreErrors(t *testing.T) {
+func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	m := benchList(t, 100, 10, &opt)
 	head := m.pages[PageID{}]
-	for _, src := range []Source{mapSource{PageID{}: head}, foreignSource{head}} {
+	for _, src := range []Source{mapSource{PageID{}: head}, wrongKindSource{head}} {
 		l, err := Open(src)
 		if err != nil {
 			t.Fatal(err)
@@ -130,7 +132,7 @@ func TestMissingAndForeignPagesAreErrors(t *testing.T) {
 	}
 }
 
-// foreignSource serves the head for every page.
-type foreignSource struct{ head *Page }
+// wrongKindSource serves the head for every page.
+type wrongKindSource struct{ head *Page }
 
-func (f foreignSource) Page(PageID) (*Page, error) { return f.head, nil }
+func (f wrongKindSource) Page(PageID) (*Page, error) { return f.head, nil }

@@ -27,11 +27,11 @@ const (
 
 // Upper bounds of encoded sizes in bytes, without looking at the values.
 const (
-	leafRow   = 8 + 8         // id, time
-	branchRow = 8 + 8 + 4 + 8 // id, time, child, count
-	propsRow  = 4             // end of an edge's properties
+	leafRowBytes   = 8 + 8         // id, time
+	branchRowBytes = 8 + 8 + 4 + 8 // id, time, child, count
+	propsRowBytes  = 4             // end of an edge's properties
 	// kind, weight, version, n, four column headers, endlen
-	pageFixed = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
+	pageOverhead = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
 )
 
 // The columns a block can have.
@@ -76,7 +76,7 @@ func (k kind) order() Order {
 	return ByID
 }
 
-func (k kind) branch() bool { return k == kindIDBranch || k == kindTimeBranch }
+func (k kind) isBranch() bool { return k == kindIDBranch || k == kindTimeBranch }
 
 // hasProps says whether entries of this kind can carry properties.
 func (k kind) hasProps() bool { return k == kindPacked || k == kindIDLeaf }
@@ -116,11 +116,11 @@ type column struct {
 
 // block is a parsed, not decoded, block: n rows within buf, read in place.
 type block struct {
-	buf  []byte
-	n    int
-	cols [numCols]column
-	ends column // ends of properties, width 0 when there are none
-	blob uint32 // offset of the properties' bytes
+	buf      []byte
+	n        int
+	cols     [numCols]column
+	propEnds column // ends of properties, width 0 when there are none
+	propsOff uint32 // offset of the properties' bytes
 }
 
 // at returns the value of column c in row i.
@@ -133,11 +133,11 @@ func (b *block) read(col *column, i int) uint64 {
 		// A shift by 64 gives 0, so the mask of width 8 is all ones.
 		return col.min + binary.LittleEndian.Uint64(b.buf[off:])&(1<<(8*w)-1)
 	}
-	return col.min + tail(b.buf[off:off+w])
+	return col.min + readUint(b.buf[off:off+w])
 }
 
-// tail reads a little-endian value of less than eight bytes, or eight.
-func tail(b []byte) uint64 {
+// readUint reads a little-endian value of less than eight bytes, or eight.
+func readUint(b []byte) uint64 {
 	var v uint64
 	for i, x := range b {
 		v |= uint64(x) << (8 * i)
@@ -166,32 +166,32 @@ func (b *block) rowAt(i int) row {
 
 // propsAt returns the properties of row i, nil when it has none.
 func (b *block) propsAt(i int) []byte {
-	if b.ends.width == 0 {
+	if b.propEnds.width == 0 {
 		return nil
 	}
 	start, end := b.propsRange(i)
 	if start == end {
 		return nil
 	}
-	return b.buf[b.blob+start : b.blob+end : b.blob+end]
+	return b.buf[b.propsOff+start : b.propsOff+end : b.propsOff+end]
 }
 
 func (b *block) propsRange(i int) (start, end uint32) {
-	if b.ends.width == 0 {
+	if b.propEnds.width == 0 {
 		return 0, 0
 	}
 	if i > 0 {
-		start = uint32(b.read(&b.ends, i-1))
+		start = uint32(b.read(&b.propEnds, i-1))
 	}
-	return start, uint32(b.read(&b.ends, i))
+	return start, uint32(b.read(&b.propEnds, i))
 }
 
 // propsLen is the size of all properties of the block.
 func (b *block) propsLen() int {
-	if b.ends.width == 0 || b.n == 0 {
+	if b.propEnds.width == 0 || b.n == 0 {
 		return 0
 	}
-	return int(b.read(&b.ends, b.n-1))
+	return int(b.read(&b.propEnds, b.n-1))
 }
 
 // lowerBound returns the first row whose key is >= k, n when there is none.
@@ -222,15 +222,15 @@ func (b *block) lowerBound(o Order, k Key) int {
 // reader takes values off the front of bytes; it fails for good at the first
 // value that is not there.
 type reader struct {
-	buf []byte
-	off int
-	bad bool
+	buf    []byte
+	off    int
+	failed bool
 }
 
 func (r *reader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.buf[r.off:])
 	if n <= 0 {
-		r.bad = true
+		r.failed = true
 		return 0
 	}
 	r.off += n
@@ -239,7 +239,7 @@ func (r *reader) uvarint() uint64 {
 
 func (r *reader) byte() byte {
 	if r.off >= len(r.buf) {
-		r.bad = true
+		r.failed = true
 		return 0
 	}
 	r.off++
@@ -248,18 +248,18 @@ func (r *reader) byte() byte {
 
 func (r *reader) take(n int) []byte {
 	if n > len(r.buf)-r.off {
-		r.bad = true
+		r.failed = true
 		return nil
 	}
 	r.off += n
 	return r.buf[r.off-n : r.off]
 }
 
-// block parses a block with the given columns. The work is O(1) in the number
+// readBlock parses a block with the given columns. The work is O(1) in the number
 // of rows, except where rows have properties.
-func (r *reader) block(cols, keys columns, props bool) (b block, err error) {
+func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) {
 	n := r.uvarint()
-	if r.bad {
+	if r.failed {
 		return b, corruptf("cut before the number of entries")
 	}
 	b.buf = r.buf
@@ -276,12 +276,12 @@ func (r *reader) block(cols, keys columns, props bool) (b block, err error) {
 	b.n = int(n)
 	for i := range len(cols) {
 		c := cols[i]
-		head := r.byte()
-		minlen, width := int(head>>4), head&15
+		header := r.byte()
+		minlen, width := int(header>>4), header&15
 		if minlen > 8 || width > 8 || c == colChild && (minlen > 4 || width > 4) {
-			return b, corruptf("column header %#x", head)
+			return b, corruptf("column header %#x", header)
 		}
-		b.cols[c] = column{min: tail(r.take(minlen)), width: width}
+		b.cols[c] = column{min: readUint(r.take(minlen)), width: width}
 		if c == colTime {
 			b.cols[c].min = unzigzag(b.cols[c].min)
 		}
@@ -295,29 +295,29 @@ func (r *reader) block(cols, keys columns, props bool) (b block, err error) {
 	for i := range len(keys) {
 		keyWidth += int(b.cols[keys[i]].width)
 	}
-	if r.bad || b.n > 1 && keyWidth == 0 {
+	if r.failed || b.n > 1 && keyWidth == 0 {
 		return b, corruptf("columns do not hold %d entries", n)
 	}
 	if props {
-		err = r.props(&b)
+		err = r.readProps(&b)
 	}
 	return b, err
 }
 
-func (r *reader) props(b *block) error {
+func (r *reader) readProps(b *block) error {
 	width := r.byte()
 	if width < 1 || width > 4 {
 		return corruptf("properties end width %d", width)
 	}
-	b.ends = column{off: uint32(r.off), width: width}
+	b.propEnds = column{off: uint32(r.off), width: width}
 	r.take(b.n * int(width))
-	if r.bad {
+	if r.failed {
 		return corruptf("properties ends cut")
 	}
-	b.blob = uint32(r.off)
+	b.propsOff = uint32(r.off)
 	last := uint64(0)
 	for i := range b.n {
-		end := b.read(&b.ends, i)
+		end := b.read(&b.propEnds, i)
 		if end < last || end-last > MaxProps {
 			return corruptf("properties of entry %d end at %d after %d", i, end, last)
 		}
@@ -333,7 +333,7 @@ func (r *reader) props(b *block) error {
 // byteLen is the number of bytes that v needs: 0 for 0, at most 8.
 func byteLen(v uint64) uint8 { return uint8((bits.Len64(v) + 7) / 8) }
 
-func appendWidth(dst []byte, v uint64, width uint8) []byte {
+func appendUint(dst []byte, v uint64, width uint8) []byte {
 	for range width {
 		dst = append(dst, byte(v))
 		v >>= 8

@@ -14,21 +14,21 @@ type delta struct {
 
 // Flags of a delta.
 const (
-	flagDrop   = 1 << iota // the key is dropped, else put
-	flagInBase             // the base has the key
-	flagStored             // an operand already stored has the key
-	flagFresh              // not handed out by Flush yet
-	deltaFlags = iota
+	flagDrop      = 1 << iota // the key is dropped, else put
+	flagInBase                // the base has the key
+	flagStored                // an operand already stored has the key
+	flagUnflushed             // not handed out by Flush yet
+	numDeltaFlags = iota
 )
 
 func (d *delta) has(flag uint32) bool { return d.bits&flag != 0 }
-func (d *delta) pos() int             { return int(d.bits >> deltaFlags) }
+func (d *delta) baseIdx() int         { return int(d.bits >> numDeltaFlags) }
 func (d *delta) key(o Order) Key      { return o.key(d.time, d.id) }
 
 // deltaRow is the entry that d puts.
 func (p *Page) deltaRow(d *delta) row {
 	r := row{id: d.id, time: d.time, count: d.count}
-	if p.kind.branch() {
+	if p.kind.isBranch() {
 		r.child = d.ref
 	} else if d.ref > 0 {
 		r.props = p.props[d.ref-1]
@@ -50,30 +50,30 @@ func (p *Page) deltaBound(o Order, k Key) int {
 	return lo
 }
 
-// place is where a key lies in a page: its base row and its delta, or where
+// location is where a key lies in a page: its base row and its delta, or where
 // they would be.
-type place struct {
-	bi, di          int
-	inBase, inDelta bool
+type location struct {
+	baseIdx, deltaIdx int
+	inBase, inDelta   bool
 }
 
-func (p *Page) find(k Key) place {
+func (p *Page) find(k Key) location {
 	o := p.kind.order()
-	at := place{di: p.deltaBound(o, k)}
-	if at.di < len(p.deltas) && o.compare(p.deltas[at.di].key(o), k) == 0 {
-		d := &p.deltas[at.di]
-		at.inDelta, at.inBase, at.bi = true, d.has(flagInBase), d.pos()
+	at := location{deltaIdx: p.deltaBound(o, k)}
+	if at.deltaIdx < len(p.deltas) && o.compare(p.deltas[at.deltaIdx].key(o), k) == 0 {
+		d := &p.deltas[at.deltaIdx]
+		at.inDelta, at.inBase, at.baseIdx = true, d.has(flagInBase), d.baseIdx()
 		return at
 	}
-	at.bi = p.lowerBound(o, k)
-	at.inBase = at.bi < p.n && o.compare(p.keyAt(o, at.bi), k) == 0
+	at.baseIdx = p.lowerBound(o, k)
+	at.inBase = at.baseIdx < p.n && o.compare(p.keyAt(o, at.baseIdx), k) == 0
 	return at
 }
 
 // get returns the live entry at a place.
-func (p *Page) get(at place) (row, bool) {
+func (p *Page) get(at location) (row, bool) {
 	if at.inDelta {
-		d := &p.deltas[at.di]
+		d := &p.deltas[at.deltaIdx]
 		if d.has(flagDrop) {
 			return row{}, false
 		}
@@ -82,20 +82,20 @@ func (p *Page) get(at place) (row, bool) {
 	if !at.inBase {
 		return row{}, false
 	}
-	return p.rowAt(at.bi), true
+	return p.rowAt(at.baseIdx), true
 }
 
 // put sets the entry with r's key, which lies at the given place. The page keeps
 // r.props.
-func (p *Page) put(at place, r row) {
+func (p *Page) put(at location, r row) {
 	if old, ok := p.get(at); ok {
-		p.blob -= len(old.props)
+		p.propBytes -= len(old.props)
 	} else {
 		p.live++
 	}
-	p.blob += len(r.props)
+	p.propBytes += len(r.props)
 	d := p.deltaFor(at, r.key(p.kind.order()))
-	d.bits = d.bits&^flagDrop | flagFresh
+	d.bits = d.bits&^flagDrop | flagUnflushed
 	d.time, d.count, d.ref = r.time, r.count, r.child
 	if len(r.props) > 0 {
 		p.props = append(p.props, r.props)
@@ -104,71 +104,71 @@ func (p *Page) put(at place, r row) {
 }
 
 // drop removes the live entry at the given place.
-func (p *Page) drop(at place, k Key) {
+func (p *Page) drop(at location, k Key) {
 	old, ok := p.get(at)
 	if !ok {
 		return
 	}
 	p.live--
-	p.blob -= len(old.props)
-	if at.inDelta && !p.deltas[at.di].has(flagInBase|flagStored) {
-		p.deltas = slices.Delete(p.deltas, at.di, at.di+1)
+	p.propBytes -= len(old.props)
+	if at.inDelta && !p.deltas[at.deltaIdx].has(flagInBase|flagStored) {
+		p.deltas = slices.Delete(p.deltas, at.deltaIdx, at.deltaIdx+1)
 		return
 	}
 	d := p.deltaFor(at, k)
-	d.bits |= flagDrop | flagFresh
+	d.bits |= flagDrop | flagUnflushed
 	d.count, d.ref = 0, 0
 }
 
 // deltaFor returns the delta at a place, made when there is none.
-func (p *Page) deltaFor(at place, k Key) *delta {
+func (p *Page) deltaFor(at location, k Key) *delta {
 	if !at.inDelta {
-		d := delta{id: k.ID, time: k.Time, bits: uint32(at.bi) << deltaFlags}
+		d := delta{id: k.ID, time: k.Time, bits: uint32(at.baseIdx) << numDeltaFlags}
 		if at.inBase {
 			d.bits |= flagInBase
 		}
-		p.deltas = slices.Insert(p.deltas, at.di, d)
+		p.deltas = slices.Insert(p.deltas, at.deltaIdx, d)
 	}
-	return &p.deltas[at.di]
+	return &p.deltas[at.deltaIdx]
 }
 
-// fresh is the number of changes that Flush has not handed out yet.
-func (p *Page) fresh() int {
+// countUnflushed is the number of changes that Flush has not handed out yet.
+func (p *Page) countUnflushed() int {
 	n := 0
 	for i := range p.deltas {
-		if p.deltas[i].has(flagFresh) {
+		if p.deltas[i].has(flagUnflushed) {
 			n++
 		}
 	}
 	return n
 }
 
-// settle marks all deltas as stored. A drop of a key that the base has not is
+// markFlushed marks all deltas as stored. A drop of a key that the base has not is
 // of no more use in memory: the operands stored cancel each other.
-func (p *Page) settle() {
-	useless, held := false, 0
+func (p *Page) markFlushed() {
+	hasNoOp, inUse := false, 0
 	for i := range p.deltas {
 		d := &p.deltas[i]
 		if d.ref > 0 {
-			held++
+			inUse++
 		}
-		if d.has(flagFresh) {
-			d.bits = d.bits&^flagFresh | flagStored
-			useless = useless || d.useless()
+		if d.has(flagUnflushed) {
+			d.bits = d.bits&^flagUnflushed | flagStored
+			hasNoOp = hasNoOp || d.isNoOp()
 		}
 	}
-	if useless {
-		p.deltas = slices.DeleteFunc(p.deltas, func(d delta) bool { return d.useless() })
+	if hasNoOp {
+		p.deltas = slices.DeleteFunc(p.deltas, func(d delta) bool { return d.isNoOp() })
 	}
-	if held < len(p.props) { // branches have none
-		p.shedProps(held)
+	if inUse < len(p.props) { // branches have none
+		p.compactProps(inUse)
 	}
 }
 
-// shedProps lets go of properties that were replaced: of an edge that is updated again and
+// compactProps lets go of properties that were replaced: of an edge that is updated again and
 // again all would stay until the page is written whole.
-func (p *Page) shedProps(held int) {
-	props := make([][]byte, 0, held)
+func (p *Page) compactProps(inUse int) {
+	props := make([][]byte, 0, inUse)
 	for i := range p.deltas {
 		if d := &p.deltas[i]; d.ref > 0 {
 			props = append(props, p.props[d.ref-1])
@@ -178,4 +178,4 @@ func (p *Page) shedProps(held int) {
 	p.props = props
 }
 
-func (d *delta) useless() bool { return d.has(flagDrop) && !d.has(flagInBase) }
+func (d *delta) isNoOp() bool { return d.has(flagDrop) && !d.has(flagInBase) }

@@ -7,8 +7,8 @@ type Finder struct {
 	list *List
 	leaf *Page
 	// The leaf holds the peers from least up to below, where bounded.
-	least, below uint64
-	bounded      bool
+	lower, upper uint64
+	hasUpper     bool
 }
 
 // Finder returns a finder.
@@ -16,7 +16,7 @@ func (l *List) Finder() Finder { return Finder{list: l} }
 
 // Time is when the edge to peer came; false: there is none.
 func (f *Finder) Time(peer uint64) (int64, bool, error) {
-	if f.leaf == nil || peer < f.least || f.bounded && peer >= f.below {
+	if f.leaf == nil || peer < f.lower || f.hasUpper && peer >= f.upper {
 		if err := f.descend(peer); err != nil {
 			return 0, false, err
 		}
@@ -27,7 +27,7 @@ func (f *Finder) Time(peer uint64) (int64, bool, error) {
 
 // descend goes to the leaf that has peer or would have it.
 func (f *Finder) descend(peer uint64) error {
-	f.leaf, f.least, f.bounded = nil, 0, false
+	f.leaf, f.lower, f.hasUpper = nil, 0, false
 	t := f.list.head.tree
 	if t == nil {
 		f.leaf = f.list.head
@@ -35,7 +35,7 @@ func (f *Finder) descend(peer uint64) error {
 	}
 	k := Key{ID: peer}
 	root := t.roots[ByID]
-	p, err := f.list.node(ByID, root.no, root.height)
+	p, err := f.list.loadNode(ByID, root.num, root.height)
 	for level := root.height; level > 0 && err == nil; level-- {
 		var r row
 		after := p.after(k)
@@ -44,11 +44,11 @@ func (f *Finder) descend(peer uint64) error {
 			return corruptf("%s branch at height %d has no child for id %d", ByID, level, peer)
 		}
 		child := r.child
-		f.least = max(f.least, r.id)
-		if after.next(&r) && (!f.bounded || r.id < f.below) {
-			f.below, f.bounded = r.id, true
+		f.lower = max(f.lower, r.id)
+		if after.next(&r) && (!f.hasUpper || r.id < f.upper) {
+			f.upper, f.hasUpper = r.id, true
 		}
-		p, err = f.list.node(ByID, child, level-1)
+		p, err = f.list.loadNode(ByID, child, level-1)
 	}
 	if err != nil {
 		return err

@@ -37,9 +37,9 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 	return pages, operands
 }
 
-// useAll calls everything a page can be asked, so that a page which decodes but
+// exercisePage calls everything a page can be asked, so that a page which decodes but
 // cannot be read shows.
-func useAll(t *testing.T, p *Page) {
+func exercisePage(t *testing.T, p *Page) {
 	if p.tree != nil {
 		return
 	}
@@ -62,10 +62,10 @@ func useAll(t *testing.T, p *Page) {
 		c := p.atRank(i)
 		c.next(&r)
 	}
-	if p.kind.branch() {
+	if p.kind.isBranch() {
 		c := p.last()
-		total := c.sum()
-		p.child(total / 2)
+		total := c.edgesBefore()
+		p.childAtRank(total / 2)
 	} else if p.kind == kindPacked {
 		p.countWindow(-5, 5)
 		p.timeOrder(gap{key: minKey()}, gap{key: Key{Time: 1 << 40}}, true)
@@ -88,7 +88,7 @@ func FuzzDecodePage(f *testing.F) {
 		if IsOperand(b) {
 			t.Fatal("an operand decodes as a page")
 		}
-		useAll(t, p)
+		exercisePage(t, p)
 		// A page alone can be a whole list, if it is a head.
 		source := mapSource{PageID{}: p}
 		if l, err := Open(source); err == nil {
@@ -112,25 +112,25 @@ func readAll(t *testing.T, l *List) {
 		it := l.Iter(q)
 		for i := 0; i < 1000 && it.Next(); i++ {
 		}
-		mustBeMarked(t, it.Err())
+		requireKnownError(t, it.Err())
 	}
 	_, _, err := l.Get(7)
-	mustBeMarked(t, err)
+	requireKnownError(t, err)
 	_, err = l.CountWindow(1, 50)
-	mustBeMarked(t, err)
+	requireKnownError(t, err)
 }
 
 func fuzzWrites(t *testing.T, w *Writer) {
 	_, err := w.Insert(Edge{Peer: 7, Time: 3, Props: []byte("x")})
-	mustBeMarked(t, err)
+	requireKnownError(t, err)
 	_, _, err = w.Delete(9)
-	mustBeMarked(t, err)
+	requireKnownError(t, err)
 	_, _, err = w.Update(Edge{Peer: 7, Time: 4})
-	mustBeMarked(t, err)
-	mustBeMarked(t, w.Flush(newPageMap()))
+	requireKnownError(t, err)
+	requireKnownError(t, w.Flush(newPageMap()))
 }
 
-func mustBeMarked(t *testing.T, err error) {
+func requireKnownError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrFull) {
 		t.Fatalf("error without its mark: %v", err)
@@ -157,7 +157,7 @@ func FuzzFold(f *testing.F) {
 		}
 		v, err := Fold(base, [][]byte{a, b, c})
 		if err != nil {
-			mustBeMarked(t, err)
+			requireKnownError(t, err)
 			return
 		}
 		if IsOperand(v) {
@@ -167,10 +167,10 @@ func FuzzFold(f *testing.F) {
 		if err != nil {
 			t.Fatalf("fold made what does not decode: %v", err)
 		}
-		if i, ok := decoded(p).sorted(); !ok {
+		if i, ok := decodeRows(p).sorted(); !ok {
 			t.Fatalf("fold made a page out of order at %d", i)
 		}
-		useAll(t, p)
+		exercisePage(t, p)
 		bc, err := Combine([][]byte{b, c})
 		if err != nil {
 			t.Fatalf("operands fold, but do not combine: %v", err)
@@ -197,13 +197,13 @@ func FuzzCombine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		v, err := Combine([][]byte{a, b})
 		if err != nil {
-			mustBeMarked(t, err)
+			requireKnownError(t, err)
 			return
 		}
 		if !IsOperand(v) {
 			t.Fatal("combine made what is no operand")
 		}
-		if len(v) > len(a)+len(b)+2*pageFixed+16*(len(a)+len(b)) {
+		if len(v) > len(a)+len(b)+2*pageOverhead+16*(len(a)+len(b)) {
 			t.Fatalf("%d and %d bytes combined to %d", len(a), len(b), len(v))
 		}
 		again, err := Combine([][]byte{v})
@@ -218,7 +218,7 @@ func FuzzOps(f *testing.F) {
 	f.Add(uint64(1), []byte("\x00\x01\x00\x02\x01\x01\x00\x03\x03\x00"))
 	f.Add(uint64(7), bytes.Repeat([]byte{0, 1, 0, 2, 0, 3, 2, 2, 1, 1, 3, 0, 0, 9}, 20))
 	f.Fuzz(func(t *testing.T, seed uint64, ops []byte) {
-		r := newRun(t, seed)
+		r := newModelRun(t, seed)
 		ops = ops[:min(len(ops), 600)]
 		for len(ops) >= 2 {
 			verb, arg := ops[0], ops[1]
@@ -230,7 +230,7 @@ func FuzzOps(f *testing.F) {
 				r.flush()
 				r.reopen()
 			default:
-				r.grow = int(arg) % 100
+				r.insertPercent = int(arg) % 100
 				r.step()
 			}
 		}

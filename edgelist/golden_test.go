@@ -39,8 +39,8 @@ func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	k := kindNames[name]
 	if k == kindTree {
 		head := &treeHead{
-			version: uint64(version), count: 700, withProps: 2, propBytes: 33, next: 9,
-			roots: [2]root{{no: 7, height: 1}, {no: 8, height: 2}},
+			version: uint64(version), count: 700, withProps: 2, propBytes: 33, nextPage: 9,
+			roots: [2]root{{num: 7, height: 1}, {num: 8, height: 2}},
 		}
 		return head.append(nil)
 	}
@@ -106,7 +106,7 @@ func roundTrip(t *testing.T, d *datadriven.TestData, b []byte) {
 		if p.tree != nil {
 			again = p.tree.append(nil)
 		} else {
-			again = appendPage(nil, p.weight, p.version, decoded(p))
+			again = appendPage(nil, p.weight, p.version, decodeRows(p))
 		}
 	}
 	if string(again) != string(b) {

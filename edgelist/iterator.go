@@ -54,17 +54,17 @@ func (q *Query) bounds() (lo, hi gap) {
 // Iterator walks a list's edges. It reads pages as it goes; one made from a
 // Writer is good until the writer's next change.
 type Iterator struct {
-	list   *List
-	q      Query
-	lo, hi gap
-	path   []cursor // in the branches, from the root down, each past the child below it
-	leaf   cursor
-	heap   timeHeap // packed, ByTime: instead of path and leaf
-	packed bool
-	begun  bool
-	done   bool
-	edge   Edge
-	err    error
+	list    *List
+	q       Query
+	lo, hi  gap
+	path    []cursor // in the branches, from the root down, each past the child below it
+	leaf    cursor
+	heap    timeHeap // packed, ByTime: instead of path and leaf
+	packed  bool
+	started bool
+	done    bool
+	edge    Edge
+	err     error
 }
 
 // Iter returns an iterator before the first edge of q.
@@ -84,8 +84,8 @@ func (it *Iterator) Err() error { return it.err }
 
 // Next moves to the next edge; false means the end or an error.
 func (it *Iterator) Next() bool {
-	if !it.begun {
-		it.begun = true
+	if !it.started {
+		it.started = true
 		it.err = it.start()
 	}
 	if it.done || it.err != nil {
@@ -150,7 +150,7 @@ func (it *Iterator) seek(g gap) error {
 			c.next(&r)
 		}
 		it.path = append(it.path, c)
-		p, err = it.list.node(it.q.Order, r.child, level-1)
+		p, err = it.list.loadNode(it.q.Order, r.child, level-1)
 	}
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (it *Iterator) seekRank(rank uint64) error {
 	for ; level > 0 && err == nil; level-- {
 		var r row
 		var c cursor
-		c, rank = p.child(rank)
+		c, rank = p.childAtRank(rank)
 		if !c.next(&r) {
 			return corruptf("%s branch at height %d has no child for rank %d", it.q.Order, level, rank)
 		}
@@ -173,7 +173,7 @@ func (it *Iterator) seekRank(rank uint64) error {
 			c.prev(&r)
 		}
 		it.path = append(it.path, c)
-		p, err = it.list.node(it.q.Order, r.child, level-1)
+		p, err = it.list.loadNode(it.q.Order, r.child, level-1)
 	}
 	if err != nil {
 		return err
@@ -188,7 +188,7 @@ func (it *Iterator) root() (*Page, uint8, error) {
 		return it.list.head, 0, nil
 	}
 	root := t.roots[it.q.Order]
-	p, err := it.list.node(it.q.Order, root.no, root.height)
+	p, err := it.list.loadNode(it.q.Order, root.num, root.height)
 	return p, root.height, err
 }
 
@@ -245,7 +245,7 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 			return false, nil
 		}
 		for ; level <= len(it.path); level++ {
-			p, err := it.list.node(it.q.Order, r.child, uint8(len(it.path)-level))
+			p, err := it.list.loadNode(it.q.Order, r.child, uint8(len(it.path)-level))
 			if err != nil {
 				return false, err
 			}
@@ -277,7 +277,7 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 // fetchProps adds the properties of an edge found by time, from the by-id side.
 func (it *Iterator) fetchProps() error {
 	head := it.list.head
-	if it.q.OmitProps || head.tree == nil && head.blob == 0 || head.tree != nil && head.tree.withProps == 0 {
+	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {
 		return nil
 	}
 	r, ok, err := it.list.lookup(it.edge.Peer)

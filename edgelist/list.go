@@ -70,7 +70,7 @@ func (l *List) Get(peer uint64) (Edge, bool, error) {
 
 func (l *List) lookup(peer uint64) (row, bool, error) {
 	k := Key{ID: peer}
-	leaf, err := l.leaf(ByID, k)
+	leaf, err := l.findLeaf(ByID, k)
 	if err != nil {
 		return row{}, false, err
 	}
@@ -122,27 +122,27 @@ func (l *List) CountPeers(first, last uint64) (uint64, error) {
 	return upto - below, nil
 }
 
-// leaf returns the leaf that has k or would have it; of a packed list, the head.
-func (l *List) leaf(o Order, k Key) (*Page, error) {
+// findLeaf returns the leaf that has k or would have it; of a packed list, the head.
+func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 	if l.head.tree == nil {
 		return l.head, nil
 	}
 	root := l.head.tree.roots[o]
-	p, err := l.node(o, root.no, root.height)
+	p, err := l.loadNode(o, root.num, root.height)
 	for level := root.height; level > 0 && err == nil; level-- {
 		var r row
 		c := p.after(k)
 		if !c.prev(&r) {
 			return nil, corruptf("%s branch at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
 		}
-		p, err = l.node(o, r.child, level-1)
+		p, err = l.loadNode(o, r.child, level-1)
 	}
 	return p, err
 }
 
-// node loads a tree page and proves that it is of the kind its place asks for.
-func (l *List) node(o Order, no uint32, level uint8) (*Page, error) {
-	id := PageID{Order: o, Num: no}
+// loadNode loads a tree page and proves that it is of the kind its place asks for.
+func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
+	id := PageID{Order: o, Num: num}
 	p, err := l.src.Page(id)
 	if err != nil {
 		return nil, fmt.Errorf("edgelist: page %s: %w", id, err)

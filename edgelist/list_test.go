@@ -13,40 +13,40 @@ import (
 	"time"
 )
 
-// long says whether long tests run: LIANA_LONG=1.
-func long() bool { return os.Getenv("LIANA_LONG") == "1" }
+// isLongRun says whether long tests run: LIANA_LONG=1.
+func isLongRun() bool { return os.Getenv("LIANA_LONG") == "1" }
 
-// freeze remembers what a page holds, and fails the test if that ever changes.
-func (s *memStore) freeze(t *testing.T, p *Page) func() {
+// watchPage remembers what a page holds, and fails the test if that ever changes.
+func (s *memStore) watchPage(t *testing.T, p *Page) func() {
 	fingerprint := func() string {
 		if p.tree != nil {
 			return fmt.Sprint(*p.tree, p.buf)
 		}
-		return fmt.Sprint(p.kind, p.weight, p.version, p.live, p.blob, p.deltas, p.props, p.buf)
+		return fmt.Sprint(p.kind, p.weight, p.version, p.live, p.propBytes, p.deltas, p.props, p.buf)
 	}
-	was := fingerprint()
+	before := fingerprint()
 	return func() {
-		if now := fingerprint(); now != was {
-			t.Fatalf("a published page changed:\n%s\n%s", was, now)
+		if now := fingerprint(); now != before {
+			t.Fatalf("a published page changed:\n%s\n%s", before, now)
 		}
 	}
 }
 
 func TestPublishedPagesNeverChange(t *testing.T) {
 	for seed := range uint64(6) {
-		r := newRun(t, seed)
-		var frozen []func()
+		r := newModelRun(t, seed)
+		var checks []func()
 		for i := range 400 {
-			r.grow = 40 + i%40
+			r.insertPercent = 40 + i%40
 			r.step()
 			if i%7 == 0 {
 				r.flush()
 				for _, p := range r.store.cache {
-					frozen = append(frozen, r.store.freeze(t, p))
+					checks = append(checks, r.store.watchPage(t, p))
 				}
 			}
 		}
-		for _, check := range frozen {
+		for _, check := range checks {
 			check()
 		}
 	}
@@ -56,9 +56,9 @@ func TestPublishedPagesNeverChange(t *testing.T) {
 // what the stored base and operands fold to.
 func TestDeltasFoldToTheSamePage(t *testing.T) {
 	for seed := range uint64(20) {
-		r := newRun(t, seed)
+		r := newModelRun(t, seed)
 		for i := range 300 {
-			r.grow = 60
+			r.insertPercent = 60
 			r.step()
 			if i%5 != 0 {
 				continue
@@ -72,7 +72,7 @@ func TestDeltasFoldToTheSamePage(t *testing.T) {
 				if p.tree != nil {
 					continue
 				}
-				if want := appendPage(nil, p.weight, p.version, decoded(p)); string(v) != string(want) {
+				if want := appendPage(nil, p.weight, p.version, decodeRows(p)); string(v) != string(want) {
 					t.Fatalf("seed %d, page %s: stored %x, in memory %x", seed, id, v, want)
 				}
 			}
@@ -80,19 +80,19 @@ func TestDeltasFoldToTheSamePage(t *testing.T) {
 	}
 }
 
-// TestOptionsDoNotShow runs one history under many options: every answer is the
+// TestResultsAreIndependentOfOptions runs one history under many options: every answer is the
 // same, whatever the pages look like.
-func TestOptionsDoNotShow(t *testing.T) {
+func TestResultsAreIndependentOfOptions(t *testing.T) {
 	const seed = 11
 	var first []Edge
 	for i := range uint64(8) {
-		r := newRun(t, seed)
+		r := newModelRun(t, seed)
 		r.opt = randomOptions(rand.New(rand.NewPCG(i, i)))
 		if i == 7 {
 			r.opt = DefaultOptions()
 		}
 		r.reopen()
-		r.grow = 70
+		r.insertPercent = 70
 		for n := range 800 {
 			r.step()
 			if n%(5+int(i)) == 0 {
@@ -118,31 +118,31 @@ func TestOptionsDoNotShow(t *testing.T) {
 	}
 }
 
-// TestPagesOfAChangingListShowEachEdgeOnce lists page by page with a cursor while
+// TestPaginationDuringWritesReturnsEachEdgeOnce lists page by page with a cursor while
 // edges come and go. An edge that is there all the time appears exactly once, in
 // every order and direction, however many share its time.
-func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
+func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		q := Query{Order: Order(seed % 2), Descending: seed/2%2 == 0}
 		times := []int64{1, 3, 1 << 40}[rng.IntN(3)]
 		store := newStore(seed, 50)
 		opt := Options{SplitEntries: 16, MaxPageBytes: 5 << 10, MaxDeltas: 8, MaxChildren: 4}
-		stays := map[uint64]int{}
-		change := func(n int, stay bool) {
+		stableEdges := map[uint64]int{}
+		change := func(n int, stable bool) {
 			w, err := OpenWriter(store, &opt)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for range n {
 				e := Edge{Peer: rng.Uint64N(2000), Time: rng.Int64N(times)}
-				if _, ok := stays[e.Peer]; ok {
+				if _, ok := stableEdges[e.Peer]; ok {
 					continue
 				}
-				if rng.IntN(2) == 0 && !stay {
+				if rng.IntN(2) == 0 && !stable {
 					_, _, err = w.Delete(e.Peer)
-				} else if _, err = w.Insert(e); stay {
-					stays[e.Peer] = 0
+				} else if _, err = w.Insert(e); stable {
+					stableEdges[e.Peer] = 0
 				}
 				if err != nil {
 					t.Fatal(err)
@@ -162,8 +162,8 @@ func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
 			}
 			page := collect(t, l, q, 7)
 			for _, e := range page {
-				if _, ok := stays[e.Peer]; ok {
-					stays[e.Peer]++
+				if _, ok := stableEdges[e.Peer]; ok {
+					stableEdges[e.Peer]++
 				}
 			}
 			if len(page) == 0 {
@@ -172,7 +172,7 @@ func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
 			last := page[len(page)-1]
 			q.From = &Key{Time: last.Time, ID: last.Peer}
 			if rng.IntN(2) == 0 { // the cursor's own edge may vanish
-				if _, ok := stays[last.Peer]; !ok {
+				if _, ok := stableEdges[last.Peer]; !ok {
 					w, _ := OpenWriter(store, &opt)
 					_, _, _ = w.Delete(last.Peer)
 					if err := w.Flush(store); err != nil {
@@ -182,7 +182,7 @@ func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
 			}
 			change(20, false)
 		}
-		for id, n := range stays {
+		for id, n := range stableEdges {
 			if n != 1 {
 				t.Fatalf("seed %d: edge %d appeared %d times in %d pages", seed, id, n, pages)
 			}
@@ -190,8 +190,8 @@ func TestPagesOfAChangingListShowEachEdgeOnce(t *testing.T) {
 	}
 }
 
-// growth builds a list of n edges, in an order of ids, and takes it down again.
-func growth(t *testing.T, n int, id func(i int) uint64) {
+// growAndShrink builds a list of n edges, in an order of ids, and takes it down again.
+func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 	store := newPageMap()
 	const group = 500
 	change := func(i int, do func(w *Writer, e Edge) (bool, error)) {
@@ -200,7 +200,7 @@ func growth(t *testing.T, n int, id func(i int) uint64) {
 			t.Fatal(err)
 		}
 		for j := i; j < min(i+group, n); j++ {
-			ok, err := do(w, Edge{Peer: id(j), Time: arrival(j)})
+			ok, err := do(w, Edge{Peer: id(j), Time: arrivalTime(j)})
 			if !ok || err != nil {
 				t.Fatalf("edge %d: %v %v", j, ok, err)
 			}
@@ -244,7 +244,7 @@ func growth(t *testing.T, n int, id func(i int) uint64) {
 
 func TestGrowthAndShrinking(t *testing.T) {
 	n := 10_000
-	if long() {
+	if isLongRun() {
 		n = 2_000_000
 	}
 	for name, id := range map[string]func(i int) uint64{
@@ -252,7 +252,7 @@ func TestGrowthAndShrinking(t *testing.T) {
 		"descending": func(i int) uint64 { return math.MaxUint64 - uint64(i) },
 		"scattered":  func(i int) uint64 { return uint64(i) * 0x9E3779B97F4A7C15 },
 	} {
-		t.Run(name, func(t *testing.T) { growth(t, n, id) })
+		t.Run(name, func(t *testing.T) { growAndShrink(t, n, id) })
 	}
 }
 
@@ -283,7 +283,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 		t.Fatalf("%d pages from root to leaf", path)
 	}
 	src := &countingSource{Source: m}
-	cost := func(what string, most int, do func(l *List) error) {
+	cost := func(what string, maxLoads int, do func(l *List) error) {
 		src.loads = 0
 		l, err := Open(src)
 		if err == nil {
@@ -292,17 +292,17 @@ func TestCostIsLogarithmic(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
-		if src.loads > most {
-			t.Errorf("%s reads %d pages of %d, at most %d were expected", what, src.loads, stats.Pages, most)
+		if src.loads > maxLoads {
+			t.Errorf("%s reads %d pages of %d, at most %d were expected", what, src.loads, stats.Pages, maxLoads)
 		}
 	}
 	page := func(q Query) func(l *List) error {
 		return func(l *List) error { collect(t, l, q, 20); return nil }
 	}
-	mid := &Key{Time: arrival(n / 2), ID: scattered(n / 2)}
-	cost("has", 1+path, func(l *List) error { _, err := l.Has(scattered(77)); return err })
+	mid := &Key{Time: arrivalTime(n / 2), ID: scatteredID(n / 2)}
+	cost("has", 1+path, func(l *List) error { _, err := l.Has(scatteredID(77)); return err })
 	cost("count", 1, func(l *List) error { l.Count(); return nil })
-	cost("window", 1+2*path, func(l *List) error { _, err := l.CountWindow(arrival(5), arrival(n-5)); return err })
+	cost("window", 1+2*path, func(l *List) error { _, err := l.CountWindow(arrivalTime(5), arrivalTime(n-5)); return err })
 	for _, o := range []Order{ByID, ByTime} {
 		for _, desc := range []bool{false, true} {
 			// A page of 20 may begin near a leaf's end and go on in the next.
@@ -314,16 +314,16 @@ func TestCostIsLogarithmic(t *testing.T) {
 	src.loads = 0
 	w, err := OpenWriter(src, &opt)
 	if err == nil {
-		_, err = w.Insert(Edge{Peer: scattered(n + 1), Time: arrival(n / 3)})
+		_, err = w.Insert(Edge{Peer: scatteredID(n + 1), Time: arrivalTime(n / 3)})
 	}
-	if most := 1 + 2*path; err != nil || src.loads > most {
-		t.Errorf("insert reads %d pages, at most %d were expected: %v", src.loads, most, err)
+	if maxLoads := 1 + 2*path; err != nil || src.loads > maxLoads {
+		t.Errorf("insert reads %d pages, at most %d were expected: %v", src.loads, maxLoads, err)
 	}
 }
 
-// TestReadersBesideAWriter reads published pages while the writer goes on; the
+// TestConcurrentReadersAndWriter reads published pages while the writer goes on; the
 // race detector and the counts say whether pages are shared rightly.
-func TestReadersBesideAWriter(t *testing.T) {
+func TestConcurrentReadersAndWriter(t *testing.T) {
 	opt := Options{SplitEntries: 32, MaxPageBytes: 16 << 10, MaxDeltas: 16, MaxChildren: 8}
 	store := newPageMap()
 	var mu sync.Mutex // guards the map, not the pages
@@ -385,9 +385,9 @@ func TestReadersBesideAWriter(t *testing.T) {
 	wg.Wait()
 }
 
-// TestFoldNeedsNoReader proves that an insert can be folded into a packed head
+// TestFoldBlindInsert proves that an insert can be folded into a packed head
 // that its writer has not read, present or absent.
-func TestFoldNeedsNoReader(t *testing.T) {
+func TestFoldBlindInsert(t *testing.T) {
 	var puts, drops table
 	puts.reset(kindPacked)
 	puts.append(&row{id: 9, time: 5, props: []byte("p")})
@@ -424,56 +424,56 @@ func TestFoldNeedsNoReader(t *testing.T) {
 
 var errDisk = errors.New("disk on fire")
 
-// failing fails from the n-th call of Page or of the sink on.
-type failing struct {
+// failingStore fails from the n-th call of Page or of the sink on.
+type failingStore struct {
 	*pageMap
 	left int
 }
 
-func (f *failing) spend() error {
+func (f *failingStore) maybeFail() error {
 	if f.left--; f.left < 0 {
 		return errDisk
 	}
 	return nil
 }
 
-func (f *failing) Page(id PageID) (*Page, error) {
-	if err := f.spend(); err != nil {
+func (f *failingStore) Page(id PageID) (*Page, error) {
+	if err := f.maybeFail(); err != nil {
 		return nil, err
 	}
 	return f.pageMap.Page(id)
 }
 
-func (f *failing) Put(id PageID, p *Page, value []byte) error {
-	if err := f.spend(); err != nil {
+func (f *failingStore) Put(id PageID, p *Page, value []byte) error {
+	if err := f.maybeFail(); err != nil {
 		return err
 	}
 	return f.pageMap.Put(id, p, value)
 }
 
-// TestErrorsPassThroughAndStick fails each call in turn.
-func TestErrorsPassThroughAndStick(t *testing.T) {
+// TestWriterErrorsAreSticky fails each call in turn.
+func TestWriterErrorsAreSticky(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 2, MaxChildren: 4}
-	work := func(src *failing) (*Writer, error) {
+	work := func(src *failingStore) (*Writer, error) {
 		w, err := OpenWriter(src, &opt)
 		if err != nil {
 			return nil, err
 		}
 		for i := range 30 {
-			if _, err := w.Insert(Edge{Peer: scattered(1000 + i), Time: int64(i)}); err != nil {
+			if _, err := w.Insert(Edge{Peer: scatteredID(1000 + i), Time: int64(i)}); err != nil {
 				return w, err
 			}
-			if _, _, err := w.Delete(scattered(i)); err != nil {
+			if _, _, err := w.Delete(scatteredID(i)); err != nil {
 				return w, err
 			}
-			if _, _, err := w.Update(Edge{Peer: scattered(50 + i), Time: 1}); err != nil {
+			if _, _, err := w.Update(Edge{Peer: scatteredID(50 + i), Time: 1}); err != nil {
 				return w, err
 			}
 		}
 		return w, w.Flush(src)
 	}
 	for n := 0; ; n++ {
-		src := &failing{pageMap: benchList(t, 100, 10, &opt), left: n}
+		src := &failingStore{pageMap: benchList(t, 100, 10, &opt), left: n}
 		w, err := work(src)
 		if err == nil {
 			if n < 100 {

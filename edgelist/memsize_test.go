@@ -12,13 +12,13 @@ func TestMemSize(t *testing.T) {
 		var rows table
 		rows.reset(kindPacked)
 		for i := range n {
-			rows.append(&row{id: scattered(1) + uint64(i)<<40, time: arrival(i)})
+			rows.append(&row{id: scatteredID(1) + uint64(i)<<40, time: arrivalTime(i)})
 		}
 		value := appendPage(nil, 0, 1, &rows)
 		const pages = 2000
 		kept := make([]*Page, pages)
-		claimed := 0
-		before := heap()
+		reported := 0
+		before := heapBytes()
 		for i := range kept {
 			p, err := DecodePage(append(make([]byte, 0, len(value)), value...))
 			if err != nil {
@@ -29,19 +29,19 @@ func TestMemSize(t *testing.T) {
 				p.put(p.find(Key{ID: uint64(j)}), row{id: uint64(j)})
 			}
 			kept[i] = p
-			claimed += p.MemSize()
+			reported += p.MemSize()
 		}
-		used := int(heap() - before)
+		used := int(heapBytes() - before)
 		runtime.KeepAlive(kept)
-		t.Logf("%d edges: %d bytes stored, %d claimed, %d used", n, len(value), claimed/pages, used/pages)
-		if claimed < used*8/10 || claimed > used*11/10 {
-			t.Errorf("%d edges: a page claims %d bytes, the heap has %d", n, claimed/pages, used/pages)
+		t.Logf("%d edges: %d bytes stored, %d claimed, %d used", n, len(value), reported/pages, used/pages)
+		if reported < used*8/10 || reported > used*11/10 {
+			t.Errorf("%d edges: a page claims %d bytes, the heap has %d", n, reported/pages, used/pages)
 		}
 	}
 }
 
 // A page that is cached holds no properties but those that its edges have.
-func TestAPageLetsReplacedPropertiesGo(t *testing.T) {
+func TestPageReleasesReplacedProperties(t *testing.T) {
 	s := newStore(1, 100)
 	w, err := OpenWriter(s, nil)
 	if err != nil {
@@ -82,7 +82,7 @@ func TestAPageLetsReplacedPropertiesGo(t *testing.T) {
 	}
 }
 
-func heap() uint64 {
+func heapBytes() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -78,16 +78,16 @@ func compareEdges(t testing.TB, what string, got, want []Edge) {
 	}
 }
 
-// world draws random edges from a small or an extreme universe.
-type world struct {
+// edgeGenerator draws random edges from a small or an extreme universe.
+type edgeGenerator struct {
 	rng   *rand.Rand
 	ids   func() uint64
 	times func() int64
 	props func() []byte
 }
 
-func newWorld(rng *rand.Rand, size int) *world {
-	w := &world{rng: rng}
+func newEdgeGenerator(rng *rand.Rand, size int) *edgeGenerator {
+	w := &edgeGenerator{rng: rng}
 	edgeIDs := []uint64{0, 1, math.MaxUint64, math.MaxUint64 - 1, 1 << 63, 1<<63 - 1}
 	edgeTimes := []int64{math.MinInt64, math.MinInt64 + 1, -1, 0, 1, math.MaxInt64, math.MaxInt64 - 1}
 	scale := []uint64{1, 3, 1 << 20, math.MaxUint64 / uint64(size+1)}[rng.IntN(4)]
@@ -125,7 +125,7 @@ func randBytes(rng *rand.Rand, n int) []byte {
 	return b
 }
 
-func (w *world) edge() Edge { return Edge{Peer: w.ids(), Time: w.times(), Props: w.props()} }
+func (w *edgeGenerator) edge() Edge { return Edge{Peer: w.ids(), Time: w.times(), Props: w.props()} }
 
 // randomOptions are small, so that trees are deep.
 func randomOptions(rng *rand.Rand) Options {
@@ -141,30 +141,30 @@ func randomOptions(rng *rand.Rand) Options {
 	return opt
 }
 
-// run is one random history of a list beside its model.
-type run struct {
-	t     testing.TB
-	world *world
-	model model
-	store *memStore
-	opt   Options
-	w     *Writer
-	ver   uint64
-	grow  int // chance of an insert in percent
+// modelRun is one random history of a list beside its model.
+type modelRun struct {
+	t             testing.TB
+	gen           *edgeGenerator
+	model         model
+	store         *memStore
+	opt           Options
+	w             *Writer
+	ver           uint64
+	insertPercent int // chance of an insert in percent
 }
 
-func newRun(t testing.TB, seed uint64) *run {
+func newModelRun(t testing.TB, seed uint64) *modelRun {
 	rng := rand.New(rand.NewPCG(seed, 2))
-	r := &run{
+	r := &modelRun{
 		t: t, model: model{}, opt: randomOptions(rng),
-		world: newWorld(rng, []int{10, 100, 1500}[rng.IntN(3)]),
+		gen:   newEdgeGenerator(rng, []int{10, 100, 1500}[rng.IntN(3)]),
 		store: newStore(seed, []int{0, 50, 100}[rng.IntN(3)]),
 	}
 	r.reopen()
 	return r
 }
 
-func (r *run) reopen() {
+func (r *modelRun) reopen() {
 	w, err := OpenWriter(r.store, &r.opt)
 	if err != nil {
 		r.t.Fatal(err)
@@ -172,59 +172,59 @@ func (r *run) reopen() {
 	r.w = w
 }
 
-func (r *run) flush() {
+func (r *modelRun) flush() {
 	if err := r.w.Flush(r.store); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
 // step does one random change and compares its answer.
-func (r *run) step() {
-	e := r.world.edge()
-	old, had := r.model[e.Peer]
+func (r *modelRun) step() {
+	e := r.gen.edge()
+	old, existed := r.model[e.Peer]
 	var got Edge
 	var ok bool
 	var err error
-	switch n := r.world.rng.IntN(100); {
-	case n < r.grow:
+	switch n := r.gen.rng.IntN(100); {
+	case n < r.insertPercent:
 		ok, err = r.w.Insert(e)
-		if ok == had {
-			r.t.Fatalf("insert %d: %v, present %v", e.Peer, ok, had)
+		if ok == existed {
+			r.t.Fatalf("insert %d: %v, present %v", e.Peer, ok, existed)
 		}
-		if !had {
+		if !existed {
 			r.model[e.Peer] = e
 		}
-		got, ok = old, had
+		got, ok = old, existed
 	case n < 85:
 		got, ok, err = r.w.Delete(e.Peer)
 		delete(r.model, e.Peer)
 	default:
 		got, ok, err = r.w.Update(e)
-		if had {
+		if existed {
 			r.model[e.Peer] = e
 		}
 	}
-	if err != nil || ok != had || had && !sameEdge(got, old) {
-		r.t.Fatalf("change of %d: %.80v %v %v, want %.80v %v", e.Peer, got, ok, err, old, had)
+	if err != nil || ok != existed || existed && !sameEdge(got, old) {
+		r.t.Fatalf("change of %d: %.80v %v %v, want %.80v %v", e.Peer, got, ok, err, old, existed)
 	}
 	r.ver++
 	r.w.SetVersion(r.ver)
 }
 
-// reads compares random questions to the list with the model.
-func (r *run) reads(l *List) {
+// checkReads compares random questions to the list with the model.
+func (r *modelRun) checkReads(l *List) {
 	r.t.Helper()
-	rng := r.world.rng
+	rng := r.gen.rng
 	if l.Count() != uint64(len(r.model)) || l.Version() != r.ver {
 		r.t.Fatalf("count %d version %d, want %d %d", l.Count(), l.Version(), len(r.model), r.ver)
 	}
 	for range 5 {
-		id := r.world.ids()
-		want, had := r.model[id]
-		if got, ok, err := l.Get(id); err != nil || ok != had || had && !sameEdge(got, want) {
-			r.t.Fatalf("get %d: %.80v %v %v, want %.80v %v", id, got, ok, err, want, had)
+		id := r.gen.ids()
+		want, existed := r.model[id]
+		if got, ok, err := l.Get(id); err != nil || ok != existed || existed && !sameEdge(got, want) {
+			r.t.Fatalf("get %d: %.80v %v %v, want %.80v %v", id, got, ok, err, want, existed)
 		}
-		since, until := r.world.times(), r.world.times()
+		since, until := r.gen.times(), r.gen.times()
 		n := uint64(len(r.model.query(Query{Order: ByTime, Since: since, Until: until})))
 		if since == 0 && until == 0 {
 			n = 0
@@ -235,36 +235,36 @@ func (r *run) reads(l *List) {
 	}
 	q := Query{Order: Order(rng.IntN(2)), Descending: rng.IntN(2) == 0}
 	if rng.IntN(2) == 0 {
-		q.From = &Key{Time: r.world.times(), ID: r.world.ids()}
+		q.From = &Key{Time: r.gen.times(), ID: r.gen.ids()}
 	}
 	if rng.IntN(2) == 0 {
 		q.Skip = uint64(rng.IntN(len(r.model) + 2))
 	}
 	if rng.IntN(3) == 0 {
-		q.Since, q.Until = r.world.times(), r.world.times()
+		q.Since, q.Until = r.gen.times(), r.gen.times()
 	}
 	compareEdges(r.t, fmt.Sprintf("%+v", q), collect(r.t, l, q, math.MaxInt), r.model.query(q))
-	r.finds(l)
+	r.checkFinder(l)
 }
 
-// finds looks up peers with one finder: some in random order, then ascending.
-func (r *run) finds(l *List) {
+// checkFinder looks up peers with one finder: some in random order, then ascending.
+func (r *modelRun) checkFinder(l *List) {
 	r.t.Helper()
 	peers := make([]uint64, 12)
 	for i := range peers {
-		peers[i] = r.world.ids()
+		peers[i] = r.gen.ids()
 	}
 	f := l.Finder()
 	slices.Sort(peers[4:])
 	for _, peer := range peers {
-		want, had := r.model[peer]
-		if got, ok, err := f.Time(peer); err != nil || ok != had || had && got != want.Time {
-			r.t.Fatalf("find %d: %d %v %v, want %d %v", peer, got, ok, err, want.Time, had)
+		want, existed := r.model[peer]
+		if got, ok, err := f.Time(peer); err != nil || ok != existed || existed && got != want.Time {
+			r.t.Fatalf("find %d: %d %v %v, want %d %v", peer, got, ok, err, want.Time, existed)
 		}
 	}
 }
 
-func (r *run) all(l *List) {
+func (r *modelRun) checkScans(l *List) {
 	r.t.Helper()
 	for _, o := range []Order{ByID, ByTime} {
 		for _, desc := range []bool{false, true} {
@@ -274,16 +274,16 @@ func (r *run) all(l *List) {
 	}
 }
 
-// history runs n changes in waves of growth and shrinking.
-func (r *run) history(n int) {
-	rng := r.world.rng
+// runHistory runs n changes in waves of growth and shrinking.
+func (r *modelRun) runHistory(n int) {
+	rng := r.gen.rng
 	for i := range n {
 		if i%(n/6+1) == 0 {
-			r.grow = []int{80, 60, 40, 5}[rng.IntN(4)]
+			r.insertPercent = []int{80, 60, 40, 5}[rng.IntN(4)]
 		}
 		r.step()
 		if rng.IntN(10) == 0 {
-			r.reads(&r.w.List)
+			r.checkReads(&r.w.List)
 		}
 		if rng.IntN(12) == 0 {
 			r.flush()
@@ -299,14 +299,14 @@ func (r *run) history(n int) {
 }
 
 // finish flushes and proves that what is stored is the model.
-func (r *run) finish() {
+func (r *modelRun) finish() {
 	r.flush()
 	l, err := Open(r.store)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.reads(l)
-	r.all(l)
+	r.checkReads(l)
+	r.checkScans(l)
 	s := r.store.check(r.t)
 	if s.Count != uint64(len(r.model)) {
 		r.t.Fatalf("check counts %d, want %d", s.Count, len(r.model))
@@ -321,7 +321,7 @@ func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	for i := range uint64(20) {
 		seed := start + i
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			newRun(t, seed).history(800)
+			newModelRun(t, seed).runHistory(800)
 		})
 	}
 }

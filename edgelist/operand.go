@@ -17,31 +17,31 @@ type operand struct {
 
 // appendOperand appends an operand that puts and drops entries.
 func appendOperand(dst []byte, k kind, weight int, version uint64, puts, drops *table) []byte {
-	blob := puts.propsLen()
+	propBytes := puts.propsLen()
 	first := byte(k) | flagOperand
-	if blob > 0 {
+	if propBytes > 0 {
 		first |= flagProps
 	}
-	weighed := weight != max(1, puts.n+drops.n)
-	if weighed {
+	hasWeight := weight != max(1, puts.n+drops.n)
+	if hasWeight {
 		first |= flagWeight
 	}
 	dst = append(dst, first)
-	if weighed {
+	if hasWeight {
 		dst = binary.AppendUvarint(dst, uint64(weight))
 	}
 	if k == kindPacked {
 		dst = binary.AppendUvarint(dst, version)
 	}
 	dst = puts.appendTo(dst, k.columns())
-	if blob > 0 {
+	if propBytes > 0 {
 		dst = puts.appendPropsTo(dst)
 	}
 	return drops.appendTo(dst, k.keyColumns())
 }
 
 func decodeOperand(b []byte) (op operand, err error) {
-	if !IsOperand(b) || len(b) > maxDecode {
+	if !IsOperand(b) || len(b) > maxEncodedBytes {
 		return op, corruptf("not an operand: %d bytes", len(b))
 	}
 	op.kind = kind(b[0] & kindMask)
@@ -51,22 +51,22 @@ func decodeOperand(b []byte) (op operand, err error) {
 	}
 	r := reader{buf: b, off: 1}
 	if b[0]&flagWeight != 0 {
-		op.weight = weightOf(r.uvarint())
+		op.weight = clampWeight(r.uvarint())
 	}
 	if op.kind == kindPacked {
 		op.version = r.uvarint()
 	}
-	if r.bad {
+	if r.failed {
 		return op, corruptf("operand header cut")
 	}
 	keys := op.kind.keyColumns()
-	if op.puts, err = r.block(op.kind.columns(), keys, props); err != nil {
+	if op.puts, err = r.readBlock(op.kind.columns(), keys, props); err != nil {
 		return op, err
 	}
-	if op.drops, err = r.block(keys, keys, false); err != nil {
+	if op.drops, err = r.readBlock(keys, keys, false); err != nil {
 		return op, err
 	}
-	if r.bad || r.off != len(b) {
+	if r.failed || r.off != len(b) {
 		return op, corruptf("operand of kind %d is %d bytes, %d were expected", op.kind, len(b), r.off)
 	}
 	if b[0]&flagWeight == 0 {
@@ -209,7 +209,7 @@ func Fold(base []byte, operands [][]byte) ([]byte, error) {
 		return nil, corruptf("entries %d and %d are out of order", i-1, i)
 	}
 	weight := min(p.weight+all.weight, 1<<30)
-	dst := make([]byte, 0, len(base)+2*leafRow*len(all.list)+pageFixed)
+	dst := make([]byte, 0, len(base)+2*leafRowBytes*len(all.list)+pageOverhead)
 	return appendPage(dst, weight, all.version, &t), nil
 }
 

@@ -37,12 +37,12 @@ func (o Options) Validate() error {
 		return fmt.Errorf("edgelist: Branch %d: must be 4 to %d", o.MaxChildren, maxSplitEntries)
 	case o.MaxDeltas < 1 || o.MaxDeltas > maxSplitEntries:
 		return fmt.Errorf("edgelist: MaxDeltas %d: must be 1 to %d", o.MaxDeltas, maxSplitEntries)
-	case o.MaxPageBytes < 4*(MaxProps+leafRow+propsRow+pageFixed) || o.MaxPageBytes > maxPageBytes:
+	case o.MaxPageBytes < 4*(MaxProps+leafRowBytes+propsRowBytes+pageOverhead) || o.MaxPageBytes > maxPageBytes:
 		// Four of the largest edges, so that a split has something to split.
-		return fmt.Errorf("edgelist: MaxPageBytes %d: must be %d to %d", o.MaxPageBytes, 4*(MaxProps+leafRow+propsRow+pageFixed), maxPageBytes)
-	case o.MaxChildren*branchRow+pageFixed > o.MaxPageBytes:
+		return fmt.Errorf("edgelist: MaxPageBytes %d: must be %d to %d", o.MaxPageBytes, 4*(MaxProps+leafRowBytes+propsRowBytes+pageOverhead), maxPageBytes)
+	case o.MaxChildren*branchRowBytes+pageOverhead > o.MaxPageBytes:
 		return fmt.Errorf("edgelist: Branch %d: its pages could exceed MaxPageBytes %d", o.MaxChildren, o.MaxPageBytes)
-	case o.SplitEntries*leafRow+pageFixed > o.MaxPageBytes:
+	case o.SplitEntries*leafRowBytes+pageOverhead > o.MaxPageBytes:
 		return fmt.Errorf("edgelist: SplitEntries %d: its pages could exceed MaxPageBytes %d", o.SplitEntries, o.MaxPageBytes)
 	}
 	return nil

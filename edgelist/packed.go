@@ -13,7 +13,7 @@ func (p *Page) countWindow(since, until int64) uint64 {
 	}
 	for i := range p.deltas {
 		d := &p.deltas[i]
-		if d.has(flagInBase) && in(int64(p.block.at(colTime, d.pos()))) {
+		if d.has(flagInBase) && in(int64(p.block.at(colTime, d.baseIdx()))) {
 			n--
 		}
 		if !d.has(flagDrop) && in(d.time) {
@@ -49,7 +49,7 @@ func (p *Page) timeOrder(lo, hi gap, desc bool) timeHeap {
 			add(Key{Time: d.time, ID: d.id})
 		}
 		if d.has(flagInBase) {
-			for ; i < d.pos(); i++ {
+			for ; i < d.baseIdx(); i++ {
 				add(p.keyAt(ByTime, i))
 			}
 			i++

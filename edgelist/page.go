@@ -10,15 +10,15 @@ import (
 // sorted set of changes over them, which mirrors the operands that were stored
 // since the page was last written whole. A published page never changes.
 type Page struct {
-	kind    kind
-	block           // the page as it was last written whole or read
-	deltas  []delta // sorted by key, one a key
-	props   [][]byte
-	live    int       // entries, deltas counted
-	blob    int       // bytes of all properties, deltas counted
-	weight  int       // changes since the page was written whole
-	version uint64    // of a packed head
-	tree    *treeHead // of a tree head
+	kind      kind
+	block             // the page as it was last written whole or read
+	deltas    []delta // sorted by key, one a key
+	props     [][]byte
+	live      int       // entries, deltas counted
+	propBytes int       // bytes of all properties, deltas counted
+	weight    int       // changes since the page was written whole
+	version   uint64    // of a packed head
+	tree      *treeHead // of a tree head
 }
 
 // treeHead is the head of a list in tree form.
@@ -27,13 +27,13 @@ type treeHead struct {
 	count     uint64 // edges
 	withProps uint64 // edges that have properties
 	propBytes uint64 // bytes of all properties
-	next      uint64 // next free page number; past 2^32-1 there is none
+	nextPage  uint64 // next free page number; past 2^32-1 there is none
 	roots     [2]root
 }
 
 // root is the top page of one order's tree; at height 0 it is a leaf.
 type root struct {
-	no     uint32
+	num    uint32
 	height uint8
 }
 
@@ -41,9 +41,9 @@ type root struct {
 // still holds more leaves than there are page numbers.
 const maxHeight = 32
 
-// maxDecode bounds the bytes of a page or operand, so that offsets and row
+// maxEncodedBytes bounds the bytes of a page or operand, so that offsets and row
 // numbers fit their fields.
-const maxDecode = 1<<(32-deltaFlags) - 1
+const maxEncodedBytes = 1<<(32-numDeltaFlags) - 1
 
 // IsOperand tells merge operands from stored pages by the first byte.
 func IsOperand(b []byte) bool { return len(b) > 0 && b[0]&flagOperand != 0 }
@@ -60,7 +60,7 @@ func DecodePage(b []byte) (*Page, error) {
 }
 
 func (p *Page) decode(b []byte) error {
-	if len(b) == 0 || len(b) > maxDecode {
+	if len(b) == 0 || len(b) > maxEncodedBytes {
 		return corruptf("page of %d bytes", len(b))
 	}
 	p.kind = kind(b[0] & kindMask)
@@ -76,7 +76,7 @@ func (p *Page) decode(b []byte) error {
 	if err := p.decodeBody(&r, b[0]); err != nil {
 		return err
 	}
-	if r.bad || r.off != len(b) {
+	if r.failed || r.off != len(b) {
 		return corruptf("page of kind %d is %d bytes, %d were expected", p.kind, len(b), r.off)
 	}
 	return nil
@@ -84,7 +84,7 @@ func (p *Page) decode(b []byte) error {
 
 func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	if first&flagWeight != 0 {
-		p.weight = weightOf(r.uvarint())
+		p.weight = clampWeight(r.uvarint())
 	}
 	if p.kind == kindTree {
 		if first&flagWeight != 0 {
@@ -97,43 +97,43 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	if p.kind == kindPacked {
 		p.version = r.uvarint()
 	}
-	if r.bad {
+	if r.failed {
 		return corruptf("page header cut")
 	}
-	if p.block, err = r.block(p.kind.columns(), p.kind.keyColumns(), first&flagProps != 0); err != nil {
+	if p.block, err = r.readBlock(p.kind.columns(), p.kind.keyColumns(), first&flagProps != 0); err != nil {
 		return err
 	}
-	p.live, p.blob = p.block.n, p.block.propsLen()
+	p.live, p.propBytes = p.block.n, p.block.propsLen()
 	return nil
 }
 
-// weightOf bounds a stored weight, so that sums of weights cannot overflow.
-func weightOf(v uint64) int { return int(min(v, 1<<30)) }
+// clampWeight bounds a stored weight, so that sums of weights cannot overflow.
+func clampWeight(v uint64) int { return int(min(v, 1<<30)) }
 
 func (t *treeHead) decode(r *reader) error {
 	t.version, t.count = r.uvarint(), r.uvarint()
 	t.withProps, t.propBytes = r.uvarint(), r.uvarint()
-	t.next = r.uvarint()
+	t.nextPage = r.uvarint()
 	for o := range t.roots {
-		no, height := r.uvarint(), r.uvarint()
-		if no == 0 || no >= t.next || height > maxHeight {
-			return corruptf("root %d at height %d of the %s tree", no, height, Order(o))
+		num, height := r.uvarint(), r.uvarint()
+		if num == 0 || num >= t.nextPage || height > maxHeight {
+			return corruptf("root %d at height %d of the %s tree", num, height, Order(o))
 		}
-		t.roots[o] = root{no: uint32(no), height: uint8(height)}
+		t.roots[o] = root{num: uint32(num), height: uint8(height)}
 	}
-	if t.next > 1<<32 || t.withProps > t.count {
-		return corruptf("tree head: next page %d, %d of %d edges with properties", t.next, t.withProps, t.count)
+	if t.nextPage > 1<<32 || t.withProps > t.count {
+		return corruptf("tree head: next page %d, %d of %d edges with properties", t.nextPage, t.withProps, t.count)
 	}
 	return nil
 }
 
 func (t *treeHead) append(dst []byte) []byte {
 	dst = append(dst, byte(kindTree))
-	for _, v := range []uint64{t.version, t.count, t.withProps, t.propBytes, t.next} {
+	for _, v := range []uint64{t.version, t.count, t.withProps, t.propBytes, t.nextPage} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	for _, root := range t.roots {
-		dst = binary.AppendUvarint(dst, uint64(root.no))
+		dst = binary.AppendUvarint(dst, uint64(root.num))
 		dst = binary.AppendUvarint(dst, uint64(root.height))
 	}
 	return dst
@@ -141,9 +141,9 @@ func (t *treeHead) append(dst []byte) []byte {
 
 // appendPage appends a table as a whole page.
 func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
-	blob := t.propsLen()
+	propBytes := t.propsLen()
 	first := byte(t.kind)
-	if blob > 0 {
+	if propBytes > 0 {
 		first |= flagProps
 	}
 	if weight > 0 {
@@ -157,7 +157,7 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 		dst = binary.AppendUvarint(dst, version)
 	}
 	dst = t.appendTo(dst, t.kind.columns())
-	if blob > 0 {
+	if propBytes > 0 {
 		dst = t.appendPropsTo(dst)
 	}
 	return dst
@@ -165,18 +165,18 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 
 // sizeBound is an upper bound of a page's encoded size. It depends on the
 // content alone, so splits do not depend on how a page came to be.
-func sizeBound(k kind, n, blob int) int {
-	per := leafRow
-	if k.branch() {
-		per = branchRow
+func sizeBound(k kind, n, propBytes int) int {
+	per := leafRowBytes
+	if k.isBranch() {
+		per = branchRowBytes
 	}
-	if blob > 0 {
-		per += propsRow
+	if propBytes > 0 {
+		per += propsRowBytes
 	}
-	return pageFixed + n*per + blob
+	return pageOverhead + n*per + propBytes
 }
 
-func (p *Page) sizeBound() int { return sizeBound(p.kind, p.live, p.blob) }
+func (p *Page) sizeBound() int { return sizeBound(p.kind, p.live, p.propBytes) }
 
 // MemSize is the memory a published page holds on to, in bytes.
 func (p *Page) MemSize() int {

@@ -28,13 +28,13 @@ func (p *Page) at(g gap) cursor {
 	return p.before(g.key)
 }
 
-// sum is the number of edges below the branch entries before the gap.
-func (c *cursor) sum() uint64 {
-	n, _ := c.p.sumTo(0, c.bi, math.MaxUint64)
-	for i := range c.p.deltas[:c.di] {
+// edgesBefore is the number of edges below the branch entries before the gap.
+func (c *cursor) edgesBefore() uint64 {
+	n, _ := c.p.sumTo(0, c.baseIdx, math.MaxUint64)
+	for i := range c.p.deltas[:c.deltaIdx] {
 		d := &c.p.deltas[i]
 		if d.has(flagInBase) {
-			n -= c.p.block.at(colCount, d.pos())
+			n -= c.p.block.at(colCount, d.baseIdx())
 		}
 		if !d.has(flagDrop) {
 			n += d.count
@@ -65,7 +65,7 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 		return uint64(c.rank()), nil
 	}
 	root := l.head.tree.roots[o]
-	p, err := l.node(o, root.no, root.height)
+	p, err := l.loadNode(o, root.num, root.height)
 	var before uint64
 	for level := root.height; level > 0 && err == nil; level-- {
 		var r row
@@ -73,8 +73,8 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 		if !c.prev(&r) {
 			return 0, corruptf("%s branch at height %d has no child for id %d, time %d", o, level, g.key.ID, g.key.Time)
 		}
-		before += c.sum()
-		p, err = l.node(o, r.child, level-1)
+		before += c.edgesBefore()
+		p, err = l.loadNode(o, r.child, level-1)
 	}
 	if err != nil {
 		return 0, err
@@ -83,31 +83,31 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 	return before + uint64(c.rank()), nil
 }
 
-// child finds, in a branch, the child that has the gap of the given rank. The
+// childAtRank finds, in a branch, the child that has the gap of the given rank. The
 // cursor stands before that child; the rank returned is that of the gap within it.
-func (p *Page) child(rank uint64) (cursor, uint64) {
+func (p *Page) childAtRank(rank uint64) (cursor, uint64) {
 	c := p.first()
 	for {
 		upto := p.n
-		if c.di < len(p.deltas) {
-			upto = p.deltas[c.di].pos()
+		if c.deltaIdx < len(p.deltas) {
+			upto = p.deltas[c.deltaIdx].baseIdx()
 		}
-		sum, stop := p.sumTo(c.bi, upto, rank)
+		sum, stop := p.sumTo(c.baseIdx, upto, rank)
 		rank -= sum
-		c.bi = stop
-		if stop < upto || c.di == len(p.deltas) {
+		c.baseIdx = stop
+		if stop < upto || c.deltaIdx == len(p.deltas) {
 			return c, rank
 		}
-		d := &p.deltas[c.di]
+		d := &p.deltas[c.deltaIdx]
 		if !d.has(flagDrop) {
 			if d.count >= rank {
 				return c, rank
 			}
 			rank -= d.count
 		}
-		c.di++
+		c.deltaIdx++
 		if d.has(flagInBase) {
-			c.bi++
+			c.baseIdx++
 		}
 	}
 }

@@ -19,7 +19,7 @@ func (s *Shape) Pages() int {
 
 // Shape reads the branches of a list, and no leaf: of a hundred pages about one.
 func (l *List) Shape() (Shape, error) {
-	s := Shape{Count: l.Count(), PropBytes: uint64(l.head.blob)}
+	s := Shape{Count: l.Count(), PropBytes: uint64(l.head.propBytes)}
 	t := l.head.tree
 	if t == nil {
 		return s, nil
@@ -27,20 +27,20 @@ func (l *List) Shape() (Shape, error) {
 	s.Tree, s.PropBytes = true, t.propBytes
 	for o, root := range t.roots {
 		s.Trees[o].Height = int(root.height)
-		if err := l.measure(Order(o), root, &s.Trees[o]); err != nil {
+		if err := l.countPages(Order(o), root, &s.Trees[o]); err != nil {
 			return s, err
 		}
 	}
 	return s, nil
 }
 
-// measure counts the pages of a subtree.
-func (l *List) measure(o Order, at root, s *TreeStats) error {
+// countPages counts the pages of a subtree.
+func (l *List) countPages(o Order, at root, s *TreeStats) error {
 	if at.height == 0 {
 		s.Leaves++
 		return nil
 	}
-	p, err := l.node(o, at.no, at.height)
+	p, err := l.loadNode(o, at.num, at.height)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (l *List) measure(o Order, at root, s *TreeStats) error {
 	}
 	var r row
 	for c := p.first(); c.next(&r); {
-		if err := l.measure(o, root{no: r.child, height: at.height - 1}, s); err != nil {
+		if err := l.countPages(o, root{num: r.child, height: at.height - 1}, s); err != nil {
 			return err
 		}
 	}

@@ -18,8 +18,8 @@ type memStore struct {
 	merges int
 	puts   int
 	bytes  int // handed out
-	// cached is the chance in percent that a page is served from the cache.
-	cached int
+	// hitPercent is the chance in percent that a page is served from the cache.
+	hitPercent int
 }
 
 type chain struct {
@@ -27,16 +27,16 @@ type chain struct {
 	operands [][]byte
 }
 
-func newStore(seed uint64, cached int) *memStore {
+func newStore(seed uint64, hitPercent int) *memStore {
 	return &memStore{
 		rng:   rand.New(rand.NewPCG(seed, 1)),
-		pages: map[PageID]*chain{}, cache: map[PageID]*Page{}, cached: cached,
+		pages: map[PageID]*chain{}, cache: map[PageID]*Page{}, hitPercent: hitPercent,
 	}
 }
 
 func (s *memStore) Page(id PageID) (*Page, error) {
 	s.loads++
-	if p := s.cache[id]; p != nil && s.rng.IntN(100) < s.cached {
+	if p := s.cache[id]; p != nil && s.rng.IntN(100) < s.hitPercent {
 		return p, nil
 	}
 	c := s.pages[id]
@@ -135,16 +135,16 @@ func (s *memStore) ids() ([]PageID, error) {
 // check proves the list sound, from the bytes and from the cache.
 func (s *memStore) check(t testing.TB) Stats {
 	t.Helper()
-	cached := s.cached
-	s.cached = 0
+	hitPercent := s.hitPercent
+	s.hitPercent = 0
 	a, err := Check(s, s.ids)
 	if err != nil {
 		t.Fatalf("check of stored bytes: %v", err)
 	}
-	s.cached = 100
+	s.hitPercent = 100
 	if b, err := Check(s, s.ids); err != nil || a != b {
 		t.Fatalf("check of cached pages: %v\n%+v\n%+v", err, a, b)
 	}
-	s.cached = cached
+	s.hitPercent = hitPercent
 	return a
 }

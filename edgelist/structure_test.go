@@ -60,14 +60,14 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		if err != nil {
 			return err.Error()
 		}
-		s.sameShape(stats)
+		s.checkShape(stats)
 		return fmt.Sprintf("%+v", stats)
 	}
 	return "unknown command"
 }
 
-// sameShape compares what the branches say of the pages with what Check counted.
-func (s *script) sameShape(stats Stats) {
+// checkShape compares what the branches say of the pages with what Check counted.
+func (s *script) checkShape(stats Stats) {
 	l, err := Open(s.store)
 	if err != nil {
 		s.t.Fatal(err)
@@ -142,26 +142,26 @@ func (s *script) show() string {
 		fmt.Fprintf(&b, "packed version=%d %s", s.w.Version(), describe(s.w.head))
 		return b.String()
 	}
-	fmt.Fprintf(&b, "tree version=%d count=%d props=%d/%dB next=%d\n", t.version, t.count, t.withProps, t.propBytes, t.next)
+	fmt.Fprintf(&b, "tree version=%d count=%d props=%d/%dB next=%d\n", t.version, t.count, t.withProps, t.propBytes, t.nextPage)
 	for o := range t.roots {
-		s.draw(&b, Order(o), t.roots[o].no, t.roots[o].height, 1)
+		s.draw(&b, Order(o), t.roots[o].num, t.roots[o].height, 1)
 	}
 	return b.String()
 }
 
-func (s *script) draw(b *strings.Builder, o Order, no uint32, level uint8, depth int) {
-	p, err := s.w.node(o, no, level)
+func (s *script) draw(b *strings.Builder, o Order, num uint32, level uint8, depth int) {
+	p, err := s.w.loadNode(o, num, level)
 	if err != nil {
 		fmt.Fprintln(b, err)
 		return
 	}
 	indent := strings.Repeat("  ", depth)
 	if level == 0 {
-		fmt.Fprintf(b, "%s%s %s\n", indent, PageID{o, no}, describe(p))
+		fmt.Fprintf(b, "%s%s %s\n", indent, PageID{o, num}, describe(p))
 		return
 	}
-	fmt.Fprintf(b, "%s%s branch of %d, weight %d\n", indent, PageID{o, no}, p.live, p.weight)
-	rows := decoded(p)
+	fmt.Fprintf(b, "%s%s branch of %d, weight %d\n", indent, PageID{o, num}, p.live, p.weight)
+	rows := decodeRows(p)
 	for i := range rows.n {
 		r := rows.at(i)
 		sep := fmt.Sprint(r.id)
@@ -175,7 +175,7 @@ func (s *script) draw(b *strings.Builder, o Order, no uint32, level uint8, depth
 
 // describe writes a page's ids as runs.
 func describe(p *Page) string {
-	rows := decoded(p)
+	rows := decodeRows(p)
 	var runs []string
 	for i := 0; i < rows.n; {
 		j := i + 1

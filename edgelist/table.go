@@ -71,7 +71,7 @@ func (t *table) appendBlock(b *block, i, j int) {
 		c := cols[x]
 		t.cols[c] = b.appendColumn(t.cols[c], &b.cols[c], i, j)
 	}
-	if b.ends.width == 0 {
+	if b.propEnds.width == 0 {
 		t.n += j - i
 		for len(t.props) > 0 && len(t.props) < t.n {
 			t.props = append(t.props, nil)
@@ -94,7 +94,7 @@ func (b *block) appendColumn(dst []uint64, col *column, i, j int) []uint64 {
 		off += w
 	}
 	for ; i < j; i++ {
-		dst = append(dst, col.min+tail(b.buf[off:off+w]))
+		dst = append(dst, col.min+readUint(b.buf[off:off+w]))
 		off += w
 	}
 	return dst
@@ -161,9 +161,9 @@ func (t *table) propsLenAt(i int) int {
 	return len(t.props[i])
 }
 
-// edges is the number of edges at or below the entries.
-func (t *table) edges() uint64 {
-	if !t.kind.branch() {
+// edgeCount is the number of edges at or below the entries.
+func (t *table) edgeCount() uint64 {
+	if !t.kind.isBranch() {
 		return uint64(t.n)
 	}
 	var n uint64
@@ -195,14 +195,14 @@ func (t *table) appendTo(dst []byte, cols columns) []byte {
 	size := 8 // room for the last value's eight-byte store
 	for j := range len(cols) {
 		c := cols[j]
-		lo, hi := span(t.cols[c], c == colTime)
+		lo, hi := minMax(t.cols[c], c == colTime)
 		mins[c], widths[c] = lo, byteLen(hi-lo)
 		size += t.n * int(widths[c])
 		if c == colTime {
 			lo = zigzag(lo)
 		}
 		dst = append(dst, byteLen(lo)<<4|widths[c])
-		dst = appendWidth(dst, lo, byteLen(lo))
+		dst = appendUint(dst, lo, byteLen(lo))
 	}
 	dst = grow(dst, size)
 	for j := range len(cols) {
@@ -222,7 +222,7 @@ func (t *table) appendPropsTo(dst []byte) []byte {
 		if i < len(t.props) {
 			end += len(t.props[i])
 		}
-		dst = appendWidth(dst, uint64(end), width)
+		dst = appendUint(dst, uint64(end), width)
 	}
 	for _, b := range t.props {
 		dst = append(dst, b...)
@@ -238,16 +238,16 @@ func appendValues(dst []byte, values []uint64, min uint64, width int) []byte {
 	}
 	off := len(dst)
 	dst = dst[:off+len(values)*width]
-	room := dst[:len(dst)+8]
+	padded := dst[:len(dst)+8]
 	for _, v := range values {
-		binary.LittleEndian.PutUint64(room[off:], v-min)
+		binary.LittleEndian.PutUint64(padded[off:], v-min)
 		off += width
 	}
 	return dst
 }
 
-// span returns the least and greatest of values, with or without sign.
-func span(values []uint64, signed bool) (lo, hi uint64) {
+// minMax returns the least and greatest of values, with or without sign.
+func minMax(values []uint64, signed bool) (lo, hi uint64) {
 	flip := uint64(0)
 	if signed {
 		flip = 1 << 63

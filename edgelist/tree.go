@@ -14,13 +14,13 @@ func (w *Writer) treeInsert(r row) (bool, error) {
 	if _, ok := w.path[len(w.path)-1].page.get(at); ok {
 		return false, nil
 	}
-	if err := w.change(ByID, at, 1, func(p *Page) { p.put(at, r) }); err != nil {
+	if err := w.modifyLeaf(ByID, at, 1, func(p *Page) { p.put(at, r) }); err != nil {
 		return false, err
 	}
 	if err := w.timeInsert(r); err != nil {
 		return false, err
 	}
-	t := w.ownHead().tree
+	t := w.mutableHead().tree
 	t.count++
 	t.countProps(nil, r.props)
 	return true, nil
@@ -37,7 +37,7 @@ func (w *Writer) timeInsert(r row) error {
 			return corruptf("edge to %d at %d is in the by-time tree only", r.id, r.time)
 		}
 	}
-	return w.change(ByTime, at, 1, func(p *Page) { p.put(at, r) })
+	return w.modifyLeaf(ByTime, at, 1, func(p *Page) { p.put(at, r) })
 }
 
 // treeDelete removes the edge to peer from both trees.
@@ -51,13 +51,13 @@ func (w *Writer) treeDelete(peer uint64) (row, bool, error) {
 	if !ok {
 		return row{}, false, nil
 	}
-	if err := w.change(ByID, at, -1, func(p *Page) { p.drop(at, k) }); err != nil {
+	if err := w.modifyLeaf(ByID, at, -1, func(p *Page) { p.drop(at, k) }); err != nil {
 		return row{}, false, err
 	}
 	if err := w.timeDelete(old); err != nil {
 		return row{}, false, err
 	}
-	t := w.ownHead().tree
+	t := w.mutableHead().tree
 	t.count--
 	t.countProps(old.props, nil)
 	return old, true, w.demote()
@@ -72,7 +72,7 @@ func (w *Writer) timeDelete(r row) error {
 	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
 		return corruptf("edge to %d at %d is in the by-id tree only", r.id, r.time)
 	}
-	return w.change(ByTime, at, -1, func(p *Page) { p.drop(at, k) })
+	return w.modifyLeaf(ByTime, at, -1, func(p *Page) { p.drop(at, k) })
 }
 
 // treeUpdate replaces time and properties of the edge to n.id.
@@ -85,7 +85,7 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 	if !ok || old.time == n.time && bytes.Equal(old.props, n.props) {
 		return old, ok, nil
 	}
-	if err := w.change(ByID, at, 0, func(p *Page) { p.put(at, n) }); err != nil {
+	if err := w.modifyLeaf(ByID, at, 0, func(p *Page) { p.put(at, n) }); err != nil {
 		return row{}, false, err
 	}
 	if old.time != n.time {
@@ -96,7 +96,7 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 			return row{}, false, err
 		}
 	}
-	w.ownHead().tree.countProps(old.props, n.props)
+	w.mutableHead().tree.countProps(old.props, n.props)
 	return old, true, w.demote()
 }
 
@@ -118,12 +118,12 @@ func (w *Writer) promote() error {
 	var rows table
 	rows.reset(kindIDLeaf)
 	head.appendRows(&rows)
-	t := &treeHead{version: head.version, count: uint64(rows.n), next: 1}
+	t := &treeHead{version: head.version, count: uint64(rows.n), nextPage: 1}
 	for _, b := range rows.props {
 		t.countProps(nil, b)
 	}
 	w.setHead(&Page{kind: kindTree, tree: t})
-	if err := w.plant(ByID, &rows); err != nil {
+	if err := w.buildTree(ByID, &rows); err != nil {
 		return err
 	}
 	keys := make([]Key, rows.n)
@@ -135,38 +135,38 @@ func (w *Writer) promote() error {
 	for _, k := range keys {
 		rows.appendKey(k)
 	}
-	return w.plant(ByTime, &rows)
+	return w.buildTree(ByTime, &rows)
 }
 
-// plant builds the tree of one order from rows in its order.
-func (w *Writer) plant(o Order, rows *table) error {
+// buildTree builds the tree of one order from rows in its order.
+func (w *Writer) buildTree(o Order, rows *table) error {
 	w.head.tree.roots[o] = root{}
-	parts := w.partition(rows, even)
-	children, err := w.store(o, 0, minKey(), nil, parts)
+	parts := w.partition(rows, splitEven)
+	children, err := w.writePages(o, 0, minKey(), nil, parts)
 	if err != nil {
 		return err
 	}
-	return w.raise(o, children)
+	return w.buildBranches(o, children)
 }
 
-// raise puts branches over the pages of a tree's top level until one is left,
+// buildBranches puts branches over the pages of a tree's top level until one is left,
 // which is the root. The level is that of the present root.
-func (w *Writer) raise(o Order, top []row) error {
+func (w *Writer) buildBranches(o Order, top []row) error {
 	r := &w.head.tree.roots[o]
 	for len(top) > 1 {
 		w.rows.reset(nodeKind(o, r.height+1))
 		for i := range top {
 			w.rows.append(&top[i])
 		}
-		parts := w.partition(&w.rows, even)
-		above, err := w.store(o, r.height+1, minKey(), nil, parts)
+		parts := w.partition(&w.rows, splitEven)
+		above, err := w.writePages(o, r.height+1, minKey(), nil, parts)
 		if err != nil {
 			return err
 		}
 		r.height++
 		top = above
 	}
-	r.no = top[0].child
+	r.num = top[0].child
 	return nil
 }
 
@@ -175,7 +175,7 @@ func (w *Writer) raise(o Order, top []row) error {
 func (w *Writer) demote() error {
 	t := w.head.tree
 	if t.count > uint64(w.opt.SplitEntries/2) ||
-		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRow+t.propBytes > uint64(w.opt.MaxPageBytes/2) {
+		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRowBytes+t.propBytes > uint64(w.opt.MaxPageBytes/2) {
 		return nil
 	}
 	rows := &w.rows
@@ -192,7 +192,7 @@ func (w *Writer) demote() error {
 		return corruptf("by-id tree has %d edges, the head counts %d", rows.n, t.count)
 	}
 	for _, o := range []Order{ByID, ByTime} {
-		if err := w.fell(o, t.roots[o].no, t.roots[o].height); err != nil {
+		if err := w.removeSubtree(o, t.roots[o].num, t.roots[o].height); err != nil {
 			return err
 		}
 	}
@@ -204,22 +204,22 @@ func (w *Writer) demote() error {
 	return nil
 }
 
-// fell removes a page and all below it.
-func (w *Writer) fell(o Order, no uint32, height uint8) error {
+// removeSubtree removes a page and all below it.
+func (w *Writer) removeSubtree(o Order, num uint32, height uint8) error {
 	if height > 0 {
-		p, err := w.node(o, no, height)
+		p, err := w.loadNode(o, num, height)
 		if err != nil {
 			return err
 		}
 		var r row
 		for c := p.first(); c.next(&r); {
-			if err := w.fell(o, r.child, height-1); err != nil {
+			if err := w.removeSubtree(o, r.child, height-1); err != nil {
 				return err
 			}
 		}
 	}
-	id := PageID{Order: o, Num: no}
-	if s := w.slots[id.pack()]; s != nil && s.gone {
+	id := PageID{Order: o, Num: num}
+	if s := w.pages[id.pack()]; s != nil && s.removed {
 		return corruptf("page %s is used twice", id)
 	}
 	w.remove(id)

@@ -15,33 +15,33 @@ import (
 // does not depend on when the caller makes the flushed pages visible.
 type Writer struct {
 	List
-	base    Source
-	opt     Options
-	slots   map[uint64]*slot // touched pages but the head, by PageID.pack
-	top     slot             // the head
-	stored  bool             // the head is in the store
-	err     error            // sticky
-	deleted uint64           // see DeletedBytes
+	base       Source
+	opt        Options
+	pages      map[uint64]*pageState // touched pages but the head, by PageID.pack
+	headState  pageState             // the head
+	headStored bool                  // the head is in the store
+	err        error                 // sticky
+	deleted    uint64                // see DeletedBytes
 	*Scratch
 }
 
 // Scratch is the working memory of writers. Writers that one goroutine uses may
 // share one, which saves each of them its own. The zero value is ready.
 type Scratch struct {
-	path        []step // the way down to the leaf being changed
-	rows        table  // entries of pages being rewritten
-	puts, drops table  // entries of operands
-	buf         []byte // encoded bytes
+	path        []pathStep // the way down to the leaf being changed
+	rows        table      // entries of pages being rewritten
+	puts, drops table      // entries of operands
+	buf         []byte     // encoded bytes
 }
 
-// slot is what a writer knows of one page.
-type slot struct {
-	page  *Page
-	own   bool // page is the writer's copy and may be changed in place
-	dirty bool // to be handed out by Flush
-	whole bool // by Put: the page is new, or its rows moved
-	born  bool // the store does not have it
-	gone  bool // removed
+// pageState is what a writer knows of one page.
+type pageState struct {
+	page     *Page
+	mutable  bool // page is the writer's copy and may be changed in place
+	dirty    bool // to be handed out by Flush
+	needsPut bool // by Put: the page is new, or its rows moved
+	unstored bool // the store does not have it
+	removed  bool // removed
 }
 
 // OpenWriter opens a list for changes. opt must be valid and stay unchanged;
@@ -62,11 +62,11 @@ func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("edgelist: page head: %w", err)
 	}
-	w.stored = head != nil
+	w.headStored = head != nil
 	if err := w.open(w, headSource{head}); err != nil {
 		return nil, err
 	}
-	w.top = slot{page: w.head, own: !w.stored, whole: !w.stored}
+	w.headState = pageState{page: w.head, mutable: !w.headStored, needsPut: !w.headStored}
 	return w, nil
 }
 
@@ -80,8 +80,8 @@ func (w *Writer) Page(id PageID) (*Page, error) {
 	if id == (PageID{}) {
 		return w.head, nil
 	}
-	if s := w.slots[id.pack()]; s != nil {
-		if s.gone {
+	if s := w.pages[id.pack()]; s != nil {
+		if s.removed {
 			return nil, nil
 		}
 		return s.page, nil
@@ -92,7 +92,7 @@ func (w *Writer) Page(id PageID) (*Page, error) {
 // Insert adds e unless the list has an edge to its peer already; then it changes
 // nothing and returns false. The writer copies e.Props.
 func (w *Writer) Insert(e Edge) (bool, error) {
-	if err := w.admit(e); err != nil {
+	if err := w.checkEdge(e); err != nil {
 		return false, err
 	}
 	r := row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)}
@@ -104,8 +104,8 @@ func (w *Writer) Insert(e Edge) (bool, error) {
 	if _, ok := w.head.get(at); ok {
 		return false, nil
 	}
-	w.ownHead().put(at, r)
-	if w.over(w.head) {
+	w.mutableHead().put(at, r)
+	if w.isOverfull(w.head) {
 		return true, w.fail(w.promote())
 	}
 	return true, nil
@@ -125,7 +125,7 @@ func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
 		k := Key{ID: peer}
 		at := w.head.find(k)
 		if r, ok = w.head.get(at); ok {
-			w.ownHead().drop(at, k)
+			w.mutableHead().drop(at, k)
 		}
 	}
 	if err != nil || !ok {
@@ -146,7 +146,7 @@ func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 // as it was; ok is false, and nothing changed, when there is none. The writer
 // copies e.Props.
 func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
-	if err := w.admit(e); err != nil {
+	if err := w.checkEdge(e); err != nil {
 		return old, false, err
 	}
 	n := row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)}
@@ -157,8 +157,8 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	} else {
 		at := w.head.find(Key{ID: e.Peer})
 		if r, ok = w.head.get(at); ok {
-			w.ownHead().put(at, n)
-			if w.over(w.head) {
+			w.mutableHead().put(at, n)
+			if w.isOverfull(w.head) {
 				err = w.fail(w.promote())
 			}
 		}
@@ -176,7 +176,7 @@ func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return
 	}
-	h := w.ownHead()
+	h := w.mutableHead()
 	if h.tree != nil {
 		h.tree.version = v
 	} else {
@@ -184,7 +184,7 @@ func (w *Writer) SetVersion(v uint64) {
 	}
 }
 
-func (w *Writer) admit(e Edge) error {
+func (w *Writer) checkEdge(e Edge) error {
 	if w.err == nil && len(e.Props) > MaxProps {
 		return fmt.Errorf("%w: %d bytes, at most %d", ErrPropsTooLarge, len(e.Props), MaxProps)
 	}
@@ -206,52 +206,52 @@ func (w *Writer) fail(err error) error {
 	return err
 }
 
-// over says that a leaf or a packed head must be split, or a branch.
-func (w *Writer) over(p *Page) bool { return w.overs(p.kind, p.live, p.blob) }
+// isOverfull says that a leaf or a packed head must be split, or a branch.
+func (w *Writer) isOverfull(p *Page) bool { return w.exceedsLimits(p.kind, p.live, p.propBytes) }
 
-// overs says that n rows with blob bytes of properties do not fit a page.
-func (w *Writer) overs(k kind, n, blob int) bool {
-	if k.branch() {
+// exceedsLimits says that n rows with blob bytes of properties do not fit a page.
+func (w *Writer) exceedsLimits(k kind, n, propBytes int) bool {
+	if k.isBranch() {
 		return n > w.opt.MaxChildren
 	}
-	return n > w.opt.SplitEntries || sizeBound(k, n, blob) > w.opt.MaxPageBytes
+	return n > w.opt.SplitEntries || sizeBound(k, n, propBytes) > w.opt.MaxPageBytes
 }
 
-// ownHead returns the head for changing.
-func (w *Writer) ownHead() *Page {
-	if !w.top.own {
-		w.top.page, w.top.own = w.top.page.clone(), true
-		w.head = w.top.page
+// mutableHead returns the head for changing.
+func (w *Writer) mutableHead() *Page {
+	if !w.headState.mutable {
+		w.headState.page, w.headState.mutable = w.headState.page.clone(), true
+		w.head = w.headState.page
 	}
-	w.top.dirty = true
+	w.headState.dirty = true
 	return w.head
 }
 
 // setHead replaces the head by a new page.
 func (w *Writer) setHead(p *Page) {
 	w.head = p
-	w.top = slot{page: p, own: true, dirty: true, whole: true}
+	w.headState = pageState{page: p, mutable: true, dirty: true, needsPut: true}
 }
 
-// own returns a tree page for changing. p is the page as the writer sees it.
-func (w *Writer) own(id PageID, p *Page) *Page {
-	s := w.slots[id.pack()]
+// mutablePage returns a tree page for changing. p is the page as the writer sees it.
+func (w *Writer) mutablePage(id PageID, p *Page) *Page {
+	s := w.pages[id.pack()]
 	if s == nil {
-		s = &slot{page: p}
-		w.keep(id, s)
+		s = &pageState{page: p}
+		w.track(id, s)
 	}
-	if !s.own {
-		s.page, s.own = s.page.clone(), true
+	if !s.mutable {
+		s.page, s.mutable = s.page.clone(), true
 	}
 	s.dirty = true
 	return s.page
 }
 
-func (w *Writer) keep(id PageID, s *slot) {
-	if w.slots == nil {
-		w.slots = make(map[uint64]*slot, 8)
+func (w *Writer) track(id PageID, s *pageState) {
+	if w.pages == nil {
+		w.pages = make(map[uint64]*pageState, 8)
 	}
-	w.slots[id.pack()] = s
+	w.pages[id.pack()] = s
 }
 
 // rewrite makes rows the whole content of a tree page.
@@ -260,12 +260,12 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := w.slots[id.pack()]
+	s := w.pages[id.pack()]
 	if s == nil {
-		s = new(slot)
-		w.keep(id, s)
+		s = new(pageState)
+		w.track(id, s)
 	}
-	s.page, s.own, s.dirty, s.whole, s.gone = p, true, true, true, false
+	s.page, s.mutable, s.dirty, s.needsPut, s.removed = p, true, true, true, false
 	return p, nil
 }
 
@@ -281,12 +281,12 @@ func (w *Writer) encode(version uint64, rows *table) (*Page, error) {
 
 // remove deletes a tree page.
 func (w *Writer) remove(id PageID) {
-	s := w.slots[id.pack()]
+	s := w.pages[id.pack()]
 	if s == nil {
-		s = new(slot)
-		w.keep(id, s)
+		s = new(pageState)
+		w.track(id, s)
 	}
-	*s = slot{gone: true, dirty: !s.born, born: s.born}
+	*s = pageState{removed: true, dirty: !s.unstored, unstored: s.unstored}
 }
 
 // Flush hands every changed page to sink once, in order of PageID. The pages
@@ -297,20 +297,20 @@ func (w *Writer) Flush(sink Sink) error {
 	if w.err != nil {
 		return w.err
 	}
-	if w.top.dirty {
+	if w.headState.dirty {
 		if err := w.flushHead(sink); err != nil {
 			return w.fail(fmt.Errorf("edgelist: page head: %w", err))
 		}
 	}
 	var dirty []uint64
-	for v, s := range w.slots {
+	for v, s := range w.pages {
 		if s.dirty {
 			dirty = append(dirty, v)
 		}
 	}
 	slices.Sort(dirty)
 	for _, v := range dirty {
-		if err := w.flushPage(sink, unpack(v), w.slots[v]); err != nil {
+		if err := w.flushPage(sink, unpack(v), w.pages[v]); err != nil {
 			return w.fail(fmt.Errorf("edgelist: page %s: %w", unpack(v), err))
 		}
 	}
@@ -318,61 +318,61 @@ func (w *Writer) Flush(sink Sink) error {
 }
 
 func (w *Writer) flushHead(sink Sink) error {
-	s := &w.top
+	s := &w.headState
 	switch p := s.page; {
 	case p.tree != nil:
 		value := p.tree.append(nil)
 		p.block.buf = value
-		s.own, s.dirty, s.whole = false, false, false
-		w.stored = true
+		s.mutable, s.dirty, s.needsPut = false, false, false
+		w.headStored = true
 		return sink.Put(PageID{}, p, value)
 	case p.live == 0 && p.version == 0:
-		if !w.stored {
+		if !w.headStored {
 			s.dirty = false
 			return nil
 		}
-		w.stored = false
+		w.headStored = false
 		w.head = &Page{kind: kindPacked}
-		w.top = slot{page: w.head, own: true, whole: true}
+		w.headState = pageState{page: w.head, mutable: true, needsPut: true}
 		return sink.Remove(PageID{})
 	}
-	w.stored = true
+	w.headStored = true
 	err := w.flushChanged(sink, PageID{}, s)
 	w.head = s.page
 	return err
 }
 
-func (w *Writer) flushPage(sink Sink, id PageID, s *slot) error {
-	if s.gone {
-		*s = slot{gone: true, born: true}
+func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
+	if s.removed {
+		*s = pageState{removed: true, unstored: true}
 		return sink.Remove(id)
 	}
-	if !s.whole && s.page.fresh() == 0 {
-		s.page.settle()
-		s.own, s.dirty = false, false
+	if !s.needsPut && s.page.countUnflushed() == 0 {
+		s.page.markFlushed()
+		s.mutable, s.dirty = false, false
 		return nil
 	}
 	return w.flushChanged(sink, id, s)
 }
 
 // flushChanged hands out a page of entries that has changed.
-func (w *Writer) flushChanged(sink Sink, id PageID, s *slot) error {
+func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 	p := s.page
-	whole := s.whole
-	*s = slot{page: p}
-	if !whole && p.sizeBound() > smallPage && p.weight+p.fresh() < w.opt.MaxDeltas {
-		weight := w.changes(p)
+	needsPut := s.needsPut
+	*s = pageState{page: p}
+	if !needsPut && p.sizeBound() > smallPage && p.weight+p.countUnflushed() < w.opt.MaxDeltas {
+		weight := w.collectChanges(p)
 		w.buf = appendOperand(w.buf[:0], p.kind, weight, p.version, &w.puts, &w.drops)
 		if putRatio*len(w.buf) < p.sizeBound() {
 			p.weight += weight
-			p.settle()
+			p.markFlushed()
 			return sink.Merge(id, p, bytes.Clone(w.buf))
 		}
 	}
-	if whole && len(p.deltas) == 0 && p.buf != nil && p.kind != kindPacked {
+	if needsPut && len(p.deltas) == 0 && p.buf != nil && p.kind != kindPacked {
 		return sink.Put(id, p, p.buf)
 	}
-	n, err := w.encode(p.version, w.load(p))
+	n, err := w.encode(p.version, w.loadRows(p))
 	if err != nil {
 		return err
 	}
@@ -380,22 +380,22 @@ func (w *Writer) flushChanged(sink Sink, id PageID, s *slot) error {
 	return sink.Put(id, n, n.buf)
 }
 
-// load fills w.rows with the entries of p.
-func (w *Writer) load(p *Page) *table {
+// loadRows fills w.rows with the entries of p.
+func (w *Writer) loadRows(p *Page) *table {
 	w.rows.reset(p.kind)
 	p.appendRows(&w.rows)
 	return &w.rows
 }
 
-// changes fills w.puts and w.drops with p's fresh changes and returns their
+// collectChanges fills w.puts and w.drops with p's fresh changes and returns their
 // weight.
-func (w *Writer) changes(p *Page) int {
+func (w *Writer) collectChanges(p *Page) int {
 	w.puts.reset(p.kind)
 	w.drops.reset(p.kind)
 	o := p.kind.order()
 	for i := range p.deltas {
 		switch d := &p.deltas[i]; {
-		case !d.has(flagFresh):
+		case !d.has(flagUnflushed):
 		case d.has(flagDrop):
 			w.drops.appendKey(d.key(o))
 		default:
@@ -410,5 +410,5 @@ func (w *Writer) changes(p *Page) int {
 // value needs no fold to be read. Up to smallPage bytes that is always so.
 const (
 	putRatio  = 2
-	smallPage = pageFixed + 2*leafRow
+	smallPage = pageOverhead + 2*leafRowBytes
 )

@@ -171,7 +171,7 @@ type SpanSet struct {
 }
 
 // Spans returns all of them.
-func (p SpanSet) Spans() []Span { return append([]Span{p.Data}, p.Local...) }
+func (s SpanSet) Spans() []Span { return append([]Span{s.Data}, s.Local...) }
 
 // Row is a key and its value.
 type Row struct{ Key, Value []byte }
@@ -202,7 +202,7 @@ type Store interface {
 	NewSnapshot() (Snapshot, error)
 	// Replace begins to replace parts of the store. Parts that the same time others
 	// write to are the caller's to prevent.
-	Replace(parts SpanSet) (Replacement, error)
+	Replace(spans SpanSet) (Replacement, error)
 	// GetDurable is Get on a state that loss of power cannot take: the state at
 	// some moment in the past, whole batches, never ahead of Get. It is a lower
 	// bound (Pebble: what lies in flushed tables; a synced batch is durable in the

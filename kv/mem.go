@@ -226,8 +226,8 @@ func (m *Mem) Close() error {
 	return nil
 }
 
-// open is the error of a store that was closed, or nil.
-func (m *Mem) open() error {
+// checkOpen is the error of a store that was closed, or nil.
+func (m *Mem) checkOpen() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {

@@ -128,20 +128,20 @@ func (m *Mem) push(row memRow, op memOp) memRow {
 	operands := append(slices.Clip(row.operands), op.value)
 	if len(operands) > memMaxOperands {
 		// What cannot be combined stays as it is; the reader gets the error.
-		if one, err := m.merger.Combine(op.key, operands); err == nil {
-			operands = [][]byte{one}
+		if combined, err := m.merger.Combine(op.key, operands); err == nil {
+			operands = [][]byte{combined}
 		}
 	}
 	return memRow{key: op.key, base: row.base, hasBase: row.hasBase, operands: operands}
 }
 
 func deleteSpan(tree *btree.BTreeG[memRow], span Span) {
-	var doomed []memRow
+	var rows []memRow
 	ascendSpan(tree, span, func(row memRow) bool {
-		doomed = append(doomed, row)
+		rows = append(rows, row)
 		return true
 	})
-	for _, row := range doomed {
+	for _, row := range rows {
 		tree.Delete(row)
 	}
 }

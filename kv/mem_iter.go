@@ -16,17 +16,17 @@ type memSnapshot struct {
 	closed bool
 }
 
-func (s *memSnapshot) open() error {
+func (s *memSnapshot) checkOpen() error {
 	if s.closed {
 		return ErrClosed
 	}
-	return s.m.open()
+	return s.m.checkOpen()
 }
 
 func (s *memSnapshot) Get(dst, key []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.open(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return dst, err
 	}
 	return s.m.find(s.tree, dst, key)
@@ -78,7 +78,7 @@ func (it *memIter) ready() bool {
 	if it.closed {
 		it.err = ErrClosed
 	} else {
-		it.err = it.m.open()
+		it.err = it.m.checkOpen()
 	}
 	it.valid = false
 	return it.err == nil
@@ -93,14 +93,14 @@ func (it *memIter) ascend(from []byte, orEqual bool) bool {
 		if !orEqual && bytes.Equal(row.key, from) {
 			return true
 		}
-		it.land(row)
+		it.setRow(row)
 		return false
 	})
 	return it.valid
 }
 
-// land stands on row if it lies in the span.
-func (it *memIter) land(row memRow) {
+// setRow stands on row if it lies in the span.
+func (it *memIter) setRow(row memRow) {
 	it.row = row
 	it.valid = bytes.Compare(row.key, it.span.Lower) >= 0 &&
 		(it.span.Upper == nil || bytes.Compare(row.key, it.span.Upper) < 0)
@@ -115,7 +115,7 @@ func (it *memIter) descend(before []byte) bool {
 		if bytes.Equal(row.key, before) {
 			return true
 		}
-		it.land(row)
+		it.setRow(row)
 		return false
 	})
 	return it.valid
@@ -131,7 +131,7 @@ func (it *memIter) Last() bool {
 		return it.descend(it.span.Upper)
 	}
 	if row, ok := it.tree.Max(); ok {
-		it.land(row)
+		it.setRow(row)
 	}
 	return it.valid
 }
@@ -141,13 +141,13 @@ func (it *memIter) SeekGE(key []byte) bool { return it.ready() && it.ascend(key,
 func (it *memIter) SeekLT(key []byte) bool { return it.ready() && it.descend(key) }
 
 func (it *memIter) Next() bool {
-	was := it.valid
-	return it.ready() && was && it.ascend(it.row.key, false)
+	wasValid := it.valid
+	return it.ready() && wasValid && it.ascend(it.row.key, false)
 }
 
 func (it *memIter) Prev() bool {
-	was := it.valid
-	return it.ready() && was && it.descend(it.row.key)
+	wasValid := it.valid
+	return it.ready() && wasValid && it.descend(it.row.key)
 }
 
 func (it *memIter) Key() []byte {

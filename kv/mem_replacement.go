@@ -2,20 +2,20 @@ package kv
 
 // memReplacement is a batch that is committed at once.
 type memReplacement struct {
-	m     *Mem
-	b     Batch
-	place *ReplacementValidator
+	m         *Mem
+	b         Batch
+	validator *ReplacementValidator
 }
 
 // Replace implements Store.
-func (m *Mem) Replace(parts SpanSet) (Replacement, error) {
+func (m *Mem) Replace(spans SpanSet) (Replacement, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
 		return nil, ErrClosed
 	}
-	r := &memReplacement{m: m, b: m.NewBatch(), place: NewReplacementValidator(parts)}
-	for _, s := range parts.Spans() {
+	r := &memReplacement{m: m, b: m.NewBatch(), validator: NewReplacementValidator(spans)}
+	for _, s := range spans.Spans() {
 		if err := r.b.DeleteRange(s); err != nil {
 			return nil, err
 		}
@@ -24,14 +24,14 @@ func (m *Mem) Replace(parts SpanSet) (Replacement, error) {
 }
 
 func (r *memReplacement) Set(key, value []byte) error {
-	if _, err := r.place.CheckKey(key); err != nil {
+	if _, err := r.validator.CheckKey(key); err != nil {
 		return err
 	}
 	return r.b.Set(key, value)
 }
 
 func (r *memReplacement) Commit(rows []Row) error {
-	if err := r.place.CheckRows(rows); err != nil {
+	if err := r.validator.CheckRows(rows); err != nil {
 		return err
 	}
 	for _, row := range rows {

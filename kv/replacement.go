@@ -8,44 +8,44 @@ import (
 
 // ReplacementValidator checks the keys of a Replacement: engines share it.
 type ReplacementValidator struct {
-	spans []Span
-	at    int // place of the span that the keys have reached
-	last  []byte
+	spans   []Span
+	spanIdx int // place of the span that the keys have reached
+	lastKey []byte
 }
 
 // NewReplacementValidator returns the check for parts.
-func NewReplacementValidator(parts SpanSet) *ReplacementValidator {
-	return &ReplacementValidator{spans: parts.Spans()}
+func NewReplacementValidator(spans SpanSet) *ReplacementValidator {
+	return &ReplacementValidator{spans: spans.Spans()}
 }
 
 // CheckKey returns the place in Parts.Spans of the span that key lies in; ErrReplacementKey where
 // there is none, it is left already, or the key before it was not smaller.
-func (p *ReplacementValidator) CheckKey(key []byte) (int, error) {
+func (v *ReplacementValidator) CheckKey(key []byte) (int, error) {
 	if err := checkKey(key); err != nil {
 		return 0, err
 	}
-	for ; p.at < len(p.spans); p.at++ {
-		if p.spans[p.at].Contains(key) {
-			if p.last != nil && bytes.Compare(key, p.last) <= 0 {
+	for ; v.spanIdx < len(v.spans); v.spanIdx++ {
+		if v.spans[v.spanIdx].Contains(key) {
+			if v.lastKey != nil && bytes.Compare(key, v.lastKey) <= 0 {
 				return 0, ErrReplacementKey
 			}
-			p.last = append(p.last[:0], key...)
-			return p.at, nil
+			v.lastKey = append(v.lastKey[:0], key...)
+			return v.spanIdx, nil
 		}
-		p.last = nil
+		v.lastKey = nil
 	}
 	return 0, ErrReplacementKey
 }
 
 // CheckRows checks the rows of a Commit: each lies outside of the parts, and no two have
 // one key.
-func (p *ReplacementValidator) CheckRows(rows []Row) error {
+func (v *ReplacementValidator) CheckRows(rows []Row) error {
 	seen := make(map[string]bool, len(rows))
 	for _, r := range rows {
 		if err := checkKey(r.Key); err != nil {
 			return err
 		}
-		if seen[string(r.Key)] || slices.ContainsFunc(p.spans, func(s Span) bool { return s.Contains(r.Key) }) {
+		if seen[string(r.Key)] || slices.ContainsFunc(v.spans, func(s Span) bool { return s.Contains(r.Key) }) {
 			return ErrReplacementKey
 		}
 		seen[string(r.Key)] = true

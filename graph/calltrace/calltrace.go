@@ -24,13 +24,13 @@ const maxSteps = 16
 
 // Trace is the way of one call.
 type Trace struct {
-	began  time.Time
+	start  time.Time
 	tracer Tracer // nil: nobody traces
 
-	mu    sync.Mutex
-	steps []step
-	few   [4]step // what most calls need: with it a trail is one allocation
-	more  int     // steps that were not noted
+	mu      sync.Mutex
+	steps   []step
+	inline  [4]step // what most calls need: with it a trail is one allocation
+	dropped int     // steps that were not noted
 }
 
 type step struct {
@@ -38,37 +38,37 @@ type step struct {
 	from, to time.Duration // to is 0 while it is under way
 }
 
-type key struct{}
+type contextKey struct{}
 
 // New begins the trail of a call that began at a time. t may be nil.
-func New(ctx context.Context, began time.Time, t Tracer) (context.Context, *Trace) {
-	trail := &Trace{began: began, tracer: t}
-	trail.steps = trail.few[:0]
-	return context.WithValue(ctx, key{}, trail), trail
+func New(ctx context.Context, start time.Time, t Tracer) (context.Context, *Trace) {
+	trace := &Trace{start: start, tracer: t}
+	trace.steps = trace.inline[:0]
+	return context.WithValue(ctx, contextKey{}, trace), trace
 }
 
 // Step is a step under way.
 type Step struct {
-	trail *Trace
+	trace *Trace
 	index int
 	end   func()
 }
 
 // Start notes that the call enters a step, for which the context returned is to be used.
 func Start(ctx context.Context, name string) (context.Context, Step) {
-	t, _ := ctx.Value(key{}).(*Trace)
+	t, _ := ctx.Value(contextKey{}).(*Trace)
 	if t == nil {
 		return ctx, Step{}
 	}
-	s := Step{trail: t, index: -1}
+	s := Step{trace: t, index: -1}
 	if t.tracer != nil {
 		ctx, s.end = t.tracer.Start(ctx, name)
 	}
-	from := time.Since(t.began)
+	from := time.Since(t.start)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.steps) == maxSteps {
-		t.more++
+		t.dropped++
 		return ctx, s
 	}
 	s.index = len(t.steps)
@@ -78,7 +78,7 @@ func Start(ctx context.Context, name string) (context.Context, Step) {
 
 // End ends the step.
 func (s Step) End() {
-	if s.trail == nil {
+	if s.trace == nil {
 		return
 	}
 	if s.end != nil {
@@ -87,10 +87,10 @@ func (s Step) End() {
 	if s.index < 0 {
 		return
 	}
-	to := time.Since(s.trail.began)
-	s.trail.mu.Lock()
-	s.trail.steps[s.index].to = to
-	s.trail.mu.Unlock()
+	to := time.Since(s.trace.start)
+	s.trace.mu.Lock()
+	s.trace.steps[s.index].to = to
+	s.trace.mu.Unlock()
 }
 
 // String lists the steps in the order in which they began, with their times in ms since the
@@ -108,15 +108,15 @@ func (t *Trace) String() string {
 			fmt.Fprintf(&out, "%.1f", s.to.Seconds()*1e3)
 		}
 	}
-	if t.more > 0 {
-		fmt.Fprintf(&out, ", and %d more", t.more)
+	if t.dropped > 0 {
+		fmt.Fprintf(&out, ", and %d more", t.dropped)
 	}
 	return out.String()
 }
 
 // Inject writes down the span of ctx for another node; "" where nobody traces.
 func Inject(ctx context.Context) string {
-	if t, _ := ctx.Value(key{}).(*Trace); t != nil && t.tracer != nil {
+	if t, _ := ctx.Value(contextKey{}).(*Trace); t != nil && t.tracer != nil {
 		return t.tracer.Inject(ctx)
 	}
 	return ""

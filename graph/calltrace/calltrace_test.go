@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-func TestTrailTellsTheSteps(t *testing.T) {
-	ctx, trail := New(context.Background(), time.Now(), nil)
+func TestStringListsSteps(t *testing.T) {
+	ctx, trace := New(context.Background(), time.Now(), nil)
 	inner, outer := Start(ctx, "redis")
 	_, nested := Start(inner, "storage")
 	nested.End()
 	outer.End()
 	Start(ctx, "log")
-	if got := trail.String(); !regexp.MustCompile(`^redis \d+\.\d-\d+\.\d, storage \d+\.\d-\d+\.\d, log \d+\.\d-$`).MatchString(got) {
+	if got := trace.String(); !regexp.MustCompile(`^redis \d+\.\d-\d+\.\d, storage \d+\.\d-\d+\.\d, log \d+\.\d-$`).MatchString(got) {
 		t.Errorf("%q", got)
 	}
 	for range 100 {
 		_, s := Start(ctx, "x")
 		s.End()
 	}
-	if got := trail.String(); !strings.HasSuffix(got, ", and 87 more") || len(got) > 400 {
+	if got := trace.String(); !strings.HasSuffix(got, ", and 87 more") || len(got) > 400 {
 		t.Errorf("%q", got)
 	}
 }
 
-func TestNobodyFollows(t *testing.T) {
+func TestUntracedContextIsUnchanged(t *testing.T) {
 	ctx := context.Background()
 	same, s := Start(ctx, "redis")
 	s.End()

@@ -24,8 +24,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// rowsOf returns n rows whose values are of a seed, but for those of the changed keys.
-func rowsOf(n int, changed ...int) (rows []kv.Row) {
+// makeRows returns n rows whose values are of a seed, but for those of the changed keys.
+func makeRows(n int, changed ...int) (rows []kv.Row) {
 	for i := range n {
 		seed := uint64(i)
 		if slices.Contains(changed, i) {
@@ -88,32 +88,32 @@ func load(d *Dir, name string) (rows []kv.Row, err error) {
 	return rows, nil
 }
 
-func same(a, b []kv.Row) bool {
+func equalRows(a, b []kv.Row) bool {
 	return slices.EqualFunc(a, b, func(a, b kv.Row) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) })
 }
 
-func nameOf(i int) string { return NameAt(time.Unix(int64(i), 0)) }
+func backupName(i int) string { return NameAt(time.Unix(int64(i), 0)) }
 
 // Backups of a state that changes a little share what did not change; each of them stands
 // for itself, and prune leaves what the others need.
-func TestBackupsShareBlocksAndStandAlone(t *testing.T) {
+func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new")
 	d, err := Create(path)
 	must(t, err)
-	states := [][]kv.Row{rowsOf(8000), rowsOf(8000, 3000), slices.Concat(rowsOf(8000, 3000)[:3], rowsOf(8000, 3000)[10:])}
-	first := save(t, d, nameOf(1), states[0])
+	states := [][]kv.Row{makeRows(8000), makeRows(8000, 3000), slices.Concat(makeRows(8000, 3000)[:3], makeRows(8000, 3000)[10:])}
+	first := save(t, d, backupName(1), states[0])
 	for i, s := range states[1:] {
-		if more := save(t, d, nameOf(i+2), s); more == 0 || more > first/5 {
+		if more := save(t, d, backupName(i+2), s); more == 0 || more > first/5 {
 			t.Errorf("backup %d has added %d bytes, the first one %d", i+2, more, first)
 		}
 	}
-	if err := d.Commit(&Manifest{Name: nameOf(1)}); !errors.Is(err, fs.ErrExist) {
+	if err := d.Commit(&Manifest{Name: backupName(1)}); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a backup under the name of another: %v", err)
 	}
 	for i, want := range states {
-		got, err := load(d, nameOf(i+1))
+		got, err := load(d, backupName(i+1))
 		must(t, err)
-		if !same(got, want) {
+		if !equalRows(got, want) {
 			t.Errorf("backup %d holds other rows than were saved", i+1)
 		}
 	}
@@ -122,21 +122,21 @@ func TestBackupsShareBlocksAndStandAlone(t *testing.T) {
 	if len(p.Backups) != 2 || p.Blocks == 0 {
 		t.Errorf("pruned: %+v", p)
 	}
-	got, err := load(d, nameOf(3))
+	got, err := load(d, backupName(3))
 	must(t, err)
-	if !same(got, states[2]) {
+	if !equalRows(got, states[2]) {
 		t.Error("pruning has changed a backup that stays")
 	}
 	must(t, d.Close())
 }
 
 // (CASES 24) One byte flipped, cut or added, or a file that is missing, is always found.
-func TestAnyDamageIsFound(t *testing.T) {
+func TestCorruptionIsDetected(t *testing.T) {
 	path := t.TempDir()
 	d, err := Create(path)
 	must(t, err)
 	defer d.Close()
-	save(t, d, nameOf(1), rowsOf(400))
+	save(t, d, backupName(1), makeRows(400))
 	var files []string
 	must(t, filepath.WalkDir(path, func(p string, e fs.DirEntry, err error) error {
 		if !e.IsDir() && e.Name() != lockName {
@@ -150,10 +150,10 @@ func TestAnyDamageIsFound(t *testing.T) {
 	for _, name := range files {
 		good, err := os.ReadFile(name)
 		must(t, err)
-		refused := func(what string, bad []byte) {
+		wantRejected := func(what string, bad []byte) {
 			t.Helper()
 			must(t, os.WriteFile(name, bad, 0o600))
-			if _, err := load(d, nameOf(1)); err == nil {
+			if _, err := load(d, backupName(1)); err == nil {
 				t.Errorf("%s: %s: not found", name, what)
 			}
 		}
@@ -161,36 +161,36 @@ func TestAnyDamageIsFound(t *testing.T) {
 		for i := 0; i < len(good); i += step {
 			bad := bytes.Clone(good)
 			bad[i] ^= 1 << (i % 8)
-			refused(fmt.Sprintf("byte %d flipped", i), bad)
+			wantRejected(fmt.Sprintf("byte %d flipped", i), bad)
 		}
-		refused("the last byte cut", good[:len(good)-1])
-		refused("half", good[:len(good)/2])
-		refused("empty", nil)
-		refused("a byte more", append(bytes.Clone(good), 0))
+		wantRejected("the last byte cut", good[:len(good)-1])
+		wantRejected("half", good[:len(good)/2])
+		wantRejected("empty", nil)
+		wantRejected("a byte more", append(bytes.Clone(good), 0))
 		must(t, os.Remove(name))
-		if _, err := load(d, nameOf(1)); err == nil {
+		if _, err := load(d, backupName(1)); err == nil {
 			t.Errorf("%s: missing: not found", name)
 		}
 		must(t, os.WriteFile(name, good, 0o600))
 	}
-	_, err = load(d, nameOf(1))
+	_, err = load(d, backupName(1))
 	must(t, err)
 }
 
 // What a killed writer leaves behind has no final name, and goes with the next one. A damaged
 // block is replaced where its content comes again.
-func TestAWriterThatWasKilledLeavesNoBackup(t *testing.T) {
+func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	path := t.TempDir()
 	d, err := Create(path)
 	must(t, err)
-	save(t, d, nameOf(1), rowsOf(300))
+	save(t, d, backupName(1), makeRows(300))
 	if _, err := Open(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("two writers: %v", err)
 	}
 	must(t, d.Close())
 	part := filepath.Join(path, blocksName, "half"+partSuffix)
 	must(t, os.WriteFile(part, []byte("half"), 0o600))
-	must(t, os.WriteFile(filepath.Join(path, nameOf(2)+partSuffix), []byte("half"), 0o600))
+	must(t, os.WriteFile(filepath.Join(path, backupName(2)+partSuffix), []byte("half"), 0o600))
 	d, err = Open(path, ReadOnly)
 	must(t, err)
 	if names, err := d.Names(); err != nil || len(names) != 1 {
@@ -203,12 +203,12 @@ func TestAWriterThatWasKilledLeavesNoBackup(t *testing.T) {
 	if _, err := os.Stat(part); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("what was half written is there still: %v", err)
 	}
-	m, err := d.Load(nameOf(1))
+	m, err := d.Load(backupName(1))
 	must(t, err)
 	b := &m.Shards[0].Blocks[0]
 	content, err := d.Read(b)
 	must(t, err)
-	must(t, os.WriteFile(d.blockPath(b.Digest), []byte("damaged"), 0o600))
+	must(t, os.WriteFile(d.blockPath(b.Digest), []byte("corrupt"), 0o600))
 	_, added, err := d.Put(content)
 	must(t, err)
 	if _, err := d.Read(b); err != nil || !added {
@@ -216,9 +216,9 @@ func TestAWriterThatWasKilledLeavesNoBackup(t *testing.T) {
 	}
 }
 
-func TestADirectoryOfOtherFilesIsLeftAlone(t *testing.T) {
+func TestUnrelatedDirectoryIsRejected(t *testing.T) {
 	path := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(path, "letter.txt"), nil, 0o600))
+	must(t, os.WriteFile(filepath.Join(path, "notes.txt"), nil, 0o600))
 	if _, err := Create(path); err == nil {
 		t.Error("a backup among other files")
 	}
@@ -231,8 +231,8 @@ func TestADirectoryOfOtherFilesIsLeftAlone(t *testing.T) {
 func TestPruneRemovesBlocksOnly(t *testing.T) {
 	path := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(path, blocksName, "ab"), 0o700))
-	letter, block := filepath.Join(path, blocksName, "letter.txt"), filepath.Join(path, blocksName, "ab", DigestOf(nil).String())
-	for _, name := range []string{letter, block} {
+	unrelated, block := filepath.Join(path, blocksName, "notes.txt"), filepath.Join(path, blocksName, "ab", DigestOf(nil).String())
+	for _, name := range []string{unrelated, block} {
 		must(t, os.WriteFile(name, []byte("text"), 0o600))
 	}
 	d, err := Open(path, ReadWrite)
@@ -243,21 +243,21 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 	}
 	_, err = os.Stat(block)
 	must(t, err)
-	save(t, d, nameOf(1), rowsOf(10))
+	save(t, d, backupName(1), makeRows(10))
 	p, err := d.Prune(1)
 	must(t, err)
-	if _, err := os.Stat(letter); err != nil || p.Blocks != 1 {
+	if _, err := os.Stat(unrelated); err != nil || p.Blocks != 1 {
 		t.Errorf("%d blocks were removed, and the letter: %v", p.Blocks, err)
 	}
 }
 
 // What is no regular file is not read: a pipe would never end.
-func TestOnlyFilesAreRead(t *testing.T) {
+func TestOnlyRegularFilesAreRead(t *testing.T) {
 	d, err := Create(t.TempDir())
 	must(t, err)
 	defer d.Close()
-	must(t, syscall.Mkfifo(filepath.Join(d.path, nameOf(1)), 0o600))
-	if _, err := d.Load(nameOf(1)); !errors.Is(err, kv.ErrCorruption) {
+	must(t, syscall.Mkfifo(filepath.Join(d.path, backupName(1)), 0o600))
+	if _, err := d.Load(backupName(1)); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("a pipe for a manifest: %v", err)
 	}
 	content := []byte("some rows")
@@ -269,10 +269,10 @@ func TestOnlyFilesAreRead(t *testing.T) {
 }
 
 // A writer that was killed has given a block its name, and not synced that.
-func TestTheNameOfABlockThatIsThereIsSynced(t *testing.T) {
-	at := t.TempDir()
+func TestPutSyncsDirectoryOfExistingBlock(t *testing.T) {
+	path := t.TempDir()
 	for range 2 {
-		d, err := Create(at)
+		d, err := Create(path)
 		if err != nil {
 			t.Fatal(err)
 		}

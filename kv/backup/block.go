@@ -33,54 +33,54 @@ func (d *Digest) UnmarshalText(text []byte) error {
 }
 
 const (
-	blockMagic  = "LIANABLK"
-	blockFormat = 1
-	blockHead   = len(blockMagic) + 1 + 4
-	sumSize     = 4
+	blockMagic      = "LIANABLK"
+	blockFormat     = 1
+	blockHeaderSize = len(blockMagic) + 1 + 4
+	crcSize         = 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // blockCodec compresses and decompresses blocks. It is used by one goroutine.
 type blockCodec struct {
-	in  *zstd.Encoder
-	out *zstd.Decoder
+	encoder *zstd.Encoder
+	decoder *zstd.Decoder
 }
 
 func newBlockCodec() (*blockCodec, error) {
-	in, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest))
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return nil, err
 	}
-	out, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxContent))
-	return &blockCodec{in, out}, err
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxContent))
+	return &blockCodec{encoder, decoder}, err
 }
 
 func (c *blockCodec) encode(content []byte) []byte {
-	b := make([]byte, 0, blockHead+len(content)/2+sumSize)
+	b := make([]byte, 0, blockHeaderSize+len(content)/2+crcSize)
 	b = append(append(b, blockMagic...), blockFormat)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(content)))
-	b = c.in.EncodeAll(content, b)
+	b = c.encoder.EncodeAll(content, b)
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // decode returns the content of a block's file.
 func (c *blockCodec) decode(file []byte) ([]byte, error) {
-	if len(file) < blockHead+sumSize || string(file[:len(blockMagic)]) != blockMagic {
+	if len(file) < blockHeaderSize+crcSize || string(file[:len(blockMagic)]) != blockMagic {
 		return nil, kv.Corruptionf("%d bytes that are no block", len(file))
 	}
-	body, sum := file[:len(file)-sumSize], binary.BigEndian.Uint32(file[len(file)-sumSize:])
+	body, sum := file[:len(file)-crcSize], binary.BigEndian.Uint32(file[len(file)-crcSize:])
 	if crc32.Checksum(body, castagnoli) != sum {
 		return nil, kv.Corruptionf("its checksum differs")
 	}
 	if f := file[len(blockMagic)]; f != blockFormat {
 		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
 	}
-	n := binary.BigEndian.Uint32(file[blockHead-4:])
+	n := binary.BigEndian.Uint32(file[blockHeaderSize-4:])
 	if n > maxContent {
 		return nil, kv.Corruptionf("a content of %d bytes", n)
 	}
-	content, err := c.out.DecodeAll(body[blockHead:], make([]byte, 0, min(int(n), 64*len(file))))
+	content, err := c.decoder.DecodeAll(body[blockHeaderSize:], make([]byte, 0, min(int(n), 64*len(file))))
 	if err != nil {
 		return nil, kv.Corruptionf("%w", err)
 	}

@@ -52,7 +52,7 @@ func Create(path string) (*Dir, error) {
 
 // Open opens a directory of backups. To write, what a writer that was killed has left half
 // written goes.
-func Open(path string, use Mode) (*Dir, error) {
+func Open(path string, mode Mode) (*Dir, error) {
 	d := &Dir{path: path, dirty: map[string]bool{}}
 	var err error
 	if d.codec, err = newBlockCodec(); err != nil {
@@ -61,15 +61,15 @@ func Open(path string, use Mode) (*Dir, error) {
 	if _, err := os.Stat(filepath.Join(path, blocksName)); err != nil {
 		return nil, fmt.Errorf("%s is no directory of backups: %w", path, err)
 	}
-	d.lock, err = datadir.Acquire(filepath.Join(path, lockName), use == ReadOnly)
-	if use == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
+	d.lock, err = datadir.Acquire(filepath.Join(path, lockName), mode == ReadOnly)
+	if mode == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
 		err = nil // a medium that nobody writes to
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: another backup, restore or prune is at work there: %w", path, err)
 	}
-	if use == ReadWrite {
-		err = d.sweep()
+	if mode == ReadWrite {
+		err = d.removePartialFiles()
 	}
 	return d, errors.Join(err, d.closeIf(err))
 }
@@ -94,8 +94,8 @@ func prepare(path string) error {
 	return os.MkdirAll(filepath.Join(path, blocksName), 0o700)
 }
 
-// sweep removes files that were not ended.
-func (d *Dir) sweep() error {
+// removePartialFiles removes files that were not ended.
+func (d *Dir) removePartialFiles() error {
 	return filepath.WalkDir(d.path, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || !strings.HasSuffix(path, partSuffix) {
 			return err
@@ -131,15 +131,15 @@ func (d *Dir) Put(content []byte) (stored int64, added bool, err error) {
 	}
 	// Also for one that is there: a writer that was killed may not have come to sync its name.
 	d.dirty[filepath.Join(d.path, blocksName)], d.dirty[filepath.Dir(path)] = true, true
-	if file, err := readFile(path, maxStored); err == nil && d.is(file, DigestOf(content)) {
+	if file, err := readFile(path, maxStored); err == nil && d.matchesDigest(file, DigestOf(content)) {
 		return int64(len(file)), false, nil
 	}
 	file := d.codec.encode(content)
-	return int64(len(file)), true, d.write(path, file)
+	return int64(len(file)), true, d.writeAtomic(path, file)
 }
 
 // readFile reads a regular file of at most so many bytes: a directory may come from elsewhere.
-func readFile(path string, most int64) ([]byte, error) {
+func readFile(path string, maxBytes int64) ([]byte, error) {
 	info, err := os.Stat(path) // before it is opened: a pipe would wait for a writer
 	if err != nil {
 		return nil, err
@@ -152,20 +152,20 @@ func readFile(path string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	file, err := io.ReadAll(io.LimitReader(f, most+1))
-	if err == nil && int64(len(file)) > most {
-		err = kv.Corruptionf("%s has more than %d bytes", path, most)
+	file, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	if err == nil && int64(len(file)) > maxBytes {
+		err = kv.Corruptionf("%s has more than %d bytes", path, maxBytes)
 	}
 	return file, err
 }
 
-func (d *Dir) is(file []byte, name Digest) bool {
+func (d *Dir) matchesDigest(file []byte, name Digest) bool {
 	content, err := d.codec.decode(file)
 	return err == nil && DigestOf(content) == name
 }
 
-// write makes a file that is whole and on disk before it has its name.
-func (d *Dir) write(path string, content []byte) (err error) {
+// writeAtomic makes a file that is whole and on disk before it has its name.
+func (d *Dir) writeAtomic(path string, content []byte) (err error) {
 	part := path + partSuffix
 	f, err := os.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -236,7 +236,7 @@ func (d *Dir) Commit(m *Manifest) error {
 		err = d.sync()
 	}
 	if err == nil {
-		err = d.write(path, file)
+		err = d.writeAtomic(path, file)
 	}
 	if err == nil {
 		err = d.sync()

@@ -27,7 +27,7 @@ func golden(t *testing.T, name string) []byte {
 	return b
 }
 
-func TestFormatsAreFrozen(t *testing.T) {
+func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
 	if want := golden(t, "manifest.v1"); !bytes.Equal(file, want) {

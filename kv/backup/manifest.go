@@ -47,9 +47,9 @@ type Block struct {
 }
 
 const (
-	manifestMagic  = "LIANABAK"
-	manifestFormat = 1
-	manifestHead   = len(manifestMagic) + 1
+	manifestMagic      = "LIANABAK"
+	manifestFormat     = 1
+	manifestHeaderSize = len(manifestMagic) + 1
 	// maxManifest bounds a manifest: about a million blocks, 500 GB and more of rows.
 	maxManifest = 256 << 20
 )
@@ -65,7 +65,7 @@ func (m *Manifest) encode() ([]byte, error) {
 }
 
 func decodeManifest(file []byte) (*Manifest, error) {
-	if len(file) < manifestHead+sha256.Size || string(file[:len(manifestMagic)]) != manifestMagic {
+	if len(file) < manifestHeaderSize+sha256.Size || string(file[:len(manifestMagic)]) != manifestMagic {
 		return nil, kv.Corruptionf("%d bytes that are no manifest", len(file))
 	}
 	body := file[:len(file)-sha256.Size]
@@ -75,7 +75,7 @@ func decodeManifest(file []byte) (*Manifest, error) {
 	if f := file[len(manifestMagic)]; f != manifestFormat {
 		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
 	}
-	d := json.NewDecoder(bytes.NewReader(body[manifestHead:]))
+	d := json.NewDecoder(bytes.NewReader(body[manifestHeaderSize:]))
 	d.DisallowUnknownFields()
 	m := &Manifest{}
 	if err := d.Decode(m); err != nil {

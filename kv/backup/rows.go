@@ -11,11 +11,11 @@ import (
 // Sizes of a block's content. Small blocks share more between backups, large ones cost
 // fewer files and calls.
 const (
-	leastBlock = 128 << 10
-	mostBlock  = 2 << 20
-	// endsEvery is how many keys past leastBlock there are, on average, before one ends the
+	minBlockBytes = 128 << 10
+	maxBlockBytes = 2 << 20
+	// boundaryInterval is how many keys past minBlockBytes there are, on average, before one ends the
 	// block. A power of two.
-	endsEvery = 128
+	boundaryInterval = 128
 	// maxContent bounds a block of one large row.
 	maxContent = 64 << 20
 )
@@ -31,12 +31,12 @@ type Builder struct {
 // alone, so that blocks end at the same places in each backup.
 func (b *Builder) EndsBefore(next []byte) bool {
 	switch n := len(b.Content); {
-	case n < leastBlock:
+	case n < minBlockBytes:
 		return false
-	case n >= mostBlock:
+	case n >= maxBlockBytes:
 		return true
 	}
-	return xxhash.Sum64(next)%endsEvery == 0
+	return xxhash.Sum64(next)%boundaryInterval == 0
 }
 
 // Add adds a row. Keys ascend.
@@ -48,7 +48,7 @@ func (b *Builder) Add(key, value []byte) {
 }
 
 // EachRow calls do with the rows of a block. They alias content.
-func EachRow(content []byte, do func(key, value []byte) error) error {
+func EachRow(content []byte, fn func(key, value []byte) error) error {
 	for rest := content; len(rest) > 0; {
 		var key, value []byte
 		var ok bool
@@ -58,7 +58,7 @@ func EachRow(content []byte, do func(key, value []byte) error) error {
 		if !ok || len(key) == 0 || len(key) > kv.MaxKeySize {
 			return kv.Corruptionf("backup: a row of a block is cut short, or has a key of %d bytes", len(key))
 		}
-		if err := do(key, value); err != nil {
+		if err := fn(key, value); err != nil {
 			return err
 		}
 	}

@@ -7,11 +7,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// discard takes a cut and drops it.
-type discard struct{ kv.Batch }
+// discardBatch takes a cut and drops it.
+type discardBatch struct{ kv.Batch }
 
-func (discard) Set(_, _ []byte) error { return nil }
-func (discard) Delete(_ []byte) error { return nil }
+func (discardBatch) Set(_, _ []byte) error { return nil }
+func (discardBatch) Delete(_ []byte) error { return nil }
 
 // BenchmarkIncr times one increment, with a cut after each 1,000 but without the
 // engine: what is cut is dropped, and each read of the view finds nothing.
@@ -38,7 +38,7 @@ func BenchmarkIncr(b *testing.B) {
 		b.Run(bench.name, func(b *testing.B) {
 			cfg := testConfig()
 			cfg.MaxDedupeRecords = 1 << 30
-			r := newRig(b, cfg)
+			r := newHarness(b, cfg)
 			refs := make([]Ref, bench.counters)
 			for i := range refs {
 				refs[i] = ref(i, 0)
@@ -51,7 +51,7 @@ func BenchmarkIncr(b *testing.B) {
 					b.Fatal(err)
 				}
 				if i%1000 == 999 {
-					if err := r.WriteBatch(discard{}); err != nil {
+					if err := r.WriteBatch(discardBatch{}); err != nil {
 						b.Fatal(err)
 					}
 					r.BatchCommitted(r.store)

@@ -9,13 +9,13 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// rows is the working set of counter rows over the view, with the rows used
+// rowCache is the working set of counter rows over the view, with the rows used
 // lately kept decoded. What it answers does not depend on what it keeps.
 //
 // Rows are kept in two generations: when the younger is full it becomes the older
 // and the older is dropped, so what is used stays. Generations turn only when
 // nothing is dirty; between two cuts the young one grows by the rows touched.
-type rows struct {
+type rowCache struct {
 	view  kv.Reader
 	limit int // rows of a generation
 	young map[string]*cachedRow
@@ -23,48 +23,48 @@ type rows struct {
 	dirty []*cachedRow // changed since the last cut
 	buf   []byte
 
-	unseen []*cachedRow // changed since readers were shown what was changed
-	shown  *Overlay     // nil: nothing since the last cut
-	room   []byte       // of rows that are shown
+	unpublished []*cachedRow // changed since readers were shown what was changed
+	overlay     *Overlay     // nil: nothing since the last cut
+	arena       []byte       // of rows that are shown
 }
 
 type cachedRow struct {
 	record
-	one   [1]int64 // room for the value of a row of one field: most are, and so it is read with the row
-	key   string
-	dirty bool
-	told  telling
+	inline [1]int64 // room for the value of a row of one field: most are, and so it is read with the row
+	key    string
+	dirty  bool
+	marks  fieldMarks
 
-	unseen bool
-	shown  *shownRow // nil: it was not since the last cut
+	unpublished bool
+	overlay     *overlayRow // nil: it was not since the last cut
 }
 
-// telling are the fields of a row that were told under a number.
-type telling struct{ number, fields uint64 }
+// fieldMarks are the fields of a row that were told under a number.
+type fieldMarks struct{ epoch, fields uint64 }
 
-// first reports whether a field was not told under a number before.
-func (t *telling) first(number uint64, field uint16) bool {
-	if t.number != number {
-		*t = telling{number: number}
+// mark reports whether a field was not told under a number before.
+func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
+	if m.epoch != epoch {
+		*m = fieldMarks{epoch: epoch}
 	}
-	known := t.fields&(1<<field) != 0
-	t.fields |= 1 << field
-	return !known
+	marked := m.fields&(1<<field) != 0
+	m.fields |= 1 << field
+	return !marked
 }
 
-func newRows(view kv.Reader, limit int) *rows {
-	return &rows{view: view, limit: limit, young: make(map[string]*cachedRow)}
+func newRowCache(view kv.Reader, limit int) *rowCache {
+	return &rowCache{view: view, limit: limit, young: make(map[string]*cachedRow)}
 }
 
 // load returns the row of key; an absent one has no present field.
-func (c *rows) load(key []byte) (*cachedRow, error) {
+func (c *rowCache) load(key []byte) (*cachedRow, error) {
 	if r := c.young[string(key)]; r != nil {
 		return r, nil
 	}
 	r := c.old[string(key)]
 	if r == nil {
 		r = &cachedRow{key: string(key)}
-		r.values = r.one[:0]
+		r.values = r.inline[:0]
 		if err := c.read(key, &r.record); err != nil {
 			return nil, err
 		}
@@ -73,7 +73,7 @@ func (c *rows) load(key []byte) (*cachedRow, error) {
 	return r, nil
 }
 
-func (c *rows) read(key []byte, into *record) error {
+func (c *rowCache) read(key []byte, into *record) error {
 	stored, err := c.view.Get(c.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil
@@ -89,11 +89,11 @@ func (c *rows) read(key []byte, into *record) error {
 	return fmt.Errorf("counter row %x: %w", key, err)
 }
 
-// touch marks r as changed since the last cut.
-func (c *rows) touch(r *cachedRow) {
-	if !r.unseen {
-		r.unseen = true
-		c.unseen = append(c.unseen, r)
+// markDirty marks r as changed since the last cut.
+func (c *rowCache) markDirty(r *cachedRow) {
+	if !r.unpublished {
+		r.unpublished = true
+		c.unpublished = append(c.unpublished, r)
 	}
 	if !r.dirty {
 		r.dirty = true
@@ -101,8 +101,8 @@ func (c *rows) touch(r *cachedRow) {
 	}
 }
 
-// cut writes the dirty rows in key order: the batch is the same on every replica.
-func (c *rows) cut(b kv.Batch) error {
+// writeBatch writes the dirty rows in key order: the batch is the same on every replica.
+func (c *rowCache) writeBatch(b kv.Batch) error {
 	slices.SortFunc(c.dirty, func(x, y *cachedRow) int { return cmp.Compare(x.key, y.key) })
 	for _, r := range c.dirty {
 		if r.present == 0 {
@@ -119,15 +119,15 @@ func (c *rows) cut(b kv.Batch) error {
 	return nil
 }
 
-func (c *rows) published(view kv.Reader) {
+func (c *rowCache) batchCommitted(view kv.Reader) {
 	c.view = view
 	for _, r := range c.dirty {
-		r.dirty, r.unseen, r.shown = false, false, nil
+		r.dirty, r.unpublished, r.overlay = false, false, nil
 	}
 	clear(c.dirty)
-	clear(c.unseen)
-	c.dirty, c.unseen = c.dirty[:0], c.unseen[:0]
-	c.shown, c.room = nil, nil
+	clear(c.unpublished)
+	c.dirty, c.unpublished = c.dirty[:0], c.unpublished[:0]
+	c.overlay, c.arena = nil, nil
 	if len(c.young) >= c.limit {
 		c.young, c.old = make(map[string]*cachedRow, c.limit), c.young
 	}

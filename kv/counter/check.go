@@ -16,21 +16,21 @@ import (
 // whole.
 func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) error {
 	c := checker{keys: cfg.keys(), view: view, slot: slot, report: report}
-	if err := c.each(kindExpiry, c.expiry); err != nil {
+	if err := c.forEach(kindExpiry, c.checkExpiry); err != nil {
 		return err
 	}
-	if err := c.each(kindForget, c.forget); err != nil {
+	if err := c.forEach(kindDedupeExpiry, c.checkDedupeExpiry); err != nil {
 		return err
 	}
-	answers := 0
-	err := c.each(kindAnswer, func(tail, value []byte) error {
-		answers++
-		return c.answer(tail, value)
+	records := 0
+	err := c.forEach(kindDedupe, func(suffix, value []byte) error {
+		records++
+		return c.checkDedupeRecord(suffix, value)
 	})
 	if err != nil {
 		return err
 	}
-	return c.count(answers)
+	return c.checkDedupeCount(records)
 }
 
 // CheckRow proves that a counter row is well formed and that each of its expiring
@@ -47,9 +47,9 @@ func CheckRow(cfg Config, view kv.Reader, slot uint16, key, value []byte, report
 		if at == 0 {
 			continue
 		}
-		tail := binary.BigEndian.AppendUint64(nil, uint64(at))
-		tail = append(append(tail, byte(field)), key...)
-		if err := c.present(kindExpiry, tail, "counter row %x field %d expires at %d", key, field, at); err != nil {
+		suffix := binary.BigEndian.AppendUint64(nil, uint64(at))
+		suffix = append(append(suffix, byte(field)), key...)
+		if err := c.requireRow(kindExpiry, suffix, "counter row %x field %d expires at %d", key, field, at); err != nil {
 			return err
 		}
 	}
@@ -63,10 +63,10 @@ type checker struct {
 	report func(error)
 }
 
-// each calls fn with what follows `prefix | kind` in each key, and the value.
-func (c *checker) each(kind byte, fn func(tail, value []byte) error) (err error) {
-	lower := c.keys.local(nil, c.slot, kind)
-	it, err := c.view.NewIter(kv.Span{Lower: lower, Upper: c.keys.local(nil, c.slot, kind+1)})
+// forEach calls fn with what follows `prefix | kind` in each key, and the value.
+func (c *checker) forEach(kind byte, fn func(suffix, value []byte) error) (err error) {
+	lower := c.keys.appendPrefix(nil, c.slot, kind)
+	it, err := c.view.NewIter(kv.Span{Lower: lower, Upper: c.keys.appendPrefix(nil, c.slot, kind+1)})
 	if err != nil {
 		return err
 	}
@@ -83,29 +83,29 @@ func (c *checker) each(kind byte, fn func(tail, value []byte) error) (err error)
 	return it.Error()
 }
 
-func (c *checker) get(kind byte, tail []byte) ([]byte, error) {
-	value, err := c.view.Get([]byte{}, append(c.keys.local(nil, c.slot, kind), tail...))
+func (c *checker) get(kind byte, suffix []byte) ([]byte, error) {
+	value, err := c.view.Get([]byte{}, append(c.keys.appendPrefix(nil, c.slot, kind), suffix...))
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil, nil
 	}
 	return value, err
 }
 
-func (c *checker) present(kind byte, tail []byte, format string, args ...any) error {
-	value, err := c.get(kind, tail)
+func (c *checker) requireRow(kind byte, suffix []byte, format string, args ...any) error {
+	value, err := c.get(kind, suffix)
 	if err == nil && value == nil {
 		c.report(fmt.Errorf("slot %d: %s, and has no row %d of it", c.slot, fmt.Sprintf(format, args...), kind))
 	}
 	return err
 }
 
-func (c *checker) expiry(tail, _ []byte) error {
-	if len(tail) < 8 {
-		c.report(fmt.Errorf("slot %d: expiry row %x is too short", c.slot, tail))
+func (c *checker) checkExpiry(suffix, _ []byte) error {
+	if len(suffix) < 8 {
+		c.report(fmt.Errorf("slot %d: expiry row %x is too short", c.slot, suffix))
 		return nil
 	}
-	at := int64(binary.BigEndian.Uint64(tail))
-	field, key, err := parseExpiryTail(tail[8:])
+	at := int64(binary.BigEndian.Uint64(suffix))
+	field, key, err := parseExpirySuffix(suffix[8:])
 	if err != nil {
 		c.report(err)
 		return nil
@@ -127,35 +127,35 @@ func (c *checker) expiry(tail, _ []byte) error {
 	return nil
 }
 
-func (c *checker) forget(tail, _ []byte) error {
-	if len(tail) < 8 {
-		c.report(fmt.Errorf("slot %d: forget row %x is too short", c.slot, tail))
+func (c *checker) checkDedupeExpiry(suffix, _ []byte) error {
+	if len(suffix) < 8 {
+		c.report(fmt.Errorf("slot %d: forget row %x is too short", c.slot, suffix))
 		return nil
 	}
-	return c.present(kindAnswer, tail[8:], "answer %x is to be forgotten at %x", tail[8:], tail[:8])
+	return c.requireRow(kindDedupe, suffix[8:], "answer %x is to be forgotten at %x", suffix[8:], suffix[:8])
 }
 
-func (c *checker) answer(tail, value []byte) error {
-	a, err := parseAnswer(value)
+func (c *checker) checkDedupeRecord(suffix, value []byte) error {
+	rec, err := parseDedupeRecord(value)
 	if err != nil {
-		c.report(fmt.Errorf("slot %d: answer %x: %w", c.slot, tail, err))
+		c.report(fmt.Errorf("slot %d: answer %x: %w", c.slot, suffix, err))
 		return nil
 	}
-	order := binary.BigEndian.AppendUint64(nil, uint64(a.elapsed))
-	return c.present(kindForget, append(order, tail...), "answer %x was given at %d", tail, a.elapsed)
+	order := binary.BigEndian.AppendUint64(nil, uint64(rec.elapsed))
+	return c.requireRow(kindDedupeExpiry, append(order, suffix...), "answer %x was given at %d", suffix, rec.elapsed)
 }
 
-func (c *checker) count(answers int) error {
-	row, err := c.get(kindAnswers, nil)
+func (c *checker) checkDedupeCount(records int) error {
+	row, err := c.get(kindDedupeCount, nil)
 	if err != nil {
 		return err
 	}
 	var want []byte
-	if answers > 0 {
-		want = binary.BigEndian.AppendUint64(nil, uint64(answers))
+	if records > 0 {
+		want = binary.BigEndian.AppendUint64(nil, uint64(records))
 	}
 	if !bytes.Equal(row, want) {
-		c.report(fmt.Errorf("slot %d: %d answers, counted as %x", c.slot, answers, row))
+		c.report(fmt.Errorf("slot %d: %d answers, counted as %x", c.slot, records, row))
 	}
 	return nil
 }

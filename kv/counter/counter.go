@@ -104,13 +104,13 @@ func (in *Increment) hash(buf []byte) ([]byte, uint64) {
 	for _, v := range [...]int64{in.Delta, in.ExpireAt, in.Caps.Min, in.Caps.Max} {
 		buf = binary.BigEndian.AppendUint64(buf, uint64(v))
 	}
-	buf = append(buf, flag(in.Caps.HasMin), flag(in.Caps.HasMax))
+	buf = append(buf, boolByte(in.Caps.HasMin), boolByte(in.Caps.HasMax))
 	buf = append(buf, in.Row...)
 	sum := sha256.Sum256(buf)
 	return buf, binary.BigEndian.Uint64(sum[:])
 }
 
-func flag(b bool) byte {
+func boolByte(b bool) byte {
 	if b {
 		return 1
 	}
@@ -163,9 +163,9 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// remembered tells whether a retry of the same request gets the same answer from
+// isRecorded tells whether a retry of the same request gets the same answer from
 // memory. The other refusals hold anew for each call.
-func (o Outcome) remembered() bool { return o == Applied || o == Capped || o == Overflow }
+func (o Outcome) isRecorded() bool { return o == Applied || o == Capped || o == Overflow }
 
 // Result answers one increment.
 type Result struct {

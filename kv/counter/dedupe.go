@@ -11,31 +11,31 @@ import (
 )
 
 const (
-	answerVersion = 1
-	answerLen     = 26
-	unread        = -1 // of dedupe.counts
+	dedupeRecordVersion = 1
+	dedupeRecordLen     = 26
+	countNotLoaded      = -1 // of dedupe.counts
 )
 
-// answer is what is remembered of an increment with a request id.
-type answer struct {
+// dedupeRecord is what is remembered of an increment with a request id.
+type dedupeRecord struct {
 	outcome Outcome
 	value   int64
 	hash    uint64 // of the arguments
 	elapsed int64  // when it was given, dedupe clock
 }
 
-func (a answer) append(dst []byte) []byte {
-	dst = append(dst, answerVersion, byte(a.outcome))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(a.value))
-	dst = binary.BigEndian.AppendUint64(dst, a.hash)
-	return binary.BigEndian.AppendUint64(dst, uint64(a.elapsed))
+func (rec dedupeRecord) append(dst []byte) []byte {
+	dst = append(dst, dedupeRecordVersion, byte(rec.outcome))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(rec.value))
+	dst = binary.BigEndian.AppendUint64(dst, rec.hash)
+	return binary.BigEndian.AppendUint64(dst, uint64(rec.elapsed))
 }
 
-func parseAnswer(b []byte) (answer, error) {
-	if len(b) != answerLen || b[0] != answerVersion || !Outcome(b[1]).remembered() {
-		return answer{}, kv.Corruptionf("counter answer %x", b)
+func parseDedupeRecord(b []byte) (dedupeRecord, error) {
+	if len(b) != dedupeRecordLen || b[0] != dedupeRecordVersion || !Outcome(b[1]).isRecorded() {
+		return dedupeRecord{}, kv.Corruptionf("counter answer %x", b)
 	}
-	return answer{
+	return dedupeRecord{
 		outcome: Outcome(b[1]),
 		value:   int64(binary.BigEndian.Uint64(b[2:])),
 		hash:    binary.BigEndian.Uint64(b[10:]),
@@ -51,59 +51,59 @@ func appendRequest(dst []byte, id string, ordinal uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, ordinal)
 }
 
-// dedupe remembers answers by request for a window of the dedupe clock.
-type dedupe struct {
-	keys    keySpace
-	view    kv.Reader
-	window  int64 // µs
-	limit   int   // answers a slot
-	forgets *queue
-	pending map[string][]byte // answer rows since the last cut; nil: removed
-	counts  []int             // answers by slot, or unread
-	counted map[uint16]bool   // slots whose count changed since the last cut
-	key     []byte
-	tail    []byte
-	buf     []byte
+// dedupeTable remembers answers by request for a window of the dedupe clock.
+type dedupeTable struct {
+	keys        keySpace
+	view        kv.Reader
+	window      int64 // µs
+	limit       int   // answers a slot
+	expiry      *queue
+	pending     map[string][]byte // answer rows since the last cut; nil: removed
+	counts      []int             // answers by slot, or unread
+	dirtyCounts map[uint16]bool   // slots whose count changed since the last cut
+	key         []byte
+	suffix      []byte
+	buf         []byte
 }
 
-func openDedupe(keys keySpace, window int64, limit int, view kv.Reader) (*dedupe, error) {
-	forgets, err := openQueue(keys, kindForget, view)
+func openDedupeTable(keys keySpace, window int64, limit int, view kv.Reader) (*dedupeTable, error) {
+	expiry, err := openQueue(keys, kindDedupeExpiry, view)
 	if err != nil {
 		return nil, err
 	}
-	d := &dedupe{
-		keys: keys, view: view, window: window, limit: limit, forgets: forgets,
-		pending: make(map[string][]byte),
-		counts:  make([]int, keys.slots()),
-		counted: make(map[uint16]bool),
+	d := &dedupeTable{
+		keys: keys, view: view, window: window, limit: limit, expiry: expiry,
+		pending:     make(map[string][]byte),
+		counts:      make([]int, keys.slots()),
+		dirtyCounts: make(map[uint16]bool),
 	}
 	for i := range d.counts {
-		d.counts[i] = unread
+		d.counts[i] = countNotLoaded
 	}
 	return d, nil
 }
 
 // find returns the remembered answer to a request. One past its window is
 // forgotten here, whether or not its turn in the queue has come.
-func (d *dedupe) find(slot uint16, id string, ordinal uint32, elapsed int64) (answer, bool, error) {
-	d.tail = appendRequest(d.tail[:0], id, ordinal)
-	row, err := d.read(slot, d.tail)
+func (d *dedupeTable) find(slot uint16, id string, ordinal uint32, elapsed int64) (dedupeRecord, bool, error) {
+	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
+	row, err := d.read(slot, d.suffix)
 	if err != nil || row == nil {
-		return answer{}, false, err
+		return dedupeRecord{}, false, err
 	}
-	a, err := parseAnswer(row)
+	rec, err := parseDedupeRecord(row)
 	if err != nil {
-		return answer{}, false, fmt.Errorf("request %q of slot %d: %w", id, slot, err)
+		return dedupeRecord{}, false, fmt.Errorf("request %q of slot %d: %w", id, slot, err)
 	}
-	if a.elapsed+d.window > elapsed {
-		return a, true, nil
+	if rec.elapsed+d.window > elapsed {
+		return rec, true, nil
 	}
-	d.forgets.remove(slot, a.elapsed, d.tail)
-	return answer{}, false, d.drop(slot, d.tail)
+	d.expiry.remove(slot, rec.elapsed, d.suffix)
+	return dedupeRecord{}, false, d.drop(slot, d.suffix)
 }
 
-func (d *dedupe) read(slot uint16, tail []byte) ([]byte, error) {
-	d.key = append(d.keys.local(d.key[:0], slot, kindAnswer), tail...)
+func (d *dedupeTable) read(slot uint16, suffix []byte) ([]byte, error) {
+	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), suffix...)
 	if row, ok := d.pending[string(d.key)]; ok {
 		return row, nil
 	}
@@ -111,7 +111,7 @@ func (d *dedupe) read(slot uint16, tail []byte) ([]byte, error) {
 }
 
 // get reads a row of the view into the buffer; an absent one is nil.
-func (d *dedupe) get(key []byte) ([]byte, error) {
+func (d *dedupeTable) get(key []byte) ([]byte, error) {
 	row, err := d.view.Get(d.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil, nil
@@ -123,53 +123,53 @@ func (d *dedupe) get(key []byte) ([]byte, error) {
 	return row, nil
 }
 
-// remember keeps the answer to a request for which find found none.
-func (d *dedupe) remember(slot uint16, id string, ordinal uint32, a answer) error {
-	d.tail = appendRequest(d.tail[:0], id, ordinal)
-	d.key = append(d.keys.local(d.key[:0], slot, kindAnswer), d.tail...)
-	d.pending[string(d.key)] = a.append(nil)
-	d.forgets.add(slot, a.elapsed, d.tail)
-	return d.count(slot, 1)
+// add keeps the answer to a request for which find found none.
+func (d *dedupeTable) add(slot uint16, id string, ordinal uint32, rec dedupeRecord) error {
+	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
+	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), d.suffix...)
+	d.pending[string(d.key)] = rec.append(nil)
+	d.expiry.add(slot, rec.elapsed, d.suffix)
+	return d.addCount(slot, 1)
 }
 
-// forget removes up to limit answers of slot that are past their window; none
+// expire removes up to limit answers of slot that are past their window; none
 // unless the oldest has been so for overdue µs.
-func (d *dedupe) forget(slot uint16, elapsed, overdue int64, limit int) (int, error) {
+func (d *dedupeTable) expire(slot uint16, elapsed, grace int64, limit int) (int, error) {
 	until := elapsed - d.window
-	popped, err := d.forgets.pop(slot, until-overdue, until, limit)
+	popped, err := d.expiry.pop(slot, until-grace, until, limit)
 	if err != nil {
 		return 0, err
 	}
 	for _, e := range popped {
-		if err := d.drop(slot, e.tail); err != nil {
+		if err := d.drop(slot, e.suffix); err != nil {
 			return 0, err
 		}
 	}
 	return len(popped), nil
 }
 
-func (d *dedupe) drop(slot uint16, tail []byte) error {
-	d.key = append(d.keys.local(d.key[:0], slot, kindAnswer), tail...)
+func (d *dedupeTable) drop(slot uint16, suffix []byte) error {
+	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), suffix...)
 	d.pending[string(d.key)] = nil
-	return d.count(slot, -1)
+	return d.addCount(slot, -1)
 }
 
-// full tells whether slot has no room for another answer, once some that are
+// isFull tells whether slot has no room for another answer, once some that are
 // past their window have made theirs.
-func (d *dedupe) full(slot uint16, elapsed int64) (bool, error) {
+func (d *dedupeTable) isFull(slot uint16, elapsed int64) (bool, error) {
 	n := &d.counts[slot-d.keys.first]
-	if err := d.count(slot, 0); err != nil || *n < d.limit {
+	if err := d.addCount(slot, 0); err != nil || *n < d.limit {
 		return false, err
 	}
-	_, err := d.forget(slot, elapsed, 0, forgetPerTouch)
+	_, err := d.expire(slot, elapsed, 0, inlineDedupeCleanup)
 	return *n >= d.limit, err
 }
 
-// count adds to the number of answers of slot.
-func (d *dedupe) count(slot uint16, by int) error {
+// addCount adds to the number of answers of slot.
+func (d *dedupeTable) addCount(slot uint16, delta int) error {
 	n := &d.counts[slot-d.keys.first]
-	if *n == unread {
-		row, err := d.get(d.keys.local(nil, slot, kindAnswers))
+	if *n == countNotLoaded {
+		row, err := d.get(d.keys.appendPrefix(nil, slot, kindDedupeCount))
 		if err != nil {
 			return err
 		}
@@ -179,12 +179,12 @@ func (d *dedupe) count(slot uint16, by int) error {
 		}
 		*n = stored
 	}
-	if *n+by < 0 {
+	if *n+delta < 0 {
 		return kv.Corruptionf("slot %d counts %d answers and has more", slot, *n)
 	}
-	if by != 0 {
-		*n += by
-		d.counted[slot] = true
+	if delta != 0 {
+		*n += delta
+		d.dirtyCounts[slot] = true
 	}
 	return nil
 }
@@ -204,45 +204,45 @@ func parseCount(row []byte) (int, error) {
 	return int(n), nil
 }
 
-func (d *dedupe) cut(b kv.Batch) error {
+func (d *dedupeTable) writeBatch(b kv.Batch) error {
 	for _, key := range slices.Sorted(maps.Keys(d.pending)) {
-		if err := write(b, []byte(key), d.pending[key]); err != nil {
+		if err := setOrDelete(b, []byte(key), d.pending[key]); err != nil {
 			return err
 		}
 	}
-	for _, slot := range slices.Sorted(maps.Keys(d.counted)) {
+	for _, slot := range slices.Sorted(maps.Keys(d.dirtyCounts)) {
 		var row []byte
 		if n := d.counts[slot-d.keys.first]; n > 0 {
 			row = binary.BigEndian.AppendUint64(nil, uint64(n))
 		}
-		if err := write(b, d.keys.local(nil, slot, kindAnswers), row); err != nil {
+		if err := setOrDelete(b, d.keys.appendPrefix(nil, slot, kindDedupeCount), row); err != nil {
 			return err
 		}
 	}
-	return d.forgets.cut(b)
+	return d.expiry.writeBatch(b)
 }
 
-// write sets key, or deletes it where the row is nil.
-func write(b kv.Batch, key, row []byte) error {
+// setOrDelete sets key, or deletes it where the row is nil.
+func setOrDelete(b kv.Batch, key, row []byte) error {
 	if row == nil {
 		return b.Delete(key)
 	}
 	return b.Set(key, row)
 }
 
-func (d *dedupe) published(view kv.Reader) {
+func (d *dedupeTable) batchCommitted(view kv.Reader) {
 	d.view = view
-	d.forgets.published(view)
+	d.expiry.batchCommitted(view)
 	clear(d.pending)
-	clear(d.counted)
+	clear(d.dirtyCounts)
 }
 
-// timeOfID returns the time part, µs since 1970, of a version 7 UUID in its
+// uuidV7Time returns the time part, µs since 1970, of a version 7 UUID in its
 // 36-character text form. Other ids have none: raw or undashed bytes are as
 // likely to be a hash that looks like one.
-func timeOfID(id string) (µs int64, ok bool) {
+func uuidV7Time(id string) (micros int64, ok bool) {
 	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[18] != '-' || id[23] != '-' ||
-		id[14] != '7' || digit(id[19])&^3 != 8 {
+		id[14] != '7' || hexDigit(id[19])&^3 != 8 {
 		return 0, false
 	}
 	var ms int64
@@ -250,7 +250,7 @@ func timeOfID(id string) (µs int64, ok bool) {
 		if id[i] == '-' && (i == 8 || i == 13 || i == 18 || i == 23) {
 			continue
 		}
-		v := digit(id[i])
+		v := hexDigit(id[i])
 		if v < 0 {
 			return 0, false
 		}
@@ -261,8 +261,8 @@ func timeOfID(id string) (µs int64, ok bool) {
 	return ms * 1000, true
 }
 
-// digit is the value of a hexadecimal digit, or -1.
-func digit(c byte) int {
+// hexDigit is the value of a hexadecimal digit, or -1.
+func hexDigit(c byte) int {
 	switch {
 	case c >= '0' && c <= '9':
 		return int(c - '0')

@@ -74,25 +74,25 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 
 // Edit applies one edit.
 func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
-	if err := s.enter(e.Ref, clk); err != nil {
+	if err := s.prepareWrite(e.Ref, clk); err != nil {
 		return EditResult{}, err
 	}
-	row, err := s.live(e.Ref, clk.Now)
+	row, err := s.loadLive(e.Ref, clk.Now)
 	if err != nil {
 		return EditResult{}, err
 	}
-	was := row.get(e.Field)
-	out := EditResult{Before: was, Value: was.Value, Outcome: ConditionFailed}
-	if !e.If.holds(was, e.ExpireAt) {
+	old := row.get(e.Field)
+	out := EditResult{Before: old, Value: old.Value, Outcome: ConditionFailed}
+	if !e.If.holds(old, e.ExpireAt) {
 		return out, nil
 	}
 	out.Outcome = Applied
 	switch e.Kind {
 	case Read:
 	case Add:
-		out.Value, out.Outcome = e.Schema.add(was.Value, e.Value)
+		out.Value, out.Outcome = e.Schema.add(old.Value, e.Value)
 		if out.Changed = out.Outcome == Applied; out.Changed {
-			s.put(row, e.Ref, out.Value, was.ExpireAt)
+			s.put(row, e.Ref, out.Value, old.ExpireAt)
 		}
 	case Put:
 		if !e.Schema.Contains(e.Value) {
@@ -101,26 +101,26 @@ func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
 		}
 		at := e.ExpireAt
 		if e.KeepExpiry {
-			at = was.ExpireAt
+			at = old.ExpireAt
 		}
-		s.settle(row, e.Ref, &out, e.Value, at, clk.Now)
+		s.putOrExpire(row, e.Ref, &out, e.Value, at, clk.Now)
 	case Remove:
-		out.Value, out.Changed = 0, was.Exists
+		out.Value, out.Changed = 0, old.Exists
 		s.remove(row, e.Ref)
 	case Expire:
-		if !was.Exists {
+		if !old.Exists {
 			out.Outcome = ConditionFailed
 			break
 		}
-		s.settle(row, e.Ref, &out, was.Value, e.ExpireAt, clk.Now)
+		s.putOrExpire(row, e.Ref, &out, old.Value, e.ExpireAt, clk.Now)
 	default:
 		return EditResult{}, fmt.Errorf("%v: edit of kind %d reached the state machine", e.Ref, e.Kind)
 	}
 	return out, nil
 }
 
-// settle gives a counter a value and an expiry, and removes it where that has come.
-func (s *State) settle(row *cachedRow, ref Ref, out *EditResult, value, expireAt, now int64) {
+// putOrExpire gives a counter a value and an expiry, and removes it where that has come.
+func (s *State) putOrExpire(row *cachedRow, ref Ref, out *EditResult, value, expireAt, now int64) {
 	if expireAt != 0 && expireAt <= now {
 		out.Value, out.Changed = 0, out.Before.Exists
 		s.remove(row, ref)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func (r *rig) edit(e Edit, now int64) EditResult {
+func (r *harness) edit(e Edit, now int64) EditResult {
 	r.t.Helper()
 	out, err := r.Edit(e, at(now))
 	if err != nil {
@@ -16,8 +16,8 @@ func (r *rig) edit(e Edit, now int64) EditResult {
 	return out
 }
 
-func TestEditsAnswerWhatTheCounterWas(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestEditReturnsPreviousValue(t *testing.T) {
+	r := newHarness(t, testConfig())
 	c := ref(1, 3)
 	two := Counter{Value: 2, Exists: true}
 	for i, step := range []struct {
@@ -40,27 +40,27 @@ func TestEditsAnswerWhatTheCounterWas(t *testing.T) {
 			t.Fatalf("step %d: %+v, want %+v", i, got, step.want)
 		}
 	}
-	r.cut()
+	r.commit()
 	if dump := r.dump(); dump != "" {
 		t.Fatalf("left behind:\n%s", dump)
 	}
 }
 
-func TestConditionsOfEdits(t *testing.T) {
-	absent, lasting, expiring := Counter{}, Counter{Value: 7, Exists: true}, Counter{Value: 7, Exists: true, ExpireAt: 50 * sec}
+func TestEditConditions(t *testing.T) {
+	absent, persistent, expiring := Counter{}, Counter{Value: 7, Exists: true}, Counter{Value: 7, Exists: true, ExpireAt: 50 * sec}
 	for _, c := range []struct {
 		name string
 		kind EditKind
 		cond Condition
 		at   int64
 		// what it is then for each of the three
-		absent, lasting, expiring bool
+		absent, persistent, expiring bool
 	}{
 		{"put", Put, 0, 0, true, true, true},
 		{"put if absent", Put, IfAbsent, 0, true, false, false},
 		{"put if present", Put, IfPresent, 0, false, true, true},
 		{"expire", Expire, 0, 60 * sec, false, true, true},
-		{"expire if lasting", Expire, IfPersistent, 60 * sec, false, true, false},
+		{"expire if persistent", Expire, IfPersistent, 60 * sec, false, true, false},
 		{"expire if expiring", Expire, IfExpiring, 60 * sec, false, false, true},
 		{"expire if later, later", Expire, IfLater, 60 * sec, false, false, true},
 		{"expire if later, same", Expire, IfLater, 50 * sec, false, false, false},
@@ -69,18 +69,18 @@ func TestConditionsOfEdits(t *testing.T) {
 		{"expire if expiring and earlier", Expire, IfExpiring | IfEarlier, 40 * sec, false, false, true},
 		{"persist", Expire, IfExpiring, 0, false, false, true},
 	} {
-		for i, was := range []Counter{absent, lasting, expiring} {
-			r := newRig(t, testConfig())
+		for i, old := range []Counter{absent, persistent, expiring} {
+			r := newHarness(t, testConfig())
 			x := ref(4, 0)
-			if was.Exists {
-				r.edit(Edit{Ref: x, Kind: Put, Value: was.Value, ExpireAt: was.ExpireAt}, sec)
+			if old.Exists {
+				r.edit(Edit{Ref: x, Kind: Put, Value: old.Value, ExpireAt: old.ExpireAt}, sec)
 			}
 			got := r.edit(Edit{Ref: x, Kind: c.kind, If: c.cond, Value: 8, ExpireAt: c.at}, 2*sec)
-			want := []bool{c.absent, c.lasting, c.expiring}[i]
-			if got.Changed != want || (got.Outcome == Applied) != want || got.Before != was {
-				t.Errorf("%s of %+v: %+v, want applied=%v", c.name, was, got, want)
+			want := []bool{c.absent, c.persistent, c.expiring}[i]
+			if got.Changed != want || (got.Outcome == Applied) != want || got.Before != old {
+				t.Errorf("%s of %+v: %+v, want applied=%v", c.name, old, got, want)
 			}
-			after := was
+			after := old
 			if want {
 				after = Counter{Value: 7, Exists: true, ExpireAt: c.at}
 				if c.kind == Put {
@@ -93,8 +93,8 @@ func TestConditionsOfEdits(t *testing.T) {
 	}
 }
 
-func TestExpiryOfEdits(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestEditExpiry(t *testing.T) {
+	r := newHarness(t, testConfig())
 	c := ref(1, 0)
 	r.edit(Edit{Ref: c, Kind: Put, Value: 1, ExpireAt: 5 * sec}, sec)
 	r.edit(Edit{Ref: c, Kind: Add, Value: 1}, sec)
@@ -119,11 +119,11 @@ func TestExpiryOfEdits(t *testing.T) {
 }
 
 // Random edits against a map, with cuts and restarts between, each kind and condition.
-func TestEditsFollowTheModel(t *testing.T) {
+func TestEditsMatchModel(t *testing.T) {
 	seed := rand.Int63()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewSource(seed))
-	r := newRig(t, testConfig())
+	r := newHarness(t, testConfig())
 	model := map[string]Counter{}
 	kinds := []EditKind{Read, Add, Put, Remove, Expire}
 	conds := []Condition{0, 0, IfAbsent, IfPresent, IfPersistent, IfExpiring, IfLater, IfEarlier, IfExpiring | IfLater}
@@ -136,21 +136,21 @@ func TestEditsFollowTheModel(t *testing.T) {
 			e.ExpireAt = now + rnd.Int63n(8*sec) - 2*sec
 		}
 		key := fmt.Sprint(e.Row, e.Field)
-		was := model[key]
-		if was.ExpireAt != 0 && was.ExpireAt <= now {
-			was = Counter{}
+		old := model[key]
+		if old.ExpireAt != 0 && old.ExpireAt <= now {
+			old = Counter{}
 		}
-		want := modelEdit(was, e, now)
+		want := modelEdit(old, e, now)
 		got := r.edit(e, now)
-		if got.Before != was {
-			t.Fatalf("%+v at %d: before %+v, want %+v", e, now, got.Before, was)
+		if got.Before != old {
+			t.Fatalf("%+v at %d: before %+v, want %+v", e, now, got.Before, old)
 		}
 		model[key] = want
 		switch rnd.Intn(20) {
 		case 0:
 			r.restart()
 		case 1, 2:
-			r.cut()
+			r.commit()
 		}
 		r.wantValue(e.Ref, now, want)
 	}

@@ -11,27 +11,27 @@ import (
 
 var errDisk = errors.New("disk on fire")
 
-// faulty fails the reads of a store from the nth on.
-type faulty struct {
+// failingReader fails the reads of a store from the nth on.
+type failingReader struct {
 	kv.Reader
 	left int
 }
 
-func (f *faulty) fail() error {
+func (f *failingReader) fail() error {
 	if f.left--; f.left < 0 {
 		return errDisk
 	}
 	return nil
 }
 
-func (f *faulty) Get(dst, key []byte) ([]byte, error) {
+func (f *failingReader) Get(dst, key []byte) ([]byte, error) {
 	if err := f.fail(); err != nil {
 		return dst, err
 	}
 	return f.Reader.Get(dst, key)
 }
 
-func (f *faulty) NewIter(span kv.Span) (kv.Iterator, error) {
+func (f *failingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 	if err := f.fail(); err != nil {
 		return nil, err
 	}
@@ -39,16 +39,16 @@ func (f *faulty) NewIter(span kv.Span) (kv.Iterator, error) {
 }
 
 // Whatever read fails, the method that needed it fails with it.
-func TestEveryReadFaultSurfaces(t *testing.T) {
+func TestReadErrorsArePropagated(t *testing.T) {
 	cfg := testConfig()
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 5, RequestID: "a"}, at(1))
 	r.incr(Increment{Ref: ref(9, 0), Delta: 1, ExpireAt: 5, RequestID: "b"}, at(1))
-	r.cut()
+	r.commit()
 	late := at(700 * sec)
 	surfaced := 0
 	for n := range 100 {
-		f := &faulty{Reader: r.store, left: n}
+		f := &failingReader{Reader: r.store, left: n}
 		err := func() error {
 			s, err := Open(cfg, f)
 			if err != nil {
@@ -90,11 +90,11 @@ func TestEveryReadFaultSurfaces(t *testing.T) {
 	}
 }
 
-func (r *rig) write(key, value []byte) {
+func (r *harness) write(key, value []byte) {
 	r.t.Helper()
 	b := r.store.NewBatch()
 	defer b.Close()
-	if err := write(b, key, value); err != nil {
+	if err := setOrDelete(b, key, value); err != nil {
 		r.t.Fatal(err)
 	}
 	if err := b.Commit(kv.NoSync); err != nil {
@@ -104,9 +104,9 @@ func (r *rig) write(key, value []byte) {
 
 // damages are rows that contradict each other. The state machine stops at the
 // ones it meets; the proof finds all.
-func TestDamageIsFound(t *testing.T) {
-	local := func(kind byte, tail string) []byte {
-		return append(append(testPrefix(nil, 1), kind), tail...)
+func TestCorruptionIsDetected(t *testing.T) {
+	local := func(kind byte, suffix string) []byte {
+		return append(append(testPrefix(nil, 1), kind), suffix...)
 	}
 	request := "\x01a\x00\x00\x00\x00"
 	second := "\x00\x00\x00\x00\x00\x00\x00\x01"
@@ -121,26 +121,26 @@ func TestDamageIsFound(t *testing.T) {
 		{"counter row cut", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
 		{"expiry row of no field", local(kindExpiry, second+"\x40x"), []byte{}, "counter expiry 40", true},
 		{"expiry row cut", local(kindExpiry, "\x00"), []byte{}, "too short", false},
-		{"answer gone", local(kindAnswer, request), nil, "is to be forgotten", false},
-		{"answer cut", local(kindAnswer, request), []byte{1}, "counter answer", true},
-		{"forget row gone", local(kindForget, second+request), nil, "has no row 2", false},
-		{"forget row cut", local(kindForget, "\x01"), []byte{}, "too short", true},
-		{"count gone", local(kindAnswers, ""), nil, "1 answers, counted as", true},
-		{"count wrong", local(kindAnswers, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 answers, counted as", false},
-		{"count of 0", local(kindAnswers, ""), make([]byte, 8), "1 answers, counted as", true},
-		{"count cut", local(kindAnswers, ""), []byte{7}, "1 answers, counted as", true},
+		{"answer gone", local(kindDedupe, request), nil, "is to be forgotten", false},
+		{"answer cut", local(kindDedupe, request), []byte{1}, "counter answer", true},
+		{"forget row gone", local(kindDedupeExpiry, second+request), nil, "has no row 2", false},
+		{"forget row cut", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
+		{"count gone", local(kindDedupeCount, ""), nil, "1 answers, counted as", true},
+		{"count wrong", local(kindDedupeCount, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 answers, counted as", false},
+		{"count of 0", local(kindDedupeCount, ""), make([]byte, 8), "1 answers, counted as", true},
+		{"count cut", local(kindDedupeCount, ""), []byte{7}, "1 answers, counted as", true},
 	} {
 		t.Run(d.name, func(t *testing.T) {
-			r := newRig(t, testConfig())
+			r := newHarness(t, testConfig())
 			r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 5, RequestID: "a"}, at(1))
-			r.cut()
-			if faults := r.faults(); len(faults) > 0 {
-				t.Fatal(faults)
+			r.commit()
+			if problems := r.problems(); len(problems) > 0 {
+				t.Fatal(problems)
 			}
 			r.write(d.key, d.value)
-			faults := r.faults()
-			if len(faults) == 0 || !strings.Contains(errors.Join(faults...).Error(), d.report) {
-				t.Errorf("the proof finds %v, not %q", faults, d.report)
+			problems := r.problems()
+			if len(problems) == 0 || !strings.Contains(errors.Join(problems...).Error(), d.report) {
+				t.Errorf("the proof finds %v, not %q", problems, d.report)
 			}
 			s, err := Open(r.cfg, r.store)
 			if err == nil {
@@ -156,8 +156,8 @@ func TestDamageIsFound(t *testing.T) {
 	}
 }
 
-func TestWhatTheCallerMustCheckIsAnError(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestInvalidArgumentsAreErrors(t *testing.T) {
+	r := newHarness(t, testConfig())
 	for _, in := range []Increment{
 		{Ref: Ref{Slot: 8, Row: []byte("x")}},
 		{Ref: Ref{Slot: 1}},
@@ -176,27 +176,27 @@ func TestWhatTheCallerMustCheckIsAnError(t *testing.T) {
 	}
 }
 
-// opened counts the iterators that are made.
-type opened struct {
+// iterCountingReader counts the iterators that are made.
+type iterCountingReader struct {
 	kv.Reader
 	n int
 }
 
-func (o *opened) NewIter(span kv.Span) (kv.Iterator, error) {
+func (o *iterCountingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 	o.n++
 	return o.Reader.NewIter(span)
 }
 
 // A shard has thousands of slots, most without a row here: its start reads all with an iterator
 // for each queue, and finds what is due in each.
-func TestAStartMakesFewIterators(t *testing.T) {
+func TestOpenUsesOneIteratorPerQueue(t *testing.T) {
 	cfg := testConfig()
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	for _, slot := range []int{0, 3, 7} {
 		r.incr(Increment{Ref: ref(slot, 0), Delta: 1, ExpireAt: 5 + int64(slot)}, at(1))
 	}
-	r.cut()
-	o := &opened{Reader: r.store}
+	r.commit()
+	o := &iterCountingReader{Reader: r.store}
 	s, err := Open(cfg, o)
 	if err != nil {
 		t.Fatal(err)

@@ -15,11 +15,11 @@ import (
 // version: data directories written before must stay readable.
 func TestGoldenRows(t *testing.T) {
 	cfg := testConfig()
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	r.incr(Increment{Ref: ref(1, 0), Delta: 258, RequestID: "req", Ordinal: 2}, at(0x0102))
 	r.incr(Increment{Ref: ref(1, 9), Delta: -1, ExpireAt: 0x0a0b0c}, at(0x0102))
 	r.incr(Increment{Ref: Ref{Slot: 2, Row: []byte("\x00\x02key")}, Delta: 7}, at(0x0102))
-	r.cut()
+	r.commit()
 	z := func(n int) string { return strings.Repeat("00", n) }
 	want := []string{
 		// the vertex row: field 0 = 258, 1 to 8 absent, 9 = -1 with its expiry
@@ -44,7 +44,7 @@ func TestOutcomesAreStoredByNumber(t *testing.T) {
 	}
 }
 
-func TestRowKeepsItsFields(t *testing.T) {
+func TestRowRoundTrip(t *testing.T) {
 	var rec record
 	for _, f := range []uint16{0, 7, 8, 63} {
 		rec.set(f, int64(f)-8, int64(f)) // field 0 does not expire
@@ -78,7 +78,7 @@ func TestRowKeepsItsFields(t *testing.T) {
 	}
 }
 
-func TestReadingARowTakesNoMemory(t *testing.T) {
+func TestParseRowDoesNotAllocate(t *testing.T) {
 	var rec record
 	rec.set(2, 5, 9)
 	b := rec.appendTo(nil)
@@ -92,7 +92,7 @@ func TestReadingARowTakesNoMemory(t *testing.T) {
 	}
 }
 
-func TestForeignRowsAreCorruption(t *testing.T) {
+func TestMalformedRowsAreCorruption(t *testing.T) {
 	for _, text := range []string{
 		"", "01", "0101", "00000000000000070101", // short
 		"0000000000000007" + "01" + "01" + "00",                      // version 0
@@ -148,10 +148,10 @@ func FuzzParseRow(f *testing.F) {
 	})
 }
 
-func FuzzParseAnswer(f *testing.F) {
-	f.Add(answer{outcome: Capped, value: -3, hash: 4, elapsed: 5}.append(nil))
+func FuzzParseDedupeRecord(f *testing.F) {
+	f.Add(dedupeRecord{outcome: Capped, value: -3, hash: 4, elapsed: 5}.append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		a, err := parseAnswer(b)
+		a, err := parseDedupeRecord(b)
 		if err != nil {
 			if !errors.Is(err, kv.ErrCorruption) {
 				t.Fatal(err)
@@ -164,21 +164,21 @@ func FuzzParseAnswer(f *testing.F) {
 	})
 }
 
-func FuzzTimeOfID(f *testing.F) {
+func FuzzUUIDV7Time(f *testing.F) {
 	f.Add(uuidAt(1_700_000_000 * sec))
 	f.Fuzz(func(t *testing.T, id string) {
-		if µs, ok := timeOfID(id); ok && uuidAt(µs)[:15] != strings.ToLower(id[:15]) {
-			t.Fatalf("%q has time %d, which is %q", id, µs, uuidAt(µs))
+		if micros, ok := uuidV7Time(id); ok && uuidAt(micros)[:15] != strings.ToLower(id[:15]) {
+			t.Fatalf("%q has time %d, which is %q", id, micros, uuidAt(micros))
 		}
 	})
 }
 
-func TestOnlyUUIDsOfVersion7TellTheirTime(t *testing.T) {
+func TestUUIDV7Time(t *testing.T) {
 	const id = "018bcfe5-6800-7abc-8def-0123456789ab"
-	if µs, ok := timeOfID(id); !ok || µs != 1_700_000_000*sec {
-		t.Errorf("%s: %d %v", id, µs, ok)
+	if micros, ok := uuidV7Time(id); !ok || micros != 1_700_000_000*sec {
+		t.Errorf("%s: %d %v", id, micros, ok)
 	}
-	if _, ok := timeOfID(strings.ToUpper(id)); !ok {
+	if _, ok := uuidV7Time(strings.ToUpper(id)); !ok {
 		t.Error("upper case is another id's business")
 	}
 	for _, other := range []string{
@@ -189,7 +189,7 @@ func TestOnlyUUIDsOfVersion7TellTheirTime(t *testing.T) {
 		"018bcfe5-6800-7abc-8def-012345678-ab",
 		"018bcfe5x6800-7abc-8def-0123456789ab",
 	} {
-		if _, ok := timeOfID(other); ok {
+		if _, ok := uuidV7Time(other); ok {
 			t.Errorf("%q has a time", other)
 		}
 	}

@@ -29,22 +29,22 @@ func ref(id int, field uint16) Ref {
 
 func at(now int64) Clock { return Clock{Now: now, Elapsed: now} }
 
-// rig is a State over a store, as the shard drives it.
-type rig struct {
+// harness is a State over a store, as the shard drives it.
+type harness struct {
 	t     testing.TB
 	cfg   Config
 	store kv.Store
 	*State
 }
 
-func newRig(t testing.TB, cfg Config) *rig {
+func newHarness(t testing.TB, cfg Config) *harness {
 	t.Helper()
-	r := &rig{t: t, cfg: cfg, store: kv.NewMem(nil)}
+	r := &harness{t: t, cfg: cfg, store: kv.NewMem(nil)}
 	r.reopen()
 	return r
 }
 
-func (r *rig) reopen() {
+func (r *harness) reopen() {
 	r.t.Helper()
 	s, err := Open(r.cfg, r.store)
 	if err != nil {
@@ -53,7 +53,7 @@ func (r *rig) reopen() {
 	r.State = s
 }
 
-func (r *rig) cut() {
+func (r *harness) commit() {
 	r.t.Helper()
 	b := r.store.NewBatch()
 	defer b.Close()
@@ -66,13 +66,13 @@ func (r *rig) cut() {
 	r.BatchCommitted(r.store)
 }
 
-func (r *rig) restart() {
+func (r *harness) restart() {
 	r.t.Helper()
-	r.cut()
+	r.commit()
 	r.reopen()
 }
 
-func (r *rig) incr(in Increment, clk Clock) Result {
+func (r *harness) incr(in Increment, clk Clock) Result {
 	r.t.Helper()
 	res, err := r.Incr(in, clk)
 	if err != nil {
@@ -81,8 +81,8 @@ func (r *rig) incr(in Increment, clk Clock) Result {
 	return res
 }
 
-// want runs an increment and compares its answer, written `value outcome`.
-func (r *rig) want(in Increment, clk Clock, want string) {
+// wantIncr runs an increment and compares its answer, written `value outcome`.
+func (r *harness) wantIncr(in Increment, clk Clock, want string) {
 	r.t.Helper()
 	res := r.incr(in, clk)
 	got := fmt.Sprintf("%d %v", res.Value, res.Outcome)
@@ -94,7 +94,7 @@ func (r *rig) want(in Increment, clk Clock, want string) {
 	}
 }
 
-func (r *rig) wantValue(ref Ref, now int64, want Counter) {
+func (r *harness) wantValue(ref Ref, now int64, want Counter) {
 	r.t.Helper()
 	got, err := r.Get(ref, now)
 	if err != nil {
@@ -106,7 +106,7 @@ func (r *rig) wantValue(ref Ref, now int64, want Counter) {
 }
 
 // dump lists all rows of the store.
-func (r *rig) dump() string {
+func (r *harness) dump() string {
 	r.t.Helper()
 	it, err := r.store.NewIter(kv.Span{})
 	if err != nil {
@@ -125,16 +125,16 @@ func (r *rig) dump() string {
 }
 
 // check proves the store whole; prefix rows aside, all rows are counter rows.
-func (r *rig) check() {
+func (r *harness) check() {
 	r.t.Helper()
-	for _, err := range r.faults() {
+	for _, err := range r.problems() {
 		r.t.Error(err)
 	}
 }
 
-func (r *rig) faults() (faults []error) {
+func (r *harness) problems() (problems []error) {
 	r.t.Helper()
-	report := func(err error) { faults = append(faults, err) }
+	report := func(err error) { problems = append(problems, err) }
 	for slot := r.cfg.FirstSlot; slot < r.cfg.EndSlot; slot++ {
 		if err := CheckSlot(r.cfg, r.store, slot, report); err != nil {
 			r.t.Fatal(err)
@@ -158,5 +158,5 @@ func (r *rig) faults() (faults []error) {
 			r.t.Fatal(err)
 		}
 	}
-	return faults
+	return problems
 }

@@ -16,12 +16,12 @@ import (
 // indexes: what State must answer.
 type model struct {
 	window, limit int64
-	overdue       int64
+	grace         int64
 	counters      map[string]*Counter
-	answers       map[uint16][]modelAnswer // by slot, in the order of forgetting
+	records       map[uint16][]modelRecord // by slot, in the order of forgetting
 }
 
-type modelAnswer struct {
+type modelRecord struct {
 	id      string
 	ordinal uint32
 	args    string
@@ -31,8 +31,8 @@ type modelAnswer struct {
 
 func newModel(cfg Config) *model {
 	return &model{
-		window: cfg.Window.Microseconds(), limit: int64(cfg.MaxDedupeRecords), overdue: cfg.SweepGrace.Microseconds(),
-		counters: map[string]*Counter{}, answers: map[uint16][]modelAnswer{},
+		window: cfg.Window.Microseconds(), limit: int64(cfg.MaxDedupeRecords), grace: cfg.SweepGrace.Microseconds(),
+		counters: map[string]*Counter{}, records: map[uint16][]modelRecord{},
 	}
 }
 
@@ -45,31 +45,31 @@ func (m *model) at(r Ref, now int64) *Counter {
 	return c
 }
 
-// touch forgets a few answers of slot where the oldest is overdue.
-func (m *model) touch(slot uint16, elapsed, overdue int64) {
+// cleanUpInline forgets a few answers of slot where the oldest is overdue.
+func (m *model) cleanUpInline(slot uint16, elapsed, grace int64) {
 	until := elapsed - m.window
-	if l := m.answers[slot]; len(l) > 0 && l[0].elapsed <= until-overdue {
-		m.forget(slot, until, forgetPerTouch)
+	if l := m.records[slot]; len(l) > 0 && l[0].elapsed <= until-grace {
+		m.expireRecords(slot, until, inlineDedupeCleanup)
 	}
 }
 
-func (m *model) forget(slot uint16, until int64, limit int) (n int) {
-	list := m.answers[slot]
+func (m *model) expireRecords(slot uint16, until int64, limit int) (n int) {
+	list := m.records[slot]
 	for n < len(list) && n < limit && list[n].elapsed <= until {
 		n++
 	}
-	m.answers[slot] = list[n:]
+	m.records[slot] = list[n:]
 	return n
 }
 
 func (m *model) incr(in Increment, clk Clock) Result {
-	m.touch(in.Slot, clk.Elapsed, m.overdue)
+	m.cleanUpInline(in.Slot, clk.Elapsed, m.grace)
 	if in.RequestID == "" {
 		return m.add(in, clk.Now)
 	}
 	args := fmt.Sprint(in.Ref, in.Delta, in.Caps, in.ExpireAt)
-	list := m.answers[in.Slot]
-	if i := slices.IndexFunc(list, func(a modelAnswer) bool { return a.id == in.RequestID && a.ordinal == in.Ordinal }); i >= 0 {
+	list := m.records[in.Slot]
+	if i := slices.IndexFunc(list, func(a modelRecord) bool { return a.id == in.RequestID && a.ordinal == in.Ordinal }); i >= 0 {
 		if a := list[i]; a.elapsed+m.window > clk.Elapsed {
 			if a.args != args {
 				return Result{Outcome: IDReused}
@@ -78,23 +78,23 @@ func (m *model) incr(in Increment, clk Clock) Result {
 			return a.res
 		}
 		list = slices.Delete(slices.Clone(list), i, i+1)
-		m.answers[in.Slot] = list
+		m.records[in.Slot] = list
 	}
 	if int64(len(list)) >= m.limit {
-		m.touch(in.Slot, clk.Elapsed, 0)
-		if list = m.answers[in.Slot]; int64(len(list)) >= m.limit {
+		m.cleanUpInline(in.Slot, clk.Elapsed, 0)
+		if list = m.records[in.Slot]; int64(len(list)) >= m.limit {
 			return Result{Outcome: DedupeFull}
 		}
 	}
 	res := m.add(in, clk.Now)
 	if res.Outcome == Applied || res.Outcome == Capped || res.Outcome == Overflow {
-		list = append(slices.Clone(list), modelAnswer{in.RequestID, in.Ordinal, args, clk.Elapsed, res})
-		slices.SortStableFunc(list, func(a, b modelAnswer) int {
+		list = append(slices.Clone(list), modelRecord{in.RequestID, in.Ordinal, args, clk.Elapsed, res})
+		slices.SortStableFunc(list, func(a, b modelRecord) int {
 			ka := fmt.Sprintf("%020d %03d %s %010d", a.elapsed, len(a.id), a.id, a.ordinal)
 			kb := fmt.Sprintf("%020d %03d %s %010d", b.elapsed, len(b.id), b.id, b.ordinal)
 			return compareStrings(ka, kb)
 		})
-		m.answers[in.Slot] = list
+		m.records[in.Slot] = list
 	}
 	return res
 }
@@ -131,7 +131,7 @@ func (m *model) add(in Increment, now int64) Result {
 }
 
 func (m *model) set(a Assignment, clk Clock) Outcome {
-	m.touch(a.Slot, clk.Elapsed, m.overdue)
+	m.cleanUpInline(a.Slot, clk.Elapsed, m.grace)
 	switch {
 	case a.ExpireAt != 0 && a.ExpireAt <= clk.Now:
 		return ExpiryInPast
@@ -143,7 +143,7 @@ func (m *model) set(a Assignment, clk Clock) Outcome {
 }
 
 func (m *model) delete(r Ref, clk Clock) bool {
-	m.touch(r.Slot, clk.Elapsed, m.overdue)
+	m.cleanUpInline(r.Slot, clk.Elapsed, m.grace)
 	c := m.at(r, clk.Now)
 	existed := c.Exists
 	*c = Counter{}
@@ -221,8 +221,8 @@ func (o op) String() string {
 		o.kind, o.clk, in.Ref, in.Delta, in.Caps, in.Schema, in.ExpireAt, in.RequestID, in.Ordinal, o.value)
 }
 
-// play runs o and returns the answer as text.
-func (o op) play(s *State) (string, error) {
+// apply runs o and returns the answer as text.
+func (o op) apply(s *State) (string, error) {
 	switch o.kind {
 	case opSet:
 		got, err := s.Set(Assignment{Ref: o.in.Ref, Value: o.value, Schema: o.in.Schema, ExpireAt: o.in.ExpireAt}, o.clk)
@@ -266,20 +266,20 @@ func (m *model) sweep(until int64, limit int) {
 	for limit > 0 {
 		oldest, found := uint16(0), false
 		for slot := range uint16(8) {
-			if l := m.answers[slot]; len(l) > 0 && l[0].elapsed <= until &&
-				(!found || l[0].elapsed < m.answers[oldest][0].elapsed) {
+			if l := m.records[slot]; len(l) > 0 && l[0].elapsed <= until &&
+				(!found || l[0].elapsed < m.records[oldest][0].elapsed) {
 				oldest, found = slot, true
 			}
 		}
 		if !found {
 			return
 		}
-		limit -= m.forget(oldest, until, limit)
+		limit -= m.expireRecords(oldest, until, limit)
 	}
 }
 
-// cadence says after how many operations a run cuts, and what it does then.
-type cadence struct {
+// commitPolicy says after how many operations a run cuts, and what it does then.
+type commitPolicy struct {
 	name      string
 	every     func(rng *rand.Rand) int
 	restart   bool // rebuild the State after each cut
@@ -287,10 +287,10 @@ type cadence struct {
 	cacheRows int
 }
 
-func cadences() []cadence {
+func commitPolicies() []commitPolicy {
 	fixed := func(n int) func(*rand.Rand) int { return func(*rand.Rand) int { return n } }
 	some := func(rng *rand.Rand) int { return 1 + rng.IntN(60) }
-	return []cadence{
+	return []commitPolicy{
 		{name: "one cut at the end", every: fixed(1 << 30)},
 		{name: "each operation", every: fixed(1), cacheRows: 2},
 		{name: "restart after each operation", every: fixed(1), restart: true},
@@ -302,13 +302,13 @@ func cadences() []cadence {
 
 // run plays ops with the cadence, compares each answer with want and returns the
 // store's rows.
-func (c cadence) run(t *testing.T, cfg Config, seed uint64, ops []op, want []string) string {
+func (c commitPolicy) run(t *testing.T, cfg Config, seed uint64, ops []op, want []string) string {
 	cfg.CacheRows = c.cacheRows
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	rng := rand.New(rand.NewPCG(seed, 7))
-	cut, next := 0, c.every(rng)
+	committed, next := 0, c.every(rng)
 	for i := 0; i < len(ops); i++ {
-		got, err := ops[i].play(r.State)
+		got, err := ops[i].apply(r.State)
 		if err != nil {
 			t.Fatalf("seed %d, %s, operation %d: %v: %v", seed, c.name, i, ops[i], err)
 		}
@@ -316,23 +316,23 @@ func (c cadence) run(t *testing.T, cfg Config, seed uint64, ops []op, want []str
 			t.Fatalf("seed %d, %s, operation %d: %v\ngot  %s\nwant %s", seed, c.name, i, ops[i], got, want[i])
 		}
 		switch {
-		case i+1-cut >= next:
-			r.cut()
-			cut, next = i+1, c.every(rng)
+		case i+1-committed >= next:
+			r.commit()
+			committed, next = i+1, c.every(rng)
 			if c.restart {
 				r.reopen()
 			}
 		case c.crash && rng.IntN(40) == 0:
 			r.reopen()
-			i = cut - 1
+			i = committed - 1
 		}
 	}
-	r.cut()
+	r.commit()
 	r.check()
 	return r.dump()
 }
 
-func TestAnswersAreTheModelsWhateverTheCutsAndRestarts(t *testing.T) {
+func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	runs := 15
 	if os.Getenv("LIANA_LONG") == "1" {
@@ -353,25 +353,25 @@ func TestAnswersAreTheModelsWhateverTheCutsAndRestarts(t *testing.T) {
 			want[j] = o.expect(m)
 		}
 		first := ""
-		for _, c := range cadences() {
+		for _, c := range commitPolicies() {
 			dump := c.run(t, cfg, seed, ops, want)
 			if first == "" {
 				first = dump
 			}
 			if dump != first {
-				t.Fatalf("seed %d: %q leaves other rows than %q:\n%s\nand\n%s", seed, c.name, cadences()[0].name, dump, first)
+				t.Fatalf("seed %d: %q leaves other rows than %q:\n%s\nand\n%s", seed, c.name, commitPolicies()[0].name, dump, first)
 			}
 		}
 	}
 }
 
 // The random run is worth its name only if it meets what it is about.
-func TestRandomRunMeetsEveryOutcome(t *testing.T) {
+func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
 	cfg.MaxDedupeRecords = 6
 	cfg.SweepGrace = 200 * time.Microsecond
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	seen := map[string]int{}
 	for _, o := range randomOps(rand.New(rand.NewPCG(1, 1)), 3000) {
 		if o.kind != opIncr {

@@ -37,8 +37,8 @@ type queueWrite struct {
 
 // entry is one entry of a slot.
 type entry struct {
-	time int64
-	tail []byte
+	time   int64
+	suffix []byte
 }
 
 // openQueue reads the oldest entry of each slot.
@@ -58,7 +58,7 @@ func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 // make an iterator takes many times as long as to seek with it.
 func (q *queue) loadBounds() (err error) {
 	it, err := q.view.NewIter(kv.Span{
-		Lower: q.keys.local(nil, q.keys.first, q.kind), Upper: q.keys.local(nil, q.keys.end-1, q.kind+1),
+		Lower: q.keys.appendPrefix(nil, q.keys.first, q.kind), Upper: q.keys.appendPrefix(nil, q.keys.end-1, q.kind+1),
 	})
 	if err != nil {
 		return err
@@ -82,24 +82,24 @@ func (q *queue) loadBounds() (err error) {
 
 func (q *queue) bound(slot uint16) *int64 { return &q.bounds[slot-q.keys.first] }
 
-func (q *queue) key(slot uint16, time int64, tail ...[]byte) []byte {
-	key := q.keys.local(nil, slot, q.kind)
+func (q *queue) key(slot uint16, time int64, suffix ...[]byte) []byte {
+	key := q.keys.appendPrefix(nil, slot, q.kind)
 	key = binary.BigEndian.AppendUint64(key, uint64(time))
-	for _, t := range tail {
+	for _, t := range suffix {
 		key = append(key, t...)
 	}
 	return key
 }
 
-func (q *queue) add(slot uint16, time int64, tail ...[]byte) {
-	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, tail...)})
+func (q *queue) add(slot uint16, time int64, suffix ...[]byte) {
+	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...)})
 	b := q.bound(slot)
 	*b = min(*b, time)
 }
 
 // remove leaves the bound: it may now be too low, never too high.
-func (q *queue) remove(slot uint16, time int64, tail ...[]byte) {
-	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, tail...), deleted: true})
+func (q *queue) remove(slot uint16, time int64, suffix ...[]byte) {
+	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...), deleted: true})
 }
 
 // pop removes up to limit entries of slot whose time is at most until, and
@@ -132,19 +132,19 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 // alone and not on what this replica happened to read before.
 func (q *queue) oldest(until int64) (slot uint16, ok bool, err error) {
 	for {
-		i, low := q.least()
+		i, low := q.minBound()
 		if low > until || low == Never {
 			return 0, false, nil
 		}
 		slot = q.keys.first + uint16(i)
-		head, err := q.rebound(slot)
+		head, err := q.refreshBound(slot)
 		if err != nil || head == low {
 			return slot, err == nil, err
 		}
 	}
 }
 
-func (q *queue) least() (i int, bound int64) {
+func (q *queue) minBound() (i int, bound int64) {
 	bound = Never
 	for j, b := range q.bounds {
 		if b < bound {
@@ -154,8 +154,8 @@ func (q *queue) least() (i int, bound int64) {
 	return i, bound
 }
 
-// rebound makes the bound of slot exact and returns it.
-func (q *queue) rebound(slot uint16) (int64, error) {
+// refreshBound makes the bound of slot exact and returns it.
+func (q *queue) refreshBound(slot uint16) (int64, error) {
 	keys, err := q.scan(slot, 1)
 	if err != nil {
 		return 0, err
@@ -169,9 +169,9 @@ func (q *queue) rebound(slot uint16) (int64, error) {
 
 // scan returns the first n keys of slot at or after its bound, in order.
 func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
-	q.lower = q.keys.local(q.lower[:0], slot, q.kind)
+	q.lower = q.keys.appendPrefix(q.lower[:0], slot, q.kind)
 	q.lower = binary.BigEndian.AppendUint64(q.lower, uint64(*q.bound(slot)))
-	q.upper = q.keys.local(q.upper[:0], slot, q.kind+1)
+	q.upper = q.keys.appendPrefix(q.upper[:0], slot, q.kind+1)
 	var found [][]byte
 	q.pending.AscendRange(queueWrite{key: q.lower}, queueWrite{key: q.upper}, func(w queueWrite) bool {
 		if !w.deleted {
@@ -216,12 +216,12 @@ func (q *queue) scanView(n int) (found [][]byte, err error) {
 
 // entry splits a key that scan returned: all of these have a time.
 func (q *queue) entry(slot uint16, key []byte) entry {
-	q.lower = q.keys.local(q.lower[:0], slot, q.kind)
+	q.lower = q.keys.appendPrefix(q.lower[:0], slot, q.kind)
 	rest := key[len(q.lower):]
-	return entry{time: int64(binary.BigEndian.Uint64(rest)), tail: rest[8:]}
+	return entry{time: int64(binary.BigEndian.Uint64(rest)), suffix: rest[8:]}
 }
 
-func (q *queue) cut(b kv.Batch) (err error) {
+func (q *queue) writeBatch(b kv.Batch) (err error) {
 	q.pending.Ascend(func(w queueWrite) bool {
 		if w.deleted {
 			err = b.Delete(w.key)
@@ -233,7 +233,7 @@ func (q *queue) cut(b kv.Batch) (err error) {
 	return err
 }
 
-func (q *queue) published(view kv.Reader) {
+func (q *queue) batchCommitted(view kv.Reader) {
 	q.view = view
 	q.pending.Clear(true)
 }

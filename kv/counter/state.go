@@ -11,8 +11,8 @@ import (
 // for too long: more than one operation adds, so that they get fewer, and few
 // enough to cost little.
 const (
-	expirePerTouch = 8
-	forgetPerTouch = 4
+	inlineCounterCleanup = 8
+	inlineDedupeCleanup  = 4
 )
 
 // Config of a State. Window, MaxDedupeRecords and Overdue decide what the state machine
@@ -65,13 +65,13 @@ func (c Config) keys() keySpace {
 // An error of a method is a fault of storage or corruption and the shard stops;
 // what a command did wrong is an Outcome.
 type State struct {
-	keys    keySpace
-	window  int64 // µs
-	overdue int64 // µs
-	rows    *rows
-	expiry  *queue
-	answers *dedupe
-	buf     []byte
+	keys   keySpace
+	window int64 // µs
+	grace  int64 // µs
+	rows   *rowCache
+	expiry *queue
+	dedupe *dedupeTable
+	buf    []byte
 }
 
 // Open returns the state stored in view. It reads two rows a slot.
@@ -86,21 +86,21 @@ func Open(cfg Config, view kv.Reader) (*State, error) {
 		return nil, err
 	}
 	window := cfg.Window.Microseconds()
-	answers, err := openDedupe(keys, window, cfg.MaxDedupeRecords, view)
+	table, err := openDedupeTable(keys, window, cfg.MaxDedupeRecords, view)
 	if err != nil {
 		return nil, err
 	}
 	return &State{
-		keys: keys, window: window, overdue: max(0, cfg.SweepGrace.Microseconds()),
-		rows:   newRows(view, max(1, cfg.CacheRows/2)),
-		expiry: expiry, answers: answers,
+		keys: keys, window: window, grace: max(0, cfg.SweepGrace.Microseconds()),
+		rows:   newRowCache(view, max(1, cfg.CacheRows/2)),
+		expiry: expiry, dedupe: table,
 	}, nil
 }
 
 // Incr applies one increment. With a request id it is applied at most once in
 // the window, and a repeated call gets the first answer.
 func (s *State) Incr(in Increment, clk Clock) (Result, error) {
-	if err := s.enter(in.Ref, clk); err != nil {
+	if err := s.prepareWrite(in.Ref, clk); err != nil {
 		return Result{}, err
 	}
 	if in.RequestID == "" {
@@ -111,33 +111,33 @@ func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 	}
 	var hash uint64
 	s.buf, hash = in.hash(s.buf)
-	known, ok, err := s.answers.find(in.Slot, in.RequestID, in.Ordinal, clk.Elapsed)
+	prior, ok, err := s.dedupe.find(in.Slot, in.RequestID, in.Ordinal, clk.Elapsed)
 	switch {
 	case err != nil:
 		return Result{}, err
-	case ok && known.hash != hash:
+	case ok && prior.hash != hash:
 		return Result{Outcome: IDReused}, nil
 	case ok:
-		return Result{Value: known.value, Outcome: known.outcome, Repeated: true}, nil
+		return Result{Value: prior.value, Outcome: prior.outcome, Repeated: true}, nil
 	}
 	// An id that tells its age may have been forgotten already.
-	if at, ok := timeOfID(in.RequestID); ok && at < clk.Now-s.window {
+	if at, ok := uuidV7Time(in.RequestID); ok && at < clk.Now-s.window {
 		return Result{Outcome: IDTooOld}, nil
 	}
-	full, err := s.answers.full(in.Slot, clk.Elapsed)
+	full, err := s.dedupe.isFull(in.Slot, clk.Elapsed)
 	if full || err != nil {
 		return Result{Outcome: DedupeFull}, err
 	}
 	res, err := s.add(&in, clk.Now)
-	if err != nil || !res.Outcome.remembered() {
+	if err != nil || !res.Outcome.isRecorded() {
 		return res, err
 	}
-	return res, s.answers.remember(in.Slot, in.RequestID, in.Ordinal,
-		answer{outcome: res.Outcome, value: res.Value, hash: hash, elapsed: clk.Elapsed})
+	return res, s.dedupe.add(in.Slot, in.RequestID, in.Ordinal,
+		dedupeRecord{outcome: res.Outcome, value: res.Value, hash: hash, elapsed: clk.Elapsed})
 }
 
 func (s *State) add(in *Increment, now int64) (Result, error) {
-	row, err := s.live(in.Ref, now)
+	row, err := s.loadLive(in.Ref, now)
 	if err != nil {
 		return Result{}, err
 	}
@@ -158,7 +158,7 @@ func (s *State) add(in *Increment, now int64) (Result, error) {
 
 // Set gives a counter a value and an expiry, whatever it had.
 func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
-	if err := s.enter(a.Ref, clk); err != nil {
+	if err := s.prepareWrite(a.Ref, clk); err != nil {
 		return 0, err
 	}
 	if a.ExpireAt != 0 && a.ExpireAt <= clk.Now {
@@ -167,7 +167,7 @@ func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
 	if !a.Schema.Contains(a.Value) {
 		return Capped, nil
 	}
-	row, err := s.live(a.Ref, clk.Now)
+	row, err := s.loadLive(a.Ref, clk.Now)
 	if err != nil {
 		return 0, err
 	}
@@ -177,10 +177,10 @@ func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
 
 // Delete removes a counter and says whether there was one.
 func (s *State) Delete(ref Ref, clk Clock) (existed bool, err error) {
-	if err := s.enter(ref, clk); err != nil {
+	if err := s.prepareWrite(ref, clk); err != nil {
 		return false, err
 	}
-	row, err := s.live(ref, clk.Now)
+	row, err := s.loadLive(ref, clk.Now)
 	if err != nil || !row.get(ref.Field).Exists {
 		return false, err
 	}
@@ -190,7 +190,7 @@ func (s *State) Delete(ref Ref, clk Clock) (existed bool, err error) {
 
 // Get reads a counter as of log time now.
 func (s *State) Get(ref Ref, now int64) (Counter, error) {
-	if err := s.check(ref); err != nil {
+	if err := s.checkRef(ref); err != nil {
 		return Counter{}, err
 	}
 	row, err := s.rows.load(ref.Row)
@@ -202,15 +202,15 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 
 // GetAndMark is Get for who tells each counter once: first is false where it was told under this
 // number before. Between two numbers nothing is cut.
-func (s *State) GetAndMark(ref Ref, now int64, number uint64) (c Counter, first bool, err error) {
-	if err := s.check(ref); err != nil {
+func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first bool, err error) {
+	if err := s.checkRef(ref); err != nil {
 		return Counter{}, false, err
 	}
 	row, err := s.rows.load(ref.Row)
 	if err != nil {
 		return Counter{}, false, err
 	}
-	return row.at(ref.Field, now), row.told.first(number, ref.Field), nil
+	return row.at(ref.Field, now), row.marks.mark(epoch, ref.Field), nil
 }
 
 // ApplyDerived adds delta to a derived metric, which has no caps and no expiry and
@@ -218,7 +218,7 @@ func (s *State) GetAndMark(ref Ref, now int64, number uint64) (c Counter, first 
 // deltas arrive in another order. At 0 it is absent, and a row without a present
 // field is removed. A sum past 64 bits means that the deltas are wrong.
 func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
-	if err := s.check(ref); err != nil {
+	if err := s.checkRef(ref); err != nil {
 		return 0, err
 	}
 	row, err := s.rows.load(ref.Row)
@@ -241,13 +241,13 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 // Once reports whether what has this name is to be done: within the window, the first time
 // that it is asked. A name is a request id that no client can give.
 func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
-	if _, known, err := s.answers.find(slot, name, 0, clk.Elapsed); known || err != nil {
+	if _, known, err := s.dedupe.find(slot, name, 0, clk.Elapsed); known || err != nil {
 		return false, err
 	}
-	if full, err := s.answers.full(slot, clk.Elapsed); full || err != nil {
+	if full, err := s.dedupe.isFull(slot, clk.Elapsed); full || err != nil {
 		return false, err
 	}
-	return true, s.answers.remember(slot, name, 0, answer{outcome: Applied, elapsed: clk.Elapsed})
+	return true, s.dedupe.add(slot, name, 0, dedupeRecord{outcome: Applied, elapsed: clk.Elapsed})
 }
 
 // Sweep removes up to limit expired counters and as many answers past their
@@ -262,10 +262,10 @@ func (s *State) Sweep(clk Clock, limit int) (removed int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	forgotten, err := s.sweep(s.answers.forgets, clk.Elapsed-s.window, limit, func(slot uint16, left int) (int, error) {
-		return s.answers.forget(slot, clk.Elapsed, 0, left)
+	records, err := s.sweep(s.dedupe.expiry, clk.Elapsed-s.window, limit, func(slot uint16, left int) (int, error) {
+		return s.dedupe.expire(slot, clk.Elapsed, 0, left)
 	})
-	return expired + forgotten, err
+	return expired + records, err
 }
 
 func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, left int) (int, error)) (int, error) {
@@ -287,14 +287,14 @@ func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, 
 // NextExpiry is a log time before which no counter expires, or Never. Some
 // counter may expire only later; Sweep makes it exact.
 func (s *State) NextExpiry() int64 {
-	_, at := s.expiry.least()
+	_, at := s.expiry.minBound()
 	return at
 }
 
 // NextDedupeExpiry is a time of the dedupe clock before which no answer leaves its
 // window, or Never.
 func (s *State) NextDedupeExpiry() int64 {
-	if _, at := s.answers.forgets.least(); at != Never {
+	if _, at := s.dedupe.expiry.minBound(); at != Never {
 		return at + s.window
 	}
 	return Never
@@ -303,13 +303,13 @@ func (s *State) NextDedupeExpiry() int64 {
 // WriteBatch writes all changes since the last cut into b, in an order that depends on
 // them alone. Nothing is applied between Cut and Published.
 func (s *State) WriteBatch(b kv.Batch) error {
-	if err := s.rows.cut(b); err != nil {
+	if err := s.rows.writeBatch(b); err != nil {
 		return fmt.Errorf("counter rows: %w", err)
 	}
-	if err := s.expiry.cut(b); err != nil {
+	if err := s.expiry.writeBatch(b); err != nil {
 		return fmt.Errorf("counter expiry: %w", err)
 	}
-	if err := s.answers.cut(b); err != nil {
+	if err := s.dedupe.writeBatch(b); err != nil {
 		return fmt.Errorf("counter answers: %w", err)
 	}
 	return nil
@@ -318,25 +318,25 @@ func (s *State) WriteBatch(b kv.Batch) error {
 // BatchCommitted ends a cut: view reads the state that the batch of the last Cut
 // brought about. It may be the same Store each time.
 func (s *State) BatchCommitted(view kv.Reader) {
-	s.rows.published(view)
-	s.expiry.published(view)
-	s.answers.published(view)
+	s.rows.batchCommitted(view)
+	s.expiry.batchCommitted(view)
+	s.dedupe.batchCommitted(view)
 }
 
-// enter checks ref and removes a little of what is overdue in its slot.
-func (s *State) enter(ref Ref, clk Clock) error {
-	if err := s.check(ref); err != nil {
+// prepareWrite checks ref and removes a little of what is overdue in its slot.
+func (s *State) prepareWrite(ref Ref, clk Clock) error {
+	if err := s.checkRef(ref); err != nil {
 		return err
 	}
-	if _, err := s.expire(ref.Slot, clk.Now, s.overdue, expirePerTouch); err != nil {
+	if _, err := s.expire(ref.Slot, clk.Now, s.grace, inlineCounterCleanup); err != nil {
 		return err
 	}
-	_, err := s.answers.forget(ref.Slot, clk.Elapsed, s.overdue, forgetPerTouch)
+	_, err := s.dedupe.expire(ref.Slot, clk.Elapsed, s.grace, inlineDedupeCleanup)
 	return err
 }
 
-// check guards what the caller has checked before the log.
-func (s *State) check(ref Ref) error {
+// checkRef guards what the caller has checked before the log.
+func (s *State) checkRef(ref Ref) error {
 	if ref.Field >= MaxFields || len(ref.Row) == 0 || len(ref.Row) > MaxRowKey || !s.keys.owns(ref.Slot) {
 		return fmt.Errorf("%v of slot %d reached a state machine of slots [%d, %d), fields below %d, row keys of 1 to %d bytes",
 			ref, ref.Slot, s.keys.first, s.keys.end, MaxFields, MaxRowKey)
@@ -346,13 +346,13 @@ func (s *State) check(ref Ref) error {
 
 // expire removes up to limit counters of slot whose time has come; none unless
 // that of the first came overdue µs ago.
-func (s *State) expire(slot uint16, now, overdue int64, limit int) (int, error) {
-	popped, err := s.expiry.pop(slot, now-overdue, now, limit)
+func (s *State) expire(slot uint16, now, grace int64, limit int) (int, error) {
+	popped, err := s.expiry.pop(slot, now-grace, now, limit)
 	if err != nil {
 		return 0, err
 	}
 	for _, e := range popped {
-		field, key, err := parseExpiryTail(e.tail)
+		field, key, err := parseExpirySuffix(e.suffix)
 		if err != nil {
 			return 0, err
 		}
@@ -365,13 +365,13 @@ func (s *State) expire(slot uint16, now, overdue int64, limit int) (int, error) 
 				key, field, row.get(field).ExpireAt, e.time)
 		}
 		row.clear(field)
-		s.rows.touch(row)
+		s.rows.markDirty(row)
 	}
 	return len(popped), nil
 }
 
-// live loads the row of ref and removes its field if that has expired.
-func (s *State) live(ref Ref, now int64) (*cachedRow, error) {
+// loadLive loads the row of ref and removes its field if that has expired.
+func (s *State) loadLive(ref Ref, now int64) (*cachedRow, error) {
 	row, err := s.rows.load(ref.Row)
 	if err != nil {
 		return nil, err
@@ -384,35 +384,35 @@ func (s *State) live(ref Ref, now int64) (*cachedRow, error) {
 
 // put sets a field and moves its entry in the expiry queue.
 func (s *State) put(row *cachedRow, ref Ref, value, expireAt int64) {
-	if was := row.get(ref.Field).ExpireAt; was != expireAt {
-		s.unqueue(row, ref)
+	if old := row.get(ref.Field).ExpireAt; old != expireAt {
+		s.cancelExpiry(row, ref)
 		if expireAt != 0 {
 			s.expiry.add(ref.Slot, expireAt, []byte{byte(ref.Field)}, ref.Row)
 		}
 	}
 	row.set(ref.Field, value, expireAt)
-	s.rows.touch(row)
+	s.rows.markDirty(row)
 }
 
 func (s *State) remove(row *cachedRow, ref Ref) {
 	if !row.get(ref.Field).Exists {
 		return
 	}
-	s.unqueue(row, ref)
+	s.cancelExpiry(row, ref)
 	row.clear(ref.Field)
-	s.rows.touch(row)
+	s.rows.markDirty(row)
 }
 
-func (s *State) unqueue(row *cachedRow, ref Ref) {
+func (s *State) cancelExpiry(row *cachedRow, ref Ref) {
 	if at := row.get(ref.Field).ExpireAt; at != 0 {
 		s.expiry.remove(ref.Slot, at, []byte{byte(ref.Field)}, ref.Row)
 	}
 }
 
-// parseExpiryTail splits `field | row key`; both alias tail.
-func parseExpiryTail(tail []byte) (field uint16, key []byte, err error) {
-	if len(tail) < 2 || tail[0] >= MaxFields {
-		return 0, nil, kv.Corruptionf("counter expiry %x", tail)
+// parseExpirySuffix splits `field | row key`; both alias tail.
+func parseExpirySuffix(suffix []byte) (field uint16, key []byte, err error) {
+	if len(suffix) < 2 || suffix[0] >= MaxFields {
+		return 0, nil, kv.Corruptionf("counter expiry %x", suffix)
 	}
-	return uint16(tail[0]), tail[1:], nil
+	return uint16(suffix[0]), suffix[1:], nil
 }

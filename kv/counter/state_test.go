@@ -12,8 +12,8 @@ import (
 
 func atMost(n int64) Bounds { return Bounds{Max: n, HasMax: true} }
 
-func TestIncrementsOfOneCutAddUpInOneRow(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestIncrementsInOneBatchWriteOneRow(t *testing.T) {
+	r := newHarness(t, testConfig())
 	for i := range 10 {
 		res := r.incr(Increment{Ref: ref(1, 0), Delta: int64(i)}, at(1))
 		if want := int64(i * (i + 1) / 2); res.Value != want {
@@ -30,29 +30,29 @@ func TestIncrementsOfOneCutAddUpInOneRow(t *testing.T) {
 	}
 }
 
-func TestCapHoldsBackAndSaysSo(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestCapsRejectIncrement(t *testing.T) {
+	r := newHarness(t, testConfig())
 	c := ref(1, 0)
-	r.want(Increment{Ref: c, Delta: 6, Caps: atMost(5)}, at(1), "0 capped")
+	r.wantIncr(Increment{Ref: c, Delta: 6, Caps: atMost(5)}, at(1), "0 capped")
 	r.wantValue(c, 1, Counter{})
-	r.want(Increment{Ref: c, Delta: 5, Caps: atMost(5)}, at(1), "5 applied")
-	r.want(Increment{Ref: c, Delta: 1, Caps: atMost(5)}, at(1), "5 capped")
-	r.want(Increment{Ref: c, Delta: 1, Caps: atMost(9), Schema: atMost(5)}, at(1), "5 capped")
-	r.want(Increment{Ref: c, Delta: -6, Caps: Bounds{HasMin: true}}, at(1), "5 capped")
-	r.want(Increment{Ref: c, Delta: -5, Caps: Bounds{HasMin: true}}, at(1), "0 applied")
+	r.wantIncr(Increment{Ref: c, Delta: 5, Caps: atMost(5)}, at(1), "5 applied")
+	r.wantIncr(Increment{Ref: c, Delta: 1, Caps: atMost(5)}, at(1), "5 capped")
+	r.wantIncr(Increment{Ref: c, Delta: 1, Caps: atMost(9), Schema: atMost(5)}, at(1), "5 capped")
+	r.wantIncr(Increment{Ref: c, Delta: -6, Caps: Bounds{HasMin: true}}, at(1), "5 capped")
+	r.wantIncr(Increment{Ref: c, Delta: -5, Caps: Bounds{HasMin: true}}, at(1), "0 applied")
 	r.wantValue(c, 1, Counter{Exists: true})
 }
 
 func TestOverflowChangesNothing(t *testing.T) {
-	r := newRig(t, testConfig())
+	r := newHarness(t, testConfig())
 	up, down := ref(1, 0), ref(2, 0)
-	r.want(Increment{Ref: up, Delta: 9223372036854775800}, at(1), "9223372036854775800 applied")
-	r.want(Increment{Ref: up, Delta: 100}, at(1), "9223372036854775800 overflow")
-	r.want(Increment{Ref: up, Delta: 100, Caps: atMost(math.MaxInt64)}, at(1), "9223372036854775800 capped")
-	r.want(Increment{Ref: up, Delta: 7}, at(1), "9223372036854775807 applied")
-	r.want(Increment{Ref: down, Delta: math.MinInt64}, at(1), "-9223372036854775808 applied")
-	r.want(Increment{Ref: down, Delta: -1}, at(1), "-9223372036854775808 overflow")
-	r.want(Increment{Ref: down, Delta: 17179869184}, at(1), "-9223372019674906624 applied")
+	r.wantIncr(Increment{Ref: up, Delta: 9223372036854775800}, at(1), "9223372036854775800 applied")
+	r.wantIncr(Increment{Ref: up, Delta: 100}, at(1), "9223372036854775800 overflow")
+	r.wantIncr(Increment{Ref: up, Delta: 100, Caps: atMost(math.MaxInt64)}, at(1), "9223372036854775800 capped")
+	r.wantIncr(Increment{Ref: up, Delta: 7}, at(1), "9223372036854775807 applied")
+	r.wantIncr(Increment{Ref: down, Delta: math.MinInt64}, at(1), "-9223372036854775808 applied")
+	r.wantIncr(Increment{Ref: down, Delta: -1}, at(1), "-9223372036854775808 overflow")
+	r.wantIncr(Increment{Ref: down, Delta: 17179869184}, at(1), "-9223372019674906624 applied")
 }
 
 func TestBoundsIntersect(t *testing.T) {
@@ -65,7 +65,7 @@ func TestBoundsIntersect(t *testing.T) {
 }
 
 func TestSetAndDelete(t *testing.T) {
-	r := newRig(t, testConfig())
+	r := newHarness(t, testConfig())
 	c := ref(1, 2)
 	set := func(a Assignment, now int64, want Outcome) {
 		t.Helper()
@@ -87,30 +87,33 @@ func TestSetAndDelete(t *testing.T) {
 			t.Fatalf("deleted: %v (%v), want %v", existed, err, want)
 		}
 	}
-	r.cut()
+	r.commit()
 	if dump := r.dump(); dump != "" {
 		t.Fatalf("left behind:\n%s", dump)
 	}
 }
 
-// recording is a batch that lists its writes in order.
-type recording struct {
+// recordingBatch is a batch that lists its writes in order.
+type recordingBatch struct {
 	kv.Batch
 	keys [][]byte
 }
 
-func (b *recording) Set(key, _ []byte) error { b.keys = append(b.keys, bytes.Clone(key)); return nil }
-func (b *recording) Delete(key []byte) error { return b.Set(key, nil) }
+func (b *recordingBatch) Set(key, _ []byte) error {
+	b.keys = append(b.keys, bytes.Clone(key))
+	return nil
+}
+func (b *recordingBatch) Delete(key []byte) error { return b.Set(key, nil) }
 
-func TestCutDependsOnTheChangesAlone(t *testing.T) {
+func TestWriteBatchOrderIsDeterministic(t *testing.T) {
 	var want [][]byte
 	for run := range 4 {
-		r := newRig(t, testConfig())
+		r := newHarness(t, testConfig())
 		for i := range 50 {
 			i = (i*7 + run*13) % 50
 			r.incr(Increment{Ref: ref(i, 0), Delta: 1, ExpireAt: 9, RequestID: fmt.Sprint(i)}, at(1))
 		}
-		var b recording
+		var b recordingBatch
 		if err := r.WriteBatch(&b); err != nil {
 			t.Fatal(err)
 		}
@@ -123,26 +126,26 @@ func TestCutDependsOnTheChangesAlone(t *testing.T) {
 	}
 }
 
-func TestCutWritesEachChangeOnce(t *testing.T) {
-	r := newRig(t, testConfig())
+func TestWriteBatchWritesEachChangeOnce(t *testing.T) {
+	r := newHarness(t, testConfig())
 	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 9, RequestID: "a"}, at(1))
-	r.cut()
+	r.commit()
 	r.wantValue(ref(1, 0), 1, Counter{Value: 1, Exists: true, ExpireAt: 9})
-	var b recording
+	var b recordingBatch
 	if err := r.WriteBatch(&b); err != nil || len(b.keys) != 0 {
 		t.Fatalf("a cut of nothing writes %x (%v)", b.keys, err)
 	}
 }
 
-func TestCacheOfRowsIsBounded(t *testing.T) {
+func TestRowCacheIsBounded(t *testing.T) {
 	cfg := testConfig()
 	cfg.CacheRows = 100
-	r := newRig(t, cfg)
+	r := newHarness(t, cfg)
 	for i := range 5000 {
 		r.incr(Increment{Ref: ref(i, 0), Delta: 1}, at(1))
 		r.incr(Increment{Ref: ref(1, 0), Delta: 1}, at(1))
 		if i%10 == 9 {
-			r.cut()
+			r.commit()
 		}
 	}
 	if n := len(r.rows.young) + len(r.rows.old); n > 120 {

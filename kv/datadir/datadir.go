@@ -27,14 +27,14 @@ var (
 
 // Names within the directory.
 const (
-	identityFile = "LIANA"
-	draftFile    = "LIANA.new"
-	nodeFile     = "LIANA.node"
-	lockFile     = "LOCK"
-	stateDir     = "state"
-	logDir       = "log"
-	stableFile   = "raft.db"
-	mapFile      = "MAP"
+	identityFile      = "LIANA"
+	tempIdentityFile  = "LIANA.new"
+	pendingNodeIDFile = "LIANA.node"
+	lockFile          = "LOCK"
+	stateDir          = "state"
+	logDir            = "log"
+	stableFile        = "raft.db"
+	mapFile           = "MAP"
 )
 
 // Options say how to open a directory.
@@ -48,7 +48,7 @@ type Options struct {
 	// there. It is called when the directory is known to take what is written to it, and with the same
 	// node after an attempt that failed, so that none leaves another node behind in the cluster; with
 	// another one after ErrJoinRejected. nil: a new directory founds a cluster of its own.
-	Join func(node string) (Identity, error)
+	Join func(nodeID string) (Identity, error)
 	// ReadOnly opens an existing directory and changes nothing in it. Several
 	// processes may have it open so, and none for writing meanwhile.
 	ReadOnly bool
@@ -65,13 +65,13 @@ type Dir struct {
 // exist or is empty. It fails where the directory is in use, foreign, damaged,
 // of another format or of another number of shards, and changes nothing then.
 func Open(path string, opts Options) (*Dir, error) {
-	whole, err := filepath.Abs(path)
+	abs, err := filepath.Abs(path)
 	if err != nil {
-		return nil, explain(path, err)
+		return nil, wrapError(path, err)
 	}
-	d, err := open(whole, opts)
+	d, err := open(abs, opts)
 	if err != nil {
-		return nil, explain(whole, err)
+		return nil, wrapError(abs, err)
 	}
 	return d, nil
 }
@@ -97,7 +97,7 @@ func open(path string, opts Options) (*Dir, error) {
 		return nil, err
 	}
 	// What was found before the lock was held may have changed since.
-	id, err := settle(path, opts)
+	id, err := loadOrCreateIdentity(path, opts)
 	if err != nil {
 		return nil, errors.Join(err, l.Release())
 	}
@@ -109,14 +109,14 @@ func open(path string, opts Options) (*Dir, error) {
 func Peek(path string) (Identity, bool, error) {
 	found, err := look(path)
 	if err != nil || found != ours {
-		return Identity{}, false, explain(path, err)
+		return Identity{}, false, wrapError(path, err)
 	}
 	b, err := os.ReadFile(filepath.Join(path, identityFile))
 	if err != nil {
-		return Identity{}, false, explain(path, err)
+		return Identity{}, false, wrapError(path, err)
 	}
 	id, err := decodeIdentity(b)
-	return id, err == nil, explain(path, err)
+	return id, err == nil, wrapError(path, err)
 }
 
 func (o Options) validate() error {
@@ -126,8 +126,8 @@ func (o Options) validate() error {
 	return nil
 }
 
-// settle reads the identity or, in a new directory, writes one.
-func settle(path string, opts Options) (Identity, error) {
+// loadOrCreateIdentity reads the identity or, in a new directory, writes one.
+func loadOrCreateIdentity(path string, opts Options) (Identity, error) {
 	found, err := look(path)
 	if err != nil {
 		return Identity{}, err
@@ -175,7 +175,7 @@ func look(path string) (finding, error) {
 		switch e.Name() {
 		case identityFile:
 			return ours, nil
-		case draftFile, nodeFile, lockFile, "lost+found":
+		case tempIdentityFile, pendingNodeIDFile, lockFile, "lost+found":
 			// Left by a creation that was cut short, or by the file system.
 		default:
 			other = e.Name()
@@ -201,35 +201,35 @@ func create(path string, opts Options) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	draft := filepath.Join(path, draftFile)
-	if err := writeSynced(draft, b); err != nil {
+	temp := filepath.Join(path, tempIdentityFile)
+	if err := writeSynced(temp, b); err != nil {
 		return Identity{}, err
 	}
-	if err := os.Rename(draft, filepath.Join(path, identityFile)); err != nil {
+	if err := os.Rename(temp, filepath.Join(path, identityFile)); err != nil {
 		return Identity{}, err
 	}
 	if opts.Join != nil {
-		_ = os.Remove(filepath.Join(path, nodeFile)) // nobody looks at it any more
+		_ = os.Remove(filepath.Join(path, pendingNodeIDFile)) // nobody looks at it any more
 	}
 	return id, syncDir(path)
 }
 
 // join returns the identity of a new directory that joins a cluster.
-func join(path string, as func(node string) (Identity, error)) (Identity, error) {
-	file := filepath.Join(path, nodeFile)
+func join(path string, joinCluster func(nodeID string) (Identity, error)) (Identity, error) {
+	file := filepath.Join(path, pendingNodeIDFile)
 	b, err := os.ReadFile(file)
-	node := string(b)
-	if err != nil || !uuidForm.MatchString(node) { // none was kept, or not all of it
-		node = newUUID()
-		if err := errors.Join(writeSynced(file, []byte(node)), syncDir(path)); err != nil {
+	nodeID := string(b)
+	if err != nil || !uuidPattern.MatchString(nodeID) { // none was kept, or not all of it
+		nodeID = newUUID()
+		if err := errors.Join(writeSynced(file, []byte(nodeID)), syncDir(path)); err != nil {
 			return Identity{}, err
 		}
 	}
-	id, err := as(node)
+	id, err := joinCluster(nodeID)
 	if errors.Is(err, ErrJoinRejected) { // the next attempt is that of another node: this one may have been removed
 		return id, errors.Join(err, os.Remove(file))
 	}
-	id.NodeID, id.Joined, id.Created = node, true, time.Now().UTC().Truncate(time.Second)
+	id.NodeID, id.Joined, id.Created = nodeID, true, time.Now().UTC().Truncate(time.Second)
 	return id, err
 }
 

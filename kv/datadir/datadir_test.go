@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func TestOpenCreatesOnceAndFindsTheSameIdentityAgain(t *testing.T) {
+func TestIdentityPersistsAcrossOpens(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a", "b", "data")
 	d := mustOpen(t, path, Options{DefaultShards: 3})
 	first := d.Identity()
@@ -38,52 +38,52 @@ func TestOpenCreatesOnceAndFindsTheSameIdentityAgain(t *testing.T) {
 
 // However often a node tries to join, the cluster knows one. It is asked only when the directory takes
 // what is written.
-func TestOneNodeJoinsPerDirectory(t *testing.T) {
+func TestJoinRetriesReuseNodeID(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
-	cluster, fails := newIdentity(3, time.Now()), errors.New("no answer")
-	var asked []string
-	answer := error(fails)
-	join := Options{Join: func(node string) (Identity, error) {
-		asked = append(asked, node)
-		return cluster, answer
+	cluster, errUnreachable := newIdentity(3, time.Now()), errors.New("no answer")
+	var nodeIDs []string
+	joinErr := error(errUnreachable)
+	join := Options{Join: func(nodeID string) (Identity, error) {
+		nodeIDs = append(nodeIDs, nodeID)
+		return cluster, joinErr
 	}}
 	for range 2 {
-		if _, err := Open(path, join); !errors.Is(err, fails) {
-			t.Fatalf("%v, want %v", err, fails)
+		if _, err := Open(path, join); !errors.Is(err, errUnreachable) {
+			t.Fatalf("%v, want %v", err, errUnreachable)
 		}
 	}
-	answer = fmt.Errorf("%w: the node was removed", ErrJoinRejected)
-	if _, err := Open(path, join); !errors.Is(err, ErrJoinRejected) || asked[2] != asked[0] {
-		t.Fatalf("%v after %q", err, asked)
+	joinErr = fmt.Errorf("%w: the node was removed", ErrJoinRejected)
+	if _, err := Open(path, join); !errors.Is(err, ErrJoinRejected) || nodeIDs[2] != nodeIDs[0] {
+		t.Fatalf("%v after %q", err, nodeIDs)
 	}
-	answer, asked = fails, nil
+	joinErr, nodeIDs = errUnreachable, nil
 	for range 2 { // as another node
-		if _, err := Open(path, join); !errors.Is(err, fails) {
-			t.Fatalf("%v, want %v", err, fails)
+		if _, err := Open(path, join); !errors.Is(err, errUnreachable) {
+			t.Fatalf("%v, want %v", err, errUnreachable)
 		}
 	}
-	write(t, filepath.Join(path, nodeFile), asked[0][:9]) // a crash in the middle
-	answer = nil
+	writeFile(t, filepath.Join(path, pendingNodeIDFile), nodeIDs[0][:9]) // a crash in the middle
+	joinErr = nil
 	d := mustOpen(t, path, join)
 	id := d.Identity()
 	mustClose(t, d)
-	if !id.Joined || id.ClusterID != cluster.ClusterID || id.Shards != 3 || id.NodeID != asked[2] || asked[0] != asked[1] || asked[1] == asked[2] {
-		t.Errorf("%+v after %q", id, asked)
+	if !id.Joined || id.ClusterID != cluster.ClusterID || id.Shards != 3 || id.NodeID != nodeIDs[2] || nodeIDs[0] != nodeIDs[1] || nodeIDs[1] == nodeIDs[2] {
+		t.Errorf("%+v after %q", id, nodeIDs)
 	}
 	d = mustOpen(t, path, join)
 	defer mustClose(t, d)
-	if len(asked) != 3 || d.Identity().NodeID != id.NodeID {
-		t.Errorf("asked %d times for %+v", len(asked), d.Identity())
+	if len(nodeIDs) != 3 || d.Identity().NodeID != id.NodeID {
+		t.Errorf("asked %d times for %+v", len(nodeIDs), d.Identity())
 	}
 
 	file := filepath.Join(t.TempDir(), "file")
-	write(t, file, "x")
-	if _, err := Open(filepath.Join(file, "data"), join); err == nil || len(asked) != 3 {
-		t.Errorf("no directory can be made there: %v, asked %d times", err, len(asked))
+	writeFile(t, file, "x")
+	if _, err := Open(filepath.Join(file, "data"), join); err == nil || len(nodeIDs) != 3 {
+		t.Errorf("no directory can be made there: %v, asked %d times", err, len(nodeIDs))
 	}
 }
 
-func TestTwoDirectoriesShareNothing(t *testing.T) {
+func TestIdentitiesAreUnique(t *testing.T) {
 	a, b := mustOpen(t, t.TempDir(), Options{Shards: 1}), mustOpen(t, t.TempDir(), Options{Shards: 1})
 	defer mustClose(t, a)
 	defer mustClose(t, b)
@@ -93,7 +93,7 @@ func TestTwoDirectoriesShareNothing(t *testing.T) {
 	}
 }
 
-func TestTheTokenKeyIsReadableByItsOwnerOnly(t *testing.T) {
+func TestPermissionsProtectTokenKey(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	mustClose(t, mustOpen(t, path, Options{}))
 	for name, want := range map[string]os.FileMode{".": 0o700, identityFile: 0o600} {
@@ -108,7 +108,7 @@ func TestTheTokenKeyIsReadableByItsOwnerOnly(t *testing.T) {
 }
 
 // Each refusal names the directory and what to do, and leaves all as it was.
-func TestOpenRefuses(t *testing.T) {
+func TestOpenErrors(t *testing.T) {
 	valid := func(t *testing.T, path string) { mustClose(t, mustOpen(t, path, Options{Shards: 2})) }
 	edit := func(from, to string) func(*testing.T, string) {
 		return func(t *testing.T, path string) {
@@ -121,18 +121,18 @@ func TestOpenRefuses(t *testing.T) {
 			if !strings.Contains(string(b), from) {
 				t.Fatalf("no %q to edit", from)
 			}
-			write(t, file, strings.Replace(string(b), from, to, 1))
+			writeFile(t, file, strings.Replace(string(b), from, to, 1))
 		}
 	}
 	content := func(name, text string) func(*testing.T, string) {
-		return func(t *testing.T, path string) { write(t, filepath.Join(path, name), text) }
+		return func(t *testing.T, path string) { writeFile(t, filepath.Join(path, name), text) }
 	}
 	cases := []struct {
-		name    string
-		prepare func(t *testing.T, path string)
-		opts    Options
-		is      error
-		says    string
+		name     string
+		prepare  func(t *testing.T, path string)
+		opts     Options
+		wantErr  error
+		wantText string
 	}{
 		{"another format", edit(`"format": 1`, `"format": 2`), Options{}, ErrFormat, "format 2"},
 		{"another format with other keys", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
@@ -157,18 +157,18 @@ func TestOpenRefuses(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			path := t.TempDir()
 			c.prepare(t, path)
-			before := snapshot(t, path)
+			before := readFiles(t, path)
 			_, err := Open(path, c.opts)
 			if err == nil {
 				t.Fatal("opened")
 			}
-			if c.is != nil && !errors.Is(err, c.is) {
-				t.Errorf("%v is not %v", err, c.is)
+			if c.wantErr != nil && !errors.Is(err, c.wantErr) {
+				t.Errorf("%v is not %v", err, c.wantErr)
 			}
-			if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), path) {
-				t.Errorf("%q does not say %q and %q", err, c.says, path)
+			if !strings.Contains(err.Error(), c.wantText) || !strings.Contains(err.Error(), path) {
+				t.Errorf("%q does not say %q and %q", err, c.wantText, path)
 			}
-			after := snapshot(t, path)
+			after := readFiles(t, path)
 			delete(after, lockFile) // a lock taken and given back may stay
 			delete(before, lockFile)
 			if !reflect.DeepEqual(before, after) {
@@ -178,7 +178,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-func TestNoErrorQuotesTheSecret(t *testing.T) {
+func TestErrorsDoNotLeakTokenKey(t *testing.T) {
 	path := t.TempDir()
 	d := mustOpen(t, path, Options{})
 	file := filepath.Join(path, identityFile)
@@ -192,7 +192,7 @@ func TestNoErrorQuotesTheSecret(t *testing.T) {
 	for i := range b {
 		broken := bytes.Clone(b)
 		broken[i] ^= 0x05
-		write(t, file, string(broken))
+		writeFile(t, file, string(broken))
 		d, err := Open(path, Options{})
 		if err == nil {
 			d.Close()
@@ -204,23 +204,23 @@ func TestNoErrorQuotesTheSecret(t *testing.T) {
 	}
 }
 
-func TestAFileInTheWayIsNamed(t *testing.T) {
+func TestOpenRejectsRegularFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	write(t, path, "x")
+	writeFile(t, path, "x")
 	if _, err := Open(path, Options{}); err == nil || !strings.Contains(err.Error(), "it is a file") {
 		t.Errorf("error %v", err)
 	}
 }
 
-func TestACreationCutShortIsTakenUpAgain(t *testing.T) {
+func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
-	write(t, filepath.Join(path, lockFile), "")
-	write(t, filepath.Join(path, draftFile), `{"format": 1, "clus`)
+	writeFile(t, filepath.Join(path, lockFile), "")
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 1, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{ReadOnly: true}))
 }
 
-func TestASecondOpenIsRefusedAndNamesTheProcess(t *testing.T) {
+func TestLockErrorNamesProcess(t *testing.T) {
 	path := t.TempDir()
 	d := mustOpen(t, path, Options{})
 	for _, opts := range []Options{{}, {ReadOnly: true}} {
@@ -242,7 +242,7 @@ func TestASecondOpenIsRefusedAndNamesTheProcess(t *testing.T) {
 
 // The lock goes with the process, and the name that it leaves behind is not
 // given as the holder's.
-func TestAKilledProcessLeavesNoLock(t *testing.T) {
+func TestKilledProcessReleasesLock(t *testing.T) {
 	path := os.Getenv("DATADIR_TEST_HOLD")
 	if path != "" {
 		mustOpen(t, path, Options{})
@@ -250,7 +250,7 @@ func TestAKilledProcessLeavesNoLock(t *testing.T) {
 		select {}
 	}
 	path = t.TempDir()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestAKilledProcessLeavesNoLock$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKilledProcessReleasesLock$")
 	cmd.Env = append(os.Environ(), "DATADIR_TEST_HOLD="+path)
 	out, err := cmd.StdoutPipe()
 	if err != nil {

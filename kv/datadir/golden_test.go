@@ -13,7 +13,7 @@ var identityTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // The bytes of format 1. If this test fails, directories made before can no
 // longer be opened: raise Format instead of changing the golden file.
-func TestFormatOneIsFrozen(t *testing.T) {
+func TestGoldenIdentity(t *testing.T) {
 	id := Identity{
 		ClusterID: "00112233-4455-4677-8899-aabbccddeeff",
 		NodeID:    "ffeeddcc-bbaa-4988-b766-554433221100",
@@ -50,15 +50,15 @@ func mustClose(t *testing.T, d *Dir) {
 	}
 }
 
-func write(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// snapshot is the content of each file below path.
-func snapshot(t *testing.T, path string) map[string]string {
+// readFiles is the content of each file below path.
+func readFiles(t *testing.T, path string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(path)
 	if err != nil {

@@ -37,8 +37,8 @@ type Identity struct {
 	Joined bool
 }
 
-// record is the identity as it lies in the file.
-type record struct {
+// identityJSON is the identity as it lies in the file.
+type identityJSON struct {
 	Format    int       `json:"format"`
 	ClusterID string    `json:"cluster_id"`
 	NodeID    string    `json:"node_id"`
@@ -73,7 +73,7 @@ func newUUID() string {
 }
 
 func (id Identity) encode() ([]byte, error) {
-	b, err := json.MarshalIndent(record{
+	b, err := json.MarshalIndent(identityJSON{
 		Format:    Format,
 		ClusterID: id.ClusterID,
 		NodeID:    id.NodeID,
@@ -95,7 +95,7 @@ func decodeIdentity(b []byte) (Identity, error) {
 		Format *int `json:"format"`
 	}
 	if err := json.Unmarshal(b, &version); err != nil {
-		return Identity{}, kv.Corruptionf("not a JSON document: %w", plain(err))
+		return Identity{}, kv.Corruptionf("not a JSON document: %w", redactJSONError(err))
 	}
 	if version.Format == nil {
 		return Identity{}, kv.Corruptionf("it has no format")
@@ -104,11 +104,11 @@ func decodeIdentity(b []byte) (Identity, error) {
 		return Identity{}, fmt.Errorf("%w: it has format %d, this program reads format %d",
 			ErrFormat, *version.Format, Format)
 	}
-	var r record
+	var r identityJSON
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&r); err != nil {
-		return Identity{}, kv.Corruptionf("%w", plain(err))
+		return Identity{}, kv.Corruptionf("%w", redactJSONError(err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Identity{}, kv.Corruptionf("there is more after the document")
@@ -116,8 +116,8 @@ func decodeIdentity(b []byte) (Identity, error) {
 	return r.identity()
 }
 
-// plain keeps of a JSON error what names a place, not what quotes the file.
-func plain(err error) error {
+// redactJSONError keeps of a JSON error what names a place, not what quotes the file.
+func redactJSONError(err error) error {
 	var syntax *json.SyntaxError
 	var kind *json.UnmarshalTypeError
 	switch {
@@ -125,22 +125,22 @@ func plain(err error) error {
 		return fmt.Errorf("syntax error at byte %d", syntax.Offset)
 	case errors.As(err, &kind):
 		return fmt.Errorf("%s has the wrong type", kind.Field)
-	case unknownField.MatchString(err.Error()):
+	case unknownFieldPattern.MatchString(err.Error()):
 		return err
 	}
 	return errors.New("a value cannot be read")
 }
 
-var unknownField = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
+var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
 
-var uuidForm = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
+var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 
-func (r record) identity() (Identity, error) {
+func (r identityJSON) identity() (Identity, error) {
 	timeline, err := strconv.ParseUint(r.Timeline, 16, 64)
 	switch {
-	case !uuidForm.MatchString(r.ClusterID):
+	case !uuidPattern.MatchString(r.ClusterID):
 		return Identity{}, kv.Corruptionf("cluster_id is no UUID")
-	case !uuidForm.MatchString(r.NodeID):
+	case !uuidPattern.MatchString(r.NodeID):
 		return Identity{}, kv.Corruptionf("node_id is no UUID")
 	case err != nil || len(r.Timeline) != 16:
 		return Identity{}, kv.Corruptionf("timeline is not 16 hexadecimal digits")

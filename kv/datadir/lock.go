@@ -32,7 +32,7 @@ func Acquire(path string, shared bool) (*Lock, error) {
 	if err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB); err != nil {
 		defer f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%w%s", kv.ErrLocked, holder(f))
+			return nil, fmt.Errorf("%w%s", kv.ErrLocked, describeHolder(f))
 		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
@@ -40,12 +40,12 @@ func Acquire(path string, shared bool) (*Lock, error) {
 	if !shared {
 		// The name is a help for people; a full disk must not keep a server from
 		// starting.
-		_ = l.sign(strconv.Itoa(os.Getpid()) + "\n")
+		_ = l.setContent(strconv.Itoa(os.Getpid()) + "\n")
 	}
 	return l, nil
 }
 
-func (l *Lock) sign(text string) error {
+func (l *Lock) setContent(text string) error {
 	if err := l.file.Truncate(0); err != nil {
 		return err
 	}
@@ -56,13 +56,13 @@ func (l *Lock) sign(text string) error {
 // Release gives the lock back. The file stays: a new one under the same name
 // could be locked by two.
 func (l *Lock) Release() error {
-	_ = l.sign("") // fails for a shared lock, which has not signed
+	_ = l.setContent("") // fails for a shared lock, which has not signed
 	return l.file.Close()
 }
 
-// holder is " (process 123)" where the file names a living process, else empty:
+// describeHolder is " (process 123)" where the file names a living process, else empty:
 // a name left behind by a killed one would mislead.
-func holder(f *os.File) string {
+func describeHolder(f *os.File) string {
 	b, err := io.ReadAll(io.LimitReader(f, 32))
 	if err != nil {
 		return ""

@@ -9,7 +9,7 @@ import (
 
 func testBatch(t *testing.T, open New) {
 	a := []byte("a")
-	cases(t, open, map[string]func(*testing.T, kv.Store){
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"LaterWritesWin": laterWritesWin,
 		"InvisibleBeforeCommit": func(t *testing.T, s kv.Store) {
 			b := s.NewBatch()

@@ -12,15 +12,15 @@ import (
 )
 
 func testConcurrent(t *testing.T, open New) {
-	cases(t, open, map[string]func(*testing.T, kv.Store){
-		"ReadersSeeWholeBatchesInOrder": wholeBatches,
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
+		"ReadersSeeWholeBatchesInOrder": atomicBatches,
 		"ManyWriters":                   manyWriters,
 	})
 }
 
-// wholeBatches: a writer sets 8 keys to one number per batch; readers of an
+// atomicBatches: a writer sets 8 keys to one number per batch; readers of an
 // iterator or snapshot see one number, and it never falls.
-func wholeBatches(t *testing.T, s kv.Store) {
+func atomicBatches(t *testing.T, s kv.Store) {
 	const keys, rounds = 8, 400
 	key := func(i int) []byte { return fmt.Appendf(nil, "key %d", i) }
 	put := func(n uint64) {
@@ -39,7 +39,7 @@ func wholeBatches(t *testing.T, s kv.Store) {
 		for last := uint64(0); !done.Load(); {
 			r, release, err := reader()
 			if err == nil {
-				last, err = oneNumber(r, keys, last)
+				last, err = readBatchNumber(r, keys, last)
 				err = errors.Join(err, release())
 			}
 			if err != nil {
@@ -67,8 +67,8 @@ func wholeBatches(t *testing.T, s kv.Store) {
 	wg.Wait()
 }
 
-// oneNumber reads all keys of r through one iterator and returns their number.
-func oneNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
+// readBatchNumber reads all keys of r through one iterator and returns their number.
+func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 	it, err := r.NewIter(kv.Span{})
 	if err != nil {
 		return 0, err

@@ -10,7 +10,7 @@ import (
 )
 
 func testIsolation(t *testing.T, open New) {
-	cases(t, open, map[string]func(*testing.T, kv.Store){
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"SnapshotReadsOneState": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "v1", "b", "v1")
 			snap, err := s.NewSnapshot()
@@ -36,7 +36,7 @@ func testIsolation(t *testing.T, open New) {
 			}
 			must(t, it.Close())
 		},
-		"IteratorReadsTheStateOfItsBirth": func(t *testing.T, s kv.Store) {
+		"IteratorIgnoresLaterWrites": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "1", "b", "1", "c", "1")
 			it, err := s.NewIter(kv.Span{})
 			must(t, err)
@@ -63,8 +63,8 @@ func testIsolation(t *testing.T, open New) {
 }
 
 func testClose(t *testing.T, open New) {
-	cases(t, open, map[string]func(*testing.T, kv.Store){
-		"ClosedStoreAnswersErrClosed": closedStore,
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
+		"ClosedStoreReturnsErrClosed": closedStore,
 		"ClosedIteratorAndSnapshot": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "1")
 			it, err := s.NewIter(kv.Span{})
@@ -85,7 +85,7 @@ func testClose(t *testing.T, open New) {
 			wantErr(t, "snapshot iterator", err, kv.ErrClosed)
 			wantErr(t, "second close", snap.Close(), kv.ErrClosed)
 		},
-		"CloseEndsIterators": closeEndsIterators,
+		"CloseInvalidatesIterators": closeEndsIterators,
 	})
 }
 

@@ -9,10 +9,10 @@ import (
 )
 
 func testIter(t *testing.T, open New) {
-	cases(t, open, map[string]func(*testing.T, kv.Store){
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"Script":                iterScript,
 		"Spans":                 iterSpans,
-		"StandsNowhereAtFirst":  iterUnpositioned,
+		"InitiallyUnpositioned": iterUnpositioned,
 		"BoundsAreReusable":     iterOwnsBounds,
 		"ManyKeysAcrossFlushes": iterManyKeys,
 	})
@@ -104,11 +104,11 @@ func iterSpans(t *testing.T, s kv.Store) {
 		{kv.PrefixSpan(key("")), "\x00=0 a=1 b=2 \xff=3 \xff\xff=4"},
 	} {
 		wantPairs(t, s, c.span, c.want)
-		back := strings.Fields(pairs(t, s, c.span, true))
-		for i, j := 0, len(back)-1; i < j; i, j = i+1, j-1 {
-			back[i], back[j] = back[j], back[i]
+		reverse := strings.Fields(pairs(t, s, c.span, true))
+		for i, j := 0, len(reverse)-1; i < j; i, j = i+1, j-1 {
+			reverse[i], reverse[j] = reverse[j], reverse[i]
 		}
-		if got := strings.Join(back, " "); got != c.want {
+		if got := strings.Join(reverse, " "); got != c.want {
 			t.Errorf("span %q backward = %q, want %q", c.span, got, c.want)
 		}
 		it, err := s.NewIter(c.span)

@@ -40,8 +40,8 @@ func Run(t *testing.T, open New) {
 	}
 }
 
-// cases runs each test on a store of its own, with Merger.
-func cases(t *testing.T, open New, tests map[string]func(*testing.T, kv.Store)) {
+// runCases runs each test on a store of its own, with Merger.
+func runCases(t *testing.T, open New, tests map[string]func(*testing.T, kv.Store)) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, Merger())
@@ -96,10 +96,10 @@ const absent = "<absent>"
 func get(t *testing.T, r kv.Reader, key string) string {
 	t.Helper()
 	v, err := r.Get(nil, []byte(key))
-	return answer(t, key, v, err)
+	return valueOrAbsent(t, key, v, err)
 }
 
-func answer(t *testing.T, key string, v []byte, err error) string {
+func valueOrAbsent(t *testing.T, key string, v []byte, err error) string {
 	t.Helper()
 	if errors.Is(err, kv.ErrNotFound) {
 		return absent
@@ -118,13 +118,13 @@ func wantGet(t *testing.T, r kv.Reader, key, want string) {
 }
 
 // pairs renders keys and values of a span as "k=v k=v", walking forward or back.
-func pairs(t *testing.T, r kv.Reader, span kv.Span, back bool) string {
+func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 	t.Helper()
 	it, err := r.NewIter(span)
 	must(t, err)
 	var out bytes.Buffer
 	first, step := it.First, it.Next
-	if back {
+	if reverse {
 		first, step = it.Last, it.Prev
 	}
 	for ok := first(); ok; ok = step() {

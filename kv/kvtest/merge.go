@@ -26,7 +26,7 @@ func testMerge(t *testing.T, open New) {
 		"Flushed":   func(t *testing.T, s kv.Store) { must(t, s.Flush()) },
 		"Compacted": func(t *testing.T, s kv.Store) { must(t, s.Flush()); must(t, s.Compact(kv.Span{})) },
 	} {
-		cases(t, open, map[string]func(*testing.T, kv.Store){
+		runCases(t, open, map[string]func(*testing.T, kv.Store){
 			name: func(t *testing.T, s kv.Store) {
 				set(t, s, "base", "vB", "deleted", "vB", "replaced", "vB")
 				pause(t, s)
@@ -58,10 +58,10 @@ func testMerge(t *testing.T, open New) {
 			},
 		})
 	}
-	cases(t, open, map[string]func(*testing.T, kv.Store){
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"LongChains":      mergeLongChains,
 		"OldSnapshots":    mergeUnderSnapshots,
-		"DamagedOperands": mergeDamage,
+		"CorruptOperands": mergeCorruptOperand,
 	})
 	t.Run("WithoutAMerger", func(t *testing.T) {
 		s := open(t, nil)
@@ -132,10 +132,10 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 	}
 }
 
-// mergeDamage: an operand that cannot be folded is found by the reader of its
+// mergeCorruptOperand: an operand that cannot be folded is found by the reader of its
 // key and by nobody else; setting or deleting the key heals it.
-func mergeDamage(t *testing.T, s kv.Store) {
-	for _, key := range []string{"based", "bare", "healed", "gone"} {
+func mergeCorruptOperand(t *testing.T, s kv.Store) {
+	for _, key := range []string{"based", "bare", "overwritten", "deleted"} {
 		if key != "bare" {
 			set(t, s, key, "vB")
 		}
@@ -145,7 +145,7 @@ func mergeDamage(t *testing.T, s kv.Store) {
 		}
 	}
 	set(t, s, "other", "v")
-	damaged := func(key string) {
+	wantCorrupt := func(key string) {
 		t.Helper()
 		dst, err := s.Get([]byte("dst"), []byte(key))
 		wantErr(t, "get "+key, err, kv.ErrCorruption)
@@ -153,12 +153,12 @@ func mergeDamage(t *testing.T, s kv.Store) {
 			t.Errorf("dst became %q", dst)
 		}
 	}
-	damaged("based")
-	damaged("bare")
+	wantCorrupt("based")
+	wantCorrupt("bare")
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
-	damaged("based")
-	damaged("bare")
+	wantCorrupt("based")
+	wantCorrupt("bare")
 	wantGet(t, s, "other", "v")
 
 	it, err := s.NewIter(kv.PrefixSpan([]byte("based")))
@@ -173,17 +173,17 @@ func mergeDamage(t *testing.T, s kv.Store) {
 		wantErr(t, "close", err, kv.ErrCorruption)
 	}
 
-	set(t, s, "healed", "vH")
+	set(t, s, "overwritten", "vH")
 	write(t, s, func(b kv.Batch) {
-		must(t, b.Merge([]byte("healed"), []byte("o3")))
-		must(t, b.Delete([]byte("gone")))
-		must(t, b.Merge([]byte("gone"), []byte("o3")))
+		must(t, b.Merge([]byte("overwritten"), []byte("o3")))
+		must(t, b.Delete([]byte("deleted")))
+		must(t, b.Merge([]byte("deleted"), []byte("o3")))
 	})
 	for range 2 {
-		wantGet(t, s, "healed", "vH3")
-		wantGet(t, s, "gone", "v3")
+		wantGet(t, s, "overwritten", "vH3")
+		wantGet(t, s, "deleted", "v3")
 		must(t, s.Flush())
 		must(t, s.Compact(kv.Span{}))
 	}
-	damaged("based")
+	wantCorrupt("based")
 }

@@ -80,7 +80,7 @@ func (r *randomRun) span() kv.Span {
 	return s
 }
 
-func in(s kv.Span, key string) bool {
+func inSpan(s kv.Span, key string) bool {
 	return key >= string(s.Lower) && (s.Upper == nil || key < string(s.Upper))
 }
 
@@ -108,7 +108,7 @@ func (r *randomRun) step() {
 		must(r.T, r.s.Flush())
 		key := r.key()
 		v, err := r.s.GetDurable(nil, []byte(key))
-		r.same("get durable", key, answer(r.T, key, v, err), r.model)
+		r.wantValue("get durable", key, valueOrAbsent(r.T, key, v, err), r.model)
 	default:
 		span := r.span()
 		must(r.T, r.s.Compact(span))
@@ -157,16 +157,16 @@ func (r *randomRun) write(b kv.Batch, model map[string]string) {
 	default:
 		span := r.span()
 		must(r.T, b.DeleteRange(span))
-		maps.DeleteFunc(model, func(k, _ string) bool { return in(span, k) })
+		maps.DeleteFunc(model, func(k, _ string) bool { return inSpan(span, k) })
 	}
 }
 
 func (r *randomRun) check(what, key string, s kv.Reader, model map[string]string) {
 	v, err := s.Get(nil, []byte(key))
-	r.same(what, key, answer(r.T, key, v, err), model)
+	r.wantValue(what, key, valueOrAbsent(r.T, key, v, err), model)
 }
 
-func (r *randomRun) same(what, key, got string, model map[string]string) {
+func (r *randomRun) wantValue(what, key, got string, model map[string]string) {
 	want, ok := model[key]
 	if !ok {
 		want = absent
@@ -191,7 +191,7 @@ func (r *randomRun) compare(s kv.Reader, model map[string]string) {
 func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	span := r.span()
 	keys := slices.Sorted(maps.Keys(model))
-	keys = slices.DeleteFunc(keys, func(k string) bool { return !in(span, k) })
+	keys = slices.DeleteFunc(keys, func(k string) bool { return !inSpan(span, k) })
 	it, err := s.NewIter(span)
 	must(r.T, err)
 	at := -1 // index of the key it stands on; anything outside keys is nowhere

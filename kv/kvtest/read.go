@@ -11,7 +11,7 @@ import (
 )
 
 func testRead(t *testing.T, open New) {
-	cases(t, open, map[string]func(*testing.T, kv.Store){
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"AbsentKeyIsErrNotFoundAndKeepsDst": func(t *testing.T, s kv.Store) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			wantErr(t, "get", err, kv.ErrNotFound)
@@ -33,7 +33,7 @@ func testRead(t *testing.T, open New) {
 			wantGet(t, s, "a", "")
 			wantPairs(t, s, kv.Span{}, "a= b=")
 		},
-		"EmptyKeyIsAbsentAndRefused": func(t *testing.T, s kv.Store) {
+		"EmptyKeyIsAbsentAndRejected": func(t *testing.T, s kv.Store) {
 			b := s.NewBatch()
 			wantErr(t, "set", b.Set(nil, []byte("1")), kv.ErrEmptyKey)
 			wantErr(t, "merge", b.Merge([]byte{}, []byte("o1")), kv.ErrEmptyKey)
@@ -62,7 +62,7 @@ func testRead(t *testing.T, open New) {
 			v[0] = 'X'
 			wantGet(t, s, "a", "1")
 		},
-		"FiguresAfterWrites": testFigures,
+		"StatsAfterWrites": testStats,
 	})
 }
 
@@ -94,7 +94,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 	}
 }
 
-func testFigures(t *testing.T, s kv.Store) {
+func testStats(t *testing.T, s kv.Store) {
 	for i := range 100 {
 		set(t, s, fmt.Sprintf("key %03d", i), strings.Repeat("x", 1000))
 	}
@@ -127,10 +127,10 @@ func testDurable(t *testing.T, open New) {
 	durable := func(t *testing.T, s kv.Store, key string) string {
 		t.Helper()
 		v, err := s.GetDurable(nil, []byte(key))
-		return answer(t, key, v, err)
+		return valueOrAbsent(t, key, v, err)
 	}
-	cases(t, open, map[string]func(*testing.T, kv.Store){
-		"FlushMakesItShow": func(t *testing.T, s kv.Store) {
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
+		"VisibleAfterFlush": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "1")
 			must(t, s.Flush())
 			set(t, s, "a", "2", "ab", "x")
@@ -150,7 +150,7 @@ func testDurable(t *testing.T, open New) {
 				t.Errorf("durable aa = %q", got)
 			}
 		},
-		"MergesAndDeletesShowToo": func(t *testing.T, s kv.Store) {
+		"IncludesMergesAndDeletes": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "v1", "b", "v1")
 			must(t, s.Flush())
 			write(t, s, func(b kv.Batch) {
@@ -162,7 +162,7 @@ func testDurable(t *testing.T, open New) {
 				t.Errorf("durable a = %q, b = %q", a, b)
 			}
 		},
-		"FlushOfNothing": func(t *testing.T, s kv.Store) {
+		"EmptyFlush": func(t *testing.T, s kv.Store) {
 			must(t, s.Flush())
 			must(t, s.Flush())
 		},

@@ -13,16 +13,16 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// before is what the store holds in the cases of testReplace.
-const before = "a=v c=v d=v f=v l=v m=v z=v"
+// initialContent is what the store holds in the cases of testReplace.
+const initialContent = "a=v c=v d=v f=v l=v m=v z=v"
 
 func testReplace(t *testing.T, open New) {
-	t.Run("Parts", func(t *testing.T) { testParts(t, open) })
-	cases(t, open, map[string]func(*testing.T, kv.Store){
-		"FoldsAndHidesWhatWasThere":   replaceMerges,
-		"ShowsNothingBeforeCommit":    replaceUnseen,
-		"LeavesOpenIteratorsWhole":    replaceUnderIterators,
-		"TakesNothingMoreAfterCommit": replaceTwice,
+	t.Run("Spans", func(t *testing.T) { testReplaceSpans(t, open) })
+	runCases(t, open, map[string]func(*testing.T, kv.Store){
+		"DiscardsOldOperands":        replaceMerges,
+		"InvisibleBeforeCommit":      replaceInvisibleBeforeCommit,
+		"OpenIteratorsAreUnaffected": replaceUnderIterators,
+		"RejectsUseAfterCommit":      replaceTwice,
 		"FailsOnAClosedStore": func(t *testing.T, s kv.Store) {
 			r, err := s.Replace(kv.SpanSet{Data: span("c", "f")})
 			must(t, err)
@@ -32,7 +32,7 @@ func testReplace(t *testing.T, open New) {
 			_, err = s.Replace(kv.SpanSet{})
 			wantErr(t, "replace", err, kv.ErrClosed)
 		},
-		"RunsBesideWriters": replaceBesideWriters,
+		"ConcurrentWriters": replaceWithConcurrentWriters,
 	})
 	seed := uint64(time.Now().UnixNano())
 	t.Run(fmt.Sprintf("Random/seed=%d", seed), func(t *testing.T) { replaceRandom(t, open, seed) })
@@ -63,8 +63,8 @@ func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ..
 
 func row(key string) kv.Row { return kv.Row{Key: []byte(key), Value: []byte("w")} }
 
-// testParts replaces parts of every shape. A case without want is refused.
-func testParts(t *testing.T, open New) {
+// testReplaceSpans replaces parts of every shape. A case without want is refused.
+func testReplaceSpans(t *testing.T, open New) {
 	data, local := span("c", "f"), span("l", "n")
 	both := kv.SpanSet{Data: data, Local: []kv.Span{local}}
 	tests := map[string]func(*testing.T, kv.Store){}
@@ -79,7 +79,7 @@ func testParts(t *testing.T, open New) {
 		"NoContent":       {both, nil, "", "a=v f=v z=v", nil},
 		"NoLocal":         {kv.SpanSet{Data: data}, nil, "e", "a=v e=w f=v l=v m=v z=v", nil},
 		"EmptyData":       {kv.SpanSet{Data: span("c", "c"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"TurnedData":      {kv.SpanSet{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
+		"InvertedData":    {kv.SpanSet{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
 		"EmptyLocal":      {kv.SpanSet{Data: data, Local: []kv.Span{span("l", "l")}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
 		"NoKeyInLocal":    {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("\x00")}}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
 		"NoKeyInData":     {kv.SpanSet{Data: kv.Span{Upper: []byte("\x00")}, Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
@@ -89,10 +89,10 @@ func testParts(t *testing.T, open New) {
 		"LocalFromStart":  {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("b")}}}, nil, "", "f=v l=v m=v z=v", nil},
 		"LocalToTheEnd":   {kv.SpanSet{Data: data, Local: []kv.Span{span("m", "")}}, nil, "", "a=v f=v l=v", nil},
 		"LocalBeforeData": {kv.SpanSet{Data: local, Local: []kv.Span{data}}, nil, "mc", "a=v c=w f=v m=w z=v", nil},
-		"OutsideOfParts":  {both, nil, "cg", "", kv.ErrReplacementKey},
+		"OutsideSpans":    {both, nil, "cg", "", kv.ErrReplacementKey},
 		"NotAscending":    {both, nil, "dc", "", kv.ErrReplacementKey},
 		"TheSameKeyTwice": {both, nil, "cc", "", kv.ErrReplacementKey},
-		"ASpanLeft":       {both, nil, "mc", "", kv.ErrReplacementKey},
+		"SpansOutOfOrder": {both, nil, "mc", "", kv.ErrReplacementKey},
 		"RowInData":       {both, []kv.Row{row("d")}, "c", "", kv.ErrReplacementKey},
 		"RowInLocal":      {both, []kv.Row{row("l")}, "c", "", kv.ErrReplacementKey},
 		"RowTwice":        {both, []kv.Row{row("a"), row("a")}, "c", "", kv.ErrReplacementKey},
@@ -100,7 +100,7 @@ func testParts(t *testing.T, open New) {
 		"RowWithLongKey":  {both, []kv.Row{row(strings.Repeat("x", kv.MaxKeySize+1))}, "c", "", kv.ErrTooLarge},
 	} {
 		tests[name] = func(t *testing.T, s kv.Store) {
-			set(t, s, strings.Fields(strings.ReplaceAll(before, "=", " "))...)
+			set(t, s, strings.Fields(strings.ReplaceAll(initialContent, "=", " "))...)
 			var pairs []string
 			for _, key := range c.set {
 				pairs = append(pairs, string(key), "w")
@@ -110,7 +110,7 @@ func testParts(t *testing.T, open New) {
 				t.Errorf("error %v, want %v", err, c.err)
 			}
 			if c.err != nil {
-				want = before
+				want = initialContent
 			}
 			for range 2 {
 				wantPairs(t, s, kv.Span{}, want)
@@ -125,7 +125,7 @@ func testParts(t *testing.T, open New) {
 	tests["LongKey"] = func(t *testing.T, s kv.Store) {
 		wantErr(t, "set", replace(t, s, kv.SpanSet{}, nil, strings.Repeat("x", kv.MaxKeySize+1), "w"), kv.ErrTooLarge)
 	}
-	cases(t, open, tests)
+	runCases(t, open, tests)
 }
 
 func replaceMerges(t *testing.T, s kv.Store) {
@@ -157,7 +157,7 @@ func replaceMerges(t *testing.T, s kv.Store) {
 	}
 }
 
-func replaceUnseen(t *testing.T, s kv.Store) {
+func replaceInvisibleBeforeCommit(t *testing.T, s kv.Store) {
 	set(t, s, "c", "v", "l", "v")
 	for range 2 { // the second begins where the first was given up
 		r, err := s.Replace(kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}})
@@ -180,12 +180,12 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 	must(t, err)
 	snap, err := s.NewSnapshot()
 	must(t, err)
-	ofSnap, err := snap.NewIter(kv.Span{})
+	snapIter, err := snap.NewIter(kv.Span{})
 	must(t, err)
 	must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "e", "2"))
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
-	for what, it := range map[string]kv.Iterator{"iterator": it, "iterator of a snapshot": ofSnap} {
+	for what, it := range map[string]kv.Iterator{"iterator": it, "iterator of a snapshot": snapIter} {
 		var got string
 		for ok := it.First(); ok; ok = it.Next() {
 			got += string(it.Key())
@@ -213,8 +213,8 @@ func replaceTwice(t *testing.T, s kv.Store) {
 	wantPairs(t, s, kv.Span{}, "c=w")
 }
 
-// replaceBesideWriters replaces one part again and again while others are written.
-func replaceBesideWriters(t *testing.T, s kv.Store) {
+// replaceWithConcurrentWriters replaces one part again and again while others are written.
+func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 	const writes, replacements = 1500, 12
 	done := make(chan error, 1)
 	go func() {
@@ -287,9 +287,9 @@ func (r *randomRun) replace() {
 	var pairs []string
 	var rows []kv.Row
 	for _, s := range parts.Spans() {
-		maps.DeleteFunc(model, func(k, _ string) bool { return in(s, k) })
+		maps.DeleteFunc(model, func(k, _ string) bool { return inSpan(s, k) })
 		for _, k := range slices.Sorted(maps.Keys(content)) {
-			if in(s, k) {
+			if inSpan(s, k) {
 				pairs = append(pairs, k, content[k])
 				model[k] = content[k]
 				delete(content, k)

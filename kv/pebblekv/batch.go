@@ -43,14 +43,14 @@ func (b *batch) Set(key, value []byte) error {
 	if err := b.check(key, value); err != nil {
 		return err
 	}
-	return b.b.Set(key, literal(value), nil)
+	return b.b.Set(key, escape(value), nil)
 }
 
 func (b *batch) Merge(key, operand []byte) error {
 	if err := b.check(key, operand); err != nil {
 		return err
 	}
-	if !b.s.folder.IsOperand(operand) || isChain(operand) {
+	if !b.s.merger.IsOperand(operand) || isChain(operand) {
 		return fmt.Errorf("%w: merge %x", kv.ErrNotOperand, key)
 	}
 	return b.b.Merge(key, operand, nil)
@@ -105,7 +105,7 @@ func (b *batch) Commit(sync kv.Durability) error {
 		opts = pebble.Sync
 	}
 	if err := b.b.Commit(opts); err != nil {
-		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, corrupt(err))
+		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, markCorruption(err))
 	}
 	return nil
 }

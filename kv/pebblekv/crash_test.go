@@ -59,20 +59,20 @@ func (s script) apply(t testing.TB, n uint64, b kv.Batch, model map[string]strin
 func (s script) model(t testing.TB, n uint64) map[string]string {
 	m := map[string]string{}
 	for i := uint64(1); i <= n; i++ {
-		s.apply(t, i, discard{}, m)
+		s.apply(t, i, discardBatch{}, m)
 	}
 	return m
 }
 
-// discard is a batch that forgets.
-type discard struct{ kv.Batch }
+// discardBatch is a batch that forgets.
+type discardBatch struct{ kv.Batch }
 
-func (discard) Set(_, _ []byte) error     { return nil }
-func (discard) Merge(_, _ []byte) error   { return nil }
-func (discard) Delete([]byte) error       { return nil }
-func (discard) DeleteRange(kv.Span) error { return nil }
+func (discardBatch) Set(_, _ []byte) error     { return nil }
+func (discardBatch) Merge(_, _ []byte) error   { return nil }
+func (discardBatch) Delete([]byte) error       { return nil }
+func (discardBatch) DeleteRange(kv.Span) error { return nil }
 
-func lastOf(t testing.TB, get func(dst, key []byte) ([]byte, error)) uint64 {
+func lastBatch(t testing.TB, get func(dst, key []byte) ([]byte, error)) uint64 {
 	t.Helper()
 	v, err := get(nil, []byte(lastKey))
 	if errors.Is(err, kv.ErrNotFound) {
@@ -84,8 +84,8 @@ func lastOf(t testing.TB, get func(dst, key []byte) ([]byte, error)) uint64 {
 	return binary.BigEndian.Uint64(v)
 }
 
-// content reads the whole store but for "last".
-func content(t testing.TB, s kv.Store) map[string]string {
+// readContent reads the whole store but for "last".
+func readContent(t testing.TB, s kv.Store) map[string]string {
 	t.Helper()
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
 	if err != nil {
@@ -143,7 +143,7 @@ func (r *crashRun) write() {
 			r.Fatal(err)
 		}
 		r.synced = r.n
-		if got := lastOf(r.T, r.s.GetDurable); got != r.n {
+		if got := lastBatch(r.T, r.s.GetDurable); got != r.n {
 			r.Errorf("seed %d: after a flush GetDurable shows batch %d of %d", r.seed, got, r.n)
 		}
 	case 1:
@@ -155,14 +155,14 @@ func (r *crashRun) write() {
 
 // check compares the store just opened with the script.
 func (r *crashRun) check(durable uint64) {
-	got := lastOf(r.T, r.s.Get)
+	got := lastBatch(r.T, r.s.Get)
 	if got < r.synced || got < durable || got > r.n {
 		r.Fatalf("seed %d: reopened at batch %d; synced %d, durable %d, committed %d", r.seed, got, r.synced, durable, r.n)
 	}
-	if d := lastOf(r.T, r.s.GetDurable); d > got {
+	if d := lastBatch(r.T, r.s.GetDurable); d > got {
 		r.Errorf("seed %d: durable %d is ahead of %d", r.seed, d, got)
 	}
-	if want, have := r.model(r.T, got), content(r.T, r.s); !maps.Equal(want, have) {
+	if want, have := r.model(r.T, got), readContent(r.T, r.s); !maps.Equal(want, have) {
 		for _, k := range slices.Sorted(maps.Keys(want)) {
 			if want[k] != have[k] {
 				r.Errorf("%q = %q, want %q", k, have[k], want[k])
@@ -184,11 +184,11 @@ func TestCrashKeepsSyncedBatchesAndAPrefix(t *testing.T) {
 	start := uint64(time.Now().UnixNano())
 	for i := range uint64(rounds) {
 		seed := start + i
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { crashes(t, seed) })
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { runCrashes(t, seed) })
 	}
 }
 
-func crashes(t *testing.T, seed uint64) {
+func runCrashes(t *testing.T, seed uint64) {
 	r := &crashRun{T: t, script: script{seed}, rng: rand.New(rand.NewPCG(seed, 0)), fs: NewCrashFS()}
 	r.opts = Options{Profile: Profile(seed % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable}
 	r.open()
@@ -196,7 +196,7 @@ func crashes(t *testing.T, seed uint64) {
 		for range r.rng.IntN(120) {
 			r.write()
 		}
-		durable := lastOf(t, r.s.GetDurable)
+		durable := lastBatch(t, r.s.GetDurable)
 		image := r.fs.PowerLoss(r.rng.Uint64(), r.rng.IntN(3)*50)
 		if err := r.s.Close(); err != nil {
 			t.Fatal(err)
@@ -204,13 +204,13 @@ func crashes(t *testing.T, seed uint64) {
 		r.fs = image
 		r.open()
 		r.check(durable)
-		r.synced = lastOf(t, r.s.GetDurable)
+		r.synced = lastBatch(t, r.s.GetDurable)
 	}
 	if err := r.s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	r.open()
-	if got := lastOf(t, r.s.Get); got != r.n {
+	if got := lastBatch(t, r.s.Get); got != r.n {
 		t.Errorf("seed %d: after a clean close batch %d of %d", seed, got, r.n)
 	}
 	r.check(0)
@@ -219,9 +219,9 @@ func crashes(t *testing.T, seed uint64) {
 	}
 }
 
-// TestCrashUnderALoad takes images of the disk while a writer, flushes and
+// TestCrashUnderLoad takes images of the disk while a writer, flushes and
 // compactions run, and opens each of them.
-func TestCrashUnderALoad(t *testing.T) {
+func TestCrashUnderLoad(t *testing.T) {
 	sc := script{uint64(time.Now().UnixNano())}
 	fs := NewCrashFS()
 	opts := Options{Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: fs.FS()}
@@ -253,14 +253,14 @@ func TestCrashUnderALoad(t *testing.T) {
 		}
 	}()
 	type image struct {
-		fs          *CrashFS
-		least, most uint64
+		fs                 *CrashFS
+		minBatch, maxBatch uint64
 	}
 	var images []image
 	for started.Load() < 1000 && len(images) < 12 && !t.Failed() {
-		least := max(synced.Load(), lastOf(t, s.GetDurable))
+		minBatch := max(synced.Load(), lastBatch(t, s.GetDurable))
 		img := fs.PowerLoss(sc.seed+uint64(len(images)), len(images)%3*50)
-		images = append(images, image{img, least, started.Load()})
+		images = append(images, image{img, minBatch, started.Load()})
 		time.Sleep(2 * time.Millisecond)
 	}
 	wg.Wait()
@@ -269,7 +269,7 @@ func TestCrashUnderALoad(t *testing.T) {
 	}
 	for i, img := range images {
 		opts.FS = img.fs.FS()
-		r := &crashRun{T: t, script: sc, fs: img.fs, opts: opts, n: img.most, synced: img.least}
+		r := &crashRun{T: t, script: sc, fs: img.fs, opts: opts, n: img.maxBatch, synced: img.minBatch}
 		r.open()
 		r.check(0)
 		if err := r.s.Close(); err != nil {

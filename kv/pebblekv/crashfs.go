@@ -19,13 +19,13 @@ type CrashFS struct {
 // crashable is the file system that stores see.
 type crashable struct {
 	vfs.FS
-	of *CrashFS
+	owner *CrashFS
 }
 
 // ReuseForWrite implements vfs.FS.
 func (c crashable) ReuseForWrite(old, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	c.of.reuse.RLock()
-	defer c.of.reuse.RUnlock()
+	c.owner.reuse.RLock()
+	defer c.owner.reuse.RUnlock()
 	return c.FS.ReuseForWrite(old, name, category)
 }
 

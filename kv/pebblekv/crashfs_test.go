@@ -8,7 +8,7 @@ import (
 )
 
 // Images are taken while stores use old files of their log again.
-func TestImagesAreTakenWhileFilesAreReused(t *testing.T) {
+func TestPowerLossDuringFileReuseDoesNotDeadlock(t *testing.T) {
 	c := NewCrashFS()
 	fs := c.FS().fs
 	f, err := fs.Create("a", vfs.WriteCategoryUnspecified)

@@ -16,5 +16,5 @@
 // the Merger refuses. A failed flush would stop every shard of the node, so the
 // entries are kept as they were instead, and the error goes to whoever reads the
 // key; a Set or Delete of the key heals it. A value that begins with chainMagic, or
-// with literalMagic, is stored behind literalMagic.
+// with escapeMagic, is stored behind escapeMagic.
 package pebblekv

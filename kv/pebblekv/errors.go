@@ -17,8 +17,8 @@ import (
 // manifest could not be written. The process has to end; see Options.OnFault.
 var ErrFatal = errors.New("pebblekv: fatal")
 
-// corrupt marks err with kv.ErrCorruption where Pebble says so.
-func corrupt(err error) error {
+// markCorruption marks err with kv.ErrCorruption where Pebble says so.
+func markCorruption(err error) error {
 	if err != nil && pebble.IsCorruptionError(err) && !errors.Is(err, kv.ErrCorruption) {
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
 	}
@@ -32,12 +32,12 @@ type CorruptTableError struct {
 	Err  error
 }
 
-func (d *CorruptTableError) Error() string {
-	return fmt.Sprintf("pebblekv: table %s: %v", d.Path, d.Err)
+func (e *CorruptTableError) Error() string {
+	return fmt.Sprintf("pebblekv: table %s: %v", e.Path, e.Err)
 }
-func (d *CorruptTableError) Unwrap() []error { return []error{kv.ErrCorruption, d.Err} }
+func (e *CorruptTableError) Unwrap() []error { return []error{kv.ErrCorruption, e.Err} }
 
-func damagedTable(i pebble.DataCorruptionInfo) *CorruptTableError {
+func newCorruptTableError(i pebble.DataCorruptionInfo) *CorruptTableError {
 	d := &CorruptTableError{Path: i.Path, Span: kv.Span{Lower: bytes.Clone(i.Bounds.Start)}, Err: i.Details}
 	if end := i.Bounds.End; end.Key != nil {
 		d.Span.Upper = bytes.Clone(end.Key)
@@ -59,5 +59,5 @@ func openError(err error) error {
 	if errors.Is(err, fs.ErrNotExist) { // what the manifest names is gone
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
 	}
-	return corrupt(err)
+	return markCorruption(err)
 }

@@ -26,11 +26,11 @@ type events struct {
 	flushes *notifier[struct{}] // nil without OnFlush
 	faults  *notifier[error]    // nil without OnFault
 
-	running    atomic.Bool // open, and no fatal fault was told yet
-	stalls     atomic.Int64
-	background atomic.Int64 // failed flushes and compactions
+	running          atomic.Bool // open, and no fatal fault was told yet
+	stalls           atomic.Int64
+	backgroundErrors atomic.Int64 // failed flushes and compactions
 
-	pause atomic.Bool // the newest flush failed
+	delayFlush atomic.Bool // the newest flush failed
 
 	mu        sync.Mutex
 	flushErr  error         // how the newest flush ended
@@ -75,7 +75,7 @@ func (e *events) nextFlushError() *flushFailure {
 // without content has an error too and yet moves the durable state, so only
 // backgroundError knows which errors are failures.
 func (e *events) flushEnd(i pebble.FlushInfo) {
-	e.event(slog.LevelDebug, "flush", i)
+	e.logEvent(slog.LevelDebug, "flush", i)
 	e.mu.Lock()
 	e.flushErr = i.Err
 	e.mu.Unlock()
@@ -85,9 +85,9 @@ func (e *events) flushEnd(i pebble.FlushInfo) {
 }
 
 func (e *events) backgroundError(err error) {
-	e.background.Add(1)
+	e.backgroundErrors.Add(1)
 	e.log.Warn("background work failed; it will be tried again", "err", err)
-	e.fault(fmt.Errorf("pebblekv: background work: %w", corrupt(err)))
+	e.reportFault(fmt.Errorf("pebblekv: background work: %w", markCorruption(err)))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.flushErr != nil && errors.Is(err, e.flushErr) {
@@ -95,20 +95,20 @@ func (e *events) backgroundError(err error) {
 		close(e.flushFail.done)
 		e.flushFail = &flushFailure{done: make(chan struct{})}
 		e.flushErr = nil
-		e.pause.Store(true)
+		e.delayFlush.Store(true)
 	}
 }
 
 // tableCreated runs without locks, at the start of each output of a flush.
 func (e *events) tableCreated(i pebble.TableCreateInfo) {
-	if i.Reason == "flushing" && e.pause.CompareAndSwap(true, false) {
+	if i.Reason == "flushing" && e.delayFlush.CompareAndSwap(true, false) {
 		time.Sleep(flushBackoff)
 	}
 }
 
-func (e *events) diskSlow(i vfs.DiskSlowInfo) { e.event(slog.LevelWarn, "slow disk", i) }
+func (e *events) diskSlow(i vfs.DiskSlowInfo) { e.logEvent(slog.LevelWarn, "slow disk", i) }
 
-func (e *events) fault(err error) {
+func (e *events) reportFault(err error) {
 	if e.faults != nil {
 		e.faults.notify(err)
 	}
@@ -119,15 +119,15 @@ func (e *events) listener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			e.event(slog.LevelError, "damaged table", i)
-			e.fault(damagedTable(i))
+			e.logEvent(slog.LevelError, "damaged table", i)
+			e.reportFault(newCorruptTableError(i))
 		},
-		CompactionEnd: func(i pebble.CompactionInfo) { e.event(slog.LevelDebug, "compaction", i) },
+		CompactionEnd: func(i pebble.CompactionInfo) { e.logEvent(slog.LevelDebug, "compaction", i) },
 		FlushEnd:      e.flushEnd,
 		TableCreated:  e.tableCreated,
-		LowDiskSpace:  func(i pebble.LowDiskSpaceInfo) { e.event(slog.LevelWarn, "low disk space", i) },
-		TableIngested: func(i pebble.TableIngestInfo) { e.event(slog.LevelDebug, "ingest", i) },
-		WALCreated:    func(i pebble.WALCreateInfo) { e.event(slog.LevelDebug, "log created", i) },
+		LowDiskSpace:  func(i pebble.LowDiskSpaceInfo) { e.logEvent(slog.LevelWarn, "low disk space", i) },
+		TableIngested: func(i pebble.TableIngestInfo) { e.logEvent(slog.LevelDebug, "ingest", i) },
+		WALCreated:    func(i pebble.WALCreateInfo) { e.logEvent(slog.LevelDebug, "log created", i) },
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 			e.stalls.Add(1)
 			e.log.Warn("writes wait", "reason", i.Reason)
@@ -137,19 +137,19 @@ func (e *events) listener() *pebble.EventListener {
 }
 
 // Infof implements pebble.Logger.
-func (e *events) Infof(format string, args ...any) { e.text(slog.LevelDebug, format, args) }
+func (e *events) Infof(format string, args ...any) { e.logf(slog.LevelDebug, format, args) }
 
 // Errorf implements pebble.Logger.
-func (e *events) Errorf(format string, args ...any) { e.text(slog.LevelError, format, args) }
+func (e *events) Errorf(format string, args ...any) { e.logf(slog.LevelError, format, args) }
 
-// event renders ev only when it is logged.
-func (e *events) event(level slog.Level, msg string, ev fmt.Stringer) {
+// logEvent renders ev only when it is logged.
+func (e *events) logEvent(level slog.Level, msg string, ev fmt.Stringer) {
 	if ctx := context.Background(); e.log.Enabled(ctx, level) {
 		e.log.Log(ctx, level, msg, "event", ev.String())
 	}
 }
 
-func (e *events) text(level slog.Level, format string, args []any) {
+func (e *events) logf(level slog.Level, format string, args []any) {
 	if ctx := context.Background(); e.log.Enabled(ctx, level) {
 		e.log.Log(ctx, level, fmt.Sprintf(format, args...))
 	}
@@ -158,40 +158,40 @@ func (e *events) text(level slog.Level, format string, args []any) {
 // Fatalf implements pebble.Logger. Pebble calls it where it cannot go on and
 // relies on it not to return.
 func (e *events) Fatalf(format string, args ...any) {
-	err := newFatalFault(format, args)
-	e.doomed(err)
+	err := newFatalError(format, args)
+	e.reportFatal(err)
 	panic(err)
 }
 
-// doomed shuts the store for a fault that Pebble does not survive, and tells the
+// reportFatal shuts the store for a fault that Pebble does not survive, and tells the
 // owner of the first. While the store is opened or closed, Open or Close tell.
-func (e *events) doomed(err error) {
+func (e *events) reportFatal(err error) {
 	if !e.running.CompareAndSwap(true, false) {
 		return
 	}
-	e.gate.shut(err)
+	e.gate.close(err)
 	e.log.Error("the store cannot go on", "err", err)
 	if e.onFault != nil {
 		e.onFault(err)
 	}
 }
 
-// fatalFault is ErrFatal with Pebble's text; the errors in the text stay within
+// fatalError is ErrFatal with Pebble's text; the errors in the text stay within
 // reach of errors.Is.
-type fatalFault struct {
-	text string
-	is   []error
+type fatalError struct {
+	text   string
+	causes []error
 }
 
-func newFatalFault(format string, args []any) error {
-	f := &fatalFault{text: fmt.Sprintf(format, args...), is: []error{ErrFatal}}
+func newFatalError(format string, args []any) error {
+	f := &fatalError{text: fmt.Sprintf(format, args...), causes: []error{ErrFatal}}
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
-			f.is = append(f.is, corrupt(cause))
+			f.causes = append(f.causes, markCorruption(cause))
 		}
 	}
 	return f
 }
 
-func (f *fatalFault) Error() string   { return ErrFatal.Error() + ": " + f.text }
-func (f *fatalFault) Unwrap() []error { return f.is }
+func (f *fatalError) Error() string   { return ErrFatal.Error() + ": " + f.text }
+func (f *fatalError) Unwrap() []error { return f.causes }

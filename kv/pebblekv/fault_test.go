@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-// faults collects what OnFault was told.
-type faults struct {
+// faultRecorder collects what OnFault was told.
+type faultRecorder struct {
 	mu   sync.Mutex
 	errs []error
 	// fatal, when set, is closed by the first fatal fault, and its goroutine stays
@@ -26,16 +26,16 @@ type faults struct {
 	fatal chan struct{}
 }
 
-func (f *faults) add(err error) {
+func (f *faultRecorder) add(err error) {
 	f.mu.Lock()
 	f.errs = append(f.errs, err)
 	f.mu.Unlock()
 	if f.fatal != nil && errors.Is(err, ErrFatal) {
-		f.stopHere()
+		f.blockForever()
 	}
 }
 
-func (f *faults) stopHere() {
+func (f *faultRecorder) blockForever() {
 	f.mu.Lock()
 	select {
 	case <-f.fatal:
@@ -46,7 +46,7 @@ func (f *faults) stopHere() {
 	select {}
 }
 
-func (f *faults) have(target error) bool {
+func (f *faultRecorder) contains(target error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return errors.Is(errors.Join(f.errs...), target)
@@ -62,8 +62,8 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// failing is a file system in which the operations that match fail while on.
-func failing(base *CrashFS, on *atomic.Bool, match func(errorfs.Op) bool) FS {
+// failingFS is a file system in which the operations that match fail while on.
+func failingFS(base *CrashFS, on *atomic.Bool, match func(errorfs.Op) bool) FS {
 	return FS{fs: errorfs.Wrap(base.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if on.Load() && match(op) {
 			return errorfs.ErrInjected
@@ -93,10 +93,10 @@ func mustOpen(t *testing.T, opts Options) *Store {
 	return s
 }
 
-func TestFailedFlushIsToldAndTriedAgain(t *testing.T) {
+func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 	var on atomic.Bool
-	var f faults
-	s := mustOpen(t, Options{FS: failing(NewCrashFS(), &on, writesTo(".sst")), OnFault: f.add})
+	var f faultRecorder
+	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst")), OnFault: f.add})
 	if err := setOne(s, "a", kv.NoSync); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestFailedFlushIsToldAndTriedAgain(t *testing.T) {
 	if err := s.Flush(); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("flush: %v", err)
 	}
-	waitFor(t, "fault", func() bool { return f.have(errorfs.ErrInjected) })
+	waitFor(t, "fault", func() bool { return f.contains(errorfs.ErrInjected) })
 	if err := setOne(s, "b", kv.Sync); err != nil {
 		t.Errorf("the log works, and yet: %v", err)
 	}
@@ -118,14 +118,14 @@ func TestFailedFlushIsToldAndTriedAgain(t *testing.T) {
 	}
 }
 
-func TestFailedReadIsAnErrorAndNotAbsence(t *testing.T) {
+func TestFailedReadIsNotErrNotFound(t *testing.T) {
 	var on atomic.Bool
 	fs := NewCrashFS()
 	s := mustOpen(t, Options{FS: fs.FS()})
 	if err := errors.Join(setOne(s, "a", kv.NoSync), s.Flush(), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	s = mustOpen(t, Options{FS: failing(fs, &on, func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt })})
+	s = mustOpen(t, Options{FS: failingFS(fs, &on, func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt })})
 	on.Store(true)
 	for name, get := range map[string]func(dst, key []byte) ([]byte, error){"get": s.Get, "get durable": s.GetDurable} {
 		if _, err := get(nil, []byte("a")); !errors.Is(err, errorfs.ErrInjected) || errors.Is(err, kv.ErrNotFound) {
@@ -152,12 +152,12 @@ func TestFailedReadIsAnErrorAndNotAbsence(t *testing.T) {
 }
 
 func TestFailedLogWriteIsFatal(t *testing.T) {
-	if !alone(t) {
+	if !inSubprocess(t) {
 		return
 	}
 	var on atomic.Bool
-	var f faults
-	s := mustOpen(t, Options{FS: failing(NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
+	var f faultRecorder
+	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
 	on.Store(true)
 	func() {
 		defer func() {
@@ -167,7 +167,7 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 		}()
 		t.Errorf("commit returned: %v", setOne(s, "a", kv.Sync))
 	}()
-	if !f.have(ErrFatal) || !f.have(errorfs.ErrInjected) {
+	if !f.contains(ErrFatal) || !f.contains(errorfs.ErrInjected) {
 		t.Errorf("told: %v", f.errs)
 	}
 	_, getErr := s.Get(nil, []byte("a"))
@@ -182,7 +182,7 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 // in turn, once. Whatever that leads to, the synced batches that were
 // acknowledged are on the disk, and an error that cost something was told.
 func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
-	if !alone(t) {
+	if !inSubprocess(t) {
 		return
 	}
 	// Every fourth write, another quarter each time; all of them in a long run.
@@ -192,7 +192,7 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 	}
 	for i := first; i < 120; i += step {
 		fs := NewCrashFS()
-		f := faults{fatal: make(chan struct{})}
+		f := faultRecorder{fatal: make(chan struct{})}
 		var writes atomic.Int64
 		injected := errorfs.Wrap(fs.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && writes.Add(1) == i+1 {
@@ -200,7 +200,7 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 			}
 			return nil
 		}))
-		l := &life{script: script{uint64(i)}, opts: Options{Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: FS{injected}, OnFault: f.add}}
+		l := &faultRun{script: script{uint64(i)}, opts: Options{Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: FS{injected}, OnFault: f.add}}
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -223,8 +223,8 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 	}
 }
 
-// life is one run of a store until the first error.
-type life struct {
+// faultRun is one run of a store until the first error.
+type faultRun struct {
 	script
 	opts Options
 
@@ -233,23 +233,23 @@ type life struct {
 }
 
 type progress struct {
-	begun  uint64 // batches
-	synced uint64 // newest batch acknowledged with Sync or Flush
-	err    error
+	started uint64 // batches
+	synced  uint64 // newest batch acknowledged with Sync or Flush
+	err     error
 }
 
-func (l *life) update(change func(*progress)) progress {
+func (l *faultRun) update(change func(*progress)) progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	change(&l.progress)
 	return l.progress
 }
 
-func (l *life) fail(err error) {
+func (l *faultRun) fail(err error) {
 	l.update(func(p *progress) { p.err = errors.Join(p.err, err) })
 }
 
-func (l *life) run(t *testing.T) {
+func (l *faultRun) run(t *testing.T) {
 	s, err := Open("store", l.opts)
 	if err != nil {
 		l.fail(err)
@@ -257,7 +257,7 @@ func (l *life) run(t *testing.T) {
 	}
 	rng := rand.New(rand.NewPCG(l.seed, 5))
 	for n := uint64(1); n <= 60 && err == nil; n++ {
-		l.update(func(p *progress) { p.begun = n })
+		l.update(func(p *progress) { p.started = n })
 		b := s.NewBatch()
 		l.apply(t, n, b, map[string]string{})
 		sync := kv.Durability(rng.IntN(4) == 0)
@@ -272,7 +272,7 @@ func (l *life) run(t *testing.T) {
 	l.fail(errors.Join(err, s.Close()))
 }
 
-func (l *life) check(t *testing.T, i int64, fs *CrashFS, f *faults) {
+func (l *faultRun) check(t *testing.T, i int64, fs *CrashFS, f *faultRecorder) {
 	before := l.update(func(*progress) {})
 	image := fs.PowerLoss(0, 0)
 	after := l.update(func(*progress) {})
@@ -284,14 +284,14 @@ func (l *life) check(t *testing.T, i int64, fs *CrashFS, f *faults) {
 		return
 	}
 	defer s.Close()
-	got := lastOf(t, s.Get)
-	if got < before.synced || got > after.begun {
-		t.Errorf("write %d: batch %d on the disk, %d acknowledged, %d begun", i, got, before.synced, after.begun)
+	got := lastBatch(t, s.Get)
+	if got < before.synced || got > after.started {
+		t.Errorf("write %d: batch %d on the disk, %d acknowledged, %d begun", i, got, before.synced, after.started)
 	}
-	if got != after.begun && after.err == nil && !f.have(errorfs.ErrInjected) {
-		t.Errorf("write %d: lost batches %d..%d and told nobody", i, got, after.begun)
+	if got != after.started && after.err == nil && !f.contains(errorfs.ErrInjected) {
+		t.Errorf("write %d: lost batches %d..%d and told nobody", i, got, after.started)
 	}
-	if want := l.model(t, got); fmt.Sprint(want) != fmt.Sprint(content(t, s)) {
+	if want := l.model(t, got); fmt.Sprint(want) != fmt.Sprint(readContent(t, s)) {
 		t.Errorf("write %d: content differs after batch %d", i, got)
 	}
 }

@@ -23,7 +23,7 @@ func (s *Store) newIter(r pebble.Reader, span kv.Span) (kv.Iterator, error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		s.gate.leave()
-		return nil, fmt.Errorf("pebblekv: iterate %x..%x in %s: %w", span.Lower, span.Upper, s.dir, corrupt(err))
+		return nil, fmt.Errorf("pebblekv: iterate %x..%x in %s: %w", span.Lower, span.Upper, s.dir, markCorruption(err))
 	}
 	s.iters.Add(1)
 	return &iterator{s: s, it: it}, nil
@@ -39,8 +39,8 @@ func (i *iterator) ready() bool {
 
 func (i *iterator) First() bool            { return i.ready() && i.it.First() }
 func (i *iterator) Last() bool             { return i.ready() && i.it.Last() }
-func (i *iterator) SeekGE(key []byte) bool { return i.ready() && i.it.SeekGE(orFirst(key)) }
-func (i *iterator) SeekLT(key []byte) bool { return i.ready() && i.it.SeekLT(orFirst(key)) }
+func (i *iterator) SeekGE(key []byte) bool { return i.ready() && i.it.SeekGE(orFirstKey(key)) }
+func (i *iterator) SeekLT(key []byte) bool { return i.ready() && i.it.SeekLT(orFirstKey(key)) }
 func (i *iterator) Next() bool             { return i.ready() && i.it.Valid() && i.it.Next() }
 func (i *iterator) Prev() bool             { return i.ready() && i.it.Valid() && i.it.Prev() }
 
@@ -57,7 +57,7 @@ func (i *iterator) Value() ([]byte, error) {
 	}
 	v, err := i.it.ValueAndErr()
 	if err == nil {
-		v, err = i.s.folder.resolve(i.it.Key(), v)
+		v, err = i.s.merger.resolve(i.it.Key(), v)
 	}
 	if err != nil {
 		return nil, i.s.readError(i.it.Key(), err)
@@ -70,7 +70,7 @@ func (i *iterator) Error() error {
 		return i.err
 	}
 	if err := i.it.Error(); err != nil {
-		return fmt.Errorf("pebblekv: iterate in %s: %w", i.s.dir, corrupt(err))
+		return fmt.Errorf("pebblekv: iterate in %s: %w", i.s.dir, markCorruption(err))
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (i *iterator) Close() error {
 	i.s.iters.Add(-1)
 	i.s.gate.leave()
 	if err != nil {
-		return fmt.Errorf("pebblekv: iterate in %s: %w", i.s.dir, corrupt(err))
+		return fmt.Errorf("pebblekv: iterate in %s: %w", i.s.dir, markCorruption(err))
 	}
 	return nil
 }

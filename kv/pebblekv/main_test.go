@@ -15,8 +15,8 @@ import (
 const (
 	// lockEnv names a directory that the test binary, run again, tries to open.
 	lockEnv = "PEBBLEKV_TEST_LOCK"
-	// aloneEnv is set in a test binary that was run again for one test.
-	aloneEnv = "PEBBLEKV_TEST_ALONE"
+	// subprocessEnv is set in a test binary that was run again for one test.
+	subprocessEnv = "PEBBLEKV_TEST_SUBPROCESS"
 )
 
 func TestMain(m *testing.M) {
@@ -25,20 +25,20 @@ func TestMain(m *testing.M) {
 		fmt.Println("locked:", errors.Is(err, kv.ErrLocked))
 		return
 	}
-	if os.Getenv(aloneEnv) != "" {
+	if os.Getenv(subprocessEnv) != "" {
 		os.Exit(m.Run())
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// alone runs the calling test in a process of its own and reports whether this
+// inSubprocess runs the calling test in a process of its own and reports whether this
 // is that process. It is for fatal faults: they leave Pebble's goroutines behind.
-func alone(t *testing.T) bool {
-	if os.Getenv(aloneEnv) != "" {
+func inSubprocess(t *testing.T) bool {
+	if os.Getenv(subprocessEnv) != "" {
 		return true
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=60s")
-	cmd.Env = append(os.Environ(), aloneEnv+"=1")
+	cmd.Env = append(os.Environ(), subprocessEnv+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -16,24 +16,24 @@ import (
 // chainMagic begins an unfolded chain; see the package comment.
 const chainMagic = "\xfdliana.unfolded\x01"
 
-// literalMagic goes before a value that begins like a chain, or like this: callers may store
+// escapeMagic goes before a value that begins like a chain, or like this: callers may store
 // any bytes, and clients choose some of them.
-const literalMagic = "\xfdliana.unfolded\x00"
+const escapeMagic = "\xfdliana.unfolded\x00"
 
-// literal is the form in which a value is stored.
-func literal(v []byte) []byte {
-	if isChain(v) || isLiteral(v) {
-		return append([]byte(literalMagic), v...)
+// escape is the form in which a value is stored.
+func escape(v []byte) []byte {
+	if isChain(v) || isEscaped(v) {
+		return append([]byte(escapeMagic), v...)
 	}
 	return v
 }
 
-func isLiteral(b []byte) bool { return begins(b, literalMagic) }
+func isEscaped(b []byte) bool { return hasPrefix(b, escapeMagic) }
 
-// meant is the value that is stored as b.
-func meant(b []byte) []byte {
-	if isLiteral(b) {
-		return b[len(literalMagic):]
+// unescape is the value that is stored as b.
+func unescape(b []byte) []byte {
+	if isEscaped(b) {
+		return b[len(escapeMagic):]
 	}
 	return b
 }
@@ -41,9 +41,9 @@ func meant(b []byte) []byte {
 // noMerger is the merger name of a store that was opened without a kv.Merger.
 const noMerger = "liana.none"
 
-func isChain(b []byte) bool { return begins(b, chainMagic) }
+func isChain(b []byte) bool { return hasPrefix(b, chainMagic) }
 
-func begins(b []byte, magic string) bool {
+func hasPrefix(b []byte, magic string) bool {
 	return len(b) >= len(magic) && string(b[:len(magic)]) == magic
 }
 
@@ -70,29 +70,29 @@ func chainEntries(dst [][]byte, b []byte) ([][]byte, error) {
 	return dst, nil
 }
 
-// folder applies a kv.Merger to what Pebble hands over: values and operands of
+// mergeAdapter applies a kv.Merger to what Pebble hands over: values and operands of
 // one key in one list.
-type folder struct {
+type mergeAdapter struct {
 	kv.Merger
-	// failed is told of chains that a flush or compaction could not fold.
-	failed func(key []byte, err error)
-	pool   sync.Pool // of *valueMerger
+	// onError is told of chains that a flush or compaction could not fold.
+	onError func(key []byte, err error)
+	pool    sync.Pool // of *valueMerger
 }
 
-// newFolder takes nil for a store without merges.
-func newFolder(m *kv.Merger, failed func(key []byte, err error)) *folder {
-	f := &folder{failed: failed}
+// newMergeAdapter takes nil for a store without merges.
+func newMergeAdapter(m *kv.Merger, onError func(key []byte, err error)) *mergeAdapter {
+	f := &mergeAdapter{onError: onError}
 	if m != nil {
 		f.Merger = *m
 	} else {
-		refuse := func([]byte, [][]byte) ([]byte, error) {
+		reject := func([]byte, [][]byte) ([]byte, error) {
 			return nil, kv.Corruptionf("operand in a store without merges")
 		}
 		f.Merger = kv.Merger{
 			Name:      noMerger,
 			IsOperand: func([]byte) bool { return false },
-			Fold:      func(key, _ []byte, ops [][]byte) ([]byte, error) { return refuse(key, ops) },
-			Combine:   refuse,
+			Fold:      func(key, _ []byte, ops [][]byte) ([]byte, error) { return reject(key, ops) },
+			Combine:   reject,
 		}
 	}
 	f.pool.New = func() any { return &valueMerger{f: f} }
@@ -100,14 +100,14 @@ func newFolder(m *kv.Merger, failed func(key []byte, err error)) *folder {
 }
 
 // pebble is the folder in Pebble's terms.
-func (f *folder) pebble() *pebble.Merger {
+func (f *mergeAdapter) pebble() *pebble.Merger {
 	return &pebble.Merger{
 		Name: f.Name,
 		Merge: func(key, value []byte) (pebble.ValueMerger, error) {
 			m := f.pool.Get().(*valueMerger)
 			m.key = append(m.key[:0], key...)
 			m.bytes, m.ends = append(m.bytes[:0], value...), append(m.ends[:0], len(value))
-			m.olderLast = false
+			m.newestFirst = false
 			return m, nil
 		},
 	}
@@ -115,7 +115,7 @@ func (f *folder) pebble() *pebble.Merger {
 
 // fold brings entries, oldest first, to one. complete says that nothing older
 // can exist, so that operands without a value below them apply to no value.
-func (f *folder) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
+func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
 	if slices.ContainsFunc(entries, isChain) {
 		var err error
 		if entries, err = expand(entries); err != nil {
@@ -139,15 +139,15 @@ func (f *folder) fold(key []byte, entries [][]byte, complete bool) ([]byte, erro
 	case len(operands) == 1:
 		return operands[0], nil
 	}
-	one, err := f.Combine(key, operands)
-	if err == nil && !f.IsOperand(one) {
+	combined, err := f.Combine(key, operands)
+	if err == nil && !f.IsOperand(combined) {
 		err = kv.Corruptionf("merger %s: Combine of %d operands is no operand", f.Name, len(operands))
 	}
-	return one, err
+	return combined, err
 }
 
-func (f *folder) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
-	v, err := f.Fold(key, meant(base), operands)
+func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
+	v, err := f.Fold(key, unescape(base), operands)
 	if err == nil && (f.IsOperand(v) || isChain(v)) {
 		err = kv.Corruptionf("merger %s: Fold of %d operands is no value", f.Name, len(operands))
 	}
@@ -156,15 +156,15 @@ func (f *folder) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
 
 // resolve turns what Pebble returned for key into the value a reader gets. It
 // differs from b only for an unfolded chain, and for a value that begins like one.
-func (f *folder) resolve(key, b []byte) ([]byte, error) {
+func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	if !isChain(b) {
-		return meant(b), nil
+		return unescape(b), nil
 	}
 	v, err := f.fold(key, [][]byte{b}, true)
 	if err != nil {
-		return nil, fmt.Errorf("fold key %x: %w", key, corrupt(err))
+		return nil, fmt.Errorf("fold key %x: %w", key, markCorruption(err))
 	}
-	return meant(v), nil
+	return unescape(v), nil
 }
 
 // expand replaces the chains among entries by their entries.
@@ -190,12 +190,12 @@ func expand(entries [][]byte) ([][]byte, error) {
 // Pebble lends each only for the call, and is its own closer: after Close
 // another fold reuses its memory.
 type valueMerger struct {
-	f         *folder
-	key       []byte
-	bytes     []byte // the entries, one after another in order of arrival
-	ends      []int  // end of each in bytes
-	olderLast bool   // arrival is newest first
-	entries   [][]byte
+	f           *mergeAdapter
+	key         []byte
+	bytes       []byte // the entries, one after another in order of arrival
+	ends        []int  // end of each in bytes
+	newestFirst bool   // arrival is newest first
+	entries     [][]byte
 }
 
 var (
@@ -212,7 +212,7 @@ func (m *valueMerger) MergeNewer(value []byte) error {
 
 // MergeOlder implements pebble.ValueMerger.
 func (m *valueMerger) MergeOlder(value []byte) error {
-	m.olderLast = true
+	m.newestFirst = true
 	return m.MergeNewer(value)
 }
 
@@ -224,12 +224,12 @@ func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 		m.entries = append(m.entries, m.bytes[from:end:end])
 		from = end
 	}
-	if m.olderLast {
+	if m.newestFirst {
 		slices.Reverse(m.entries)
 	}
 	v, err := m.f.fold(m.key, m.entries, includesBase)
 	if err != nil {
-		m.f.failed(m.key, err)
+		m.f.onError(m.key, err)
 		return m.unfolded(), m, nil
 	}
 	return v, m, nil
@@ -257,8 +257,8 @@ func (m *valueMerger) Close() error {
 	return nil
 }
 
-// checkName refuses names that Pebble's options file cannot hold.
-func checkName(m *kv.Merger) error {
+// validateMerger refuses names that Pebble's options file cannot hold.
+func validateMerger(m *kv.Merger) error {
 	if m.Name == "" || m.Name == noMerger || strings.ContainsAny(m.Name, "\n\r=[]") {
 		return fmt.Errorf("pebblekv: merger name %q", m.Name)
 	}

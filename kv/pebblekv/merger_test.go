@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-func testFolder() *folder {
-	return newFolder(kvtest.Merger(), func([]byte, error) {})
+func testMergeAdapter() *mergeAdapter {
+	return newMergeAdapter(kvtest.Merger(), func([]byte, error) {})
 }
 
 func TestFold(t *testing.T) {
@@ -56,7 +56,7 @@ func TestFold(t *testing.T) {
 		for _, e := range c.entries {
 			entries = append(entries, []byte(e))
 		}
-		got, err := testFolder().fold([]byte("k"), entries, c.complete)
+		got, err := testMergeAdapter().fold([]byte("k"), entries, c.complete)
 		if c.name == "empty value is a value" {
 			if err != nil || len(got) != 0 {
 				t.Errorf("%s: %q, %v", c.name, got, err)
@@ -70,24 +70,24 @@ func TestFold(t *testing.T) {
 // TestFoldInGroups feeds one list of entries in every grouping and direction, as
 // compactions do, and always gets the same value.
 func TestFoldInGroups(t *testing.T) {
-	m := testFolder().pebble()
+	m := testMergeAdapter().pebble()
 	for name, entries := range map[string][]string{
 		"value":    {"v0", "o1", "o2", "o3", "o4"},
 		"operands": {"o0", "o1", "o2", "o3", "o4"},
-		"damage":   {"v0", "o1", "o!", "o3", "o4"},
+		"corrupt":  {"v0", "o1", "o!", "o3", "o4"},
 	} {
 		for groups := range 1 << (len(entries) - 1) {
-			var parts []string
+			var spans []string
 			start := 0
 			for i := range entries {
 				if i == len(entries)-1 || groups>>i&1 == 1 {
 					// The oldest group ends with its base only when it has one.
-					parts = append(parts, finish(t, m.Merge, entries[start:i+1], groups&1 == 1, false))
+					spans = append(spans, mergeAll(t, m.Merge, entries[start:i+1], groups&1 == 1, false))
 					start = i + 1
 				}
 			}
-			got, err := testFolder().resolve(nil, []byte(finish(t, m.Merge, parts, groups&2 == 2, true)))
-			if name == "damage" {
+			got, err := testMergeAdapter().resolve(nil, []byte(mergeAll(t, m.Merge, spans, groups&2 == 2, true)))
+			if name == "corrupt" {
 				if !errors.Is(err, kv.ErrCorruption) {
 					t.Errorf("groups %b of %v: %q, %v", groups, entries, got, err)
 				}
@@ -98,16 +98,16 @@ func TestFoldInGroups(t *testing.T) {
 	}
 }
 
-// finish merges parts, oldest first, in one of the two directions.
-func finish(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), parts []string, newer, complete bool) string {
+// mergeAll merges parts, oldest first, in one of the two directions.
+func mergeAll(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), spans []string, newer, complete bool) string {
 	t.Helper()
 	if !newer {
-		parts = slices.Clone(parts)
-		slices.Reverse(parts)
+		spans = slices.Clone(spans)
+		slices.Reverse(spans)
 	}
-	scratch := []byte(parts[0])
+	scratch := []byte(spans[0])
 	m, err := merge([]byte("k"), scratch)
-	for _, p := range parts[1:] {
+	for _, p := range spans[1:] {
 		copy(scratch, "zzzzzzzz") // the merger may not keep what it was lent
 		scratch = []byte(p)
 		if newer {
@@ -134,7 +134,7 @@ func TestBadMergerIsCorruption(t *testing.T) {
 	m := kvtest.Merger()
 	m.Fold = func(_, _ []byte, ops [][]byte) ([]byte, error) { return ops[0], nil }
 	m.Combine = func([]byte, [][]byte) ([]byte, error) { return []byte("v"), nil }
-	f := newFolder(m, nil)
+	f := newMergeAdapter(m, nil)
 	entries := [][]byte{[]byte("o1"), []byte("o2")}
 	for _, complete := range []bool{true, false} {
 		if v, err := f.fold(nil, entries, complete); !errors.Is(err, kv.ErrCorruption) {
@@ -156,10 +156,10 @@ func TestChainLayout(t *testing.T) {
 }
 
 // Callers may store any bytes, also those that this package has a meaning for.
-func TestValuesThatBeginLikeAChain(t *testing.T) {
+func TestValuesWithMagicPrefixRoundTrip(t *testing.T) {
 	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
 	defer s.Close()
-	values := []string{chainMagic, chainMagic + "\x05abc", literalMagic, literalMagic + literalMagic, chainMagic[:15]}
+	values := []string{chainMagic, chainMagic + "\x05abc", escapeMagic, escapeMagic + escapeMagic, chainMagic[:15]}
 	b := s.NewBatch()
 	for i, v := range values {
 		if err := b.Set([]byte{byte(i)}, []byte(v)); err != nil {
@@ -177,9 +177,9 @@ func TestValuesThatBeginLikeAChain(t *testing.T) {
 	it.First()
 	for i, want := range values {
 		got, err := s.Get(nil, []byte{byte(i)})
-		also, bad := it.Value()
-		if string(got) != want || string(also) != want || err != nil || bad != nil {
-			t.Errorf("%q is read as %q, %v, and %q, %v", want, got, err, also, bad)
+		iterValue, iterErr := it.Value()
+		if string(got) != want || string(iterValue) != want || err != nil || iterErr != nil {
+			t.Errorf("%q is read as %q, %v, and %q, %v", want, got, err, iterValue, iterErr)
 		}
 		it.Next()
 	}
@@ -195,7 +195,7 @@ func FuzzChain(f *testing.F) {
 	f.Add([]byte("\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		chain := append([]byte(chainMagic), body...)
-		if v, err := testFolder().resolve([]byte("k"), chain); err != nil && !errors.Is(err, kv.ErrCorruption) {
+		if v, err := testMergeAdapter().resolve([]byte("k"), chain); err != nil && !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%q: %q, %v", body, v, err)
 		}
 		entries, err := chainEntries(nil, chain)

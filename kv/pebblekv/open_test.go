@@ -72,7 +72,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsInvalidOptions(t *testing.T) {
 	other := kvtest.Merger()
 	other.Name = "other"
 	fs := NewCrashFS()
@@ -169,12 +169,12 @@ func TestCloseReportsALeakedIterator(t *testing.T) {
 	}
 }
 
-// TestDamagedTableIsCorruption flips a byte in each table of a store on disk: the
+// TestCorruptTableIsReported flips a byte in each table of a store on disk: the
 // reader gets kv.ErrCorruption, the owner is told, and the process goes on.
-func TestDamagedTableIsCorruption(t *testing.T) {
+func TestCorruptTableIsReported(t *testing.T) {
 	dir := t.TempDir()
 	var out bytes.Buffer
-	var f faults
+	var f faultRecorder
 	opts := Options{OnFault: f.add, Logger: slog.New(slog.NewTextHandler(&out, nil))}
 	s, err := Open(dir, opts)
 	if err != nil {
@@ -215,7 +215,7 @@ func TestDamagedTableIsCorruption(t *testing.T) {
 	if v, err := s.Get(nil, []byte("key 0")); string(v) != "v" || err != nil {
 		t.Errorf("after set: %q, %v", v, err)
 	}
-	waitFor(t, "fault", func() bool { return f.have(kv.ErrCorruption) })
+	waitFor(t, "fault", func() bool { return f.contains(kv.ErrCorruption) })
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}

@@ -102,7 +102,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("pebblekv: cache of %d bytes", o.CacheBytes)
 	}
 	if o.Merger != nil {
-		if err := checkName(o.Merger); err != nil {
+		if err := validateMerger(o.Merger); err != nil {
 			return o, err
 		}
 	}

@@ -32,7 +32,7 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	for lower := []byte(firstKey); bytes.Compare(lower, s.lastKey) < 0; {
 		upper, err := s.reclaimStep(ctx, lower)
 		if err != nil {
-			err = fmt.Errorf("pebblekv: reclaim space in %s: %w", s.dir, corrupt(err))
+			err = fmt.Errorf("pebblekv: reclaim space in %s: %w", s.dir, markCorruption(err))
 			if !errors.Is(err, errNoSpace) {
 				return err
 			}

@@ -19,9 +19,9 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-// testParts and testRows are the parts that these tests replace, "k1" to "k3" and "k5".
+// testSpans and testRows are the parts that these tests replace, "k1" to "k3" and "k5".
 var (
-	testParts = kv.SpanSet{
+	testSpans = kv.SpanSet{
 		Data:  kv.Span{Lower: []byte("k1"), Upper: []byte("k4")},
 		Local: []kv.Span{{Lower: []byte("k5"), Upper: []byte("k6")}},
 	}
@@ -42,9 +42,9 @@ func fillOld(t *testing.T, s *Store, from, to string, sync kv.Durability) {
 	}
 }
 
-func begin(t *testing.T, s *Store) kv.Replacement {
+func startReplacement(t *testing.T, s *Store) kv.Replacement {
 	t.Helper()
-	r, err := s.Replace(testParts)
+	r, err := s.Replace(testSpans)
 	for _, k := range []string{"k2", "k3", "k50"} {
 		if err == nil {
 			err = r.Set([]byte(k), []byte("new"))
@@ -108,10 +108,10 @@ func (f stepFile) SyncTo(length int64) (full bool, err error) {
 	return full, err
 }
 
-// TestCrashInAReplacementLeavesAllOrNothing loses power at each step of a
+// TestReplacementIsAtomicAcrossCrashes loses power at each step of a
 // replacement: it is there as a whole or not at all, and there once Commit returned.
 // What it replaces lies in tables, in memory or in both.
-func TestCrashInAReplacementLeavesAllOrNothing(t *testing.T) {
+func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 	for name, tables := range map[string]string{"InMemory": "", "InTables": "z", "InBoth": "k2"} {
 		t.Run(name, func(t *testing.T) {
 			fs := NewCrashFS()
@@ -143,7 +143,7 @@ func TestCrashInAReplacementLeavesAllOrNothing(t *testing.T) {
 			}
 			fillOld(t, s, tables, "z", kv.Sync)
 			set(&on, true)
-			r := begin(t, s)
+			r := startReplacement(t, s)
 			err := r.Commit(testRows)
 			set(&committed, true)
 			take()
@@ -158,7 +158,7 @@ func TestCrashInAReplacementLeavesAllOrNothing(t *testing.T) {
 			replaced := 0
 			for i, img := range images {
 				s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: img.fs.FS()})
-				switch got := content(t, s); {
+				switch got := readContent(t, s); {
 				case maps.Equal(got, newContent):
 					replaced++
 				case img.committed || !maps.Equal(got, oldContent):
@@ -178,19 +178,19 @@ func TestCrashInAReplacementLeavesAllOrNothing(t *testing.T) {
 	}
 }
 
-// TestRefusedOpenLeavesReplacementsAlone: who does not get the lock removes nothing.
-func TestRefusedOpenLeavesReplacementsAlone(t *testing.T) {
+// TestFailedOpenKeepsPendingReplacement: who does not get the lock removes nothing.
+func TestFailedOpenKeepsPendingReplacement(t *testing.T) {
 	fs := NewCrashFS()
 	s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: fs.FS()})
 	fillOld(t, s, "", "z", kv.NoSync)
-	r := begin(t, s)
+	r := startReplacement(t, s)
 	if _, err := Open("store", Options{FS: fs.FS()}); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("second open: %v", err)
 	}
 	if err := errors.Join(r.Commit(testRows), r.Close()); err != nil {
 		t.Error(err)
 	}
-	if got := content(t, s); !maps.Equal(got, newContent) {
+	if got := readContent(t, s); !maps.Equal(got, newContent) {
 		t.Errorf("content %q", got)
 	}
 	if err := s.Close(); err != nil {
@@ -205,12 +205,12 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 		fs := NewCrashFS()
 		var on atomic.Bool
 		var n atomic.Int64
-		s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: failing(fs, &on, func(op errorfs.Op) bool {
+		s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: failingFS(fs, &on, func(op errorfs.Op) bool {
 			return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && len(op.Path) > 14 && op.Path[:14] == "store.incoming" && n.Add(1) == i+1
 		})})
 		fillOld(t, s, "", "z", kv.NoSync)
 		on.Store(true)
-		r, err := s.Replace(testParts)
+		r, err := s.Replace(testSpans)
 		for _, k := range []string{"k2", "k3", "k50"} {
 			if err == nil {
 				err = r.Set([]byte(k), []byte("new"))
@@ -226,7 +226,7 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 		} else if !errors.Is(err, errorfs.ErrInjected) {
 			t.Errorf("write %d: %v", i, err)
 		}
-		if got := content(t, s); !maps.Equal(got, want) {
+		if got := readContent(t, s); !maps.Equal(got, want) {
 			t.Errorf("write %d: content %q after %v", i, got, err)
 		}
 		if r != nil {
@@ -250,8 +250,8 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 
 // A table that is damaged where a replacement would cut it ends the store, rather than a
 // flush that is tried again for ever. Damage elsewhere in the table is cut out.
-func TestDamageAtABorderEndsTheStore(t *testing.T) {
-	if !alone(t) {
+func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
+	if !inSubprocess(t) {
 		return
 	}
 	for at, fatal := range map[int]bool{100: false, 300: false, 499: true, 500: true, 600: false, 700: true, 900: false} {
@@ -264,21 +264,21 @@ func TestDamageAtABorderEndsTheStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := s.NewBatch()
-		var there []byte
+		var pattern []byte
 		for i := 0; i < 1000 && err == nil; i++ {
 			if i%100 == 0 || i%100 == 99 {
 				_, _ = random.Read(value)
 				err = b.Set(key(i), value)
 			}
 			if i == at {
-				there = bytes.Clone(value[:32])
+				pattern = bytes.Clone(value[:32])
 			}
 		}
 		if err := errors.Join(err, b.Commit(kv.Sync), b.Close(), s.Compact(kv.Span{}), s.Close()); err != nil {
 			t.Fatal(err)
 		}
-		flip(t, dir, there)
-		var f faults
+		flipBit(t, dir, pattern)
+		var f faultRecorder
 		if s, err = Open(dir, Options{OnFault: f.add}); err != nil {
 			t.Fatal(err)
 		}
@@ -287,7 +287,7 @@ func TestDamageAtABorderEndsTheStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = r.Commit(nil)
-		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal || f.have(ErrFatal) != fatal || !fatal && err != nil {
+		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal || f.contains(ErrFatal) != fatal || !fatal && err != nil {
 			t.Errorf("damage at %d: %v", at, err)
 		}
 		if err := errors.Join(r.Close(), s.Close()); (err != nil) != fatal {
@@ -296,8 +296,8 @@ func TestDamageAtABorderEndsTheStore(t *testing.T) {
 	}
 }
 
-// flip changes a bit of what lies in a table.
-func flip(t *testing.T, dir string, there []byte) {
+// flipBit changes a bit of what lies in a table.
+func flipBit(t *testing.T, dir string, pattern []byte) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil {
@@ -308,7 +308,7 @@ func flip(t *testing.T, dir string, there []byte) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i := bytes.Index(data, there); i >= 0 {
+		if i := bytes.Index(data, pattern); i >= 0 {
 			data[i] ^= 1
 			if err := os.WriteFile(name, data, 0o600); err != nil {
 				t.Fatal(err)

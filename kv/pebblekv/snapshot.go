@@ -11,10 +11,10 @@ import (
 
 // snapshot may be read by many goroutines. Its iterators may outlive it.
 type snapshot struct {
-	s    *Store
-	at   time.Time
-	mu   sync.RWMutex // held by readers, so that Close waits for them
-	snap *pebble.Snapshot
+	s       *Store
+	created time.Time
+	mu      sync.RWMutex // held by readers, so that Close waits for them
+	snap    *pebble.Snapshot
 }
 
 // enter holds the snapshot and its store until leave.
@@ -59,11 +59,11 @@ func (n *snapshot) Close() error {
 	n.s.snapMu.Lock()
 	delete(n.s.snaps, n)
 	n.s.snapMu.Unlock()
-	return n.end()
+	return n.release()
 }
 
-// end closes the snapshot once.
-func (n *snapshot) end() error {
+// release closes the snapshot once.
+func (n *snapshot) release() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.snap == nil {

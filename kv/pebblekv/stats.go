@@ -33,14 +33,14 @@ func (s *Store) Stats() kv.Stats {
 		BytesFlushed:      total.TableBytesFlushed,
 		TombstoneCount:    m.Keys.TombstoneCount,
 		OpenIterators:     s.iters.Load(),
-		BackgroundErrors:  s.events.background.Load(),
+		BackgroundErrors:  s.events.backgroundErrors.Load(),
 		DiskFreeBytes:     s.diskFree(),
 	}
 	s.snapMu.Lock()
 	defer s.snapMu.Unlock()
 	st.OpenSnapshots = len(s.snaps)
 	for n := range s.snaps {
-		st.OldestSnapshotSecs = max(st.OldestSnapshotSecs, int64(time.Since(n.at).Seconds()))
+		st.OldestSnapshotSecs = max(st.OldestSnapshotSecs, int64(time.Since(n.created).Seconds()))
 	}
 	return st
 }

@@ -28,7 +28,7 @@ type Store struct {
 	fs       *watchFS
 	fsCloser io.Closer
 	marks    *markingFS
-	folder   *folder
+	merger   *mergeAdapter
 	log      *slog.Logger
 	gate     *gate
 	lastKey  []byte // beyond every key: the upper bound of "no bound"
@@ -64,7 +64,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		closeWait: closeTimeout,
 		snaps:     make(map[*snapshot]struct{}),
 	}
-	s.folder = newFolder(opts.Merger, func(key []byte, err error) {
+	s.merger = newMergeAdapter(opts.Merger, func(key []byte, err error) {
 		s.log.Error("merge chain left unfolded", "key", fmt.Sprintf("%x", key), "err", err)
 	})
 	s.events = newEvents(s.log, s.gate, opts)
@@ -73,7 +73,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	marks, err := verify(s.fs, dir, opts.ReadOnly, s.log)
 	s.marks = newMarkingFS(s.fs, dir, marks, s.log)
 	p.FS = s.marks
-	p.Merger = s.folder.pebble()
+	p.Merger = s.merger.pebble()
 	p.Logger = s.events
 	p.EventListener = s.events.listener()
 	s.options = p
@@ -133,7 +133,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 		}
 		return dst, s.readError(key, err)
 	}
-	v, err := s.folder.resolve(key, b)
+	v, err := s.merger.resolve(key, b)
 	if err == nil {
 		dst = append(dst, v...)
 	}
@@ -147,7 +147,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 }
 
 func (s *Store) readError(key []byte, err error) error {
-	return fmt.Errorf("pebblekv: get %x in %s: %w", key, s.dir, corrupt(err))
+	return fmt.Errorf("pebblekv: get %x in %s: %w", key, s.dir, markCorruption(err))
 }
 
 // GetDurable implements kv.Store. It shows what lies in flushed tables.
@@ -179,7 +179,7 @@ func (s *Store) getAt(it *pebble.Iterator, dst, key []byte) ([]byte, error) {
 	}
 	b, err := it.ValueAndErr()
 	if err == nil {
-		b, err = s.folder.resolve(key, b)
+		b, err = s.merger.resolve(key, b)
 	}
 	if err != nil {
 		return dst, s.readError(key, err)
@@ -199,7 +199,7 @@ func (s *Store) NewSnapshot() (kv.Snapshot, error) {
 		return nil, err
 	}
 	defer s.gate.leave()
-	n := &snapshot{s: s, snap: s.db.NewSnapshot(), at: time.Now()}
+	n := &snapshot{s: s, snap: s.db.NewSnapshot(), created: time.Now()}
 	s.snapMu.Lock()
 	defer s.snapMu.Unlock()
 	s.snaps[n] = struct{}{}
@@ -222,7 +222,7 @@ func (s *Store) Flush() error {
 	case <-flushed:
 		return nil
 	case <-failed.done:
-		return fmt.Errorf("pebblekv: flush %s: %w", s.dir, corrupt(failed.err))
+		return fmt.Errorf("pebblekv: flush %s: %w", s.dir, markCorruption(failed.err))
 	}
 }
 
@@ -237,7 +237,7 @@ func (s *Store) Compact(span kv.Span) error {
 		return nil
 	}
 	if err := s.db.Compact(context.Background(), lower, upper, true); err != nil {
-		return fmt.Errorf("pebblekv: compact %x..%x in %s: %w", span.Lower, span.Upper, s.dir, corrupt(err))
+		return fmt.Errorf("pebblekv: compact %x..%x in %s: %w", span.Lower, span.Upper, s.dir, markCorruption(err))
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (s *Store) EstimateDiskUsage(span kv.Span) (uint64, error) {
 	}
 	n, err := s.db.EstimateDiskUsage(lower, upper)
 	if err != nil {
-		return 0, fmt.Errorf("pebblekv: disk usage of %x..%x in %s: %w", span.Lower, span.Upper, s.dir, corrupt(err))
+		return 0, fmt.Errorf("pebblekv: disk usage of %x..%x in %s: %w", span.Lower, span.Upper, s.dir, markCorruption(err))
 	}
 	return n, nil
 }
@@ -263,8 +263,8 @@ func (s *Store) EstimateDiskUsage(span kv.Span) (uint64, error) {
 // empty keys, so it stands for them in bounds and seeks.
 const firstKey = "\x00"
 
-// orFirst is key, or the least key for an empty one.
-func orFirst(key []byte) []byte {
+// orFirstKey is key, or the least key for an empty one.
+func orFirstKey(key []byte) []byte {
 	if len(key) == 0 {
 		return []byte(firstKey)
 	}
@@ -273,7 +273,7 @@ func orFirst(key []byte) []byte {
 
 // bounds are the bounds of span as keys, lower <= upper; equal if it is empty.
 func (s *Store) bounds(span kv.Span) (lower, upper []byte) {
-	lower, upper = orFirst(span.Lower), span.Upper
+	lower, upper = orFirstKey(span.Lower), span.Upper
 	if upper == nil {
 		upper = s.lastKey
 	}
@@ -292,7 +292,7 @@ func (s *Store) Close() error {
 	if s.closed {
 		return kv.ErrClosed
 	}
-	s.gate.shut(kv.ErrClosed)
+	s.gate.close(kv.ErrClosed)
 	if fault := s.gate.err(); errors.Is(fault, ErrFatal) {
 		// The engine's locks and pipeline are in no known state. The process ends.
 		s.closed = true
@@ -309,7 +309,7 @@ func (s *Store) Close() error {
 	s.snaps = nil
 	s.snapMu.Unlock()
 	for n := range snaps {
-		n.end()
+		n.release()
 	}
 	s.events.running.Store(false)
 	err := s.db.Close()
@@ -317,7 +317,7 @@ func (s *Store) Close() error {
 	err = errors.Join(err, s.fsCloser.Close())
 	s.events.close()
 	if err != nil {
-		return fmt.Errorf("pebblekv: close %s: %w", s.dir, corrupt(err))
+		return fmt.Errorf("pebblekv: close %s: %w", s.dir, markCorruption(err))
 	}
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// slowDisk is the time after which a write or sync in progress is reported.
-const slowDisk = 5 * time.Second
+// slowDiskThreshold is the time after which a write or sync in progress is reported.
+const slowDiskThreshold = 5 * time.Second
 
 // watchFS reports the failures that Pebble does not survive when they happen: it
 // answers some of them with a panic that no recover stops, or learns of them
@@ -19,35 +19,35 @@ const slowDisk = 5 * time.Second
 // and failed syncs of directories.
 type watchFS struct {
 	vfs.FS
-	// doomed is told of them. It may return; the failure then goes on to Pebble.
-	doomed func(error)
-	// fill keeps logs filled ahead of their end (see filledFile).
-	fill bool
+	// onFatal is told of them. It may return; the failure then goes on to Pebble.
+	onFatal func(error)
+	// zeroFill keeps logs filled ahead of their end (see zeroFilledFile).
+	zeroFill bool
 	// noReuse is positive while old logs are deleted instead of being reused.
 	noReuse atomic.Int32
 }
 
 // newFS puts the watch over base, or over the operating system's file system,
 // watched for slowness too, when base is nil.
-func newFS(base vfs.FS, fill bool, e *events) (*watchFS, io.Closer) {
+func newFS(base vfs.FS, zeroFill bool, e *events) (*watchFS, io.Closer) {
 	closer := io.Closer(io.NopCloser(nil))
 	if base == nil {
-		base, closer = vfs.WithDiskHealthChecks(vfs.Default, slowDisk, nil, e.diskSlow)
+		base, closer = vfs.WithDiskHealthChecks(vfs.Default, slowDiskThreshold, nil, e.diskSlow)
 	}
-	return &watchFS{FS: base, doomed: e.doomed, fill: fill}, closer
+	return &watchFS{FS: base, onFatal: e.reportFatal, zeroFill: zeroFill}, closer
 }
 
-func isLog(name string) bool { return strings.HasSuffix(name, ".log") }
+func isWAL(name string) bool { return strings.HasSuffix(name, ".log") }
 
 func (fs *watchFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs *watchFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := fs.FS.Create(name, c)
-	f, err = fs.watch(isLog(name), f, err)
-	if err != nil || !isLog(name) || !fs.fill {
+	f, err = fs.watch(isWAL(name), f, err)
+	if err != nil || !isWAL(name) || !fs.zeroFill {
 		return f, err
 	}
-	return &filledFile{File: f}, nil
+	return &zeroFilledFile{File: f}, nil
 }
 
 func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -58,15 +58,15 @@ func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs
 		return fs.Create(name, c)
 	}
 	f, err := fs.FS.ReuseForWrite(old, name, c)
-	f, err = fs.watch(isLog(name), f, err)
-	if err != nil || !isLog(name) || !fs.fill {
+	f, err = fs.watch(isWAL(name), f, err)
+	if err != nil || !isWAL(name) || !fs.zeroFill {
 		return f, err
 	}
 	info, err := f.Stat()
 	if err != nil {
 		return nil, errors.Join(fs.check(err), f.Close())
 	}
-	return &filledFile{File: f, filled: info.Size()}, nil
+	return &zeroFilledFile{File: f, filled: info.Size()}, nil
 }
 
 func (fs *watchFS) OpenDir(name string) (vfs.File, error) {
@@ -74,8 +74,8 @@ func (fs *watchFS) OpenDir(name string) (vfs.File, error) {
 	return fs.watch(true, f, err)
 }
 
-func (fs *watchFS) watch(vital bool, f vfs.File, err error) (vfs.File, error) {
-	if !vital {
+func (fs *watchFS) watch(critical bool, f vfs.File, err error) (vfs.File, error) {
+	if !critical {
 		return f, err
 	}
 	if err != nil {
@@ -86,7 +86,7 @@ func (fs *watchFS) watch(vital bool, f vfs.File, err error) (vfs.File, error) {
 
 func (fs *watchFS) check(err error) error {
 	if err != nil {
-		fs.doomed(newFatalFault("%v", []any{err}))
+		fs.onFatal(newFatalError("%v", []any{err}))
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func (f *watchedFile) Write(p []byte) (int, error) {
 }
 
 // Preallocate does nothing. Pebble would allocate more than a memtable for each log, so a flush on
-// a nearly full disk would consume space. Logs that are synced often use filledFile instead.
+// a nearly full disk would consume space. Logs that are synced often use zeroFilledFile instead.
 func (f *watchedFile) Preallocate(_, _ int64) error { return nil }
 
 func (f *watchedFile) Sync() error     { return f.fs.check(f.File.Sync()) }
@@ -121,13 +121,13 @@ func (f *watchedFile) WriteAt(p []byte, at int64) (int, error) {
 	return n, f.fs.check(err)
 }
 
-// filledFile is a log that is written with zeros ahead of its end. A sync of bytes
+// zeroFilledFile is a log that is written with zeros ahead of its end. A sync of bytes
 // that lie in blocks the file has already need not wait for the file system to
 // journal its new size: measured on ext4, 0.25 ms against 0.77 ms. Pebble recycles
 // logs to the same end, but only once it has filled its first ones. Its reader
 // takes zeros behind the last record for the end, as it does the remains of a
 // recycled log.
-type filledFile struct {
+type zeroFilledFile struct {
 	vfs.File
 	end    int64 // of what was written
 	filled int64 // of what was written or filled
@@ -137,7 +137,7 @@ type filledFile struct {
 // fillBytes is how far a log is filled ahead. The sync after a fill is a slow one.
 const fillBytes = 1 << 20
 
-func (f *filledFile) Write(p []byte) (int, error) {
+func (f *zeroFilledFile) Write(p []byte) (int, error) {
 	end := f.end + int64(len(p))
 	if end > f.filled {
 		if f.zeros == nil {

@@ -9,15 +9,15 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// explain adds the directory to an error of Open, and what can be done about it.
-func explain(path string, err error) error {
+// wrapError adds the directory to an error of Open, and what can be done about it.
+func wrapError(path string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("data directory %s: %w%s", path, err, advice(err))
+	return fmt.Errorf("data directory %s: %w%s", path, err, remedy(err))
 }
 
-func advice(err error) string {
+func remedy(err error) string {
 	switch {
 	case errors.Is(err, kv.ErrLocked):
 		return "; stop that process, or choose another directory"

@@ -8,19 +8,19 @@ import (
 
 // Each number goes on to show the rows as they were when it was given, whatever is changed, shown
 // and cut after it.
-func TestWhatWasShownStays(t *testing.T) {
+func TestOverlayVersionsAreImmutable(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	r := newRig(t, testConfig())
-	type sight struct {
-		shown  *Overlay
-		number uint64
-		values map[int]int64 // of what was changed since the cut; 0: it was removed
+	r := newHarness(t, testConfig())
+	type snapshot struct {
+		overlay *Overlay
+		version uint64
+		values  map[int]int64 // of what was changed since the cut; 0: it was removed
 	}
-	var seen []sight
+	var seen []snapshot
 	now := map[int]int64{}
-	for number := uint64(1); number <= 300; number++ {
+	for version := uint64(1); version <= 300; version++ {
 		for range rng.IntN(4) {
 			id := rng.IntN(6)
 			if rng.IntN(4) > 0 {
@@ -32,15 +32,15 @@ func TestWhatWasShownStays(t *testing.T) {
 			}
 		}
 		if rng.IntN(10) == 0 {
-			r.cut()
+			r.commit()
 			clear(now)
 			continue
 		}
-		seen = append(seen, sight{r.PublishOverlay(number), number, maps.Clone(now)})
+		seen = append(seen, snapshot{r.PublishOverlay(version), version, maps.Clone(now)})
 	}
 	for _, s := range seen {
 		for id := range 6 {
-			row, known := s.shown.Get(ref(id, 0).Row, s.number)
+			row, found := s.overlay.Get(ref(id, 0).Row, s.version)
 			want, changed := s.values[id]
 			got := int64(0)
 			if row != nil {
@@ -50,8 +50,8 @@ func TestWhatWasShownStays(t *testing.T) {
 				}
 				got = parsed.Get(0, 1).Value
 			}
-			if known != changed || got != want {
-				t.Fatalf("number %d shows counter %d as %d (%v), want %d (%v)", s.number, id, got, known, want, changed)
+			if found != changed || got != want {
+				t.Fatalf("number %d shows counter %d as %d (%v), want %d (%v)", s.version, id, got, found, want, changed)
 			}
 		}
 	}

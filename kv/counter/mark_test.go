@@ -1,0 +1,24 @@
+package counter
+
+import "testing"
+
+// Tell names a counter once under a number, whatever else of its row is told, and again under
+// the next.
+func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
+	r := newHarness(t, testConfig())
+	for field := range uint16(3) {
+		if _, err := r.Incr(Increment{Ref: ref(1, field), Delta: int64(field) + 5}, at(1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for epoch := uint64(1); epoch < 4; epoch++ {
+		for call := range 2 {
+			for field := range uint16(3) {
+				c, first, err := r.GetAndMark(ref(1, field), 1, epoch)
+				if err != nil || first != (call == 0) || c.Value != int64(field)+5 {
+					t.Errorf("number %d, field %d, time %d: %+v, first %v, %v", epoch, field, call, c, first, err)
+				}
+			}
+		}
+	}
+}
