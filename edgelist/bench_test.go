@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// pageMap is a store of published pages: what a cache that never misses is.
+// pageMap is a Source and Sink that behaves like a cache that never misses.
 type pageMap struct {
 	pages  map[PageID]*Page
-	values map[PageID]int // stored bytes, operands counted
-	bytes  int            // handed out
+	values map[PageID]int // stored bytes, including operands
+	bytes  int            // total bytes written
 }
 
 func newPageMap() *pageMap {
@@ -40,16 +40,15 @@ func (m *pageMap) Remove(id PageID) error {
 	return nil
 }
 
-// scatteredID is a 62-bit id for each i, no two the same.
+// scatteredID maps i to a unique pseudorandom 62-bit ID.
 func scatteredID(i int) uint64 { return (uint64(i)*0x9E3779B97F4A7C15 ^ 0x5DEECE66D) & (1<<62 - 1) }
 
-// arrivalTime is the time of the i-th like, some microseconds after the one before.
+// arrivalTime returns the time of the i-th edge. Edges are about 37 ms apart.
 func arrivalTime(i int) int64 {
 	return 1_700_000_000_000_000 + int64(i)*37_000 + int64(scatteredID(i)%20_000)
 }
 
-// cpuTime is the processor time of this process. On a busy machine it says more
-// than the clock does.
+// cpuTime returns the CPU time of the process, which is steadier than wall time on a busy machine.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -58,13 +57,12 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// reportCPU reports the processor time for one operation; begin a benchmark's
-// loop with defer reportCPU(b, cpuTime()).
+// reportCPU reports the CPU time per operation. Use it as: defer reportCPU(b, cpuTime()).
 func reportCPU(b *testing.B, start time.Duration) {
 	b.ReportMetric(float64(cpuTime()-start)/float64(b.N), "cpu-ns/op")
 }
 
-// benchList builds a list of n edges, group changes to a flush.
+// benchList builds a list of n edges, flushing after every group inserts.
 func benchList(b testing.TB, n, group int, opt *Options) *pageMap {
 	m := newPageMap()
 	var scratch Scratch
@@ -109,9 +107,8 @@ func BenchmarkHas(b *testing.B) {
 	}
 }
 
-// BenchmarkInsert opens a writer, changes a group of edges and flushes it; the
-// figure is for one change. Each insert is followed by the delete of the oldest
-// edge, so that the list keeps its size.
+// BenchmarkInsert measures the cost per change of opening a writer, making a group of changes and
+// flushing. Inserts and deletes alternate, so the size of the list is constant.
 func BenchmarkInsert(b *testing.B) {
 	for _, n := range benchSizes {
 		for _, group := range []int{1, 16} {
@@ -205,7 +202,7 @@ func BenchmarkCountWindow(b *testing.B) {
 	}
 }
 
-// BenchmarkFold folds a chain of half of MaxDeltas operands into a full page.
+// BenchmarkFold folds up to MaxDeltas/2 operands into a full page.
 func BenchmarkFold(b *testing.B) {
 	for _, chain := range []int{1, 16, 64} {
 		base, operands := foldInput(500, chain)
@@ -248,10 +245,9 @@ func BenchmarkDecodePage(b *testing.B) {
 	}
 }
 
-// BenchmarkThresholds compares split thresholds on a list of 100,000 edges that
-// is built one change at a time, as when likes are spread over many lists: the
-// bytes handed out and stored, an insert, a membership test, and the fold of a
-// leaf with 32 operands, which is what a leaf costs that no cache has.
+// BenchmarkThresholds compares values of SplitEntries on a list of 100,000 edges that is flushed
+// after every insert. It reports bytes written and stored, and the cost of an insert, a lookup, and
+// a cache miss (folding a leaf with 32 operands).
 func BenchmarkThresholds(b *testing.B) {
 	const n = 100_000
 	for _, split := range []int{128, 256, 512, 1024} {
@@ -288,7 +284,7 @@ func BenchmarkThresholds(b *testing.B) {
 	}
 }
 
-// cpuPerCall is the processor time of one of n calls, in nanoseconds.
+// cpuPerCall returns the mean CPU time of n calls, in nanoseconds.
 func cpuPerCall(n int, do func(i int)) float64 {
 	start := cpuTime()
 	for i := range n {

@@ -5,11 +5,10 @@ import (
 	"slices"
 )
 
-// AppendInsert appends to dst an operand for the head of a packed list (or of
-// none) that adds edges without the list having been read, and moves its version to
-// version. The caller knows that the list is packed and has none of the peers;
-// an edge to a peer that is there would replace it. Such a list can outgrow
-// Options.SplitEntries; it is split when a Writer next changes it.
+// AppendInsert appends to dst a merge operand that inserts edges into a list without reading it (a
+// blind write) and sets the list's version. The caller must know that the list is packed or absent
+// and contains none of the peers; an existing edge would be overwritten. The list may grow beyond
+// Options.SplitEntries until a Writer next modifies it.
 func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	var puts, drops table
 	puts.reserve(kindPacked, len(edges))

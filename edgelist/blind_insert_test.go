@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// A list that edges were added to without being read is the list that a Writer
-// would have made, and is split once it is read and changed.
+// Blind inserts produce the same edges as a Writer. The oversized list is split by the next regular
+// write.
 func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	opt := DefaultOptions()
 	opt.SplitEntries = 8
 	kv := newStore(1, 0)
-	kv.pages[PageID{}] = &chain{} // no value below the operands
+	kv.pages[PageID{}] = &chain{} // operands without a base value
 	var want []Edge
 	for i := range 40 {
 		batch := []Edge{
@@ -30,7 +30,7 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 		t.Fatal(err)
 	}
 	if l.Count() != uint64(len(want)) || l.Version() != 40 || l.IsTree() {
-		t.Fatalf("count %d, version %d, tree %v", l.Count(), l.Version(), l.IsTree())
+		t.Fatalf("got count %d, version %d, tree %v; want 80, 40, false", l.Count(), l.Version(), l.IsTree())
 	}
 	for _, e := range want {
 		got, ok, err := l.Get(e.Peer)
@@ -49,12 +49,12 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !w.IsTree() || w.Count() != uint64(len(want))+1 {
-		t.Fatalf("after a change: tree %v, count %d", w.IsTree(), w.Count())
+		t.Fatalf("after Insert: got tree %v, count %d; want true, 81", w.IsTree(), w.Count())
 	}
 	if _, err := Check(kv, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := AppendInsert(nil, 1, []Edge{{Peer: 1}, {Peer: 1}}); err == nil {
-		t.Fatal("one peer twice was taken")
+		t.Fatal("AppendInsert accepted a duplicate peer")
 	}
 }

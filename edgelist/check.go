@@ -1,30 +1,30 @@
 package edgelist
 
-// Stats is what Check found of a list.
+// Stats describes a list that Check has read.
 type Stats struct {
 	Tree      bool   // the list is in tree form
-	Count     uint64 // edges
+	Count     uint64 // number of edges
 	Version   uint64
 	WithProps uint64 // edges that have properties
-	Pages     int    // the head included
-	Bytes     int    // of all pages, as they would be written whole now
+	Pages     int    // including the head
+	Bytes     int    // total encoded size with all operands folded
 	Trees     [2]TreeStats
-	// The largest page of its kind.
+	// Maximums over all pages of the list.
 	MaxPageBytes, MaxLeafEntries, MaxBranchEntries int
 }
 
-// TreeStats is the shape of one order's tree.
+// TreeStats describes one of the two trees of a list.
 type TreeStats struct {
 	Height           int // branch levels above the leaves
 	Leaves, Branches int
 }
 
-// Check reads a whole list and proves that it is sound: the order of entries
-// and their bounds by separators, subtree counts and the count, the same edges
-// in both trees, the totals of properties, page sizes, and that pages, which
-// lists every stored page of the list (with or without its head), names those in use
-// and no others. A nil pages skips the last. What is wrong is an error marked
-// ErrCorrupt. It reads each page once; the memory is that of the page numbers.
+// Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts,
+// property totals, page sizes, and that both trees contain the same edges. A violation is returned
+// as ErrCorrupt. Check reads each page once and keeps only page IDs in memory.
+//
+// If pages is non-nil, it must list every stored page of the list (the head is optional). Check
+// then also detects orphaned pages.
 func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	l, err := Open(src)
 	if err != nil {
@@ -51,10 +51,10 @@ type checker struct {
 	used      map[PageID]bool
 	stats     Stats
 	propBytes uint64
-	checksums [2]uint64 // by order: sums over the edges of the leaves
+	checksums [2]uint64 // sum of edge hashes, indexed by Order
 }
 
-// checkPage proves what holds for each page alone.
+// checkPage verifies the invariants that involve only one page.
 func (c *checker) checkPage(id PageID, p *Page) error {
 	if c.used[id] {
 		return corruptf("page %s is used twice", id)
@@ -80,11 +80,11 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 	*largest = max(*largest, rows.n)
 	switch {
 	case rows.n != p.live || propBytes != p.propBytes:
-		return corruptf("page %s: %d entries and %d bytes of properties, %d and %d were counted", id, rows.n, propBytes, p.live, p.propBytes)
+		return corruptf("page %s: has %d entries and %d property bytes, expected %d and %d", id, rows.n, propBytes, p.live, p.propBytes)
 	case size > maxPageBytes:
-		return corruptf("page %s: %d bytes, at most %d", id, size, maxPageBytes)
+		return corruptf("page %s: size %d exceeds the limit of %d bytes", id, size, maxPageBytes)
 	case size > p.sizeBound():
-		return corruptf("page %s: %d bytes, over its bound of %d", id, size, p.sizeBound())
+		return corruptf("page %s: size %d exceeds its computed bound of %d bytes", id, size, p.sizeBound())
 	}
 	return nil
 }
@@ -110,18 +110,18 @@ func (c *checker) checkTrees() error {
 			return err
 		}
 		if n != t.count {
-			return corruptf("%s tree has %d edges, the head counts %d", Order(o), n, t.count)
+			return corruptf("%s tree has %d edges, but the head records %d", Order(o), n, t.count)
 		}
 	}
 	if c.stats.WithProps != t.withProps || c.propBytes != t.propBytes {
-		return corruptf("%d edges have %d bytes of properties, the head says %d and %d",
+		return corruptf("found %d edges with %d bytes of properties, but the head's totals are %d and %d",
 			c.stats.WithProps, c.propBytes, t.withProps, t.propBytes)
 	}
 	return c.checkTreesMatch()
 }
 
-// checkSubtree proves one page and all below it: each key k has lower <= k, and
-// k < upper when there is one. It returns the number of edges.
+// checkSubtree verifies a page and its descendants, and returns their number of edges. All keys
+// must be in [lower, upper). A nil upper means no bound.
 func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, upper *Key) (uint64, error) {
 	p, err := c.list.loadNode(o, num, level)
 	if err != nil {
@@ -129,7 +129,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	}
 	id := PageID{Order: o, Num: num}
 	if uint64(num) >= c.list.head.tree.nextPage {
-		return 0, corruptf("page %s: the head gives out %d next", id, c.list.head.tree.nextPage)
+		return 0, corruptf("page %s was never allocated (next page number is %d)", id, c.list.head.tree.nextPage)
 	}
 	if err := c.checkPage(id, p); err != nil {
 		return 0, err
@@ -138,7 +138,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	for i := range rows.n {
 		k := rows.keyAt(o, i)
 		if o.compare(k, lower) < 0 || upper != nil && o.compare(k, *upper) >= 0 {
-			return 0, corruptf("page %s: entry %d (id %d, time %d) is outside of its separators", id, i, k.ID, k.Time)
+			return 0, corruptf("page %s: entry %d (id %d, time %d) is outside the page's key range", id, i, k.ID, k.Time)
 		}
 	}
 	if level == 0 {
@@ -147,15 +147,14 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	}
 	c.stats.Trees[o].Branches++
 	if rows.n == 0 || o.compare(rows.keyAt(o, 0), lower) != 0 {
-		return 0, corruptf("page %s: the first separator is not the branch's own", id)
+		return 0, corruptf("page %s: first separator does not match the parent's", id)
 	}
 	if rows.n == 1 {
-		return 0, corruptf("page %s: a branch with one child", id)
+		return 0, corruptf("page %s: branch has only one child", id)
 	}
 	return c.checkChildren(o, id, level, rows, upper)
 }
 
-// checkChildren proves the pages below a branch.
 func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, upper *Key) (uint64, error) {
 	var total uint64
 	for i := range rows.n {
@@ -170,7 +169,7 @@ func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, up
 			return 0, err
 		}
 		if n != r.count {
-			return 0, corruptf("page %s: child %d has %d edges, %d were counted", id, r.child, n, r.count)
+			return 0, corruptf("page %s: child %d has %d edges, but the branch records %d", id, r.child, n, r.count)
 		}
 		total += n
 	}
@@ -190,7 +189,6 @@ func (c *checker) countLeaf(o Order, rows *table) {
 	}
 }
 
-// decodeRows returns the entries of p.
 func decodeRows(p *Page) *table {
 	t := new(table)
 	t.reset(p.kind)
@@ -198,12 +196,11 @@ func decodeRows(p *Page) *table {
 	return t
 }
 
-// hashEdge is a hash of an edge. Sums of digests compare sets of edges in whatever
-// order they come: that two which differ have the same sum has the chance of one
-// in 2^64.
+// hashEdge hashes an edge. The sum of such hashes identifies a set of edges regardless of order,
+// with a collision probability of about 2^-64.
 func hashEdge(id, time uint64) uint64 { return mix(mix(id) + time) }
 
-// mix is the finalizer of splitmix64, after its step.
+// mix is one step of the SplitMix64 generator.
 func mix(x uint64) uint64 {
 	x += 0x9E3779B97F4A7C15
 	x = (x ^ x>>30) * 0xBF58476D1CE4E5B9
@@ -211,10 +208,9 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// checkTreesMatch proves that both trees hold the same edges, by their digests: looking for
-// each edge of one in the other would read a page an edge. Where they differ it
-// does that, to say which. They hold equally many, and within a tree no two are
-// the same, so looking from one side is enough.
+// checkTreesMatch verifies that both trees contain the same edges. It compares checksums, because
+// looking up every edge would cost a page read each. On a mismatch it does the lookups to identify
+// the edge. One direction suffices: the trees have equal counts and no duplicates.
 func (c *checker) checkTreesMatch() error {
 	if c.checksums[ByID] == c.checksums[ByTime] {
 		return nil
@@ -228,7 +224,7 @@ func (c *checker) checkTreesMatch() error {
 			return err
 		}
 		if _, ok := leaf.get(leaf.find(k)); !ok {
-			return corruptf("edge to %d at %d is in the by-id tree only", e.Peer, e.Time)
+			return corruptf("edge to peer %d at time %d is missing from the by-time tree", e.Peer, e.Time)
 		}
 	}
 	return it.Err()
@@ -242,14 +238,14 @@ func (c *checker) checkOrphans(pages func() ([]PageID, error)) error {
 	seen := 0
 	for _, id := range ids {
 		if !c.used[id] {
-			return corruptf("page %s belongs to no tree", id)
+			return corruptf("page %s is orphaned", id)
 		}
 		if id != (PageID{}) {
 			seen++
 		}
 	}
 	if want := len(c.used) - 1; seen != want {
-		return corruptf("%d tree pages are in use, %d were listed", want, seen)
+		return corruptf("%d tree pages are referenced, but %d are stored", want, seen)
 	}
 	return nil
 }

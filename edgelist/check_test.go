@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// TestCheckDetectsCorruption damages a sound list in every way that Check is there
-// to find, one at a time.
+// Each case violates one invariant of a valid list. The map key is the expected error text.
 func TestCheckDetectsCorruption(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	build := func() (*pageMap, *Page) {
@@ -31,7 +30,7 @@ func TestCheckDetectsCorruption(t *testing.T) {
 		m.pages[PageID{}] = head
 		return m, head
 	}
-	// editPage finds a page of a kind, not the first of its level, and edits its rows.
+	// editPage edits the rows of a page of kind k that is not the leftmost of its level.
 	editPage := func(m *pageMap, k kind, edit func(rows *table)) {
 		ids := slices.SortedFunc(maps.Keys(m.pages), func(a, b PageID) int { return cmp.Compare(a.pack(), b.pack()) })
 		slices.Reverse(ids)
@@ -50,35 +49,35 @@ func TestCheckDetectsCorruption(t *testing.T) {
 		t.Fatalf("no page of kind %d", k)
 	}
 	for want, corrupt := range map[string]func(m *pageMap, head *Page){
-		"the head counts":           func(_ *pageMap, head *Page) { head.tree.count++ },
-		"the head says":             func(_ *pageMap, head *Page) { head.tree.withProps-- },
-		"bytes of properties":       func(_ *pageMap, head *Page) { head.tree.propBytes++ },
-		"at height":                 func(_ *pageMap, head *Page) { head.tree.roots[ByTime].height-- },
-		"the head gives out":        func(_ *pageMap, head *Page) { head.tree.nextPage = uint64(head.tree.roots[ByID].num) },
-		"belongs to no tree":        func(m *pageMap, _ *Page) { m.pages[PageID{ByTime, 9999}] = m.pages[PageID{}] },
-		"is missing":                func(m *pageMap, head *Page) { delete(m.pages, PageID{ByID, head.tree.roots[ByID].num}) },
-		"outside of its separators": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 }) },
+		"the head records":             func(_ *pageMap, head *Page) { head.tree.count++ },
+		"the head's totals":            func(_ *pageMap, head *Page) { head.tree.withProps-- },
+		"bytes of properties":          func(_ *pageMap, head *Page) { head.tree.propBytes++ },
+		"at height":                    func(_ *pageMap, head *Page) { head.tree.roots[ByTime].height-- },
+		"never allocated":              func(_ *pageMap, head *Page) { head.tree.nextPage = uint64(head.tree.roots[ByID].num) },
+		"is orphaned":                  func(m *pageMap, _ *Page) { m.pages[PageID{ByTime, 9999}] = m.pages[PageID{}] },
+		"is missing":                   func(m *pageMap, head *Page) { delete(m.pages, PageID{ByID, head.tree.roots[ByID].num}) },
+		"outside the page's key range": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 }) },
 		"are out of order": func(m *pageMap, _ *Page) {
 			editPage(m, kindTimeLeaf, func(r *table) { slices.Reverse(r.cols[colTime]) })
 		},
-		"were counted":    func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ }) },
-		"edges, ":         func(m *pageMap, _ *Page) { editPage(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) }) },
-		"by-id tree only": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 }) },
+		"the branch records":            func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ }) },
+		"edges, ":                       func(m *pageMap, _ *Page) { editPage(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) }) },
+		"missing from the by-time tree": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 }) },
 		"is used twice": func(m *pageMap, _ *Page) {
 			editPage(m, kindIDBranch, func(r *table) { r.cols[colChild][1] = r.cols[colChild][0] })
 		},
-		"is not the branch's own": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ }) },
-		"a branch with one child": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) }) },
+		"does not match the parent's": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ }) },
+		"branch has only one child":   func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) }) },
 	} {
 		m, head := build()
 		pages := func() ([]PageID, error) { return slices.Collect(maps.Keys(m.pages)), nil }
 		if _, err := Check(m, pages); err != nil {
-			t.Fatalf("sound list: %v", err)
+			t.Fatalf("Check of a valid list: %v", err)
 		}
 		corrupt(m, head)
 		_, err := Check(m, pages)
 		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q was expected, Check says: %v", want, err)
+			t.Errorf("want ErrCorrupt containing %q, got %v", want, err)
 		}
 	}
 }
@@ -90,12 +89,10 @@ func TestCheckAbsentList(t *testing.T) {
 	}
 	orphan := func() ([]PageID, error) { return []PageID{{ByID, 1}}, nil }
 	if _, err := Check(mapSource{}, orphan); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("an orphan page of an absent list: %v", err)
+		t.Fatalf("Check with an orphaned page: got %v, want ErrCorrupt", err)
 	}
 }
 
-// TestMissingOrWrongKindPagesAreCorruption asks every question of a list whose tree
-// pages are gone, or are of another kind.
 func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	m := benchList(t, 100, 10, &opt)
@@ -112,7 +109,7 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 		for _, q := range []Query{{}, {Descending: true}, {Skip: 5}, {Order: ByTime}, {Order: ByTime, Skip: 3, Descending: true}} {
 			it := l.Iter(q)
 			if it.Next() {
-				t.Errorf("%+v gives an edge", q)
+				t.Errorf("query %+v returned an edge, want an error", q)
 			}
 			errs["list"] = it.Err()
 		}
@@ -128,11 +125,11 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 		}
 	}
 	if _, err := Open(mapSource{PageID{}: &Page{kind: kindIDLeaf}}); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("a leaf opens as a list: %v", err)
+		t.Errorf("Open with a leaf as head: got %v, want ErrCorrupt", err)
 	}
 }
 
-// wrongKindSource serves the head for every page.
+// wrongKindSource returns the head for every page ID.
 type wrongKindSource struct{ head *Page }
 
 func (f wrongKindSource) Page(PageID) (*Page, error) { return f.head, nil }

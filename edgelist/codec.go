@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// kind is the kind and version of a page's layout: the low bits of its first byte.
+// kind identifies the layout of a page. It is stored in the low bits of the first byte.
 type kind uint8
 
 const (
@@ -17,7 +17,7 @@ const (
 	kindTimeBranch kind = 6
 )
 
-// Flags of the first byte.
+// Bits of the first byte of a page or operand.
 const (
 	flagOperand = 0x80
 	flagProps   = 0x40
@@ -25,11 +25,11 @@ const (
 	kindMask    = 0x1f
 )
 
-// Upper bounds of encoded sizes in bytes, without looking at the values.
+// Worst-case encoded sizes, in bytes.
 const (
 	leafRowBytes   = 8 + 8         // id, time
 	branchRowBytes = 8 + 8 + 4 + 8 // id, time, child, count
-	propsRowBytes  = 4             // end of an edge's properties
+	propsRowBytes  = 4             // end offset of an edge's properties
 	// kind, weight, version, n, four column headers, endlen
 	pageOverhead = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
 )
@@ -43,10 +43,10 @@ const (
 	numCols
 )
 
-// columns is a list of columns in stored order. It is a string so that it is a constant.
+// columns lists column IDs in stored order. It is a string so that values can be constants.
 type columns string
 
-// columns returns the columns of a kind, none for a tree head or an unknown kind.
+// columns returns the columns of k. Tree heads and unknown kinds have none.
 func (k kind) columns() columns {
 	switch k {
 	case kindPacked, kindIDLeaf:
@@ -61,7 +61,7 @@ func (k kind) columns() columns {
 	return ""
 }
 
-// keyColumns returns the columns of a block of drops.
+// keyColumns returns the columns that make up the sort key.
 func (k kind) keyColumns() columns {
 	if k.order() == ByTime {
 		return kindTimeLeaf.columns()
@@ -78,11 +78,11 @@ func (k kind) order() Order {
 
 func (k kind) isBranch() bool { return k == kindIDBranch || k == kindTimeBranch }
 
-// hasProps says whether entries of this kind can carry properties.
+// hasProps reports whether entries of this kind can have properties.
 func (k kind) hasProps() bool { return k == kindPacked || k == kindIDLeaf }
 
-// row is one entry of a page, decoded. Leaves use id, time and props; branches
-// use id and time as the separator, child and count.
+// row is a decoded page entry. Leaves use id, time and props. Branches use child and count, with id
+// and time as the separator key.
 type row struct {
 	id    uint64
 	time  int64
@@ -93,7 +93,7 @@ type row struct {
 
 func (r *row) key(o Order) Key { return o.key(r.time, r.id) }
 
-// col returns the value of column c as the codec stores it.
+// col returns the value of column c as an unsigned integer.
 func (r *row) col(c uint8) uint64 {
 	switch c {
 	case colID:
@@ -106,21 +106,21 @@ func (r *row) col(c uint8) uint64 {
 	return r.count
 }
 
-// column is where a block keeps one column: values less min, width bytes each,
-// from off on.
+// column locates a column in a block. Its values start at off, take width bytes each, and are
+// stored relative to min.
 type column struct {
 	min   uint64
 	off   uint32
 	width uint8
 }
 
-// block is a parsed, not decoded, block: n rows within buf, read in place.
+// block provides in-place access to the n encoded rows in buf.
 type block struct {
 	buf      []byte
 	n        int
 	cols     [numCols]column
-	propEnds column // ends of properties, width 0 when there are none
-	propsOff uint32 // offset of the properties' bytes
+	propEnds column // end offset of each row's properties; width is 0 if there are none
+	propsOff uint32 // offset of the property data in buf
 }
 
 // at returns the value of column c in row i.
@@ -136,7 +136,7 @@ func (b *block) read(col *column, i int) uint64 {
 	return col.min + readUint(b.buf[off:off+w])
 }
 
-// readUint reads a little-endian value of less than eight bytes, or eight.
+// readUint decodes a little-endian integer of up to eight bytes.
 func readUint(b []byte) uint64 {
 	var v uint64
 	for i, x := range b {
@@ -145,7 +145,7 @@ func readUint(b []byte) uint64 {
 	return v
 }
 
-// keyAt returns row i's key; for ByID only the id is read.
+// keyAt returns the key of row i in order o.
 func (b *block) keyAt(o Order, i int) Key {
 	if o == ByID {
 		return Key{ID: b.at(colID, i)}
@@ -164,7 +164,7 @@ func (b *block) rowAt(i int) row {
 	}
 }
 
-// propsAt returns the properties of row i, nil when it has none.
+// propsAt returns the properties of row i, or nil if it has none.
 func (b *block) propsAt(i int) []byte {
 	if b.propEnds.width == 0 {
 		return nil
@@ -186,7 +186,7 @@ func (b *block) propsRange(i int) (start, end uint32) {
 	return start, uint32(b.read(&b.propEnds, i))
 }
 
-// propsLen is the size of all properties of the block.
+// propsLen returns the total size of the block's properties.
 func (b *block) propsLen() int {
 	if b.propEnds.width == 0 || b.n == 0 {
 		return 0
@@ -194,7 +194,7 @@ func (b *block) propsLen() int {
 	return int(b.read(&b.propEnds, b.n-1))
 }
 
-// lowerBound returns the first row whose key is >= k, n when there is none.
+// lowerBound returns the index of the first row with key >= k, or b.n if there is none.
 func (b *block) lowerBound(o Order, k Key) int {
 	lo, hi := 0, b.n
 	if o == ByID {
@@ -219,8 +219,7 @@ func (b *block) lowerBound(o Order, k Key) int {
 	return lo
 }
 
-// reader takes values off the front of bytes; it fails for good at the first
-// value that is not there.
+// reader decodes values from buf. A read past the end sets failed, which stays set.
 type reader struct {
 	buf    []byte
 	off    int
@@ -255,23 +254,23 @@ func (r *reader) take(n int) []byte {
 	return r.buf[r.off-n : r.off]
 }
 
-// readBlock parses a block with the given columns. The work is O(1) in the number
-// of rows, except where rows have properties.
+// readBlock parses a block with the given columns. It takes constant time unless the rows have
+// properties.
 func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) {
 	n := r.uvarint()
 	if r.failed {
-		return b, corruptf("cut before the number of entries")
+		return b, corruptf("truncated entry count")
 	}
 	b.buf = r.buf
 	if n == 0 {
 		if props {
-			return b, corruptf("properties of no entries")
+			return b, corruptf("empty block has properties")
 		}
 		return b, nil
 	}
-	// Keys differ, so n rows take at least n-1 values of one byte.
+	// Keys are distinct, so a block needs at least one byte per row.
 	if n > uint64(len(r.buf)) {
-		return b, corruptf("%d entries in %d bytes", n, len(r.buf))
+		return b, corruptf("%d entries cannot fit in %d bytes", n, len(r.buf))
 	}
 	b.n = int(n)
 	for i := range len(cols) {
@@ -279,7 +278,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		header := r.byte()
 		minlen, width := int(header>>4), header&15
 		if minlen > 8 || width > 8 || c == colChild && (minlen > 4 || width > 4) {
-			return b, corruptf("column header %#x", header)
+			return b, corruptf("invalid column header %#x", header)
 		}
 		b.cols[c] = column{min: readUint(r.take(minlen)), width: width}
 		if c == colTime {
@@ -296,7 +295,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		keyWidth += int(b.cols[keys[i]].width)
 	}
 	if r.failed || b.n > 1 && keyWidth == 0 {
-		return b, corruptf("columns do not hold %d entries", n)
+		return b, corruptf("columns are too short for %d entries", n)
 	}
 	if props {
 		err = r.readProps(&b)
@@ -307,30 +306,30 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 func (r *reader) readProps(b *block) error {
 	width := r.byte()
 	if width < 1 || width > 4 {
-		return corruptf("properties end width %d", width)
+		return corruptf("invalid property offset width %d", width)
 	}
 	b.propEnds = column{off: uint32(r.off), width: width}
 	r.take(b.n * int(width))
 	if r.failed {
-		return corruptf("properties ends cut")
+		return corruptf("truncated property offsets")
 	}
 	b.propsOff = uint32(r.off)
 	last := uint64(0)
 	for i := range b.n {
 		end := b.read(&b.propEnds, i)
 		if end < last || end-last > MaxProps {
-			return corruptf("properties of entry %d end at %d after %d", i, end, last)
+			return corruptf("entry %d has invalid property end offset %d (previous is %d)", i, end, last)
 		}
 		last = end
 	}
 	if last == 0 || last > uint64(len(r.buf)-r.off) {
-		return corruptf("%d bytes of properties in %d", last, len(r.buf)-r.off)
+		return corruptf("invalid property data length %d (%d bytes remain)", last, len(r.buf)-r.off)
 	}
 	r.take(int(last))
 	return nil
 }
 
-// byteLen is the number of bytes that v needs: 0 for 0, at most 8.
+// byteLen returns the number of bytes needed to store v. Zero needs none.
 func byteLen(v uint64) uint8 { return uint8((bits.Len64(v) + 7) / 8) }
 
 func appendUint(dst []byte, v uint64, width uint8) []byte {
@@ -341,6 +340,6 @@ func appendUint(dst []byte, v uint64, width uint8) []byte {
 	return dst
 }
 
-// zigzag and unzigzag turn two's complement into small numbers and back.
+// zigzag maps signed integers of small magnitude to small unsigned ones. unzigzag reverses it.
 func zigzag(v uint64) uint64   { return v<<1 ^ uint64(int64(v)>>63) }
 func unzigzag(v uint64) uint64 { return v>>1 ^ -(v & 1) }

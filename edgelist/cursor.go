@@ -1,24 +1,24 @@
 package edgelist
 
-// cursor walks the live entries of a page: its base with its deltas laid over.
-// It stands in a gap: all base rows before bi and all deltas before di have
-// smaller keys than all from there on, so it can walk either way from anywhere.
+// cursor iterates over the live entries of a page by merging its base rows and deltas. It is
+// positioned between entries: everything before baseIdx and deltaIdx sorts before everything at or
+// after them. It can therefore change direction at any point.
 type cursor struct {
 	p                 *Page
 	baseIdx, deltaIdx int
 }
 
-// first stands before all entries, last after all.
+// first and last return cursors before the first entry and after the last entry.
 func (p *Page) first() cursor { return cursor{p: p} }
 func (p *Page) last() cursor  { return cursor{p: p, baseIdx: p.n, deltaIdx: len(p.deltas)} }
 
-// before stands before the first entry whose key is >= k.
+// before returns a cursor before the first entry with key >= k.
 func (p *Page) before(k Key) cursor {
 	o := p.kind.order()
 	return cursor{p: p, baseIdx: p.lowerBound(o, k), deltaIdx: p.deltaBound(o, k)}
 }
 
-// after stands behind the last entry whose key is <= k.
+// after returns a cursor after the last entry with key <= k.
 func (p *Page) after(k Key) cursor {
 	c := p.before(k)
 	o := p.kind.order()
@@ -31,11 +31,11 @@ func (p *Page) after(k Key) cursor {
 	return c
 }
 
-// atRank stands before the entry with rank r (from 0), behind all when there
-// are at most r.
+// atRank returns a cursor before the entry with zero-based rank r, or at the end of the page if
+// there is no such entry.
 func (p *Page) atRank(r int) cursor {
-	// Between two deltas the rank grows with the base row.
-	shift := 0 // rank of the next base row less its number
+	// Between two deltas, rank and base index differ by a constant.
+	shift := 0 // rank minus base index
 	for i := range p.deltas {
 		d := &p.deltas[i]
 		pos := d.baseIdx()
@@ -58,7 +58,7 @@ func (p *Page) atRank(r int) cursor {
 	return cursor{p: p, baseIdx: min(max(r-shift, 0), p.n), deltaIdx: len(p.deltas)}
 }
 
-// next stores the entry behind the gap in r and steps over it.
+// next stores the entry after the cursor in r and advances. It returns false at the end.
 func (c *cursor) next(r *row) bool {
 	o := c.p.kind.order()
 	for c.deltaIdx < len(c.p.deltas) {
@@ -86,7 +86,7 @@ func (c *cursor) next(r *row) bool {
 	return true
 }
 
-// prev stores the entry before the gap in r and steps back over it.
+// prev stores the entry before the cursor in r and moves back. It returns false at the start.
 func (c *cursor) prev(r *row) bool {
 	o := c.p.kind.order()
 	for c.deltaIdx > 0 {
@@ -114,7 +114,7 @@ func (c *cursor) prev(r *row) bool {
 	return true
 }
 
-// rank is the number of live entries before the gap.
+// rank returns the number of live entries before the cursor.
 func (c *cursor) rank() int {
 	n := c.baseIdx
 	for i := range c.p.deltas[:c.deltaIdx] {

@@ -2,22 +2,22 @@ package edgelist
 
 import "slices"
 
-// delta is one change laid over a page's base: an entry put or dropped. It
-// holds no pointer, so that sets of deltas are cheap to copy.
+// delta is a put or drop on top of a page's base rows. It contains no pointers, so slices of deltas
+// are cheap to copy.
 type delta struct {
 	id    uint64
 	time  int64
-	count uint64 // of a branch entry
-	ref   uint32 // child of a branch entry; of a leaf's, 1 + index in Page.props or 0
-	bits  uint32 // flags, and above them the base row that the key has or would have
+	count uint64 // edges in the subtree; branches only
+	ref   uint32 // branch: child page number; leaf: 1 + index in Page.props, or 0
+	bits  uint32 // flags in the low bits, the key's insertion index in the base above them
 }
 
-// Flags of a delta.
+// Flags in delta.bits.
 const (
-	flagDrop      = 1 << iota // the key is dropped, else put
-	flagInBase                // the base has the key
-	flagStored                // an operand already stored has the key
-	flagUnflushed             // not handed out by Flush yet
+	flagDrop      = 1 << iota // the delta deletes the key
+	flagInBase                // the base rows contain the key
+	flagStored                // a flushed operand contains the key
+	flagUnflushed             // changed since the last Flush
 	numDeltaFlags = iota
 )
 
@@ -25,7 +25,7 @@ func (d *delta) has(flag uint32) bool { return d.bits&flag != 0 }
 func (d *delta) baseIdx() int         { return int(d.bits >> numDeltaFlags) }
 func (d *delta) key(o Order) Key      { return o.key(d.time, d.id) }
 
-// deltaRow is the entry that d puts.
+// deltaRow returns the entry that d puts.
 func (p *Page) deltaRow(d *delta) row {
 	r := row{id: d.id, time: d.time, count: d.count}
 	if p.kind.isBranch() {
@@ -36,7 +36,7 @@ func (p *Page) deltaRow(d *delta) row {
 	return r
 }
 
-// deltaBound returns the first delta whose key is >= k.
+// deltaBound returns the index of the first delta with key >= k.
 func (p *Page) deltaBound(o Order, k Key) int {
 	lo, hi := 0, len(p.deltas)
 	for lo < hi {
@@ -50,8 +50,8 @@ func (p *Page) deltaBound(o Order, k Key) int {
 	return lo
 }
 
-// location is where a key lies in a page: its base row and its delta, or where
-// they would be.
+// location holds the indexes of a key in a page's base rows and deltas. If the key is absent, they
+// are its insertion points.
 type location struct {
 	baseIdx, deltaIdx int
 	inBase, inDelta   bool
@@ -70,7 +70,7 @@ func (p *Page) find(k Key) location {
 	return at
 }
 
-// get returns the live entry at a place.
+// get returns the live entry at a location, if there is one.
 func (p *Page) get(at location) (row, bool) {
 	if at.inDelta {
 		d := &p.deltas[at.deltaIdx]
@@ -85,8 +85,7 @@ func (p *Page) get(at location) (row, bool) {
 	return p.rowAt(at.baseIdx), true
 }
 
-// put sets the entry with r's key, which lies at the given place. The page keeps
-// r.props.
+// put inserts or replaces r at a location returned by find. The page retains r.props.
 func (p *Page) put(at location, r row) {
 	if old, ok := p.get(at); ok {
 		p.propBytes -= len(old.props)
@@ -103,7 +102,7 @@ func (p *Page) put(at location, r row) {
 	}
 }
 
-// drop removes the live entry at the given place.
+// drop removes the live entry at a location, if there is one.
 func (p *Page) drop(at location, k Key) {
 	old, ok := p.get(at)
 	if !ok {
@@ -120,7 +119,7 @@ func (p *Page) drop(at location, k Key) {
 	d.count, d.ref = 0, 0
 }
 
-// deltaFor returns the delta at a place, made when there is none.
+// deltaFor returns the delta at a location, creating it if necessary.
 func (p *Page) deltaFor(at location, k Key) *delta {
 	if !at.inDelta {
 		d := delta{id: k.ID, time: k.Time, bits: uint32(at.baseIdx) << numDeltaFlags}
@@ -132,7 +131,6 @@ func (p *Page) deltaFor(at location, k Key) *delta {
 	return &p.deltas[at.deltaIdx]
 }
 
-// countUnflushed is the number of changes that Flush has not handed out yet.
 func (p *Page) countUnflushed() int {
 	n := 0
 	for i := range p.deltas {
@@ -143,8 +141,8 @@ func (p *Page) countUnflushed() int {
 	return n
 }
 
-// markFlushed marks all deltas as stored. A drop of a key that the base has not is
-// of no more use in memory: the operands stored cancel each other.
+// markFlushed marks all deltas as stored. It discards drops of keys that are not in the base,
+// because the stored put and drop cancel out.
 func (p *Page) markFlushed() {
 	hasNoOp, inUse := false, 0
 	for i := range p.deltas {
@@ -160,13 +158,13 @@ func (p *Page) markFlushed() {
 	if hasNoOp {
 		p.deltas = slices.DeleteFunc(p.deltas, func(d delta) bool { return d.isNoOp() })
 	}
-	if inUse < len(p.props) { // branches have none
+	if inUse < len(p.props) { // never true for a branch, which has no properties
 		p.compactProps(inUse)
 	}
 }
 
-// compactProps lets go of properties that were replaced: of an edge that is updated again and
-// again all would stay until the page is written whole.
+// compactProps releases overwritten properties. Otherwise a frequently updated edge would keep all
+// its old properties in memory until the page is rewritten.
 func (p *Page) compactProps(inUse int) {
 	props := make([][]byte, 0, inUse)
 	for i := range p.deltas {

@@ -6,17 +6,15 @@ import (
 	"math"
 )
 
-// MaxProps is the largest size of an edge's properties in bytes: 1 KiB of the
-// caller's and room for its encoding of them.
+// MaxProps is the maximum size of an edge's properties in bytes. It allows for 1 KiB of user data
+// plus encoding overhead.
 const MaxProps = 1<<10 + 128
 
-// Errors of this package. They are wrapped; test them with errors.Is.
+// Errors returned by this package. Test for them with errors.Is.
 var (
-	// ErrCorrupt marks stored bytes that cannot be what was written, or pages
-	// that contradict each other.
+	// ErrCorrupt indicates a malformed page or operand, or pages that are inconsistent.
 	ErrCorrupt = errors.New("edgelist: corrupt")
-	// ErrPropsTooLarge is returned by Insert and Update when an edge's
-	// properties are over MaxProps bytes; nothing was changed.
+	// ErrPropsTooLarge is returned if an edge's properties exceed MaxProps. The list is unchanged.
 	ErrPropsTooLarge = errors.New("edgelist: properties too large")
 	// ErrFull is returned when a list has used up its 2^32 page numbers.
 	ErrFull = errors.New("edgelist: out of page numbers")
@@ -28,21 +26,21 @@ func corruptf(format string, args ...any) error {
 
 // Edge is one edge of a list, seen from the vertex that owns the list.
 type Edge struct {
-	Peer  uint64 // id of the vertex at the other end
+	Peer  uint64 // ID of the vertex at the other end
 	Time  int64  // microseconds since the epoch
-	Props []byte // opaque, at most MaxProps bytes; nil when there are none
+	Props []byte // opaque, at most MaxProps bytes; nil if empty
 }
 
-// Order is an order of a list's edges, and the tree that keeps it.
+// Order is a sort order of edges. It also identifies the tree that stores that order.
 type Order uint8
 
-// The two orders.
+// The supported sort orders.
 const (
 	ByID   Order = iota // by peer
 	ByTime              // by time, then peer
 )
 
-// String names the order.
+// String returns "by-id" or "by-time".
 func (o Order) String() string {
 	if o == ByTime {
 		return "by-time"
@@ -50,16 +48,16 @@ func (o Order) String() string {
 	return "by-id"
 }
 
-// Key is the place of an edge in an order. ByID looks at ID only.
+// Key is the sort key of an edge. ByID ignores Time.
 type Key struct {
 	Time int64
 	ID   uint64
 }
 
-// minKey is below or equal to every key of either order.
+// minKey returns the smallest key in both orders.
 func minKey() Key { return Key{Time: math.MinInt64} }
 
-// key places the entry (t, id) in order o.
+// key returns the sort key of (t, id) in order o.
 func (o Order) key(t int64, id uint64) Key {
 	if o == ByID {
 		t = 0
@@ -67,7 +65,7 @@ func (o Order) key(t int64, id uint64) Key {
 	return Key{Time: t, ID: id}
 }
 
-// compare is negative when a lies before b in order o, 0 when they are equal.
+// compare returns -1, 0 or 1 if a sorts before, equal to or after b.
 func (o Order) compare(a, b Key) int {
 	switch {
 	case o == ByTime && a.Time != b.Time:
@@ -83,14 +81,14 @@ func (o Order) compare(a, b Key) int {
 	return 0
 }
 
-// PageID names a page within its list. The zero value is the head; tree pages
-// have numbers from 1, no two pages of a list the same.
+// PageID identifies a page within its list. The zero value is the head. Tree pages are numbered
+// from 1, and numbers are unique across both trees.
 type PageID struct {
 	Order Order
 	Num   uint32
 }
 
-// String writes the page as "head", "by-id/7" or "by-time/8".
+// String formats the ID as "head", "by-id/7" or "by-time/8".
 func (id PageID) String() string {
 	if id == (PageID{}) {
 		return "head"
@@ -98,20 +96,20 @@ func (id PageID) String() string {
 	return fmt.Sprintf("%s/%d", id.Order, id.Num)
 }
 
-// pack is the page as one number. Its order is that in which a Writer hands out
-// pages: the head, then the by-id pages, then the by-time pages, each by number.
+// pack encodes the ID as an integer that sorts in flush order: the head, the by-id pages, then the
+// by-time pages.
 func (id PageID) pack() uint64 { return uint64(id.Order)<<32 | uint64(id.Num) }
 
 func unpack(v uint64) PageID { return PageID{Order: Order(v >> 32), Num: uint32(v)} }
 
-// Source gives a list's pages. Page returns nil, nil for an absent page; the
-// pages it returns are never changed. Its errors pass through.
+// Source reads the pages of a list. Page returns nil, nil for an absent page. This package never
+// modifies the returned pages, and passes errors on to its caller.
 type Source interface {
 	Page(id PageID) (*Page, error)
 }
 
-// Sink takes a list's changed pages. p is the page after the change, for the
-// caller's cache; value and operand belong to the sink from then on.
+// Sink receives the modified pages of a list. The argument p is the updated page, which may be
+// cached. The sink takes ownership of value and operand.
 type Sink interface {
 	// Put stores value as the whole page.
 	Put(id PageID, p *Page, value []byte) error

@@ -1,20 +1,19 @@
 package edgelist
 
-// Finder looks up peers one after the other. Ascending peers that lie in one leaf share the
-// way to it, so many look-ups cost about as much as a merge of two sorted lists: the finder
-// leaps from leaf to leaf. Peers in any other order are found as well.
+// Finder looks up many peers in one list. It caches the current leaf, so lookups in ascending order
+// cost about as much as merging two sorted lists. Any other order works too.
 type Finder struct {
 	list *List
 	leaf *Page
-	// The leaf holds the peers from least up to below, where bounded.
+	// leaf covers the peers in [lower, upper). upper is valid only if hasUpper is set.
 	lower, upper uint64
 	hasUpper     bool
 }
 
-// Finder returns a finder.
+// Finder returns a Finder for l.
 func (l *List) Finder() Finder { return Finder{list: l} }
 
-// Time is when the edge to peer came; false: there is none.
+// Time returns the time of the edge to peer and whether the edge exists.
 func (f *Finder) Time(peer uint64) (int64, bool, error) {
 	if f.leaf == nil || peer < f.lower || f.hasUpper && peer >= f.upper {
 		if err := f.descend(peer); err != nil {
@@ -25,7 +24,7 @@ func (f *Finder) Time(peer uint64) (int64, bool, error) {
 	return r.time, ok, nil
 }
 
-// descend goes to the leaf that has peer or would have it.
+// descend loads the leaf whose key range contains peer.
 func (f *Finder) descend(peer uint64) error {
 	f.leaf, f.lower, f.hasUpper = nil, 0, false
 	t := f.list.head.tree

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// seedPages are pages and operands of every kind, from a random list.
+// seedPages returns encoded pages and operands from a random list.
 func seedPages(tb testing.TB) (pages, operands [][]byte) {
 	store := newStore(3, 0)
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 20, MaxChildren: 8}
@@ -37,8 +37,7 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 	return pages, operands
 }
 
-// exercisePage calls everything a page can be asked, so that a page which decodes but
-// cannot be read shows.
+// exercisePage calls every read method of p, to catch pages that decode but cannot be read.
 func exercisePage(t *testing.T, p *Page) {
 	if p.tree != nil {
 		return
@@ -51,12 +50,12 @@ func exercisePage(t *testing.T, p *Page) {
 		p.get(p.find(r.key(o)))
 	}
 	if n != p.live {
-		t.Fatalf("%d entries, %d live", n, p.live)
+		t.Fatalf("iterated over %d entries, want %d", n, p.live)
 	}
 	for c := p.last(); c.prev(&r); n-- {
 	}
 	if n != 0 {
-		t.Fatalf("%d entries more forwards than backwards", n)
+		t.Fatalf("forward iteration returned %d more entries than backward iteration", n)
 	}
 	for i := range min(p.live, 50) + 2 {
 		c := p.atRank(i)
@@ -81,7 +80,7 @@ func FuzzDecodePage(f *testing.F) {
 		p, err := DecodePage(b)
 		if err != nil {
 			if !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("error without its mark: %v", err)
+				t.Fatalf("got %v, want ErrCorrupt", err)
 			}
 			return
 		}
@@ -89,7 +88,7 @@ func FuzzDecodePage(f *testing.F) {
 			t.Fatal("an operand decodes as a page")
 		}
 		exercisePage(t, p)
-		// A page alone can be a whole list, if it is a head.
+		// If the page is a head, also use it as a complete list.
 		source := mapSource{PageID{}: p}
 		if l, err := Open(source); err == nil {
 			readAll(t, l)
@@ -106,7 +105,7 @@ type mapSource map[PageID]*Page
 
 func (m mapSource) Page(id PageID) (*Page, error) { return m[id], nil }
 
-// readAll reads a list that may be corrupt: errors are fine if they are marked.
+// readAll reads a possibly corrupt list and fails on unexpected kinds of error.
 func readAll(t *testing.T, l *List) {
 	for _, q := range []Query{{}, {Descending: true}, {Order: ByTime}, {Order: ByTime, Descending: true, Skip: 2}} {
 		it := l.Iter(q)
@@ -133,12 +132,11 @@ func fuzzWrites(t *testing.T, w *Writer) {
 func requireKnownError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrFull) {
-		t.Fatalf("error without its mark: %v", err)
+		t.Fatalf("got %v, want ErrCorrupt", err)
 	}
 }
 
-// FuzzFold cuts its input into a base and three operands. Whatever the bytes
-// are, combining operands first must not change the result.
+// FuzzFold checks that combining operands first does not change the result of Fold.
 func FuzzFold(f *testing.F) {
 	pages, operands := seedPages(f)
 	for i, b := range pages {
@@ -161,29 +159,29 @@ func FuzzFold(f *testing.F) {
 			return
 		}
 		if IsOperand(v) {
-			t.Fatal("fold made an operand")
+			t.Fatal("Fold returned an operand, want a page")
 		}
 		p, err := DecodePage(v)
 		if err != nil {
-			t.Fatalf("fold made what does not decode: %v", err)
+			t.Fatalf("cannot decode the result of Fold: %v", err)
 		}
 		if i, ok := decodeRows(p).sorted(); !ok {
-			t.Fatalf("fold made a page out of order at %d", i)
+			t.Fatalf("result of Fold is out of order at entry %d", i)
 		}
 		exercisePage(t, p)
 		bc, err := Combine([][]byte{b, c})
 		if err != nil {
-			t.Fatalf("operands fold, but do not combine: %v", err)
+			t.Fatalf("Combine rejected operands that Fold accepted: %v", err)
 		}
 		if grouped, err := Fold(base, [][]byte{a, bc}); err != nil || !bytes.Equal(grouped, v) {
-			t.Fatalf("combined %x, one by one %x: %v", grouped, v, err)
+			t.Fatalf("Fold after Combine = %x, want %x (error: %v)", grouped, v, err)
 		}
 		first, err := Fold(base, [][]byte{a})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if twice, err := Fold(first, [][]byte{bc}); err != nil || !bytes.Equal(twice, v) {
-			t.Fatalf("in two steps %x, in one %x: %v", twice, v, err)
+			t.Fatalf("Fold in two steps = %x, want %x (error: %v)", twice, v, err)
 		}
 	})
 }
@@ -201,19 +199,19 @@ func FuzzCombine(f *testing.F) {
 			return
 		}
 		if !IsOperand(v) {
-			t.Fatal("combine made what is no operand")
+			t.Fatal("result of Combine is not an operand")
 		}
 		if len(v) > len(a)+len(b)+2*pageOverhead+16*(len(a)+len(b)) {
-			t.Fatalf("%d and %d bytes combined to %d", len(a), len(b), len(v))
+			t.Fatalf("operands of %d and %d bytes grew to %d bytes when combined", len(a), len(b), len(v))
 		}
 		again, err := Combine([][]byte{v})
 		if err != nil || !bytes.Equal(again, v) {
-			t.Fatalf("not stable: %x, then %x: %v", v, again, err)
+			t.Fatalf("Combine is not idempotent: %x became %x (error: %v)", v, again, err)
 		}
 	})
 }
 
-// FuzzOps takes a seed and bytes that steer a history: two bytes a change.
+// FuzzOps runs a sequence of operations, two input bytes each, against the model.
 func FuzzOps(f *testing.F) {
 	f.Add(uint64(1), []byte("\x00\x01\x00\x02\x01\x01\x00\x03\x03\x00"))
 	f.Add(uint64(7), bytes.Repeat([]byte{0, 1, 0, 2, 0, 3, 2, 2, 1, 1, 3, 0, 0, 9}, 20))

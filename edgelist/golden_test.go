@@ -10,9 +10,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestGoldenBytes freezes the stored form of every kind of page and operand. A
-// difference here is a new layout: it needs a new kind number, and a reader for
-// the old one, as stores hold pages of the old one.
+// TestGoldenBytes pins the encoding of every kind of page and operand. A changed layout needs a new
+// kind number, because existing stores contain the old one.
 func TestGoldenBytes(t *testing.T) {
 	datadriven.RunTest(t, "testdata/golden", func(t *testing.T, d *datadriven.TestData) string {
 		b := goldenBytes(t, d)
@@ -110,13 +109,12 @@ func roundTrip(t *testing.T, d *datadriven.TestData, b []byte) {
 		}
 	}
 	if string(again) != string(b) {
-		t.Fatalf("%s: decoded and encoded again: %x, was %x", d.Pos, again, b)
+		t.Fatalf("%s: round trip = %x, want %x", d.Pos, again, b)
 	}
 }
 
-// TestHeaderSize freezes the cost of the most frequent page: the head of a list
-// with one edge. Millions of lists have no more; a byte here is a byte for each
-// direction of each of them.
+// TestHeaderSize pins the size of a list with one edge. It is the most common page, so every byte
+// of overhead matters.
 func TestHeaderSize(t *testing.T) {
 	var one table
 	one.reset(kindPacked)

@@ -2,33 +2,32 @@ package edgelist
 
 import "math"
 
-// Query says which edges an Iterator gives, and in which order. The zero value
-// is all edges by peer, ascending.
+// Query selects and orders the edges that an Iterator returns. The zero value selects all edges in
+// ascending order of peer.
 type Query struct {
 	Order      Order
 	Descending bool
-	// From, when set, starts right behind this key in the direction of the
-	// walk, whether or not an edge with it exists. ByID looks at its ID only.
+	// From, if non-nil, is an exclusive starting key. The edge need not exist.
 	From *Key
-	// Skip passes over this many edges first: O(log n) in tree form, except
-	// ByID within a window.
+	// Skip is the number of edges to skip. In tree form it costs O(log n), unless ByID is combined
+	// with a time window.
 	Skip uint64
-	// Since and Until keep edges with Since <= Time < Until. Both 0 is no
-	// window; an Until of math.MaxInt64 is no upper bound. ByTime only the
-	// window is read; ByID all edges are, and those outside are passed over.
+	// Since and Until select edges with Since <= Time < Until. If both are 0 there is no window. An
+	// Until of math.MaxInt64 means no upper bound. ByTime reads only the window, whereas ByID scans
+	// and filters the whole list.
 	Since, Until int64
-	// OmitProps leaves properties out, where they would have to be looked up.
+	// OmitProps omits properties if returning them would need an extra lookup.
 	OmitProps bool
 }
 
 func (q *Query) windowed() bool { return q.Since != 0 || q.Until != 0 }
 
-// contains says whether time t lies in the window.
+// contains reports whether t is in the time window.
 func (q *Query) contains(t int64) bool {
 	return !q.windowed() || t >= q.Since && (t < q.Until || q.Until == math.MaxInt64)
 }
 
-// bounds returns the gaps between which the edges of q lie.
+// bounds returns the start and end of the key range that q selects.
 func (q *Query) bounds() (lo, hi gap) {
 	lo = gap{key: minKey()}
 	hi = gap{key: Key{Time: math.MaxInt64, ID: math.MaxUint64}, after: true}
@@ -51,15 +50,15 @@ func (q *Query) bounds() (lo, hi gap) {
 	return lo, hi
 }
 
-// Iterator walks a list's edges. It reads pages as it goes; one made from a
-// Writer is good until the writer's next change.
+// Iterator iterates over the edges of a list, loading pages on demand. An iterator created from a
+// Writer is valid until the writer's next modification.
 type Iterator struct {
 	list    *List
 	q       Query
 	lo, hi  gap
-	path    []cursor // in the branches, from the root down, each past the child below it
+	path    []cursor // one per branch level, root first, each positioned past the current child
 	leaf    cursor
-	heap    timeHeap // packed, ByTime: instead of path and leaf
+	heap    timeHeap // replaces path and leaf when a packed list is read ByTime
 	packed  bool
 	started bool
 	done    bool
@@ -67,7 +66,7 @@ type Iterator struct {
 	err     error
 }
 
-// Iter returns an iterator before the first edge of q.
+// Iter returns an iterator positioned before the first edge that q selects.
 func (l *List) Iter(q Query) *Iterator {
 	it := &Iterator{list: l, q: q}
 	it.lo, it.hi = q.bounds()
@@ -75,14 +74,13 @@ func (l *List) Iter(q Query) *Iterator {
 	return it
 }
 
-// Edge is the edge that Next moved to. Its properties belong to the list and
-// may not be changed.
+// Edge returns the current edge. The caller must not modify its properties.
 func (it *Iterator) Edge() Edge { return it.edge }
 
-// Err is the error that ended the walk, nil at the end of the list.
+// Err returns the error that stopped the iteration, if any.
 func (it *Iterator) Err() error { return it.err }
 
-// Next moves to the next edge; false means the end or an error.
+// Next advances to the next edge. It returns false at the end or on an error.
 func (it *Iterator) Next() bool {
 	if !it.started {
 		it.started = true
@@ -99,8 +97,8 @@ func (it *Iterator) Next() bool {
 	return true
 }
 
-// start stands before the first edge: in the gap of the query's key or, to
-// skip, in the gap of the rank.
+// start positions the iterator before the first edge. It seeks by key, or by rank if the query
+// skips edges.
 func (it *Iterator) start() error {
 	if it.q.windowed() && it.q.Since >= it.q.Until && it.q.Until != math.MaxInt64 ||
 		it.lo.compare(it.q.Order, it.hi) >= 0 || it.q.Skip >= it.list.Count() && it.q.Skip > 0 {
@@ -137,7 +135,7 @@ func (it *Iterator) start() error {
 	return it.seekRank(target)
 }
 
-// seek descends to the gap g.
+// seek positions the iterator at g.
 func (it *Iterator) seek(g gap) error {
 	p, level, err := it.root()
 	for ; level > 0 && err == nil; level-- {
@@ -159,7 +157,7 @@ func (it *Iterator) seek(g gap) error {
 	return it.skipFiltered()
 }
 
-// seekRank descends to the gap that has rank edges before it.
+// seekRank positions the iterator after the first rank edges.
 func (it *Iterator) seekRank(rank uint64) error {
 	p, level, err := it.root()
 	for ; level > 0 && err == nil; level-- {
@@ -192,7 +190,7 @@ func (it *Iterator) root() (*Page, uint8, error) {
 	return p, root.height, err
 }
 
-// skipFiltered skips edges of a ByID walk within a window, one by one.
+// skipFiltered applies Query.Skip one edge at a time, as ByID with a time window requires.
 func (it *Iterator) skipFiltered() error {
 	for range it.q.Skip {
 		if ok, err := it.step(); err != nil || !ok {
@@ -234,7 +232,7 @@ func (it *Iterator) step() (bool, error) {
 	}
 }
 
-// nextRow takes the next entry of the leaf, or of the leaves behind it.
+// nextRow reads the next entry into r, moving to the adjacent leaf if necessary.
 func (it *Iterator) nextRow(r *row) (bool, error) {
 	for !it.move(&it.leaf, r) {
 		level := len(it.path)
@@ -258,7 +256,7 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 				break
 			}
 			if !it.move(&c, r) {
-				return false, corruptf("%s branch without children", it.q.Order)
+				return false, corruptf("%s branch has no children", it.q.Order)
 			}
 			it.path[level] = c
 		}
@@ -266,7 +264,7 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 	return true, nil
 }
 
-// move steps a cursor in the direction of the walk.
+// move advances c in the direction of iteration.
 func (it *Iterator) move(c *cursor, r *row) bool {
 	if it.q.Descending {
 		return c.prev(r)
@@ -274,7 +272,7 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 	return c.next(r)
 }
 
-// fetchProps adds the properties of an edge found by time, from the by-id side.
+// fetchProps looks up the current edge's properties, which are stored only in by-id order.
 func (it *Iterator) fetchProps() error {
 	head := it.list.head
 	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {
@@ -282,7 +280,7 @@ func (it *Iterator) fetchProps() error {
 	}
 	r, ok, err := it.list.lookup(it.edge.Peer)
 	if err == nil && (!ok || r.time != it.edge.Time) {
-		err = corruptf("edge to %d at %d is in the by-time tree only", it.edge.Peer, it.edge.Time)
+		err = corruptf("edge to peer %d at time %d is missing from the by-id tree", it.edge.Peer, it.edge.Time)
 	}
 	it.edge.Props = r.props
 	return err

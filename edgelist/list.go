@@ -5,16 +5,14 @@ import (
 	"math"
 )
 
-// List is the read side of an edge list. It reads the head once, when it is
-// opened, and other pages as they are needed; its Source must go on to answer
-// from the state that the head is of. A List may be used by many goroutines
-// if its Source may.
+// List reads an edge list. It loads the head when it is opened and other pages on demand, so its
+// Source must be a consistent snapshot. A List is safe for concurrent use if its Source is.
 type List struct {
 	src  Source
-	head *Page // never nil: an absent head is an empty packed one
+	head *Page // never nil; an absent head is represented by an empty packed page
 }
 
-// Open reads the head of a list. An absent head is the empty list.
+// Open reads the head of a list. If the head is absent, the list is empty.
 func Open(src Source) (*List, error) {
 	l := new(List)
 	if err := l.open(src, src); err != nil {
@@ -27,19 +25,19 @@ func Open(src Source) (*List, error) {
 func (l *List) open(src, headSrc Source) error {
 	head, err := headSrc.Page(PageID{})
 	if err != nil {
-		return fmt.Errorf("edgelist: page head: %w", err)
+		return fmt.Errorf("edgelist: head page: %w", err)
 	}
 	if head == nil {
 		head = &Page{kind: kindPacked}
 	}
 	if head.kind != kindPacked && head.kind != kindTree {
-		return corruptf("page head: kind %d", head.kind)
+		return corruptf("head page has invalid kind %d", head.kind)
 	}
 	l.src, l.head = src, head
 	return nil
 }
 
-// Count is the number of edges.
+// Count returns the number of edges.
 func (l *List) Count() uint64 {
 	if t := l.head.tree; t != nil {
 		return t.count
@@ -47,7 +45,7 @@ func (l *List) Count() uint64 {
 	return uint64(l.head.live)
 }
 
-// Version is the position of the last change, as the writer gave it.
+// Version returns the value last passed to Writer.SetVersion.
 func (l *List) Version() uint64 {
 	if t := l.head.tree; t != nil {
 		return t.version
@@ -55,14 +53,13 @@ func (l *List) Version() uint64 {
 	return l.head.version
 }
 
-// Has says whether the list has an edge to peer.
+// Has reports whether the list contains an edge to peer.
 func (l *List) Has(peer uint64) (bool, error) {
 	_, ok, err := l.lookup(peer)
 	return ok, err
 }
 
-// Get returns the edge to peer. Its properties belong to the list and may not
-// be changed.
+// Get returns the edge to peer and whether it exists. The caller must not modify its properties.
 func (l *List) Get(peer uint64) (Edge, bool, error) {
 	r, ok, err := l.lookup(peer)
 	return Edge{Peer: r.id, Time: r.time, Props: r.props}, ok, err
@@ -78,8 +75,8 @@ func (l *List) lookup(peer uint64) (row, bool, error) {
 	return r, ok, nil
 }
 
-// CountWindow is the number of edges with since <= time < until. An until of
-// math.MaxInt64 is no bound, so that the latest time of all can be counted.
+// CountWindow returns the number of edges with since <= time < until. An until of math.MaxInt64
+// means no upper bound.
 func (l *List) CountWindow(since, until int64) (uint64, error) {
 	if since >= until && until != math.MaxInt64 {
 		return 0, nil
@@ -98,12 +95,12 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 		}
 	}
 	if upto < below {
-		return 0, corruptf("%d edges before %d, %d before %d", upto, until, below, since)
+		return 0, corruptf("inconsistent counts: %d edges before time %d, but %d before time %d", upto, until, below, since)
 	}
 	return upto - below, nil
 }
 
-// CountPeers is the number of edges to peers from first to last, both included.
+// CountPeers returns the number of edges with first <= peer <= last.
 func (l *List) CountPeers(first, last uint64) (uint64, error) {
 	if first > last {
 		return 0, nil
@@ -117,12 +114,12 @@ func (l *List) CountPeers(first, last uint64) (uint64, error) {
 		return 0, err
 	}
 	if upto < below {
-		return 0, corruptf("%d edges to peers up to %d, %d before %d", upto, last, below, first)
+		return 0, corruptf("inconsistent counts: %d edges up to peer %d, but %d before peer %d", upto, last, below, first)
 	}
 	return upto - below, nil
 }
 
-// findLeaf returns the leaf that has k or would have it; of a packed list, the head.
+// findLeaf returns the leaf whose key range contains k, or the head if the list is packed.
 func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 	if l.head.tree == nil {
 		return l.head, nil
@@ -140,7 +137,7 @@ func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 	return p, err
 }
 
-// loadNode loads a tree page and proves that it is of the kind its place asks for.
+// loadNode loads a tree page and verifies that its kind matches its order and level.
 func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
 	id := PageID{Order: o, Num: num}
 	p, err := l.src.Page(id)
@@ -151,7 +148,7 @@ func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
 		return nil, corruptf("page %s is missing", id)
 	}
 	if want := nodeKind(o, level); p.kind != want {
-		return nil, corruptf("page %s: kind %d at height %d, not %d", id, p.kind, level, want)
+		return nil, corruptf("page %s: has kind %d at height %d, expected kind %d", id, p.kind, level, want)
 	}
 	return p, nil
 }

@@ -13,10 +13,9 @@ import (
 	"time"
 )
 
-// isLongRun says whether long tests run: LIANA_LONG=1.
 func isLongRun() bool { return os.Getenv("LIANA_LONG") == "1" }
 
-// watchPage remembers what a page holds, and fails the test if that ever changes.
+// watchPage returns a function that fails the test if p has changed since this call.
 func (s *memStore) watchPage(t *testing.T, p *Page) func() {
 	fingerprint := func() string {
 		if p.tree != nil {
@@ -52,8 +51,7 @@ func TestPublishedPagesNeverChange(t *testing.T) {
 	}
 }
 
-// TestDeltasFoldToTheSamePage proves that the page in memory, base and deltas, is
-// what the stored base and operands fold to.
+// An in-memory page with deltas must equal the result of folding its stored base and operands.
 func TestDeltasFoldToTheSamePage(t *testing.T) {
 	for seed := range uint64(20) {
 		r := newModelRun(t, seed)
@@ -80,8 +78,6 @@ func TestDeltasFoldToTheSamePage(t *testing.T) {
 	}
 }
 
-// TestResultsAreIndependentOfOptions runs one history under many options: every answer is the
-// same, whatever the pages look like.
 func TestResultsAreIndependentOfOptions(t *testing.T) {
 	const seed = 11
 	var first []Edge
@@ -97,7 +93,7 @@ func TestResultsAreIndependentOfOptions(t *testing.T) {
 			r.step()
 			if n%(5+int(i)) == 0 {
 				r.flush()
-				// A restart with other options finds pages over its bounds.
+				// Changing the options leaves some pages over the new limits.
 				if n%3 == 0 {
 					r.opt = randomOptions(rand.New(rand.NewPCG(i, uint64(n))))
 				}
@@ -118,9 +114,8 @@ func TestResultsAreIndependentOfOptions(t *testing.T) {
 	}
 }
 
-// TestPaginationDuringWritesReturnsEachEdgeOnce lists page by page with a cursor while
-// edges come and go. An edge that is there all the time appears exactly once, in
-// every order and direction, however many share its time.
+// An edge that exists throughout a paginated scan must be returned exactly once, in every order and
+// direction, even if many edges have the same time.
 func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 9))
@@ -171,7 +166,7 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 			}
 			last := page[len(page)-1]
 			q.From = &Key{Time: last.Time, ID: last.Peer}
-			if rng.IntN(2) == 0 { // the cursor's own edge may vanish
+			if rng.IntN(2) == 0 { // sometimes delete the edge that the cursor points to
 				if _, ok := stableEdges[last.Peer]; !ok {
 					w, _ := OpenWriter(store, &opt)
 					_, _, _ = w.Delete(last.Peer)
@@ -190,7 +185,7 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 	}
 }
 
-// growAndShrink builds a list of n edges, in an order of ids, and takes it down again.
+// growAndShrink inserts n edges with peers chosen by id, then deletes them all.
 func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 	store := newPageMap()
 	const group = 500
@@ -226,9 +221,9 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 	s := check(n)
 	opt := DefaultOptions()
 	if s.MaxPageBytes > opt.MaxPageBytes || s.MaxLeafEntries > opt.SplitEntries || s.Trees[ByID].Height > 2 {
-		t.Errorf("grown to %+v", s)
+		t.Errorf("page size or tree height exceeds its limit: %+v", s)
 	}
-	t.Logf("%d edges: %d pages, %.2f bytes an edge, heights %d and %d, by-time leaves %.0f %% full", n, s.Pages,
+	t.Logf("%d edges: %d pages, %.2f bytes per edge, heights %d and %d, by-time leaves %.0f%% full", n, s.Pages,
 		float64(s.Bytes)/float64(n), s.Trees[ByID].Height, s.Trees[ByTime].Height,
 		100*float64(n)/float64(s.Trees[ByTime].Leaves*opt.SplitEntries))
 	for i := 0; i < n; i += group {
@@ -238,7 +233,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 		}
 	}
 	if s := check(0); s.Pages != 1 || len(store.pages) != 0 {
-		t.Errorf("emptied list: %+v, %d pages stored", s, len(store.pages))
+		t.Errorf("empty list: stats %+v, %d pages stored, want none", s, len(store.pages))
 	}
 }
 
@@ -267,8 +262,7 @@ func (c *countingSource) Page(id PageID) (*Page, error) {
 	return c.Source.Page(id)
 }
 
-// TestCostIsLogarithmic bounds the pages each question and each change touches
-// by the height of the trees, not by the length of the list.
+// The number of pages that an operation reads is bounded by the height of the trees.
 func TestCostIsLogarithmic(t *testing.T) {
 	const n = 20_000
 	opt := DefaultOptions()
@@ -280,7 +274,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 	}
 	path := 1 + max(stats.Trees[ByID].Height, stats.Trees[ByTime].Height)
 	if path > 6 {
-		t.Fatalf("%d pages from root to leaf", path)
+		t.Fatalf("path from root to leaf has %d pages, want at most 6", path)
 	}
 	src := &countingSource{Source: m}
 	cost := func(what string, maxLoads int, do func(l *List) error) {
@@ -293,7 +287,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		if src.loads > maxLoads {
-			t.Errorf("%s reads %d pages of %d, at most %d were expected", what, src.loads, stats.Pages, maxLoads)
+			t.Errorf("%s read %d of %d pages, want at most %d", what, src.loads, stats.Pages, maxLoads)
 		}
 	}
 	page := func(q Query) func(l *List) error {
@@ -305,7 +299,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 	cost("window", 1+2*path, func(l *List) error { _, err := l.CountWindow(arrivalTime(5), arrivalTime(n-5)); return err })
 	for _, o := range []Order{ByID, ByTime} {
 		for _, desc := range []bool{false, true} {
-			// A page of 20 may begin near a leaf's end and go on in the next.
+			// The 20 results may span two leaves.
 			cost("first page", 1+2*path, page(Query{Order: o, Descending: desc}))
 			cost("page from a key", 1+2*path, page(Query{Order: o, Descending: desc, From: mid}))
 			cost("page at a rank", 1+3*path, page(Query{Order: o, Descending: desc, Skip: n / 2}))
@@ -317,12 +311,12 @@ func TestCostIsLogarithmic(t *testing.T) {
 		_, err = w.Insert(Edge{Peer: scatteredID(n + 1), Time: arrivalTime(n / 3)})
 	}
 	if maxLoads := 1 + 2*path; err != nil || src.loads > maxLoads {
-		t.Errorf("insert reads %d pages, at most %d were expected: %v", src.loads, maxLoads, err)
+		t.Errorf("Insert read %d pages, want at most %d (error: %v)", src.loads, maxLoads, err)
 	}
 }
 
-// TestConcurrentReadersAndWriter reads published pages while the writer goes on; the
-// race detector and the counts say whether pages are shared rightly.
+// Readers use flushed pages while the writer continues. The race detector and the edge counts catch
+// any modification of a shared page.
 func TestConcurrentReadersAndWriter(t *testing.T) {
 	opt := Options{SplitEntries: 32, MaxPageBytes: 16 << 10, MaxDeltas: 16, MaxChildren: 8}
 	store := newPageMap()
@@ -353,7 +347,7 @@ func TestConcurrentReadersAndWriter(t *testing.T) {
 					got++
 				}
 				if it.Err() != nil || got != l.Count() {
-					t.Errorf("%d edges of %d: %v", got, l.Count(), it.Err())
+					t.Errorf("got %d edges, want %d (error: %v)", got, l.Count(), it.Err())
 					return
 				}
 			}
@@ -385,8 +379,7 @@ func TestConcurrentReadersAndWriter(t *testing.T) {
 	wg.Wait()
 }
 
-// TestFoldBlindInsert proves that an insert can be folded into a packed head
-// that its writer has not read, present or absent.
+// An insert operand folds correctly into a packed or absent head that the writer has not read.
 func TestFoldBlindInsert(t *testing.T) {
 	var puts, drops table
 	puts.reset(kindPacked)
@@ -416,15 +409,15 @@ func TestFoldBlindInsert(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l.Count() != uint64(len(want)) || l.Version() != 77 {
-			t.Fatalf("count %d version %d", l.Count(), l.Version())
+			t.Fatalf("unexpected count %d or version %d", l.Count(), l.Version())
 		}
 		compareEdges(t, "folded", collect(t, l, Query{}, 10), want.sorted(ByID, false))
 	}
 }
 
-var errDisk = errors.New("disk on fire")
+var errDisk = errors.New("injected disk error")
 
-// failingStore fails from the n-th call of Page or of the sink on.
+// failingStore lets a given number of Page and Put calls succeed and fails the rest.
 type failingStore struct {
 	*pageMap
 	left int
@@ -451,7 +444,7 @@ func (f *failingStore) Put(id PageID, p *Page, value []byte) error {
 	return f.pageMap.Put(id, p, value)
 }
 
-// TestWriterErrorsAreSticky fails each call in turn.
+// The test injects an error into each Source and Sink call in turn.
 func TestWriterErrorsAreSticky(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 2, MaxChildren: 4}
 	work := func(src *failingStore) (*Writer, error) {
@@ -488,10 +481,10 @@ func TestWriterErrorsAreSticky(t *testing.T) {
 			continue
 		}
 		if again := w.Flush(src); !errors.Is(again, errDisk) {
-			t.Fatalf("call %d: a failed writer flushes: %v", n, again)
+			t.Fatalf("call %d: Flush after a failure: got %v, want the injected error", n, again)
 		}
 		if _, again := w.Insert(Edge{Peer: 1}); !errors.Is(again, errDisk) {
-			t.Fatalf("call %d: a failed writer inserts: %v", n, again)
+			t.Fatalf("call %d: Insert after a failure: got %v, want the injected error", n, again)
 		}
 	}
 }
@@ -501,7 +494,7 @@ func TestPropsLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the refusal does not stick
+	for range 2 { // this error is not sticky
 		if _, err := w.Insert(Edge{Peer: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
 			t.Fatal(err)
 		}
@@ -534,13 +527,12 @@ func TestOptionsValidate(t *testing.T) {
 		o := DefaultOptions()
 		change(&o)
 		if o.Validate() == nil {
-			t.Errorf("change %d passes: %+v", i, o)
+			t.Errorf("case %d: Validate accepted %+v", i, o)
 		}
 	}
 }
 
-// TestEmptyHeads: a list without edges and version leaves no head behind, one
-// with a version does.
+// An empty list keeps its head only if it has a nonzero version.
 func TestEmptyHeads(t *testing.T) {
 	store := newStore(1, 0)
 	w, err := OpenWriter(store, nil)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestMemSize compares what pages say of themselves with what the heap says.
+// TestMemSize compares Page.MemSize with measured heap usage.
 func TestMemSize(t *testing.T) {
 	for _, n := range []int{1, 10, 300} {
 		var rows table
@@ -33,14 +33,13 @@ func TestMemSize(t *testing.T) {
 		}
 		used := int(heapBytes() - before)
 		runtime.KeepAlive(kept)
-		t.Logf("%d edges: %d bytes stored, %d claimed, %d used", n, len(value), reported/pages, used/pages)
+		t.Logf("%d edges: %d bytes encoded, %d reported, %d on the heap", n, len(value), reported/pages, used/pages)
 		if reported < used*8/10 || reported > used*11/10 {
-			t.Errorf("%d edges: a page claims %d bytes, the heap has %d", n, reported/pages, used/pages)
+			t.Errorf("%d edges: MemSize = %d, want about %d", n, reported/pages, used/pages)
 		}
 	}
 }
 
-// A page that is cached holds no properties but those that its edges have.
 func TestPageReleasesReplacedProperties(t *testing.T) {
 	s := newStore(1, 100)
 	w, err := OpenWriter(s, nil)
@@ -70,10 +69,10 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 		flush()
 	}
 	if s.merges < updates {
-		t.Fatalf("%d merges: the page was written whole meanwhile", s.merges)
+		t.Fatalf("got %d merges, want one per update", s.merges)
 	}
 	if size := s.cache[PageID{}].MemSize(); size > 20*MaxProps {
-		t.Errorf("the page holds %d bytes for two properties of %d", size, MaxProps)
+		t.Errorf("MemSize = %d, too large for two properties of %d bytes", size, MaxProps)
 	}
 	for _, peer := range []uint64{7, 200} {
 		if e, ok, err := w.Get(peer); !ok || err != nil || !bytes.Equal(e.Props, props(updates-1+int(peer))) {

@@ -10,10 +10,9 @@ import (
 	"time"
 )
 
-// model is an edge list that cannot be wrong: a map.
+// model is the reference implementation of an edge list.
 type model map[uint64]Edge
 
-// sorted returns the edges in an order.
 func (m model) sorted(o Order, desc bool) []Edge {
 	edges := make([]Edge, 0, len(m))
 	for _, e := range m {
@@ -28,7 +27,7 @@ func (m model) sorted(o Order, desc bool) []Edge {
 	return edges
 }
 
-// query answers q by looking at all edges.
+// query evaluates q with a full scan.
 func (m model) query(q Query) []Edge {
 	var out []Edge
 	for _, e := range m.sorted(q.Order, q.Descending) {
@@ -52,7 +51,7 @@ func sameEdge(a, b Edge) bool {
 	return a.Peer == b.Peer && a.Time == b.Time && bytes.Equal(a.Props, b.Props)
 }
 
-// collect walks at most limit edges.
+// collect returns up to limit edges that q selects.
 func collect(t testing.TB, l *List, q Query, limit int) []Edge {
 	t.Helper()
 	var out []Edge
@@ -78,7 +77,7 @@ func compareEdges(t testing.TB, what string, got, want []Edge) {
 	}
 }
 
-// edgeGenerator draws random edges from a small or an extreme universe.
+// edgeGenerator generates random edges, including boundary values.
 type edgeGenerator struct {
 	rng   *rand.Rand
 	ids   func() uint64
@@ -127,7 +126,7 @@ func randBytes(rng *rand.Rand, n int) []byte {
 
 func (w *edgeGenerator) edge() Edge { return Edge{Peer: w.ids(), Time: w.times(), Props: w.props()} }
 
-// randomOptions are small, so that trees are deep.
+// randomOptions returns small page limits, which produce deep trees.
 func randomOptions(rng *rand.Rand) Options {
 	opt := Options{
 		SplitEntries: []int{4, 5, 8, 16, 50, 128}[rng.IntN(6)],
@@ -141,7 +140,7 @@ func randomOptions(rng *rand.Rand) Options {
 	return opt
 }
 
-// modelRun is one random history of a list beside its model.
+// modelRun applies the same random operations to a list and to the model.
 type modelRun struct {
 	t             testing.TB
 	gen           *edgeGenerator
@@ -150,7 +149,7 @@ type modelRun struct {
 	opt           Options
 	w             *Writer
 	ver           uint64
-	insertPercent int // chance of an insert in percent
+	insertPercent int
 }
 
 func newModelRun(t testing.TB, seed uint64) *modelRun {
@@ -178,7 +177,7 @@ func (r *modelRun) flush() {
 	}
 }
 
-// step does one random change and compares its answer.
+// step makes one random change and compares the result with the model.
 func (r *modelRun) step() {
 	e := r.gen.edge()
 	old, existed := r.model[e.Peer]
@@ -211,7 +210,7 @@ func (r *modelRun) step() {
 	r.w.SetVersion(r.ver)
 }
 
-// checkReads compares random questions to the list with the model.
+// checkReads compares the results of random queries with the model.
 func (r *modelRun) checkReads(l *List) {
 	r.t.Helper()
 	rng := r.gen.rng
@@ -247,7 +246,7 @@ func (r *modelRun) checkReads(l *List) {
 	r.checkFinder(l)
 }
 
-// checkFinder looks up peers with one finder: some in random order, then ascending.
+// checkFinder looks up peers with one Finder, first in random and then in ascending order.
 func (r *modelRun) checkFinder(l *List) {
 	r.t.Helper()
 	peers := make([]uint64, 12)
@@ -274,7 +273,7 @@ func (r *modelRun) checkScans(l *List) {
 	}
 }
 
-// runHistory runs n changes in waves of growth and shrinking.
+// runHistory makes n changes in phases of growth and shrinkage.
 func (r *modelRun) runHistory(n int) {
 	rng := r.gen.rng
 	for i := range n {
@@ -298,7 +297,7 @@ func (r *modelRun) runHistory(n int) {
 	r.finish()
 }
 
-// finish flushes and proves that what is stored is the model.
+// finish flushes the list and verifies that the stored pages match the model.
 func (r *modelRun) finish() {
 	r.flush()
 	l, err := Open(r.store)
@@ -309,10 +308,10 @@ func (r *modelRun) finish() {
 	r.checkScans(l)
 	s := r.store.check(r.t)
 	if s.Count != uint64(len(r.model)) {
-		r.t.Fatalf("check counts %d, want %d", s.Count, len(r.model))
+		r.t.Fatalf("Check counted %d edges, want %d", s.Count, len(r.model))
 	}
 	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes || s.MaxBranchEntries > r.opt.MaxChildren {
-		r.t.Fatalf("pages over the limits %+v: %+v", r.opt, s)
+		r.t.Fatalf("pages exceed the limits %+v: %+v", r.opt, s)
 	}
 }
 

@@ -42,12 +42,12 @@ func appendOperand(dst []byte, k kind, weight int, version uint64, puts, drops *
 
 func decodeOperand(b []byte) (op operand, err error) {
 	if !IsOperand(b) || len(b) > maxEncodedBytes {
-		return op, corruptf("not an operand: %d bytes", len(b))
+		return op, corruptf("value of %d bytes is not a merge operand", len(b))
 	}
 	op.kind = kind(b[0] & kindMask)
 	props := b[0]&flagProps != 0
 	if op.kind.columns() == "" || props && !op.kind.hasProps() {
-		return op, corruptf("unknown operand %#x", b[0])
+		return op, corruptf("invalid operand header %#x", b[0])
 	}
 	r := reader{buf: b, off: 1}
 	if b[0]&flagWeight != 0 {
@@ -57,7 +57,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 		op.version = r.uvarint()
 	}
 	if r.failed {
-		return op, corruptf("operand header cut")
+		return op, corruptf("truncated operand header")
 	}
 	keys := op.kind.keyColumns()
 	if op.puts, err = r.readBlock(op.kind.columns(), keys, props); err != nil {
@@ -67,7 +67,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 		return op, err
 	}
 	if r.failed || r.off != len(b) {
-		return op, corruptf("operand of kind %d is %d bytes, %d were expected", op.kind, len(b), r.off)
+		return op, corruptf("operand of kind %d has %d bytes, expected %d", op.kind, len(b), r.off)
 	}
 	if b[0]&flagWeight == 0 {
 		op.weight = max(1, op.puts.n+op.drops.n)
@@ -75,8 +75,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	return op, nil
 }
 
-// edit is one change of one key within a run of operands: row i of an operand's
-// puts or drops.
+// edit refers to one put or drop in a sequence of operands.
 type edit struct {
 	key  Key
 	op   int32
@@ -84,8 +83,7 @@ type edit struct {
 	drop bool
 }
 
-// edits is the joint effect of operands of one page: of each key the newest
-// change, sorted by key.
+// edits is the combined effect of a page's operands: the newest edit of each key, in key order.
 type edits struct {
 	kind    kind
 	weight  int
@@ -94,7 +92,7 @@ type edits struct {
 	list    []edit
 }
 
-// decodeOperands parses operands, oldest first, of which there is at least one.
+// decodeOperands parses a non-empty list of operands, oldest first.
 func decodeOperands(operands [][]byte) (*edits, error) {
 	all := &edits{ops: make([]operand, len(operands))}
 	n := 0
@@ -104,7 +102,7 @@ func decodeOperands(operands [][]byte) (*edits, error) {
 			return nil, err
 		}
 		if i > 0 && op.kind != all.kind {
-			return nil, corruptf("operand %d is of kind %d after kind %d", i, op.kind, all.kind)
+			return nil, corruptf("operand %d has kind %d, but earlier operands have kind %d", i, op.kind, all.kind)
 		}
 		all.ops[i] = op
 		all.kind, all.version = op.kind, op.version
@@ -139,7 +137,7 @@ func (e *edits) sort() error {
 	for i, c := range e.list {
 		if i+1 < len(e.list) && o.compare(c.key, e.list[i+1].key) == 0 {
 			if c.op == e.list[i+1].op {
-				return corruptf("operand has id %d, time %d twice", c.key.ID, c.key.Time)
+				return corruptf("operand has duplicate key (id %d, time %d)", c.key.ID, c.key.Time)
 			}
 			continue
 		}
@@ -152,10 +150,9 @@ func (e *edits) sort() error {
 // rowOf returns the entry that an edit puts.
 func (e *edits) rowOf(c *edit) row { return e.ops[c.op].puts.rowAt(int(c.row)) }
 
-// Combine joins operands of one page, oldest first, into one operand with the
-// same effect on every base: of each key the newest change. It has at most as
-// many entries as its arguments together, of at most 28 bytes and their properties.
-// Bytes that are no operands give an error marked ErrCorrupt.
+// Combine merges operands of one page, oldest first, into a single equivalent operand. The result
+// has no more entries than the inputs, and each takes at most 28 bytes plus its properties. Combine
+// returns ErrCorrupt for a malformed operand.
 func Combine(operands [][]byte) ([]byte, error) {
 	if len(operands) == 0 {
 		return nil, corruptf("no operands to combine")
@@ -178,10 +175,9 @@ func Combine(operands [][]byte) ([]byte, error) {
 	return appendOperand(nil, all.kind, all.weight, all.version, &puts, &drops), nil
 }
 
-// Fold applies operands, oldest first, to a stored page and returns the new
-// one. A nil base is an empty page. The result depends on the bytes alone, and
-// not on how operands were combined before. Anything that is no page with
-// operands of its kind gives an error marked ErrCorrupt.
+// Fold applies operands, oldest first, to an encoded page and returns the new page. A nil base is
+// an empty page. The result does not depend on how the operands were combined earlier. Fold returns
+// ErrCorrupt if an input is malformed or the kinds do not match.
 func Fold(base []byte, operands [][]byte) ([]byte, error) {
 	var p Page
 	if base != nil {
@@ -200,7 +196,7 @@ func Fold(base []byte, operands [][]byte) ([]byte, error) {
 		return nil, err
 	}
 	if base != nil && all.kind != p.kind {
-		return nil, corruptf("operand of kind %d on a page of kind %d", all.kind, p.kind)
+		return nil, corruptf("cannot apply an operand of kind %d to a page of kind %d", all.kind, p.kind)
 	}
 	var t table
 	t.reserve(all.kind, p.n+len(all.list))
@@ -213,13 +209,13 @@ func Fold(base []byte, operands [][]byte) ([]byte, error) {
 	return appendPage(dst, weight, all.version, &t), nil
 }
 
-// apply lays the edits over the rows of a base.
+// apply merges the rows of b with the edits and appends the result to t.
 func (e *edits) apply(b *block, t *table) {
 	o := e.kind.order()
 	i := 0
 	for n := range e.list {
 		c := &e.list[n]
-		j := max(i, b.lowerBound(o, c.key)) // of a base out of order, no less than i
+		j := max(i, b.lowerBound(o, c.key)) // max guards against a corrupt, unsorted base
 		t.appendBlock(b, i, j)
 		i = j
 		if i < b.n && o.compare(b.keyAt(o, i), c.key) == 0 {

@@ -2,7 +2,7 @@ package edgelist
 
 import "math"
 
-// countWindow counts the edges of a packed head by time.
+// countWindow implements List.CountWindow for a packed head.
 func (p *Page) countWindow(since, until int64) uint64 {
 	in := func(t int64) bool { return t >= since && (t < until || until == math.MaxInt64) }
 	var n uint64
@@ -23,15 +23,14 @@ func (p *Page) countWindow(since, until int64) uint64 {
 	return n
 }
 
-// timeHeap gives the edges of a packed head in order of time: its first element
-// is the next one. A page of a listing takes few of them, so a heap is cheaper
-// than sorting all.
+// timeHeap yields the keys of a packed head in time order. Most queries read only a few edges, so a
+// heap is cheaper than a full sort.
 type timeHeap struct {
 	keys []Key
 	desc bool
 }
 
-// timeOrder collects p's edges between two gaps of the time order.
+// timeOrder returns a heap of the keys of p that are between lo and hi in time order.
 func (p *Page) timeOrder(lo, hi gap, desc bool) timeHeap {
 	h := timeHeap{keys: make([]Key, 0, p.live), desc: desc}
 	add := func(k Key) {
@@ -41,7 +40,7 @@ func (p *Page) timeOrder(lo, hi gap, desc bool) timeHeap {
 			h.keys = append(h.keys, k)
 		}
 	}
-	// The heap does not care for the order in which keys come.
+	// Keys can be added in any order, because the heap is built afterward.
 	i := 0
 	for j := range p.deltas {
 		d := &p.deltas[j]
@@ -90,7 +89,7 @@ func (h *timeHeap) down(i int) {
 	}
 }
 
-// pop takes the next edge's key.
+// pop removes and returns the next key.
 func (h *timeHeap) pop() (Key, bool) {
 	if len(h.keys) == 0 {
 		return Key{}, false

@@ -6,51 +6,50 @@ import (
 	"unsafe"
 )
 
-// Page is one page of a list: bytes that are searched in place, and a small
-// sorted set of changes over them, which mirrors the operands that were stored
-// since the page was last written whole. A published page never changes.
+// Page is one page of a list. It consists of encoded base rows, which are searched in place, and a
+// small sorted set of deltas, which mirror the merge operands stored on top of them. A page is
+// immutable once it has been passed to a Sink.
 type Page struct {
 	kind      kind
-	block             // the page as it was last written whole or read
-	deltas    []delta // sorted by key, one a key
+	block             // the base rows
+	deltas    []delta // sorted by key, at most one per key
 	props     [][]byte
-	live      int       // entries, deltas counted
-	propBytes int       // bytes of all properties, deltas counted
-	weight    int       // changes since the page was written whole
-	version   uint64    // of a packed head
-	tree      *treeHead // of a tree head
+	live      int       // number of entries after applying deltas
+	propBytes int       // total size of properties after applying deltas
+	weight    int       // number of changes since the page was last rewritten
+	version   uint64    // packed heads only
+	tree      *treeHead // tree heads only
 }
 
 // treeHead is the head of a list in tree form.
 type treeHead struct {
 	version   uint64
-	count     uint64 // edges
+	count     uint64 // number of edges
 	withProps uint64 // edges that have properties
-	propBytes uint64 // bytes of all properties
-	nextPage  uint64 // next free page number; past 2^32-1 there is none
+	propBytes uint64 // total size of properties
+	nextPage  uint64 // next unused page number; 2^32 if they are exhausted
 	roots     [2]root
 }
 
-// root is the top page of one order's tree; at height 0 it is a leaf.
+// root locates the root page of a tree. At height 0 the root is a leaf.
 type root struct {
 	num    uint32
 	height uint8
 }
 
-// maxHeight bounds the branch levels of a tree: with two children a branch it
-// still holds more leaves than there are page numbers.
+// maxHeight limits the branch levels of a tree. Even a binary tree runs out of page numbers before
+// it exceeds this height.
 const maxHeight = 32
 
-// maxEncodedBytes bounds the bytes of a page or operand, so that offsets and row
-// numbers fit their fields.
+// maxEncodedBytes limits the size of a page or operand, so that offsets and row indexes fit in
+// their fields.
 const maxEncodedBytes = 1<<(32-numDeltaFlags) - 1
 
-// IsOperand tells merge operands from stored pages by the first byte.
+// IsOperand reports whether b is a merge operand rather than a page.
 func IsOperand(b []byte) bool { return len(b) > 0 && b[0]&flagOperand != 0 }
 
-// DecodePage parses a stored page and keeps b, which must not change any more.
-// It checks header and lengths, not the order of the entries (Check does). Bytes
-// that are no page give an error marked ErrCorrupt.
+// DecodePage parses an encoded page. The page retains b, which the caller must not modify.
+// DecodePage returns ErrCorrupt for an invalid header or length. Only Check verifies key order.
 func DecodePage(b []byte) (*Page, error) {
 	p := new(Page)
 	if err := p.decode(b); err != nil {
@@ -61,23 +60,23 @@ func DecodePage(b []byte) (*Page, error) {
 
 func (p *Page) decode(b []byte) error {
 	if len(b) == 0 || len(b) > maxEncodedBytes {
-		return corruptf("page of %d bytes", len(b))
+		return corruptf("invalid page size %d", len(b))
 	}
 	p.kind = kind(b[0] & kindMask)
 	switch {
 	case b[0]&flagOperand != 0:
-		return corruptf("page is an operand (%#x)", b[0])
+		return corruptf("expected a page, found a merge operand (header %#x)", b[0])
 	case p.kind < kindPacked || p.kind > kindTimeBranch:
 		return corruptf("unknown page kind %#x", b[0])
 	case b[0]&flagProps != 0 && !p.kind.hasProps():
-		return corruptf("page kind %#x with properties", b[0])
+		return corruptf("page kind %#x cannot have properties", b[0])
 	}
 	r := reader{buf: b, off: 1}
 	if err := p.decodeBody(&r, b[0]); err != nil {
 		return err
 	}
 	if r.failed || r.off != len(b) {
-		return corruptf("page of kind %d is %d bytes, %d were expected", p.kind, len(b), r.off)
+		return corruptf("page of kind %d has %d bytes, expected %d", p.kind, len(b), r.off)
 	}
 	return nil
 }
@@ -88,7 +87,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	}
 	if p.kind == kindTree {
 		if first&flagWeight != 0 {
-			return corruptf("tree head with a weight")
+			return corruptf("tree head has an unexpected weight field")
 		}
 		p.block.buf = r.buf
 		p.tree = new(treeHead)
@@ -98,7 +97,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 		p.version = r.uvarint()
 	}
 	if r.failed {
-		return corruptf("page header cut")
+		return corruptf("truncated page header")
 	}
 	if p.block, err = r.readBlock(p.kind.columns(), p.kind.keyColumns(), first&flagProps != 0); err != nil {
 		return err
@@ -107,7 +106,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	return nil
 }
 
-// clampWeight bounds a stored weight, so that sums of weights cannot overflow.
+// clampWeight caps a stored weight so that sums of weights cannot overflow.
 func clampWeight(v uint64) int { return int(min(v, 1<<30)) }
 
 func (t *treeHead) decode(r *reader) error {
@@ -117,12 +116,12 @@ func (t *treeHead) decode(r *reader) error {
 	for o := range t.roots {
 		num, height := r.uvarint(), r.uvarint()
 		if num == 0 || num >= t.nextPage || height > maxHeight {
-			return corruptf("root %d at height %d of the %s tree", num, height, Order(o))
+			return corruptf("invalid root page %d at height %d in the %s tree", num, height, Order(o))
 		}
 		t.roots[o] = root{num: uint32(num), height: uint8(height)}
 	}
 	if t.nextPage > 1<<32 || t.withProps > t.count {
-		return corruptf("tree head: next page %d, %d of %d edges with properties", t.nextPage, t.withProps, t.count)
+		return corruptf("invalid tree head: next page is %d, and %d of %d edges have properties", t.nextPage, t.withProps, t.count)
 	}
 	return nil
 }
@@ -139,7 +138,7 @@ func (t *treeHead) append(dst []byte) []byte {
 	return dst
 }
 
-// appendPage appends a table as a whole page.
+// appendPage appends the encoding of t as a complete page.
 func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	propBytes := t.propsLen()
 	first := byte(t.kind)
@@ -163,8 +162,8 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	return dst
 }
 
-// sizeBound is an upper bound of a page's encoded size. It depends on the
-// content alone, so splits do not depend on how a page came to be.
+// sizeBound returns the worst-case encoded size of a page. It depends only on the content, so
+// splits do not depend on which operands the engine has folded.
 func sizeBound(k kind, n, propBytes int) int {
 	per := leafRowBytes
 	if k.isBranch() {
@@ -178,7 +177,7 @@ func sizeBound(k kind, n, propBytes int) int {
 
 func (p *Page) sizeBound() int { return sizeBound(p.kind, p.live, p.propBytes) }
 
-// MemSize is the memory a published page holds on to, in bytes.
+// MemSize returns the approximate number of bytes of memory that p retains.
 func (p *Page) MemSize() int {
 	n := int(unsafe.Sizeof(*p)) + cap(p.buf) + cap(p.deltas)*int(unsafe.Sizeof(delta{}))
 	for _, b := range p.props {
@@ -191,12 +190,12 @@ func (p *Page) MemSize() int {
 	return n
 }
 
-// clone returns a page that may be changed. The base bytes are shared.
+// clone returns a modifiable copy of p that shares the base rows.
 func (p *Page) clone() *Page {
 	c := *p
 	c.deltas = make([]delta, len(p.deltas), len(p.deltas)+4)
 	copy(c.deltas, p.deltas)
-	c.props = slices.Clip(p.props) // the first append copies
+	c.props = slices.Clip(p.props) // forces the first append to copy
 	if p.tree != nil {
 		t := *p.tree
 		c.tree = &t

@@ -2,14 +2,13 @@ package edgelist
 
 import "math"
 
-// gap is a place between entries: before the entry with a key, or behind it.
-// The entry need not exist.
+// gap is the position immediately before or after a key. The key need not exist.
 type gap struct {
 	key   Key
 	after bool
 }
 
-// compare is negative when g lies before h.
+// compare returns -1, 0 or 1 if g is before, equal to or after h.
 func (g gap) compare(o Order, h gap) int {
 	if c := o.compare(g.key, h.key); c != 0 || g.after == h.after {
 		return c
@@ -20,7 +19,7 @@ func (g gap) compare(o Order, h gap) int {
 	return -1
 }
 
-// at returns a cursor standing in gap g.
+// at returns a cursor positioned at g.
 func (p *Page) at(g gap) cursor {
 	if g.after {
 		return p.after(g.key)
@@ -28,7 +27,7 @@ func (p *Page) at(g gap) cursor {
 	return p.before(g.key)
 }
 
-// edgesBefore is the number of edges below the branch entries before the gap.
+// edgesBefore returns the number of edges in the subtrees before a branch cursor.
 func (c *cursor) edgesBefore() uint64 {
 	n, _ := c.p.sumTo(0, c.baseIdx, math.MaxUint64)
 	for i := range c.p.deltas[:c.deltaIdx] {
@@ -43,8 +42,8 @@ func (c *cursor) edgesBefore() uint64 {
 	return n
 }
 
-// sumTo adds up the counts of base rows i to j-1, but stops before the row with
-// which the sum would reach limit. It returns the sum and the row it stopped at.
+// sumTo sums the counts of rows [i, j), stopping before the sum would reach limit. It returns the
+// sum and the index of the first row that it did not include.
 func (b *block) sumTo(i, j int, limit uint64) (sum uint64, stop int) {
 	col := b.cols[colCount]
 	for ; i < j; i++ {
@@ -57,8 +56,7 @@ func (b *block) sumTo(i, j int, limit uint64) (sum uint64, stop int) {
 	return sum, i
 }
 
-// rank is the number of edges before gap g in order o. On a packed list only
-// ByID has ranks.
+// rank returns the number of edges before g in order o. For a packed list, o must be ByID.
 func (l *List) rank(o Order, g gap) (uint64, error) {
 	if l.head.tree == nil {
 		c := l.head.at(g)
@@ -83,8 +81,8 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 	return before + uint64(c.rank()), nil
 }
 
-// childAtRank finds, in a branch, the child that has the gap of the given rank. The
-// cursor stands before that child; the rank returned is that of the gap within it.
+// childAtRank finds the child of a branch that contains the given rank. It returns a cursor before
+// that child and the rank relative to the child.
 func (p *Page) childAtRank(rank uint64) (cursor, uint64) {
 	c := p.first()
 	for {

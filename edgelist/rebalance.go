@@ -2,28 +2,27 @@ package edgelist
 
 import "math"
 
-// pathStep is one page on the way from a root to a leaf.
+// pathStep is one page on the path from a root to a leaf.
 type pathStep struct {
 	num   uint32
 	page  *Page
-	sep   Key  // of the page's entry in the branch above
+	sep   Key  // the page's separator key in its parent
 	first bool // the page is the first of its level
 	last  bool // the page is the last of its level
 }
 
-// splitBias says where a page that must be split is cut. Lists mostly grow at one end,
-// by time or by ids that ascend: there the full side is left nearly full, as
-// nothing will be added to it.
+// splitBias selects the split point of an overfull page. Most lists grow at one end, and even
+// splits would leave all their pages half empty.
 type splitBias uint8
 
 const (
 	splitEven      splitBias = iota
-	splitNearEnd             // grows at its end: the left part keeps nine tenths
-	splitNearStart           // grows at its start
+	splitNearEnd             // the left page gets 90% of the entries
+	splitNearStart           // the left page gets 10% of the entries
 )
 
-// descend fills w.path with the pages from the root of order o to the leaf of k
-// and returns k's place there.
+// descend fills w.path with the pages from the root of tree o to the leaf for k, and returns the
+// location of k in that leaf.
 func (w *Writer) descend(o Order, k Key) (location, error) {
 	root := w.head.tree.roots[o]
 	p, err := w.loadNode(o, root.num, root.height)
@@ -49,8 +48,8 @@ func (w *Writer) descend(o Order, k Key) (location, error) {
 	return p.find(k), nil
 }
 
-// modifyLeaf applies do, which adds d entries at a place, to the leaf at the end of
-// w.path, and brings counts, fills and heights above it in order.
+// modifyLeaf calls modify on the leaf at the end of w.path, then updates counts and rebalances up
+// to the root. added is the change in the number of edges.
 func (w *Writer) modifyLeaf(o Order, at location, added int, modify func(p *Page)) error {
 	depth := len(w.path) - 1
 	leaf := w.mutablePathPage(o, depth)
@@ -72,15 +71,15 @@ func (w *Writer) modifyLeaf(o Order, at location, added int, modify func(p *Page
 	return w.rebalanceRoot(o, bias)
 }
 
-// mutablePathPage makes the page at a depth of w.path changeable.
+// mutablePathPage returns a modifiable version of the page at w.path[depth].
 func (w *Writer) mutablePathPage(o Order, depth int) *Page {
 	s := &w.path[depth]
 	s.page = w.mutablePage(PageID{Order: o, Num: s.num}, s.page)
 	return s.page
 }
 
-// rebalance counts a change of d edges below the page at a depth in the branch
-// above it, and splits or fills up the page.
+// rebalance splits or merges the page at w.path[depth] if necessary, and updates its edge count in
+// its parent.
 func (w *Writer) rebalance(o Order, depth, added int, bias splitBias, shrunk bool) error {
 	s := &w.path[depth]
 	level := uint8(len(w.path) - 1 - depth)
@@ -97,15 +96,14 @@ func (w *Writer) rebalance(o Order, depth, added int, bias splitBias, shrunk boo
 	at := parent.find(s.sep)
 	r, ok := parent.get(at)
 	if !ok {
-		return corruptf("%s branch %d lost its child %d", o, w.path[depth-1].num, s.num)
+		return corruptf("%s branch %d has no entry for its child %d", o, w.path[depth-1].num, s.num)
 	}
 	r.count += uint64(added)
 	parent.put(at, r)
 	return nil
 }
 
-// rebalanceRoot splits a root that is over its bounds, and drops a root branch
-// with one child.
+// rebalanceRoot splits an overfull root, or replaces a root that has one child with that child.
 func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 	s := &w.path[0]
 	r := &w.mutableHead().tree.roots[o]
@@ -131,8 +129,7 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 	return nil
 }
 
-// isUnderfull says that a page is below a quarter of its bounds and should be merged
-// with a neighbour.
+// isUnderfull reports whether p is less than a quarter full.
 func (w *Writer) isUnderfull(p *Page) bool {
 	if p.kind.isBranch() {
 		return p.live < max(2, w.opt.MaxChildren/4)
@@ -140,21 +137,21 @@ func (w *Writer) isUnderfull(p *Page) bool {
 	return p.live < max(1, w.opt.SplitEntries/4) && p.sizeBound() < w.opt.MaxPageBytes/4
 }
 
-// mergeWithSibling merges the page at a depth with a neighbour, or evens the two out when
-// they do not fit in three quarters of a page.
+// mergeWithSibling merges the page at w.path[depth] with a sibling. If their entries do not fit in
+// one page, it redistributes them evenly.
 func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	s := &w.path[depth]
 	parent := w.mutablePathPage(o, depth-1)
 	var left, right row
 	c := parent.after(s.sep)
 	if !c.prev(&right) {
-		return corruptf("%s branch %d lost its child %d", o, w.path[depth-1].num, s.num)
+		return corruptf("%s branch %d has no entry for its child %d", o, w.path[depth-1].num, s.num)
 	}
 	if !c.prev(&left) {
 		left = right
 		c = parent.after(s.sep)
 		if !c.next(&right) {
-			return corruptf("%s branch %d has one child", o, w.path[depth-1].num)
+			return corruptf("%s branch %d has only one child", o, w.path[depth-1].num)
 		}
 	}
 	lp, err := w.loadNode(o, left.child, level)
@@ -175,9 +172,9 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	return w.replaceChildren(o, depth, left.key(o), level, []uint32{left.child, right.child}, parts)
 }
 
-// replaceChildren stores parts in place of the pages nos, and as the children of the
-// branch above depth. The first part keeps the separator; the branch has no
-// entries any more for the other pages.
+// replaceChildren writes parts in place of the pages nums and adds them to the parent of
+// w.path[depth]. The first part keeps the separator sep. The caller must already have removed the
+// parent's entries for the other pages.
 func (w *Writer) replaceChildren(o Order, depth int, sep Key, level uint8, nums []uint32, parts []table) error {
 	children, err := w.writePages(o, level, sep, nums, parts)
 	if err != nil {
@@ -190,8 +187,8 @@ func (w *Writer) replaceChildren(o Order, depth int, sep Key, level uint8, nums 
 	return nil
 }
 
-// writePages writes parts as pages of a level, to the pages nos first and to new
-// ones then, and removes pages left over. It returns the branch entries.
+// writePages writes each part as a page and returns the branch entries that point to them. It
+// reuses the page numbers nums first, and removes those that are left over.
 func (w *Writer) writePages(o Order, level uint8, sep Key, nums []uint32, parts []table) ([]row, error) {
 	children := make([]row, 0, len(parts))
 	for i := range parts {
@@ -214,7 +211,7 @@ func (w *Writer) writePages(o Order, level uint8, sep Key, nums []uint32, parts 
 	return children, nil
 }
 
-// pageNumber returns nos[i] or a new page number.
+// pageNumber returns nums[i], or allocates a page number if i is out of range.
 func (w *Writer) pageNumber(o Order, nums []uint32, i int) (uint32, error) {
 	if i < len(nums) {
 		return nums[i], nil
@@ -231,7 +228,7 @@ func (w *Writer) pageNumber(o Order, nums []uint32, i int) (uint32, error) {
 	return num, nil
 }
 
-// fits says whether rows keep to num/den of a page's bounds.
+// fits reports whether rows fit in the given fraction of a page.
 func (w *Writer) fits(rows *table, numerator, denominator int) bool {
 	if rows.kind.isBranch() {
 		return rows.n*denominator <= w.opt.MaxChildren*numerator
@@ -240,8 +237,8 @@ func (w *Writer) fits(rows *table, numerator, denominator int) bool {
 	return rows.n*denominator <= w.opt.SplitEntries*numerator && size*denominator <= w.opt.MaxPageBytes*numerator
 }
 
-// partition cuts rows into parts that each fit a page: one when they do, two by
-// weight when that is enough, else as many as it takes.
+// partition splits rows into parts that each fit in a page. The bias applies only if two parts are
+// enough.
 func (w *Writer) partition(rows *table, bias splitBias) []table {
 	if w.fits(rows, 1, 1) {
 		return []table{*rows}
@@ -254,7 +251,7 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 	var parts []table
 	from, propBytes := 0, 0
 	if rows.kind.isBranch() {
-		// Evenly, as no branch may be left with one child.
+		// Split evenly, because every branch needs at least two children.
 		for n := (rows.n + w.opt.MaxChildren - 1) / w.opt.MaxChildren; n > 1; n-- {
 			size := (rows.n - from) / n
 			parts = append(parts, rows.slice(from, from+size))
@@ -273,9 +270,8 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 	return append(parts, rows.slice(from, rows.n))
 }
 
-// splitIndex returns the row at which the bias cuts. A row weighs its share of a
-// page's entries and its share of a page's bytes. Neither part of a branch has
-// less than two children.
+// splitIndex returns the index at which to split rows. Each row is weighted by its share of both
+// the entry limit and the byte limit. Each half of a branch gets at least two children.
 func (w *Writer) splitIndex(rows *table, bias splitBias) int {
 	weigh := func(i int) int {
 		return w.opt.MaxPageBytes + w.opt.SplitEntries*(leafRowBytes+propsRowBytes+rows.propsLenAt(i))

@@ -1,14 +1,14 @@
 package edgelist
 
-// Shape says how a list lies in pages.
+// Shape describes the page structure of a list.
 type Shape struct {
 	Count     uint64
-	PropBytes uint64       // of all properties
-	Tree      bool         // else it is one packed page
-	Trees     [2]TreeStats // by order
+	PropBytes uint64       // total size of properties
+	Tree      bool         // false if the list is a single packed page
+	Trees     [2]TreeStats // indexed by Order
 }
 
-// Pages is the number of pages, the head included.
+// Pages returns the number of pages, including the head.
 func (s *Shape) Pages() int {
 	n := 1
 	for _, t := range s.Trees {
@@ -17,7 +17,7 @@ func (s *Shape) Pages() int {
 	return n
 }
 
-// Shape reads the branches of a list, and no leaf: of a hundred pages about one.
+// Shape returns the page structure of l. It reads only the branches, about 1% of the pages.
 func (l *List) Shape() (Shape, error) {
 	s := Shape{Count: l.Count(), PropBytes: uint64(l.head.propBytes)}
 	t := l.head.tree
@@ -34,7 +34,6 @@ func (l *List) Shape() (Shape, error) {
 	return s, nil
 }
 
-// countPages counts the pages of a subtree.
 func (l *List) countPages(o Order, at root, s *TreeStats) error {
 	if at.height == 0 {
 		s.Leaves++

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// memStore keeps a list the way an engine does: a value and a chain of operands
-// a page. It serves decoded pages the way a cache does, sometimes.
+// memStore simulates a storage engine with a page cache. It stores a base value and a chain of
+// operands for each page.
 type memStore struct {
 	rng    *rand.Rand
 	pages  map[PageID]*chain
@@ -17,8 +17,8 @@ type memStore struct {
 	loads  int // calls of Page
 	merges int
 	puts   int
-	bytes  int // handed out
-	// hitPercent is the chance in percent that a page is served from the cache.
+	bytes  int // total bytes written
+	// hitPercent is the probability, in percent, that a page is served from the cache.
 	hitPercent int
 }
 
@@ -54,8 +54,7 @@ func (s *memStore) Page(id PageID) (*Page, error) {
 	return p, err
 }
 
-// fold joins a chain in random groups, as compactions do, and sometimes keeps
-// the result.
+// fold merges a chain in random groups, as compactions do, and sometimes stores the result.
 func (s *memStore) fold(c *chain) ([]byte, error) {
 	ops := slices.Clone(c.operands)
 	for len(ops) > 1 && s.rng.IntN(2) == 0 {
@@ -106,7 +105,7 @@ func (s *memStore) Merge(id PageID, p *Page, operand []byte) error {
 		return fmt.Errorf("operand of page %s looks like a value", id)
 	}
 	if s.pages[id] == nil {
-		return fmt.Errorf("operand for page %s, which is absent", id)
+		return fmt.Errorf("Merge called for absent page %s", id)
 	}
 	s.merges++
 	s.bytes += len(operand)
@@ -117,7 +116,7 @@ func (s *memStore) Merge(id PageID, p *Page, operand []byte) error {
 
 func (s *memStore) Remove(id PageID) error {
 	if s.pages[id] == nil {
-		return fmt.Errorf("page %s removed, which is absent", id)
+		return fmt.Errorf("Remove called for absent page %s", id)
 	}
 	delete(s.pages, id)
 	delete(s.cache, id)
@@ -132,7 +131,7 @@ func (s *memStore) ids() ([]PageID, error) {
 	return ids, nil
 }
 
-// check proves the list sound, from the bytes and from the cache.
+// check runs Check on both the stored bytes and the cached pages.
 func (s *memStore) check(t testing.TB) Stats {
 	t.Helper()
 	hitPercent := s.hitPercent

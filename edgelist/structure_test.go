@@ -9,10 +9,12 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestStructure runs scripts whose output shows how a list lies in pages. Their
-// commands: "open", with the options of the writer; "insert" and "delete", with
-// from, to and step of the ids; "flush", which says what was handed out; "show";
-// "list"; "check".
+// TestStructure runs scripts that show the page structure of a list. The commands are:
+//
+//   - open: open a writer with the given options
+//   - insert, update, delete: modify the peers given by from, to and step
+//   - flush: print the calls to the Sink
+//   - show, list, check: print the pages, the edges or the result of Check
 func TestStructure(t *testing.T) {
 	datadriven.Walk(t, "testdata/structure", func(t *testing.T, path string) {
 		s := &script{t: t, store: newStore(1, 0)}
@@ -66,7 +68,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	return "unknown command"
 }
 
-// checkShape compares what the branches say of the pages with what Check counted.
+// checkShape compares List.Shape with the result of Check.
 func (s *script) checkShape(stats Stats) {
 	l, err := Open(s.store)
 	if err != nil {
@@ -74,7 +76,7 @@ func (s *script) checkShape(stats Stats) {
 	}
 	got, err := l.Shape()
 	if err != nil || got.Tree != stats.Tree || got.Trees != stats.Trees || got.Count != stats.Count || got.Pages() != stats.Pages {
-		s.t.Errorf("shape %+v of %d pages, %v; checked: %+v", got, got.Pages(), err, stats)
+		s.t.Errorf("Shape = %+v (%d pages), %v; want it to match %+v", got, got.Pages(), err, stats)
 	}
 }
 
@@ -134,7 +136,7 @@ func (s *script) list(d *datadriven.TestData) string {
 	return strings.Join(out, " ")
 }
 
-// show draws the list as the writer sees it.
+// show renders the list, including unflushed changes.
 func (s *script) show() string {
 	var b strings.Builder
 	t := s.w.head.tree
@@ -173,7 +175,7 @@ func (s *script) draw(b *strings.Builder, o Order, num uint32, level uint8, dept
 	}
 }
 
-// describe writes a page's ids as runs.
+// describe formats the IDs in a page as ranges.
 func describe(p *Page) string {
 	rows := decodeRows(p)
 	var runs []string
@@ -193,7 +195,7 @@ func describe(p *Page) string {
 	return fmt.Sprintf("%d edges [%s] weight=%d deltas=%d", p.live, strings.Join(runs, " "), p.weight, len(p.deltas))
 }
 
-// sinkLog writes down what a Flush hands out.
+// sinkLog records the calls to a Sink.
 type sinkLog struct {
 	Sink
 	lines []string

@@ -2,17 +2,16 @@ package edgelist
 
 import "encoding/binary"
 
-// table is decoded entries, column by column, sorted by key: what a page is
-// rewritten from. It is reset and used again; only the columns of its kind are
-// filled.
+// table holds decoded entries in columns, sorted by key. It is the reusable buffer from which pages
+// are encoded. Only the columns of its kind are filled.
 type table struct {
 	kind  kind
 	n     int
 	cols  [numCols][]uint64
-	props [][]byte // as long as n, or empty when no entry has properties
+	props [][]byte // has length n, or 0 if no entry has properties
 }
 
-// reset empties t for entries of a kind.
+// reset empties t and sets its kind.
 func (t *table) reset(k kind) {
 	t.kind, t.n = k, 0
 	for c := range t.cols {
@@ -22,7 +21,7 @@ func (t *table) reset(k kind) {
 	t.props = t.props[:0]
 }
 
-// reserve empties t and makes room for n entries.
+// reserve resets t and allocates space for n entries.
 func (t *table) reserve(k kind, n int) {
 	t.reset(k)
 	cols := k.columns()
@@ -32,7 +31,6 @@ func (t *table) reserve(k kind, n int) {
 	}
 }
 
-// append adds one entry.
 func (t *table) append(r *row) {
 	cols := t.kind.columns()
 	for j := range len(cols) {
@@ -45,8 +43,7 @@ func (t *table) append(r *row) {
 	}
 }
 
-// appendProps gives the last entry its properties, and those before it none
-// when they have no place yet.
+// appendProps sets the properties of the last entry, padding t.props with nil as needed.
 func (t *table) appendProps(b []byte) {
 	for len(t.props) < t.n-1 {
 		t.props = append(t.props, nil)
@@ -54,7 +51,7 @@ func (t *table) appendProps(b []byte) {
 	t.props = append(t.props, b)
 }
 
-// appendKey adds one entry of which only the key counts.
+// appendKey adds an entry that has only key columns.
 func (t *table) appendKey(k Key) {
 	t.cols[colID] = append(t.cols[colID], k.ID)
 	t.cols[colTime] = append(t.cols[colTime], uint64(k.Time))
@@ -121,7 +118,6 @@ func (t *table) at(i int) row {
 	return r
 }
 
-// keyAt returns the key of entry i.
 func (t *table) keyAt(o Order, i int) Key {
 	k := Key{ID: t.cols[colID][i]}
 	if o == ByTime {
@@ -130,7 +126,7 @@ func (t *table) keyAt(o Order, i int) Key {
 	return k
 }
 
-// slice is the table of entries i to j-1, which shares t's memory.
+// slice returns entries [i, j) as a table that shares memory with t.
 func (t *table) slice(i, j int) table {
 	s := table{kind: t.kind, n: j - i}
 	cols := t.kind.columns()
@@ -144,7 +140,7 @@ func (t *table) slice(i, j int) table {
 	return s
 }
 
-// propsLen is the size of all properties.
+// propsLen returns the total size of the properties.
 func (t *table) propsLen() int {
 	n := 0
 	for _, b := range t.props {
@@ -153,7 +149,6 @@ func (t *table) propsLen() int {
 	return n
 }
 
-// propsLenAt is the size of entry i's properties.
 func (t *table) propsLenAt(i int) int {
 	if len(t.props) == 0 {
 		return 0
@@ -161,7 +156,7 @@ func (t *table) propsLenAt(i int) int {
 	return len(t.props[i])
 }
 
-// edgeCount is the number of edges at or below the entries.
+// edgeCount returns the number of edges in a leaf, or in all subtrees of a branch.
 func (t *table) edgeCount() uint64 {
 	if !t.kind.isBranch() {
 		return uint64(t.n)
@@ -173,7 +168,8 @@ func (t *table) edgeCount() uint64 {
 	return n
 }
 
-// sorted says whether the keys ascend, none twice; else which entry does not.
+// sorted reports whether the keys are strictly ascending. If not, it also returns the index of the
+// first key that is out of order.
 func (t *table) sorted() (int, bool) {
 	o := t.kind.order()
 	for i := 1; i < t.n; i++ {
@@ -192,7 +188,7 @@ func (t *table) appendTo(dst []byte, cols columns) []byte {
 	}
 	var mins [numCols]uint64
 	var widths [numCols]uint8
-	size := 8 // room for the last value's eight-byte store
+	size := 8 // padding, because appendValues always writes eight bytes
 	for j := range len(cols) {
 		c := cols[j]
 		lo, hi := minMax(t.cols[c], c == colTime)
@@ -212,7 +208,7 @@ func (t *table) appendTo(dst []byte, cols columns) []byte {
 	return dst
 }
 
-// appendProps appends the properties, of which there are some.
+// appendPropsTo appends the properties section. At least one entry must have properties.
 func (t *table) appendPropsTo(dst []byte) []byte {
 	total := t.propsLen()
 	width := byteLen(uint64(total))
@@ -230,8 +226,8 @@ func (t *table) appendPropsTo(dst []byte) []byte {
 	return dst
 }
 
-// appendValues appends values less min in width bytes each. dst has room for
-// them and eight bytes more.
+// appendValues appends each value minus min in width bytes. dst must have capacity for the values
+// plus eight bytes.
 func appendValues(dst []byte, values []uint64, min uint64, width int) []byte {
 	if width == 0 {
 		return dst
@@ -246,7 +242,7 @@ func appendValues(dst []byte, values []uint64, min uint64, width int) []byte {
 	return dst
 }
 
-// minMax returns the least and greatest of values, with or without sign.
+// minMax returns the smallest and largest value, comparing as int64 if signed is set.
 func minMax(values []uint64, signed bool) (lo, hi uint64) {
 	flip := uint64(0)
 	if signed {
@@ -260,7 +256,7 @@ func minMax(values []uint64, signed bool) (lo, hi uint64) {
 	return lo ^ flip, hi ^ flip
 }
 
-// grow makes room for n more bytes.
+// grow ensures that dst has capacity for n more bytes, without overallocating.
 func grow(dst []byte, n int) []byte {
 	if cap(dst)-len(dst) >= n {
 		return dst

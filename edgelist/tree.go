@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// treeInsert adds r to both trees unless its peer is there.
+// treeInsert adds r to both trees unless an edge to its peer exists.
 func (w *Writer) treeInsert(r row) (bool, error) {
 	at, err := w.descend(ByID, Key{ID: r.id})
 	if err != nil {
@@ -34,7 +34,7 @@ func (w *Writer) timeInsert(r row) error {
 	}
 	if at.inBase || at.inDelta {
 		if _, ok := w.path[len(w.path)-1].page.get(at); ok {
-			return corruptf("edge to %d at %d is in the by-time tree only", r.id, r.time)
+			return corruptf("edge to peer %d at time %d is missing from the by-id tree", r.id, r.time)
 		}
 	}
 	return w.modifyLeaf(ByTime, at, 1, func(p *Page) { p.put(at, r) })
@@ -70,12 +70,12 @@ func (w *Writer) timeDelete(r row) error {
 		return err
 	}
 	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
-		return corruptf("edge to %d at %d is in the by-id tree only", r.id, r.time)
+		return corruptf("edge to peer %d at time %d is missing from the by-time tree", r.id, r.time)
 	}
 	return w.modifyLeaf(ByTime, at, -1, func(p *Page) { p.drop(at, k) })
 }
 
-// treeUpdate replaces time and properties of the edge to n.id.
+// treeUpdate replaces the time and properties of the edge to n.id.
 func (w *Writer) treeUpdate(n row) (row, bool, error) {
 	at, err := w.descend(ByID, Key{ID: n.id})
 	if err != nil {
@@ -100,7 +100,7 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 	return old, true, w.demote()
 }
 
-// countProps keeps the totals of properties when old ones give way to new ones.
+// countProps updates the property totals when an edge's properties change from old to new.
 func (t *treeHead) countProps(old, new []byte) {
 	if len(old) > 0 {
 		t.withProps--
@@ -112,7 +112,7 @@ func (t *treeHead) countProps(old, new []byte) {
 	}
 }
 
-// promote turns a packed head that is over its bounds into two trees.
+// promote converts an overfull packed list to tree form.
 func (w *Writer) promote() error {
 	head := w.head
 	var rows table
@@ -138,7 +138,7 @@ func (w *Writer) promote() error {
 	return w.buildTree(ByTime, &rows)
 }
 
-// buildTree builds the tree of one order from rows in its order.
+// buildTree builds tree o from rows, which must be sorted in that order.
 func (w *Writer) buildTree(o Order, rows *table) error {
 	w.head.tree.roots[o] = root{}
 	parts := w.partition(rows, splitEven)
@@ -149,8 +149,8 @@ func (w *Writer) buildTree(o Order, rows *table) error {
 	return w.buildBranches(o, children)
 }
 
-// buildBranches puts branches over the pages of a tree's top level until one is left,
-// which is the root. The level is that of the present root.
+// buildBranches adds branch levels above the pages in top until a single root remains. Those pages
+// must be at the height of the current root.
 func (w *Writer) buildBranches(o Order, top []row) error {
 	r := &w.head.tree.roots[o]
 	for len(top) > 1 {
@@ -170,8 +170,7 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 	return nil
 }
 
-// demote turns a list that has shrunk to half the bounds of a page back into a
-// packed one.
+// demote converts the list to packed form if it fits in half a page.
 func (w *Writer) demote() error {
 	t := w.head.tree
 	if t.count > uint64(w.opt.SplitEntries/2) ||
@@ -189,7 +188,7 @@ func (w *Writer) demote() error {
 		return it.Err()
 	}
 	if uint64(rows.n) != t.count {
-		return corruptf("by-id tree has %d edges, the head counts %d", rows.n, t.count)
+		return corruptf("by-id tree has %d edges, but the head records %d", rows.n, t.count)
 	}
 	for _, o := range []Order{ByID, ByTime} {
 		if err := w.removeSubtree(o, t.roots[o].num, t.roots[o].height); err != nil {
@@ -204,7 +203,6 @@ func (w *Writer) demote() error {
 	return nil
 }
 
-// removeSubtree removes a page and all below it.
 func (w *Writer) removeSubtree(o Order, num uint32, height uint8) error {
 	if height > 0 {
 		p, err := w.loadNode(o, num, height)

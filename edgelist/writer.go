@@ -6,51 +6,50 @@ import (
 	"slices"
 )
 
-// Writer changes one list. There is one writer of a list at a time, used by one
-// goroutine; what it embeds reads the list with the writer's own changes. After
-// an error other than ErrPropsTooLarge the writer is of no more use: each further
-// change and Flush returns that error, and nothing of the writer's may be kept.
+// Writer modifies a list. A list must have at most one Writer at a time, and a Writer is not safe
+// for concurrent use. Reads through the embedded List see the writer's changes. After any error
+// other than ErrPropsTooLarge, all modifications and Flush return that error, and the caller must
+// discard the writer's pages.
 //
-// A writer keeps the pages it has touched, also after Flush, so what it reads
-// does not depend on when the caller makes the flushed pages visible.
+// A Writer retains modified pages after Flush, so its reads do not depend on when the flushed pages
+// become visible in the Source.
 type Writer struct {
 	List
 	base       Source
 	opt        Options
-	pages      map[uint64]*pageState // touched pages but the head, by PageID.pack
-	headState  pageState             // the head
-	headStored bool                  // the head is in the store
-	err        error                 // sticky
-	deleted    uint64                // see DeletedBytes
+	pages      map[uint64]*pageState // modified tree pages, keyed by PageID.pack
+	headState  pageState
+	headStored bool
+	err        error  // sticky
+	deleted    uint64 // see DeletedBytes
 	*Scratch
 }
 
-// Scratch is the working memory of writers. Writers that one goroutine uses may
-// share one, which saves each of them its own. The zero value is ready.
+// Scratch holds buffers that writers on the same goroutine can share to avoid allocations. The zero
+// value is ready to use.
 type Scratch struct {
-	path        []pathStep // the way down to the leaf being changed
+	path        []pathStep // from the root to the leaf being modified
 	rows        table      // entries of pages being rewritten
 	puts, drops table      // entries of operands
 	buf         []byte     // encoded bytes
 }
 
-// pageState is what a writer knows of one page.
+// pageState tracks a page that a Writer has modified.
 type pageState struct {
 	page     *Page
-	mutable  bool // page is the writer's copy and may be changed in place
-	dirty    bool // to be handed out by Flush
-	needsPut bool // by Put: the page is new, or its rows moved
-	unstored bool // the store does not have it
-	removed  bool // removed
+	mutable  bool // page is a private copy that may be modified in place
+	dirty    bool // the next Flush must write or remove the page
+	needsPut bool // the page is new or restructured, so a merge operand cannot be used
+	unstored bool // the page does not exist in the store
+	removed  bool
 }
 
-// OpenWriter opens a list for changes. opt must be valid and stay unchanged;
-// nil means the defaults.
+// OpenWriter opens a list for modification. opt must be valid, or nil for the defaults.
 func OpenWriter(src Source, opt *Options) (*Writer, error) {
 	return new(Scratch).OpenWriter(src, opt)
 }
 
-// OpenWriter is the function OpenWriter with s for working memory.
+// OpenWriter is like the OpenWriter function, but the writer uses the buffers in s.
 func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	w := &Writer{base: src, Scratch: s}
 	if opt != nil {
@@ -60,7 +59,7 @@ func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	}
 	head, err := src.Page(PageID{})
 	if err != nil {
-		return nil, fmt.Errorf("edgelist: page head: %w", err)
+		return nil, fmt.Errorf("edgelist: head page: %w", err)
 	}
 	w.headStored = head != nil
 	if err := w.open(w, headSource{head}); err != nil {
@@ -70,12 +69,12 @@ func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	return w, nil
 }
 
-// headSource answers with a head that was read already.
+// headSource is a Source for a head that has already been read.
 type headSource struct{ head *Page }
 
 func (h headSource) Page(PageID) (*Page, error) { return h.head, nil }
 
-// Page is the writer's view of a page; with it a Writer is a Source.
+// Page implements Source. The result includes the writer's changes.
 func (w *Writer) Page(id PageID) (*Page, error) {
 	if id == (PageID{}) {
 		return w.head, nil
@@ -89,8 +88,7 @@ func (w *Writer) Page(id PageID) (*Page, error) {
 	return w.base.Page(id)
 }
 
-// Insert adds e unless the list has an edge to its peer already; then it changes
-// nothing and returns false. The writer copies e.Props.
+// Insert adds e and returns true, or returns false if an edge to e.Peer exists. It copies e.Props.
 func (w *Writer) Insert(e Edge) (bool, error) {
 	if err := w.checkEdge(e); err != nil {
 		return false, err
@@ -111,8 +109,7 @@ func (w *Writer) Insert(e Edge) (bool, error) {
 	return true, nil
 }
 
-// Delete removes the edge to peer and returns it; ok is false, and nothing
-// changed, when there is none.
+// Delete removes the edge to peer and returns it. If there is no such edge, ok is false.
 func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
 	if w.err != nil {
 		return old, false, w.err
@@ -142,9 +139,8 @@ const edgeBytes = 16
 // properties that it has shortened.
 func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 
-// Update replaces time and properties of the edge to e.Peer and returns the edge
-// as it was; ok is false, and nothing changed, when there is none. The writer
-// copies e.Props.
+// Update replaces the time and properties of the edge to e.Peer and returns the previous edge. If
+// there is no such edge, ok is false and the list is unchanged. Update copies e.Props.
 func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err := w.checkEdge(e); err != nil {
 		return old, false, err
@@ -170,8 +166,8 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	return Edge{Peer: e.Peer, Time: r.time, Props: r.props}, true, nil
 }
 
-// SetVersion records the position of the list's last change in its head. The
-// head of an emptied list is kept for the version's sake, unless that is 0.
+// SetVersion records the sequence number of the list's last change. An empty list keeps its head in
+// order to preserve a nonzero version.
 func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return
@@ -186,7 +182,7 @@ func (w *Writer) SetVersion(v uint64) {
 
 func (w *Writer) checkEdge(e Edge) error {
 	if w.err == nil && len(e.Props) > MaxProps {
-		return fmt.Errorf("%w: %d bytes, at most %d", ErrPropsTooLarge, len(e.Props), MaxProps)
+		return fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrPropsTooLarge, len(e.Props), MaxProps)
 	}
 	return w.err
 }
@@ -198,7 +194,7 @@ func cloneProps(b []byte) []byte {
 	return bytes.Clone(b)
 }
 
-// fail makes err stick: pages may be half changed.
+// fail records the first error. The writer is then unusable, because pages may be partly modified.
 func (w *Writer) fail(err error) error {
 	if err != nil && w.err == nil {
 		w.err = err
@@ -206,10 +202,10 @@ func (w *Writer) fail(err error) error {
 	return err
 }
 
-// isOverfull says that a leaf or a packed head must be split, or a branch.
+// isOverfull reports whether p must be split.
 func (w *Writer) isOverfull(p *Page) bool { return w.exceedsLimits(p.kind, p.live, p.propBytes) }
 
-// exceedsLimits says that n rows with blob bytes of properties do not fit a page.
+// exceedsLimits reports whether n rows with propBytes of properties are too large for a page.
 func (w *Writer) exceedsLimits(k kind, n, propBytes int) bool {
 	if k.isBranch() {
 		return n > w.opt.MaxChildren
@@ -217,7 +213,7 @@ func (w *Writer) exceedsLimits(k kind, n, propBytes int) bool {
 	return n > w.opt.SplitEntries || sizeBound(k, n, propBytes) > w.opt.MaxPageBytes
 }
 
-// mutableHead returns the head for changing.
+// mutableHead marks the head dirty and returns a modifiable version of it.
 func (w *Writer) mutableHead() *Page {
 	if !w.headState.mutable {
 		w.headState.page, w.headState.mutable = w.headState.page.clone(), true
@@ -227,13 +223,13 @@ func (w *Writer) mutableHead() *Page {
 	return w.head
 }
 
-// setHead replaces the head by a new page.
 func (w *Writer) setHead(p *Page) {
 	w.head = p
 	w.headState = pageState{page: p, mutable: true, dirty: true, needsPut: true}
 }
 
-// mutablePage returns a tree page for changing. p is the page as the writer sees it.
+// mutablePage marks a tree page dirty and returns a modifiable version of it. p must be the
+// writer's current version of the page.
 func (w *Writer) mutablePage(id PageID, p *Page) *Page {
 	s := w.pages[id.pack()]
 	if s == nil {
@@ -254,7 +250,7 @@ func (w *Writer) track(id PageID, s *pageState) {
 	w.pages[id.pack()] = s
 }
 
-// rewrite makes rows the whole content of a tree page.
+// rewrite replaces the content of a tree page with rows.
 func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	p, err := w.encode(0, rows)
 	if err != nil {
@@ -269,12 +265,12 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	return p, nil
 }
 
-// encode makes a page without deltas.
+// encode builds a page without deltas from rows.
 func (w *Writer) encode(version uint64, rows *table) (*Page, error) {
 	w.buf = appendPage(w.buf[:0], 0, version, rows)
 	p, err := DecodePage(bytes.Clone(w.buf))
 	if err != nil {
-		return nil, fmt.Errorf("edgelist: own page does not decode: %w", err)
+		return nil, fmt.Errorf("edgelist: cannot decode a newly encoded page: %w", err)
 	}
 	return p, nil
 }
@@ -289,17 +285,16 @@ func (w *Writer) remove(id PageID) {
 	*s = pageState{removed: true, dirty: !s.unstored, unstored: s.unstored}
 }
 
-// Flush hands every changed page to sink once, in order of PageID. The pages
-// are published by that: the writer goes on with copies. A page takes its changes
-// as an operand, unless it was rearranged, has taken MaxDeltas of them or is
-// small.
+// Flush passes every modified page to sink once, in PageID order. Those pages become immutable, and
+// later modifications work on copies. Changes are written as a merge operand unless the page is
+// small, was restructured, or has accumulated MaxDeltas changes.
 func (w *Writer) Flush(sink Sink) error {
 	if w.err != nil {
 		return w.err
 	}
 	if w.headState.dirty {
 		if err := w.flushHead(sink); err != nil {
-			return w.fail(fmt.Errorf("edgelist: page head: %w", err))
+			return w.fail(fmt.Errorf("edgelist: head page: %w", err))
 		}
 	}
 	var dirty []uint64
@@ -355,7 +350,7 @@ func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
 	return w.flushChanged(sink, id, s)
 }
 
-// flushChanged hands out a page of entries that has changed.
+// flushChanged writes a modified page, either as a merge operand or in full.
 func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 	p := s.page
 	needsPut := s.needsPut
@@ -387,8 +382,8 @@ func (w *Writer) loadRows(p *Page) *table {
 	return &w.rows
 }
 
-// collectChanges fills w.puts and w.drops with p's fresh changes and returns their
-// weight.
+// collectChanges fills w.puts and w.drops with the unflushed changes of p and returns the weight of
+// the resulting operand.
 func (w *Writer) collectChanges(p *Page) int {
 	w.puts.reset(p.kind)
 	w.drops.reset(p.kind)
@@ -406,8 +401,8 @@ func (w *Writer) collectChanges(p *Page) int {
 	return max(1, w.puts.n+w.drops.n)
 }
 
-// A page is written whole when that is not over putRatio times its operand: a
-// value needs no fold to be read. Up to smallPage bytes that is always so.
+// A page is written in full if it is at most putRatio times the size of its operand, because full
+// pages are cheaper to read. This always holds up to smallPage bytes.
 const (
 	putRatio  = 2
 	smallPage = pageOverhead + 2*leafRowBytes

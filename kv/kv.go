@@ -1,10 +1,12 @@
-// Package kv is the contract between Liana and an ordered key-value engine.
+// Package kv defines the interface between Liana and an ordered key-value storage engine.
 //
-// Keys have 1 to MaxKeySize bytes and are compared as bytes. A Store holds the state of all shards of a node
-// (or its Raft log); an engine is named only where the process is wired
-// together, so everything above this package runs on the in-memory model as
-// well as on Pebble. The conformance suite in kvtest states the contract as
-// tests; each engine runs it.
+// Keys have 1 to MaxKeySize bytes and are compared bytewise. A node has one [Store] for the state
+// of all its shards and another for their Raft logs. Package pebblekv is the production
+// implementation, and [Mem] is an in-memory one for tests. Both pass the conformance suite in
+// package kvtest.
+//
+// A batch committed with [NoSync] can be lost even if only the process crashes. The caller must be
+// able to replay it, and must record its replay position in the same batch.
 package kv
 
 import (
@@ -13,47 +15,40 @@ import (
 	"fmt"
 )
 
-// Errors that engines return. They are wrapped; test them with errors.Is.
+// Errors returned by storage engines. Test for them with errors.Is.
 var (
 	// ErrNotFound is returned by Get and GetDurable when the key is absent.
 	ErrNotFound = errors.New("kv: key not found")
-	// ErrClosed is returned by every call on a store, snapshot, iterator or
-	// batch that was closed, and by calls on a store being closed.
+	// ErrClosed is returned by calls on a store, snapshot, iterator or batch after Close is called.
 	ErrClosed = errors.New("kv: closed")
-	// ErrLocked is returned by an engine's Open when another process holds
-	// the directory.
+	// ErrLocked is returned when opening a directory that another process has locked.
 	ErrLocked = errors.New("kv: directory is in use by another process")
-	// ErrCorruption marks stored bytes that cannot be what was written. The
-	// shard that reads them stops; the process goes on.
+	// ErrCorruption indicates malformed or inconsistent stored data. It stops the affected shard,
+	// but not the process.
 	ErrCorruption = errors.New("kv: corruption")
-	// ErrTooLarge is returned by the writing methods of a Batch when a key is
-	// longer than MaxKeySize or the batch would pass MaxBatchSize. The batch is as
-	// it was before the call.
+	// ErrTooLarge is returned for a write that would exceed MaxKeySize or MaxBatchSize. The batch
+	// is unchanged.
 	ErrTooLarge = errors.New("kv: too large")
-	// ErrEmptyKey is returned by the writing methods of a Batch for a key of no
-	// bytes. Reading one is legal: it is absent.
+	// ErrEmptyKey is returned for a write with an empty key. Reading one returns ErrNotFound.
 	ErrEmptyKey = errors.New("kv: empty key")
-	// ErrCommitted is returned by a Batch that is written to or committed after
-	// its Commit.
-	ErrCommitted = errors.New("kv: batch was committed already")
-	// ErrNotOperand is returned by Batch.Merge for bytes that are no operand to
-	// the store's Merger, and for all bytes when the store has none.
+	// ErrCommitted is returned if a Batch is modified or committed after Commit.
+	ErrCommitted = errors.New("kv: batch already committed")
+	// ErrNotOperand is returned by Batch.Merge if the store has no Merger or if Merger.IsOperand
+	// rejects the operand.
 	ErrNotOperand = errors.New("kv: not a merge operand")
 )
 
-// Limits of every engine, in bytes.
+// Size limits, in bytes, that apply to all engines.
 const (
-	// MaxKeySize bounds a key. It gives "no upper bound" a last key, and engines
-	// compare whole keys at every step of a read. Liana's longest keys are those
-	// of free-form counters.
+	// MaxKeySize is the maximum length of a key. The limit keeps comparisons cheap and lets an
+	// engine represent an unbounded span with a longer key.
 	MaxKeySize = 2 << 10
-	// MaxBatchSize bounds Len of a batch, and with it every value. It lies well
-	// above what a group of log entries can carry and below the 4 GiB at which
-	// an engine's batch format ends.
+	// MaxBatchSize is the maximum Batch.Len, and therefore also limits values. It is well above the
+	// size of a group of log entries and below Pebble's limit of 4 GiB.
 	MaxBatchSize = 512 << 20
 )
 
-// Corruptionf returns an error marked with ErrCorruption.
+// Corruptionf returns a formatted error that wraps ErrCorruption.
 func Corruptionf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrCorruption, fmt.Errorf(format, args...))
 }
@@ -64,12 +59,12 @@ type Span struct {
 	Lower, Upper []byte
 }
 
-// Empty reports whether no key lies in the span.
+// Empty reports whether the span contains no keys.
 func (s Span) Empty() bool {
 	return s.Upper != nil && bytes.Compare(s.Lower, s.Upper) >= 0
 }
 
-// Overlaps reports whether a key can lie in both spans.
+// Overlaps reports whether the two spans intersect.
 func (s Span) Overlaps(other Span) bool {
 	return !s.Empty() && !other.Empty() &&
 		(s.Upper == nil || bytes.Compare(other.Lower, s.Upper) < 0) && (other.Upper == nil || bytes.Compare(s.Lower, other.Upper) < 0)
@@ -87,143 +82,134 @@ func PrefixSpan(prefix []byte) Span {
 	return Span{Lower: prefix}
 }
 
-// Reader reads keys. A Store reads its newest committed state at each call; a
-// Snapshot reads one state for its whole life.
+// Reader reads keys. A Store reads the latest committed state, and a Snapshot reads a fixed state.
 type Reader interface {
-	// Get appends the value of key to dst and returns the extended slice, which
-	// belongs to the caller. An absent key is ErrNotFound and returns dst as it was.
+	// Get appends the value of key to dst and returns the result, which the caller owns. If the key
+	// is absent, Get returns dst and ErrNotFound.
 	Get(dst, key []byte) ([]byte, error)
-	// NewIter returns an unpositioned iterator over span. It reads the state as
-	// of this call, however long it stays open. It must be closed.
+	// NewIter returns an unpositioned iterator over span. The iterator does not see later writes.
+	// The caller must close it.
 	NewIter(span Span) (Iterator, error)
 }
 
-// Iterator walks the keys of a span in order. The positioning methods report
-// whether the iterator stands on a key; once one reports false, Error says
-// whether that was the end or a fault. An iterator is used by one goroutine.
+// Iterator iterates over the keys of a span in order. The positioning methods report whether it is
+// positioned at a key. After they return false, Error distinguishes a failure from the end of the
+// span. An Iterator is not safe for concurrent use.
 //
-// A store being closed ends its iterators: they report false, ErrClosed. They
-// must still be closed; Store.Close waits for that, since Key and Value may lie
-// in the engine's own memory.
+// Closing the store makes its iterators fail with ErrClosed. Store.Close waits until they are
+// closed, because Key and Value may point into the engine's memory.
 type Iterator interface {
 	First() bool
 	Last() bool
 	// SeekGE moves to the first key >= key; SeekLT to the last key < key.
 	SeekGE(key []byte) bool
 	SeekLT(key []byte) bool
-	// Next and Prev move by one key. On an iterator that stands on no key they
-	// report false.
+	// Next and Prev move by one key. They return false if the iterator is not positioned.
 	Next() bool
 	Prev() bool
-	// Key and Value are valid until the next positioning call or Close, and only
-	// while the iterator stands on a key.
+	// Key and Value return the current entry. The slices are valid until the next positioning call
+	// or Close.
 	Key() []byte
 	Value() ([]byte, error)
 	Error() error
 	Close() error
 }
 
-// Snapshot is a Reader of one state. Snapshots pin what compaction could
-// otherwise drop, so they are closed soon.
+// Snapshot is a point-in-time Reader. Close it promptly, because it prevents compactions from
+// dropping old data.
 type Snapshot interface {
 	Reader
 	Close() error
 }
 
-// Batch gathers writes that become visible, and durable, together. Later
-// writes of a batch win over earlier ones: a DeleteRange removes what the batch
-// set before it and not what it sets after it. A batch is used by one goroutine
-// and its arguments may be reused as soon as a call returns.
+// Batch is a group of writes that are committed atomically. Writes apply in order, so a DeleteRange
+// affects only the writes before it. The methods copy their arguments. A Batch is not safe for
+// concurrent use.
 type Batch interface {
 	Set(key, value []byte) error
-	// Merge hands operand to the store's Merger for key; see ErrNotOperand. Bytes
-	// that Fold cannot read are found by the reader of the key, not here.
+	// Merge adds a merge operand to key. Only Merger.IsOperand is checked here; a malformed operand
+	// causes an error when the key is read.
 	Merge(key, operand []byte) error
 	Delete(key []byte) error
 	DeleteRange(span Span) error
-	// Len is the size of the batch in bytes, Count the number of writes in it.
+	// Len returns the size of the batch in bytes, and Count returns its number of writes.
 	Len() int
 	Count() int
-	// Commit applies the batch atomically. With Sync it returns after the batch,
-	// and all committed before it, would survive loss of power. With NoSync the end
-	// of the process or loss of power may lose the newest batches, each as a whole
-	// and never one without those after it. (Pebble's log gathers 32 KiB before it
-	// writes, so kill -9 alone loses some.) A batch is committed once.
+	// Commit applies the batch atomically and may be called once. With Sync, it returns when this
+	// batch and all earlier ones would survive a power loss. With NoSync, a crash may lose a suffix
+	// of the committed batches, but never part of one. This includes kill -9, because Pebble
+	// buffers up to 32 KiB of its write-ahead log.
 	Commit(sync Durability) error
-	// Close releases the batch; it is needed whether or not Commit was called.
+	// Close releases the batch. It must be called even after Commit.
 	Close() error
 }
 
-// Durability says what Commit waits for.
+// Durability specifies whether Commit waits for the disk.
 type Durability bool
 
-// The two durabilities of a commit.
+// Values of Durability. See Batch.Commit.
 const (
 	NoSync Durability = false
 	Sync   Durability = true
 )
 
-// SpanSet names what a Replacement replaces: a data span, which may be large, and small
-// spans beside it. They are disjoint.
+// SpanSet is the set of disjoint spans that a Replacement replaces: one data span, which may be
+// large, and small spans of shard-local metadata.
 type SpanSet struct {
 	Data  Span
 	Local []Span
 }
 
-// Spans returns all of them.
+// Spans returns the data span followed by the local spans.
 func (s SpanSet) Spans() []Span { return append([]Span{s.Data}, s.Local...) }
 
 // Row is a key and its value.
 type Row struct{ Key, Value []byte }
 
-// Replacement gathers the new content of parts of a store, unseen until Commit. It is
-// used by one goroutine.
+// Replacement stages new content for a SpanSet, such as an incoming Raft snapshot. The content is
+// invisible until Commit. A Replacement is not safe for concurrent use.
 type Replacement interface {
-	// Set adds a key of one of the parts. Those of a span ascend, and the spans follow
-	// each other as in Parts.Spans. The arguments may be reused as soon as it returns.
+	// Set adds a key and copies its arguments. Spans must be filled in the order of SpanSet.Spans,
+	// and keys must be strictly ascending within each span.
 	Set(key, value []byte) error
-	// Commit replaces everything in the parts by what was set, and sets rows, which lie
-	// outside of the parts, in one atomic and durable step. GetDurable may show it only
-	// after a Flush. Snapshots that are open may lose sight of what was replaced;
-	// iterators that are open do not. It is called once.
+	// Commit atomically and durably replaces the content of the spans and sets rows, which must be
+	// outside the spans. GetDurable may not reflect it until the next Flush. Replaced keys may
+	// disappear from open snapshots, but not from open iterators. Commit may be called once.
 	Commit(rows []Row) error
-	// Close discards what was not committed.
+	// Close releases the replacement and discards uncommitted content.
 	Close() error
 }
 
-// ErrReplacementKey is returned by a Replacement for keys outside of its parts, for rows
-// inside of them or given twice, and for keys that do not ascend.
-var ErrReplacementKey = errors.New("kv: key does not belong to the replacement")
+// ErrReplacementKey is returned by Replacement.Set for a key that is out of order or outside the
+// spans, and by Replacement.Commit for a row that is duplicated or inside the spans.
+var ErrReplacementKey = errors.New("kv: replacement key is out of order or out of range")
 
-// Store is an open engine. All methods may be called concurrently.
+// Store is an open storage engine. It is safe for concurrent use.
 type Store interface {
 	Reader
 	NewBatch() Batch
 	NewSnapshot() (Snapshot, error)
-	// Replace begins to replace parts of the store. Parts that the same time others
-	// write to are the caller's to prevent.
+	// Replace starts a Replacement. The caller must prevent concurrent writes to the spans.
 	Replace(spans SpanSet) (Replacement, error)
-	// GetDurable is Get on a state that loss of power cannot take: the state at
-	// some moment in the past, whole batches, never ahead of Get. It is a lower
-	// bound (Pebble: what lies in flushed tables; a synced batch is durable in the
-	// log and may not show yet). After a Flush it shows at least what the Flush
-	// covered.
+	// GetDurable is like Get, but reads a past state that is guaranteed to survive a power loss.
+	// That state consists of whole batches and includes everything before the last Flush. It may
+	// omit later batches even if they were synced.
 	GetDurable(dst, key []byte) ([]byte, error)
-	// Flush makes everything committed so far durable and returns then.
+	// Flush makes all committed batches durable.
 	Flush() error
-	// Compact rewrites span so that it takes the least space; it takes as long as
-	// reading and writing all tables that overlap span.
+	// Compact rewrites all tables that overlap span to minimize their size, and waits for
+	// completion.
 	Compact(span Span) error
-	// EstimateDiskUsage is the size in bytes of the tables that hold span.
+	// EstimateDiskUsage returns the approximate size of span on disk, in bytes.
 	EstimateDiskUsage(span Span) (uint64, error)
-	// Stats are the engine's figures now; zero after Close.
+	// Stats returns the engine's current statistics, or the zero value after Close.
 	Stats() Stats
-	// Close ends the store's iterators and snapshots and releases the directory.
-	// It does not Flush. A second Close returns ErrClosed.
+	// Close invalidates iterators and snapshots and unlocks the directory. It does not flush. A
+	// second call returns ErrClosed.
 	Close() error
 }
 
-// Stats are an engine's figures at one moment, for metrics.
+// Stats holds engine statistics for metrics.
 type Stats struct {
 	DiskBytes          uint64 // live tables and logs
 	MemTableBytes      uint64
@@ -244,30 +230,26 @@ type Stats struct {
 	TombstoneCount     uint64
 	OldestSnapshotSecs int64
 	OpenIterators      int64
-	DiskFreeBytes      uint64 // left on the store's file system; 0 = not known
+	DiskFreeBytes      uint64 // free space on the store's file system; 0 if unknown
 	BackgroundErrors   int64  // failed flushes and compactions since Open
 }
 
-// Merger folds merge operands into values. Its functions are total: bytes they
-// do not understand are an error marked ErrCorruption, never a panic. They depend
-// on nothing but their arguments and neither keep nor change them; a result may
-// share memory with an argument. They are called from several goroutines at once.
+// Merger applies merge operands to values. Its functions must be pure and safe for concurrent use,
+// and must return ErrCorruption instead of panicking on malformed input. They must not retain or
+// modify their arguments, but a result may alias one.
 //
-// An engine hands values and operands on alike, so they must be told apart by
-// their bytes: IsOperand is true for all that was written with Merge or came
-// from Combine, false for all that Fold returns and for all that is written with
-// Set under a key that is ever merged. Values of keys that are never merged may
-// be any bytes. With that, nothing is added to what is stored.
+// Engines do not tag values and operands, so the encoding must distinguish them. IsOperand must be
+// true for arguments of Batch.Merge and results of Combine. It must be false for results of Fold
+// and for values set on any key that is also merged.
 type Merger struct {
-	// Name is stored with the data; a store refuses to open under another.
+	// Name is stored with the data. Opening the store with a different name fails.
 	Name string
-	// IsOperand tells an operand from a value. It looks at the leading bytes only;
-	// bytes that are neither (empty ones too) are not an operand.
+	// IsOperand reports whether b starts like an operand. It returns false for empty or
+	// unrecognized input.
 	IsOperand func(b []byte) bool
-	// Fold applies operands, oldest first, to base (nil where the key has no
-	// value) and returns the new value.
+	// Fold applies operands, oldest first, to base and returns the new value. base is nil if the
+	// key has no value.
 	Fold func(key, base []byte, operands [][]byte) ([]byte, error)
-	// Combine joins operands, oldest first, into one operand with the same
-	// effect on every base.
+	// Combine merges operands, oldest first, into a single equivalent operand.
 	Combine func(key []byte, operands [][]byte) ([]byte, error)
 }

@@ -10,17 +10,16 @@ import (
 )
 
 const (
-	// memDegree is the B-tree's fan-out; any small figure does.
+	// memDegree is the degree of the B-tree. The exact value is unimportant.
 	memDegree = 16
-	// memMaxOperands bounds the chain of a key. A longer one is combined, so that
-	// the model exercises both functions of a Merger.
+	// memMaxOperands is the number of operands above which they are combined, so that tests
+	// exercise Merger.Combine as well as Merger.Fold.
 	memMaxOperands = 24
 )
 
-// Mem is the in-memory model of a Store: a copy-on-write B-tree whose clones are
-// the snapshots and iterators. It keeps operands apart from values and folds
-// them when they are read. It is meant for tests and small state: nothing is
-// written to disk. AfterPowerLoss gives the store that a loss of power would leave.
+// Mem is an in-memory Store for tests. It is a copy-on-write B-tree whose clones serve as snapshots
+// and iterators. It stores operands separately from values and folds them on read. AfterPowerLoss
+// and AfterKill simulate crashes.
 type Mem struct {
 	merger *Merger
 
@@ -37,11 +36,10 @@ type Mem struct {
 
 var _ Store = (*Mem)(nil)
 
-// memRow is one key. Rows and the slices in them are never changed once they are
-// in a tree, so clones share them.
+// memRow holds the data of one key. Rows are immutable, so clones of a tree can share them.
 type memRow struct {
 	key      []byte
-	base     []byte // nil when !hasBase
+	base     []byte // nil if the key has only operands
 	hasBase  bool
 	operands [][]byte // oldest first, on top of base
 }
@@ -63,24 +61,23 @@ func newMem(merger *Merger, tree *btree.BTreeG[memRow]) *Mem {
 	}
 }
 
-// AfterPowerLoss returns a new store that holds what loss of power or the end of
-// the process now would leave of m in the worst case: all up to the last Sync commit or Flush. It may
-// be called before and after Close, and leaves m as it is.
+// AfterPowerLoss returns a copy of m in the worst state that a crash could leave: that of the last
+// Sync commit or Flush. It may be called after Close.
 func (m *Mem) AfterPowerLoss() *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return newMem(m.merger, m.synced.Clone())
 }
 
-// AfterKill returns a new store that holds what the end of the process now would
-// leave of m in the best case: everything committed. The worst case is AfterPowerLoss.
+// AfterKill returns a copy of m in the best state that a crash could leave, with all committed
+// batches.
 func (m *Mem) AfterKill() *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return newMem(m.merger, m.live.Clone())
 }
 
-// value folds row. The result may be shared with the tree.
+// value returns the folded value of row. The result may alias the tree.
 func (m *Mem) value(row memRow) ([]byte, error) {
 	if len(row.operands) == 0 {
 		return row.base, nil
@@ -92,8 +89,7 @@ func (m *Mem) value(row memRow) ([]byte, error) {
 	return v, nil
 }
 
-// find appends the value of key in tree to dst. The caller makes sure that
-// nobody writes to tree meanwhile.
+// find appends the value of key to dst. The caller must prevent concurrent writes to tree.
 func (m *Mem) find(tree *btree.BTreeG[memRow], dst, key []byte) ([]byte, error) {
 	row, ok := tree.Get(memRow{key: key})
 	if !ok {
@@ -116,7 +112,7 @@ func (m *Mem) Get(dst, key []byte) ([]byte, error) {
 	return m.find(m.live, dst, key)
 }
 
-// GetDurable implements Store. It shows the state as of the last Flush.
+// GetDurable implements Store. It reads the state as of the last Flush.
 func (m *Mem) GetDurable(dst, key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -173,7 +169,7 @@ func (m *Mem) Compact(span Span) error {
 	}
 	var folded []memRow
 	ascendSpan(m.live, span, func(row memRow) bool {
-		// A row that cannot be folded stays; whoever reads it gets the error.
+		// A row that cannot be folded is kept, so that reading it returns the error.
 		if v, err := m.value(row); err == nil && len(row.operands) > 0 {
 			folded = append(folded, memRow{key: row.key, base: v, hasBase: true})
 		}
@@ -185,7 +181,7 @@ func (m *Mem) Compact(span Span) error {
 	return nil
 }
 
-// EstimateDiskUsage implements Store. It is the size of keys and values.
+// EstimateDiskUsage implements Store. It returns the total size of keys and values.
 func (m *Mem) EstimateDiskUsage(span Span) (uint64, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -195,7 +191,7 @@ func (m *Mem) EstimateDiskUsage(span Span) (uint64, error) {
 	return treeBytes(m.live, span), nil
 }
 
-// Stats implements Store; figures that only a disk has are zero.
+// Stats implements Store. Disk statistics are zero.
 func (m *Mem) Stats() Stats {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -226,7 +222,7 @@ func (m *Mem) Close() error {
 	return nil
 }
 
-// checkOpen is the error of a store that was closed, or nil.
+// checkOpen returns ErrClosed if the store is closed.
 func (m *Mem) checkOpen() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

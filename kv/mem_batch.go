@@ -25,7 +25,7 @@ const (
 	opDeleteRange
 )
 
-// memOp owns its bytes. For a range, key and value are its bounds.
+// memOp is one write. For a range deletion, key and value hold the bounds.
 type memOp struct {
 	kind       memOpKind
 	key, value []byte
@@ -40,9 +40,9 @@ func (b *memBatch) add(kind memOpKind, key, value []byte) error {
 	case len(key) == 0 && kind != opDeleteRange:
 		return ErrEmptyKey
 	case len(key) > MaxKeySize:
-		return fmt.Errorf("%w: key of %d bytes, limit %d", ErrTooLarge, len(key), MaxKeySize)
+		return fmt.Errorf("%w: key has %d bytes, limit is %d", ErrTooLarge, len(key), MaxKeySize)
 	case len(value) > MaxBatchSize-b.size-len(key):
-		return fmt.Errorf("%w: batch of more than %d bytes", ErrTooLarge, MaxBatchSize)
+		return fmt.Errorf("%w: batch would exceed %d bytes", ErrTooLarge, MaxBatchSize)
 	}
 	b.size += len(key) + len(value)
 	b.ops = append(b.ops, memOp{kind, slices.Clone(key), slices.Clone(value)})
@@ -108,7 +108,7 @@ func (b *memBatch) Close() error {
 	return nil
 }
 
-// apply changes the live tree by one write; m.mu is held.
+// apply applies op to the live tree. m.mu must be held.
 func (m *Mem) apply(op memOp) {
 	switch op.kind {
 	case opSet:
@@ -123,11 +123,11 @@ func (m *Mem) apply(op memOp) {
 	}
 }
 
-// push returns row with op on top of its operands.
+// push returns a copy of row with the operand of op appended.
 func (m *Mem) push(row memRow, op memOp) memRow {
 	operands := append(slices.Clip(row.operands), op.value)
 	if len(operands) > memMaxOperands {
-		// What cannot be combined stays as it is; the reader gets the error.
+		// Operands that cannot be combined are kept, so that reading the key returns the error.
 		if combined, err := m.merger.Combine(op.key, operands); err == nil {
 			operands = [][]byte{combined}
 		}

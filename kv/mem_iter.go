@@ -8,7 +8,7 @@ import (
 	"github.com/google/btree"
 )
 
-// memSnapshot reads a clone of the tree that nobody writes to.
+// memSnapshot reads an immutable clone of the tree.
 type memSnapshot struct {
 	m      *Mem
 	tree   *btree.BTreeG[memRow]
@@ -56,7 +56,7 @@ func (s *memSnapshot) Close() error {
 	return nil
 }
 
-// memIter walks a clone of the tree. A B-tree has no cursor: each step seeks anew.
+// memIter iterates over a clone of the tree. The B-tree has no cursor, so every step is a seek.
 type memIter struct {
 	m      *Mem
 	tree   *btree.BTreeG[memRow]
@@ -67,13 +67,13 @@ type memIter struct {
 	closed bool
 }
 
-// newIter returns an iterator over tree, which it takes over; m.mu is held.
+// newIter returns an iterator that takes ownership of tree. m.mu must be held.
 func (m *Mem) newIter(tree *btree.BTreeG[memRow], span Span) *memIter {
 	m.iters++
 	return &memIter{m: m, tree: tree, span: Span{Lower: slices.Clone(span.Lower), Upper: slices.Clone(span.Upper)}}
 }
 
-// ready reports whether the iterator may move, and sets its error when not.
+// ready clears the position and reports whether the iterator is usable. If not, it sets it.err.
 func (it *memIter) ready() bool {
 	if it.closed {
 		it.err = ErrClosed
@@ -84,7 +84,7 @@ func (it *memIter) ready() bool {
 	return it.err == nil
 }
 
-// ascend moves to the first row of the span with key >= from, or > from.
+// ascend moves to the first row with key > from, or >= from if orEqual is set.
 func (it *memIter) ascend(from []byte, orEqual bool) bool {
 	if bytes.Compare(from, it.span.Lower) < 0 {
 		from, orEqual = it.span.Lower, true
@@ -99,7 +99,7 @@ func (it *memIter) ascend(from []byte, orEqual bool) bool {
 	return it.valid
 }
 
-// setRow stands on row if it lies in the span.
+// setRow positions the iterator at row if row is within the span.
 func (it *memIter) setRow(row memRow) {
 	it.row = row
 	it.valid = bytes.Compare(row.key, it.span.Lower) >= 0 &&

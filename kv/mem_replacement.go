@@ -1,6 +1,6 @@
 package kv
 
-// memReplacement is a batch that is committed at once.
+// memReplacement implements Replacement with a single batch.
 type memReplacement struct {
 	m         *Mem
 	b         Batch
@@ -42,7 +42,7 @@ func (r *memReplacement) Commit(rows []Row) error {
 	if err := r.b.Commit(Sync); err != nil {
 		return err
 	}
-	// As with an engine's tables, what was replaced is durable as GetDurable means it.
+	// Flush so that GetDurable sees the new content, as it would see ingested tables.
 	return r.m.Flush()
 }
 

@@ -6,20 +6,20 @@ import (
 	"slices"
 )
 
-// ReplacementValidator checks the keys of a Replacement: engines share it.
+// ReplacementValidator enforces the key rules of Replacement on behalf of an engine.
 type ReplacementValidator struct {
 	spans   []Span
-	spanIdx int // place of the span that the keys have reached
+	spanIdx int // index of the span being filled
 	lastKey []byte
 }
 
-// NewReplacementValidator returns the check for parts.
+// NewReplacementValidator returns a validator for a replacement of spans.
 func NewReplacementValidator(spans SpanSet) *ReplacementValidator {
 	return &ReplacementValidator{spans: spans.Spans()}
 }
 
-// CheckKey returns the place in Parts.Spans of the span that key lies in; ErrReplacementKey where
-// there is none, it is left already, or the key before it was not smaller.
+// CheckKey validates the next key passed to Replacement.Set and returns the index of its span in
+// SpanSet.Spans.
 func (v *ReplacementValidator) CheckKey(key []byte) (int, error) {
 	if err := checkKey(key); err != nil {
 		return 0, err
@@ -37,8 +37,7 @@ func (v *ReplacementValidator) CheckKey(key []byte) (int, error) {
 	return 0, ErrReplacementKey
 }
 
-// CheckRows checks the rows of a Commit: each lies outside of the parts, and no two have
-// one key.
+// CheckRows verifies that the rows passed to Replacement.Commit are distinct and outside the spans.
 func (v *ReplacementValidator) CheckRows(rows []Row) error {
 	seen := make(map[string]bool, len(rows))
 	for _, r := range rows {
@@ -53,18 +52,18 @@ func (v *ReplacementValidator) CheckRows(rows []Row) error {
 	return nil
 }
 
-// checkKey refuses what the writing methods of a Batch refuse.
+// checkKey rejects empty and oversized keys.
 func checkKey(key []byte) error {
 	switch {
 	case len(key) == 0:
 		return ErrEmptyKey
 	case len(key) > MaxKeySize:
-		return fmt.Errorf("%w: key of %d bytes, limit %d", ErrTooLarge, len(key), MaxKeySize)
+		return fmt.Errorf("%w: key has %d bytes, limit is %d", ErrTooLarge, len(key), MaxKeySize)
 	}
 	return nil
 }
 
-// Contains reports whether key lies in the span.
+// Contains reports whether key is in the span.
 func (s Span) Contains(key []byte) bool {
 	return bytes.Compare(key, s.Lower) >= 0 && (s.Upper == nil || bytes.Compare(key, s.Upper) < 0)
 }

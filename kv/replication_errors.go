@@ -4,17 +4,17 @@ import "errors"
 
 // Errors of replicated operations. Test for them with errors.Is.
 var (
-	// ErrNotLeader: this replica does not lead, or its term is not open yet.
-	// Nothing was proposed; retry at the leader.
+	// ErrNotLeader means that this replica is not the leader, or is a new leader that is not ready
+	// yet. Nothing was proposed, so the caller can retry on the leader.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrStopped: the shard is closed. Nothing was proposed; retry elsewhere.
+	// ErrStopped means that the shard is closed. Nothing was proposed, so the caller can retry on
+	// another node.
 	ErrStopped = errors.New("stopped")
-	// ErrReplicaFailed: the shard has failed on this node (its own error is wrapped
-	// too). Nothing was proposed; retry elsewhere.
+	// ErrReplicaFailed means that the local replica has failed. It is wrapped together with the
+	// cause. Nothing was proposed, so the caller can retry on another node.
 	ErrReplicaFailed = errors.New("failed on this node")
-	// ErrOutcomeUnknown: the command went into a log entry and then its fate
-	// was lost: leadership lost, a failing log, a closing shard, or the
-	// context's end (wrapped). It may take effect later. Retry only what is
-	// idempotent or carries a request id.
+	// ErrOutcomeUnknown means that a command was proposed and may still take effect. Causes include
+	// lost leadership, a log failure, shutdown and context cancellation. Retry only commands that
+	// are idempotent or have a request ID.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )

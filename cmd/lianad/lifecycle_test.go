@@ -121,7 +121,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 
-	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "it has 2, asked for were 3")
+	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "it has 2, but 3 were requested")
 
 	d = launch(t, startArgs(dir)...).daemon() // what it has
 	if d.info["shards"] != "2" || d.countLikes(1) != 1 {
@@ -139,7 +139,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that made it")
+	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that created it")
 
 	// A directory put together from two: the identity of one, the data of another.
 	if err := os.Remove(identity); err != nil {

@@ -1,6 +1,3 @@
-// Package admission keeps an overloaded node productive. A Limiter bounds the writes in flight
-// and rejects those that would wait too long, a Pacer slows down clients that retry rejected
-// requests at once, and Slots bound the CPU that expensive queries use.
 package admission
 
 import (

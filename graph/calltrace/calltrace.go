@@ -1,5 +1,6 @@
-// Package calltrace notes where a call spends its time: for the log of slow calls, and as spans
-// where somebody traces. Where nobody does either, a step costs a look into its context.
+// Package calltrace records the timed steps of a request for the slow request log, and reports the
+// same steps as spans if distributed tracing is enabled. It records only step names and times,
+// never request data. For an untraced request, a step costs one context lookup.
 package calltrace
 
 import (
@@ -10,51 +11,52 @@ import (
 	"time"
 )
 
-// Tracer makes spans of steps, and takes them from node to node.
+// Tracer connects steps to a distributed tracing system.
 type Tracer interface {
-	// Start begins a span below that of ctx, for as long as until end is called.
+	// Start starts a child of the span in ctx. The caller must call end to finish it.
 	Start(ctx context.Context, name string) (inner context.Context, end func())
-	// Inject writes down the span of ctx, and Extract reads it.
+	// Inject serializes the span context in ctx for another node. Extract reverses it.
 	Inject(ctx context.Context) string
 	Extract(ctx context.Context, span string) context.Context
 }
 
-// maxSteps bounds what is noted of a call: a batch may ask hundreds of shards.
+// maxSteps limits the steps recorded per request, because a batch may involve hundreds of shards.
 const maxSteps = 16
 
-// Trace is the way of one call.
+// Trace holds the steps of one request. It is safe for concurrent use.
 type Trace struct {
 	start  time.Time
-	tracer Tracer // nil: nobody traces
+	tracer Tracer // nil if distributed tracing is disabled
 
 	mu      sync.Mutex
 	steps   []step
-	inline  [4]step // what most calls need: with it a trail is one allocation
-	dropped int     // steps that were not noted
+	inline  [4]step // initial storage for steps, which saves most requests an allocation
+	dropped int     // number of steps beyond maxSteps
 }
 
 type step struct {
 	name     string
-	from, to time.Duration // to is 0 while it is under way
+	from, to time.Duration // relative to Trace.start; to is 0 until the step ends
 }
 
 type contextKey struct{}
 
-// New begins the trail of a call that began at a time. t may be nil.
+// New returns a context that carries a new Trace for a request with the given start time. t may be
+// nil.
 func New(ctx context.Context, start time.Time, t Tracer) (context.Context, *Trace) {
 	trace := &Trace{start: start, tracer: t}
 	trace.steps = trace.inline[:0]
 	return context.WithValue(ctx, contextKey{}, trace), trace
 }
 
-// Step is a step under way.
+// Step is a step in progress.
 type Step struct {
 	trace *Trace
 	index int
 	end   func()
 }
 
-// Start notes that the call enters a step, for which the context returned is to be used.
+// Start starts a step. The caller should use the returned context for it and must call End.
 func Start(ctx context.Context, name string) (context.Context, Step) {
 	t, _ := ctx.Value(contextKey{}).(*Trace)
 	if t == nil {
@@ -93,8 +95,8 @@ func (s Step) End() {
 	s.trace.mu.Unlock()
 }
 
-// String lists the steps in the order in which they began, with their times in ms since the
-// call did.
+// String lists the steps in start order, with times in milliseconds since the request started. For
+// example: "redis 0.1-1.1, storage 1.2-14.9".
 func (t *Trace) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +116,8 @@ func (t *Trace) String() string {
 	return out.String()
 }
 
-// Inject writes down the span of ctx for another node; "" where nobody traces.
+// Inject serializes the span context in ctx for another node. It returns "" if distributed tracing
+// is disabled.
 func Inject(ctx context.Context) string {
 	if t, _ := ctx.Value(contextKey{}).(*Trace); t != nil && t.tracer != nil {
 		return t.tracer.Inject(ctx)
@@ -122,7 +125,7 @@ func Inject(ctx context.Context) string {
 	return ""
 }
 
-// Resume goes on below a span of another node. t may be nil.
+// Resume continues a trace from the result of Inject on another node. t may be nil.
 func Resume(ctx context.Context, t Tracer, span string) context.Context {
 	if t == nil || span == "" {
 		return ctx

@@ -32,7 +32,7 @@ func TestUntracedContextIsUnchanged(t *testing.T) {
 	same, s := Start(ctx, "redis")
 	s.End()
 	if same != ctx || Inject(ctx) != "" || Resume(ctx, nil, "span") != ctx {
-		t.Error("a context that nobody follows was changed")
+		t.Error("an untraced context was modified")
 	}
 }
 

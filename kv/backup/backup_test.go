@@ -24,7 +24,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// makeRows returns n rows whose values are of a seed, but for those of the changed keys.
+// makeRows returns n deterministic rows. The rows at the indexes in changed get different values.
 func makeRows(n int, changed ...int) (rows []kv.Row) {
 	for i := range n {
 		seed := uint64(i)
@@ -41,7 +41,7 @@ func makeRows(n int, changed ...int) (rows []kv.Row) {
 	return rows
 }
 
-// save stores rows as the backup of one shard, and returns how much was new.
+// save stores rows as a single-shard backup and returns the size of the new blocks.
 func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
 	t.Helper()
 	m := &Manifest{Name: name, ClusterID: "test", FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
@@ -66,7 +66,7 @@ func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
 	return added
 }
 
-// load reads a backup back.
+// load returns the rows of a backup.
 func load(d *Dir, name string) (rows []kv.Row, err error) {
 	m, err := d.Load(name)
 	if err != nil {
@@ -94,8 +94,7 @@ func equalRows(a, b []kv.Row) bool {
 
 func backupName(i int) string { return NameAt(time.Unix(int64(i), 0)) }
 
-// Backups of a state that changes a little share what did not change; each of them stands
-// for itself, and prune leaves what the others need.
+// Backups share unchanged blocks, and Prune keeps the blocks that retained backups need.
 func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new")
 	d, err := Create(path)
@@ -104,33 +103,33 @@ func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 	first := save(t, d, backupName(1), states[0])
 	for i, s := range states[1:] {
 		if more := save(t, d, backupName(i+2), s); more == 0 || more > first/5 {
-			t.Errorf("backup %d has added %d bytes, the first one %d", i+2, more, first)
+			t.Errorf("backup %d added %d bytes, want a small fraction of %d", i+2, more, first)
 		}
 	}
 	if err := d.Commit(&Manifest{Name: backupName(1)}); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("a backup under the name of another: %v", err)
+		t.Errorf("Commit with a duplicate name: got %v, want ErrExist", err)
 	}
 	for i, want := range states {
 		got, err := load(d, backupName(i+1))
 		must(t, err)
 		if !equalRows(got, want) {
-			t.Errorf("backup %d holds other rows than were saved", i+1)
+			t.Errorf("rows of backup %d differ from those saved", i+1)
 		}
 	}
 	p, err := d.Prune(1)
 	must(t, err)
 	if len(p.Backups) != 2 || p.Blocks == 0 {
-		t.Errorf("pruned: %+v", p)
+		t.Errorf("Prune = %+v, want 2 backups and some blocks", p)
 	}
 	got, err := load(d, backupName(3))
 	must(t, err)
 	if !equalRows(got, states[2]) {
-		t.Error("pruning has changed a backup that stays")
+		t.Error("Prune changed a retained backup")
 	}
 	must(t, d.Close())
 }
 
-// (CASES 24) One byte flipped, cut or added, or a file that is missing, is always found.
+// Reading a backup fails if any file is modified, truncated, extended or missing.
 func TestCorruptionIsDetected(t *testing.T) {
 	path := t.TempDir()
 	d, err := Create(path)
@@ -145,7 +144,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		return err
 	}))
 	if len(files) < 2 {
-		t.Fatalf("files: %q", files)
+		t.Fatalf("got files %q, want at least 2", files)
 	}
 	for _, name := range files {
 		good, err := os.ReadFile(name)
@@ -154,7 +153,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			t.Helper()
 			must(t, os.WriteFile(name, bad, 0o600))
 			if _, err := load(d, backupName(1)); err == nil {
-				t.Errorf("%s: %s: not found", name, what)
+				t.Errorf("%s: %s: corruption was not detected", name, what)
 			}
 		}
 		step := 1 + len(good)/60
@@ -163,13 +162,13 @@ func TestCorruptionIsDetected(t *testing.T) {
 			bad[i] ^= 1 << (i % 8)
 			wantRejected(fmt.Sprintf("byte %d flipped", i), bad)
 		}
-		wantRejected("the last byte cut", good[:len(good)-1])
+		wantRejected("last byte removed", good[:len(good)-1])
 		wantRejected("half", good[:len(good)/2])
 		wantRejected("empty", nil)
-		wantRejected("a byte more", append(bytes.Clone(good), 0))
+		wantRejected("byte appended", append(bytes.Clone(good), 0))
 		must(t, os.Remove(name))
 		if _, err := load(d, backupName(1)); err == nil {
-			t.Errorf("%s: missing: not found", name)
+			t.Errorf("%s: missing file was not detected", name)
 		}
 		must(t, os.WriteFile(name, good, 0o600))
 	}
@@ -177,15 +176,15 @@ func TestCorruptionIsDetected(t *testing.T) {
 	must(t, err)
 }
 
-// What a killed writer leaves behind has no final name, and goes with the next one. A damaged
-// block is replaced where its content comes again.
+// Partial files are not listed as backups, and the next writer removes them. Put replaces a corrupt
+// block.
 func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	path := t.TempDir()
 	d, err := Create(path)
 	must(t, err)
 	save(t, d, backupName(1), makeRows(300))
 	if _, err := Open(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
-		t.Errorf("two writers: %v", err)
+		t.Errorf("second writer: got %v, want ErrLocked", err)
 	}
 	must(t, d.Close())
 	part := filepath.Join(path, blocksName, "half"+partSuffix)
@@ -194,14 +193,14 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	d, err = Open(path, ReadOnly)
 	must(t, err)
 	if names, err := d.Names(); err != nil || len(names) != 1 {
-		t.Errorf("backups: %q, %v", names, err)
+		t.Errorf("Names = %q, %v; want one backup", names, err)
 	}
 	must(t, d.Close())
 	d, err = Open(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
 	if _, err := os.Stat(part); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("what was half written is there still: %v", err)
+		t.Errorf("stat of the partial file: got %v, want ErrNotExist", err)
 	}
 	m, err := d.Load(backupName(1))
 	must(t, err)
@@ -212,7 +211,7 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	_, added, err := d.Put(content)
 	must(t, err)
 	if _, err := d.Read(b); err != nil || !added {
-		t.Errorf("a damaged block was not replaced: %v", err)
+		t.Errorf("corrupt block was not replaced: %v", err)
 	}
 }
 
@@ -220,14 +219,14 @@ func TestUnrelatedDirectoryIsRejected(t *testing.T) {
 	path := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(path, "notes.txt"), nil, 0o600))
 	if _, err := Create(path); err == nil {
-		t.Error("a backup among other files")
+		t.Error("Create accepted a directory with unrelated files")
 	}
 	if _, err := Open(path, ReadOnly); err == nil {
-		t.Error("read backups where there are none")
+		t.Error("Open accepted a directory with unrelated files")
 	}
 }
 
-// A directory may have come from elsewhere, or be named by mistake.
+// Prune must not delete unrelated files, even if it is run on the wrong directory.
 func TestPruneRemovesBlocksOnly(t *testing.T) {
 	path := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(path, blocksName, "ab"), 0o700))
@@ -239,7 +238,7 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 	must(t, err)
 	defer d.Close()
 	if _, err := d.Prune(1); err == nil {
-		t.Error("pruned where there is no backup")
+		t.Error("Prune succeeded in a directory without backups")
 	}
 	_, err = os.Stat(block)
 	must(t, err)
@@ -247,28 +246,28 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 	p, err := d.Prune(1)
 	must(t, err)
 	if _, err := os.Stat(unrelated); err != nil || p.Blocks != 1 {
-		t.Errorf("%d blocks were removed, and the letter: %v", p.Blocks, err)
+		t.Errorf("Prune removed %d blocks, want 1; stat of the unrelated file: %v", p.Blocks, err)
 	}
 }
 
-// What is no regular file is not read: a pipe would never end.
+// Reading a named pipe or a device might never finish.
 func TestOnlyRegularFilesAreRead(t *testing.T) {
 	d, err := Create(t.TempDir())
 	must(t, err)
 	defer d.Close()
 	must(t, syscall.Mkfifo(filepath.Join(d.path, backupName(1)), 0o600))
 	if _, err := d.Load(backupName(1)); !errors.Is(err, kv.ErrCorruption) {
-		t.Errorf("a pipe for a manifest: %v", err)
+		t.Errorf("Load of a named pipe: got %v, want ErrCorruption", err)
 	}
 	content := []byte("some rows")
 	must(t, os.MkdirAll(filepath.Dir(d.blockPath(DigestOf(content))), 0o700))
 	must(t, os.Symlink("/dev/zero", d.blockPath(DigestOf(content))))
 	if _, err := d.Read(&Block{Digest: DigestOf(content), StoredBytes: 50}); !errors.Is(err, kv.ErrCorruption) {
-		t.Errorf("a device for a block: %v", err)
+		t.Errorf("Read of a device: got %v, want ErrCorruption", err)
 	}
 }
 
-// A writer that was killed has given a block its name, and not synced that.
+// An interrupted writer may have renamed a block without syncing its directory.
 func TestPutSyncsDirectoryOfExistingBlock(t *testing.T) {
 	path := t.TempDir()
 	for range 2 {
@@ -280,7 +279,7 @@ func TestPutSyncsDirectoryOfExistingBlock(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !d.dirty[filepath.Dir(d.blockPath(DigestOf([]byte("content"))))] {
-			t.Error("its directory is not to be synced")
+			t.Error("the block's directory is not marked for syncing")
 		}
 		if err := d.Close(); err != nil {
 			t.Fatal(err)

@@ -12,10 +12,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Digest is the SHA-256 of a block's content, and its name.
+// Digest is the SHA-256 of a block's uncompressed content. It is also the block's file name.
 type Digest [sha256.Size]byte
 
-// DigestOf returns the name of a content.
+// DigestOf returns the digest of content.
 func DigestOf(content []byte) Digest { return sha256.Sum256(content) }
 
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
@@ -26,7 +26,7 @@ func (d Digest) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Digest) UnmarshalText(text []byte) error {
 	if hex.DecodedLen(len(text)) != len(d) {
-		return fmt.Errorf("digest of %d characters", len(text))
+		return fmt.Errorf("digest has %d characters, expected 64", len(text))
 	}
 	_, err := hex.Decode(d[:], text)
 	return err
@@ -41,7 +41,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// blockCodec compresses and decompresses blocks. It is used by one goroutine.
+// blockCodec compresses and decompresses blocks. It is not safe for concurrent use.
 type blockCodec struct {
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder
@@ -64,28 +64,28 @@ func (c *blockCodec) encode(content []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// decode returns the content of a block's file.
+// decode verifies a block file and returns its uncompressed content.
 func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	if len(file) < blockHeaderSize+crcSize || string(file[:len(blockMagic)]) != blockMagic {
-		return nil, kv.Corruptionf("%d bytes that are no block", len(file))
+		return nil, kv.Corruptionf("file of %d bytes is not a backup block", len(file))
 	}
 	body, sum := file[:len(file)-crcSize], binary.BigEndian.Uint32(file[len(file)-crcSize:])
 	if crc32.Checksum(body, castagnoli) != sum {
-		return nil, kv.Corruptionf("its checksum differs")
+		return nil, kv.Corruptionf("checksum mismatch")
 	}
 	if f := file[len(blockMagic)]; f != blockFormat {
 		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
 	}
 	n := binary.BigEndian.Uint32(file[blockHeaderSize-4:])
 	if n > maxContent {
-		return nil, kv.Corruptionf("a content of %d bytes", n)
+		return nil, kv.Corruptionf("block content is too large (%d bytes)", n)
 	}
 	content, err := c.decoder.DecodeAll(body[blockHeaderSize:], make([]byte, 0, min(int(n), 64*len(file))))
 	if err != nil {
 		return nil, kv.Corruptionf("%w", err)
 	}
 	if len(content) != int(n) {
-		return nil, kv.Corruptionf("%d bytes where %d were written", len(content), n)
+		return nil, kv.Corruptionf("size is %d bytes, expected %d", len(content), n)
 	}
 	return content, nil
 }

@@ -20,29 +20,30 @@ const (
 	lockName   = "LOCK"
 	blocksName = "blocks"
 	partSuffix = ".part"
-	// maxStored bounds the file of a block: what cannot be compressed becomes a little longer.
+	// maxStored limits the size of a block file. Incompressible content grows slightly.
 	maxStored  = maxContent + 1<<20
 	nameLayout = "2006-01-02T15-04-05.000Z"
 )
 
-// Dir is a directory of backups. It is used by one goroutine.
+// Dir is an open backup directory. It is not safe for concurrent use.
 type Dir struct {
 	path  string
 	lock  *datadir.Lock
 	codec *blockCodec
-	dirty map[string]bool // directories with new names that are not synced
+	dirty map[string]bool // directories with entries that have not been synced
 }
 
-// Mode says what a directory is opened for.
+// Mode is the access mode of a Dir.
 type Mode bool
 
-// The two uses. Who writes is alone.
+// ReadOnly takes a shared lock. ReadWrite takes an exclusive lock, so that Prune cannot remove
+// blocks that a concurrent backup is reusing.
 const (
 	ReadOnly  Mode = false
 	ReadWrite Mode = true
 )
 
-// Create opens a directory of backups to write, and makes it where it is missing.
+// Create opens a backup directory for writing, creating it if necessary.
 func Create(path string) (*Dir, error) {
 	if err := prepare(path); err != nil {
 		return nil, err
@@ -50,8 +51,8 @@ func Create(path string) (*Dir, error) {
 	return Open(path, ReadWrite)
 }
 
-// Open opens a directory of backups. To write, what a writer that was killed has left half
-// written goes.
+// Open opens an existing backup directory. In ReadWrite mode it removes the partial files of
+// interrupted writers.
 func Open(path string, mode Mode) (*Dir, error) {
 	d := &Dir{path: path, dirty: map[string]bool{}}
 	var err error
@@ -59,14 +60,14 @@ func Open(path string, mode Mode) (*Dir, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(path, blocksName)); err != nil {
-		return nil, fmt.Errorf("%s is no directory of backups: %w", path, err)
+		return nil, fmt.Errorf("%s is not a backup directory: %w", path, err)
 	}
 	d.lock, err = datadir.Acquire(filepath.Join(path, lockName), mode == ReadOnly)
 	if mode == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
-		err = nil // a medium that nobody writes to
+		err = nil // read-only media need no lock
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: another backup, restore or prune is at work there: %w", path, err)
+		return nil, fmt.Errorf("cannot lock %s; another backup, restore or prune may be running: %w", path, err)
 	}
 	if mode == ReadWrite {
 		err = d.removePartialFiles()
@@ -81,7 +82,7 @@ func (d *Dir) closeIf(err error) error {
 	return d.Close()
 }
 
-// prepare makes the directory, or sees that it is one of backups.
+// prepare creates a backup directory at path unless path contains unrelated files.
 func prepare(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -89,12 +90,11 @@ func prepare(path string) error {
 	}
 	known := func(e os.DirEntry) bool { return e.Name() == blocksName || e.Name() == lockName }
 	if len(entries) > 0 && !slices.ContainsFunc(entries, known) {
-		return fmt.Errorf("%s has files of its own: name a new or empty directory, or one of backups", path)
+		return fmt.Errorf("%s contains unrelated files; use an empty directory or an existing backup directory", path)
 	}
 	return os.MkdirAll(filepath.Join(path, blocksName), 0o700)
 }
 
-// removePartialFiles removes files that were not ended.
 func (d *Dir) removePartialFiles() error {
 	return filepath.WalkDir(d.path, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || !strings.HasSuffix(path, partSuffix) {
@@ -104,7 +104,7 @@ func (d *Dir) removePartialFiles() error {
 	})
 }
 
-// Close gives the directory to others.
+// Close releases the directory lock.
 func (d *Dir) Close() error {
 	if d.lock == nil {
 		return nil
@@ -117,19 +117,21 @@ func (d *Dir) blockPath(name Digest) string {
 	return filepath.Join(d.path, blocksName, text[:2], text)
 }
 
-// Has reports whether a block is there, in its full length.
+// Has reports whether the file of b exists and has the expected size. It does not read the file.
 func (d *Dir) Has(b *Block) bool {
 	info, err := os.Stat(d.blockPath(b.Digest))
 	return err == nil && info.Size() == b.StoredBytes
 }
 
-// Put stores a content, and returns how long its file is. One that is there and sound stays.
+// Put stores a block unless an intact copy exists. It returns the file size and whether it wrote
+// the file.
 func (d *Dir) Put(content []byte) (stored int64, added bool, err error) {
 	path := d.blockPath(DigestOf(content))
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return 0, false, err
 	}
-	// Also for one that is there: a writer that was killed may not have come to sync its name.
+	// Sync the directories even if the block exists, because its writer may have crashed before
+	// syncing them.
 	d.dirty[filepath.Join(d.path, blocksName)], d.dirty[filepath.Dir(path)] = true, true
 	if file, err := readFile(path, maxStored); err == nil && d.matchesDigest(file, DigestOf(content)) {
 		return int64(len(file)), false, nil
@@ -138,14 +140,14 @@ func (d *Dir) Put(content []byte) (stored int64, added bool, err error) {
 	return int64(len(file)), true, d.writeAtomic(path, file)
 }
 
-// readFile reads a regular file of at most so many bytes: a directory may come from elsewhere.
+// readFile reads a regular file of at most maxBytes. Backup directories are untrusted input.
 func readFile(path string, maxBytes int64) ([]byte, error) {
-	info, err := os.Stat(path) // before it is opened: a pipe would wait for a writer
+	info, err := os.Stat(path) // check before opening, because opening a named pipe blocks
 	if err != nil {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, kv.Corruptionf("%s is no regular file", path)
+		return nil, kv.Corruptionf("%s is not a regular file", path)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -154,7 +156,7 @@ func readFile(path string, maxBytes int64) ([]byte, error) {
 	defer f.Close()
 	file, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
 	if err == nil && int64(len(file)) > maxBytes {
-		err = kv.Corruptionf("%s has more than %d bytes", path, maxBytes)
+		err = kv.Corruptionf("%s is larger than %d bytes", path, maxBytes)
 	}
 	return file, err
 }
@@ -164,7 +166,7 @@ func (d *Dir) matchesDigest(file []byte, name Digest) bool {
 	return err == nil && DigestOf(content) == name
 }
 
-// writeAtomic makes a file that is whole and on disk before it has its name.
+// writeAtomic writes and syncs a temporary file, then renames it to path.
 func (d *Dir) writeAtomic(path string, content []byte) (err error) {
 	part := path + partSuffix
 	f, err := os.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -186,7 +188,7 @@ func (d *Dir) writeAtomic(path string, content []byte) (err error) {
 }
 
 func (d *Dir) sync() error {
-	for path := range d.dirty { // any order: each is synced for itself
+	for path := range d.dirty { // any order: the syncs are independent
 		f, err := os.Open(path)
 		if err != nil {
 			return err
@@ -199,7 +201,7 @@ func (d *Dir) sync() error {
 	return nil
 }
 
-// Read returns the content of a block. One that is not what the manifest says is an error.
+// Read returns the content of b after verifying its size, checksum and digest.
 func (d *Dir) Read(b *Block) ([]byte, error) {
 	path := d.blockPath(b.Digest)
 	file, err := readFile(path, min(b.StoredBytes, maxStored))
@@ -207,11 +209,11 @@ func (d *Dir) Read(b *Block) ([]byte, error) {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
 	if int64(len(file)) != b.StoredBytes {
-		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("%d bytes where %d were written", len(file), b.StoredBytes))
+		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("size is %d bytes, expected %d", len(file), b.StoredBytes))
 	}
 	content, err := d.codec.decode(file)
 	if err == nil && (len(content) != b.Bytes || DigestOf(content) != b.Digest) {
-		err = kv.Corruptionf("its content is not what its name says")
+		err = kv.Corruptionf("content does not match its SHA-256 digest")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("backup: block %s: %w", path, err)
@@ -219,18 +221,18 @@ func (d *Dir) Read(b *Block) ([]byte, error) {
 	return content, nil
 }
 
-// NameAt returns the name of a backup that began at a time.
+// NameAt returns the name of a backup that started at t.
 func NameAt(t time.Time) string { return t.UTC().Format(nameLayout) }
 
-// Commit stores a manifest, once all of its blocks are on disk. The backup is there then.
+// Commit completes a backup. It makes the blocks durable and then writes the manifest.
 func (d *Dir) Commit(m *Manifest) error {
 	path := filepath.Join(d.path, m.Name)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("backup %s is there already (%w)", path, errors.Join(err, fs.ErrExist))
+		return fmt.Errorf("cannot create backup %s: %w", path, errors.Join(err, fs.ErrExist))
 	}
 	file, err := m.encode()
 	if err == nil && len(file) > maxManifest {
-		err = fmt.Errorf("a manifest of %d bytes (allowed: %d)", len(file), maxManifest)
+		err = fmt.Errorf("backup manifest has %d bytes, limit is %d", len(file), maxManifest)
 	}
 	if err == nil {
 		err = d.sync()
@@ -244,14 +246,14 @@ func (d *Dir) Commit(m *Manifest) error {
 	return err
 }
 
-// Names returns the backups, oldest first.
+// Names returns the names of the backups, oldest first.
 func (d *Dir) Names() ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
 		return nil, err
 	}
 	var out []string
-	for _, e := range entries { // by name, which is by time
+	for _, e := range entries { // sorted by name, and therefore by time
 		if _, err := time.Parse(nameLayout, e.Name()); err == nil {
 			out = append(out, e.Name())
 		}
@@ -259,10 +261,11 @@ func (d *Dir) Names() ([]string, error) {
 	return out, nil
 }
 
-// Load reads the manifest of a backup.
+// Load reads the manifest of a backup. It returns ErrFormat for a backup from an incompatible
+// version, and kv.ErrCorruption for a malformed one.
 func (d *Dir) Load(name string) (*Manifest, error) {
 	if _, err := time.Parse(nameLayout, name); err != nil {
-		return nil, fmt.Errorf("%q is no name of a backup, such as %s", name, nameLayout)
+		return nil, fmt.Errorf("invalid backup name %q: expected a timestamp such as %s", name, nameLayout)
 	}
 	path := filepath.Join(d.path, name)
 	file, err := readFile(path, maxManifest)
@@ -271,7 +274,7 @@ func (d *Dir) Load(name string) (*Manifest, error) {
 	}
 	m, err := decodeManifest(file)
 	if err == nil && m.Name != name {
-		err = kv.Corruptionf("it is that of %q", m.Name)
+		err = kv.Corruptionf("manifest belongs to backup %q", m.Name)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("backup %s: %w", path, err)
@@ -279,22 +282,23 @@ func (d *Dir) Load(name string) (*Manifest, error) {
 	return m, nil
 }
 
-// PruneResult is what Prune has removed.
+// PruneResult describes what Prune removed.
 type PruneResult struct {
 	Backups []string `json:"backups"`
 	Blocks  int      `json:"blocks"`
 	Bytes   int64    `json:"bytes"`
 }
 
-// Prune removes all backups but the newest keep, and the blocks that no other one needs.
-// Where the manifest of one that stays cannot be read, or there is none, nothing is removed.
+// Prune keeps the newest keep backups, and at least one. It removes the others and all unreferenced
+// blocks. It fails without removing anything if there are no backups or if a retained manifest is
+// unreadable.
 func (d *Dir) Prune(keep int) (p PruneResult, err error) {
 	names, err := d.Names()
 	if err != nil {
 		return p, err
 	}
 	if len(names) == 0 {
-		return p, fmt.Errorf("%s has no backup that would stay: remove the directory where that is meant", d.path)
+		return p, fmt.Errorf("%s contains no complete backup; to free its space, delete the directory", d.path)
 	}
 	old := max(0, len(names)-max(1, keep))
 	needed := map[string]bool{}
@@ -315,14 +319,14 @@ func (d *Dir) Prune(keep int) (p PruneResult, err error) {
 		}
 		p.Backups = append(p.Backups, name)
 	}
-	// No manifest may come back that lacks its blocks.
+	// Sync before removing blocks, so that a crash cannot bring back a manifest without them.
 	d.dirty[d.path] = true
 	if err := d.sync(); err != nil {
 		return p, err
 	}
 	err = filepath.WalkDir(filepath.Join(d.path, blocksName), func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || needed[e.Name()] || new(Digest).UnmarshalText([]byte(e.Name())) != nil {
-			return err // what is no block is somebody else's
+			return err // files that are not named like blocks are never removed
 		}
 		info, err := e.Info()
 		if err != nil {

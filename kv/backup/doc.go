@@ -1,21 +1,20 @@
-// Package backup keeps backups in a directory: the rows of all shards, in blocks that
-// several backups share, and a manifest for each backup.
+// Package backup stores incremental backups in a directory. Rows are grouped into content-addressed
+// blocks that backups share, and each backup has a manifest that lists its blocks. No backup
+// depends on another, and the directory can be copied with ordinary tools.
 //
-//	LOCK                      held by who writes, and by those who read
-//	2026-12-17T06-01-02.345Z  a backup: its manifest, under the time at which it began
-//	blocks/3f/3f9a…           a block, under the SHA-256 of its content
-//	*.part                    being written; left over where nobody holds LOCK
+//	LOCK                      exclusive for a writer, shared for readers
+//	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
+//	blocks/3f/3f9a…           block, named after the SHA-256 of its content
+//	*.part                    temporary file
 //
-// Numbers are big-endian.
+// Integers are big-endian, and each checksum covers all preceding bytes of its file.
 //
-//	block     "LIANABLK" [8] | format 1 [1] | length of the content [4] | zstd frame | CRC-32C [4]
-//	content   n × (length (uvarint) | key | length (uvarint) | value), in the order of keys
-//	manifest  "LIANABAK" [8] | format 1 [1] | JSON | SHA-256 [32]
+//	block     "LIANABLK" [8] | format [1] | content length [4] | zstd frame | CRC-32C [4]
+//	content   n × (length uvarint | key | length uvarint | value), in key order
+//	manifest  "LIANABAK" [8] | format [1] | Manifest as JSON | SHA-256 [32]
 //
-// The sums are of all bytes before them. The JSON is Manifest, with no fields but its own.
-// A manifest comes after all of its blocks are on disk, so what has a manifest is whole.
+// The manifest is written after its blocks are durable, so a backup with a manifest is complete.
 //
-// A block ends where the hash of the next key says so (Builder). So rows that did not
-// change lie in blocks that did not change, wherever others were added before them, and a
-// backup costs what is new since the last one.
+// Block boundaries are chosen by hashing keys (content-defined chunking). Inserting or deleting a
+// row therefore changes only nearby blocks, and the next backup reuses the rest.
 package backup

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// goldenManifest and its block are frozen: backups of format 1 are out there. The bytes of a
-// block may come out otherwise with another compressor, and must be read for ever.
+// These values match the files in testdata. The golden block is only decoded, because compressed
+// output may vary between zstd versions.
 var (
 	goldenContent  = []byte("\x04key1\x05value\x04key2\x00")
 	goldenManifest = Manifest{
@@ -31,25 +31,25 @@ func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
 	if want := golden(t, "manifest.v1"); !bytes.Equal(file, want) {
-		t.Errorf("a manifest is written as\n%q, was\n%q", file, want)
+		t.Errorf("encoded manifest:\n%q, want\n%q", file, want)
 	}
 	m, err := decodeManifest(golden(t, "manifest.v1"))
 	if err != nil || m.Shards[0].Blocks[0].Digest != DigestOf(goldenContent) || m.Name != goldenManifest.Name {
-		t.Errorf("a manifest is read as %+v, %v", m, err)
+		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
 	c, err := newBlockCodec()
 	must(t, err)
 	content, err := c.decode(golden(t, "block.v1"))
 	if err != nil || !bytes.Equal(content, goldenContent) {
-		t.Errorf("a block is read as %q, %v", content, err)
+		t.Errorf("decoded block = %q, %v; want goldenContent", content, err)
 	}
 	if again, err := c.decode(c.encode(goldenContent)); err != nil || !bytes.Equal(again, goldenContent) {
-		t.Errorf("a block comes back as %q, %v", again, err)
+		t.Errorf("block round trip = %q, %v; want goldenContent", again, err)
 	}
 	rows := 0
 	must(t, EachRow(goldenContent, func(k, _ []byte) error { rows++; return nil }))
 	if rows != 2 {
-		t.Errorf("%d rows", rows)
+		t.Errorf("got %d rows, want 2", rows)
 	}
 }
 
@@ -65,7 +65,7 @@ func FuzzBlock(f *testing.F) {
 		rows := Builder{}
 		err := EachRow(content, func(k, v []byte) error { rows.Add(k, v); return nil })
 		if err == nil && len(rows.Content) > len(content) {
-			t.Fatal("the rows of a block take more room than it")
+			t.Fatal("re-encoded rows are larger than the original block")
 		}
 	})
 }

@@ -12,45 +12,46 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Manifest says what a backup consists of.
+// Manifest describes the content of a backup.
 type Manifest struct {
-	// Name is that of its file.
+	// Name is the manifest's file name. See NameAt.
 	Name string `json:"name"`
-	// StartTime is when the backup was asked for, by the clock of who did: every write that was
-	// acknowledged before is in it.
+	// StartTime is when the backup was requested, by the client's clock. The backup contains every
+	// write that was acknowledged before then.
 	StartTime time.Time `json:"began"`
 	ClusterID string    `json:"cluster_id"`
-	// FeatureLevel is the feature level of the cluster: a program of a lower one cannot read the
+	// FeatureLevel is the cluster's feature level. A binary with a lower level cannot read the
 	// rows.
 	FeatureLevel uint32  `json:"level"`
 	Shards       []Shard `json:"shards"`
 }
 
-// Shard is the state of one shard, at the moment that the backup stands at.
+// Shard describes the snapshot of one shard.
 type Shard struct {
 	ID        uint32 `json:"id"`
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
-	// Position is that of its last change, and Time its log time, µs since 1970.
+	// Position is the sequence number of the shard's last change. Time is its log time in
+	// microseconds since the Unix epoch.
 	Position uint64  `json:"position"`
 	Time     int64   `json:"time"`
 	Blocks   []Block `json:"blocks"`
 }
 
-// Block is a run of a shard's rows.
+// Block describes a range of consecutive rows of a shard.
 type Block struct {
 	Digest      Digest `json:"digest"`
 	Rows        int    `json:"rows"`
-	Bytes       int    `json:"bytes"`  // of content
-	StoredBytes int64  `json:"stored"` // bytes of its file
-	LastKey     []byte `json:"last"`   // key of its last row
+	Bytes       int    `json:"bytes"`  // uncompressed size
+	StoredBytes int64  `json:"stored"` // file size
+	LastKey     []byte `json:"last"`
 }
 
 const (
 	manifestMagic      = "LIANABAK"
 	manifestFormat     = 1
 	manifestHeaderSize = len(manifestMagic) + 1
-	// maxManifest bounds a manifest: about a million blocks, 500 GB and more of rows.
+	// maxManifest limits the size of a manifest. It allows about a million blocks.
 	maxManifest = 256 << 20
 )
 
@@ -66,11 +67,11 @@ func (m *Manifest) encode() ([]byte, error) {
 
 func decodeManifest(file []byte) (*Manifest, error) {
 	if len(file) < manifestHeaderSize+sha256.Size || string(file[:len(manifestMagic)]) != manifestMagic {
-		return nil, kv.Corruptionf("%d bytes that are no manifest", len(file))
+		return nil, kv.Corruptionf("file of %d bytes is not a backup manifest", len(file))
 	}
 	body := file[:len(file)-sha256.Size]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], file[len(body):]) {
-		return nil, kv.Corruptionf("its checksum differs")
+		return nil, kv.Corruptionf("checksum mismatch")
 	}
 	if f := file[len(manifestMagic)]; f != manifestFormat {
 		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
@@ -82,12 +83,13 @@ func decodeManifest(file []byte) (*Manifest, error) {
 		return nil, kv.Corruptionf("%w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, kv.Corruptionf("bytes behind its end")
+		return nil, kv.Corruptionf("trailing data after the manifest")
 	}
 	return m, nil
 }
 
-// Size sums up all blocks; one that comes twice is counted twice.
+// Size returns the total rows, uncompressed bytes and stored bytes. A block is counted once per
+// reference.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
 		for _, b := range s.Blocks {

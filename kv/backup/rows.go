@@ -8,27 +8,26 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Sizes of a block's content. Small blocks share more between backups, large ones cost
-// fewer files and calls.
+// Uncompressed block sizes. Smaller blocks are reused more often, but need more files and requests.
 const (
 	minBlockBytes = 128 << 10
 	maxBlockBytes = 2 << 20
-	// boundaryInterval is how many keys past minBlockBytes there are, on average, before one ends the
-	// block. A power of two.
+	// boundaryInterval is the average number of keys that a block takes after reaching
+	// minBlockBytes.
 	boundaryInterval = 128
-	// maxContent bounds a block of one large row.
+	// maxContent is the hard limit, which only a block with a very large row can approach.
 	maxContent = 64 << 20
 )
 
-// Builder gathers rows to the content of a block.
+// Builder accumulates the rows of one block. The zero value is an empty block.
 type Builder struct {
 	Content []byte
 	Rows    int
-	LastKey []byte // key
+	LastKey []byte
 }
 
-// EndsBefore reports whether the block ends before a key. Beyond the sizes it depends on the key
-// alone, so that blocks end at the same places in each backup.
+// EndsBefore reports whether the key next should start a new block. Within the size limits the
+// result depends only on the key, so successive backups choose the same boundaries.
 func (b *Builder) EndsBefore(next []byte) bool {
 	switch n := len(b.Content); {
 	case n < minBlockBytes:
@@ -39,7 +38,7 @@ func (b *Builder) EndsBefore(next []byte) bool {
 	return xxhash.Sum64(next)%boundaryInterval == 0
 }
 
-// Add adds a row. Keys ascend.
+// Add appends a row. Keys must be added in ascending order.
 func (b *Builder) Add(key, value []byte) {
 	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(key))), key...)
 	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(value))), value...)
@@ -47,7 +46,7 @@ func (b *Builder) Add(key, value []byte) {
 	b.Rows++
 }
 
-// EachRow calls do with the rows of a block. They alias content.
+// EachRow calls fn for each row of a block. The arguments of fn alias content.
 func EachRow(content []byte, fn func(key, value []byte) error) error {
 	for rest := content; len(rest) > 0; {
 		var key, value []byte
@@ -56,7 +55,7 @@ func EachRow(content []byte, fn func(key, value []byte) error) error {
 			value, rest, ok = cutBytes(rest)
 		}
 		if !ok || len(key) == 0 || len(key) > kv.MaxKeySize {
-			return kv.Corruptionf("backup: a row of a block is cut short, or has a key of %d bytes", len(key))
+			return kv.Corruptionf("backup: block has a truncated row or an invalid key length (%d)", len(key))
 		}
 		if err := fn(key, value); err != nil {
 			return err

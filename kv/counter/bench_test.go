@@ -7,14 +7,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// discardBatch takes a cut and drops it.
+// discardBatch is a batch that ignores writes.
 type discardBatch struct{ kv.Batch }
 
 func (discardBatch) Set(_, _ []byte) error { return nil }
 func (discardBatch) Delete(_ []byte) error { return nil }
 
-// BenchmarkIncr times one increment, with a cut after each 1,000 but without the
-// engine: what is cut is dropped, and each read of the view finds nothing.
+// BenchmarkIncr measures increments without a storage engine. It writes and discards a batch after
+// every 1,000 increments.
 func BenchmarkIncr(b *testing.B) {
 	plain := func(c Ref, _ int) Increment { return Increment{Ref: c, Delta: 1} }
 	for _, bench := range []struct {

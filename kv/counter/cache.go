@@ -9,40 +9,39 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// rowCache is the working set of counter rows over the view, with the rows used
-// lately kept decoded. What it answers does not depend on what it keeps.
+// rowCache holds modified and recently used counter rows in decoded form.
 //
-// Rows are kept in two generations: when the younger is full it becomes the older
-// and the older is dropped, so what is used stays. Generations turn only when
-// nothing is dirty; between two cuts the young one grows by the rows touched.
+// It has two generations. When the young one is full, it replaces the old one, and rows that are
+// used again move back to the young one. Generations rotate only after a commit, so dirty rows are
+// never evicted.
 type rowCache struct {
 	view  kv.Reader
-	limit int // rows of a generation
+	limit int // rows per generation
 	young map[string]*cachedRow
 	old   map[string]*cachedRow
-	dirty []*cachedRow // changed since the last cut
+	dirty []*cachedRow // modified since the last batch
 	buf   []byte
 
-	unpublished []*cachedRow // changed since readers were shown what was changed
-	overlay     *Overlay     // nil: nothing since the last cut
-	arena       []byte       // of rows that are shown
+	unpublished []*cachedRow // modified since the last publishOverlay
+	overlay     *Overlay     // nil if nothing was published since the last batch
+	arena       []byte       // storage for the encoded rows in overlay
 }
 
 type cachedRow struct {
 	record
-	inline [1]int64 // room for the value of a row of one field: most are, and so it is read with the row
+	inline [1]int64 // backs values for the common single-field row, which saves an allocation
 	key    string
 	dirty  bool
 	marks  fieldMarks
 
 	unpublished bool
-	overlay     *overlayRow // nil: it was not since the last cut
+	overlay     *overlayRow // nil if the row was not published since the last batch
 }
 
-// fieldMarks are the fields of a row that were told under a number.
+// fieldMarks is a bitmap of the fields that State.GetAndMark has returned in an epoch.
 type fieldMarks struct{ epoch, fields uint64 }
 
-// mark reports whether a field was not told under a number before.
+// mark marks field and reports whether this is its first mark in epoch.
 func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
 	if m.epoch != epoch {
 		*m = fieldMarks{epoch: epoch}
@@ -56,7 +55,7 @@ func newRowCache(view kv.Reader, limit int) *rowCache {
 	return &rowCache{view: view, limit: limit, young: make(map[string]*cachedRow)}
 }
 
-// load returns the row of key; an absent one has no present field.
+// load returns the row for key. If the key is absent, the row has no fields.
 func (c *rowCache) load(key []byte) (*cachedRow, error) {
 	if r := c.young[string(key)]; r != nil {
 		return r, nil
@@ -89,7 +88,6 @@ func (c *rowCache) read(key []byte, into *record) error {
 	return fmt.Errorf("counter row %x: %w", key, err)
 }
 
-// markDirty marks r as changed since the last cut.
 func (c *rowCache) markDirty(r *cachedRow) {
 	if !r.unpublished {
 		r.unpublished = true
@@ -101,7 +99,7 @@ func (c *rowCache) markDirty(r *cachedRow) {
 	}
 }
 
-// writeBatch writes the dirty rows in key order: the batch is the same on every replica.
+// writeBatch writes the dirty rows in key order, so that all replicas produce the same batch.
 func (c *rowCache) writeBatch(b kv.Batch) error {
 	slices.SortFunc(c.dirty, func(x, y *cachedRow) int { return cmp.Compare(x.key, y.key) })
 	for _, r := range c.dirty {

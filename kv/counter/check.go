@@ -9,11 +9,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// CheckSlot proves that the rows of a slot agree: each expiry entry with the
-// counter it names, each answer with its entry in the order of forgetting and the
-// reverse, and the stored number of answers. What does not hold goes to report;
-// the error is a fault of reading. With CheckRow on every counter row the proof is
-// whole.
+// CheckSlot verifies that a slot's expiry queues, dedupe records and record count are consistent
+// with each other and with the counter rows. It passes inconsistencies to report and returns only
+// read errors. A complete check also calls CheckRow for every counter row.
 func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) error {
 	c := checker{keys: cfg.keys(), view: view, slot: slot, report: report}
 	if err := c.forEach(kindExpiry, c.checkExpiry); err != nil {
@@ -33,8 +31,8 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 	return c.checkDedupeCount(records)
 }
 
-// CheckRow proves that a counter row is well formed and that each of its expiring
-// fields has its entry in the slot's expiry order.
+// CheckRow verifies that a counter row is well formed and that each expiring field has an entry in
+// the slot's expiry queue.
 func CheckRow(cfg Config, view kv.Reader, slot uint16, key, value []byte, report func(error)) error {
 	c := checker{keys: cfg.keys(), view: view, slot: slot, report: report}
 	row, err := ParseRow(value)
@@ -63,7 +61,7 @@ type checker struct {
 	report func(error)
 }
 
-// forEach calls fn with what follows `prefix | kind` in each key, and the value.
+// forEach calls fn for each row of a kind. suffix is the part of the key after the kind byte.
 func (c *checker) forEach(kind byte, fn func(suffix, value []byte) error) (err error) {
 	lower := c.keys.appendPrefix(nil, c.slot, kind)
 	it, err := c.view.NewIter(kv.Span{Lower: lower, Upper: c.keys.appendPrefix(nil, c.slot, kind+1)})
@@ -94,7 +92,7 @@ func (c *checker) get(kind byte, suffix []byte) ([]byte, error) {
 func (c *checker) requireRow(kind byte, suffix []byte, format string, args ...any) error {
 	value, err := c.get(kind, suffix)
 	if err == nil && value == nil {
-		c.report(fmt.Errorf("slot %d: %s, and has no row %d of it", c.slot, fmt.Sprintf(format, args...), kind))
+		c.report(fmt.Errorf("slot %d: %s, but has no matching row of kind %d", c.slot, fmt.Sprintf(format, args...), kind))
 	}
 	return err
 }
@@ -121,7 +119,7 @@ func (c *checker) checkExpiry(suffix, _ []byte) error {
 		}
 	}
 	if row.expireAt(int(field)) != at {
-		c.report(fmt.Errorf("slot %d: counter row %x field %d expires at %d, its queue says %d",
+		c.report(fmt.Errorf("slot %d: counter row %x field %d expires at %d, but its queue entry has time %d",
 			c.slot, key, field, row.expireAt(int(field)), at))
 	}
 	return nil
@@ -129,20 +127,20 @@ func (c *checker) checkExpiry(suffix, _ []byte) error {
 
 func (c *checker) checkDedupeExpiry(suffix, _ []byte) error {
 	if len(suffix) < 8 {
-		c.report(fmt.Errorf("slot %d: forget row %x is too short", c.slot, suffix))
+		c.report(fmt.Errorf("slot %d: dedupe expiry row %x is too short", c.slot, suffix))
 		return nil
 	}
-	return c.requireRow(kindDedupe, suffix[8:], "answer %x is to be forgotten at %x", suffix[8:], suffix[:8])
+	return c.requireRow(kindDedupe, suffix[8:], "request %x is queued for expiry with time %x", suffix[8:], suffix[:8])
 }
 
 func (c *checker) checkDedupeRecord(suffix, value []byte) error {
 	rec, err := parseDedupeRecord(value)
 	if err != nil {
-		c.report(fmt.Errorf("slot %d: answer %x: %w", c.slot, suffix, err))
+		c.report(fmt.Errorf("slot %d: dedupe record %x: %w", c.slot, suffix, err))
 		return nil
 	}
 	order := binary.BigEndian.AppendUint64(nil, uint64(rec.elapsed))
-	return c.requireRow(kindDedupeExpiry, append(order, suffix...), "answer %x was given at %d", suffix, rec.elapsed)
+	return c.requireRow(kindDedupeExpiry, append(order, suffix...), "dedupe record %x was created at %d", suffix, rec.elapsed)
 }
 
 func (c *checker) checkDedupeCount(records int) error {
@@ -155,7 +153,7 @@ func (c *checker) checkDedupeCount(records int) error {
 		want = binary.BigEndian.AppendUint64(nil, uint64(records))
 	}
 	if !bytes.Equal(row, want) {
-		c.report(fmt.Errorf("slot %d: %d answers, counted as %x", c.slot, records, row))
+		c.report(fmt.Errorf("slot %d: found %d dedupe records, but the stored count is %x", c.slot, records, row))
 	}
 	return nil
 }

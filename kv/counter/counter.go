@@ -7,49 +7,48 @@ import (
 	"math"
 )
 
-// Limits. All but MaxRequestID bound what a row can hold.
+// Limits on rows and requests.
 const (
-	// MaxFields is the number of metrics a vertex type can have.
+	// MaxFields is the maximum number of counters in a row, and so of metrics per vertex type.
 	MaxFields = 64
-	// MaxRowKey is the length of a row key in bytes: a free-form key of 512 bytes
-	// and what the caller puts around it.
+	// MaxRowKey is the maximum length of a row key in bytes. It allows for a 512-byte free-form key
+	// plus the caller's encoding.
 	MaxRowKey = 1024
-	// MaxRequestID is the length of a request id in bytes.
+	// MaxRequestID is the maximum length of a request ID in bytes.
 	MaxRequestID = 64
 )
 
-// Never stands for a time that does not come.
+// Never is a time later than all others.
 const Never = math.MaxInt64
 
-// Ref names a counter by where it is stored.
+// Ref identifies a counter by its storage location.
 type Ref struct {
 	Slot  uint16
-	Row   []byte // key of the row; not kept after the call
-	Field uint16 // below MaxFields; 0 for a free-form key
+	Row   []byte // row key; State does not retain it
+	Field uint16 // less than MaxFields; 0 for a free-form key
 }
 
 func (r Ref) String() string { return fmt.Sprintf("counter %x field %d", r.Row, r.Field) }
 
-// Clock is the time at which a command is applied, in µs. Both parts come from
-// the log and never run backwards.
+// Clock is the time at which a command is applied, in microseconds. Both fields come from the Raft
+// log and never decrease.
 type Clock struct {
-	Now     int64 // log time since 1970-01-01 UTC: what expiry compares with
-	Elapsed int64 // dedupe clock: never faster than real time, whatever Now does
+	Now     int64 // log time since the Unix epoch; used for counter expiry
+	Elapsed int64 // used for the dedupe window; never advances faster than real time
 }
 
-// Bounds are the least and the largest value a counter may be brought to. The
-// zero Bounds allow every value.
+// Bounds are inclusive limits on a counter's value. The zero value allows any value.
 type Bounds struct {
 	Min, Max       int64
 	HasMin, HasMax bool
 }
 
-// Contains tells whether v lies within b.
+// Contains reports whether v is within b.
 func (b Bounds) Contains(v int64) bool {
 	return !(b.HasMin && v < b.Min) && !(b.HasMax && v > b.Max)
 }
 
-// Intersect returns the bounds that hold where both b and c do.
+// Intersect returns the bounds that satisfy both b and c.
 func (b Bounds) Intersect(c Bounds) Bounds {
 	if c.HasMin && (!b.HasMin || c.Min > b.Min) {
 		b.Min, b.HasMin = c.Min, true
@@ -60,8 +59,8 @@ func (b Bounds) Intersect(c Bounds) Bounds {
 	return b
 }
 
-// add returns value + delta, or why it must not be. A sum past 64 bits is past
-// every cap on that side, so it is an overflow only where there is none.
+// add returns value + delta, or value and the reason for rejecting the addition. An int64 overflow
+// is reported as Capped if there is a bound in that direction.
 func (b Bounds) add(value, delta int64) (int64, Outcome) {
 	sum := value + delta
 	switch {
@@ -81,24 +80,23 @@ func (b Bounds) add(value, delta int64) (int64, Outcome) {
 	return sum, Applied
 }
 
-// Increment adds Delta to a counter; an absent one counts as 0.
+// Increment adds Delta to a counter. An absent counter starts at 0.
 type Increment struct {
 	Ref
 	Delta int64
-	// Caps are the request's bounds, Schema the metric's. Both hold; only Caps
-	// count as an argument of the request, so that a retry across a change of
-	// schema is still the same request.
+	// Caps are the request's bounds and Schema are the metric's. Both are enforced. Deduplication
+	// compares only Caps, so a retry still matches after a schema change.
 	Caps, Schema Bounds
-	// ExpireAt, µs of log time, becomes the expiry where the counter has none. 0
-	// leaves it alone; a time that has come is refused with ExpiryInPast.
+	// ExpireAt, if nonzero, sets the expiry of a counter that has none, in microseconds of log
+	// time. A time that is not in the future is rejected with ExpiryInPast.
 	ExpireAt int64
-	// RequestID, where not empty, makes the increment apply once in the window,
-	// together with Ordinal, its place in the request. Up to MaxRequestID bytes.
+	// RequestID, if non-empty, deduplicates retries within Config.Window. It has at most
+	// MaxRequestID bytes. Ordinal is the index of the increment within the request.
 	RequestID string
 	Ordinal   uint32
 }
 
-// hash is a digest of what makes two increments under one id the same request.
+// hash hashes the arguments that a retry must repeat. It also returns buf for reuse.
 func (in *Increment) hash(buf []byte) ([]byte, uint64) {
 	buf = binary.BigEndian.AppendUint16(buf[:0], in.Field)
 	for _, v := range [...]int64{in.Delta, in.ExpireAt, in.Caps.Min, in.Caps.Max} {
@@ -121,24 +119,23 @@ func boolByte(b bool) byte {
 type Assignment struct {
 	Ref
 	Value    int64
-	Schema   Bounds // the metric's bounds; a value outside is refused with Capped
-	ExpireAt int64  // µs of log time; 0: does not expire
+	Schema   Bounds // the metric's bounds; a value outside them is rejected with Capped
+	ExpireAt int64  // log time in microseconds; 0 means no expiry
 }
 
-// Outcome says what became of a write. Only Applied changed anything. The
-// numbers are stored in answers.
+// Outcome is the result of a write. Only Applied modifies the counter.
 type Outcome uint8
 
-// The outcomes.
+// Outcomes are stored in dedupe records, so their values must not change.
 const (
 	Applied         Outcome = iota + 1
-	Capped                  // the sum would lie outside the caps
-	Overflow                // the sum does not fit 64 bits
-	ExpiryInPast            // ExpireAt is not after log time
-	DedupeFull              // the slot remembers as many answers as it may
-	IDReused                // the request id came with other arguments before
-	IDTooOld                // the id's own time part lies before the window
-	ConditionFailed         // a condition of an edit did not hold
+	Capped                  // the new value would be out of bounds
+	Overflow                // the new value would overflow int64
+	ExpiryInPast            // ExpireAt is not in the future
+	DedupeFull              // the slot has reached Config.MaxDedupeRecords
+	IDReused                // the request ID was already used with different arguments
+	IDTooOld                // the request ID is a UUIDv7 that is older than Config.Window
+	ConditionFailed         // a condition of an Edit was not met
 )
 
 func (o Outcome) String() string {
@@ -150,37 +147,37 @@ func (o Outcome) String() string {
 	case Overflow:
 		return "overflow"
 	case ExpiryInPast:
-		return "expire_at lies in the past"
+		return "expire_at is in the past"
 	case DedupeFull:
-		return "too many request ids within the window"
+		return "too many request IDs in the deduplication window"
 	case IDReused:
-		return "request_id was used with other arguments"
+		return "request_id was already used with different arguments"
 	case IDTooOld:
-		return "request_id is older than the window"
+		return "request_id is older than the deduplication window"
 	case ConditionFailed:
-		return "held back by a condition"
+		return "condition not met"
 	}
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// isRecorded tells whether a retry of the same request gets the same answer from
-// memory. The other refusals hold anew for each call.
+// isRecorded reports whether the outcome is saved for retries. Other outcomes are evaluated again
+// on every attempt.
 func (o Outcome) isRecorded() bool { return o == Applied || o == Capped || o == Overflow }
 
-// Result answers one increment.
+// Result is the result of an Increment.
 type Result struct {
-	// Value is the counter's after the call, for Applied, Capped, Overflow and
-	// ExpiryInPast; 0 for the refusals of a request id, which do not read it.
+	// Value is the counter's value after the call. It is 0 for DedupeFull, IDReused and IDTooOld,
+	// which do not read the counter.
 	Value   int64
 	Outcome Outcome
-	// Repeated: the answer is that of an earlier call with the same request id;
-	// this call changed nothing.
+	// Repeated is set if this is the saved result of an earlier call with the same request ID. The
+	// counter was not modified again.
 	Repeated bool
 }
 
-// Counter is a counter as read.
+// Counter is the state of one counter.
 type Counter struct {
 	Value    int64
 	Exists   bool
-	ExpireAt int64 // µs of log time; 0: does not expire
+	ExpireAt int64 // log time in microseconds; 0 means no expiry
 }

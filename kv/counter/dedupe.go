@@ -13,15 +13,15 @@ import (
 const (
 	dedupeRecordVersion = 1
 	dedupeRecordLen     = 26
-	countNotLoaded      = -1 // of dedupe.counts
+	countNotLoaded      = -1 // sentinel in dedupeTable.counts
 )
 
-// dedupeRecord is what is remembered of an increment with a request id.
+// dedupeRecord is the saved result of an increment that has a request ID.
 type dedupeRecord struct {
 	outcome Outcome
 	value   int64
-	hash    uint64 // of the arguments
-	elapsed int64  // when it was given, dedupe clock
+	hash    uint64 // see Increment.hash
+	elapsed int64  // Clock.Elapsed at creation
 }
 
 func (rec dedupeRecord) append(dst []byte) []byte {
@@ -33,7 +33,7 @@ func (rec dedupeRecord) append(dst []byte) []byte {
 
 func parseDedupeRecord(b []byte) (dedupeRecord, error) {
 	if len(b) != dedupeRecordLen || b[0] != dedupeRecordVersion || !Outcome(b[1]).isRecorded() {
-		return dedupeRecord{}, kv.Corruptionf("counter answer %x", b)
+		return dedupeRecord{}, kv.Corruptionf("invalid dedupe record %x", b)
 	}
 	return dedupeRecord{
 		outcome: Outcome(b[1]),
@@ -43,24 +43,24 @@ func parseDedupeRecord(b []byte) (dedupeRecord, error) {
 	}, nil
 }
 
-// appendRequest appends what names an increment of a request within a slot. The
-// length keeps the rows of one id apart from those of its extensions.
+// appendRequest appends the key suffix of a dedupe record. The length prefix prevents collisions if
+// one ID is a prefix of another.
 func appendRequest(dst []byte, id string, ordinal uint32) []byte {
 	dst = append(dst, byte(len(id)))
 	dst = append(dst, id...)
 	return binary.BigEndian.AppendUint32(dst, ordinal)
 }
 
-// dedupeTable remembers answers by request for a window of the dedupe clock.
+// dedupeTable stores the results of recent requests, so that retries are not applied twice.
 type dedupeTable struct {
 	keys        keySpace
 	view        kv.Reader
-	window      int64 // µs
-	limit       int   // answers a slot
+	window      int64 // microseconds
+	limit       int   // maximum records per slot
 	expiry      *queue
-	pending     map[string][]byte // answer rows since the last cut; nil: removed
-	counts      []int             // answers by slot, or unread
-	dirtyCounts map[uint16]bool   // slots whose count changed since the last cut
+	pending     map[string][]byte // records modified since the last batch; nil means deleted
+	counts      []int             // number of records per slot, or countNotLoaded
+	dirtyCounts map[uint16]bool   // slots whose count changed since the last batch
 	key         []byte
 	suffix      []byte
 	buf         []byte
@@ -83,8 +83,8 @@ func openDedupeTable(keys keySpace, window int64, limit int, view kv.Reader) (*d
 	return d, nil
 }
 
-// find returns the remembered answer to a request. One past its window is
-// forgotten here, whether or not its turn in the queue has come.
+// find returns the record of a request. It deletes an expired record and reports it as absent, so
+// the result does not depend on when Sweep last ran.
 func (d *dedupeTable) find(slot uint16, id string, ordinal uint32, elapsed int64) (dedupeRecord, bool, error) {
 	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
 	row, err := d.read(slot, d.suffix)
@@ -110,7 +110,7 @@ func (d *dedupeTable) read(slot uint16, suffix []byte) ([]byte, error) {
 	return d.get(d.key)
 }
 
-// get reads a row of the view into the buffer; an absent one is nil.
+// get reads a stored row into d.buf. It returns nil if the key is absent.
 func (d *dedupeTable) get(key []byte) ([]byte, error) {
 	row, err := d.view.Get(d.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
@@ -123,7 +123,7 @@ func (d *dedupeTable) get(key []byte) ([]byte, error) {
 	return row, nil
 }
 
-// add keeps the answer to a request for which find found none.
+// add saves the result of a request that has no record yet.
 func (d *dedupeTable) add(slot uint16, id string, ordinal uint32, rec dedupeRecord) error {
 	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
 	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), d.suffix...)
@@ -132,8 +132,8 @@ func (d *dedupeTable) add(slot uint16, id string, ordinal uint32, rec dedupeReco
 	return d.addCount(slot, 1)
 }
 
-// expire removes up to limit answers of slot that are past their window; none
-// unless the oldest has been so for overdue µs.
+// expire removes up to limit expired records from slot. It does nothing unless the oldest one
+// expired at least grace microseconds ago.
 func (d *dedupeTable) expire(slot uint16, elapsed, grace int64, limit int) (int, error) {
 	until := elapsed - d.window
 	popped, err := d.expiry.pop(slot, until-grace, until, limit)
@@ -154,8 +154,7 @@ func (d *dedupeTable) drop(slot uint16, suffix []byte) error {
 	return d.addCount(slot, -1)
 }
 
-// isFull tells whether slot has no room for another answer, once some that are
-// past their window have made theirs.
+// isFull reports whether slot is still at its limit after removing a few expired records.
 func (d *dedupeTable) isFull(slot uint16, elapsed int64) (bool, error) {
 	n := &d.counts[slot-d.keys.first]
 	if err := d.addCount(slot, 0); err != nil || *n < d.limit {
@@ -165,7 +164,7 @@ func (d *dedupeTable) isFull(slot uint16, elapsed int64) (bool, error) {
 	return *n >= d.limit, err
 }
 
-// addCount adds to the number of answers of slot.
+// addCount adds delta to the record count of slot, loading the count if necessary.
 func (d *dedupeTable) addCount(slot uint16, delta int) error {
 	n := &d.counts[slot-d.keys.first]
 	if *n == countNotLoaded {
@@ -180,7 +179,7 @@ func (d *dedupeTable) addCount(slot uint16, delta int) error {
 		*n = stored
 	}
 	if *n+delta < 0 {
-		return kv.Corruptionf("slot %d counts %d answers and has more", slot, *n)
+		return kv.Corruptionf("slot %d has more dedupe records than its stored count of %d", slot, *n)
 	}
 	if delta != 0 {
 		*n += delta
@@ -189,17 +188,17 @@ func (d *dedupeTable) addCount(slot uint16, delta int) error {
 	return nil
 }
 
-// parseCount reads a count row; an absent one is 0.
+// parseCount decodes a record count. A nil row means 0.
 func parseCount(row []byte) (int, error) {
 	if row == nil {
 		return 0, nil
 	}
 	if len(row) != 8 {
-		return 0, kv.Corruptionf("count of answers %x", row)
+		return 0, kv.Corruptionf("malformed dedupe record count %x", row)
 	}
 	n := binary.BigEndian.Uint64(row)
 	if n == 0 || n > 1<<32 {
-		return 0, kv.Corruptionf("%d answers", n)
+		return 0, kv.Corruptionf("dedupe record count %d is out of range", n)
 	}
 	return int(n), nil
 }
@@ -222,7 +221,7 @@ func (d *dedupeTable) writeBatch(b kv.Batch) error {
 	return d.expiry.writeBatch(b)
 }
 
-// setOrDelete sets key, or deletes it where the row is nil.
+// setOrDelete sets key to row, or deletes key if row is nil.
 func setOrDelete(b kv.Batch, key, row []byte) error {
 	if row == nil {
 		return b.Delete(key)
@@ -237,9 +236,8 @@ func (d *dedupeTable) batchCommitted(view kv.Reader) {
 	clear(d.dirtyCounts)
 }
 
-// uuidV7Time returns the time part, µs since 1970, of a version 7 UUID in its
-// 36-character text form. Other ids have none: raw or undashed bytes are as
-// likely to be a hash that looks like one.
+// uuidV7Time returns the Unix timestamp of a version 7 UUID (RFC 9562). It accepts only the
+// 36-character form with dashes, because one in 64 plain hex hashes looks like such a UUID.
 func uuidV7Time(id string) (micros int64, ok bool) {
 	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[18] != '-' || id[23] != '-' ||
 		id[14] != '7' || hexDigit(id[19])&^3 != 8 {
@@ -261,7 +259,7 @@ func uuidV7Time(id string) (micros int64, ok bool) {
 	return ms * 1000, true
 }
 
-// hexDigit is the value of a hexadecimal digit, or -1.
+// hexDigit returns the value of a hexadecimal digit, or -1.
 func hexDigit(c byte) int {
 	switch {
 	case c >= '0' && c <= '9':

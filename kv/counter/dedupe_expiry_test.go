@@ -8,8 +8,7 @@ import (
 
 const hour = 3600 * sec
 
-// Schedule 36: the leader's clock is an hour ahead for one entry, so log time
-// jumps and then stands still for an hour.
+// The leader's clock is an hour ahead for one entry, so log time jumps and then stalls for an hour.
 func TestClockJumpKeepsDedupeRecords(t *testing.T) {
 	r := newHarness(t, testConfig())
 	in := Increment{Ref: ref(1, 0), Delta: 1, RequestID: "a"}
@@ -19,15 +18,13 @@ func TestClockJumpKeepsDedupeRecords(t *testing.T) {
 	r.restart()
 	r.wantIncr(in, Clock{Now: now + hour, Elapsed: 12 * sec}, "1 applied again")
 
-	// The dedupe clock goes on while log time stands still: ids are forgotten and
-	// do not fill the table.
+	// Elapsed time advances while log time stalls, so records still expire.
 	end := 10*sec + 600*sec
 	r.wantIncr(in, Clock{Now: now + hour, Elapsed: end - 1}, "1 applied again")
 	r.wantIncr(in, Clock{Now: now + hour, Elapsed: end}, "3 applied")
 }
 
-// A UUID that tells its time is not refused while its answer is remembered, even
-// when log time has jumped past its window.
+// A UUIDv7 that has a dedupe record is accepted even if log time has jumped past its window.
 func TestClockJumpDoesNotRejectKnownUUID(t *testing.T) {
 	r := newHarness(t, testConfig())
 	now := int64(1_700_000_000) * sec
@@ -36,8 +33,7 @@ func TestClockJumpDoesNotRejectKnownUUID(t *testing.T) {
 	r.wantIncr(known, Clock{Now: now + hour, Elapsed: sec}, "1 applied again")
 }
 
-// Schedule 37, first half: the retry goes to the child of a split, which finds the
-// rows of its slots and answers.
+// After a split, the shard that owns the slot deduplicates the retry.
 func TestChildShardsInheritDedupeRecords(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
@@ -57,15 +53,14 @@ func TestChildShardsInheritDedupeRecords(t *testing.T) {
 		}
 		child.wantIncr(Increment{Ref: mine, Delta: 5, RequestID: "a"}, at(2*sec), "5 applied again")
 		if child.NextExpiry() != 9*sec {
-			t.Fatalf("child expires next at %d", child.NextExpiry())
+			t.Fatalf("child's NextExpiry = %d, want 9s", child.NextExpiry())
 		}
 		if _, err := child.Incr(Increment{Ref: other, Delta: 1}, at(2*sec)); err == nil {
-			t.Fatal("a child took an increment of the other's slot")
+			t.Fatal("child shard accepted an increment for a slot that it does not own")
 		}
 	}
 }
 
-// Schedule 37, second half: a full table refuses new ids and evicts none.
 func TestFullDedupeTableRejectsWithoutEvicting(t *testing.T) {
 	cfg := testConfig()
 	cfg.MaxDedupeRecords = 20
@@ -77,30 +72,30 @@ func TestFullDedupeTableRejectsWithoutEvicting(t *testing.T) {
 		r.wantIncr(request(i), at(int64(i)), fmt.Sprintf("%d applied", i+1))
 	}
 	r.restart()
-	r.wantIncr(request(20), at(100), "0 too many request ids within the window")
+	r.wantIncr(request(20), at(100), "0 too many request IDs in the deduplication window")
 	for i := range 20 {
 		r.wantIncr(request(i), at(600*sec-1), fmt.Sprintf("%d applied again", i+1))
 	}
 	r.wantIncr(Increment{Ref: ref(1, 0), Delta: 1}, at(600*sec-1), "21 applied")
 	r.wantIncr(Increment{Ref: ref(2, 0), Delta: 1, RequestID: "id20"}, at(600*sec-1), "1 applied")
-	// The oldest leaves its window: there is room for one, not for two.
+	// Only the oldest record has expired, so there is room for exactly one more.
 	r.wantIncr(request(20), at(600*sec), "22 applied")
-	r.wantIncr(request(21), at(600*sec), "0 too many request ids within the window")
-	// Each operation forgets a few: the table gets empty faster than it fills.
+	r.wantIncr(request(21), at(600*sec), "0 too many request IDs in the deduplication window")
+	// Each write removes several expired records, so the table shrinks.
 	for i := range 5 {
 		r.wantIncr(request(30+i), at(3000*sec), fmt.Sprintf("%d applied", 23+i))
 	}
 	r.restart()
 	r.check()
 	if n := r.dedupe.counts[1]; n != countNotLoaded {
-		t.Fatalf("count of a slot just opened: %d", n)
+		t.Fatalf("count after restart = %d, want countNotLoaded", n)
 	}
 	if err := r.dedupe.addCount(1, 0); err != nil || r.dedupe.counts[1] != 5 {
-		t.Fatalf("%d answers are left, want the 5 new ones (%v)", r.dedupe.counts[1], err)
+		t.Fatalf("got %d dedupe records, want 5 (error: %v)", r.dedupe.counts[1], err)
 	}
 }
 
-// Schedule 37, third half: sums are formed after dedupe and caps, one answer each.
+// Deduplication and caps apply to each increment, not to their sum.
 func TestIncrementsInOneBatchHaveSeparateResults(t *testing.T) {
 	r := newHarness(t, testConfig())
 	c := ref(1, 0)
@@ -117,11 +112,11 @@ func TestIncrementsInOneBatchHaveSeparateResults(t *testing.T) {
 		r.wantIncr(with("a", 1, 3), clk, "3 capped"+again)
 		r.wantIncr(with("b", 0, 2), clk, "5 applied"+again)
 		r.wantIncr(with("a", 0, 3), clk, "3 applied again")
-		r.wantIncr(with("a", 0, 2), clk, "0 request_id was used with other arguments")
+		r.wantIncr(with("a", 0, 2), clk, "0 request_id was already used with different arguments")
 		r.restart()
 		clk = at(2 * sec)
 	}
-	// What a cap refused stays refused for that id, though there is room now.
+	// A retry of a capped increment is still capped, although it would now fit.
 	r.wantIncr(Increment{Ref: c, Delta: -5}, clk, "0 applied")
 	r.wantIncr(with("a", 1, 3), clk, "3 capped again")
 }
@@ -140,9 +135,9 @@ func TestOverflowIsRecordedForRetries(t *testing.T) {
 func TestOldUUIDIsRejected(t *testing.T) {
 	r := newHarness(t, testConfig())
 	now := int64(1_700_000_000) * sec
-	clk := Clock{Now: now, Elapsed: 5} // the age is told by log time
+	clk := Clock{Now: now, Elapsed: 5} // the age of a UUID is measured against Now
 	in := Increment{Ref: ref(1, 0), Delta: 1, RequestID: uuidAt(now - 601*sec)}
-	r.wantIncr(in, clk, "0 request_id is older than the window")
+	r.wantIncr(in, clk, "0 request_id is older than the deduplication window")
 	in.RequestID = uuidAt(now - 599*sec)
 	r.wantIncr(in, clk, "1 applied")
 	r.wantIncr(in, clk, "1 applied again")
@@ -166,13 +161,13 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 		r.wantIncr(first, at(1), "1 applied")
 		other := first
 		change(&other)
-		r.wantIncr(other, at(2), "0 request_id was used with other arguments")
+		r.wantIncr(other, at(2), "0 request_id was already used with different arguments")
 		other.RequestID = fmt.Sprint("b", i)
 		if res := r.incr(other, at(2)); res.Repeated || res.Outcome != Applied {
-			t.Errorf("change %d under its own id: %+v", i, res)
+			t.Errorf("case %d with a new request ID: got %+v, want it applied", i, res)
 		}
 	}
-	// The schema's bounds are not the client's: a retry after they changed is a retry.
+	// Schema bounds are not request arguments, so a retry still matches after they change.
 	r := newHarness(t, testConfig())
 	r.wantIncr(first, at(1), "1 applied")
 	first.Schema = atMost(0)
@@ -184,30 +179,30 @@ func uuidAt(micros int64) string {
 	return fmt.Sprintf("%08x-%04x-7abc-8def-0123456789ab", ms>>16, ms&0xffff)
 }
 
-// Schedule 38: on an idle shard log time stands still. What expires there is told
-// to the leader, which proposes a sweep; once expired it stays so after a restart.
+// Log time does not advance on an idle shard, so the leader uses NextExpiry to schedule a sweep. A
+// swept counter stays deleted after a restart.
 func TestSweepExpiresCountersOnIdleShard(t *testing.T) {
 	r := newHarness(t, testConfig())
 	c := ref(1, 0)
 	if r.NextExpiry() != Never {
-		t.Fatal("an empty state expires something")
+		t.Fatal("NextExpiry of an empty state is not Never")
 	}
 	r.wantIncr(Increment{Ref: c, Delta: 3, ExpireAt: sec + 100_000}, at(sec), "3 applied")
 	r.restart()
 	r.wantValue(c, sec, Counter{Value: 3, Exists: true, ExpireAt: sec + 100_000})
 	if r.NextExpiry() != sec+100_000 {
-		t.Fatalf("next expiry at %d", r.NextExpiry())
+		t.Fatalf("NextExpiry = %d, want 1.1s", r.NextExpiry())
 	}
 	r.wantValue(c, sec+99_999, Counter{Value: 3, Exists: true, ExpireAt: sec + 100_000})
 	r.wantValue(c, sec+100_000, Counter{})
 	n, err := r.Sweep(at(sec+100_000), 10)
 	if n != 1 || err != nil {
-		t.Fatalf("the sweep removed %d (%v)", n, err)
+		t.Fatalf("unexpected result of Sweep: %d, %v", n, err)
 	}
 	r.restart()
-	r.wantValue(c, 0, Counter{}) // gone whatever the clock of the reader
+	r.wantValue(c, 0, Counter{}) // absent even at a time before its expiry
 	if r.NextExpiry() != Never || r.dump() != "" {
-		t.Fatalf("left behind, next at %d:\n%s", r.NextExpiry(), r.dump())
+		t.Fatalf("NextExpiry = %d, want Never and an empty store:\n%s", r.NextExpiry(), r.dump())
 	}
 }
 
@@ -223,9 +218,9 @@ func TestCounterRestartsFromZeroAfterExpiry(t *testing.T) {
 		like(day(1)+int64(i), day(2), fmt.Sprintf("%d applied", i+1))
 	}
 	like(day(2)-1, day(2), "5 capped")
-	like(day(2), day(2), "0 expire_at lies in the past")
+	like(day(2), day(2), "0 expire_at is in the past")
 	like(day(2), day(3), "1 applied")
-	like(day(2)+1, day(9), "2 applied") // keeps the expiry it has
+	like(day(2)+1, day(9), "2 applied") // keeps the existing expiry
 	r.wantValue(c, day(2)+1, Counter{Value: 2, Exists: true, ExpireAt: day(3)})
 	r.restart()
 	r.wantIncr(Increment{Ref: c, Delta: 1}, at(day(3)), "1 applied")
@@ -234,20 +229,19 @@ func TestCounterRestartsFromZeroAfterExpiry(t *testing.T) {
 	r.check()
 }
 
-// Rule C4: a derived metric at 0 is absent, may be below 0 on the way, and shares
-// its row with others.
+// A derived metric may be negative, is absent at 0, and does not affect other fields of its row.
 func TestDerivedMetricIsRemovedAtZero(t *testing.T) {
 	r := newHarness(t, testConfig())
 	derived, plain := ref(1, 3), ref(1, 0)
 	for _, step := range []struct{ delta, want int64 }{{-100, -100}, {+150, 50}, {-50, 0}} {
 		got, err := r.ApplyDerived(derived, step.delta)
 		if err != nil || got != step.want {
-			t.Fatalf("%+d gave %d (%v), want %d", step.delta, got, err, step.want)
+			t.Fatalf("ApplyDerived(%+d) = %d, %v; want %d", step.delta, got, err, step.want)
 		}
 		r.restart()
 	}
 	if dump := r.dump(); dump != "" {
-		t.Fatalf("a row is left:\n%s", dump)
+		t.Fatalf("store is not empty:\n%s", dump)
 	}
 	r.wantIncr(Increment{Ref: plain, Delta: 0}, at(1), "0 applied")
 	if _, err := r.ApplyDerived(derived, 2); err != nil {
@@ -262,12 +256,12 @@ func TestDerivedMetricIsRemovedAtZero(t *testing.T) {
 	r.wantValue(plain, 1, Counter{Exists: true})
 }
 
-// Case 17: entries replayed after a crash start from the last cut.
+// After a crash, entries are replayed on top of the last committed batch.
 func TestReplayAfterCrashCountsOnce(t *testing.T) {
 	r := newHarness(t, testConfig())
 	total := int64(0)
 	for total < 1000 {
-		for i := range 7 { // lost with the process, then played again
+		for i := range 7 { // lost in the crash
 			r.incr(Increment{Ref: ref(1, 0), Delta: 1}, at(total+int64(i)))
 		}
 		r.reopen()
@@ -291,26 +285,25 @@ func TestInlineCleanupIsBounded(t *testing.T) {
 	r.restart()
 	r.incr(Increment{Ref: ref(1, 5), Delta: 1}, at(5*sec))
 	if n, err := r.Sweep(at(5*sec), 5); n != 10 || err != nil { // 5 of each kind
-		t.Fatalf("the sweep removed %d (%v)", n, err)
+		t.Fatalf("unexpected result of Sweep: %d, %v", n, err)
 	}
 	removed, err := r.Sweep(at(5*sec), 1000)
 	if want := 31 - inlineCounterCleanup - 5 + 31 - inlineDedupeCleanup - 5; removed != want || err != nil {
-		t.Fatalf("%d were left to the sweep, want %d (%v)", removed, want, err)
+		t.Fatalf("Sweep removed %d entries, want %d (error: %v)", removed, want, err)
 	}
 	r.commit()
 	r.check()
 	if r.NextExpiry() != Never || r.NextDedupeExpiry() != Never {
-		t.Fatalf("next expiry %d, next forgetting %d", r.NextExpiry(), r.NextDedupeExpiry())
+		t.Fatalf("NextExpiry = %d, NextDedupeExpiry = %d; want Never", r.NextExpiry(), r.NextDedupeExpiry())
 	}
 }
 
-// Replicas that have read different things before must sweep the same: which
-// entry is oldest is in the rows, not in the bounds.
+// Replicas can have different cached bounds, but must sweep the same entries.
 func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {
 		r := newHarness(t, testConfig())
-		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // makes a low bound in slot 5
+		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // leaves a stale bound in slot 5
 		r.incr(Increment{Ref: ref(13, 0), Delta: 1, ExpireAt: 40}, at(1))
 		r.incr(Increment{Ref: ref(6, 0), Delta: 1, ExpireAt: 30}, at(1))
 		if _, err := r.Delete(ref(5, 0), at(2)); err != nil {
@@ -321,7 +314,7 @@ func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 			r.reopen()
 		}
 		if n, err := r.Sweep(at(50), 1); n != 1 || err != nil {
-			t.Fatalf("removed %d (%v)", n, err)
+			t.Fatalf("Sweep = %d, %v; want 1", n, err)
 		}
 		r.commit()
 		dumps[restarted] = r.dump()
@@ -332,7 +325,7 @@ func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	}
 }
 
-// What has just come is left to Sweep, which removes it at less cost.
+// Recently expired entries are left to Sweep, which removes them more cheaply.
 func TestInlineCleanupWaitsForGracePeriod(t *testing.T) {
 	r := newHarness(t, testConfig())
 	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 700 * sec, RequestID: "a"}, Clock{Now: sec, Elapsed: 100 * sec})
@@ -340,7 +333,7 @@ func TestInlineCleanupWaitsForGracePeriod(t *testing.T) {
 		t.Helper()
 		r.incr(Increment{Ref: ref(9, 0), Delta: 1}, clk)
 		if r.NextExpiry() != expiry || r.NextDedupeExpiry() != dedupeExpiry {
-			t.Fatalf("at %+v: next expiry %d, next forgetting %d", clk, r.NextExpiry(), r.NextDedupeExpiry())
+			t.Fatalf("at %+v: unexpected NextExpiry %d or NextDedupeExpiry %d", clk, r.NextExpiry(), r.NextDedupeExpiry())
 		}
 	}
 	incrAndCheck(Clock{Now: 705*sec - 1, Elapsed: 705*sec - 1}, 700*sec, 700*sec)
@@ -349,8 +342,7 @@ func TestInlineCleanupWaitsForGracePeriod(t *testing.T) {
 	incrAndCheck(Clock{Now: 705 * sec, Elapsed: 705 * sec}, Never, Never)
 }
 
-// The same for a touch: a bound that is too low must not make it begin early on
-// the replica that has it.
+// A stale bound must not make one replica start its cleanup earlier than the others.
 func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {
@@ -364,7 +356,7 @@ func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 		if restarted {
 			r.reopen()
 		}
-		r.incr(Increment{Ref: ref(17, 0), Delta: 1}, at(16*sec)) // 14 s: come, not overdue
+		r.incr(Increment{Ref: ref(17, 0), Delta: 1}, at(16*sec)) // within the grace period of the 14 s expiry
 		r.commit()
 		dumps[restarted] = r.dump()
 	}

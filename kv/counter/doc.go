@@ -1,36 +1,37 @@
-// Package counter is the counter part of a shard's state machine: counter rows,
-// caps, expiry and the memory of request ids. It is pure: log time, the dedupe
-// clock and the reader of the last cut come in as arguments, and writes gather in
-// a working set that Cut puts into a batch. A State is used by the shard's apply
-// goroutine only; ParseRow and Row serve readers on any goroutine.
+// Package counter implements the counters of a shard's state machine: 64-bit integers with bounds,
+// expiry, and deduplication of retries by request ID.
 //
-// # Counter row
+// The package is deterministic and takes the time as an argument. The shard's apply goroutine owns
+// a [State], which buffers changes until [State.WriteBatch], so many increments of one counter cost
+// a single write. Other goroutines read rows with [ParseRow], and see buffered changes through an
+// [Overlay].
 //
-// The key is the caller's. A row holds up to 64 fields: the metrics of a vertex at
-// the offsets the schema gives them, or the one field of a free-form key.
+// Expired counters and dedupe records are never visible, whether or not they have been removed.
+// [State.Sweep] frees their space. If it falls behind, each write also removes a few of them.
 //
-//	[8n] fields, big-endian two's complement; field i lies at 8i, an absent one is 0
-//	[8e] expiry times of the e expiring fields in field order, µs, big-endian
-//	[p]  presence: bit i%8 of byte i/8, p = ⌈n/8⌉
-//	[p]  expiry bitmap, same shape; only in version 2
-//	[1]  n, 1 to 64; field n-1 is present
-//	[1]  version: 1 = no field expires (e = 0), 2 = at least one does
+// # Counter rows
 //
-// A field past n is absent, so a schema grows without touching a row. A row
-// without a present field is not stored. One content has one encoding.
+// The caller chooses the key. A row has up to 64 fields: the metrics of a vertex, or the single
+// value of a free-form key. Sizes in bytes are in brackets, and integers are big-endian.
 //
-// # Rows of a slot
+//	[8n] signed values; an absent field is 0
+//	[8e] expiry times of the e expiring fields, in field order, in microseconds
+//	[p]  presence bitmap: field i is bit i%8 of byte i/8, and p = ⌈n/8⌉
+//	[p]  expiry bitmap, only if e > 0
+//	[1]  n, from 1 to 64; field n-1 is present
+//	[1]  version: 1 if e = 0, otherwise 2
 //
-// They lie under Config.Prefix(slot); numbers are big-endian.
+// Fields from n on are absent, so adding a metric rewrites no rows. Empty rows are deleted. The
+// encoding is canonical, so rows can be compared bytewise across replicas.
 //
-//	prefix | 1 | expiry time [8] | field [1] | row key         → empty
-//	prefix | 2 | dedupe time [8] | length [1] | id | ordinal [4] → empty
-//	prefix | 3 | length [1] | id | ordinal [4]                 → answer
-//	prefix | 4                                                 → number of answers [8]
+// # Per-slot rows
 //
-//	answer: version 1 [1] | outcome [1] | value [8] | argument hash [8] | dedupe time [8]
+// These keys start with Config.Prefix(slot), so splitting a shard rewrites none of them.
 //
-// Rows 1 are the order in which counters expire, rows 2 the order in which answers
-// are forgotten. Nothing of a slot lies outside its prefix and its counter rows,
-// so a shard splits between slots without rewriting any.
+//	counter expiry queue  1 | expiry time [8] | field [1] | row key       → empty
+//	dedupe expiry queue   2 | elapsed [8] | length [1] | ID | ordinal [4] → empty
+//	dedupe record         3 | length [1] | ID | ordinal [4]               → record
+//	dedupe record count   4                                               → count [8]
+//
+// A record is: version 1 [1] | outcome [1] | value [8] | argument hash [8] | elapsed [8].
 package counter

@@ -2,63 +2,63 @@ package counter
 
 import "fmt"
 
-// EditKind says what an Edit does to a counter.
+// EditKind is the operation that an Edit performs.
 type EditKind uint8
 
-// The kinds. The numbers lie in logs.
+// Edit kinds are stored in the Raft log, so their values must not change.
 const (
-	// Read changes nothing: it tells what the counter is, between two other edits.
+	// Read returns the counter without modifying it.
 	Read EditKind = iota + 1
-	// Add adds Value; an absent counter counts as 0. The expiry stays.
+	// Add adds Value and keeps the expiry. An absent counter starts at 0.
 	Add
-	// Put gives the counter Value and an expiry, whatever it had.
+	// Put overwrites the value and the expiry.
 	Put
 	// Remove removes the counter.
 	Remove
-	// Expire gives a counter that is there another expiry; 0 takes it away.
+	// Expire sets the expiry of an existing counter, or clears it if ExpireAt is 0.
 	Expire
 )
 
-// Condition is a set of things that must be so for an edit to change anything.
+// Condition is a set of preconditions that must all hold for an Edit to apply.
 type Condition uint8
 
-// The conditions. The numbers lie in logs.
+// Conditions are stored in the Raft log, so their values must not change.
 const (
-	IfAbsent     Condition = 1 << iota // there is no such counter
-	IfPresent                          // there is
-	IfPersistent                       // it is there and does not expire
-	IfExpiring                         // it is there and expires
-	IfLater                            // ExpireAt is later than its expiry; never where it has none
-	IfEarlier                          // ExpireAt is earlier than its expiry; always where it has none
+	IfAbsent     Condition = 1 << iota // the counter does not exist
+	IfPresent                          // the counter exists
+	IfPersistent                       // the counter exists and has no expiry
+	IfExpiring                         // the counter exists and has an expiry
+	IfLater                            // the counter has an expiry, and ExpireAt is later
+	IfEarlier                          // the counter has no expiry, or ExpireAt is earlier
 
-	// AllConditions are those that this program knows.
+	// AllConditions is the mask of valid conditions.
 	AllConditions = IfAbsent | IfPresent | IfPersistent | IfExpiring | IfLater | IfEarlier
 )
 
-// Edit reads and writes one counter in one step.
+// Edit is a conditional read-modify-write of one counter. Edits are not deduplicated.
 type Edit struct {
 	Ref
 	Kind   EditKind
 	If     Condition
-	Value  int64  // of Add and Put
-	Schema Bounds // the metric's bounds: Add and Put do not leave them
-	// ExpireAt is the expiry that Put and Expire give, µs of log time; 0: none. One that has
-	// come removes the counter.
+	Value  int64  // for Add and Put
+	Schema Bounds // the metric's bounds, enforced for Add and Put
+	// ExpireAt is the new expiry for Put and Expire, in microseconds of log time, or 0 for none. A
+	// time that is not in the future deletes the counter.
 	ExpireAt int64
-	// KeepExpiry has Put leave the expiry of the counter as it is.
+	// KeepExpiry makes Put ignore ExpireAt and keep the current expiry.
 	KeepExpiry bool
 }
 
-// EditResult answers an Edit.
+// EditResult is the result of an Edit.
 type EditResult struct {
-	Before  Counter // as it was
-	Value   int64   // as it is
-	Outcome Outcome // Applied, Held, Capped or Overflow
-	// Changed: the counter or its expiry is another than before, or was written anew.
+	Before  Counter // the counter before the edit
+	Value   int64   // the value after the edit
+	Outcome Outcome // Applied, ConditionFailed, Capped or Overflow
+	// Changed is set if the counter was deleted or written, even with the same value.
 	Changed bool
 }
 
-// holds reports whether an edit may change a counter that is c.
+// holds reports whether c satisfies all the conditions.
 func (i Condition) holds(c Counter, expireAt int64) bool {
 	switch {
 	case i&IfAbsent != 0 && c.Exists,
@@ -114,12 +114,12 @@ func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
 		}
 		s.putOrExpire(row, e.Ref, &out, old.Value, e.ExpireAt, clk.Now)
 	default:
-		return EditResult{}, fmt.Errorf("%v: edit of kind %d reached the state machine", e.Ref, e.Kind)
+		return EditResult{}, fmt.Errorf("%v: unknown edit kind %d", e.Ref, e.Kind)
 	}
 	return out, nil
 }
 
-// putOrExpire gives a counter a value and an expiry, and removes it where that has come.
+// putOrExpire sets a counter, or deletes it if expireAt has already passed.
 func (s *State) putOrExpire(row *cachedRow, ref Ref, out *EditResult, value, expireAt, now int64) {
 	if expireAt != 0 && expireAt <= now {
 		out.Value, out.Changed = 0, out.Before.Exists

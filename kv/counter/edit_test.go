@@ -42,7 +42,7 @@ func TestEditReturnsPreviousValue(t *testing.T) {
 	}
 	r.commit()
 	if dump := r.dump(); dump != "" {
-		t.Fatalf("left behind:\n%s", dump)
+		t.Fatalf("store is not empty:\n%s", dump)
 	}
 }
 
@@ -53,7 +53,7 @@ func TestEditConditions(t *testing.T) {
 		kind EditKind
 		cond Condition
 		at   int64
-		// what it is then for each of the three
+		// Whether the edit applies, for each initial state of the counter.
 		absent, persistent, expiring bool
 	}{
 		{"put", Put, 0, 0, true, true, true},
@@ -98,27 +98,27 @@ func TestEditExpiry(t *testing.T) {
 	c := ref(1, 0)
 	r.edit(Edit{Ref: c, Kind: Put, Value: 1, ExpireAt: 5 * sec}, sec)
 	r.edit(Edit{Ref: c, Kind: Add, Value: 1}, sec)
-	r.wantValue(c, sec, Counter{Value: 2, Exists: true, ExpireAt: 5 * sec}) // stays
+	r.wantValue(c, sec, Counter{Value: 2, Exists: true, ExpireAt: 5 * sec}) // Add keeps the expiry
 	r.edit(Edit{Ref: c, Kind: Put, Value: 9, KeepExpiry: true}, sec)
 	r.wantValue(c, sec, Counter{Value: 9, Exists: true, ExpireAt: 5 * sec})
 	r.edit(Edit{Ref: c, Kind: Put, Value: 9}, sec)
 	r.wantValue(c, sec, Counter{Value: 9, Exists: true})
 	if got := r.edit(Edit{Ref: c, Kind: Expire, ExpireAt: 2 * sec}, 2*sec); !got.Changed || got.Value != 0 {
-		t.Fatalf("an expiry that has come: %+v", got)
+		t.Fatalf("Expire with a past time: got %+v, want the counter deleted", got)
 	}
 	r.wantValue(c, 2*sec, Counter{})
 	if got := r.edit(Edit{Ref: c, Kind: Put, Value: 1, ExpireAt: sec}, 2*sec); got.Changed || got.Outcome != Applied {
-		t.Fatalf("put with an expiry that has come, of an absent one: %+v", got)
+		t.Fatalf("Put of an absent counter with a past expiry: got %+v, want Applied and unchanged", got)
 	}
 	r.edit(Edit{Ref: c, Kind: Put, Value: 1, ExpireAt: 4 * sec}, 2*sec)
 	if got := r.edit(Edit{Ref: c, Kind: Add, Value: 1}, 4*sec); got.Value != 1 || got.Before.Exists {
-		t.Fatalf("add past the expiry: %+v", got)
+		t.Fatalf("Add after expiry: got %+v, want a new counter with value 1", got)
 	}
 	r.restart()
 	r.wantValue(c, 99*sec, Counter{Value: 1, Exists: true})
 }
 
-// Random edits against a map, with cuts and restarts between, each kind and condition.
+// The test compares random edits with a map, and commits and restarts at random points.
 func TestEditsMatchModel(t *testing.T) {
 	seed := rand.Int63()
 	t.Logf("seed %d", seed)
@@ -156,7 +156,7 @@ func TestEditsMatchModel(t *testing.T) {
 	}
 }
 
-// modelEdit is what an edit should leave.
+// modelEdit returns the expected state of c after e.
 func modelEdit(c Counter, e Edit, now int64) Counter {
 	switch {
 	case e.If&IfAbsent != 0 && c.Exists, e.If&IfPresent != 0 && !c.Exists,

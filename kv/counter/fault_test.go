@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-var errDisk = errors.New("disk on fire")
+var errDisk = errors.New("injected disk error")
 
-// failingReader fails the reads of a store from the nth on.
+// failingReader lets a given number of reads succeed and fails the rest.
 type failingReader struct {
 	kv.Reader
 	left int
@@ -38,7 +38,7 @@ func (f *failingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 	return f.Reader.NewIter(span)
 }
 
-// Whatever read fails, the method that needed it fails with it.
+// The test injects an error into each read in turn.
 func TestReadErrorsArePropagated(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
@@ -76,7 +76,7 @@ func TestReadErrorsArePropagated(t *testing.T) {
 		}()
 		if err == nil {
 			if f.left < 0 {
-				t.Fatalf("the fault of read %d was swallowed", n)
+				t.Fatalf("the error of read %d was not returned", n)
 			}
 			break
 		}
@@ -86,7 +86,7 @@ func TestReadErrorsArePropagated(t *testing.T) {
 		surfaced++
 	}
 	if surfaced < 20 || surfaced == 100 {
-		t.Fatalf("%d reads failed", surfaced)
+		t.Fatalf("injected errors into %d reads, want 20 to 99", surfaced)
 	}
 }
 
@@ -102,8 +102,8 @@ func (r *harness) write(key, value []byte) {
 	}
 }
 
-// damages are rows that contradict each other. The state machine stops at the
-// ones it meets; the proof finds all.
+// CheckSlot and CheckRow must detect every inconsistency. State must return ErrCorruption for those
+// that it encounters.
 func TestCorruptionIsDetected(t *testing.T) {
 	local := func(kind byte, suffix string) []byte {
 		return append(append(testPrefix(nil, 1), kind), suffix...)
@@ -113,22 +113,22 @@ func TestCorruptionIsDetected(t *testing.T) {
 	for _, d := range []struct {
 		name       string
 		key, value []byte
-		report     string // of the proof
-		stops      bool   // the next increment of the slot, late
+		report     string // expected in the reported problems
+		stops      bool   // whether later increments return ErrCorruption
 	}{
-		{"expiry row gone", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "has no row 1", false},
-		{"counter row gone", ref(1, 0).Row, nil, "expires at 0, its queue says 5", true},
-		{"counter row cut", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
-		{"expiry row of no field", local(kindExpiry, second+"\x40x"), []byte{}, "counter expiry 40", true},
-		{"expiry row cut", local(kindExpiry, "\x00"), []byte{}, "too short", false},
-		{"answer gone", local(kindDedupe, request), nil, "is to be forgotten", false},
-		{"answer cut", local(kindDedupe, request), []byte{1}, "counter answer", true},
-		{"forget row gone", local(kindDedupeExpiry, second+request), nil, "has no row 2", false},
-		{"forget row cut", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
-		{"count gone", local(kindDedupeCount, ""), nil, "1 answers, counted as", true},
-		{"count wrong", local(kindDedupeCount, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 answers, counted as", false},
-		{"count of 0", local(kindDedupeCount, ""), make([]byte, 8), "1 answers, counted as", true},
-		{"count cut", local(kindDedupeCount, ""), []byte{7}, "1 answers, counted as", true},
+		{"expiry row missing", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "no matching row of kind 1", false},
+		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its queue entry has time 5", true},
+		{"counter row truncated", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
+		{"expiry row with invalid field", local(kindExpiry, second+"\x40x"), []byte{}, "counter expiry entry 40", true},
+		{"expiry row truncated", local(kindExpiry, "\x00"), []byte{}, "too short", false},
+		{"dedupe record missing", local(kindDedupe, request), nil, "is queued for expiry", false},
+		{"dedupe record truncated", local(kindDedupe, request), []byte{1}, "invalid dedupe record", true},
+		{"dedupe expiry row missing", local(kindDedupeExpiry, second+request), nil, "no matching row of kind 2", false},
+		{"dedupe expiry row truncated", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
+		{"count missing", local(kindDedupeCount, ""), nil, "1 dedupe records, but the stored count", true},
+		{"count wrong", local(kindDedupeCount, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 dedupe records, but the stored count", false},
+		{"count of 0", local(kindDedupeCount, ""), make([]byte, 8), "1 dedupe records, but the stored count", true},
+		{"count truncated", local(kindDedupeCount, ""), []byte{7}, "1 dedupe records, but the stored count", true},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			r := newHarness(t, testConfig())
@@ -140,7 +140,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			r.write(d.key, d.value)
 			problems := r.problems()
 			if len(problems) == 0 || !strings.Contains(errors.Join(problems...).Error(), d.report) {
-				t.Errorf("the proof finds %v, not %q", problems, d.report)
+				t.Errorf("got problems %v, want %q", problems, d.report)
 			}
 			s, err := Open(r.cfg, r.store)
 			if err == nil {
@@ -150,7 +150,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 				_, err = s.Incr(Increment{Ref: ref(1, 0), Delta: 1, RequestID: "b"}, at(700*sec))
 			}
 			if d.stops != errors.Is(err, kv.ErrCorruption) {
-				t.Errorf("an increment says %v", err)
+				t.Errorf("unexpected result of Incr: error is %v", err)
 			}
 		})
 	}
@@ -171,12 +171,11 @@ func TestInvalidArgumentsAreErrors(t *testing.T) {
 	}
 	for _, cfg := range []Config{{}, {Prefix: testPrefix}, {Prefix: testPrefix, FirstSlot: 4, EndSlot: 4}, {Prefix: testPrefix, FirstSlot: 5, EndSlot: 4}} {
 		if _, err := Open(cfg, r.store); err == nil {
-			t.Errorf("opened with slots %d to %d", cfg.FirstSlot, cfg.EndSlot)
+			t.Errorf("Open accepted slots [%d, %d)", cfg.FirstSlot, cfg.EndSlot)
 		}
 	}
 }
 
-// iterCountingReader counts the iterators that are made.
 type iterCountingReader struct {
 	kv.Reader
 	n int
@@ -187,8 +186,7 @@ func (o *iterCountingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 	return o.Reader.NewIter(span)
 }
 
-// A shard has thousands of slots, most without a row here: its start reads all with an iterator
-// for each queue, and finds what is due in each.
+// A shard has thousands of slots, so creating an iterator for each would slow down startup.
 func TestOpenUsesOneIteratorPerQueue(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
@@ -202,9 +200,9 @@ func TestOpenUsesOneIteratorPerQueue(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o.n != 2 {
-		t.Errorf("%d iterators for %d slots", o.n, s.keys.slots())
+		t.Errorf("got %d iterators for %d slots, want 2", o.n, s.keys.slots())
 	}
 	if want := []int64{5, Never, Never, 8, Never, Never, Never, 12}; !slices.Equal(s.expiry.bounds, want) {
-		t.Errorf("the oldest of each slot: %v, want %v", s.expiry.bounds, want)
+		t.Errorf("expiry bounds = %v, want %v", s.expiry.bounds, want)
 	}
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// The stored bytes of version 1. Another encoding of the same content is another
-// version: data directories written before must stay readable.
+// TestGoldenRows pins the stored encoding. Changing it requires a new format version.
 func TestGoldenRows(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
@@ -40,7 +39,7 @@ func TestGoldenRows(t *testing.T) {
 
 func TestOutcomesAreStoredByNumber(t *testing.T) {
 	if Applied != 1 || Capped != 2 || Overflow != 3 {
-		t.Fatal("an outcome that answers hold has another number")
+		t.Fatal("the value of a stored Outcome has changed")
 	}
 }
 
@@ -56,7 +55,7 @@ func TestRowRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if row.Fields() != 64 {
-		t.Fatalf("%d fields", row.Fields())
+		t.Fatalf("got %d fields, want 64", row.Fields())
 	}
 	for f := range uint16(70) {
 		want := Counter{}
@@ -69,7 +68,7 @@ func TestRowRoundTrip(t *testing.T) {
 		}
 	}
 	if got := row.Get(7, 7); got != (Counter{}) {
-		t.Errorf("field 7 is past its time and reads %+v", got)
+		t.Errorf("expired field 7 = %+v, want it absent", got)
 	}
 	rec.clear(63)
 	rec.clear(8)
@@ -88,26 +87,26 @@ func TestParseRowDoesNotAllocate(t *testing.T) {
 		}
 	})
 	if n != 0 {
-		t.Fatalf("%v allocations", n)
+		t.Fatalf("got %v allocations, want 0", n)
 	}
 }
 
 func TestMalformedRowsAreCorruption(t *testing.T) {
 	for _, text := range []string{
-		"", "01", "0101", "00000000000000070101", // short
+		"", "01", "0101", "00000000000000070101", // too short
 		"0000000000000007" + "01" + "01" + "00",                      // version 0
 		"0000000000000007" + "01" + "01" + "03",                      // version 3
 		"0000000000000007" + "01" + "00" + "01",                      // no field
 		"0000000000000007" + "01" + "41" + "01",                      // 65 fields
 		"0000000000000007" + "00" + "01" + "01",                      // nothing present
-		"0000000000000007" + "03" + "01" + "01",                      // present past the end
-		"0000000000000007" + "0000000000000007" + "01" + "02" + "01", // absent at the end
-		"0000000000000007" + "0000000000000007" + "02" + "02" + "01", // absent, not 0
-		"0000000000000007" + "01" + "00" + "01" + "02",               // nothing expires
+		"0000000000000007" + "03" + "01" + "01",                      // presence bit beyond the field count
+		"0000000000000007" + "0000000000000007" + "01" + "02" + "01", // last field absent
+		"0000000000000007" + "0000000000000007" + "02" + "02" + "01", // absent field with a nonzero value
+		"0000000000000007" + "01" + "00" + "01" + "02",               // version 2 without an expiry
 		"0000000000000007" + "0000000000000000" + "01" + "01" + "01" + "02",
 		"0000000000000007" + "8000000000000000" + "01" + "01" + "01" + "02",
 		"0000000000000000" + "0000000000000007" + "0000000000000001" + "02" + "01" + "02" + "02",
-		"00" + "0000000000000007" + "01" + "01" + "01", // long
+		"00" + "0000000000000007" + "01" + "01" + "01", // too long
 	} {
 		b, err := hex.DecodeString(text)
 		if err != nil {
@@ -138,11 +137,11 @@ func FuzzParseRow(f *testing.F) {
 		var rec record
 		rec.fill(row)
 		if again := rec.appendTo(nil); !bytes.Equal(again, b) {
-			t.Fatalf("%x is written again as %x", b, again)
+			t.Fatalf("round trip of %x = %x", b, again)
 		}
 		for f := range uint16(MaxFields + 3) {
 			if got := row.Get(f, math.MinInt64); f < MaxFields && got != rec.get(f) {
-				t.Fatalf("field %d: %+v in place, %+v in memory", f, got, rec.get(f))
+				t.Fatalf("field %d: Row has %+v, record has %+v", f, got, rec.get(f))
 			}
 		}
 	})
@@ -159,7 +158,7 @@ func FuzzParseDedupeRecord(f *testing.F) {
 			return
 		}
 		if again := a.append(nil); !bytes.Equal(again, b) {
-			t.Fatalf("%x is written again as %x", b, again)
+			t.Fatalf("round trip of %x = %x", b, again)
 		}
 	})
 }
@@ -179,18 +178,18 @@ func TestUUIDV7Time(t *testing.T) {
 		t.Errorf("%s: %d %v", id, micros, ok)
 	}
 	if _, ok := uuidV7Time(strings.ToUpper(id)); !ok {
-		t.Error("upper case is another id's business")
+		t.Error("an uppercase UUID was not recognized")
 	}
 	for _, other := range []string{
 		"", "a", id + "0", id[:35], strings.ReplaceAll(id, "-", ""),
 		"018bcfe5-6800-4abc-8def-0123456789ab", // version 4
-		"018bcfe5-6800-7abc-cdef-0123456789ab", // another variant
+		"018bcfe5-6800-7abc-cdef-0123456789ab", // wrong variant
 		"018bcfe5-6800-7abc-8def-0123456789ag",
 		"018bcfe5-6800-7abc-8def-012345678-ab",
 		"018bcfe5x6800-7abc-8def-0123456789ab",
 	} {
 		if _, ok := uuidV7Time(other); ok {
-			t.Errorf("%q has a time", other)
+			t.Errorf("%q was accepted as a UUIDv7", other)
 		}
 	}
 }

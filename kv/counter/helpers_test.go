@@ -9,16 +9,16 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-const sec = int64(1_000_000) // µs
+const sec = int64(1_000_000) // microseconds
 
-// testPrefix is what graph does: a vertex type that no schema can name.
+// testPrefix imitates the production prefix: the slot followed by a reserved vertex type.
 func testPrefix(dst []byte, slot uint16) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
 }
 
 func testConfig() Config { return Config{Prefix: testPrefix, FirstSlot: 0, EndSlot: 8} }
 
-// ref names field of vertex id, whose slot is id modulo 8.
+// ref returns a Ref for a field of vertex id, in slot id%8.
 func ref(id int, field uint16) Ref {
 	slot := uint16(id % 8)
 	row := binary.BigEndian.AppendUint16(nil, slot)
@@ -29,7 +29,7 @@ func ref(id int, field uint16) Ref {
 
 func at(now int64) Clock { return Clock{Now: now, Elapsed: now} }
 
-// harness is a State over a store, as the shard drives it.
+// harness drives a State on an in-memory store, as a shard would.
 type harness struct {
 	t     testing.TB
 	cfg   Config
@@ -81,7 +81,7 @@ func (r *harness) incr(in Increment, clk Clock) Result {
 	return res
 }
 
-// wantIncr runs an increment and compares its answer, written `value outcome`.
+// wantIncr applies an increment and checks its result, formatted as "value outcome".
 func (r *harness) wantIncr(in Increment, clk Clock, want string) {
 	r.t.Helper()
 	res := r.incr(in, clk)
@@ -124,7 +124,7 @@ func (r *harness) dump() string {
 	return string(out)
 }
 
-// check proves the store whole; prefix rows aside, all rows are counter rows.
+// check fails the test if CheckSlot or CheckRow reports a problem.
 func (r *harness) check() {
 	r.t.Helper()
 	for _, err := range r.problems() {

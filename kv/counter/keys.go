@@ -1,6 +1,6 @@
 package counter
 
-// Kinds of a slot's rows, the byte after its prefix. They are stored.
+// Kinds of per-slot rows. The kind is the key byte that follows the slot prefix.
 const (
 	kindExpiry       = 1
 	kindDedupeExpiry = 2
@@ -8,7 +8,7 @@ const (
 	kindDedupeCount  = 4
 )
 
-// keySpace makes the keys of the rows of slots [first, end).
+// keySpace builds the keys of the per-slot rows for slots [first, end).
 type keySpace struct {
 	prefix     func(dst []byte, slot uint16) []byte
 	first, end uint16
@@ -22,6 +22,6 @@ func (k keySpace) appendPrefix(dst []byte, slot uint16, kind byte) []byte {
 	return append(k.prefix(dst, slot), kind)
 }
 
-// IsDedupeKey reports whether a row of a slot is of the memory of request ids. tail is what
-// follows the slot's prefix in its key.
+// IsDedupeKey reports whether a per-slot row holds deduplication state. suffix is the part of the
+// key after Config.Prefix.
 func IsDedupeKey(suffix []byte) bool { return len(suffix) > 0 && suffix[0] != kindExpiry }

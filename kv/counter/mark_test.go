@@ -2,8 +2,7 @@ package counter
 
 import "testing"
 
-// Tell names a counter once under a number, whatever else of its row is told, and again under
-// the next.
+// Each field of a row is marked separately, and a new epoch resets the marks.
 func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
 	r := newHarness(t, testConfig())
 	for field := range uint16(3) {
@@ -16,7 +15,7 @@ func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
 			for field := range uint16(3) {
 				c, first, err := r.GetAndMark(ref(1, field), 1, epoch)
 				if err != nil || first != (call == 0) || c.Value != int64(field)+5 {
-					t.Errorf("number %d, field %d, time %d: %+v, first %v, %v", epoch, field, call, c, first, err)
+					t.Errorf("epoch %d, field %d, call %d: GetAndMark = %+v, %v, %v", epoch, field, call, c, first, err)
 				}
 			}
 		}

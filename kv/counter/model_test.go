@@ -12,13 +12,12 @@ import (
 	"time"
 )
 
-// model is the counters as one would write them with no store, no cuts and no
-// indexes: what State must answer.
+// model is a reference implementation of State without storage, batches or indexes.
 type model struct {
 	window, limit int64
 	grace         int64
 	counters      map[string]*Counter
-	records       map[uint16][]modelRecord // by slot, in the order of forgetting
+	records       map[uint16][]modelRecord // per slot, in expiry order
 }
 
 type modelRecord struct {
@@ -45,7 +44,7 @@ func (m *model) at(r Ref, now int64) *Counter {
 	return c
 }
 
-// cleanUpInline forgets a few answers of slot where the oldest is overdue.
+// cleanUpInline removes a few records from slot if the oldest is past the grace period.
 func (m *model) cleanUpInline(slot uint16, elapsed, grace int64) {
 	until := elapsed - m.window
 	if l := m.records[slot]; len(l) > 0 && l[0].elapsed <= until-grace {
@@ -157,7 +156,7 @@ func (m *model) derive(r Ref, delta int64) int64 {
 	return c.Value
 }
 
-// op is one operation of a run, made once and played on State and model.
+// op is an operation that is applied to both State and the model.
 type op struct {
 	kind  int
 	clk   Clock
@@ -184,7 +183,7 @@ func randomOps(rng *rand.Rand, n int) []op {
 		clk.Elapsed += step
 		clk.Now += step
 		if rng.IntN(50) == 0 {
-			clk.Now += 2000 // the log clock jumps, the dedupe clock does not
+			clk.Now += 2000 // log time jumps, but elapsed time does not
 		}
 		o := op{kind: rng.IntN(opKinds), clk: clk, value: rng.Int64N(20) - 5}
 		if rng.IntN(2) == 0 {
@@ -203,7 +202,7 @@ func randomOps(rng *rand.Rand, n int) []op {
 		if rng.IntN(2) == 0 {
 			o.in.RequestID = "r" + strconv.Itoa(rng.IntN(40))
 			o.in.Ordinal = uint32(rng.IntN(2))
-			if rng.IntN(3) == 0 { // often the same arguments
+			if rng.IntN(3) == 0 { // make exact retries likely
 				o.in = Increment{Ref: ref(len(o.in.RequestID), 0), Delta: 1, RequestID: o.in.RequestID}
 			}
 		}
@@ -221,7 +220,7 @@ func (o op) String() string {
 		o.kind, o.clk, in.Ref, in.Delta, in.Caps, in.Schema, in.ExpireAt, in.RequestID, in.Ordinal, o.value)
 }
 
-// apply runs o and returns the answer as text.
+// apply runs o and returns its formatted result.
 func (o op) apply(s *State) (string, error) {
 	switch o.kind {
 	case opSet:
@@ -261,7 +260,7 @@ func (o op) expect(m *model) string {
 	return fmt.Sprintf("%+v", m.incr(o.in, o.clk))
 }
 
-// sweep forgets the oldest answers of all slots, slot by slot from the oldest.
+// sweep removes expired records, starting with the slot that has the oldest.
 func (m *model) sweep(until int64, limit int) {
 	for limit > 0 {
 		oldest, found := uint16(0), false
@@ -278,12 +277,12 @@ func (m *model) sweep(until int64, limit int) {
 	}
 }
 
-// commitPolicy says after how many operations a run cuts, and what it does then.
+// commitPolicy determines when a run commits, restarts and crashes.
 type commitPolicy struct {
 	name      string
 	every     func(rng *rand.Rand) int
-	restart   bool // rebuild the State after each cut
-	crash     bool // now and then lose what was not cut and play it again
+	restart   bool // reopen the State after each commit
+	crash     bool // occasionally discard uncommitted changes and replay them
 	cacheRows int
 }
 
@@ -291,17 +290,16 @@ func commitPolicies() []commitPolicy {
 	fixed := func(n int) func(*rand.Rand) int { return func(*rand.Rand) int { return n } }
 	some := func(rng *rand.Rand) int { return 1 + rng.IntN(60) }
 	return []commitPolicy{
-		{name: "one cut at the end", every: fixed(1 << 30)},
-		{name: "each operation", every: fixed(1), cacheRows: 2},
+		{name: "one commit at the end", every: fixed(1 << 30)},
+		{name: "commit after each operation", every: fixed(1), cacheRows: 2},
 		{name: "restart after each operation", every: fixed(1), restart: true},
-		{name: "some, tiny cache", every: some, cacheRows: 4},
-		{name: "some, restart", every: some, restart: true},
-		{name: "some, crash", every: some, crash: true},
+		{name: "random commits, tiny cache", every: some, cacheRows: 4},
+		{name: "random commits, restarts", every: some, restart: true},
+		{name: "random commits, crashes", every: some, crash: true},
 	}
 }
 
-// run plays ops with the cadence, compares each answer with want and returns the
-// store's rows.
+// run applies ops, compares each result with want, and returns a dump of the store.
 func (c commitPolicy) run(t *testing.T, cfg Config, seed uint64, ops []op, want []string) string {
 	cfg.CacheRows = c.cacheRows
 	r := newHarness(t, cfg)
@@ -344,7 +342,7 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 	cfg.SweepGrace = 200 * time.Microsecond
 	for i := range runs {
 		seed := seed + uint64(i)
-		// Rows are compared at the end of a run, so there are ends of many kinds.
+		// Rows are compared only at the end of a run, so vary its length.
 		rng := rand.New(rand.NewPCG(seed, 1))
 		ops := randomOps(rng, 1+rng.IntN(400))
 		m := newModel(cfg)
@@ -359,13 +357,13 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 				first = dump
 			}
 			if dump != first {
-				t.Fatalf("seed %d: %q leaves other rows than %q:\n%s\nand\n%s", seed, c.name, commitPolicies()[0].name, dump, first)
+				t.Fatalf("seed %d: policies %q and %q stored different rows:\n%s\nand\n%s", seed, c.name, commitPolicies()[0].name, dump, first)
 			}
 		}
 	}
 }
 
-// The random run is worth its name only if it meets what it is about.
+// The model test is useful only if the random operations reach every outcome.
 func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
@@ -385,10 +383,10 @@ func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 	}
 	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast, DedupeFull, IDReused} {
 		if seen[o.String()] < 5 {
-			t.Errorf("%v met %d times", o, seen[o.String()])
+			t.Errorf("outcome %v occurred %d times, want at least 5", o, seen[o.String()])
 		}
 	}
 	if seen["repeated"] < 5 {
-		t.Errorf("answers repeated %d times", seen["repeated"])
+		t.Errorf("got %d repeated results, want at least 5", seen["repeated"])
 	}
 }

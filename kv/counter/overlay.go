@@ -2,9 +2,9 @@ package counter
 
 import "sync"
 
-// Overlay are the rows that were changed since a cut, as readers are to see them before the
-// next. Each Show numbers what it adds, so that a view which was taken earlier goes on to see
-// what it saw. It is of one time between two cuts: the views of that time keep it.
+// Overlay lets readers see rows that have been modified but not yet written to the store. It keeps
+// every published version, so each reader sees a stable snapshot. An Overlay covers the interval
+// between two batches and is safe for concurrent use.
 type Overlay struct {
 	mu   sync.RWMutex
 	rows map[string]*overlayRow
@@ -12,15 +12,16 @@ type Overlay struct {
 
 type overlayRow struct{ latest *rowVersion }
 
-// rowVersion is what a row was from a number on.
+// rowVersion is one version of a row, in a list ordered from newest to oldest.
 type rowVersion struct {
 	version uint64
-	row     []byte // nil: there is none
+	row     []byte // nil if the row was deleted
 	prev    *rowVersion
 }
 
-// Get returns a row as it was under a number, nil where there was none. known is false where it
-// had not changed since the cut. The bytes must not be changed.
+// Get returns the encoded row as of version, or nil if it was deleted. If found is false, the
+// caller must read the row from the store. The caller must not modify the result. A nil Overlay is
+// empty.
 func (o *Overlay) Get(key []byte, version uint64) (row []byte, found bool) {
 	if o == nil {
 		return nil, false
@@ -39,23 +40,23 @@ func (o *Overlay) Get(key []byte, version uint64) (row []byte, found bool) {
 	return nil, false
 }
 
-// PublishOverlay has readers see, under this number and later ones, what was changed since the last Show
-// or cut. Numbers ascend. The next cut begins another Shown.
+// PublishOverlay makes all buffered changes visible to readers at version and later. Versions must
+// increase. BatchCommitted starts a new Overlay.
 func (s *State) PublishOverlay(version uint64) *Overlay {
 	s.rows.publishOverlay(version)
 	return s.rows.overlay
 }
 
-// CacheFull reports whether so many rows were changed since the last cut that there should be one.
+// CacheFull reports whether the caller should write a batch so that cached rows can be evicted.
 func (s *State) CacheFull() bool { return len(s.rows.young) >= s.rows.limit }
 
-// PendingRows is how many rows the next cut writes: those of counters, and also of answers and
-// expiries, which increments leave that share a change or make none.
+// PendingRows returns the number of counter rows, dedupe records and queue entries that the next
+// batch will write.
 func (s *State) PendingRows() int {
 	return len(s.rows.dirty) + len(s.dedupe.pending) + s.dedupe.expiry.pending.Len() + s.expiry.pending.Len()
 }
 
-// arenaChunkBytes is how many bytes of shown rows are made room for at once.
+// arenaChunkBytes is the allocation size of rowCache.arena.
 const arenaChunkBytes = 16 << 10
 
 func (c *rowCache) publishOverlay(version uint64) {
@@ -72,7 +73,7 @@ func (c *rowCache) publishOverlay(version uint64) {
 		}
 		v := &rowVersion{version: version, prev: r.overlay.latest}
 		if r.present != 0 {
-			if cap(c.arena)-len(c.arena) < 64 { // most rows take less
+			if cap(c.arena)-len(c.arena) < 64 { // enough for most rows; append handles larger ones
 				c.arena = make([]byte, 0, arenaChunkBytes)
 			}
 			from := len(c.arena)

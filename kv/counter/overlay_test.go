@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// Each number goes on to show the rows as they were when it was given, whatever is changed, shown
-// and cut after it.
+// Later writes, overlay versions and commits do not affect reads at an earlier version.
 func TestOverlayVersionsAreImmutable(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -16,7 +15,7 @@ func TestOverlayVersionsAreImmutable(t *testing.T) {
 	type snapshot struct {
 		overlay *Overlay
 		version uint64
-		values  map[int]int64 // of what was changed since the cut; 0: it was removed
+		values  map[int]int64 // counters modified since the last commit; 0 means deleted
 	}
 	var seen []snapshot
 	now := map[int]int64{}
@@ -51,7 +50,7 @@ func TestOverlayVersionsAreImmutable(t *testing.T) {
 				got = parsed.Get(0, 1).Value
 			}
 			if found != changed || got != want {
-				t.Fatalf("number %d shows counter %d as %d (%v), want %d (%v)", s.version, id, got, found, want, changed)
+				t.Fatalf("version %d, counter %d: got %d (found %v), want %d (found %v)", s.version, id, got, found, want, changed)
 			}
 		}
 	}

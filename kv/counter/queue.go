@@ -15,15 +15,15 @@ import (
 // queueDegree is the fan-out of the tree of pending writes.
 const queueDegree = 32
 
-// queue holds entries by (slot, time, tail) as rows `prefix | kind | time | tail`
-// and hands them out oldest first. The rows are the truth. In memory it keeps one
-// number a slot, so that a slot with nothing due costs one comparison and a scan
-// starts behind the tombstones of what was popped before.
+// queue is a persistent priority queue per slot, ordered by time. Each entry is a key of the form
+// prefix | kind | time | suffix. Only a lower bound on the oldest time of each slot is kept in
+// memory. It makes checking an idle slot cheap, and lets scans skip the tombstones of earlier
+// entries.
 type queue struct {
 	keys    keySpace
 	kind    byte
 	view    kv.Reader
-	pending *btree.BTreeG[queueWrite] // since the last cut
+	pending *btree.BTreeG[queueWrite] // writes since the last batch
 	// Invariant: bounds[i] <= time of the oldest entry of slot keys.first+i.
 	bounds []int64
 	lower  []byte
@@ -35,7 +35,6 @@ type queueWrite struct {
 	deleted bool
 }
 
-// entry is one entry of a slot.
 type entry struct {
 	time   int64
 	suffix []byte
@@ -54,8 +53,8 @@ func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 	return q, nil
 }
 
-// loadBounds makes all bounds exact. One iterator serves all slots: most have no entry, and to
-// make an iterator takes many times as long as to seek with it.
+// loadBounds sets the exact bound of every slot. It shares one iterator, because creating an
+// iterator costs much more than a seek.
 func (q *queue) loadBounds() (err error) {
 	it, err := q.view.NewIter(kv.Span{
 		Lower: q.keys.appendPrefix(nil, q.keys.first, q.kind), Upper: q.keys.appendPrefix(nil, q.keys.end-1, q.kind+1),
@@ -70,7 +69,7 @@ func (q *queue) loadBounds() (err error) {
 			break
 		}
 		switch key := it.Key(); {
-		case !bytes.HasPrefix(key, q.lower[:len(q.lower)-8]): // of another slot, or other data
+		case !bytes.HasPrefix(key, q.lower[:len(q.lower)-8]): // this slot's queue is empty
 		case len(key) < len(q.lower):
 			return kv.Corruptionf("key %x is too short", key)
 		default:
@@ -97,13 +96,13 @@ func (q *queue) add(slot uint16, time int64, suffix ...[]byte) {
 	*b = min(*b, time)
 }
 
-// remove leaves the bound: it may now be too low, never too high.
+// remove deletes an entry. The slot's bound remains a valid lower bound.
 func (q *queue) remove(slot uint16, time int64, suffix ...[]byte) {
 	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...), deleted: true})
 }
 
-// pop removes up to limit entries of slot whose time is at most until, and
-// returns them oldest first; none unless the oldest has reached trigger.
+// pop removes and returns up to limit entries of slot with time <= until, oldest first. It does
+// nothing unless the oldest entry has time <= trigger.
 func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, error) {
 	b := q.bound(slot)
 	if *b > trigger || *b == Never {
@@ -116,7 +115,7 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	var popped []entry
 	for i, key := range keys {
 		e := q.entry(slot, key)
-		// The bound that let us in may have been too low: the oldest entry decides.
+		// The cached bound may be too low, so check trigger against the actual oldest entry.
 		if *b = e.time; e.time > until || i == limit || (i == 0 && e.time > trigger) {
 			return popped, nil
 		}
@@ -127,9 +126,8 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	return popped, nil
 }
 
-// oldest returns the slot of the oldest entry if that is due at until. Bounds
-// that proved too low are mended first, so that the choice depends on the entries
-// alone and not on what this replica happened to read before.
+// oldest returns the slot with the oldest entry, if that entry has time <= until. It refreshes
+// stale bounds first, because bounds differ between replicas and must not affect the result.
 func (q *queue) oldest(until int64) (slot uint16, ok bool, err error) {
 	for {
 		i, low := q.minBound()
@@ -188,8 +186,7 @@ func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
 	return found[:min(n, len(found))], nil
 }
 
-// scanView returns the first n keys of [lower, upper) in the view on which no
-// write is pending.
+// scanView returns the first n stored keys in [q.lower, q.upper) that have no pending write.
 func (q *queue) scanView(n int) (found [][]byte, err error) {
 	it, err := q.view.NewIter(kv.Span{Lower: q.lower, Upper: q.upper})
 	if err != nil {
@@ -214,7 +211,7 @@ func (q *queue) scanView(n int) (found [][]byte, err error) {
 	return found, it.Error()
 }
 
-// entry splits a key that scan returned: all of these have a time.
+// entry decodes a key whose length has already been validated.
 func (q *queue) entry(slot uint16, key []byte) entry {
 	q.lower = q.keys.appendPrefix(q.lower[:0], slot, q.kind)
 	rest := key[len(q.lower):]

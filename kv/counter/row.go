@@ -7,11 +7,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Versions of a counter row, its last byte.
+// The last byte of a row is its version, which indicates whether any field has an expiry.
 const (
 	rowPlain    = 1
 	rowExpiring = 2
-	rowTrailer  = 2 // bytes: n and version
+	rowTrailer  = 2 // size of the field count and version, in bytes
 )
 
 // Row is a stored counter row, read in place. The zero Row has no fields.
@@ -22,50 +22,50 @@ type Row struct {
 	n        int
 }
 
-// ParseRow checks b whole and returns the row that reads it in place; b must not
-// change while the row is used. Bytes that no row has are kv.ErrCorruption.
+// ParseRow validates b and returns a Row that aliases it, without allocating. It returns
+// kv.ErrCorruption if b is malformed.
 func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowTrailer {
-		return Row{}, kv.Corruptionf("counter row of %d bytes", len(b))
+		return Row{}, kv.Corruptionf("counter row is too short (%d bytes)", len(b))
 	}
 	body, n, version := b[:len(b)-rowTrailer], int(b[len(b)-2]), b[len(b)-1]
 	if n < 1 || n > MaxFields || (version != rowPlain && version != rowExpiring) {
-		return Row{}, kv.Corruptionf("counter row of %d fields, version %d", n, version)
+		return Row{}, kv.Corruptionf("counter row has invalid field count %d or version %d", n, version)
 	}
 	r := Row{raw: b, n: n}
 	width := (n + 7) / 8
 	maps := width * int(version)
 	if len(body) < 8*n+maps {
-		return Row{}, kv.Corruptionf("counter row of %d fields in %d bytes", n, len(b))
+		return Row{}, kv.Corruptionf("counter row with %d fields is too short (%d bytes)", n, len(b))
 	}
 	r.present = bitmap(body[len(body)-maps:][:width])
 	if version == rowExpiring {
 		r.expiring = bitmap(body[len(body)-width:])
 	}
 	if len(body) != 8*n+8*bits.OnesCount64(r.expiring)+maps {
-		return Row{}, kv.Corruptionf("counter row of %d fields, %b expiring, in %d bytes", n, r.expiring, len(b))
+		return Row{}, kv.Corruptionf("counter row with %d fields and expiry bitmap %b has invalid length %d", n, r.expiring, len(b))
 	}
 	return r, r.validate(version)
 }
 
-// validate checks what makes the encoding of a content the only one.
+// validate rejects non-canonical encodings.
 func (r Row) validate(version byte) error {
 	switch {
 	case bits.Len64(r.present) != r.n:
-		return kv.Corruptionf("counter row of %d fields, present %b", r.n, r.present)
+		return kv.Corruptionf("counter row with %d fields has invalid presence bitmap %b", r.n, r.present)
 	case r.expiring&^r.present != 0:
-		return kv.Corruptionf("counter row: absent fields expire: present %b, expiring %b", r.present, r.expiring)
+		return kv.Corruptionf("counter row has an expiry for an absent field (present %b, expiring %b)", r.present, r.expiring)
 	case (version == rowExpiring) != (r.expiring != 0):
-		return kv.Corruptionf("counter row of version %d, expiring %b", version, r.expiring)
+		return kv.Corruptionf("counter row version %d does not match expiry bitmap %b", version, r.expiring)
 	}
 	for i := range r.n {
 		if r.present&(1<<i) == 0 && r.word(i) != 0 {
-			return kv.Corruptionf("counter row: absent field %d is %d", i, r.word(i))
+			return kv.Corruptionf("counter row: absent field %d has nonzero value %d", i, r.word(i))
 		}
 	}
 	for i := range bits.OnesCount64(r.expiring) {
 		if r.word(r.n+i) <= 0 {
-			return kv.Corruptionf("counter row: expiry time %d", r.word(r.n+i))
+			return kv.Corruptionf("counter row has invalid expiry time %d", r.word(r.n+i))
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func (r Row) expireAt(field int) int64 {
 	return r.word(r.n + bits.OnesCount64(r.expiring&(bit-1)))
 }
 
-// Get returns a field as it stands at log time now.
+// Get returns a field at log time now. An absent or expired field is the zero Counter.
 func (r Row) Get(field uint16, now int64) Counter {
 	if int(field) >= r.n || r.present&(1<<field) == 0 {
 		return Counter{}
@@ -93,7 +93,7 @@ func (r Row) Get(field uint16, now int64) Counter {
 	return Counter{Value: r.word(int(field)), Exists: true, ExpireAt: at}
 }
 
-// Fields is the number of fields stored: those from there on are absent.
+// Fields returns the index of the last stored field plus one.
 func (r Row) Fields() int { return r.n }
 
 func bitmap(b []byte) uint64 {
@@ -104,14 +104,14 @@ func bitmap(b []byte) uint64 {
 	return m
 }
 
-// record is a row in memory, as the apply goroutine changes it.
+// record is a decoded, mutable counter row.
 type record struct {
 	values  []int64
-	expiry  []int64 // nil, or one for each value; 0: does not expire
+	expiry  []int64 // indexed by field; a zero or missing element means no expiry
 	present uint64
 }
 
-// fill gives an empty record what a row has.
+// fill decodes row into r, which must be empty.
 func (r *record) fill(row Row) {
 	r.values, r.present = widen(r.values, row.n), row.present
 	for i := range r.values {
@@ -132,7 +132,7 @@ func (r *record) get(field uint16) Counter {
 	return Counter{Value: r.values[field], Exists: true, ExpireAt: r.expireAt(field)}
 }
 
-// at is get as of log time now.
+// at is like get, but treats a field that has expired by now as absent.
 func (r *record) at(field uint16, now int64) Counter {
 	c := r.get(field)
 	if c.ExpireAt != 0 && c.ExpireAt <= now {
@@ -172,7 +172,7 @@ func widen(s []int64, n int) []int64 {
 	return append(s, make([]int64, n-len(s))...)
 }
 
-// appendTo appends the encoding. The record has a present field.
+// appendTo appends the encoding of r, which must have at least one field.
 func (r *record) appendTo(dst []byte) []byte {
 	n := bits.Len64(r.present)
 	for _, v := range r.values[:n] {

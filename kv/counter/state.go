@@ -7,34 +7,31 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Rows removed on the way of one operation on a slot, where Sweep has left them
-// for too long: more than one operation adds, so that they get fewer, and few
-// enough to cost little.
+// The number of expired entries that a write removes from its slot if Sweep has fallen behind. A
+// write adds at most one of each kind, so the backlog shrinks.
 const (
 	inlineCounterCleanup = 8
 	inlineDedupeCleanup  = 4
 )
 
-// Config of a State. Window, MaxDedupeRecords and Overdue decide what the state machine
-// does: they must be the same on all replicas and for all of a log.
+// Config configures a State. Window, MaxDedupeRecords and SweepGrace affect the replicated state,
+// so they must be equal on all replicas and must never change.
 type Config struct {
-	// Prefix appends what the keys of the rows of a slot that belong to this
-	// package begin with; nothing else may lie under it. Different for each slot,
-	// and none is the beginning of another.
+	// Prefix appends the key prefix that is reserved for this package in slot. No slot's prefix may
+	// be a prefix of another's.
 	Prefix func(dst []byte, slot uint16) []byte
-	// FirstSlot and EndSlot are the shard's slots, EndSlot not included.
+	// The shard owns the slots in [FirstSlot, EndSlot).
 	FirstSlot, EndSlot uint16
-	// Window is how long the answer to a request id is kept. Default 10 minutes.
+	// Window is how long request IDs are deduplicated. Default 10 minutes.
 	Window time.Duration
-	// MaxDedupeRecords is how many answers a slot keeps at once. Default 262,144: 430
-	// increments with an id per second on one slot, all the time.
+	// MaxDedupeRecords limits the records per slot. The default of 262,144 sustains about 430
+	// request IDs per second on one slot.
 	MaxDedupeRecords int
-	// SweepGrace is how long past its time a row must be before operations on its slot
-	// help Sweep to remove it: Sweep pays for a scan once a slot, they once each.
-	// Default 5 s; negative: no time at all.
+	// SweepGrace is how long expired entries are left to Sweep, which is more efficient, before
+	// writes start removing them. Default 5 seconds. A negative value means no delay.
 	SweepGrace time.Duration
-	// CacheRows bounds the rows kept decoded between cuts. Default 32,768, about
-	// 150 bytes each where a row has one field. It changes speed only.
+	// CacheRows limits the decoded rows that are cached between batches. It affects only
+	// performance. Default 32,768; a single-field row takes about 150 bytes.
 	CacheRows int
 }
 
@@ -58,28 +55,27 @@ func (c Config) keys() keySpace {
 	return keySpace{prefix: c.Prefix, first: c.FirstSlot, end: c.EndSlot}
 }
 
-// State is the counters of a shard as the apply goroutine sees them: the working
-// set over the view of the last cut. It is rebuilt from the view by Open, at any
-// cut, with the same answers from there on.
+// State holds a shard's counters as buffered changes on top of the stored state. Reopening it after
+// any batch does not affect later results. It is not safe for concurrent use.
 //
-// An error of a method is a fault of storage or corruption and the shard stops;
-// what a command did wrong is an Outcome.
+// Rejected commands are reported as an Outcome. An error indicates a storage failure, corruption or
+// a bug in the caller, and must stop the shard.
 type State struct {
 	keys   keySpace
-	window int64 // µs
-	grace  int64 // µs
+	window int64 // microseconds
+	grace  int64 // microseconds
 	rows   *rowCache
 	expiry *queue
 	dedupe *dedupeTable
 	buf    []byte
 }
 
-// Open returns the state stored in view. It reads two rows a slot.
+// Open returns the state stored in view. It performs at most two seeks per slot.
 func Open(cfg Config, view kv.Reader) (*State, error) {
 	cfg = cfg.withDefaults()
 	keys := cfg.keys()
 	if cfg.Prefix == nil || keys.slots() < 1 {
-		return nil, fmt.Errorf("counter: no prefix, or slots %d to %d", cfg.FirstSlot, cfg.EndSlot)
+		return nil, fmt.Errorf("counter: Config.Prefix is nil or the slot range [%d, %d) is empty", cfg.FirstSlot, cfg.EndSlot)
 	}
 	expiry, err := openQueue(keys, kindExpiry, view)
 	if err != nil {
@@ -97,8 +93,8 @@ func Open(cfg Config, view kv.Reader) (*State, error) {
 	}, nil
 }
 
-// Incr applies one increment. With a request id it is applied at most once in
-// the window, and a repeated call gets the first answer.
+// Incr applies an increment. If it has a request ID, a retry within Config.Window returns the
+// original result and is not applied again.
 func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 	if err := s.prepareWrite(in.Ref, clk); err != nil {
 		return Result{}, err
@@ -107,7 +103,7 @@ func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 		return s.add(&in, clk.Now)
 	}
 	if len(in.RequestID) > MaxRequestID {
-		return Result{}, fmt.Errorf("%v: request id of %d bytes reached the state machine", in.Ref, len(in.RequestID))
+		return Result{}, fmt.Errorf("%v: request ID is too long (%d bytes)", in.Ref, len(in.RequestID))
 	}
 	var hash uint64
 	s.buf, hash = in.hash(s.buf)
@@ -120,7 +116,7 @@ func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 	case ok:
 		return Result{Value: prior.value, Outcome: prior.outcome, Repeated: true}, nil
 	}
-	// An id that tells its age may have been forgotten already.
+	// An ID this old could be a retry whose record has already expired.
 	if at, ok := uuidV7Time(in.RequestID); ok && at < clk.Now-s.window {
 		return Result{Outcome: IDTooOld}, nil
 	}
@@ -156,7 +152,7 @@ func (s *State) add(in *Increment, now int64) (Result, error) {
 	return Result{Value: sum, Outcome: outcome}, nil
 }
 
-// Set gives a counter a value and an expiry, whatever it had.
+// Set overwrites the value and expiry of a counter.
 func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
 	if err := s.prepareWrite(a.Ref, clk); err != nil {
 		return 0, err
@@ -175,7 +171,7 @@ func (s *State) Set(a Assignment, clk Clock) (Outcome, error) {
 	return Applied, nil
 }
 
-// Delete removes a counter and says whether there was one.
+// Delete removes a counter and reports whether it existed.
 func (s *State) Delete(ref Ref, clk Clock) (existed bool, err error) {
 	if err := s.prepareWrite(ref, clk); err != nil {
 		return false, err
@@ -200,8 +196,8 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 	return row.at(ref.Field, now), nil
 }
 
-// GetAndMark is Get for who tells each counter once: first is false where it was told under this
-// number before. Between two numbers nothing is cut.
+// GetAndMark is like Get, and also reports whether this is the first call for the counter in epoch.
+// It lets the caller emit one change per counter. An epoch must not span a batch.
 func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first bool, err error) {
 	if err := s.checkRef(ref); err != nil {
 		return Counter{}, false, err
@@ -213,10 +209,9 @@ func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first b
 	return row.at(ref.Field, now), row.marks.mark(epoch, ref.Field), nil
 }
 
-// ApplyDerived adds delta to a derived metric, which has no caps and no expiry and
-// to which clients cannot write; it may pass through negative values while
-// deltas arrive in another order. At 0 it is absent, and a row without a present
-// field is removed. A sum past 64 bits means that the deltas are wrong.
+// ApplyDerived adds delta to a derived metric, which has no bounds or expiry and is not writable by
+// clients. The value may be negative temporarily, because deltas can arrive out of order. A value
+// of 0 is stored as absent. Overflow is reported as corruption.
 func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	if err := s.checkRef(ref); err != nil {
 		return 0, err
@@ -228,7 +223,7 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	c := row.get(ref.Field)
 	sum, outcome := Bounds{}.add(c.Value, delta)
 	if outcome != Applied || c.ExpireAt != 0 {
-		return 0, kv.Corruptionf("derived %v at %d, expiry %d: adding %d", ref, c.Value, c.ExpireAt, delta)
+		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d", ref, c.Value, c.ExpireAt, delta)
 	}
 	if sum == 0 {
 		s.remove(row, ref)
@@ -238,8 +233,9 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	return sum, nil
 }
 
-// Once reports whether what has this name is to be done: within the window, the first time
-// that it is asked. A name is a request id that no client can give.
+// Once deduplicates an internal operation. It returns true for the first call with name within
+// Config.Window, unless the slot's dedupe table is full. name must not be a valid client request
+// ID.
 func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 	if _, known, err := s.dedupe.find(slot, name, 0, clk.Elapsed); known || err != nil {
 		return false, err
@@ -250,11 +246,9 @@ func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 	return true, s.dedupe.add(slot, name, 0, dedupeRecord{outcome: Applied, elapsed: clk.Elapsed})
 }
 
-// Sweep removes up to limit expired counters and as many answers past their
-// window, oldest first, and returns how many it removed. Reads never see an
-// expired counter nor a retry an old answer, so this only frees space. The leader
-// proposes it, at most once a second, when NextExpiry or NextDedupeExpiry has come, and
-// at once again where it removed limit or more.
+// Sweep removes up to limit expired counters and up to limit expired dedupe records, oldest first,
+// and returns the total. It only frees space, because expired entries are never visible. The leader
+// proposes a sweep when NextExpiry or NextDedupeExpiry is reached.
 func (s *State) Sweep(clk Clock, limit int) (removed int, err error) {
 	expired, err := s.sweep(s.expiry, clk.Now, limit, func(slot uint16, left int) (int, error) {
 		return s.expire(slot, clk.Now, 0, left)
@@ -284,15 +278,14 @@ func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, 
 	return removed, nil
 }
 
-// NextExpiry is a log time before which no counter expires, or Never. Some
-// counter may expire only later; Sweep makes it exact.
+// NextExpiry returns a lower bound on the log time at which the next counter expires, or Never.
 func (s *State) NextExpiry() int64 {
 	_, at := s.expiry.minBound()
 	return at
 }
 
-// NextDedupeExpiry is a time of the dedupe clock before which no answer leaves its
-// window, or Never.
+// NextDedupeExpiry returns a lower bound on the Clock.Elapsed at which the next dedupe record
+// expires, or Never.
 func (s *State) NextDedupeExpiry() int64 {
 	if _, at := s.dedupe.expiry.minBound(); at != Never {
 		return at + s.window
@@ -300,8 +293,8 @@ func (s *State) NextDedupeExpiry() int64 {
 	return Never
 }
 
-// WriteBatch writes all changes since the last cut into b, in an order that depends on
-// them alone. Nothing is applied between Cut and Published.
+// WriteBatch adds all buffered changes to b in a deterministic order. The caller must not modify s
+// until it has called BatchCommitted.
 func (s *State) WriteBatch(b kv.Batch) error {
 	if err := s.rows.writeBatch(b); err != nil {
 		return fmt.Errorf("counter rows: %w", err)
@@ -310,20 +303,20 @@ func (s *State) WriteBatch(b kv.Batch) error {
 		return fmt.Errorf("counter expiry: %w", err)
 	}
 	if err := s.dedupe.writeBatch(b); err != nil {
-		return fmt.Errorf("counter answers: %w", err)
+		return fmt.Errorf("counter dedupe records: %w", err)
 	}
 	return nil
 }
 
-// BatchCommitted ends a cut: view reads the state that the batch of the last Cut
-// brought about. It may be the same Store each time.
+// BatchCommitted clears the buffered changes after the batch from WriteBatch has been committed.
+// view must include that batch.
 func (s *State) BatchCommitted(view kv.Reader) {
 	s.rows.batchCommitted(view)
 	s.expiry.batchCommitted(view)
 	s.dedupe.batchCommitted(view)
 }
 
-// prepareWrite checks ref and removes a little of what is overdue in its slot.
+// prepareWrite validates ref and removes a few expired entries that Sweep has left in its slot.
 func (s *State) prepareWrite(ref Ref, clk Clock) error {
 	if err := s.checkRef(ref); err != nil {
 		return err
@@ -335,17 +328,17 @@ func (s *State) prepareWrite(ref Ref, clk Clock) error {
 	return err
 }
 
-// checkRef guards what the caller has checked before the log.
+// checkRef repeats the validation that the caller must do before proposing a command.
 func (s *State) checkRef(ref Ref) error {
 	if ref.Field >= MaxFields || len(ref.Row) == 0 || len(ref.Row) > MaxRowKey || !s.keys.owns(ref.Slot) {
-		return fmt.Errorf("%v of slot %d reached a state machine of slots [%d, %d), fields below %d, row keys of 1 to %d bytes",
+		return fmt.Errorf("invalid %v in slot %d: the slot must be in [%d, %d), the field below %d, and the row key 1 to %d bytes",
 			ref, ref.Slot, s.keys.first, s.keys.end, MaxFields, MaxRowKey)
 	}
 	return nil
 }
 
-// expire removes up to limit counters of slot whose time has come; none unless
-// that of the first came overdue µs ago.
+// expire removes up to limit expired counters from slot. It does nothing unless the oldest one
+// expired at least grace microseconds ago.
 func (s *State) expire(slot uint16, now, grace int64, limit int) (int, error) {
 	popped, err := s.expiry.pop(slot, now-grace, now, limit)
 	if err != nil {
@@ -361,7 +354,7 @@ func (s *State) expire(slot uint16, now, grace int64, limit int) (int, error) {
 			return 0, err
 		}
 		if row.get(field).ExpireAt != e.time {
-			return 0, kv.Corruptionf("counter row %x field %d expires at %d, its queue says %d",
+			return 0, kv.Corruptionf("counter row %x field %d expires at %d, but its queue entry has time %d",
 				key, field, row.get(field).ExpireAt, e.time)
 		}
 		row.clear(field)
@@ -370,7 +363,7 @@ func (s *State) expire(slot uint16, now, grace int64, limit int) (int, error) {
 	return len(popped), nil
 }
 
-// loadLive loads the row of ref and removes its field if that has expired.
+// loadLive loads the row of ref, first removing the counter if it has expired.
 func (s *State) loadLive(ref Ref, now int64) (*cachedRow, error) {
 	row, err := s.rows.load(ref.Row)
 	if err != nil {
@@ -409,10 +402,10 @@ func (s *State) cancelExpiry(row *cachedRow, ref Ref) {
 	}
 }
 
-// parseExpirySuffix splits `field | row key`; both alias tail.
+// parseExpirySuffix decodes field | row key. The key aliases suffix.
 func parseExpirySuffix(suffix []byte) (field uint16, key []byte, err error) {
 	if len(suffix) < 2 || suffix[0] >= MaxFields {
-		return 0, nil, kv.Corruptionf("counter expiry %x", suffix)
+		return 0, nil, kv.Corruptionf("invalid counter expiry entry %x", suffix)
 	}
 	return uint16(suffix[0]), suffix[1:], nil
 }

@@ -17,7 +17,7 @@ func TestIncrementsInOneBatchWriteOneRow(t *testing.T) {
 	for i := range 10 {
 		res := r.incr(Increment{Ref: ref(1, 0), Delta: int64(i)}, at(1))
 		if want := int64(i * (i + 1) / 2); res.Value != want {
-			t.Fatalf("increment %d answered %d, want %d", i, res.Value, want)
+			t.Fatalf("increment %d returned %d, want %d", i, res.Value, want)
 		}
 	}
 	b := r.store.NewBatch()
@@ -26,7 +26,7 @@ func TestIncrementsInOneBatchWriteOneRow(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b.Count() != 1 {
-		t.Fatalf("the cut wrote %d rows, want 1", b.Count())
+		t.Fatalf("WriteBatch wrote %d rows, want 1", b.Count())
 	}
 }
 
@@ -79,21 +79,21 @@ func TestSetAndDelete(t *testing.T) {
 	r.wantValue(c, 1, Counter{})
 	set(Assignment{Value: 6, ExpireAt: 9}, 1, Applied)
 	r.wantValue(c, 1, Counter{Value: 6, Exists: true, ExpireAt: 9})
-	set(Assignment{Value: 0}, 2, Applied) // takes the expiry away
+	set(Assignment{Value: 0}, 2, Applied) // clears the expiry
 	r.restart()
 	r.wantValue(c, 99, Counter{Exists: true})
 	for _, want := range []bool{true, false} {
 		if existed, err := r.Delete(c, at(3)); existed != want || err != nil {
-			t.Fatalf("deleted: %v (%v), want %v", existed, err, want)
+			t.Fatalf("Delete = %v, %v; want %v", existed, err, want)
 		}
 	}
 	r.commit()
 	if dump := r.dump(); dump != "" {
-		t.Fatalf("left behind:\n%s", dump)
+		t.Fatalf("store is not empty:\n%s", dump)
 	}
 }
 
-// recordingBatch is a batch that lists its writes in order.
+// recordingBatch records the keys that are written to it, in order.
 type recordingBatch struct {
 	kv.Batch
 	keys [][]byte
@@ -121,7 +121,7 @@ func TestWriteBatchOrderIsDeterministic(t *testing.T) {
 			want = b.keys
 		}
 		if !slices.EqualFunc(b.keys, want, bytes.Equal) {
-			t.Fatalf("run %d writes %x, the first wrote %x", run, b.keys, want)
+			t.Fatalf("run %d wrote keys %x, want %x", run, b.keys, want)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestWriteBatchWritesEachChangeOnce(t *testing.T) {
 	r.wantValue(ref(1, 0), 1, Counter{Value: 1, Exists: true, ExpireAt: 9})
 	var b recordingBatch
 	if err := r.WriteBatch(&b); err != nil || len(b.keys) != 0 {
-		t.Fatalf("a cut of nothing writes %x (%v)", b.keys, err)
+		t.Fatalf("WriteBatch without changes wrote %x (error: %v)", b.keys, err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestRowCacheIsBounded(t *testing.T) {
 		}
 	}
 	if n := len(r.rows.young) + len(r.rows.old); n > 120 {
-		t.Fatalf("%d rows are kept", n)
+		t.Fatalf("cache has %d rows, want at most 120", n)
 	}
 	r.wantValue(ref(1, 0), 1, Counter{Value: 5001, Exists: true})
 }

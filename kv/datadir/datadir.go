@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// Errors of Open. They are wrapped; test them with errors.Is. A directory that
-// another process has open is kv.ErrLocked, a damaged LIANA kv.ErrCorruption.
+// Errors returned by Open. Test for them with errors.Is. Open also returns kv.ErrLocked if the
+// directory is in use, and kv.ErrCorruption if its identity file is malformed.
 var (
-	// ErrFormat: the directory was made by a version with another layout.
-	ErrFormat = errors.New("data directory has another format")
-	// ErrNotDataDir: the directory holds files and none of them is LIANA.
-	ErrNotDataDir = errors.New("not a data directory of Liana")
-	// ErrJoinRejected is for Options.Join: the cluster does not take this node.
-	ErrJoinRejected = errors.New("refused")
-	// ErrNotExist: a read-only open of a directory that does not exist or is empty.
-	ErrNotExist = errors.New("there is no data directory")
-	// ErrShardCount: the directory was created with another number of shards.
+	// ErrFormat means that an incompatible version of Liana created the directory.
+	ErrFormat = errors.New("unsupported format")
+	// ErrNotDataDir means that the directory contains files but no identity file.
+	ErrNotDataDir = errors.New("not a Liana data directory")
+	// ErrJoinRejected is returned by Options.Join if the cluster rejects the node.
+	ErrJoinRejected = errors.New("join rejected")
+	// ErrNotExist means that a directory that must already exist is missing or empty.
+	ErrNotExist = errors.New("directory is missing or empty")
+	// ErrShardCount means that the directory was created with a different number of shards.
 	ErrShardCount = errors.New("the number of shards is fixed when a data directory is created")
 )
 
-// Names within the directory.
+// File names within the directory.
 const (
 	identityFile      = "LIANA"
 	tempIdentityFile  = "LIANA.new"
@@ -37,20 +37,20 @@ const (
 	mapFile           = "MAP"
 )
 
-// Options say how to open a directory.
+// Options configure Open.
 type Options struct {
-	// Shards is the number of shards wanted, 1 to MaxShards; 0: Founding in a new
-	// directory and in an existing one what it has.
+	// Shards is the initial number of shards, from 1 to MaxShards. An existing directory must match
+	// it. If it is 0, a new directory uses DefaultShards and any existing one is accepted.
 	Shards int
-	// DefaultShards is the number of shards of a new directory where none is wanted. Default: 1.
+	// DefaultShards is the number of shards of a new directory if Shards is 0. Default 1.
 	DefaultShards int
-	// Join makes the node of a new directory one of a cluster, and returns the identity that it has
-	// there. It is called when the directory is known to take what is written to it, and with the same
-	// node after an attempt that failed, so that none leaves another node behind in the cluster; with
-	// another one after ErrJoinRejected. nil: a new directory founds a cluster of its own.
+	// Join, if non-nil, registers a new node with an existing cluster and returns the cluster's
+	// identity. If Join is nil, a new directory bootstraps its own cluster.
+	//
+	// The node ID is saved before the call and reused after a failure, so retries do not register
+	// several nodes. After ErrJoinRejected, the next attempt uses a new ID.
 	Join func(nodeID string) (Identity, error)
-	// ReadOnly opens an existing directory and changes nothing in it. Several
-	// processes may have it open so, and none for writing meanwhile.
+	// ReadOnly opens an existing directory with a shared lock, which excludes writers.
 	ReadOnly bool
 }
 
@@ -61,9 +61,8 @@ type Dir struct {
 	lock *Lock
 }
 
-// Open opens the data directory at path, or creates it where path does not
-// exist or is empty. It fails where the directory is in use, foreign, damaged,
-// of another format or of another number of shards, and changes nothing then.
+// Open locks and opens the data directory at path, initializing it if it is missing or empty. If
+// Open rejects an existing directory, it does not create or modify any file in it.
 func Open(path string, opts Options) (*Dir, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -121,12 +120,11 @@ func Peek(path string) (Identity, bool, error) {
 
 func (o Options) validate() error {
 	if o.Shards < 0 || o.Shards > MaxShards {
-		return fmt.Errorf("shards is %d; 1 to %d are possible", o.Shards, MaxShards)
+		return fmt.Errorf("shards is %d, must be 1 to %d", o.Shards, MaxShards)
 	}
 	return nil
 }
 
-// loadOrCreateIdentity reads the identity or, in a new directory, writes one.
 func loadOrCreateIdentity(path string, opts Options) (Identity, error) {
 	found, err := look(path)
 	if err != nil {
@@ -147,7 +145,7 @@ func loadOrCreateIdentity(path string, opts Options) (Identity, error) {
 		return Identity{}, err
 	}
 	if opts.Shards != 0 && opts.Shards != id.Shards {
-		return Identity{}, fmt.Errorf("%w: it has %d, asked for were %d", ErrShardCount, id.Shards, opts.Shards)
+		return Identity{}, fmt.Errorf("%w: it has %d, but %d were requested", ErrShardCount, id.Shards, opts.Shards)
 	}
 	return id, nil
 }
@@ -176,19 +174,18 @@ func look(path string) (finding, error) {
 		case identityFile:
 			return ours, nil
 		case tempIdentityFile, pendingNodeIDFile, lockFile, "lost+found":
-			// Left by a creation that was cut short, or by the file system.
+			// These are left by an interrupted initialization or created by the file system.
 		default:
 			other = e.Name()
 		}
 	}
 	if other != "" {
-		return missing, fmt.Errorf("%w: it holds %q and no %s", ErrNotDataDir, other, identityFile)
+		return missing, fmt.Errorf("%w: it contains %q but no %s file", ErrNotDataDir, other, identityFile)
 	}
 	return empty, nil
 }
 
-// create writes a new identity: complete and durable under its name, or not at
-// all.
+// create writes a new identity file atomically and durably.
 func create(path string, opts Options) (Identity, error) {
 	id := newIdentity(cmp.Or(opts.Shards, opts.DefaultShards, 1), time.Now())
 	if opts.Join != nil {
@@ -209,7 +206,7 @@ func create(path string, opts Options) (Identity, error) {
 		return Identity{}, err
 	}
 	if opts.Join != nil {
-		_ = os.Remove(filepath.Join(path, pendingNodeIDFile)) // nobody looks at it any more
+		_ = os.Remove(filepath.Join(path, pendingNodeIDFile)) // harmless if it remains
 	}
 	return id, syncDir(path)
 }
@@ -219,14 +216,14 @@ func join(path string, joinCluster func(nodeID string) (Identity, error)) (Ident
 	file := filepath.Join(path, pendingNodeIDFile)
 	b, err := os.ReadFile(file)
 	nodeID := string(b)
-	if err != nil || !uuidPattern.MatchString(nodeID) { // none was kept, or not all of it
+	if err != nil || !uuidPattern.MatchString(nodeID) { // missing or partly written
 		nodeID = newUUID()
 		if err := errors.Join(writeSynced(file, []byte(nodeID)), syncDir(path)); err != nil {
 			return Identity{}, err
 		}
 	}
 	id, err := joinCluster(nodeID)
-	if errors.Is(err, ErrJoinRejected) { // the next attempt is that of another node: this one may have been removed
+	if errors.Is(err, ErrJoinRejected) { // the cluster may have removed this node ID, so do not reuse it
 		return id, errors.Join(err, os.Remove(file))
 	}
 	id.NodeID, id.Joined, id.Created = nodeID, true, time.Now().UTC().Truncate(time.Second)
@@ -242,7 +239,7 @@ func writeSynced(path string, b []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// makeDir makes path and its parents, and the entry of each new one durable.
+// makeDir is like os.MkdirAll, but syncs the parent of each new directory.
 func makeDir(path string) error {
 	parent := filepath.Dir(path)
 	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
@@ -264,23 +261,23 @@ func syncDir(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Identity returns whose data this is. Its TokenKey is shared, not to be changed.
+// Identity returns the directory's identity. The caller must not modify its TokenKey.
 func (d *Dir) Identity() Identity { return d.id }
 
-// Path returns the directory, as an absolute path.
+// Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.path }
 
-// StatePath returns the directory of the state engine.
+// StatePath returns the directory of the state store.
 func (d *Dir) StatePath() string { return filepath.Join(d.path, stateDir) }
 
-// LogPath returns the directory of the log engine.
+// LogPath returns the directory of the Raft log store.
 func (d *Dir) LogPath() string { return filepath.Join(d.path, logDir) }
 
-// StablePath returns the file of the Raft groups' terms and votes.
+// StablePath returns the path of the file that stores Raft terms and votes.
 func (d *Dir) StablePath() string { return filepath.Join(d.path, stableFile) }
 
-// MapPath returns the file of the last map of the cluster.
+// MapPath returns the path of the file that caches the cluster map.
 func (d *Dir) MapPath() string { return filepath.Join(d.path, mapFile) }
 
-// Close gives the directory free. Close the engines in it first.
+// Close unlocks the directory. The caller must close the stores in it first.
 func (d *Dir) Close() error { return d.lock.Release() }

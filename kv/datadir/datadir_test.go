@@ -20,11 +20,11 @@ func TestIdentityPersistsAcrossOpens(t *testing.T) {
 	d := mustOpen(t, path, Options{DefaultShards: 3})
 	first := d.Identity()
 	if first.Shards != 3 || len(first.TokenKey) != tokenKeyBytes || first.ClusterID == first.NodeID {
-		t.Errorf("identity %+v", first)
+		t.Errorf("unexpected identity %+v", first)
 	}
 	for _, p := range []string{d.StatePath(), d.LogPath(), d.StablePath()} {
 		if filepath.Dir(p) != path {
-			t.Errorf("%s does not lie in %s", p, path)
+			t.Errorf("%s is not in %s", p, path)
 		}
 	}
 	mustClose(t, d)
@@ -32,15 +32,15 @@ func TestIdentityPersistsAcrossOpens(t *testing.T) {
 	d = mustOpen(t, path, Options{Shards: 3, DefaultShards: 5})
 	defer mustClose(t, d)
 	if !reflect.DeepEqual(d.Identity(), first) {
-		t.Errorf("second open: %+v, first: %+v", d.Identity(), first)
+		t.Errorf("identity after reopening = %+v, want %+v", d.Identity(), first)
 	}
 }
 
-// However often a node tries to join, the cluster knows one. It is asked only when the directory takes
-// what is written.
+// Repeated join attempts use the same node ID, and Join is called only if the directory is
+// writable.
 func TestJoinRetriesReuseNodeID(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
-	cluster, errUnreachable := newIdentity(3, time.Now()), errors.New("no answer")
+	cluster, errUnreachable := newIdentity(3, time.Now()), errors.New("cluster unreachable")
 	var nodeIDs []string
 	joinErr := error(errUnreachable)
 	join := Options{Join: func(nodeID string) (Identity, error) {
@@ -49,37 +49,37 @@ func TestJoinRetriesReuseNodeID(t *testing.T) {
 	}}
 	for range 2 {
 		if _, err := Open(path, join); !errors.Is(err, errUnreachable) {
-			t.Fatalf("%v, want %v", err, errUnreachable)
+			t.Fatalf("got %v, want %v", err, errUnreachable)
 		}
 	}
 	joinErr = fmt.Errorf("%w: the node was removed", ErrJoinRejected)
 	if _, err := Open(path, join); !errors.Is(err, ErrJoinRejected) || nodeIDs[2] != nodeIDs[0] {
-		t.Fatalf("%v after %q", err, nodeIDs)
+		t.Fatalf("got %v with node IDs %q, want ErrJoinRejected and equal IDs", err, nodeIDs)
 	}
 	joinErr, nodeIDs = errUnreachable, nil
-	for range 2 { // as another node
+	for range 2 { // these attempts use a new node ID
 		if _, err := Open(path, join); !errors.Is(err, errUnreachable) {
-			t.Fatalf("%v, want %v", err, errUnreachable)
+			t.Fatalf("got %v, want %v", err, errUnreachable)
 		}
 	}
-	writeFile(t, filepath.Join(path, pendingNodeIDFile), nodeIDs[0][:9]) // a crash in the middle
+	writeFile(t, filepath.Join(path, pendingNodeIDFile), nodeIDs[0][:9]) // simulate a partial write
 	joinErr = nil
 	d := mustOpen(t, path, join)
 	id := d.Identity()
 	mustClose(t, d)
 	if !id.Joined || id.ClusterID != cluster.ClusterID || id.Shards != 3 || id.NodeID != nodeIDs[2] || nodeIDs[0] != nodeIDs[1] || nodeIDs[1] == nodeIDs[2] {
-		t.Errorf("%+v after %q", id, nodeIDs)
+		t.Errorf("unexpected identity %+v after joining with node IDs %q", id, nodeIDs)
 	}
 	d = mustOpen(t, path, join)
 	defer mustClose(t, d)
 	if len(nodeIDs) != 3 || d.Identity().NodeID != id.NodeID {
-		t.Errorf("asked %d times for %+v", len(nodeIDs), d.Identity())
+		t.Errorf("after reopening: %d Join calls and identity %+v, want 3 calls and the same identity", len(nodeIDs), d.Identity())
 	}
 
 	file := filepath.Join(t.TempDir(), "file")
 	writeFile(t, file, "x")
 	if _, err := Open(filepath.Join(file, "data"), join); err == nil || len(nodeIDs) != 3 {
-		t.Errorf("no directory can be made there: %v, asked %d times", err, len(nodeIDs))
+		t.Errorf("Open below a regular file: got %v and %d Join calls, want an error and 3 calls", err, len(nodeIDs))
 	}
 }
 
@@ -89,7 +89,7 @@ func TestIdentitiesAreUnique(t *testing.T) {
 	defer mustClose(t, b)
 	x, y := a.Identity(), b.Identity()
 	if x.ClusterID == y.ClusterID || x.NodeID == y.NodeID || x.Timeline == y.Timeline || bytes.Equal(x.TokenKey, y.TokenKey) {
-		t.Errorf("%+v and %+v", x, y)
+		t.Errorf("identities %+v and %+v have a random field in common", x, y)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestPermissionsProtectTokenKey(t *testing.T) {
 	}
 }
 
-// Each refusal names the directory and what to do, and leaves all as it was.
+// Each error names the directory and the problem, and the directory is left unchanged.
 func TestOpenErrors(t *testing.T) {
 	valid := func(t *testing.T, path string) { mustClose(t, mustOpen(t, path, Options{Shards: 2})) }
 	edit := func(from, to string) func(*testing.T, string) {
@@ -119,7 +119,7 @@ func TestOpenErrors(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !strings.Contains(string(b), from) {
-				t.Fatalf("no %q to edit", from)
+				t.Fatalf("identity file does not contain %q", from)
 			}
 			writeFile(t, file, strings.Replace(string(b), from, to, 1))
 		}
@@ -134,21 +134,21 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"another format", edit(`"format": 1`, `"format": 2`), Options{}, ErrFormat, "format 2"},
-		{"another format with other keys", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
+		{"newer format", edit(`"format": 1`, `"format": 2`), Options{}, ErrFormat, "format 2"},
+		{"newer format with unknown fields", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
-		{"other number of shards", valid, Options{Shards: 3}, ErrShardCount, "has 2, asked for were 3"},
-		{"foreign directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
+		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
+		{"unrelated directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
-		{"identity cut short", content(identityFile, `{"format": 1, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
+		{"truncated identity", content(identityFile, `{"format": 1, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
 		{"bad cluster id", edit(`"cluster_id": "`, `"cluster_id": "x`), Options{}, kv.ErrCorruption, "cluster_id"},
 		{"bad timeline", edit(`"timeline": "`, `"timeline": "x`), Options{}, kv.ErrCorruption, "timeline"},
 		{"short token key", edit(`"token_key": "`, `"token_key": "AAAA`), Options{}, kv.ErrCorruption, "token_key"},
 		{"no shards", edit(`"shards": 2`, `"shards": 0`), Options{}, kv.ErrCorruption, "shards"},
 		{"shards as text", edit(`"shards": 2`, `"shards": "2"`), Options{}, kv.ErrCorruption, "shards has the wrong type"},
-		{"more after it", edit("\n}\n", "\n}\n{}"), Options{}, kv.ErrCorruption, "JSON"},
+		{"trailing data", edit("\n}\n", "\n}\n{}"), Options{}, kv.ErrCorruption, "JSON"},
 		{"read-only, empty", func(*testing.T, string) {}, Options{ReadOnly: true}, ErrNotExist, "lianad start"},
 		{"too many shards", valid, Options{Shards: MaxShards + 1}, nil, "4096"},
 		{"negative shards", valid, Options{Shards: -1}, nil, "1 to"},
@@ -163,10 +163,10 @@ func TestOpenErrors(t *testing.T) {
 				t.Fatal("opened")
 			}
 			if c.wantErr != nil && !errors.Is(err, c.wantErr) {
-				t.Errorf("%v is not %v", err, c.wantErr)
+				t.Errorf("got %v, want %v", err, c.wantErr)
 			}
 			if !strings.Contains(err.Error(), c.wantText) || !strings.Contains(err.Error(), path) {
-				t.Errorf("%q does not say %q and %q", err, c.wantText, path)
+				t.Errorf("error %q does not contain %q and %q", err, c.wantText, path)
 			}
 			after := readFiles(t, path)
 			delete(after, lockFile) // a lock taken and given back may stay
@@ -199,7 +199,7 @@ func TestErrorsDoNotLeakTokenKey(t *testing.T) {
 			continue
 		}
 		if strings.Contains(err.Error(), key[:8]) || strings.Contains(err.Error(), key[8:16]) {
-			t.Fatalf("byte %d: %v", i, err)
+			t.Fatalf("corrupting byte %d leaked the key: %v", i, err)
 		}
 	}
 }
@@ -207,8 +207,8 @@ func TestErrorsDoNotLeakTokenKey(t *testing.T) {
 func TestOpenRejectsRegularFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	writeFile(t, path, "x")
-	if _, err := Open(path, Options{}); err == nil || !strings.Contains(err.Error(), "it is a file") {
-		t.Errorf("error %v", err)
+	if _, err := Open(path, Options{}); err == nil || !strings.Contains(err.Error(), "the path is a file") {
+		t.Errorf("got %v, want an error saying that the path is a file", err)
 	}
 }
 
@@ -233,15 +233,14 @@ func TestLockErrorNamesProcess(t *testing.T) {
 
 	a, b := mustOpen(t, path, Options{ReadOnly: true}), mustOpen(t, path, Options{ReadOnly: true})
 	if _, err := Open(path, Options{}); !errors.Is(err, kv.ErrLocked) {
-		t.Errorf("beside readers: %v", err)
+		t.Errorf("Open with active readers: got %v, want ErrLocked", err)
 	}
 	mustClose(t, a)
 	mustClose(t, b)
 	mustClose(t, mustOpen(t, path, Options{}))
 }
 
-// The lock goes with the process, and the name that it leaves behind is not
-// given as the holder's.
+// A killed process releases its lock, and its stale process ID does not appear in errors.
 func TestKilledProcessReleasesLock(t *testing.T) {
 	path := os.Getenv("DATADIR_TEST_HOLD")
 	if path != "" {
@@ -264,7 +263,7 @@ func TestKilledProcessReleasesLock(t *testing.T) {
 	}
 	_, err = Open(path, Options{})
 	if !errors.Is(err, kv.ErrLocked) || !strings.Contains(err.Error(), fmt.Sprintf("process %d", cmd.Process.Pid)) {
-		t.Errorf("while it runs: %v", err)
+		t.Errorf("got %v, want ErrLocked with the holder's process ID", err)
 	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
@@ -272,7 +271,7 @@ func TestKilledProcessReleasesLock(t *testing.T) {
 	_ = cmd.Wait()
 	reader := mustOpen(t, path, Options{ReadOnly: true})
 	if _, err := Open(path, Options{}); !errors.Is(err, kv.ErrLocked) || strings.Contains(err.Error(), "process "+fmt.Sprint(cmd.Process.Pid)) {
-		t.Errorf("beside a reader: %v", err)
+		t.Errorf("got %v, want ErrLocked without the stale process ID", err)
 	}
 	mustClose(t, reader)
 	mustClose(t, mustOpen(t, path, Options{}))
@@ -289,7 +288,7 @@ func FuzzDecodeIdentity(f *testing.F) {
 		id, err := decodeIdentity(b)
 		if err != nil {
 			if !errors.Is(err, ErrFormat) && !errors.Is(err, kv.ErrCorruption) {
-				t.Fatalf("unclassed error %v", err)
+				t.Fatalf("got %v, want ErrFormat or ErrCorruption", err)
 			}
 			return
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// wrapError adds the directory to an error of Open, and what can be done about it.
+// wrapError adds the directory path and a suggested remedy to err.
 func wrapError(path string, err error) error {
 	if err == nil {
 		return nil
@@ -22,19 +22,20 @@ func remedy(err error) string {
 	case errors.Is(err, kv.ErrLocked):
 		return "; stop that process, or choose another directory"
 	case errors.Is(err, ErrFormat):
-		return "; use the version of Liana that made it, or choose another directory"
+		return "; nothing was changed: use the version of Liana that created it, or run `liana export` " +
+			"with that version and `liana import` into a node with a new data directory"
 	case errors.Is(err, ErrNotDataDir):
-		return "; choose an empty or a new directory"
+		return "; choose a new or empty directory"
 	case errors.Is(err, ErrNotExist):
-		return "; name one that `lianad start` has made"
+		return "; specify a directory created by `lianad start`"
 	case errors.Is(err, ErrShardCount):
-		return "; leave the number out to use what is there"
+		return "; omit the shards setting to use the existing number"
 	case errors.Is(err, kv.ErrCorruption):
-		return "; put " + identityFile + " back from a copy: without it the data cannot be opened"
+		return "; restore the " + identityFile + " file from a copy, because the data cannot be opened without it"
 	case errors.Is(err, syscall.ENOTDIR):
-		return "; it is a file: choose a directory"
+		return "; the path is a file, choose a directory"
 	case errors.Is(err, fs.ErrPermission):
-		return "; give this user the right to read and write it"
+		return "; grant this user read and write permission"
 	}
 	return ""
 }

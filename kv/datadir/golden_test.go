@@ -11,8 +11,8 @@ import (
 
 var identityTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// The bytes of format 1. If this test fails, directories made before can no
-// longer be opened: raise Format instead of changing the golden file.
+// If this test fails, existing directories can no longer be opened. Increase Format instead of
+// changing the golden file.
 func TestGoldenIdentity(t *testing.T) {
 	id := Identity{
 		ClusterID: "00112233-4455-4677-8899-aabbccddeeff",
@@ -57,7 +57,7 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-// readFiles is the content of each file below path.
+// readFiles returns the content of each file in path, by name.
 func readFiles(t *testing.T, path string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(path)

@@ -15,17 +15,17 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Format is the version of the layout that this code writes and reads.
+// Format is the only data directory version that this binary can open. It covers the layout of the
+// directory and the encoding of the rows and log entries in it.
 const Format = 1
 
-// MaxShards is the largest number of shards of a directory: that of the slots, since
-// a shard holds at least one.
+// MaxShards is the maximum number of shards. Each shard owns at least one of the 4,096 slots.
 const MaxShards = 4096
 
 // tokenKeyBytes is the size of the key that signs tokens.
 const tokenKeyBytes = 32
 
-// Identity says whose data a directory holds.
+// Identity identifies the cluster and node that own a data directory.
 type Identity struct {
 	ClusterID string
 	NodeID    string
@@ -33,11 +33,11 @@ type Identity struct {
 	TokenKey  []byte // 32 bytes; a secret
 	Shards    int
 	Created   time.Time
-	// Joined: the node joined a cluster, so it never founds one.
+	// Joined is set if the node joined an existing cluster. Such a node never bootstraps one.
 	Joined bool
 }
 
-// identityJSON is the identity as it lies in the file.
+// identityJSON is the stored form of an Identity.
 type identityJSON struct {
 	Format    int       `json:"format"`
 	ClusterID string    `json:"cluster_id"`
@@ -49,10 +49,10 @@ type identityJSON struct {
 	Joined    bool      `json:"joined,omitempty"`
 }
 
-// newIdentity draws a new cluster of one node.
+// newIdentity returns a random identity for the first node of a new cluster.
 func newIdentity(shards int, now time.Time) Identity {
 	random := make([]byte, 8+tokenKeyBytes)
-	rand.Read(random) // never fails: it ends the process instead
+	rand.Read(random) // crypto/rand.Read never returns an error
 	return Identity{
 		ClusterID: newUUID(),
 		NodeID:    newUUID(),
@@ -63,7 +63,7 @@ func newIdentity(shards int, now time.Time) Identity {
 	}
 }
 
-// newUUID is a random UUID (version 4).
+// newUUID returns a random (version 4) UUID.
 func newUUID() string {
 	var b [16]byte
 	rand.Read(b[:])
@@ -86,19 +86,19 @@ func (id Identity) encode() ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// decodeIdentity reads what encode wrote. Another format is ErrFormat; anything
-// else that encode would not have written is marked kv.ErrCorruption. The texts
-// never quote the file: it holds a secret.
+// decodeIdentity parses an identity file. It returns ErrFormat for an unsupported version and
+// kv.ErrCorruption for malformed content. Errors never quote values, because the file contains a
+// secret.
 func decodeIdentity(b []byte) (Identity, error) {
-	// The version first: what else a file of another format holds is unknown.
+	// Check the version first, because other versions may have different fields.
 	var version struct {
 		Format *int `json:"format"`
 	}
 	if err := json.Unmarshal(b, &version); err != nil {
-		return Identity{}, kv.Corruptionf("not a JSON document: %w", redactJSONError(err))
+		return Identity{}, kv.Corruptionf("identity file is not valid JSON: %w", redactJSONError(err))
 	}
 	if version.Format == nil {
-		return Identity{}, kv.Corruptionf("it has no format")
+		return Identity{}, kv.Corruptionf("identity file has no format field")
 	}
 	if *version.Format != Format {
 		return Identity{}, fmt.Errorf("%w: it has format %d, this program reads format %d",
@@ -111,12 +111,12 @@ func decodeIdentity(b []byte) (Identity, error) {
 		return Identity{}, kv.Corruptionf("%w", redactJSONError(err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return Identity{}, kv.Corruptionf("there is more after the document")
+		return Identity{}, kv.Corruptionf("identity file has trailing data")
 	}
 	return r.identity()
 }
 
-// redactJSONError keeps of a JSON error what names a place, not what quotes the file.
+// redactJSONError keeps the location of a JSON error but removes any quoted file content.
 func redactJSONError(err error) error {
 	var syntax *json.SyntaxError
 	var kind *json.UnmarshalTypeError
@@ -128,7 +128,7 @@ func redactJSONError(err error) error {
 	case unknownFieldPattern.MatchString(err.Error()):
 		return err
 	}
-	return errors.New("a value cannot be read")
+	return errors.New("a field has an invalid value")
 }
 
 var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
@@ -139,15 +139,15 @@ func (r identityJSON) identity() (Identity, error) {
 	timeline, err := strconv.ParseUint(r.Timeline, 16, 64)
 	switch {
 	case !uuidPattern.MatchString(r.ClusterID):
-		return Identity{}, kv.Corruptionf("cluster_id is no UUID")
+		return Identity{}, kv.Corruptionf("cluster_id is not a UUID")
 	case !uuidPattern.MatchString(r.NodeID):
-		return Identity{}, kv.Corruptionf("node_id is no UUID")
+		return Identity{}, kv.Corruptionf("node_id is not a UUID")
 	case err != nil || len(r.Timeline) != 16:
 		return Identity{}, kv.Corruptionf("timeline is not 16 hexadecimal digits")
 	case len(r.TokenKey) != tokenKeyBytes:
-		return Identity{}, kv.Corruptionf("token_key has %d bytes, not %d", len(r.TokenKey), tokenKeyBytes)
+		return Identity{}, kv.Corruptionf("token_key has %d bytes, expected %d", len(r.TokenKey), tokenKeyBytes)
 	case r.Shards < 1 || r.Shards > MaxShards:
-		return Identity{}, kv.Corruptionf("shards is %d, not 1 to %d", r.Shards, MaxShards)
+		return Identity{}, kv.Corruptionf("shards is %d, expected 1 to %d", r.Shards, MaxShards)
 	case r.Created.IsZero():
 		return Identity{}, kv.Corruptionf("created is missing")
 	}

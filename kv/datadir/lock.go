@@ -12,14 +12,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Lock is the flock on a directory. The kernel drops it when the process ends,
-// however it ends. The file names the process for those who come second.
+// Lock is a file lock (flock), which the kernel releases when the process exits. An exclusive
+// holder writes its process ID to the file for use in error messages.
 type Lock struct {
 	file *os.File
 }
 
-// Acquire takes the lock at path, shared (readers) or exclusive. Held by
-// another process it is kv.ErrLocked.
+// Acquire takes a shared or exclusive lock on the file at path, creating the file if necessary. It
+// returns kv.ErrLocked without waiting if the lock is unavailable.
 func Acquire(path string, shared bool) (*Lock, error) {
 	flags, how := os.O_RDWR|os.O_CREATE, syscall.LOCK_EX
 	if shared {
@@ -38,8 +38,7 @@ func Acquire(path string, shared bool) (*Lock, error) {
 	}
 	l := &Lock{file: f}
 	if !shared {
-		// The name is a help for people; a full disk must not keep a server from
-		// starting.
+		// The process ID is informational, and a full disk must not prevent startup.
 		_ = l.setContent(strconv.Itoa(os.Getpid()) + "\n")
 	}
 	return l, nil
@@ -53,15 +52,15 @@ func (l *Lock) setContent(text string) error {
 	return err
 }
 
-// Release gives the lock back. The file stays: a new one under the same name
-// could be locked by two.
+// Release releases the lock. It keeps the file, because deleting it would let two processes lock
+// different files with the same name.
 func (l *Lock) Release() error {
-	_ = l.setContent("") // fails for a shared lock, which has not signed
+	_ = l.setContent("") // fails harmlessly for a shared lock, whose file is read-only
 	return l.file.Close()
 }
 
-// describeHolder is " (process 123)" where the file names a living process, else empty:
-// a name left behind by a killed one would mislead.
+// describeHolder returns " (process 123)" if f contains the ID of a running process, and ""
+// otherwise.
 func describeHolder(f *os.File) string {
 	b, err := io.ReadAll(io.LimitReader(f, 32))
 	if err != nil {

@@ -40,7 +40,7 @@ func testBatch(t *testing.T, open New) {
 			must(t, b.Set(a, make([]byte, 1000)))
 			must(t, b.Delete(a))
 			if b.Count() != 2 || b.Len() < before+1000 {
-				t.Errorf("count %d, len %d", b.Count(), b.Len())
+				t.Errorf("got Count %d, Len %d; want 2 and at least 1000", b.Count(), b.Len())
 			}
 			must(t, b.Close())
 		},
@@ -48,7 +48,7 @@ func testBatch(t *testing.T, open New) {
 	})
 }
 
-// laterWritesWin: a holds "vold" before each batch.
+// laterWritesWin resets key "a" to "vold" before each batch.
 func laterWritesWin(t *testing.T, s kv.Store) {
 	a := []byte("a")
 	ab := kv.Span{Lower: a, Upper: []byte("c")}
@@ -97,9 +97,9 @@ func batchMisuse(t *testing.T, s kv.Store) {
 	must(t, b.Set(a, a))
 	wantErr(t, "set of a long key", b.Set(make([]byte, kv.MaxKeySize+1), nil), kv.ErrTooLarge)
 	wantErr(t, "merge of a value", b.Merge(a, []byte("value")), kv.ErrNotOperand)
-	wantErr(t, "merge of nothing", b.Merge(a, nil), kv.ErrNotOperand)
+	wantErr(t, "merge of an empty operand", b.Merge(a, nil), kv.ErrNotOperand)
 	if b.Count() != 1 {
-		t.Errorf("refused writes count: %d", b.Count())
+		t.Errorf("Count after rejected writes = %d, want 1", b.Count())
 	}
 	must(t, b.Commit(kv.NoSync))
 	wantErr(t, "second commit", b.Commit(kv.NoSync), kv.ErrCommitted)

@@ -18,8 +18,8 @@ func testConcurrent(t *testing.T, open New) {
 	})
 }
 
-// atomicBatches: a writer sets 8 keys to one number per batch; readers of an
-// iterator or snapshot see one number, and it never falls.
+// atomicBatches writes the batch number to eight keys in each batch. Concurrent readers must see
+// the same number in all keys, and it must never decrease.
 func atomicBatches(t *testing.T, s kv.Store) {
 	const keys, rounds = 8, 400
 	key := func(i int) []byte { return fmt.Appendf(nil, "key %d", i) }
@@ -67,7 +67,7 @@ func atomicBatches(t *testing.T, s kv.Store) {
 	wg.Wait()
 }
 
-// readBatchNumber reads all keys of r through one iterator and returns their number.
+// readBatchNumber returns the batch number that all keys in r have in common.
 func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 	it, err := r.NewIter(kv.Span{})
 	if err != nil {
@@ -87,7 +87,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		count, number = count+1, n
 	}
 	if count != keys || number < last {
-		return 0, fmt.Errorf("%d keys of batch %d after batch %d", count, number, last)
+		return 0, fmt.Errorf("missing keys or stale read: got %d keys of batch %d after batch %d", count, number, last)
 	}
 	return number, it.Error()
 }
@@ -115,7 +115,7 @@ func manyWriters(t *testing.T, s kv.Store) {
 	}
 	wg.Wait()
 	if got := len(get(t, s, "log")) - 1; got != writers*each {
-		t.Errorf("%d merges of %d", got, writers*each)
+		t.Errorf("got %d merges, want %d", got, writers*each)
 	}
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
 	must(t, err)
@@ -125,6 +125,6 @@ func manyWriters(t *testing.T, s kv.Store) {
 	}
 	must(t, it.Close())
 	if n != writers*each {
-		t.Errorf("%d keys of %d", n, writers*each)
+		t.Errorf("got %d keys, want %d", n, writers*each)
 	}
 }

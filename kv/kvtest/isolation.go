@@ -32,7 +32,7 @@ func testIsolation(t *testing.T, open New) {
 			must(t, err)
 			must(t, snap.Close())
 			if !it.First() || string(it.Key()) != "a" || !it.Next() {
-				t.Error("the iterator did not outlive its snapshot")
+				t.Error("closing the snapshot invalidated its iterator")
 			}
 			must(t, it.Close())
 		},
@@ -41,7 +41,7 @@ func testIsolation(t *testing.T, open New) {
 			it, err := s.NewIter(kv.Span{})
 			must(t, err)
 			if !it.First() {
-				t.Fatal("nothing found")
+				t.Fatal("First = false, want true")
 			}
 			write(t, s, func(b kv.Batch) {
 				must(t, b.DeleteRange(kv.Span{}))
@@ -54,7 +54,7 @@ func testIsolation(t *testing.T, open New) {
 				got += string(it.Key())
 			}
 			if got != "abc" {
-				t.Errorf("keys %q", got)
+				t.Errorf("got keys %q, want abc", got)
 			}
 			must(t, it.Close())
 			wantPairs(t, s, kv.Span{}, "bb=2")
@@ -72,7 +72,7 @@ func testClose(t *testing.T, open New) {
 			it.First()
 			must(t, it.Close())
 			if it.First() || it.Next() || it.SeekGE(nil) || it.Key() != nil {
-				t.Error("a closed iterator moves")
+				t.Error("a closed iterator returned a key")
 			}
 			wantErr(t, "iterator", it.Error(), kv.ErrClosed)
 			wantErr(t, "second close", it.Close(), kv.ErrClosed)
@@ -115,15 +115,15 @@ func closedStore(t *testing.T, s kv.Store) {
 		wantErr(t, "close of a snapshot", err, kv.ErrClosed)
 	}
 	if st := s.Stats(); st != (kv.Stats{}) {
-		t.Errorf("stats %+v", st)
+		t.Errorf("unexpected stats: %+v", st)
 	}
 	b = s.NewBatch()
 	wantErr(t, "commit of a batch made after close", b.Commit(kv.NoSync), kv.ErrClosed)
 	must(t, b.Close())
 }
 
-// closeEndsIterators closes the store under readers and writers that stop at the
-// first error, as they should.
+// closeEndsIterators closes the store while readers and writers are running. Each of them must stop
+// with ErrClosed.
 func closeEndsIterators(t *testing.T, s kv.Store) {
 	for i := range 50 {
 		set(t, s, fmt.Sprintf("key %d", i), "v")

@@ -18,7 +18,7 @@ func testIter(t *testing.T, open New) {
 	})
 }
 
-// iterScript walks [b, f) of a, b, c, e, f, g step by step.
+// iterScript runs sequences of iterator moves over the span [b, f).
 func iterScript(t *testing.T, s kv.Store) {
 	set(t, s, "a", "1", "b", "2", "c", "3", "e", "4", "f", "5", "g", "6")
 	for _, script := range []struct{ steps, want string }{
@@ -56,7 +56,7 @@ func iterScript(t *testing.T, s kv.Store) {
 	}
 }
 
-// iterStep moves it and returns the key it stands on, or ".".
+// iterStep makes one move and returns the current key, or "." if there is none.
 func iterStep(t *testing.T, it kv.Iterator, step string) string {
 	t.Helper()
 	op, arg, _ := strings.Cut(step, ":")
@@ -75,7 +75,7 @@ func iterStep(t *testing.T, it kv.Iterator, step string) string {
 	case "seeklt":
 		ok = it.SeekLT([]byte(arg))
 	default:
-		t.Fatalf("step %q", step)
+		t.Fatalf("unknown step %q", step)
 	}
 	if ok != (it.Key() != nil) {
 		t.Errorf("%s returned %v at key %q", step, ok, it.Key())
@@ -114,7 +114,7 @@ func iterSpans(t *testing.T, s kv.Store) {
 		it, err := s.NewIter(c.span)
 		must(t, err)
 		if c.want == "" && (it.First() || it.Last() || it.SeekGE(nil) || it.SeekGE(key("a")) || it.SeekLT(key("z"))) {
-			t.Errorf("empty span %q holds %q", c.span, it.Key())
+			t.Errorf("empty span %q returned key %q", c.span, it.Key())
 		}
 		must(t, it.Close())
 	}
@@ -125,13 +125,13 @@ func iterUnpositioned(t *testing.T, s kv.Store) {
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	if it.Next() || it.Prev() || it.Key() != nil {
-		t.Error("a fresh iterator stands on a key")
+		t.Error("a new iterator is already positioned")
 	}
 	if v, err := it.Value(); v != nil || err != nil {
-		t.Errorf("value %q, error %v", v, err)
+		t.Errorf("Value = %q, %v; want nil, nil", v, err)
 	}
 	if !it.First() {
-		t.Error("first found nothing")
+		t.Error("First = false, want true")
 	}
 	must(t, it.Close())
 }
@@ -150,7 +150,7 @@ func iterOwnsBounds(t *testing.T, s kv.Store) {
 		t.Errorf("at %q, want the end of the span", it.Key())
 	}
 	if !it.First() || string(it.Key()) != "a" {
-		t.Errorf("first is %q", it.Key())
+		t.Errorf("first key = %q, want a", it.Key())
 	}
 	must(t, it.Close())
 }

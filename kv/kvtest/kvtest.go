@@ -1,5 +1,4 @@
-// Package kvtest states the contract of package kv as tests that every engine
-// runs:
+// Package kvtest is the conformance suite for implementations of kv.Store:
 //
 //	func TestConformance(t *testing.T) {
 //		kvtest.Run(t, func(t *testing.T, m *kv.Merger) kv.Store { … })
@@ -15,8 +14,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// New opens an empty store that folds with merger (nil: no merges). The suite
-// closes it.
+// New opens an empty store that uses merger, which may be nil. The suite closes the store.
 type New func(t *testing.T, merger *kv.Merger) kv.Store
 
 // Run runs the suite.
@@ -40,7 +38,7 @@ func Run(t *testing.T, open New) {
 	}
 }
 
-// runCases runs each test on a store of its own, with Merger.
+// runCases runs each test on a new store that uses Merger.
 func runCases(t *testing.T, open New, tests map[string]func(*testing.T, kv.Store)) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -55,7 +53,6 @@ func runCases(t *testing.T, open New, tests map[string]func(*testing.T, kv.Store
 	}
 }
 
-// must fails the test at once on an error.
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -63,7 +60,6 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// wantErr checks the class of an error.
 func wantErr(t *testing.T, what string, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
@@ -71,7 +67,7 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// write commits what fill puts into one batch.
+// write commits one batch, which fill populates.
 func write(t *testing.T, s kv.Store, fill func(kv.Batch)) {
 	t.Helper()
 	b := s.NewBatch()
@@ -80,7 +76,7 @@ func write(t *testing.T, s kv.Store, fill func(kv.Batch)) {
 	must(t, b.Close())
 }
 
-// set commits one batch that sets keys and values in turn.
+// set commits one batch. pairs alternates keys and values.
 func set(t *testing.T, s kv.Store, pairs ...string) {
 	t.Helper()
 	write(t, s, func(b kv.Batch) {
@@ -90,7 +86,7 @@ func set(t *testing.T, s kv.Store, pairs ...string) {
 	})
 }
 
-// absent is what get returns for a key that is not there.
+// absent is the value that get returns for a missing key.
 const absent = "<absent>"
 
 func get(t *testing.T, r kv.Reader, key string) string {
@@ -117,7 +113,7 @@ func wantGet(t *testing.T, r kv.Reader, key, want string) {
 	}
 }
 
-// pairs renders keys and values of a span as "k=v k=v", walking forward or back.
+// pairs formats the content of span as "k=v k=v".
 func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 	t.Helper()
 	it, err := r.NewIter(span)
@@ -144,15 +140,14 @@ func wantPairs(t *testing.T, r kv.Reader, span kv.Span, want string) {
 	}
 }
 
-// Merger is the suite's merger. A value is 'v' and text, an operand 'o' and text;
-// Fold appends the texts of the operands to that of the value. An operand with
-// '!' in it is damaged.
+// Merger returns a merger for tests. Values start with 'v' and operands with 'o'. Folding appends
+// the rest of each operand to the value. An operand that contains '!' is corrupt.
 func Merger() *kv.Merger {
 	join := func(kind byte, base []byte, operands [][]byte) ([]byte, error) {
 		out := append([]byte{kind}, base...)
 		for _, op := range operands {
 			if !isOperand(op) || bytes.IndexByte(op, '!') >= 0 {
-				return nil, kv.Corruptionf("operand %q", op)
+				return nil, kv.Corruptionf("invalid operand %q", op)
 			}
 			out = append(out, op[1:]...)
 		}
@@ -166,7 +161,7 @@ func Merger() *kv.Merger {
 				return join('v', nil, operands)
 			}
 			if len(base) == 0 || base[0] != 'v' {
-				return nil, kv.Corruptionf("value %q", base)
+				return nil, kv.Corruptionf("invalid value %q", base)
 			}
 			return join('v', base[1:], operands)
 		},

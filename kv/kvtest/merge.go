@@ -19,8 +19,7 @@ func testMerge(t *testing.T, open New) {
 		t.Helper()
 		write(t, s, func(b kv.Batch) { must(t, b.Delete([]byte(key))) })
 	}
-	// Each way of putting flushes and compactions between the writes gives the
-	// same answers.
+	// Flushes and compactions between the writes must not affect the results.
 	for name, pause := range map[string]func(*testing.T, kv.Store){
 		"InMemory":  func(*testing.T, kv.Store) {},
 		"Flushed":   func(t *testing.T, s kv.Store) { must(t, s.Flush()) },
@@ -113,7 +112,7 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 		snaps, want = append(snaps, snap), append(want, get(t, snap, "a"))
 	}
 	if got := strings.Join(want, " "); got != "v0 v01 v012 <absent> v4 v45" {
-		t.Fatalf("in memory: %s", got)
+		t.Fatalf("unexpected snapshot values before flush: %s", got)
 	}
 	for range 2 {
 		must(t, s.Flush())
@@ -132,8 +131,8 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 	}
 }
 
-// mergeCorruptOperand: an operand that cannot be folded is found by the reader of its
-// key and by nobody else; setting or deleting the key heals it.
+// mergeCorruptOperand checks that a corrupt operand affects only reads of its key, and that
+// overwriting or deleting the key clears the error.
 func mergeCorruptOperand(t *testing.T, s kv.Store) {
 	for _, key := range []string{"based", "bare", "overwritten", "deleted"} {
 		if key != "bare" {
@@ -150,7 +149,7 @@ func mergeCorruptOperand(t *testing.T, s kv.Store) {
 		dst, err := s.Get([]byte("dst"), []byte(key))
 		wantErr(t, "get "+key, err, kv.ErrCorruption)
 		if string(dst) != "dst" {
-			t.Errorf("dst became %q", dst)
+			t.Errorf("dst = %q, want it unchanged", dst)
 		}
 	}
 	wantCorrupt("based")

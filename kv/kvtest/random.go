@@ -53,13 +53,13 @@ type randomRun struct {
 	views []view
 }
 
-// view is a snapshot with the state that it must go on showing.
+// view is a snapshot and its expected content.
 type view struct {
 	snap  kv.Snapshot
 	model map[string]string
 }
 
-// key draws from a small space, so that operations meet.
+// key returns a random key from a small set, so that operations often collide.
 func (r *randomRun) key() string {
 	const letters = "\x00ab\xff"
 	k := make([]byte, 1+r.rng.IntN(3))
@@ -125,7 +125,7 @@ func (r *randomRun) dropView() {
 	must(r.T, v.snap.Close())
 }
 
-// batch writes a few random things; one in eight is thrown away.
+// batch writes a random batch. One batch in eight is discarded without a commit.
 func (r *randomRun) batch() {
 	b := r.s.NewBatch()
 	model := maps.Clone(r.model)
@@ -176,7 +176,7 @@ func (r *randomRun) wantValue(what, key, got string, model map[string]string) {
 	}
 }
 
-// compare reads all of s.
+// compare checks the entire content of s against model.
 func (r *randomRun) compare(s kv.Reader, model map[string]string) {
 	var want []string
 	for _, k := range slices.Sorted(maps.Keys(model)) {
@@ -187,14 +187,14 @@ func (r *randomRun) compare(s kv.Reader, model map[string]string) {
 	}
 }
 
-// walk moves an iterator at random beside an index into the model's sorted keys.
+// walk makes random iterator moves and checks them against the model's sorted keys.
 func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	span := r.span()
 	keys := slices.Sorted(maps.Keys(model))
 	keys = slices.DeleteFunc(keys, func(k string) bool { return !inSpan(span, k) })
 	it, err := s.NewIter(span)
 	must(r.T, err)
-	at := -1 // index of the key it stands on; anything outside keys is nowhere
+	at := -1 // expected index in keys; out of range if the iterator is unpositioned
 	for range 8 {
 		var ok bool
 		var what string
@@ -214,7 +214,7 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	must(r.T, errors.Join(it.Error(), it.Close()))
 }
 
-// move makes one random move and returns where in keys it should lead.
+// move makes one random move. It returns the expected index, the result and a description.
 func (r *randomRun) move(it kv.Iterator, keys []string, at int) (int, bool, string) {
 	switch r.rng.IntN(6) {
 	case 0:
@@ -231,7 +231,7 @@ func (r *randomRun) move(it kv.Iterator, keys []string, at int) (int, bool, stri
 		return i - 1, it.SeekLT([]byte(key)), fmt.Sprintf("seek < %q", key)
 	case 4:
 		if at < 0 {
-			return -1, it.Next(), "next from nowhere"
+			return -1, it.Next(), "next while unpositioned"
 		}
 		return at + 1, it.Next(), "next"
 	default:

@@ -16,7 +16,7 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			wantErr(t, "get", err, kv.ErrNotFound)
 			if string(dst) != "dst" {
-				t.Errorf("dst became %q", dst)
+				t.Errorf("dst = %q, want it unchanged", dst)
 			}
 		},
 		"GetAppendsToDst": func(t *testing.T, s kv.Store) {
@@ -81,7 +81,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 		n++
 	}
 	if n != len(keys) {
-		t.Errorf("%d keys of %d", n, len(keys))
+		t.Errorf("got %d keys, want %d", n, len(keys))
 	}
 	must(t, it.Close())
 	for i, key := range keys {
@@ -104,22 +104,22 @@ func testStats(t *testing.T, s kv.Store) {
 	n, err := s.EstimateDiskUsage(kv.Span{})
 	must(t, err)
 	if n == 0 {
-		t.Error("100 keys take no space")
+		t.Error("EstimateDiskUsage = 0 after writing 100 keys")
 	}
 	if n, err = s.EstimateDiskUsage(kv.Span{Lower: []byte("b"), Upper: []byte("a")}); n != 0 || err != nil {
-		t.Errorf("an empty span takes %d bytes, error %v", n, err)
+		t.Errorf("EstimateDiskUsage of an empty span = %d, %v; want 0", n, err)
 	}
 	snap, err := s.NewSnapshot()
 	must(t, err)
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	if st := s.Stats(); st.OpenSnapshots != 1 || st.OpenIterators != 1 || st.Flushes == 0 || st.BytesIn < 100_000 {
-		t.Errorf("stats %+v", st)
+		t.Errorf("unexpected stats: %+v", st)
 	}
 	must(t, it.Close())
 	must(t, snap.Close())
 	if st := s.Stats(); st.OpenSnapshots != 0 || st.OpenIterators != 0 {
-		t.Errorf("stats %+v", st)
+		t.Errorf("unexpected stats: %+v", st)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// initialContent is what the store holds in the cases of testReplace.
+// initialContent is the content of the store before each case of testReplaceSpans.
 const initialContent = "a=v c=v d=v f=v l=v m=v z=v"
 
 func testReplace(t *testing.T, open New) {
@@ -38,7 +38,7 @@ func testReplace(t *testing.T, open New) {
 	t.Run(fmt.Sprintf("Random/seed=%d", seed), func(t *testing.T) { replaceRandom(t, open, seed) })
 }
 
-// span is [lower, upper); an empty upper is no bound.
+// span returns [lower, upper). An empty upper means no bound.
 func span(lower, upper string) kv.Span {
 	s := kv.Span{Lower: []byte(lower)}
 	if upper != "" {
@@ -47,7 +47,7 @@ func span(lower, upper string) kv.Span {
 	return s
 }
 
-// replace replaces parts by keys and values in turn.
+// replace runs a complete replacement. pairs alternates keys and values.
 func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ...string) error {
 	t.Helper()
 	r, err := s.Replace(parts)
@@ -63,7 +63,8 @@ func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ..
 
 func row(key string) kv.Row { return kv.Row{Key: []byte(key), Value: []byte("w")} }
 
-// testReplaceSpans replaces parts of every shape. A case without want is refused.
+// testReplaceSpans covers edge cases of spans and keys. A rejected replacement must leave the store
+// unchanged.
 func testReplaceSpans(t *testing.T, open New) {
 	data, local := span("c", "f"), span("l", "n")
 	both := kv.SpanSet{Data: data, Local: []kv.Span{local}}
@@ -153,13 +154,13 @@ func replaceMerges(t *testing.T, s kv.Store) {
 	v, err := s.GetDurable(nil, []byte("m"))
 	must(t, err)
 	if string(v) != "v8" {
-		t.Errorf("durable %q", v)
+		t.Errorf("GetDurable = %q, want v8", v)
 	}
 }
 
 func replaceInvisibleBeforeCommit(t *testing.T, s kv.Store) {
 	set(t, s, "c", "v", "l", "v")
-	for range 2 { // the second begins where the first was given up
+	for range 2 { // an abandoned replacement must not affect the next one
 		r, err := s.Replace(kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}})
 		must(t, err)
 		must(t, r.Set([]byte("c"), []byte("w")))
@@ -213,7 +214,7 @@ func replaceTwice(t *testing.T, s kv.Store) {
 	wantPairs(t, s, kv.Span{}, "c=w")
 }
 
-// replaceWithConcurrentWriters replaces one part again and again while others are written.
+// replaceWithConcurrentWriters repeatedly replaces spans while other keys are being written.
 func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 	const writes, replacements = 1500, 12
 	done := make(chan error, 1)
@@ -221,7 +222,7 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 		var err error
 		for i := range writes {
 			b := s.NewBatch()
-			key := fmt.Appendf(nil, "%c%04d", "am"[i%2], i) // on both sides
+			key := fmt.Appendf(nil, "%c%04d", "am"[i%2], i) // before and after the replaced spans
 			err = errors.Join(err, b.Set(key, key), b.Commit(kv.NoSync), b.Close())
 		}
 		done <- err
@@ -241,8 +242,8 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 	}
 }
 
-// replaceRandom mixes replacements of random parts with the operations of RandomOps,
-// without its snapshots: they may lose sight of what is replaced.
+// replaceRandom mixes random replacements with the operations of RandomOps. It takes no snapshots,
+// because replaced keys may disappear from them.
 func replaceRandom(t *testing.T, open New, seed uint64) {
 	r := &randomRun{T: t, rng: rand.New(rand.NewPCG(seed, 2)), s: open(t, Merger()), model: map[string]string{}}
 	defer func() { must(t, r.s.Close()) }()
@@ -266,7 +267,7 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 	}
 }
 
-// replace replaces up to three random spans, of which any may be the data.
+// replace replaces up to three random spans. Any of them may be the data span.
 func (r *randomRun) replace() {
 	bounds := []string{r.key(), r.key(), r.key(), r.key(), r.key(), r.key()}
 	slices.Sort(bounds)

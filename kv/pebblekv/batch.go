@@ -9,20 +9,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// recordOverhead bounds what Pebble adds to key and value in a batch, in bytes:
-// the kind and two lengths.
+// recordOverhead is the maximum size of a record's kind and two lengths in a Pebble batch.
 const recordOverhead = 1 + 2*5
 
-// batch is an unindexed Pebble batch: it is written, not read.
+// batch is a write-only (unindexed) Pebble batch.
 type batch struct {
 	s         *Store
 	b         *pebble.Batch // nil after Close
 	committed bool
 }
 
-// check says whether key and value may be added. An empty key that comes to lie
-// alone in a table's block would panic the flush: Pebble's column format has no
-// form for it.
+// check validates a write. Empty keys are rejected because Pebble panics when it flushes a columnar
+// block whose only key is empty.
 func (b *batch) check(key, value []byte) error {
 	switch {
 	case b.b == nil:
@@ -32,9 +30,9 @@ func (b *batch) check(key, value []byte) error {
 	case len(key) == 0:
 		return kv.ErrEmptyKey
 	case len(key) > kv.MaxKeySize:
-		return fmt.Errorf("%w: key of %d bytes, limit %d", kv.ErrTooLarge, len(key), kv.MaxKeySize)
+		return fmt.Errorf("%w: key has %d bytes, limit is %d", kv.ErrTooLarge, len(key), kv.MaxKeySize)
 	case b.b.Len()+len(key)+len(value)+recordOverhead > kv.MaxBatchSize:
-		return fmt.Errorf("%w: batch of more than %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
+		return fmt.Errorf("%w: batch would exceed %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
 	}
 	return nil
 }
@@ -66,7 +64,7 @@ func (b *batch) Delete(key []byte) error {
 func (b *batch) DeleteRange(span kv.Span) error {
 	lower, upper := b.s.bounds(span)
 	if bytes.Equal(lower, upper) {
-		return b.check([]byte(firstKey), nil) // writes nothing
+		return b.check([]byte(firstKey), nil) // empty span: only check that the batch is usable
 	}
 	if err := b.check(lower, upper); err != nil {
 		return err

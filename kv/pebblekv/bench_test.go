@@ -24,7 +24,7 @@ func benchStore(b *testing.B, opts Options) *Store {
 	return s
 }
 
-// benchKey is a key of 13 bytes, scattered.
+// benchKey returns a pseudorandom 13-byte key for n.
 func benchKey(dst []byte, n uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(dst[:0], n*0x9e3779b97f4a7c15), "/like"...)
 }
@@ -120,7 +120,7 @@ func fillForGet(b *testing.B, s *Store, keys uint64) {
 	for n := uint64(0); n < keys; {
 		batch := s.NewBatch()
 		for range 1000 {
-			for i := 0; i < len(value)/2; i += 8 { // half of a value is noise
+			for i := 0; i < len(value)/2; i += 8 { // half of each value is incompressible
 				binary.LittleEndian.PutUint64(value[i:], rng.Uint64())
 			}
 			if err := batch.Set(benchKey(nil, n), value); err != nil {

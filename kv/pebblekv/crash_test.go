@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-// script is an endless, reproducible list of batches: batch n depends on seed
-// and n only. Each sets "last" to n, so that a store tells how far it got.
+// script generates a deterministic sequence of batches. Batch n also sets lastKey to n, which
+// identifies the last batch that survived a crash.
 type script struct{ seed uint64 }
 
 const lastKey = "last"
@@ -55,7 +55,7 @@ func (s script) apply(t testing.TB, n uint64, b kv.Batch, model map[string]strin
 	}
 }
 
-// model is the content of a store after batches 1..n.
+// model returns the expected content of the store after batches 1 to n.
 func (s script) model(t testing.TB, n uint64) map[string]string {
 	m := map[string]string{}
 	for i := uint64(1); i <= n; i++ {
@@ -64,7 +64,7 @@ func (s script) model(t testing.TB, n uint64) map[string]string {
 	return m
 }
 
-// discardBatch is a batch that forgets.
+// discardBatch is a batch that ignores writes.
 type discardBatch struct{ kv.Batch }
 
 func (discardBatch) Set(_, _ []byte) error     { return nil }
@@ -84,7 +84,7 @@ func lastBatch(t testing.TB, get func(dst, key []byte) ([]byte, error)) uint64 {
 	return binary.BigEndian.Uint64(v)
 }
 
-// readContent reads the whole store but for "last".
+// readContent returns all keys and values except lastKey.
 func readContent(t testing.TB, s kv.Store) map[string]string {
 	t.Helper()
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
@@ -144,7 +144,7 @@ func (r *crashRun) write() {
 		}
 		r.synced = r.n
 		if got := lastBatch(r.T, r.s.GetDurable); got != r.n {
-			r.Errorf("seed %d: after a flush GetDurable shows batch %d of %d", r.seed, got, r.n)
+			r.Errorf("seed %d: GetDurable after Flush returned batch %d, want %d", r.seed, got, r.n)
 		}
 	case 1:
 		if err := r.s.Compact(kv.Span{}); err != nil {
@@ -173,9 +173,8 @@ func (r *crashRun) check(durable uint64) {
 	r.n = got
 }
 
-// TestCrashKeepsSyncedBatchesAndAPrefix crashes a store at random moments, many
-// times in a row: what was synced or flushed is there, what was not is there up
-// to one batch and not beyond it, and each batch is whole.
+// The test crashes a store repeatedly. Each time, the store must contain a prefix of the committed
+// batches that includes all synced or flushed ones.
 func TestCrashKeepsSyncedBatchesAndAPrefix(t *testing.T) {
 	rounds := 3
 	if os.Getenv("LIANA_LONG") == "1" {
@@ -211,7 +210,7 @@ func runCrashes(t *testing.T, seed uint64) {
 	}
 	r.open()
 	if got := lastBatch(t, r.s.Get); got != r.n {
-		t.Errorf("seed %d: after a clean close batch %d of %d", seed, got, r.n)
+		t.Errorf("seed %d: last batch after a clean close = %d, want %d", seed, got, r.n)
 	}
 	r.check(0)
 	if err := r.s.Close(); err != nil {
@@ -219,8 +218,8 @@ func runCrashes(t *testing.T, seed uint64) {
 	}
 }
 
-// TestCrashUnderLoad takes images of the disk while a writer, flushes and
-// compactions run, and opens each of them.
+// TestCrashUnderLoad simulates power losses during concurrent writes, flushes and compactions, and
+// verifies each resulting disk image.
 func TestCrashUnderLoad(t *testing.T) {
 	sc := script{uint64(time.Now().UnixNano())}
 	fs := NewCrashFS()

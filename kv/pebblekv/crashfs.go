@@ -7,16 +7,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// CrashFS is a file system in memory for crash tests: it knows what was synced,
-// and gives the images that a loss of power could leave.
+// CrashFS is an in-memory file system for crash tests. It tracks which data has been synced.
 type CrashFS struct {
 	mem *vfs.MemFS
-	// reuse is held for writing while an image is taken. MemFS takes its own lock twice to reuse a file, and
-	// waits for ever where an image is asked for in between.
+	// reuse keeps PowerLoss and ReuseForWrite from overlapping. MemFS.ReuseForWrite takes a read
+	// lock twice, and deadlocks if a clone starts in between.
 	reuse sync.RWMutex
 }
 
-// crashable is the file system that stores see.
+// crashable is the vfs.FS of a CrashFS.
 type crashable struct {
 	vfs.FS
 	owner *CrashFS
@@ -32,12 +31,12 @@ func (c crashable) ReuseForWrite(old, name string, category vfs.DiskWriteCategor
 // NewCrashFS returns an empty file system.
 func NewCrashFS() *CrashFS { return &CrashFS{mem: vfs.NewCrashableMem()} }
 
-// FS is c as an option of Open.
+// FS returns c as a value for Options.FS.
 func (c *CrashFS) FS() FS { return FS{fs: crashable{c.mem, c}} }
 
-// PowerLoss returns a copy of c as loss of power at this moment could leave it:
-// all that was synced, and of the rest each block and directory entry with a
-// chance of keepPercent (0..100), drawn from seed. c and the stores on it go on.
+// PowerLoss returns a copy of c as a power loss could leave it. The copy has all synced data. Each
+// unsynced block and directory entry survives with a probability of keepPercent (0 to 100). c is
+// not affected.
 func (c *CrashFS) PowerLoss(seed uint64, keepPercent int) *CrashFS {
 	c.reuse.Lock()
 	defer c.reuse.Unlock()

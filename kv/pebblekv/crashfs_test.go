@@ -7,7 +7,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Images are taken while stores use old files of their log again.
 func TestPowerLossDuringFileReuseDoesNotDeadlock(t *testing.T) {
 	c := NewCrashFS()
 	fs := c.FS().fs

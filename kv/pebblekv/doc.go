@@ -1,20 +1,30 @@
-// Package pebblekv is the kv.Store on Pebble, and the only importer of it.
+// Package pebblekv implements kv.Store on Pebble. No other package imports Pebble. A node opens one
+// store with the [State] profile for its shards and one with the [Log] profile for its Raft logs.
 //
-// A node opens two stores: one with the State profile for its shards, one with
-// the Log profile for its Raft log. DESIGN.md says which figures the profiles
-// rest on and what happens when the disk fails.
+// # Failures
 //
-// # Merge chains
+//   - A failed read returns an error, which wraps kv.ErrCorruption if a table is corrupt.
+//   - Pebble retries a failed flush or compaction. Commits block once the memtables are full.
+//   - A failed write to the write-ahead log (WAL) or MANIFEST, or a failed directory sync, is
+//     fatal; see [ErrFatal]. A full disk eventually causes this, so callers must reject writes
+//     while kv.Stats.DiskFreeBytes is low.
 //
-// Values and operands lie in Pebble as they were written; Merger.IsOperand tells
-// them apart. One form is this package's own, an unfolded chain:
+// # Corruption and torn writes
 //
-//	[16] chainMagic
-//	repeated, oldest first: [uvarint] length, [length] entry
+// Pebble treats the first unreadable record of the MANIFEST or the newest WAL as the end of the
+// file, which can silently drop synced data. This package therefore records the synced length and
+// checksum of both in the file SYNCED, and Open verifies them. SYNCED is written after every sync
+// but is itself synced only once per second. After a power loss, corruption in the last second of
+// writes can still pass as a torn write, which is logged.
 //
-// It is written only where a flush or compaction meets entries of one key that
-// the Merger refuses. A failed flush would stop every shard of the node, so the
-// entries are kept as they were instead, and the error goes to whoever reads the
-// key; a Set or Delete of the key heals it. A value that begins with chainMagic, or
-// with escapeMagic, is stored behind escapeMagic.
+// # Unfolded merge chains
+//
+// If a merge failed during a flush, Pebble would retry forever and stall every shard on the node.
+// Entries that the kv.Merger rejects are therefore stored together as an unfolded chain:
+//
+//	chainMagic [16] | n × (length uvarint | entry), oldest first
+//
+// Reading the key retries the merge and returns its error. Overwriting or deleting the key clears
+// the error. A value that starts with chainMagic or escapeMagic is stored with the prefix
+// escapeMagic.
 package pebblekv

@@ -13,11 +13,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// ErrFatal marks a fault after which Pebble cannot go on: the log or the
-// manifest could not be written. The process has to end; see Options.OnFault.
+// ErrFatal indicates a failure that Pebble cannot recover from, such as a failed write to the WAL
+// or MANIFEST. The process must exit; see Options.OnFault.
 var ErrFatal = errors.New("pebblekv: fatal")
 
-// markCorruption marks err with kv.ErrCorruption where Pebble says so.
+// markCorruption adds kv.ErrCorruption to Pebble's corruption errors.
 func markCorruption(err error) error {
 	if err != nil && pebble.IsCorruptionError(err) && !errors.Is(err, kv.ErrCorruption) {
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
@@ -25,10 +25,10 @@ func markCorruption(err error) error {
 	return err
 }
 
-// CorruptTableError says that a table is damaged. It is a kv.ErrCorruption.
+// CorruptTableError reports a corrupt SSTable. It wraps kv.ErrCorruption.
 type CorruptTableError struct {
 	Path string
-	Span kv.Span // where its keys lie
+	Span kv.Span // key range of the table
 	Err  error
 }
 
@@ -48,15 +48,15 @@ func newCorruptTableError(i pebble.DataCorruptionInfo) *CorruptTableError {
 	return d
 }
 
-// openError marks an error of pebble.Open.
+// openError adds the matching kv error to an error from pebble.Open.
 func openError(err error) error {
-	// Another process holding the lock is EAGAIN, or on some systems EACCES, which
-	// on the others is a directory that may not be written. Pebble's own answer for
-	// a lock held by this process is a text only.
+	// A lock held by another process causes EAGAIN. Some systems return EACCES instead, but that
+	// cannot be distinguished from a permission error. Pebble has no sentinel error for a lock held
+	// by this process.
 	if errors.Is(err, syscall.EAGAIN) || strings.Contains(err.Error(), "lock held by current process") {
 		return fmt.Errorf("%w: %w", kv.ErrLocked, err)
 	}
-	if errors.Is(err, fs.ErrNotExist) { // what the manifest names is gone
+	if errors.Is(err, fs.ErrNotExist) { // a file that the MANIFEST references is missing
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
 	}
 	return markCorruption(err)

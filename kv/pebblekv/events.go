@@ -13,12 +13,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// flushBackoff is how long a flush waits after one that failed. Left alone,
-// Pebble tries again at once, for as long as the disk is full.
+// flushBackoff is the delay after a failed flush. Without it, Pebble retries in a tight loop while
+// the disk is full.
 const flushBackoff = 200 * time.Millisecond
 
-// events turns what Pebble reports into logs, counters and calls of the owner.
-// It is Pebble's Logger as well. All methods may run with Pebble's locks held.
+// events turns Pebble's events into log messages, counters and callbacks. It also implements
+// pebble.Logger. Its methods may be called with Pebble's locks held.
 type events struct {
 	log     *slog.Logger
 	gate    *gate
@@ -26,18 +26,18 @@ type events struct {
 	flushes *notifier[struct{}] // nil without OnFlush
 	faults  *notifier[error]    // nil without OnFault
 
-	running          atomic.Bool // open, and no fatal fault was told yet
+	running          atomic.Bool // the store is open and no fatal error has been reported
 	stalls           atomic.Int64
 	backgroundErrors atomic.Int64 // failed flushes and compactions
 
-	delayFlush atomic.Bool // the newest flush failed
+	delayFlush atomic.Bool // set after a failed flush
 
 	mu        sync.Mutex
-	flushErr  error         // how the newest flush ended
-	flushFail *flushFailure // of the flush that fails next
+	flushErr  error         // result of the latest flush
+	flushFail *flushFailure // completed by the next failed flush
 }
 
-// flushFailure is done when a flush has failed with err.
+// flushFailure signals a failed flush. err is set before done is closed.
 type flushFailure struct {
 	done chan struct{}
 	err  error
@@ -54,7 +54,7 @@ func newEvents(log *slog.Logger, gate *gate, opts Options) *events {
 	return e
 }
 
-// close waits for the owner's functions to return.
+// close waits for running callbacks to return.
 func (e *events) close() {
 	if e.flushes != nil {
 		e.flushes.close()
@@ -64,16 +64,16 @@ func (e *events) close() {
 	}
 }
 
-// nextFlushError is done when a flush fails from now on.
+// nextFlushError returns a signal for the next failed flush.
 func (e *events) nextFlushError() *flushFailure {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.flushFail
 }
 
-// flushEnd runs before backgroundError of the same flush. The flush of a memtable
-// without content has an error too and yet moves the durable state, so only
-// backgroundError knows which errors are failures.
+// flushEnd records the result of a flush for backgroundError, which Pebble calls afterward.
+// Flushing an empty memtable reports an error here although it succeeds, so only backgroundError
+// can identify real failures.
 func (e *events) flushEnd(i pebble.FlushInfo) {
 	e.logEvent(slog.LevelDebug, "flush", i)
 	e.mu.Lock()
@@ -86,8 +86,8 @@ func (e *events) flushEnd(i pebble.FlushInfo) {
 
 func (e *events) backgroundError(err error) {
 	e.backgroundErrors.Add(1)
-	e.log.Warn("background work failed; it will be tried again", "err", err)
-	e.reportFault(fmt.Errorf("pebblekv: background work: %w", markCorruption(err)))
+	e.log.Warn("flush or compaction failed; retrying", "err", err)
+	e.reportFault(fmt.Errorf("pebblekv: flush or compaction: %w", markCorruption(err)))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.flushErr != nil && errors.Is(err, e.flushErr) {
@@ -99,7 +99,7 @@ func (e *events) backgroundError(err error) {
 	}
 }
 
-// tableCreated runs without locks, at the start of each output of a flush.
+// tableCreated applies flushBackoff. Pebble calls it without holding locks, so it may sleep.
 func (e *events) tableCreated(i pebble.TableCreateInfo) {
 	if i.Reason == "flushing" && e.delayFlush.CompareAndSwap(true, false) {
 		time.Sleep(flushBackoff)
@@ -114,12 +114,11 @@ func (e *events) reportFault(err error) {
 	}
 }
 
-// listener is Pebble's view of e.
 func (e *events) listener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			e.logEvent(slog.LevelError, "damaged table", i)
+			e.logEvent(slog.LevelError, "corrupt table", i)
 			e.reportFault(newCorruptTableError(i))
 		},
 		CompactionEnd: func(i pebble.CompactionInfo) { e.logEvent(slog.LevelDebug, "compaction", i) },
@@ -127,12 +126,12 @@ func (e *events) listener() *pebble.EventListener {
 		TableCreated:  e.tableCreated,
 		LowDiskSpace:  func(i pebble.LowDiskSpaceInfo) { e.logEvent(slog.LevelWarn, "low disk space", i) },
 		TableIngested: func(i pebble.TableIngestInfo) { e.logEvent(slog.LevelDebug, "ingest", i) },
-		WALCreated:    func(i pebble.WALCreateInfo) { e.logEvent(slog.LevelDebug, "log created", i) },
+		WALCreated:    func(i pebble.WALCreateInfo) { e.logEvent(slog.LevelDebug, "WAL created", i) },
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 			e.stalls.Add(1)
-			e.log.Warn("writes wait", "reason", i.Reason)
+			e.log.Warn("write stall started", "reason", i.Reason)
 		},
-		WriteStallEnd: func() { e.log.Warn("writes go on") },
+		WriteStallEnd: func() { e.log.Warn("write stall ended") },
 	}
 }
 
@@ -142,7 +141,7 @@ func (e *events) Infof(format string, args ...any) { e.logf(slog.LevelDebug, for
 // Errorf implements pebble.Logger.
 func (e *events) Errorf(format string, args ...any) { e.logf(slog.LevelError, format, args) }
 
-// logEvent renders ev only when it is logged.
+// logEvent logs ev, formatting it only if level is enabled.
 func (e *events) logEvent(level slog.Level, msg string, ev fmt.Stringer) {
 	if ctx := context.Background(); e.log.Enabled(ctx, level) {
 		e.log.Log(ctx, level, msg, "event", ev.String())
@@ -155,29 +154,27 @@ func (e *events) logf(level slog.Level, format string, args []any) {
 	}
 }
 
-// Fatalf implements pebble.Logger. Pebble calls it where it cannot go on and
-// relies on it not to return.
+// Fatalf implements pebble.Logger. Pebble requires that it does not return.
 func (e *events) Fatalf(format string, args ...any) {
 	err := newFatalError(format, args)
 	e.reportFatal(err)
 	panic(err)
 }
 
-// reportFatal shuts the store for a fault that Pebble does not survive, and tells the
-// owner of the first. While the store is opened or closed, Open or Close tell.
+// reportFatal disables the store and calls OnFault for the first fatal error. It does nothing
+// during Open and Close, which return the error instead.
 func (e *events) reportFatal(err error) {
 	if !e.running.CompareAndSwap(true, false) {
 		return
 	}
 	e.gate.close(err)
-	e.log.Error("the store cannot go on", "err", err)
+	e.log.Error("fatal storage error", "err", err)
 	if e.onFault != nil {
 		e.onFault(err)
 	}
 }
 
-// fatalError is ErrFatal with Pebble's text; the errors in the text stay within
-// reach of errors.Is.
+// fatalError is a message from Pebble. It wraps ErrFatal and any errors among the format arguments.
 type fatalError struct {
 	text   string
 	causes []error

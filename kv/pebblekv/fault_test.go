@@ -17,12 +17,12 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-// faultRecorder collects what OnFault was told.
+// faultRecorder records the errors passed to OnFault.
 type faultRecorder struct {
 	mu   sync.Mutex
 	errs []error
-	// fatal, when set, is closed by the first fatal fault, and its goroutine stays
-	// where it is, as at the end of the process.
+	// fatal, if non-nil, is closed on the first fatal error. The reporting goroutine then blocks
+	// forever to simulate a process exit.
 	fatal chan struct{}
 }
 
@@ -52,17 +52,17 @@ func (f *faultRecorder) contains(target error) bool {
 	return errors.Is(errors.Join(f.errs...), target)
 }
 
-// waitFor is for what other goroutines do; it fails the test after ten seconds.
+// waitFor polls until ok returns true. It fails the test after one minute.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within ten seconds", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// failingFS is a file system in which the operations that match fail while on.
+// failingFS returns a file system that fails matching operations while on is set.
 func failingFS(base *CrashFS, on *atomic.Bool, match func(errorfs.Op) bool) FS {
 	return FS{fs: errorfs.Wrap(base.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if on.Load() && match(op) {
@@ -102,11 +102,11 @@ func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 	}
 	on.Store(true)
 	if err := s.Flush(); !errors.Is(err, errorfs.ErrInjected) {
-		t.Errorf("flush: %v", err)
+		t.Errorf("Flush: got %v, want the injected error", err)
 	}
 	waitFor(t, "fault", func() bool { return f.contains(errorfs.ErrInjected) })
 	if err := setOne(s, "b", kv.Sync); err != nil {
-		t.Errorf("the log works, and yet: %v", err)
+		t.Errorf("commit after a failed flush: %v", err)
 	}
 	if n := s.Stats().BackgroundErrors; n == 0 {
 		t.Error("no background error counted")
@@ -135,7 +135,7 @@ func TestFailedReadIsNotErrNotFound(t *testing.T) {
 	it, err := s.NewIter(kv.Span{})
 	if err == nil {
 		if it.First() {
-			t.Error("first found something")
+			t.Error("First succeeded despite a read error")
 		}
 		err = errors.Join(it.Error(), it.Close())
 	}
@@ -162,13 +162,13 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 	func() {
 		defer func() {
 			if err, ok := recover().(error); !ok || !errors.Is(err, ErrFatal) || !errors.Is(err, errorfs.ErrInjected) {
-				t.Errorf("panic with %v", err)
+				t.Errorf("recovered %v, want ErrFatal wrapping the injected error", err)
 			}
 		}()
-		t.Errorf("commit returned: %v", setOne(s, "a", kv.Sync))
+		t.Errorf("Commit returned %v, want a panic", setOne(s, "a", kv.Sync))
 	}()
 	if !f.contains(ErrFatal) || !f.contains(errorfs.ErrInjected) {
-		t.Errorf("told: %v", f.errs)
+		t.Errorf("OnFault received %v, want ErrFatal wrapping the injected error", f.errs)
 	}
 	_, getErr := s.Get(nil, []byte("a"))
 	for what, err := range map[string]error{"get": getErr, "commit": setOne(s, "b", kv.Sync), "flush": s.Flush(), "close": s.Close()} {
@@ -178,14 +178,13 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 	}
 }
 
-// TestOneFailedWriteLosesNothingAcknowledged lets each write of a short life fail
-// in turn, once. Whatever that leads to, the synced batches that were
-// acknowledged are on the disk, and an error that cost something was told.
+// The test fails each file system write of a short run in turn. Synced batches must survive, and
+// any loss of unsynced batches must be accompanied by an error.
 func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 	if !inSubprocess(t) {
 		return
 	}
-	// Every fourth write, another quarter each time; all of them in a long run.
+	// Test every fourth write, starting at a random offset. A long run tests all of them.
 	hit, first, step := 0, time.Now().UnixNano()%4, int64(4)
 	if os.Getenv("LIANA_LONG") == "1" {
 		first, step = 0, 1
@@ -210,7 +209,7 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 		case <-done:
 		case <-f.fatal:
 		case <-time.After(20 * time.Second):
-			t.Fatalf("write %d: hangs", i)
+			t.Fatalf("write %d: timed out", i)
 		}
 		if writes.Load() <= i {
 			break
@@ -219,21 +218,21 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 		l.check(t, i, fs, &f)
 	}
 	if hit < 10 {
-		t.Errorf("only %d writes to let fail", hit)
+		t.Errorf("only %d writes were available for fault injection", hit)
 	}
 }
 
-// faultRun is one run of a store until the first error.
+// faultRun writes to a store until the first error.
 type faultRun struct {
 	script
 	opts Options
 
-	mu sync.Mutex // a fatal fault leaves run running
+	mu sync.Mutex // run may still be active after a fatal error
 	progress
 }
 
 type progress struct {
-	started uint64 // batches
+	started uint64 // number of batches started
 	synced  uint64 // newest batch acknowledged with Sync or Flush
 	err     error
 }
@@ -279,17 +278,17 @@ func (l *faultRun) check(t *testing.T, i int64, fs *CrashFS, f *faultRecorder) {
 	s, err := Open("store", Options{Merger: kvtest.Merger(), FS: image.FS()})
 	if err != nil {
 		if before.synced > 0 {
-			t.Errorf("write %d: cannot open again: %v", i, err)
+			t.Errorf("write %d: reopen: %v", i, err)
 		}
 		return
 	}
 	defer s.Close()
 	got := lastBatch(t, s.Get)
 	if got < before.synced || got > after.started {
-		t.Errorf("write %d: batch %d on the disk, %d acknowledged, %d begun", i, got, before.synced, after.started)
+		t.Errorf("write %d: last batch on disk = %d, want %d to %d", i, got, before.synced, after.started)
 	}
 	if got != after.started && after.err == nil && !f.contains(errorfs.ErrInjected) {
-		t.Errorf("write %d: lost batches %d..%d and told nobody", i, got, after.started)
+		t.Errorf("write %d: lost batches %d..%d without reporting an error", i, got, after.started)
 	}
 	if want := l.model(t, got); fmt.Sprint(want) != fmt.Sprint(readContent(t, s)) {
 		t.Errorf("write %d: content differs after batch %d", i, got)

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// closedBit in a gate's count says that nobody may enter any more.
+// closedBit is set in gate.n once the gate is closed.
 const closedBit = 1 << 62
 
-// gate counts the calls and iterators that use the engine, so that Close can
-// wait for them: Pebble panics when it is used after its Close, and its iterators
-// point into memory that Close frees.
+// gate counts active calls and iterators so that Store.Close can wait for them. Pebble panics if it
+// is used after Close, and its iterators point into memory that Close frees. An RWMutex could
+// deadlock when the holder of an iterator calls Get.
 type gate struct {
-	n       atomic.Int64 // users, plus closedBit
+	n       atomic.Int64 // number of users, plus closedBit
 	cause   atomic.Pointer[error]
-	drained chan struct{} // cap 1; holds a token once shut and without users
+	drained chan struct{} // has a buffered token once the gate is closed and has no users
 }
 
 func newGate() *gate { return &gate{drained: make(chan struct{}, 1)} }
 
-// enter lets the caller use the engine until it calls leave, or returns why not.
+// enter registers a user, which must call leave. It returns an error if the gate is closed.
 func (g *gate) enter() error {
 	if g.n.Add(1) >= closedBit {
 		g.leave()
@@ -42,7 +42,7 @@ func (g *gate) signal() {
 	}
 }
 
-// err is nil while the gate is open.
+// err returns the cause passed to close, or nil if the gate is open.
 func (g *gate) err() error {
 	if g.n.Load() < closedBit {
 		return nil
@@ -50,7 +50,7 @@ func (g *gate) err() error {
 	return *g.cause.Load()
 }
 
-// close keeps further callers out; they get cause. The first cause stays.
+// close makes later calls to enter return cause. Only the first call has an effect.
 func (g *gate) close(cause error) {
 	if !g.cause.CompareAndSwap(nil, &cause) {
 		return
@@ -60,7 +60,7 @@ func (g *gate) close(cause error) {
 	}
 }
 
-// wait returns once the shut gate has no users, or after timeout with an error.
+// wait blocks until the closed gate has no users. It returns an error after timeout.
 func (g *gate) wait(timeout time.Duration) error {
 	t := time.NewTimer(timeout)
 	defer t.Stop()

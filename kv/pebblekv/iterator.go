@@ -8,11 +8,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// iterator keeps its store open from newIter to Close.
+// iterator holds the store's gate until it is closed.
 type iterator struct {
 	s   *Store
 	it  *pebble.Iterator // nil after Close
-	err error            // why it cannot move any more; nil otherwise
+	err error            // set once the iterator or the store is closed
 }
 
 func (s *Store) newIter(r pebble.Reader, span kv.Span) (kv.Iterator, error) {

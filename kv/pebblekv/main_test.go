@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// lockEnv names a directory that the test binary, run again, tries to open.
+	// lockEnv names a directory that a subprocess tries to open.
 	lockEnv = "PEBBLEKV_TEST_LOCK"
-	// subprocessEnv is set in a test binary that was run again for one test.
+	// subprocessEnv is set in the process that inSubprocess starts.
 	subprocessEnv = "PEBBLEKV_TEST_SUBPROCESS"
 )
 
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// inSubprocess runs the calling test in a process of its own and reports whether this
-// is that process. It is for fatal faults: they leave Pebble's goroutines behind.
+// inSubprocess reruns the calling test in a subprocess, and returns true only in that subprocess.
+// Tests of fatal errors need this because they leak Pebble's goroutines.
 func inSubprocess(t *testing.T) bool {
 	if os.Getenv(subprocessEnv) != "" {
 		return true

@@ -13,14 +13,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// chainMagic begins an unfolded chain; see the package comment.
+// chainMagic is the prefix of an unfolded merge chain; see the package comment.
 const chainMagic = "\xfdliana.unfolded\x01"
 
-// escapeMagic goes before a value that begins like a chain, or like this: callers may store
-// any bytes, and clients choose some of them.
+// escapeMagic is prepended to values that start with either magic string. Clients control some
+// stored bytes, so such values can occur.
 const escapeMagic = "\xfdliana.unfolded\x00"
 
-// escape is the form in which a value is stored.
+// escape returns the stored form of a value.
 func escape(v []byte) []byte {
 	if isChain(v) || isEscaped(v) {
 		return append([]byte(escapeMagic), v...)
@@ -30,7 +30,7 @@ func escape(v []byte) []byte {
 
 func isEscaped(b []byte) bool { return hasPrefix(b, escapeMagic) }
 
-// unescape is the value that is stored as b.
+// unescape reverses escape.
 func unescape(b []byte) []byte {
 	if isEscaped(b) {
 		return b[len(escapeMagic):]
@@ -57,12 +57,12 @@ func appendChain(dst []byte, entries [][]byte) []byte {
 	return dst
 }
 
-// chainEntries appends the entries of an unfolded chain to dst. They share b.
+// chainEntries appends the entries of the unfolded chain b to dst. They alias b.
 func chainEntries(dst [][]byte, b []byte) ([][]byte, error) {
 	for b = b[len(chainMagic):]; len(b) > 0; {
 		n, w := binary.Uvarint(b)
 		if w <= 0 || n > uint64(len(b)-w) {
-			return nil, kv.Corruptionf("unfolded chain: entry of %d bytes in %d", n, len(b))
+			return nil, kv.Corruptionf("merge chain is truncated: entry has length %d, but %d bytes remain", n, len(b))
 		}
 		dst = append(dst, b[w:w+int(n)])
 		b = b[w+int(n):]
@@ -70,23 +70,22 @@ func chainEntries(dst [][]byte, b []byte) ([][]byte, error) {
 	return dst, nil
 }
 
-// mergeAdapter applies a kv.Merger to what Pebble hands over: values and operands of
-// one key in one list.
+// mergeAdapter adapts a kv.Merger to Pebble, which does not distinguish values from operands.
 type mergeAdapter struct {
 	kv.Merger
-	// onError is told of chains that a flush or compaction could not fold.
+	// onError is called if the entries of a key cannot be merged.
 	onError func(key []byte, err error)
 	pool    sync.Pool // of *valueMerger
 }
 
-// newMergeAdapter takes nil for a store without merges.
+// newMergeAdapter returns an adapter for m. If m is nil, the adapter rejects all operands.
 func newMergeAdapter(m *kv.Merger, onError func(key []byte, err error)) *mergeAdapter {
 	f := &mergeAdapter{onError: onError}
 	if m != nil {
 		f.Merger = *m
 	} else {
 		reject := func([]byte, [][]byte) ([]byte, error) {
-			return nil, kv.Corruptionf("operand in a store without merges")
+			return nil, kv.Corruptionf("found a merge operand in a store that has no merger")
 		}
 		f.Merger = kv.Merger{
 			Name:      noMerger,
@@ -99,7 +98,6 @@ func newMergeAdapter(m *kv.Merger, onError func(key []byte, err error)) *mergeAd
 	return f
 }
 
-// pebble is the folder in Pebble's terms.
 func (f *mergeAdapter) pebble() *pebble.Merger {
 	return &pebble.Merger{
 		Name: f.Name,
@@ -113,8 +111,8 @@ func (f *mergeAdapter) pebble() *pebble.Merger {
 	}
 }
 
-// fold brings entries, oldest first, to one. complete says that nothing older
-// can exist, so that operands without a value below them apply to no value.
+// fold merges entries, oldest first, into one value or operand. If complete is set, the key has no
+// older entries, so the result is always a value.
 func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
 	if slices.ContainsFunc(entries, isChain) {
 		var err error
@@ -122,8 +120,8 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 			return nil, err
 		}
 	}
-	// A value hides all that is older, whether or not it was written with Set: a
-	// compaction may leave a folded value where an operand was.
+	// The newest value shadows all older entries. It need not come from a Set, because a compaction
+	// can replace an operand with a folded value.
 	first := len(entries)
 	for first > 0 && f.IsOperand(entries[first-1]) {
 		first--
@@ -141,7 +139,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	}
 	combined, err := f.Combine(key, operands)
 	if err == nil && !f.IsOperand(combined) {
-		err = kv.Corruptionf("merger %s: Combine of %d operands is no operand", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Combine of %d operands did not return an operand", f.Name, len(operands))
 	}
 	return combined, err
 }
@@ -149,13 +147,13 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
 	v, err := f.Fold(key, unescape(base), operands)
 	if err == nil && (f.IsOperand(v) || isChain(v)) {
-		err = kv.Corruptionf("merger %s: Fold of %d operands is no value", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Fold of %d operands did not return a value", f.Name, len(operands))
 	}
 	return v, err
 }
 
-// resolve turns what Pebble returned for key into the value a reader gets. It
-// differs from b only for an unfolded chain, and for a value that begins like one.
+// resolve converts stored bytes to the caller's value by folding a chain and removing any escape
+// prefix.
 func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	if !isChain(b) {
 		return unescape(b), nil
@@ -167,7 +165,7 @@ func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	return unescape(v), nil
 }
 
-// expand replaces the chains among entries by their entries.
+// expand flattens any unfolded chains in entries.
 func expand(entries [][]byte) ([][]byte, error) {
 	var all [][]byte
 	for _, e := range entries {
@@ -181,20 +179,19 @@ func expand(entries [][]byte) ([][]byte, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, kv.Corruptionf("unfolded chain without entries")
+		return nil, kv.Corruptionf("merge chain is empty")
 	}
 	return all, nil
 }
 
-// valueMerger collects the entries of one key for one fold. It copies them, as
-// Pebble lends each only for the call, and is its own closer: after Close
-// another fold reuses its memory.
+// valueMerger collects the entries of one key. It copies them, because Pebble's buffers are valid
+// only during each call. Close returns it to the pool.
 type valueMerger struct {
 	f           *mergeAdapter
 	key         []byte
-	bytes       []byte // the entries, one after another in order of arrival
-	ends        []int  // end of each in bytes
-	newestFirst bool   // arrival is newest first
+	bytes       []byte // concatenated entries, in the order received
+	ends        []int  // end offset of each entry in bytes
+	newestFirst bool
 	entries     [][]byte
 }
 
@@ -235,8 +232,8 @@ func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 	return v, m, nil
 }
 
-// unfolded keeps the entries as they are. A damaged chain among them cannot be
-// expanded and is kept whole as an entry.
+// unfolded encodes the entries as an unfolded chain. Nested chains are flattened unless one is
+// corrupt.
 func (m *valueMerger) unfolded() []byte {
 	entries, err := expand(m.entries)
 	if err != nil {
@@ -248,7 +245,7 @@ func (m *valueMerger) unfolded() []byte {
 // maxPooled bounds the memory, in bytes, that an idle valueMerger may keep.
 const maxPooled = 256 << 10
 
-// Close ends the life of the bytes that Finish returned.
+// Close recycles m, which invalidates the result of Finish.
 func (m *valueMerger) Close() error {
 	clear(m.entries)
 	if cap(m.bytes) <= maxPooled {
@@ -257,13 +254,13 @@ func (m *valueMerger) Close() error {
 	return nil
 }
 
-// validateMerger refuses names that Pebble's options file cannot hold.
+// validateMerger rejects incomplete mergers and names that Pebble's OPTIONS file cannot store.
 func validateMerger(m *kv.Merger) error {
 	if m.Name == "" || m.Name == noMerger || strings.ContainsAny(m.Name, "\n\r=[]") {
-		return fmt.Errorf("pebblekv: merger name %q", m.Name)
+		return fmt.Errorf("pebblekv: invalid merger name %q", m.Name)
 	}
 	if m.IsOperand == nil || m.Fold == nil || m.Combine == nil {
-		return fmt.Errorf("pebblekv: merger %s lacks a function", m.Name)
+		return fmt.Errorf("pebblekv: merger %s must set IsOperand, Fold and Combine", m.Name)
 	}
 	return nil
 }

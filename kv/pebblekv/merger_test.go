@@ -28,29 +28,29 @@ func TestFold(t *testing.T) {
 		name     string
 		entries  []string // oldest first
 		complete bool
-		want     string // "" is corruption
+		want     string // "" means ErrCorruption
 	}{
-		{"one operand, more below", []string{"o1"}, false, "o1"},
-		{"one operand, nothing below", []string{"o1"}, true, "v1"},
-		{"operands, more below", []string{"o1", "o2", "o3"}, false, "o123"},
-		{"operands, nothing below", []string{"o1", "o2", "o3"}, true, "v123"},
+		{"one operand, partial merge", []string{"o1"}, false, "o1"},
+		{"one operand, full merge", []string{"o1"}, true, "v1"},
+		{"operands, partial merge", []string{"o1", "o2", "o3"}, false, "o123"},
+		{"operands, full merge", []string{"o1", "o2", "o3"}, true, "v123"},
 		{"value and operands", []string{"v0", "o1"}, false, "v01"},
-		{"a value hides what is older", []string{"o1", "vA", "o2", "vB", "o3"}, true, "vB3"},
+		{"value shadows older entries", []string{"o1", "vA", "o2", "vB", "o3"}, true, "vB3"},
 		{"value on top", []string{"o1", "v0"}, false, "v0"},
 		{"value alone", []string{"v0"}, true, "v0"},
-		{"damaged operand", []string{"v0", "o!"}, true, ""},
-		{"damaged operands, more below", []string{"o!", "o1"}, false, ""},
-		{"one damaged operand waits for its reader", []string{"o!"}, false, "o!"},
-		{"damage below a value is gone", []string{"o!", "v0", "o1"}, true, "v01"},
+		{"corrupt operand", []string{"v0", "o!"}, true, ""},
+		{"corrupt operands, partial merge", []string{"o!", "o1"}, false, ""},
+		{"single corrupt operand is passed through", []string{"o!"}, false, "o!"},
+		{"value shadows corrupt operand", []string{"o!", "v0", "o1"}, true, "v01"},
 		{"empty value is a value", []string{"o1", ""}, true, ""},
-		{"operand on a foreign value", []string{"", "o1"}, true, ""},
-		{"chain that can be folded now", []string{chain("v0", "o1"), "o2"}, false, "v012"},
-		{"chain of operands, more below", []string{chain("o1", "o2"), "o3"}, false, "o123"},
+		{"operand on an invalid value", []string{"", "o1"}, true, ""},
+		{"valid chain", []string{chain("v0", "o1"), "o2"}, false, "v012"},
+		{"chain of operands, partial merge", []string{chain("o1", "o2"), "o3"}, false, "o123"},
 		{"chain under a value", []string{chain("o!"), "v1"}, true, "v1"},
-		{"chain that cannot", []string{chain("v0", "o!"), "o2"}, true, ""},
+		{"chain with corrupt operand", []string{chain("v0", "o!"), "o2"}, true, ""},
 		{"empty chain", []string{chain()}, true, ""},
-		{"cut chain", []string{chainMagic + "\x05abc"}, true, ""},
-		{"endless length", []string{chainMagic + "\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff"}, true, ""},
+		{"truncated chain", []string{chainMagic + "\x05abc"}, true, ""},
+		{"unterminated length", []string{chainMagic + "\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff"}, true, ""},
 	} {
 		var entries [][]byte
 		for _, e := range c.entries {
@@ -67,8 +67,7 @@ func TestFold(t *testing.T) {
 	}
 }
 
-// TestFoldInGroups feeds one list of entries in every grouping and direction, as
-// compactions do, and always gets the same value.
+// Compactions can merge entries in any grouping and direction. The result must be the same.
 func TestFoldInGroups(t *testing.T) {
 	m := testMergeAdapter().pebble()
 	for name, entries := range map[string][]string{
@@ -81,7 +80,7 @@ func TestFoldInGroups(t *testing.T) {
 			start := 0
 			for i := range entries {
 				if i == len(entries)-1 || groups>>i&1 == 1 {
-					// The oldest group ends with its base only when it has one.
+					// These are partial merges, so older entries may exist.
 					spans = append(spans, mergeAll(t, m.Merge, entries[start:i+1], groups&1 == 1, false))
 					start = i + 1
 				}
@@ -98,7 +97,8 @@ func TestFoldInGroups(t *testing.T) {
 	}
 }
 
-// mergeAll merges parts, oldest first, in one of the two directions.
+// mergeAll merges parts, given oldest first, using MergeNewer if newer is set and MergeOlder
+// otherwise.
 func mergeAll(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), spans []string, newer, complete bool) string {
 	t.Helper()
 	if !newer {
@@ -108,7 +108,7 @@ func mergeAll(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, e
 	scratch := []byte(spans[0])
 	m, err := merge([]byte("k"), scratch)
 	for _, p := range spans[1:] {
-		copy(scratch, "zzzzzzzz") // the merger may not keep what it was lent
+		copy(scratch, "zzzzzzzz") // the merger must have copied its argument
 		scratch = []byte(p)
 		if newer {
 			err = errors.Join(err, m.MergeNewer(scratch))
@@ -143,19 +143,17 @@ func TestBadMergerIsCorruption(t *testing.T) {
 	}
 }
 
-// TestChainLayout freezes the form on disk: stores hold it for as long as a key
-// is damaged.
+// TestChainLayout pins the on-disk encoding of an unfolded chain.
 func TestChainLayout(t *testing.T) {
 	got := hex.EncodeToString(appendChain(nil, [][]byte{[]byte("v0"), {}, []byte("o1")}))
 	if want := "fd6c69616e612e756e666f6c6465640102763000026f31"; got != want {
 		t.Errorf("chain %s, want %s", got, want)
 	}
 	if len(chainMagic) != 16 {
-		t.Errorf("magic of %d bytes", len(chainMagic))
+		t.Errorf("chainMagic has %d bytes, want 16", len(chainMagic))
 	}
 }
 
-// Callers may store any bytes, also those that this package has a meaning for.
 func TestValuesWithMagicPrefixRoundTrip(t *testing.T) {
 	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
 	defer s.Close()
@@ -179,14 +177,14 @@ func TestValuesWithMagicPrefixRoundTrip(t *testing.T) {
 		got, err := s.Get(nil, []byte{byte(i)})
 		iterValue, iterErr := it.Value()
 		if string(got) != want || string(iterValue) != want || err != nil || iterErr != nil {
-			t.Errorf("%q is read as %q, %v, and %q, %v", want, got, err, iterValue, iterErr)
+			t.Errorf("want %q; Get returned %q, %v; iterator returned %q, %v", want, got, err, iterValue, iterErr)
 		}
 		it.Next()
 	}
 }
 
-// FuzzChain: any bytes are a value or corruption, and what can be read keeps its
-// entries through another round.
+// FuzzChain checks that any chain yields a value or ErrCorruption, and that valid chains
+// round-trip.
 func FuzzChain(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\x02v0\x02o1"))

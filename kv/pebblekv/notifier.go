@@ -1,14 +1,14 @@
 package pebblekv
 
-// notifier calls a function from a goroutine of its own, since Pebble reports
-// events with its locks held. The function never runs twice at once.
+// notifier runs a callback serially on its own goroutine, because Pebble holds locks while it
+// reports events.
 type notifier[T any] struct {
 	queue chan T
 	quit  chan struct{}
 	done  chan struct{}
 }
 
-// newNotifier starts a notifier with room for depth events.
+// newNotifier starts a notifier that queues up to depth events.
 func newNotifier[T any](depth int, call func(T)) *notifier[T] {
 	n := &notifier[T]{queue: make(chan T, depth), quit: make(chan struct{}), done: make(chan struct{})}
 	go func() {
@@ -25,8 +25,7 @@ func newNotifier[T any](depth int, call func(T)) *notifier[T] {
 	return n
 }
 
-// notify never waits; with a full queue the event is dropped, as those before
-// it are still to be handled.
+// notify queues an event without blocking. It drops the event if the queue is full.
 func (n *notifier[T]) notify(v T) {
 	select {
 	case n.queue <- v:

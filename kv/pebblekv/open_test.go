@@ -26,15 +26,15 @@ func TestSecondOpenIsErrLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Open(dir, Options{}); !errors.Is(err, kv.ErrLocked) {
-		t.Errorf("in this process: %v", err)
+		t.Errorf("Open in the same process: got %v, want ErrLocked", err)
 	}
 	if _, err := Open(dir, Options{ReadOnly: true}); !errors.Is(err, kv.ErrLocked) {
-		t.Errorf("read-only: %v", err)
+		t.Errorf("read-only Open: got %v, want ErrLocked", err)
 	}
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), lockEnv+"="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "locked: true") {
-		t.Errorf("in another process: %s, %v", out, err)
+		t.Errorf("Open in a subprocess: got %s, %v; want it locked", out, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -81,30 +81,29 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for what, o := range map[string]Options{
-		"another merger":   {Merger: other},
-		"no merger":        {},
-		"unnamed merger":   {Merger: &kv.Merger{}},
-		"half a merger":    {Merger: &kv.Merger{Name: "x"}},
-		"small memtable":   {MemTableBytes: 1},
-		"negative cache":   {CacheBytes: -1},
-		"unknown profile":  {Profile: 7},
-		"large memtable":   {MemTableBytes: 1 << 40},
-		"newline in names": {Merger: &kv.Merger{Name: "a\nb"}},
+		"another merger":    {Merger: other},
+		"no merger":         {},
+		"unnamed merger":    {Merger: &kv.Merger{}},
+		"incomplete merger": {Merger: &kv.Merger{Name: "x"}},
+		"small memtable":    {MemTableBytes: 1},
+		"negative cache":    {CacheBytes: -1},
+		"unknown profile":   {Profile: 7},
+		"large memtable":    {MemTableBytes: 1 << 40},
+		"newline in names":  {Merger: &kv.Merger{Name: "a\nb"}},
 	} {
 		o.FS = fs.FS()
 		if s, err := Open("store", o); err == nil {
-			t.Errorf("%s: opened", what)
+			t.Errorf("%s: Open succeeded, want an error", what)
 			s.Close()
 		}
 	}
 }
 
-// TestFormat freezes what is written to disk. An older binary refuses a newer
-// format, so raising it is a step without return.
+// TestFormat pins Pebble's format version. Raising it prevents downgrades.
 func TestFormat(t *testing.T) {
 	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
 	if v := s.db.FormatMajorVersion(); v != pebble.FormatTableFormatV6 || uint64(v) != 21 || v < pebble.FormatVirtualSSTables {
-		t.Errorf("format %d", v)
+		t.Errorf("format version = %d, want 21", v)
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
@@ -118,7 +117,7 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 	opts := Options{FS: NewCrashFS().FS(), MemTableBytes: minMemTable, OnFlush: func() {
 		<-ready
 		if inside.Add(1) != 1 {
-			t.Error("OnFlush runs twice at once")
+			t.Error("OnFlush was called concurrently")
 		}
 		defer inside.Add(-1)
 		calls.Add(1)
@@ -137,7 +136,7 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for n := range 300 { // flushes by itself
+	for n := range 300 { // enough data to trigger automatic flushes
 		put(n)
 	}
 	waitFor(t, "OnFlush", func() bool { return calls.Load() > 0 })
@@ -165,12 +164,11 @@ func TestCloseReportsALeakedIterator(t *testing.T) {
 		t.Errorf("iterator of a closing store: %v", it.Error())
 	}
 	if err := errors.Join(it.Close(), s.Close()); err != nil {
-		t.Errorf("close after the iterator's: %v", err)
+		t.Errorf("Close after closing the iterator: %v", err)
 	}
 }
 
-// TestCorruptTableIsReported flips a byte in each table of a store on disk: the
-// reader gets kv.ErrCorruption, the owner is told, and the process goes on.
+// Reading a corrupt table returns kv.ErrCorruption and calls OnFault. The store remains usable.
 func TestCorruptTableIsReported(t *testing.T) {
 	dir := t.TempDir()
 	var out bytes.Buffer
@@ -219,7 +217,7 @@ func TestCorruptTableIsReported(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	if !strings.Contains(out.String(), "damaged table") {
+	if !strings.Contains(out.String(), "corrupt table") {
 		t.Errorf("log: %s", out.String())
 	}
 }

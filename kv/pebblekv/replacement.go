@@ -15,13 +15,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// tableBytes is the size at which a replacement begins the next table of its data.
+// tableBytes is the target size of the tables of a replacement's data span.
 const tableBytes = 64 << 20
 
-// bytesPerSync is how much of a table is written before the disk is told to begin.
+// bytesPerSync is the number of bytes after which background writeback of a table starts.
 const bytesPerSync = 1 << 20
 
-// replacement writes tables beside the database and ingests them in one step.
+// replacement writes SSTables to a staging directory and ingests them atomically, bypassing the WAL
+// and memtables.
 type replacement struct {
 	s         *Store
 	spans     kv.SpanSet
@@ -30,14 +31,15 @@ type replacement struct {
 
 	files    []string
 	table    *sstable.Writer
-	span     int    // place in the parts of what table holds
-	hasTable []bool // spans that have a table
-	// closing brings how the table before ended: it is synced while the next is filled.
+	span     int    // index in SpanSet.Spans of the current table's span, or -1
+	hasTable []bool // indexed like SpanSet.Spans
+	// closing receives the result of closing the previous table, which is synced while the next one
+	// is written.
 	closing chan error
-	doneErr error // why nothing more may be done; nil otherwise
+	doneErr error // kv.ErrCommitted or kv.ErrClosed once the replacement has finished
 }
 
-// replacementDir is where the tables of replacements are written.
+// replacementDir returns the staging directory for replacements.
 func (s *Store) replacementDir() string { return s.dir + ".incoming" }
 
 // Replace implements kv.Store.
@@ -79,8 +81,8 @@ func (r *replacement) wrapError(err error) error {
 	return nil
 }
 
-// startTable ends the table at hand and begins one of a span. That of a local span first
-// deletes what is there; the data span is excised.
+// startTable finishes the current table and starts one for span. The table of a local span includes
+// a range deletion for the old content. The data span is excised instead.
 func (r *replacement) startTable(span int) error {
 	if err := r.finishTable(); err != nil {
 		return err
@@ -103,7 +105,7 @@ func (r *replacement) startTable(span int) error {
 	return r.wrapError(r.table.DeleteRange(lower, upper))
 }
 
-// finishTable begins to end the table at hand, and waits for the one before.
+// finishTable waits for the previous table to close, then closes the current one in the background.
 func (r *replacement) finishTable() error {
 	err := r.wait()
 	if r.table == nil {
@@ -115,7 +117,7 @@ func (r *replacement) finishTable() error {
 	return err
 }
 
-// wait waits until no table is being ended.
+// wait waits for the background close, if there is one.
 func (r *replacement) wait() error {
 	if r.closing == nil {
 		return nil
@@ -150,7 +152,7 @@ func (r *replacement) Commit(rows []kv.Row) error {
 		return err
 	}
 	defer r.s.gate.leave()
-	var excise pebble.KeyRange // of nothing where no key can lie in the span
+	var excise pebble.KeyRange // stays zero if the data span is empty
 	if lower, upper := r.s.bounds(r.spans.Data); !bytes.Equal(lower, upper) {
 		excise = pebble.KeyRange{Start: lower, End: upper}
 		if err := r.s.checkExciseBounds(lower, upper); err != nil {
@@ -161,20 +163,20 @@ func (r *replacement) Commit(rows []kv.Row) error {
 	return r.wrapError(err)
 }
 
-// checkExciseBounds makes sure that tables can be cut at lower and upper. Pebble looks there for what
-// is left of them, in a flush; where that is damaged it would fail and be tried again for
-// ever, until writes of all shards wait. Nothing can rid the store of such damage.
+// checkExciseBounds verifies that the blocks next to lower and upper are readable. Pebble reads
+// them during a flush to trim overlapping tables. If they were corrupt, it would retry forever and
+// stall all writes. Such corruption cannot be removed, so it is fatal.
 func (s *Store) checkExciseBounds(lower, upper []byte) error {
 	err := errors.Join(s.probeBound(lower, (*pebble.Iterator).SeekLT), s.probeBound(upper, (*pebble.Iterator).SeekGE))
 	if err = markCorruption(err); !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	err = fmt.Errorf("%w: a damaged table cannot be cut at %x or %x: %w", ErrFatal, lower, upper, err)
+	err = fmt.Errorf("%w: cannot replace keys %x to %x because a table is corrupt at the boundary: %w", ErrFatal, lower, upper, err)
 	s.events.reportFatal(err)
 	return err
 }
 
-// probeBound looks beside a key where a table reaches over it.
+// probeBound seeks to key if any table overlaps it, and returns any read error.
 func (s *Store) probeBound(key []byte, seek func(*pebble.Iterator, []byte) bool) error {
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(key, append(bytes.Clone(key), 0)))
 	if err != nil || !slices.ContainsFunc(levels, func(l []pebble.SSTableInfo) bool { return len(l) > 0 }) {
@@ -188,8 +190,8 @@ func (s *Store) probeBound(key []byte, seek func(*pebble.Iterator, []byte) bool)
 	return errors.Join(it.Error(), it.Close())
 }
 
-// addRows writes the rows, each into a table of its own: between their keys may lie
-// some that are written to meanwhile.
+// addRows writes each row to a separate table, so that no table covers unrelated keys that are
+// being written concurrently.
 func (r *replacement) addRows(rows []kv.Row) error {
 	rows = slices.Clone(rows)
 	slices.SortFunc(rows, func(a, b kv.Row) int { return bytes.Compare(a.Key, b.Key) })

@@ -19,7 +19,7 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
-// testSpans and testRows are the parts that these tests replace, "k1" to "k3" and "k5".
+// The replacement that these tests perform, and the store's content before and after it.
 var (
 	testSpans = kv.SpanSet{
 		Data:  kv.Span{Lower: []byte("k1"), Upper: []byte("k4")},
@@ -56,7 +56,7 @@ func startReplacement(t *testing.T, s *Store) kv.Replacement {
 	return r
 }
 
-// stepFS calls step before and after whatever changes what a loss of power leaves.
+// stepFS calls step around every operation that affects what survives a power loss.
 type stepFS struct {
 	vfs.FS
 	step func()
@@ -108,9 +108,8 @@ func (f stepFile) SyncTo(length int64) (full bool, err error) {
 	return full, err
 }
 
-// TestReplacementIsAtomicAcrossCrashes loses power at each step of a
-// replacement: it is there as a whole or not at all, and there once Commit returned.
-// What it replaces lies in tables, in memory or in both.
+// The test simulates a power loss at each step of a replacement. The replacement must be atomic,
+// and durable once Commit returns. The old data is in SSTables, in the memtable, or in both.
 func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 	for name, tables := range map[string]string{"InMemory": "", "InTables": "z", "InBoth": "k2"} {
 		t.Run(name, func(t *testing.T) {
@@ -172,13 +171,13 @@ func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 				}
 			}
 			if replaced == 0 || replaced == len(images) || len(images) < 20 {
-				t.Errorf("%d of %d images after the replacement", replaced, len(images))
+				t.Errorf("%d of %d images contain the replacement, want some but not all of at least 20", replaced, len(images))
 			}
 		})
 	}
 }
 
-// TestFailedOpenKeepsPendingReplacement: who does not get the lock removes nothing.
+// An Open that fails to get the lock must not delete the lock holder's staged tables.
 func TestFailedOpenKeepsPendingReplacement(t *testing.T) {
 	fs := NewCrashFS()
 	s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: fs.FS()})
@@ -198,8 +197,7 @@ func TestFailedOpenKeepsPendingReplacement(t *testing.T) {
 	}
 }
 
-// TestFailedReplacementChangesNothing lets each write to the new tables' directory
-// fail in turn, until one replacement goes through.
+// The test fails each write to the staging directory in turn, until a replacement succeeds.
 func TestFailedReplacementChangesNothing(t *testing.T) {
 	for i := int64(0); i < 100; i++ {
 		fs := NewCrashFS()
@@ -230,26 +228,26 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 			t.Errorf("write %d: content %q after %v", i, got, err)
 		}
 		if r != nil {
-			_ = r.Close() // tells of the failure again
+			_ = r.Close() // may return the injected error again
 		}
 		if left, err := fs.mem.List("store.incoming"); err == nil && len(left) > 0 {
-			t.Errorf("write %d: left %q", i, left)
+			t.Errorf("write %d: staged files remain: %q", i, left)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 		if n.Load() <= i {
 			if i < 5 {
-				t.Errorf("only %d writes to let fail", i)
+				t.Errorf("only %d writes were available for fault injection", i)
 			}
 			return
 		}
 	}
-	t.Error("no replacement went through")
+	t.Error("no replacement succeeded")
 }
 
-// A table that is damaged where a replacement would cut it ends the store, rather than a
-// flush that is tried again for ever. Damage elsewhere in the table is cut out.
+// Corruption at a boundary of the replaced span must be fatal instead of causing endless flush
+// retries. Corruption elsewhere in the table does not affect the replacement.
 func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 	if !inSubprocess(t) {
 		return
@@ -258,7 +256,7 @@ func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 		dir := t.TempDir()
 		key := func(i int) []byte { return fmt.Appendf(nil, "key %03d", i) }
 		random := rand.NewChaCha8([32]byte{})
-		value := make([]byte, 40_000) // a block each
+		value := make([]byte, 40_000) // one block per value
 		s, err := Open(dir, Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -288,15 +286,15 @@ func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 		}
 		err = r.Commit(nil)
 		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal || f.contains(ErrFatal) != fatal || !fatal && err != nil {
-			t.Errorf("damage at %d: %v", at, err)
+			t.Errorf("corrupt key %d: unexpected result of Commit: %v", at, err)
 		}
 		if err := errors.Join(r.Close(), s.Close()); (err != nil) != fatal {
-			t.Errorf("damage at %d: close: %v", at, err)
+			t.Errorf("corrupt key %d: unexpected result of Close: %v", at, err)
 		}
 	}
 }
 
-// flipBit changes a bit of what lies in a table.
+// flipBit flips a bit in the first occurrence of pattern in the tables in dir.
 func flipBit(t *testing.T, dir string, pattern []byte) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
@@ -316,5 +314,5 @@ func flipBit(t *testing.T, dir string, pattern []byte) {
 			return
 		}
 	}
-	t.Fatalf("not in %d tables", len(tables))
+	t.Fatalf("pattern not found in %d tables", len(tables))
 }

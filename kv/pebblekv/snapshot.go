@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// snapshot may be read by many goroutines. Its iterators may outlive it.
+// snapshot is safe for concurrent use. Its iterators remain valid after it is closed.
 type snapshot struct {
 	s       *Store
 	created time.Time
@@ -17,7 +17,7 @@ type snapshot struct {
 	snap    *pebble.Snapshot
 }
 
-// enter holds the snapshot and its store until leave.
+// enter keeps the snapshot and its store open until leave is called.
 func (n *snapshot) enter() error {
 	if err := n.s.gate.enter(); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (n *snapshot) NewIter(span kv.Span) (kv.Iterator, error) {
 
 func (n *snapshot) Close() error {
 	if err := n.s.gate.enter(); err != nil {
-		return nil // the store closes it
+		return nil // Store.Close releases the snapshot
 	}
 	defer n.s.gate.leave()
 	n.s.snapMu.Lock()
@@ -62,7 +62,7 @@ func (n *snapshot) Close() error {
 	return n.release()
 }
 
-// release closes the snapshot once.
+// release closes the Pebble snapshot. A second call returns kv.ErrClosed.
 func (n *snapshot) release() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -6,8 +6,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Stats implements kv.Store. It takes Pebble's main lock for some microseconds:
-// for metrics, not for each request.
+// Stats implements kv.Store. It takes Pebble's global mutex, so do not call it per request.
 func (s *Store) Stats() kv.Stats {
 	if s.gate.enter() != nil {
 		return kv.Stats{}

@@ -17,8 +17,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// closeTimeout bounds how long Close waits for calls and iterators in use. An
-// iterator that is not closed by then is leaked: a bug of its owner.
+// closeTimeout is how long Close waits for active calls and iterators before it reports a leak.
 const closeTimeout = 10 * time.Second
 
 // Store is an open Pebble instance.
@@ -31,15 +30,15 @@ type Store struct {
 	merger   *mergeAdapter
 	log      *slog.Logger
 	gate     *gate
-	lastKey  []byte // beyond every key: the upper bound of "no bound"
+	lastKey  []byte // sorts after every valid key; replaces a nil upper bound
 	options  *pebble.Options
 
-	replacements atomic.Int64 // begun so far
+	replacements atomic.Int64 // numbers the staging directories
 
 	events    *events
 	iters     atomic.Int64
 	closeWait time.Duration
-	closeMu   sync.Mutex // serialises Close
+	closeMu   sync.Mutex // serializes Close
 	closed    bool
 
 	snapMu sync.Mutex
@@ -48,9 +47,9 @@ type Store struct {
 
 var _ kv.Store = (*Store)(nil)
 
-// Open opens the store in dir, which is created when it does not exist (unless
-// ReadOnly). kv.ErrLocked: another process, or this one, has it open. If synced data in the
-// write-ahead log or the MANIFEST is corrupt, Open fails as Verify does and changes nothing.
+// Open opens the store in dir, creating it unless opts.ReadOnly is set. It returns kv.ErrLocked if
+// the store is already open in any process. If synced data in the write-ahead log or the MANIFEST
+// is corrupt, Open fails as Verify does and changes nothing.
 func Open(dir string, opts Options) (*Store, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -65,7 +64,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		snaps:     make(map[*snapshot]struct{}),
 	}
 	s.merger = newMergeAdapter(opts.Merger, func(key []byte, err error) {
-		s.log.Error("merge chain left unfolded", "key", fmt.Sprintf("%x", key), "err", err)
+		s.log.Error("cannot apply merge operands; reads of this key will fail", "key", fmt.Sprintf("%x", key), "err", err)
 	})
 	s.events = newEvents(s.log, s.gate, opts)
 	s.fs, s.fsCloser = newFS(opts.FS.fs, opts.Profile == Log && opts.FS.fs == nil, s.events)
@@ -81,8 +80,8 @@ func Open(dir string, opts Options) (*Store, error) {
 		s.db, err = openDB(dir, p)
 	}
 	if err == nil && !opts.ReadOnly {
-		// What a crash left behind was not committed. Before the directory was locked
-		// it could have been what another process is writing.
+		// Remove uncommitted replacements left by a crash. This is safe only now that the directory
+		// is locked.
 		if err = s.fs.RemoveAll(s.replacementDir()); err != nil {
 			err = errors.Join(err, s.db.Close())
 		}
@@ -97,8 +96,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// openDB is pebble.Open with its panics over a failing disk as errors: while
-// opening there is nothing to lose yet, and the caller can say more.
+// openDB calls pebble.Open and converts its panics on disk failures to errors.
 func openDB(dir string, p *pebble.Options) (db *pebble.DB, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -121,7 +119,7 @@ func (s *Store) Get(dst, key []byte) ([]byte, error) {
 	return s.get(s.db, dst, key)
 }
 
-// get reads from the database or a snapshot of it. It runs inside the gate.
+// get reads from the database or a snapshot. The caller must have entered the gate.
 func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	if len(key) == 0 {
 		return dst, kv.ErrNotFound
@@ -129,7 +127,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	b, closer, err := r.Get(key)
 	if err != nil {
 		if errors.Is(err, pebble.ErrNotFound) {
-			return dst, kv.ErrNotFound // unwrapped: absence is an answer, not a fault
+			return dst, kv.ErrNotFound // a normal result, so it is not wrapped
 		}
 		return dst, s.readError(key, err)
 	}
@@ -150,7 +148,7 @@ func (s *Store) readError(key []byte, err error) error {
 	return fmt.Errorf("pebblekv: get %x in %s: %w", key, s.dir, markCorruption(err))
 }
 
-// GetDurable implements kv.Store. It shows what lies in flushed tables.
+// GetDurable implements kv.Store. It reads only flushed tables.
 func (s *Store) GetDurable(dst, key []byte) ([]byte, error) {
 	if err := s.gate.enter(); err != nil {
 		return dst, err
@@ -206,8 +204,8 @@ func (s *Store) NewSnapshot() (kv.Snapshot, error) {
 	return n, nil
 }
 
-// Flush implements kv.Store. A flush that fails is tried again by Pebble for as
-// long as it takes, but the error is returned as soon as it is known.
+// Flush implements kv.Store. It returns the first failure, although Pebble keeps retrying in the
+// background.
 func (s *Store) Flush() error {
 	if err := s.gate.enter(); err != nil {
 		return err
@@ -259,11 +257,10 @@ func (s *Store) EstimateDiskUsage(span kv.Span) (uint64, error) {
 	return n, nil
 }
 
-// firstKey is the least key. Pebble's own checks (on in race builds) cannot take
-// empty keys, so it stands for them in bounds and seeks.
+// firstKey is the smallest valid key. It replaces the empty key in bounds and seeks, because
+// Pebble's invariant checks in race builds reject empty keys.
 const firstKey = "\x00"
 
-// orFirstKey is key, or the least key for an empty one.
 func orFirstKey(key []byte) []byte {
 	if len(key) == 0 {
 		return []byte(firstKey)
@@ -271,7 +268,7 @@ func orFirstKey(key []byte) []byte {
 	return key
 }
 
-// bounds are the bounds of span as keys, lower <= upper; equal if it is empty.
+// bounds converts span to non-empty keys with lower <= upper. They are equal if span is empty.
 func (s *Store) bounds(span kv.Span) (lower, upper []byte) {
 	lower, upper = orFirstKey(span.Lower), span.Upper
 	if upper == nil {
@@ -283,9 +280,8 @@ func (s *Store) bounds(span kv.Span) (lower, upper []byte) {
 	return lower, upper
 }
 
-// Close implements kv.Store. It waits for calls in flight and for iterators to
-// be closed by their owners; when they are not within ten seconds the store
-// stays open, returns an error and may be closed again.
+// Close implements kv.Store. It waits up to ten seconds for active calls to return and iterators to
+// be closed. After a timeout it returns an error and may be called again.
 func (s *Store) Close() error {
 	s.closeMu.Lock()
 	defer s.closeMu.Unlock()
@@ -294,7 +290,7 @@ func (s *Store) Close() error {
 	}
 	s.gate.close(kv.ErrClosed)
 	if fault := s.gate.err(); errors.Is(fault, ErrFatal) {
-		// The engine's locks and pipeline are in no known state. The process ends.
+		// Closing Pebble after a fatal error could hang, and the process is about to exit.
 		s.closed = true
 		close(s.marks.stop)
 		s.events.close()

@@ -108,7 +108,7 @@ type markingFS struct {
 	file  vfs.File // opened on first use, when Pebble has created and locked dir
 	buf   []byte
 	dirty bool
-	err   error // of the latest write
+	err   error // result of the latest write
 }
 
 func newMarkingFS(base vfs.FS, dir string, marks syncMarks, log *slog.Logger) *markingFS {
@@ -203,7 +203,7 @@ type markedFile struct {
 }
 
 func (f *markedFile) Write(p []byte) (int, error) {
-	f.written.CRC = crc32.Update(f.written.CRC, castagnoli(), p) // first: Write may modify p
+	f.written.CRC = crc32.Update(f.written.CRC, castagnoli(), p) // before Write, which may modify p
 	n, err := f.File.Write(p)
 	f.written.Length += int64(n)
 	f.failed = f.failed || err != nil

@@ -20,7 +20,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// killedStore returns the directory that kill -9 leaves of a store with 20 synced batches.
+// killedStore returns the directory of a store that was killed after 20 synced batches.
 func killedStore(t *testing.T, profile Profile, valueSize int) string {
 	dir := t.TempDir()
 	s, err := Open(dir, Options{Profile: profile})

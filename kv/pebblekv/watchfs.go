@@ -10,25 +10,24 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// slowDiskThreshold is the time after which a write or sync in progress is reported.
+// slowDiskThreshold is the duration after which a pending write or sync is logged.
 const slowDiskThreshold = 5 * time.Second
 
-// watchFS reports the failures that Pebble does not survive when they happen: it
-// answers some of them with a panic that no recover stops, or learns of them
-// only with the next synced batch. These are failed writes and syncs of logs
-// and failed syncs of directories.
+// watchFS reports fatal I/O errors as they happen: failed WAL writes and syncs, and failed
+// directory syncs. Pebble would either panic unrecoverably or not notice them until the next synced
+// commit.
 type watchFS struct {
 	vfs.FS
-	// onFatal is told of them. It may return; the failure then goes on to Pebble.
+	// onFatal is called before the error is returned to Pebble.
 	onFatal func(error)
-	// zeroFill keeps logs filled ahead of their end (see zeroFilledFile).
+	// zeroFill enables zeroFilledFile for WAL files.
 	zeroFill bool
 	// noReuse is positive while old logs are deleted instead of being reused.
 	noReuse atomic.Int32
 }
 
-// newFS puts the watch over base, or over the operating system's file system,
-// watched for slowness too, when base is nil.
+// newFS wraps base in a watchFS. If base is nil, it uses the operating system's file system with
+// slow-disk detection.
 func newFS(base vfs.FS, zeroFill bool, e *events) (*watchFS, io.Closer) {
 	closer := io.Closer(io.NopCloser(nil))
 	if base == nil {
@@ -91,7 +90,7 @@ func (fs *watchFS) check(err error) error {
 	return err
 }
 
-// watchedFile is a log or a directory.
+// watchedFile is a WAL file or a directory whose errors are fatal.
 type watchedFile struct {
 	vfs.File
 	fs *watchFS
@@ -102,8 +101,8 @@ func (f *watchedFile) Write(p []byte) (int, error) {
 	return n, f.fs.check(err)
 }
 
-// Preallocate does nothing. Pebble would allocate more than a memtable for each log, so a flush on
-// a nearly full disk would consume space. Logs that are synced often use zeroFilledFile instead.
+// Preallocate does nothing. Pebble would allocate more than a memtable for each WAL, so a flush on
+// a nearly full disk would consume space. Frequently synced WALs use zeroFilledFile instead.
 func (f *watchedFile) Preallocate(_, _ int64) error { return nil }
 
 func (f *watchedFile) Sync() error     { return f.fs.check(f.File.Sync()) }
@@ -121,20 +120,18 @@ func (f *watchedFile) WriteAt(p []byte, at int64) (int, error) {
 	return n, f.fs.check(err)
 }
 
-// zeroFilledFile is a log that is written with zeros ahead of its end. A sync of bytes
-// that lie in blocks the file has already need not wait for the file system to
-// journal its new size: measured on ext4, 0.25 ms against 0.77 ms. Pebble recycles
-// logs to the same end, but only once it has filled its first ones. Its reader
-// takes zeros behind the last record for the end, as it does the remains of a
-// recycled log.
+// zeroFilledFile is a WAL file that is extended with zeros in advance. Syncing an overwrite is
+// faster than syncing an append, because the file system need not journal a new size. Pebble
+// recycles WALs for the same reason, but that does not help new files. Its reader treats trailing
+// zeros as the end of the log.
 type zeroFilledFile struct {
 	vfs.File
-	end    int64 // of what was written
-	filled int64 // of what was written or filled
+	end    int64 // end offset of the data
+	filled int64 // end offset of the zeros
 	zeros  []byte
 }
 
-// fillBytes is how far a log is filled ahead. The sync after a fill is a slow one.
+// fillBytes is the number of zeros written at a time. Each fill makes the next sync slow.
 const fillBytes = 1 << 20
 
 func (f *zeroFilledFile) Write(p []byte) (int, error) {
