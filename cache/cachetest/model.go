@@ -17,7 +17,6 @@ import (
 // Bugs are the rules of docs/design/cache.md that a storage may break. They show that the
 // tests would notice.
 type Bugs struct {
-	SharedPositions      bool // V1: changes applied together share a number
 	SplitResetsPosition  bool // V2: a split's child counts from 1
 	RestoreKeepsTimeline bool // V3: a restore keeps the timeline
 }
@@ -31,6 +30,9 @@ type Model struct {
 	WindowEdges   int  // edges in a window
 	// MinChunkEdges is the number of edges below which a chunk is not given.
 	MinChunkEdges int
+	// SharedPositions gives all changes of one Apply call the same position, as real storage
+	// does for counters.
+	SharedPositions bool
 
 	mu       sync.Mutex
 	timeline uint64
@@ -38,7 +40,6 @@ type Model struct {
 	lists    map[cache.List]map[uint64]element
 	metrics  map[cache.Vertex]map[uint16]cache.Field
 	last     map[cache.Slot]uint64
-	versions map[cache.List]uint64
 	history  map[cache.List][]version
 	values   map[metric][]version
 	loads    int
@@ -75,7 +76,7 @@ func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
 		lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{},
-		last: map[cache.Slot]uint64{}, versions: map[cache.List]uint64{}, history: map[cache.List][]version{}, values: map[metric][]version{},
+		last: map[cache.Slot]uint64{}, history: map[cache.List][]version{}, values: map[metric][]version{},
 	}
 	m.shards = []*shard{{Shard: cache.Shard{ID: 1, Timeline: 1, Last: cache.Slot(slots - 1)}}}
 	return m
@@ -103,14 +104,11 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 	entry := map[uint32]uint64{}
 	for _, c := range cs {
 		c.Slot = m.SlotOf(c.List.Vertex)
-		if len(m.lists[c.List]) > 0 { // the head of an empty list is gone
-			c.Prev = m.versions[c.List]
-		}
 		if !m.change(&c) {
 			continue
 		}
 		sh := m.owner(c.Slot)
-		if !m.Bugs.SharedPositions || entry[sh.ID] == 0 {
+		if !m.SharedPositions || entry[sh.ID] == 0 {
 			sh.counter++
 			entry[sh.ID] = sh.counter
 		}
@@ -169,7 +167,6 @@ func (m *Model) note(c *cache.Change) {
 	if c.Kind == cache.UncachedChange {
 		return
 	}
-	m.versions[c.List] = c.Number
 	if !m.RecordHistory {
 		return
 	}
@@ -435,7 +432,7 @@ type Backup struct{ m *Model }
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := &Model{last: maps.Clone(m.last), versions: maps.Clone(m.versions), lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{}}
+	b := &Model{last: maps.Clone(m.last), lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{}}
 	for l, s := range m.lists {
 		b.lists[l] = maps.Clone(s)
 	}
@@ -457,7 +454,7 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 	if !m.Bugs.RestoreKeepsTimeline {
 		m.timeline = r.Uint64() | 1
 	}
-	m.lists, m.metrics, m.last, m.versions, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.versions, b.m.shards
+	m.lists, m.metrics, m.last, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.shards
 	for _, sh := range m.shards {
 		sh.Timeline = m.timeline
 	}

@@ -14,12 +14,10 @@ import (
 // redisFlaws are the rules of the scripts that a modelRedis may break.
 type redisFlaws struct {
 	fillAnyPosition bool // F3: a fill may be older than h
-	createAdds      bool // V4: what begins a list is added to what is there
 	pushAnywhere    bool // F4: p is not compared
 	pushCreates     bool // F2: a push creates rows
 	floorIsTime     bool // L1: only the floor's time is compared
 	addAppends      bool // L1: an add is taken to be the newest
-	gapDrops        bool // W1: a gap seen by NUDGE drops the window
 	notOnlyNewer    bool // changes are applied whatever the entry's number
 }
 
@@ -81,8 +79,6 @@ func (r *modelRedis) call(c *call) reply {
 		return r.push(c)
 	case scriptFill:
 		return r.fill(c)
-	case scriptNudge:
-		return r.nudge(c)
 	case scriptOpen:
 		if _, ok := r.keys[c.keys[0]]; !ok {
 			r.keys[c.keys[0]] = c.args[0]
@@ -255,41 +251,5 @@ func (r *modelRedis) fill(c *call) reply {
 		return one("0")
 	}
 	r.keys[c.keys[1]] = c.args[1]
-	return one("1")
-}
-
-func (r *modelRedis) nudge(c *call) reply {
-	p, ok := r.keys[c.keys[0]]
-	v, there := r.keys[c.keys[1]]
-	if !ok || !there || p[:8] != c.args[0] {
-		return one("0")
-	}
-	op, prev := c.args[4], be(c.args[1])
-	e := max(be(p[8:]), be(v))
-	if e >= be(op) {
-		return one("0")
-	}
-	if prev > e {
-		if r.flaws.gapDrops {
-			delete(r.keys, c.keys[1])
-			return one("2")
-		}
-		return one("0")
-	}
-	limit, _ := strconv.Atoi(c.args[2])
-	least, _ := strconv.Atoi(c.args[3])
-	if prev == 0 && !r.flaws.createAdds {
-		if op[8] != opAdd {
-			return one("0")
-		}
-		w := &cache.Window{Total: 1, Edges: []cache.Edge{decodeEdge([]byte(op[10:]))}, HasProps: op[9] == 1}
-		r.keys[c.keys[1]] = encodeEntry(&cache.Entry{At: cache.Position{Number: be(op)}, Window: w})
-		return one("1")
-	}
-	if v, ok = r.apply(v, 'l', op, limit, least); !ok {
-		delete(r.keys, c.keys[1])
-		return one("2")
-	}
-	r.keys[c.keys[1]] = v
 	return one("1")
 }

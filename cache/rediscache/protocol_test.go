@@ -26,13 +26,11 @@ func TestProtocolHolds(t *testing.T) {
 func TestProtocolNeedsEachRule(t *testing.T) {
 	// Where to begin, so that the rare ones are found at once; any start does.
 	first := map[string]uint64{
-		"F3 a fill is at or past h": 3210, "L1 the floor is a whole key": 2580, "R3 a flight's result is looked at": 3600, "V4 what begins a list replaces": 450,
+		"F3 a fill is at or past h": 3210, "L1 the floor is a whole key": 2580, "R3 a flight's result is looked at": 3600,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
-		"V1 a number a change":              func(f *simFaults) { f.storage.SharedPositions = true },
 		"V2 the counter is inherited":       func(f *simFaults) { f.storage.SplitResetsPosition = true },
 		"V3 a timeline a restore":           func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
-		"V4 what begins a list replaces":    func(f *simFaults) { f.redis.createAdds = true },
 		"R1 polls":                          func(f *simFaults) { f.noPolls = true },
 		"R1 confirmed leaders":              func(f *simFaults) { f.unconfirmed = true },
 		"R2 positions on hot copies":        func(f *simFaults) { f.naiveHot = true },

@@ -111,10 +111,6 @@ func (w *stage) hits(f func()) uint64 {
 	return w.tier.stats.Hits.Load() - before
 }
 
-func (w *stage) nudge(c cache.Change) {
-	w.tier.Nudge(context.Background(), w.m.Last(c.Slot).Timeline, &c)
-}
-
 func set(v cache.Vertex, metric uint16, f cache.Field) cache.Change {
 	return cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: v}, Metric: metric, Value: f}
 }
@@ -129,12 +125,11 @@ func TestCounterexamples(t *testing.T) {
 	}{
 		"1 group commit": {func(w *stage) {
 			w.all(l)
-			for _, c := range w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2)) {
-				w.nudge(c)
-			}
+			w.m.SharedPositions = true
+			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2))
 			w.feed()
 			w.all(l)
-		}, func(f *simFaults) { f.storage.SharedPositions = true }},
+		}, nil},
 		"2 split": {func(w *stage) {
 			for i := range uint64(9) {
 				w.m.Apply(cachetest.Add(cachetest.Like(2), i%2+1, 1), cachetest.Remove(cachetest.Like(2), i%2+1))
@@ -174,16 +169,16 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.all(l)
 			w.m.Apply(cachetest.Remove(l, 1))
-			w.nudge(w.m.Apply(cachetest.Add(l, 2, 2))[0])
+			w.m.Apply(cachetest.Add(l, 2, 2))
 			w.all(l)
-		}, func(f *simFaults) { f.redis.createAdds = true }},
+			w.feed()
+			w.all(l)
+		}, nil},
 		"6 two writers of a row": {func(w *stage) {
 			w.m.Apply(set(l.Vertex, 0, 9), set(l.Vertex, 1, 54))
 			w.feed()
 			w.all(l)
-			a, b := w.m.Apply(set(l.Vertex, 0, 10))[0], w.m.Apply(set(l.Vertex, 1, 55))[0]
-			w.nudge(b) // passed by
-			w.nudge(a)
+			w.m.Apply(set(l.Vertex, 0, 10), set(l.Vertex, 1, 55))
 			w.all(l)
 			w.feed()
 			w.all(l)
@@ -245,9 +240,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.all(l)
-			a, b := w.m.Apply(cachetest.Add(l, 2, 2))[0], w.m.Apply(cachetest.Add(l, 3, 3))[0]
-			w.nudge(b)
-			w.nudge(a)
+			w.m.Apply(cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3))
 			w.feed()
 			if w.hits(func() { w.all(l) }) < 10 {
 				w.bad = errors.New("the window was dropped")

@@ -13,8 +13,6 @@ var (
 	luaPush string
 	//go:embed scripts/fill.lua
 	luaFill string
-	//go:embed scripts/nudge.lua
-	luaNudge string
 	//go:embed scripts/open.lua
 	luaOpen string
 	//go:embed scripts/regen.lua
@@ -30,7 +28,6 @@ const (
 	scriptNone script = iota
 	scriptPush
 	scriptFill
-	scriptNudge
 	scriptOpen
 	scriptRegen
 	scriptLease
@@ -38,13 +35,13 @@ const (
 )
 
 func (s script) String() string {
-	return [...]string{"mget", "push", "fill", "nudge", "open", "regen", "lease"}[s]
+	return [...]string{"mget", "push", "fill", "open", "regen", "lease"}[s]
 }
 
 // text is the script as Redis gets it.
 func (s script) text() string {
 	return [...]string{
-		"", luaCommon + luaPush, luaCommon + luaFill, luaCommon + luaNudge, luaOpen, luaRegen, luaLease,
+		"", luaCommon + luaPush, luaCommon + luaFill, luaOpen, luaRegen, luaLease,
 	}[s]
 }
 

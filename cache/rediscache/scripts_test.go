@@ -101,12 +101,6 @@ func (s *scriptRun) next(now []byte) call {
 	case n < 9:
 		k := s.key()
 		return call{scriptFill, []string{head1, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
-	case n < 12:
-		c := s.change()
-		c.Kind = cache.ChangeKind(1 + s.r.IntN(3))
-		k := cache.WindowKey(s.slot, c.List)
-		prev := []uint64{0, c.Number - min(c.Number, 2), c.Number - min(1, c.Number), s.number()}[s.r.IntN(4)]
-		return call{scriptNudge, []string{head1, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeNumber(prev), "6", "3", string(appendWindowOp(nil, &c))}}
 	}
 	var cs []cache.Change
 	from := s.at
@@ -166,7 +160,7 @@ func TestScriptsDoWhatTheirModelDoes(t *testing.T) {
 		}
 	}
 	t.Log(counts)
-	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "nudge, 1 keys changed", "regen, 1 keys changed"} {
+	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "regen, 1 keys changed"} {
 		if counts[want] < 5 {
 			t.Errorf("%s: only %d times", want, counts[want])
 		}

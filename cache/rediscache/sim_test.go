@@ -32,7 +32,6 @@ type simFaults struct {
 	split, trim  bool
 	oldLeader    bool // feeds and answers polls of who is cut off with it
 	restore      bool
-	nudge        bool
 	groupCommit  bool
 	rowWriters   bool // rows are written by writers too (what F1 forbids)
 	unconfirmed  bool // an old leader's answers to polls are heard (what R1 forbids)
@@ -50,7 +49,7 @@ type simFaults struct {
 func everything() simFaults {
 	return simFaults{
 		lose: true, repeat: true, evict: true, flush: true, failover: true, split: true, trim: true, oldLeader: true,
-		restore: true, nudge: true, groupCommit: true,
+		restore: true, groupCommit: true,
 	}
 }
 
@@ -324,6 +323,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, tell func(ca
 func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s := &sim{t: t, r: rand.New(rand.NewPCG(seed, 99)), faults: f, m: cachetest.NewModel(3)}
 	s.m.RecordHistory, s.m.WindowEdges, s.m.Bugs = true, 3, f.storage
+	s.m.SharedPositions = seed%2 == 1
 	for range 2 {
 		n := &simNode{now: newModelRedis()}
 		n.now.flaws = f.redis
@@ -477,28 +477,9 @@ func (s *sim) write(ctx context.Context) {
 		return
 	}
 	s.tokens[s.r.IntN(len(s.tokens))].See(made[0].Slot, s.m.Last(made[0].Slot))
-	for i := range made {
-		if s.faults.nudge && made[i].Kind <= cache.EdgeUpdated && s.r.IntN(3) > 0 {
-			s.nudge(ctx, &made[i])
-		}
-	}
 	if s.faults.rowWriters {
 		s.writeRow(ctx, &made[len(made)-1])
 	}
-}
-
-// nudge is what a writer may do after its commit.
-func (s *sim) nudge(ctx context.Context, c *cache.Change) {
-	g := s.gates[s.r.IntN(len(s.gates))]
-	at := s.m.Last(c.Slot)
-	k, known := g.tier.slots.gen(slotOf{c.Slot, at.Timeline})
-	if !known {
-		return
-	}
-	s.spawn(func() {
-		key := cache.WindowKey(c.Slot, c.List)
-		g.conn.do(ctx, []call{nudgeCall(at.Timeline, k, &key, c, 3, 1)})
-	})
 }
 
 // writeRow breaks F1: a writer stores its own fact in the row, as of its position.
@@ -508,14 +489,16 @@ func (s *sim) writeRow(ctx context.Context, c *cache.Change) {
 	}
 	g := s.gates[0]
 	at := s.m.Last(c.Slot)
-	k, known := g.tier.slots.gen(slotOf{c.Slot, at.Timeline})
-	if !known {
+	g.tier.slots.mu.Lock()
+	hint := g.tier.slots.known[c.Slot]
+	g.tier.slots.mu.Unlock()
+	if !hint.isOf(at.Timeline) {
 		return
 	}
 	key := cache.RowKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" row", nil, []func(){func() {
 		r := s.nodes[nodeOf(headKey(at.Timeline, c.Slot), len(s.nodes))].now
-		name := entryKey(k, &key)
+		name := entryKey(hint.gen, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
 				r.keys[name] = v

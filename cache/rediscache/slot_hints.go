@@ -66,13 +66,6 @@ func (s *slots) learn(groups []group) {
 	}
 }
 
-func (s *slots) gen(of slotOf) (gen, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := &s.known[of.slot]
-	return k.gen, k.isOf(of.timeline)
-}
-
 func (s *slots) forget(slot cache.Slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

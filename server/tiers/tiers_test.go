@@ -118,7 +118,7 @@ func TestTheLogTellsWhatCachesKeep(t *testing.T) {
 		}
 	}
 	for i := range got {
-		got[i].Number, got[i].Prev = 0, 0
+		got[i].Number = 0
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("told\n%+v\nwant\n%+v", got, want)
