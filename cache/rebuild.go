@@ -3,6 +3,8 @@ package cache
 import (
 	"sync"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // RebuildLimits bound how often one entry is loaded whole.
@@ -37,7 +39,7 @@ type RebuildLimiter struct {
 type rebuild struct {
 	times   []time.Time // of the last loads, oldest first
 	until   time.Time   // none before
-	backoff time.Duration
+	backoff backoff.ExponentialBackOff
 }
 
 // last is when the entry was loaded last; zero: never.
@@ -63,15 +65,14 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 		return false
 	}
 	if now.Sub(b.until) > r.limits.MaxBackoff {
-		b.backoff = 0
+		b.backoff.Reset()
 	}
 	if len(b.times) < r.limits.Loads {
 		b.times = append(b.times, now)
 		return true
 	}
 	if now.Sub(b.times[0]) < r.limits.Window {
-		b.backoff = min(max(2*b.backoff, r.limits.MinBackoff), r.limits.MaxBackoff)
-		b.until = now.Add(b.backoff)
+		b.until = now.Add(b.backoff.NextBackOff())
 		return false
 	}
 	copy(b.times, b.times[1:])
@@ -93,7 +94,9 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuild {
 		if len(r.byKey) >= rebuildKeys {
 			r.forget(now)
 		}
-		b = new(rebuild)
+		b = &rebuild{backoff: backoff.ExponentialBackOff{
+			InitialInterval: min(r.limits.MinBackoff, r.limits.MaxBackoff), MaxInterval: r.limits.MaxBackoff, Multiplier: 2,
+		}}
 		r.byKey[k] = b
 	}
 	return b

@@ -1,102 +1,165 @@
 package rediscache
 
 import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/sony/gobreaker/v2"
 )
 
-// The behaviour of breakers.
 const (
-	breakerFailures = 3 // in a row open it
-	breakerLeast    = 100 * time.Millisecond
-	breakerMost     = 5 * time.Second
-	breakerForget   = time.Minute // after the last failure
+	// breakerFailures is the number of consecutive failed round trips that opens a breaker.
+	breakerFailures = 3
+	// An open breaker allows one probe after each cooldown. The feeder waits longer because a
+	// probe that times out delays the slots of every other server.
+	readerCooldown = 250 * time.Millisecond
+	feederCooldown = 2 * time.Second
+	// breakerExpiry is how long a breaker is kept after its last failure. A server that lost its
+	// keys in a failover is never probed again, so its breaker would otherwise stay open.
+	breakerExpiry = time.Minute
 )
 
-// breakers keep requests away from servers that do not answer: after a few
-// failures in a row a server is left alone for a while, then tried with a single
-// request. Others see it as a cache that has nothing.
-type breakers struct {
-	now func() time.Time
-	bad atomic.Int64 // servers whose last answer was a failure
+// errCallerGaveUp marks a failed call that says nothing about the server's health.
+var errCallerGaveUp = errors.New("caller was canceled or its deadline was too short")
 
-	mu    sync.Mutex
-	nodes map[string]*breaker
+// breakers holds one circuit breaker per failing Redis server. A breaker is created on the first
+// failure and discarded on the next success, so calls take no lock while all servers are healthy.
+type breakers struct {
+	cooldown time.Duration
+	onOpen   func(error)
+	failing  atomic.Int64 // len(servers)
+
+	mu      sync.Mutex
+	servers map[string]breaker
 }
 
 type breaker struct {
-	failures int
-	pause    time.Duration
-	until    time.Time // left alone before
-	trying   bool      // one request is under way to see
-	failed   time.Time // the last time
+	*gobreaker.TwoStepCircuitBreaker[struct{}]
+	lastFailure time.Time
 }
 
-func newBreakers() *breakers { return &breakers{now: time.Now, nodes: map[string]*breaker{}} }
-
-// allWell reports whether the last answers of all servers were none of failures: then all
-// may be asked, and need no report while they answer.
-func (b *breakers) allWell() bool { return b.bad.Load() == 0 }
-
-// allow reports whether a server may be asked. Who is allowed reports, unless its caller gives
-// up or the server has lost its keys meanwhile: then another tries after the pause.
-func (b *breakers) allow(node string) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	n := b.nodes[node]
-	if n == nil || n.failures < breakerFailures {
-		return true
-	}
-	if b.now().Before(n.until) {
-		return false
-	}
-	n.trying, n.until = true, b.now().Add(n.pause)
-	return true
+func newBreakers(cooldown time.Duration, onOpen func(error)) *breakers {
+	return &breakers{cooldown: cooldown, onOpen: onOpen, servers: map[string]breaker{}}
 }
 
-// report tells how a server did. It returns whether the server is left alone from now on.
-func (b *breakers) report(node string, ok bool) (alone bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	defer b.forget()
-	n := b.nodes[node]
-	if ok {
-		delete(b.nodes, node)
-		return false
-	}
-	if n == nil {
-		n = new(breaker)
-		b.nodes[node] = n
-	}
-	n.failures++
-	if alone = n.failures >= breakerFailures && (n.trying || n.failures == breakerFailures); alone {
-		n.pause = min(max(2*n.pause, breakerLeast), breakerMost)
-		n.until = b.now().Add(n.pause)
-	}
-	n.trying, n.failed = false, b.now()
-	return alone
+// roundTrip is the part of a pipeline that goes to one server. It counts as a single request,
+// however many calls it contains.
+type roundTrip struct {
+	rejected bool        // the server's breaker is open
+	done     func(error) // reports to the breaker; nil if the server had none
+	err      error
 }
 
-// forget lets go servers that have not failed for long: one that lost its keys, as in a
-// failover, is never asked again.
-func (b *breakers) forget() {
-	for node, n := range b.nodes { // any order: removed
-		if b.now().Sub(n.failed) > breakerForget {
-			delete(b.nodes, node)
+// do sends calls over c. Calls to servers with an open breaker fail with gobreaker.ErrOpenState.
+// classify maps a call's error to nil if the server is healthy, or to errCallerGaveUp to ignore it.
+func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(error) error) []reply {
+	var replies []reply
+	if b.failing.Load() == 0 {
+		replies = c.do(ctx, calls)
+		if b.failing.Load() == 0 && !slices.ContainsFunc(replies, func(r reply) bool { return r.err != nil }) {
+			return replies
 		}
 	}
-	b.bad.Store(int64(len(b.nodes)))
+	byServer, byCall := map[string]*roundTrip{}, make([]*roundTrip, len(calls))
+	for i := range calls {
+		server := c.node(calls[i].keys[0])
+		if byServer[server] == nil {
+			byServer[server] = new(roundTrip)
+		}
+		byCall[i] = byServer[server]
+	}
+	if replies == nil {
+		b.admit(byServer)
+		replies = sendAdmitted(ctx, c, calls, byCall)
+	}
+	for i, trip := range byCall {
+		if trip.err == nil && replies[i].err != nil {
+			trip.err = classify(replies[i].err)
+		}
+	}
+	for server, trip := range byServer { // any order: servers are independent
+		if !trip.rejected && b.record(server, trip) {
+			b.onOpen(trip.err)
+		}
+	}
+	return replies
 }
 
-// open reports how many servers are left alone.
-func (b *breakers) open() int {
+func (b *breakers) admit(trips map[string]*roundTrip) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.forget()
-	n := 0
-	for _, br := range b.nodes { // any order: counted
-		if br.failures >= breakerFailures {
+	for server, trip := range trips { // any order: servers are independent
+		if br, ok := b.servers[server]; ok {
+			done, err := br.Allow()
+			trip.done, trip.rejected = done, err != nil
+		}
+	}
+}
+
+func sendAdmitted(ctx context.Context, c conn, calls []call, trips []*roundTrip) []reply {
+	replies := make([]reply, len(calls))
+	var admitted []call
+	var indexes []int
+	for i := range calls {
+		if trips[i].rejected {
+			replies[i].err = gobreaker.ErrOpenState
+		} else {
+			admitted, indexes = append(admitted, calls[i]), append(indexes, i)
+		}
+	}
+	if len(admitted) > 0 {
+		for j, r := range c.do(ctx, admitted) {
+			replies[indexes[j]] = r
+		}
+	}
+	return replies
+}
+
+// record reports the outcome of a round trip, and returns true if that opened the breaker.
+func (b *breakers) record(server string, trip *roundTrip) (opened bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer b.expireLocked()
+	if trip.err == nil {
+		delete(b.servers, server)
+		return false
+	}
+	br, ok := b.servers[server]
+	if !ok {
+		br.TwoStepCircuitBreaker = gobreaker.NewTwoStepCircuitBreaker[struct{}](gobreaker.Settings{
+			Timeout:     b.cooldown,
+			ReadyToTrip: func(c gobreaker.Counts) bool { return c.ConsecutiveFailures >= breakerFailures },
+			IsExcluded:  func(err error) bool { return errors.Is(err, errCallerGaveUp) },
+		})
+	}
+	br.lastFailure = time.Now()
+	b.servers[server] = br
+	wasOpen := br.State() == gobreaker.StateOpen
+	if trip.done != nil {
+		trip.done(trip.err)
+	} else if done, err := br.Allow(); err == nil {
+		done(trip.err)
+	}
+	return !wasOpen && br.State() == gobreaker.StateOpen
+}
+
+func (b *breakers) expireLocked() {
+	maps.DeleteFunc(b.servers, func(_ string, br breaker) bool { return time.Since(br.lastFailure) > breakerExpiry })
+	b.failing.Store(int64(len(b.servers)))
+}
+
+// numOpen returns the number of breakers that are open or half-open.
+func (b *breakers) numOpen() (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.expireLocked()
+	for _, br := range b.servers { // any order: only counted
+		if br.State() != gobreaker.StateClosed {
 			n++
 		}
 	}

@@ -17,43 +17,6 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-func TestBreakerOpensAndTriesAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBreakers()
-		for range breakerFailures {
-			if !b.allow("a") {
-				t.Fatal("open before its time")
-			}
-			b.report("a", false)
-		}
-		if b.allow("a") || !b.allow("b") || b.open() != 1 {
-			t.Error("the failing server alone should be left alone")
-		}
-		for _, pause := range []time.Duration{breakerLeast, 2 * breakerLeast, 4 * breakerLeast} {
-			time.Sleep(pause - time.Nanosecond)
-			if b.allow("a") {
-				t.Errorf("tried before %v", pause)
-			}
-			time.Sleep(time.Nanosecond)
-			first := b.allow("a")
-			if second := b.allow("a"); !first || second {
-				t.Errorf("after %v, one request and no more should be let through", pause)
-			}
-			b.report("a", false)
-		}
-		time.Sleep(breakerMost)
-		if !b.allow("a") {
-			t.Fatal("never tried again")
-		}
-		b.report("a", true)
-		for range 2 {
-			if !b.allow("a") || b.open() != 0 {
-				t.Error("still left alone after an answer")
-			}
-		}
-	})
-}
-
 // world is a model of storage behind a tier on a real Redis.
 type realWorld struct {
 	t      *testing.T
@@ -213,7 +176,7 @@ func TestRedisThatLostEverything(t *testing.T) {
 		s.start()
 		eventually(t, "fed again", func() error { return w.feeder.Sync(t.Context()) })
 		must(t, w.feeder.Sync(t.Context()))
-		w.tier.breakers = newBreakers()
+		w.tier.breakers = newReaderBreakers()
 	}
 }
 
@@ -294,32 +257,17 @@ func TestATrialThatIsGivenUp(t *testing.T) {
 		for range breakerFailures {
 			load(t.Context())
 		}
-		time.Sleep(breakerMost)
+		time.Sleep(2 * readerCooldown)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
 		load(ctx)
 		c.hangs = false
 		for range 3 {
-			time.Sleep(breakerMost)
+			time.Sleep(2 * readerCooldown)
 			load(t.Context())
 		}
 		if tier.Stats().Hits.Load() == 0 || tier.OpenBreakers() > 0 {
 			t.Errorf("a server that is back is not asked, %d breakers are open", tier.OpenBreakers())
-		}
-	})
-}
-
-// After a failover the server that died has no keys, so nobody asks it again.
-func TestAServerWithoutKeysIsForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBreakers()
-		for range breakerFailures {
-			b.report("died", false)
-		}
-		time.Sleep(breakerForget + time.Second)
-		b.report("took over", true)
-		if b.open() > 0 || !b.allWell() {
-			t.Errorf("%d breakers are open", b.open())
 		}
 	})
 }

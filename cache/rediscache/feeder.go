@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -89,20 +90,26 @@ func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *F
 
 func newFeeder(cfg FeederConfig, c conn, log cache.Log) *Feeder {
 	cfg.setDefaults()
-	return &Feeder{cfg: cfg, conn: c, log: log, now: time.Now, shards: map[uint32]*fedShard{}, breakers: newBreakers(), relook: func(context.Context) {}}
+	return &Feeder{
+		cfg: cfg, conn: c, log: log, now: time.Now, shards: map[uint32]*fedShard{},
+		breakers: newBreakers(feederCooldown, func(error) {}), relook: func(context.Context) {},
+	}
 }
-
-// errLeftAlone is of calls that were not made, as their server does not answer.
-var errLeftAlone = errors.New("redis is left alone for a while, as it does not answer")
 
 // do makes calls of servers that answer, in parts that a pipeline holds well, and tells the
 // breakers of it.
 func (f *Feeder) do(ctx context.Context, calls []call) []reply {
-	const part = 512
-	replies := make([]reply, len(calls))
-	for from := 0; from < len(calls); from += part {
-		to := min(from+part, len(calls))
-		f.doPart(ctx, calls[from:to], replies[from:to])
+	const maxPipelineCalls = 512
+	replies := make([]reply, 0, len(calls))
+	for pipeline := range slices.Chunk(calls, maxPipelineCalls) {
+		ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
+		replies = append(replies, f.breakers.do(ctx, f.conn, pipeline, func(err error) error {
+			if isMigrating(err) {
+				return nil
+			}
+			return err
+		})...)
+		cancel()
 	}
 	return replies
 }
@@ -126,37 +133,8 @@ func (f *Feeder) get(ctx context.Context, keys []string) []reply {
 	return replies
 }
 
-func (f *Feeder) doPart(ctx context.Context, calls []call, replies []reply) {
-	ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
-	defer cancel()
-	asked, which := calls, []int(nil)
-	if !f.breakers.allWell() {
-		asked, which = nil, make([]int, 0, len(calls))
-		for i := range calls {
-			if f.breakers.allow(f.conn.node(calls[i].keys[0])) {
-				asked, which = append(asked, calls[i]), append(which, i)
-			} else {
-				replies[i].err = errLeftAlone
-			}
-		}
-	}
-	if len(asked) == 0 {
-		return
-	}
-	for j, r := range f.conn.do(ctx, asked) {
-		i := j
-		if which != nil {
-			i = which[j]
-		}
-		replies[i] = r
-		if ok := r.err == nil || isMigrating(r.err); !ok || !f.breakers.allWell() {
-			f.breakers.report(f.conn.node(asked[j].keys[0]), ok)
-		}
-	}
-}
-
 // OpenBreakers returns how many servers are left alone at present.
-func (f *Feeder) OpenBreakers() int { return f.breakers.open() }
+func (f *Feeder) OpenBreakers() int { return f.breakers.numOpen() }
 
 // Stats returns the counters of this feeder.
 func (f *Feeder) Stats() *FeederStats { return &f.stats }

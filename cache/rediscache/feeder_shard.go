@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/sony/gobreaker/v2"
+
 	"github.com/lianadb/liana/cache"
 )
 
@@ -150,7 +152,7 @@ func (s *fedShard) know(i int, p head) {
 
 // fault notes that what became of a call on a slot is not known.
 func (s *fedShard) fault(i int, err, first error) error {
-	if !errors.Is(err, errLeftAlone) {
+	if !errors.Is(err, gobreaker.ErrOpenState) {
 		s.f.stats.Errors.Add(1)
 	}
 	s.slots[i].known = false

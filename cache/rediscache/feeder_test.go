@@ -40,7 +40,7 @@ func TestFeederTellsItsLag(t *testing.T) {
 		}
 		c.down = false
 		for back := time.Now(); f.Sync(t.Context()) != nil; time.Sleep(100 * time.Millisecond) {
-			if time.Since(back) > breakerMost {
+			if time.Since(back) > feederCooldown {
 				t.Fatal("a node that is back is not fed")
 			}
 		}
@@ -87,7 +87,7 @@ func TestAServerThatHangsHoldsUpNoOtherSlots(t *testing.T) {
 			t.Errorf("%d breakers are open", f.OpenBreakers())
 		}
 		c.hangs = false
-		time.Sleep(breakerMost)
+		time.Sleep(feederCooldown)
 		_ = f.Sync(t.Context()) // asks for one slot
 		must(t, f.Sync(t.Context()))
 		if p := f.shards[1].slots[0].p; p.h < m.Last(0).Number || f.OpenBreakers() > 0 {

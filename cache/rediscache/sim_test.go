@@ -529,7 +529,7 @@ func (s *sim) read(ctx context.Context) {
 		k.Token.Seen = slices.Clone(k.Token.Seen)
 	}
 	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
-	g.tier.breakers = newBreakers()
+	g.tier.breakers = newReaderBreakers()
 	s.spawn(func() {
 		as := make([]cache.Result, 1)
 		tok, err := g.reader.Read(ctx, cache.Options{Token: k.Token}, []cache.Query{k.Query}, as)

@@ -3,7 +3,6 @@ package rediscache
 import (
 	"context"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -89,8 +88,9 @@ func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *T
 func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	cfg.setDefaults()
 	return &Tier{
-		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuildLimiter(cfg.Rebuilds), admitted: newAdmission(), breakers: newBreakers(),
-		rooms: sync.Pool{New: func() any { return new(room) }}, slots: slots{begun: time.Now()},
+		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuildLimiter(cfg.Rebuilds), admitted: newAdmission(),
+		breakers: newBreakers(readerCooldown, cfg.OnBreakerOpen),
+		rooms:    sync.Pool{New: func() any { return new(room) }}, slots: slots{begun: time.Now()},
 	}
 }
 
@@ -98,7 +98,7 @@ func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 func (t *Tier) Stats() *Stats { return &t.stats }
 
 // OpenBreakers returns how many servers are left alone at present.
-func (t *Tier) OpenBreakers() int { return t.breakers.open() }
+func (t *Tier) OpenBreakers() int { return t.breakers.numOpen() }
 
 // miss says why an entry was not found.
 type miss uint8
@@ -257,14 +257,9 @@ func (l *lookup) mark(g *group, m miss) {
 
 // ask asks for some groups, and returns those that have to be asked for again.
 func (l *lookup) ask(ctx context.Context, groups []group) (again []group) {
-	asked := groups[:0:len(groups)]
 	l.names.begin(len(l.wants) + len(groups))
 	for i := range groups {
 		g := &groups[i]
-		if !l.t.mayAsk(g.of) {
-			l.mark(g, failed)
-			continue
-		}
 		before := len(l.names.keys)
 		if !g.alone {
 			l.names.head(g.of.timeline, g.of.slot)
@@ -273,11 +268,10 @@ func (l *lookup) ask(ctx context.Context, groups []group) (again []group) {
 			l.names.entry(g.gen, &l.wants[i].Key)
 		}
 		g.keys = len(l.names.keys) - before
-		asked = append(asked, *g)
 	}
-	replies := l.t.do(ctx, l.gather(asked))
-	for i := range asked {
-		g := &asked[i]
+	replies := l.t.do(ctx, l.gather(groups))
+	for i := range groups {
+		g := &groups[i]
 		r := &replies[g.call]
 		if r.err != nil {
 			l.mark(g, failed)
@@ -286,9 +280,9 @@ func (l *lookup) ask(ctx context.Context, groups []group) (again []group) {
 		l.take(g, r.values[:g.keys])
 		r.values = r.values[g.keys:]
 	}
-	l.t.slots.learn(asked)
-	for i := range asked {
-		if g := &asked[i]; g.again {
+	l.t.slots.learn(groups)
+	for i := range groups {
+		if g := &groups[i]; g.again {
 			again = append(again, group{of: g.of, min: g.min, gen: g.gen, known: true, first: g.first, last: g.last})
 		}
 	}
@@ -307,10 +301,6 @@ func (l *lookup) gather(groups []group) []call {
 	return calls
 }
 
-func (t *Tier) mayAsk(of slotOf) bool {
-	return t.breakers.allWell() || t.breakers.allow(t.conn.node(headKey(of.timeline, of.slot)))
-}
-
 // do calls Redis within the timeout and tells the breakers of it.
 func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	if len(calls) == 0 {
@@ -319,27 +309,15 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	wait := cache.FallbackTimeout(ctx, t.cfg.Timeout)
 	short, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	replies := t.conn.do(short, calls)
-	hasty := ctx.Err() != nil || wait < t.cfg.Timeout/5 // the caller gave up, not Redis
-	var failed []string                                 // one wait is one failure
-	for i := range replies {
-		err := replies[i].err
-		ok := err == nil || isMigrating(err) || isReadOnly(err)
-		if ok && t.breakers.allWell() || !ok && hasty {
-			continue
+	return t.breakers.do(short, t.conn, calls, func(err error) error {
+		switch {
+		case isMigrating(err) || isReadOnly(err):
+			return nil
+		case ctx.Err() != nil || wait < t.cfg.Timeout/5:
+			return errCallerGaveUp
 		}
-		node := t.conn.node(calls[i].keys[0])
-		if slices.Contains(failed, node) {
-			continue
-		}
-		if t.breakers.report(node, ok) {
-			t.cfg.OnBreakerOpen(err)
-		}
-		if !ok {
-			failed = append(failed, node)
-		}
-	}
-	return replies
+		return err
+	})
 }
 
 // take takes what was found for a group.
