@@ -26,7 +26,7 @@ func TestProtocolHolds(t *testing.T) {
 func TestProtocolNeedsEachRule(t *testing.T) {
 	// Where to begin, so that the rare ones are found at once; any start does.
 	first := map[string]uint64{
-		"F3 a fill is at or past h": 3210, "L1 the floor is a whole key": 2580, "R3 a flight's result is looked at": 3600,
+		"F3 a fill is at or past h": 3530, "L1 the floor is a whole key": 3326,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"V2 the counter is inherited":       func(f *simFaults) { f.storage.SplitResetsPosition = true },

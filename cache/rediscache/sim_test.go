@@ -345,12 +345,11 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 }
 
 func (s *sim) above(g *gateway) cache.Source {
-	var src cache.Source = g.tier
 	if s.faults.naiveFlights {
-		src = &naiveFlights{next: src, under: map[cache.Key]chan cache.Entry{}}
-	} else {
-		src = cache.NewSingleFlight(src)
+		// Omit the memory tier, whose own load sharing would usually hide the bug.
+		return &naiveFlights{next: g.tier, under: map[cache.Key]chan cache.Entry{}}
 	}
+	src := cache.NewSingleFlight(g.tier)
 	if s.faults.naiveHot {
 		return &naiveHot{next: src, copies: map[cache.Key]naiveCopy{}}
 	}
