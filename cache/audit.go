@@ -17,12 +17,12 @@ import (
 // position to storage's (CACHE 31); else it is skipped. It stands above all tiers,
 // so that what it sees is what is answered.
 type Auditor struct {
-	next    Source
-	storage AuditSource
-	polls   *Poller
-	ready   atomic.Bool // the next call gives a sample
-	samples chan sample
-	stats   AuditStats
+	next       Source
+	storage    AuditSource
+	poller     *Poller
+	sampleNext atomic.Bool // the next call gives a sample
+	samples    chan sample
+	stats      AuditStats
 }
 
 // AuditSource is what an Auditor asks for the truth. A Storage is one.
@@ -48,57 +48,57 @@ var AuditAges = [...]int64{50, 100, 250, 500, 750, 1000, 2000, 5000}
 
 // sample is an entry that a tier gave.
 type sample struct {
-	key   Key
-	entry Entry
-	age   time.Duration
+	key       Key
+	entry     Entry
+	staleness time.Duration
 }
 
-// auditPause is the shortest time between two samples.
-const auditPause = 50 * time.Millisecond
+// auditInterval is the shortest time between two samples.
+const auditInterval = 50 * time.Millisecond
 
 // NewAuditor returns an Auditor over the uppermost tier. polls tells the ages.
-func NewAuditor(next Source, storage AuditSource, polls *Poller) *Auditor {
-	return &Auditor{next: next, storage: storage, polls: polls, samples: make(chan sample, 1)}
+func NewAuditor(next Source, storage AuditSource, poller *Poller) *Auditor {
+	return &Auditor{next: next, storage: storage, poller: poller, samples: make(chan sample, 1)}
 }
 
 // Stats returns the counters of this auditor.
 func (a *Auditor) Stats() *AuditStats { return &a.stats }
 
 // Load implements Source.
-func (a *Auditor) Load(ctx context.Context, wants []Request, got []Entry) error {
-	if err := a.next.Load(ctx, wants, got); err != nil {
+func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
+	if err := a.next.Load(ctx, reqs, got); err != nil {
 		return err
 	}
-	if len(wants) == 0 || !a.ready.Load() {
+	if len(reqs) == 0 || !a.sampleNext.Load() {
 		return nil
 	}
-	i := rand.IntN(len(wants))
-	if got[i].IsZero() || !got[i].At.Covers(wants[i].Min) || !a.ready.CompareAndSwap(true, false) {
+	i := rand.IntN(len(reqs))
+	if got[i].IsZero() || !got[i].At.Covers(reqs[i].Min) || !a.sampleNext.CompareAndSwap(true, false) {
 		return nil
 	}
-	a.samples <- sample{wants[i].Key, got[i], a.polls.age(wants[i].Key.Slot, got[i].At)}
+	a.samples <- sample{reqs[i].Key, got[i], a.poller.maxStaleness(reqs[i].Key.Slot, got[i].At)}
 	return nil
 }
 
 // Run compares samples until ctx ends. Entries that are not what storage holds are told
 // to wrong, each with what differs.
-func (a *Auditor) Run(ctx context.Context, wrong func(Key, error)) {
-	pause := time.NewTicker(auditPause)
-	defer pause.Stop()
+func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
+	ticker := time.NewTicker(auditInterval)
+	defer ticker.Stop()
 	for {
-		a.ready.Store(true)
+		a.sampleNext.Store(true)
 		select {
 		case <-ctx.Done():
-			a.ready.Store(false)
+			a.sampleNext.Store(false)
 			return
 		case s := <-a.samples:
-			a.count(s.age)
-			a.audit(ctx, &s, wrong)
+			a.count(s.staleness)
+			a.audit(ctx, &s, onMismatch)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-pause.C:
+		case <-ticker.C:
 		}
 	}
 }
@@ -109,25 +109,25 @@ func (a *Auditor) count(age time.Duration) {
 	a.stats.AgeSum.Add(uint64(age))
 }
 
-func (a *Auditor) audit(ctx context.Context, s *sample, wrong func(Key, error)) {
-	truth, ok := a.truth(ctx, s)
+func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, error)) {
+	stored, ok := a.loadStored(ctx, s)
 	if !ok {
 		a.stats.Skipped.Add(1)
 		return
 	}
-	if err := s.entry.Verify(&truth); err != nil {
+	if err := s.entry.Verify(&stored); err != nil {
 		a.stats.Mismatches.Add(1)
-		wrong(s.key, err)
+		onMismatch(s.key, err)
 		return
 	}
 	a.stats.Matches.Add(1)
 }
 
-// truth loads what storage holds, and whether it is of the same state as the sample.
-func (a *Auditor) truth(ctx context.Context, s *sample) (Entry, bool) {
+// loadStored loads what storage holds, and whether it is of the same state as the sample.
+func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	before, ok := a.last(ctx, s.key.Slot)
+	before, ok := a.lastChange(ctx, s.key.Slot)
 	if !ok || !s.entry.At.Covers(before) {
 		return Entry{}, false
 	}
@@ -135,12 +135,12 @@ func (a *Auditor) truth(ctx context.Context, s *sample) (Entry, bool) {
 	if err := a.storage.Load(ctx, []Request{{Key: s.key, Min: before}}, got); err != nil || got[0].IsZero() {
 		return Entry{}, false
 	}
-	after, ok := a.last(ctx, s.key.Slot)
+	after, ok := a.lastChange(ctx, s.key.Slot)
 	return got[0], ok && after == before && got[0].At.Timeline == before.Timeline
 }
 
-// last is the position of a slot's last change.
-func (a *Auditor) last(ctx context.Context, s Slot) (Position, bool) {
+// lastChange is the position of a slot's last change.
+func (a *Auditor) lastChange(ctx context.Context, s Slot) (Position, bool) {
 	at, err := Positions(ctx, a.storage, []Slot{s})
 	p, ok := at[s]
 	return p, ok && err == nil
@@ -148,43 +148,43 @@ func (a *Auditor) last(ctx context.Context, s Slot) (Position, bool) {
 
 // Verify tells in what an entry is not what it should be, both being of one state. An entry
 // may know less than the truth, as one of a row does that is older than the schema.
-func (e *Entry) Verify(truth *Entry) error {
+func (e *Entry) Verify(stored *Entry) error {
 	switch {
-	case e.Row != nil && truth.Row != nil:
-		return e.Row.differs(truth.Row)
-	case e.Window != nil && truth.Window != nil:
-		return e.Window.differs(truth.Window)
-	case e.Chunk != nil && truth.Chunk != nil:
-		if !bytes.Equal(e.Chunk.Bits, truth.Chunk.Bits) {
-			return fmt.Errorf("bits %x, should be %x", e.Chunk.Bits, truth.Chunk.Bits)
+	case e.Row != nil && stored.Row != nil:
+		return e.Row.verify(stored.Row)
+	case e.Window != nil && stored.Window != nil:
+		return e.Window.verify(stored.Window)
+	case e.Chunk != nil && stored.Chunk != nil:
+		if !bytes.Equal(e.Chunk.Bits, stored.Chunk.Bits) {
+			return fmt.Errorf("bits %x, should be %x", e.Chunk.Bits, stored.Chunk.Bits)
 		}
 		return nil
 	}
 	return fmt.Errorf("an entry of another kind")
 }
 
-func (r *Row) differs(truth *Row) error {
-	for i := range max(len(r.Fields()), len(truth.Fields())) {
-		is, want := r.field(i), truth.field(i)
-		if is != want && is != Unknown && want != Unknown {
-			return fmt.Errorf("field %d is %d, should be %d", i, is, want)
+func (r *Row) verify(stored *Row) error {
+	for i := range max(len(r.Fields()), len(stored.Fields())) {
+		got, want := r.field(i), stored.field(i)
+		if got != want && got != Unknown && want != Unknown {
+			return fmt.Errorf("field %d is %d, should be %d", i, got, want)
 		}
 	}
 	return nil
 }
 
-func (w *Window) differs(truth *Window) error {
-	if w.Total != truth.Total {
-		return fmt.Errorf("a list of %d edges, should be %d", w.Total, truth.Total)
+func (w *Window) verify(stored *Window) error {
+	if w.Total != stored.Total {
+		return fmt.Errorf("a list of %d edges, should be %d", w.Total, stored.Total)
 	}
 	// Both are the newest edges of the list; either may reach further back.
-	is, want := w.Edges, truth.Edges
-	n := min(len(is), len(want))
-	is, want = is[len(is)-n:], want[len(want)-n:]
-	if !slices.Equal(is, want) {
-		return fmt.Errorf("the newest edges are %v, should be %v", is, want)
+	got, want := w.Edges, stored.Edges
+	n := min(len(got), len(want))
+	got, want = got[len(got)-n:], want[len(want)-n:]
+	if !slices.Equal(got, want) {
+		return fmt.Errorf("the newest edges are %v, should be %v", got, want)
 	}
-	if older := truth.Edges[:len(truth.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
+	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
 		if next := older[len(older)-1]; next.Compare(w.Floor) >= 0 {
 			return fmt.Errorf("the window claims all edges from %v on, and lacks %v", w.Floor, next)
 		}

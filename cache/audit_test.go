@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// audited is a storage whose entries, positions and answers are set by the test.
-type audited struct {
-	entry Entry
-	last  atomic.Uint64
-	load  func() // called in each load
+// auditStorage is a storage whose entries, positions and answers are set by the test.
+type auditStorage struct {
+	entry  Entry
+	last   atomic.Uint64
+	onLoad func() // called in each load
 }
 
-func (s *audited) Load(_ context.Context, wants []Request, got []Entry) error {
-	if s.load != nil {
-		s.load()
+func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
+	if s.onLoad != nil {
+		s.onLoad()
 	}
-	for i := range wants {
+	for i := range reqs {
 		got[i] = s.entry
 		got[i].At = Position{1, s.last.Load() + 5}
 	}
 	return nil
 }
 
-func (s *audited) Poll(_ context.Context, slots []Slot, tell func(Slot, Position)) error {
+func (s *auditStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
 	for _, slot := range slots {
-		tell(slot, Position{1, s.last.Load()})
+		emit(slot, Position{1, s.last.Load()})
 	}
 	return nil
 }
 
-// fixed is a tier that gives one entry.
-type fixed struct{ entry Entry }
+// fixedSource is a tier that gives one entry.
+type fixedSource struct{ entry Entry }
 
-func (f *fixed) Load(_ context.Context, wants []Request, got []Entry) error {
-	for i := range wants {
+func (f *fixedSource) Load(_ context.Context, reqs []Request, got []Entry) error {
+	for i := range reqs {
 		got[i] = f.entry
 	}
 	return nil
@@ -83,7 +83,7 @@ func TestAuditorFindsWrongEntries(t *testing.T) {
 		"another kind":              {chunkOf(1, 2), row(1), true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			equal, wrong, skipped := audit(t, k.cached, 7, &audited{entry: k.stored}, 7)
+			equal, wrong, skipped := runAudit(t, k.cached, 7, &auditStorage{entry: k.stored}, 7)
 			if skipped > 0 || wrong+equal == 0 || (wrong > 0) != k.wrong || (equal > 0) == k.wrong {
 				t.Errorf("%d equal, %d wrong, %d skipped", equal, wrong, skipped)
 			}
@@ -92,34 +92,34 @@ func TestAuditorFindsWrongEntries(t *testing.T) {
 }
 
 // A comparison of states that may differ says nothing.
-func TestAuditorSkipsWhatHasChanged(t *testing.T) {
-	moving := &audited{entry: row(2)}
-	moving.load = func() { moving.last.Add(1) }
-	for name, s := range map[string]*audited{"since the entry": {entry: row(2)}, "while it is asked": moving} {
+func TestAuditorSkipsChangedSlots(t *testing.T) {
+	moving := &auditStorage{entry: row(2)}
+	moving.onLoad = func() { moving.last.Add(1) }
+	for name, s := range map[string]*auditStorage{"since the entry": {entry: row(2)}, "while it is asked": moving} {
 		at := uint64(7)
 		if s == moving {
 			at = 1 << 40
 		}
-		equal, wrong, skipped := audit(t, row(1), at, s, 8)
+		equal, wrong, skipped := runAudit(t, row(1), at, s, 8)
 		if equal+wrong > 0 || skipped == 0 {
 			t.Errorf("%s: %d equal, %d wrong, %d skipped", name, equal, wrong, skipped)
 		}
 	}
 }
 
-// audit has an entry at a position audited for a second.
-func audit(t *testing.T, cached Entry, at uint64, s *audited, last uint64) (equal, wrong, skipped uint64) {
+// runAudit has an entry at a position audited for a second.
+func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = Position{1, at}
-		polls := NewPoller(time.Second)
-		polls.tell(3, time.Now(), Position{1, 5})
-		a := NewAuditor(&fixed{cached}, s, polls)
+		poller := NewPoller(time.Second)
+		poller.record(3, time.Now(), Position{1, 5})
+		a := NewAuditor(&fixedSource{cached}, s, poller)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
-		told := atomic.Uint64{}
+		reported := atomic.Uint64{}
 		go a.Run(ctx, func(k Key, err error) {
-			told.Add(1)
+			reported.Add(1)
 			if k.Slot != 3 || err == nil {
 				t.Errorf("told of %v: %v", k, err)
 			}
@@ -133,8 +133,8 @@ func audit(t *testing.T, cached Entry, at uint64, s *audited, last uint64) (equa
 		st := a.Stats()
 		equal, wrong, skipped = st.Matches.Load(), st.Mismatches.Load(), st.Skipped.Load()
 		n := equal + wrong + skipped
-		if n < 15 || n > 22 || told.Load() != wrong {
-			t.Errorf("%d samples in a second, %d told of %d wrong", n, told.Load(), wrong)
+		if n < 15 || n > 22 || reported.Load() != wrong {
+			t.Errorf("%d samples in a second, %d told of %d wrong", n, reported.Load(), wrong)
 		}
 		var aged uint64
 		for i := range st.Ages {

@@ -4,17 +4,17 @@ import "testing"
 
 // As many long lists as a gateway reads of in a busy minute do not push each other out of what it
 // remembers: each that is forgotten costs a window.
-func TestLongListsAreRemembered(t *testing.T) {
+func TestChunkHintsRarelyCollide(t *testing.T) {
 	const lists = 2000
-	l, forgotten := new(longLists), 0
+	l, forgotten := new(chunkHints), 0
 	long := Entry{Window: &Window{Edges: make([]Edge, WindowEdges), Total: WindowEdges + 1}}
 	for round := range 11 {
 		for user := range uint64(lists) {
 			k := ChunkKey(0, List{Vertex: Vertex{1, user}}, 0)
-			if round > 0 && !l.isLong(k.hash()) {
+			if round > 0 && !l.preferChunk(k.hash()) {
 				forgotten++
 			}
-			l.learn(KindWindow, &long, k.hash())
+			l.observe(KindWindow, &long, k.hash())
 		}
 	}
 	if share := float64(forgotten) / (10 * lists); share > 0.04 {

@@ -51,8 +51,8 @@ type Position struct {
 }
 
 // Covers reports whether a state at p may answer what needs a state at need.
-func (p Position) Covers(need Position) bool {
-	return p.Timeline == need.Timeline && p.Number >= need.Number
+func (p Position) Covers(required Position) bool {
+	return p.Timeline == required.Timeline && p.Number >= required.Number
 }
 
 // MaxNumber is the largest position that is cached. Redis' scripts compute in
@@ -133,7 +133,7 @@ func (e *Entry) size() int {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)
 	case e.Window != nil:
-		n += 16*len(e.Window.Edges) + setBytes(len(e.Window.Edges)) // it gets its set when it is asked often
+		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // it gets its set when it is asked often
 	case e.Chunk != nil:
 		n += len(e.Chunk.Bits)
 	}

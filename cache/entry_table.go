@@ -7,48 +7,48 @@ import (
 	"time"
 )
 
-// copies are entries in memory, in a table in which each key has a few places. Reading one
+// entryTable are entries in memory, in a table in which each key has a few places. Reading one
 // takes no lock and writes nothing shared but, now and then, that it was used.
-type copies struct {
-	most  int64 // bytes
-	bytes atomic.Int64
-	hand  atomic.Uint64 // how far the search for copies to let go has come
-	table []atomic.Pointer[copied]
+type entryTable struct {
+	maxBytes int64 // bytes
+	bytes    atomic.Int64
+	hand     atomic.Uint64 // how far the search for copies to let go has come
+	cells    []atomic.Pointer[tableItem]
 }
 
-// copied is one copy.
-type copied struct {
-	key   Key
-	entry Entry
-	since time.Time
-	size  int64
-	used  atomic.Bool // since the hand came by
+// tableItem is one copy.
+type tableItem struct {
+	key        Key
+	entry      Entry
+	storedAt   time.Time
+	size       int64
+	referenced atomic.Bool // since the hand came by
 }
 
 const (
-	copyPlaces  = 4   // of a key
-	copyTypical = 256 // bytes of a copy, for the size of the table
+	tableWays         = 4   // of a key
+	typicalEntryBytes = 256 // bytes of a copy, for the size of the table
 )
 
-func newCopies(most uint64) *copies {
-	places := uint64(1) << bits.Len64(min(most/copyTypical, 1<<20)|copyPlaces)
-	return &copies{most: int64(min(most, 1<<62)), table: make([]atomic.Pointer[copied], places)}
+func newEntryTable(maxBytes uint64) *entryTable {
+	cells := uint64(1) << bits.Len64(min(maxBytes/typicalEntryBytes, 1<<20)|tableWays)
+	return &entryTable{maxBytes: int64(min(maxBytes, 1<<62)), cells: make([]atomic.Pointer[tableItem], cells)}
 }
 
-func (c *copies) places(k *Key) []atomic.Pointer[copied] {
-	first := k.hash() % uint64(len(c.table)) / copyPlaces * copyPlaces
-	return c.table[first : first+copyPlaces]
+func (c *entryTable) bucket(k *Key) []atomic.Pointer[tableItem] {
+	first := k.hash() % uint64(len(c.cells)) / tableWays * tableWays
+	return c.cells[first : first+tableWays]
 }
 
 // get returns the copy of a key; nil: there is none.
-func (c *copies) get(k *Key) *copied {
-	places := c.places(k)
-	for i := range places {
-		if have := places[i].Load(); have != nil && have.key == *k {
-			if !have.used.Load() {
-				have.used.Store(true)
+func (c *entryTable) get(k *Key) *tableItem {
+	bucket := c.bucket(k)
+	for i := range bucket {
+		if item := bucket[i].Load(); item != nil && item.key == *k {
+			if !item.referenced.Load() {
+				item.referenced.Store(true)
 			}
-			return have
+			return item
 		}
 	}
 	return nil
@@ -56,65 +56,65 @@ func (c *copies) get(k *Key) *copied {
 
 // put keeps a copy, in the place of an older one, in a free one, or of one that was not used
 // lately. Where others do the same at the same moment one of them wins.
-func (c *copies) put(k Key, e Entry, now time.Time) {
-	made := &copied{key: k, entry: e.own(), since: now, size: int64(e.size())}
-	places := c.places(&k)
-	rank := func(have *copied) int {
+func (c *entryTable) put(k Key, e Entry, now time.Time) {
+	newItem := &tableItem{key: k, entry: e.detach(), storedAt: now, size: int64(e.size())}
+	bucket := c.bucket(&k)
+	rank := func(item *tableItem) int {
 		switch {
-		case have == nil:
+		case item == nil:
 			return 1
-		case have.key == k:
+		case item.key == k:
 			return 0
-		case !have.used.Load():
+		case !item.referenced.Load():
 			return 2
 		}
 		return 3
 	}
-	best, old := 0, places[0].Load()
-	for i := range places {
-		if have := places[i].Load(); rank(have) < rank(old) {
-			best, old = i, have
+	best, old := 0, bucket[0].Load()
+	for i := range bucket {
+		if item := bucket[i].Load(); rank(item) < rank(old) {
+			best, old = i, item
 		}
 	}
-	c.swap(&places[best], old, made)
-	c.makeRoom()
+	c.swap(&bucket[best], old, newItem)
+	c.evict()
 }
 
-func (c *copies) swap(place *atomic.Pointer[copied], old, made *copied) {
-	if !place.CompareAndSwap(old, made) {
+func (c *entryTable) swap(cell *atomic.Pointer[tableItem], old, newItem *tableItem) {
+	if !cell.CompareAndSwap(old, newItem) {
 		return
 	}
 	if old != nil {
 		c.bytes.Add(-old.size)
 	}
-	if made != nil {
-		c.bytes.Add(made.size)
+	if newItem != nil {
+		c.bytes.Add(newItem.size)
 	}
 }
 
-// makeRoom lets copies go until the rest fits: the hand goes round the table and takes those
+// evict lets copies go until the rest fits: the hand goes round the table and takes those
 // that were not used since it came by.
-func (c *copies) makeRoom() {
-	for c.bytes.Load() > c.most {
-		place := &c.table[c.hand.Add(1)%uint64(len(c.table))]
-		if have := place.Load(); have != nil && !have.used.Swap(false) {
-			c.swap(place, have, nil)
+func (c *entryTable) evict() {
+	for c.bytes.Load() > c.maxBytes {
+		cell := &c.cells[c.hand.Add(1)%uint64(len(c.cells))]
+		if item := cell.Load(); item != nil && !item.referenced.Swap(false) {
+			c.swap(cell, item, nil)
 		}
 	}
 }
 
-// drop forgets the copies of a vertex.
-func (c *copies) drop(v Vertex) {
-	for i := range c.table {
-		if have := c.table[i].Load(); have != nil && have.key.Vertex == v {
-			c.swap(&c.table[i], have, nil)
+// deleteVertex forgets the copies of a vertex.
+func (c *entryTable) deleteVertex(v Vertex) {
+	for i := range c.cells {
+		if item := c.cells[i].Load(); item != nil && item.key.Vertex == v {
+			c.swap(&c.cells[i], item, nil)
 		}
 	}
 }
 
-// own returns the entry in memory of its own: tiers may give many in one piece, which each of
+// detach returns the entry in memory of its own: tiers may give many in one piece, which each of
 // them would hold.
-func (e Entry) own() Entry {
+func (e Entry) detach() Entry {
 	switch {
 	case e.Row != nil:
 		e.Row = &Row{slices.Clone(e.Row.Bytes)}
@@ -124,28 +124,28 @@ func (e Entry) own() Entry {
 	return e
 }
 
-// reads counts how often keys were looked for lately, by their hashes, in fixed memory: a key
+// readCounter counts how often keys were looked for lately, by their hashes, in fixed memory: a key
 // takes the place of another once it was looked for as often.
-type reads [1 << 14]atomic.Uint64
+type readCounter [1 << 14]atomic.Uint64
 
-const readsBits = 8 // of a place, for the number; the others tell whose it is
+const readCountBits = 8 // of a place, for the number; the others tell whose it is
 
 // add counts one more, and returns how many there were.
-func (r *reads) add(k *Key) uint64 {
-	const most = 1<<readsBits - 1
+func (r *readCounter) add(k *Key) uint64 {
+	const maxCount = 1<<readCountBits - 1
 	hash := k.hash()
-	place := &r[hash>>readsBits%uint64(len(r))]
-	was := place.Load()
-	n := was & most
+	cell := &r[hash>>readCountBits%uint64(len(r))]
+	old := cell.Load()
+	n := old & maxCount
 	switch {
-	case was&^most == hash&^most:
-		n = min(n+1, most)
+	case old&^maxCount == hash&^maxCount:
+		n = min(n+1, maxCount)
 	case n > 1:
-		place.CompareAndSwap(was, was-1)
+		cell.CompareAndSwap(old, old-1)
 		return 1
 	default:
 		n = 1
 	}
-	place.CompareAndSwap(was, hash&^most|n)
+	cell.CompareAndSwap(old, hash&^maxCount|n)
 	return n
 }

@@ -7,71 +7,71 @@ import (
 	"time"
 )
 
-// held is what the copies of a table take, counted anew.
-func (c *copies) held() (bytes int64) {
-	for i := range c.table {
-		if have := c.table[i].Load(); have != nil {
-			bytes += have.size
+// recountBytes is what the copies of a table take, counted anew.
+func (c *entryTable) recountBytes() (bytes int64) {
+	for i := range c.cells {
+		if item := c.cells[i].Load(); item != nil {
+			bytes += item.size
 		}
 	}
 	return bytes
 }
 
-func TestCopiesAreTheLastThatWerePut(t *testing.T) {
+func TestEntryTableReturnsLatestPut(t *testing.T) {
 	r, now := rand.New(rand.NewPCG(1, 1)), time.Now()
-	c, last, found := newCopies(30_000), map[Key]uint64{}, 0
+	c, last, found := newEntryTable(30_000), map[Key]uint64{}, 0
 	for n := range uint64(20_000) {
 		k := RowKey(Slot(r.IntN(4)), Vertex{1, r.Uint64N(400)})
-		switch have := c.get(&k); {
-		case have != nil && have.entry.At.Number != last[k]:
-			t.Fatalf("%v is of %d, the last was %d", k, have.entry.At.Number, last[k])
-		case have != nil:
+		switch item := c.get(&k); {
+		case item != nil && item.entry.At.Number != last[k]:
+			t.Fatalf("%v is of %d, the last was %d", k, item.entry.At.Number, last[k])
+		case item != nil:
 			found++
 		}
 		e := row(make([]Field, r.IntN(30))...)
 		e.At.Number, last[k] = n, n
 		c.put(k, e, now)
-		if c.bytes.Load() > c.most || c.bytes.Load() != c.held() {
-			t.Fatalf("%d bytes of at most %d, counted anew %d", c.bytes.Load(), c.most, c.held())
+		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
+			t.Fatalf("%d bytes of at most %d, counted anew %d", c.bytes.Load(), c.maxBytes, c.recountBytes())
 		}
 	}
 	if found < 1000 {
 		t.Errorf("only %d were found", found)
 	}
 	for id := range uint64(400) {
-		c.drop(Vertex{1, id})
+		c.deleteVertex(Vertex{1, id})
 	}
-	if c.held() != 0 || c.bytes.Load() != 0 {
+	if c.recountBytes() != 0 || c.bytes.Load() != 0 {
 		t.Errorf("%d bytes are left", c.bytes.Load())
 	}
 }
 
-func TestCopiesOfManyCallers(t *testing.T) {
-	c := newCopies(10_000)
+func TestEntryTableConcurrentAccess(t *testing.T) {
+	c := newEntryTable(10_000)
 	var callers sync.WaitGroup
 	for seed := range uint64(4) {
 		callers.Go(func() {
 			r := rand.New(rand.NewPCG(seed, 1))
 			for range 5000 {
 				k := RowKey(1, Vertex{1, r.Uint64N(100)})
-				if have := c.get(&k); have != nil && (have.key != k || have.entry.Row.field(0) != Field(k.Vertex.ID)) {
-					t.Errorf("%v for %v", have.key, k)
+				if item := c.get(&k); item != nil && (item.key != k || item.entry.Row.field(0) != Field(k.Vertex.ID)) {
+					t.Errorf("%v for %v", item.key, k)
 				}
 				c.put(k, row(Field(k.Vertex.ID)), time.Now())
 				if r.IntN(50) == 0 {
-					c.drop(k.Vertex)
+					c.deleteVertex(k.Vertex)
 				}
 			}
 		})
 	}
 	callers.Wait()
-	if c.bytes.Load() != c.held() {
-		t.Errorf("%d bytes, counted anew %d", c.bytes.Load(), c.held())
+	if c.bytes.Load() != c.recountBytes() {
+		t.Errorf("%d bytes, counted anew %d", c.bytes.Load(), c.recountBytes())
 	}
 }
 
-func TestAKeyIsCountedBesideOthers(t *testing.T) {
-	r := new(reads)
+func TestReadCounterSurvivesCollisions(t *testing.T) {
+	r := new(readCounter)
 	hot := RowKey(1, Vertex{1, 1})
 	for n := range uint64(300) {
 		if got, want := r.add(&hot), min(n+1, 255); got != want {

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// gate is a source whose loads wait to be let through, and answer at a position
+// blockingSource is a source whose loads wait to be let through, and answer at a position
 // that is set beforehand.
-type gate struct {
+type blockingSource struct {
 	mu      sync.Mutex
 	at      Position
 	loads   int
@@ -21,7 +21,7 @@ type gate struct {
 	release chan struct{} // nil: loads pass
 }
 
-func (g *gate) Load(ctx context.Context, wants []Request, got []Entry) error {
+func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	g.mu.Lock()
 	at, err, release := g.at, g.err, g.release
 	g.loads++
@@ -32,42 +32,42 @@ func (g *gate) Load(ctx context.Context, wants []Request, got []Entry) error {
 	if err != nil {
 		return err
 	}
-	for i := range wants {
+	for i := range reqs {
 		got[i] = Entry{At: at, Row: NewRow(Field(at.Number))}
 	}
 	return nil
 }
 
-func (g *gate) set(number uint64, release chan struct{}) {
+func (g *blockingSource) set(number uint64, release chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.at, g.release = Position{1, number}, release
 }
 
-func (g *gate) count() int {
+func (g *blockingSource) count() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.loads
 }
 
-func wantAt(number uint64) []Request {
+func requestAt(number uint64) []Request {
 	return []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, number}}}
 }
 
 // CACHE 1.13, rule R3: R1 loads at 10, slowly; a write at 11; R2 with token 11
 // must not take what R1 gets.
-func TestFlightServesNobodyAnOlderState(t *testing.T) {
+func TestSingleFlightRejectsStaleResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := make(chan struct{})
-		g := &gate{}
+		g := &blockingSource{}
 		g.set(10, slow)
 		f := NewSingleFlight(g)
 		first, second := make([]Entry, 1), make([]Entry, 1)
 		var errs [2]error
-		go func() { errs[0] = f.Load(t.Context(), wantAt(10), first) }()
+		go func() { errs[0] = f.Load(t.Context(), requestAt(10), first) }()
 		synctest.Wait()
 		g.set(11, nil)
-		go func() { errs[1] = f.Load(t.Context(), wantAt(11), second) }()
+		go func() { errs[1] = f.Load(t.Context(), requestAt(11), second) }()
 		synctest.Wait()
 		close(slow)
 		synctest.Wait()
@@ -77,16 +77,16 @@ func TestFlightServesNobodyAnOlderState(t *testing.T) {
 	})
 }
 
-func TestFlightIsShared(t *testing.T) {
+func TestSingleFlightSharesLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := make(chan struct{})
-		g := &gate{}
+		g := &blockingSource{}
 		g.set(10, slow)
 		f := NewSingleFlight(g)
 		for range 50 {
 			go func() {
 				got := make([]Entry, 1)
-				if err := f.Load(t.Context(), wantAt(9), got); err != nil || got[0].At.Number != 10 {
+				if err := f.Load(t.Context(), requestAt(9), got); err != nil || got[0].At.Number != 10 {
 					t.Errorf("got %+v, %v", got[0], err)
 				}
 			}()
@@ -101,17 +101,17 @@ func TestFlightIsShared(t *testing.T) {
 }
 
 // A leader that fails, or is cancelled, is no reason for others to fail.
-func TestFlightOfOthersFails(t *testing.T) {
+func TestSingleFlightRetriesFailedSharedLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := make(chan struct{})
-		g := &gate{err: errors.New("cancelled")}
+		g := &blockingSource{err: errors.New("cancelled")}
 		g.set(10, slow)
 		f := NewSingleFlight(g)
-		go f.Load(t.Context(), wantAt(10), make([]Entry, 1))
+		go f.Load(t.Context(), requestAt(10), make([]Entry, 1))
 		synctest.Wait()
 		got := make([]Entry, 1)
 		done := make(chan error, 1)
-		go func() { done <- f.Load(t.Context(), wantAt(10), got) }()
+		go func() { done <- f.Load(t.Context(), requestAt(10), got) }()
 		synctest.Wait()
 		g.mu.Lock()
 		g.err = nil
@@ -125,14 +125,14 @@ func TestFlightOfOthersFails(t *testing.T) {
 }
 
 // CACHE 1.14, rule R2: a copy is used by its position, not by its age.
-func TestHotCopyIsUsedByItsPosition(t *testing.T) {
+func TestMemoryTierChecksPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{}
+		g := &blockingSource{}
 		g.set(10, nil)
 		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
 		load := func(number uint64) Position {
 			got := make([]Entry, 1)
-			if err := h.Load(t.Context(), wantAt(number), got); err != nil {
+			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
 				t.Fatal(err)
 			}
 			return got[0].At
@@ -146,19 +146,19 @@ func TestHotCopyIsUsedByItsPosition(t *testing.T) {
 		if at := load(11); at.Number != 11 {
 			t.Errorf("an answer at %d to who wants 11", at.Number)
 		}
-		time.Sleep(2 * hotKeep)
+		time.Sleep(2 * memoryTTL)
 		if load(11); g.count() != 3 {
 			t.Errorf("%d loads, want one more after the copy's time", g.count())
 		}
 	})
 }
 
-func TestColdKeysStayOutOfHot(t *testing.T) {
-	g := &gate{}
+func TestMemoryTierSkipsColdKeys(t *testing.T) {
+	g := &blockingSource{}
 	g.set(10, nil)
 	h := NewMemoryTier(g, NewTopK(8, 5), 5, 1<<16, 0)
 	for i := range 10 {
-		if err := h.Load(t.Context(), wantAt(10), make([]Entry, 1)); err != nil {
+		if err := h.Load(t.Context(), requestAt(10), make([]Entry, 1)); err != nil {
 			t.Fatal(err)
 		}
 		if want := min(i+1, 5); g.count() != want {
@@ -167,106 +167,106 @@ func TestColdKeysStayOutOfHot(t *testing.T) {
 	}
 }
 
-// need is the position that a query of a slot must be answered at, if a cache may.
-func need(p *Poller, slot Slot) (Position, bool) {
-	a := make([]asked, 1)
-	p.needs([]Query{{Slot: slot}}, a)
-	return a[0].min, !a[0].storage
+// requiredPosition is the position that a query of a slot must be answered at, if a cache may.
+func requiredPosition(p *Poller, slot Slot) (Position, bool) {
+	a := make([]queryState, 1)
+	p.setMinPositions([]Query{{Slot: slot}}, a)
+	return a[0].min, !a[0].bypass
 }
 
 // CACHE R1: the oldest poll within the bound counts, and none outside.
-func TestPollsWithinTheBound(t *testing.T) {
+func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPoller(time.Second)
-		if _, ok := need(p, 5); ok {
+		if _, ok := requiredPosition(p, 5); ok {
 			t.Error("a need without a poll")
 		}
 		for i := range uint64(20) {
-			p.tell(5, time.Now(), Position{1, 100 + i})
+			p.record(5, time.Now(), Position{1, 100 + i})
 			time.Sleep(250 * time.Millisecond)
-			at, ok := need(p, 5)
+			at, ok := requiredPosition(p, 5)
 			if want := 100 + max(i, 3) - 3; !ok || at.Number != want {
 				t.Errorf("after poll %d: need %d, %v; want %d", i, at.Number, ok, want)
 			}
 		}
 		time.Sleep(751 * time.Millisecond)
-		if at, ok := need(p, 5); ok {
+		if at, ok := requiredPosition(p, 5); ok {
 			t.Errorf("no poll within the bound, and a need of %d", at.Number)
 		}
 	})
 }
 
-func TestPollsAnsweredOutOfOrder(t *testing.T) {
+func TestPollerHandlesReorderedResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
-		p.tell(5, time.Now(), Position{1, 20})
-		p.tell(5, early, Position{1, 10})
-		if at, _ := need(p, 5); at.Number != 10 {
+		p.record(5, time.Now(), Position{1, 20})
+		p.record(5, early, Position{1, 10})
+		if at, _ := requiredPosition(p, 5); at.Number != 10 {
 			t.Errorf("need %d, want that of the oldest poll", at.Number)
 		}
 		time.Sleep(600 * time.Millisecond)
-		if at, _ := need(p, 5); at.Number != 20 {
+		if at, _ := requiredPosition(p, 5); at.Number != 20 {
 			t.Errorf("need %d, want 20 when the older poll is out of the bound", at.Number)
 		}
 		// A restore: what was said before it counts no more, whenever it arrives.
 		late := time.Now()
 		time.Sleep(time.Millisecond)
-		p.tell(5, time.Now(), Position{2, 3})
-		p.tell(5, late, Position{1, 30})
-		if at, _ := need(p, 5); at != (Position{2, 3}) {
+		p.record(5, time.Now(), Position{2, 3})
+		p.record(5, late, Position{1, 30})
+		if at, _ := requiredPosition(p, 5); at != (Position{2, 3}) {
 			t.Errorf("need %+v after a restore", at)
 		}
 	})
 }
 
-// fixedLeaders answers each poll at once with the next number.
-type fixedLeaders struct {
-	polls atomic.Int64
+// countingLeaders answers each poll at once with the next number.
+type countingLeaders struct {
+	poller atomic.Int64
 }
 
-func (l *fixedLeaders) Poll(_ context.Context, slots []Slot, tell func(Slot, Position)) error {
-	n := l.polls.Add(1)
+func (l *countingLeaders) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
+	n := l.poller.Add(1)
 	for _, s := range slots {
-		tell(s, Position{1, uint64(n)})
+		emit(s, Position{1, uint64(n)})
 	}
 	return nil
 }
 
 func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, l := NewPoller(time.Second), &fixedLeaders{}
+		p, l := NewPoller(time.Second), &countingLeaders{}
 		ctx, stop := context.WithCancel(t.Context())
 		go p.Run(ctx, l, func(err error) { t.Error(err) })
 		time.Sleep(time.Minute)
-		if n := l.polls.Load(); n != 0 {
+		if n := l.poller.Load(); n != 0 {
 			t.Errorf("%d polls of nothing", n)
 		}
-		need(p, 7)
+		requiredPosition(p, 7)
 		time.Sleep(20 * time.Millisecond)
-		if _, ok := need(p, 7); !ok {
+		if _, ok := requiredPosition(p, 7); !ok {
 			t.Error("a slot just read for the first time is not polled at once")
 		}
 		time.Sleep(10 * time.Second)
-		n := l.polls.Load()
+		n := l.poller.Load()
 		if n < 40 || n > 43 {
 			t.Errorf("%d polls in ten seconds with a bound of one", n)
 		}
-		if at, ok := need(p, 7); !ok || uint64(n)-at.Number > 4 {
+		if at, ok := requiredPosition(p, 7); !ok || uint64(n)-at.Number > 4 {
 			t.Errorf("need %+v, %v after %d polls", at, ok, n)
 		}
 		time.Sleep(time.Minute)
-		n = l.polls.Load()
+		n = l.poller.Load()
 		time.Sleep(time.Minute)
-		if more := l.polls.Load() - n; more != 0 {
+		if more := l.poller.Load() - n; more != 0 {
 			t.Errorf("%d polls of a slot nobody reads", more)
 		}
 		stop()
 	})
 }
 
-func TestTopKFindsTheHotOnes(t *testing.T) {
+func TestTopKFindsHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, r := NewTopK(100, 50), rand.New(rand.NewPCG(1, 1))
 		for i := range 40_000 {
@@ -298,11 +298,11 @@ func TestTopKFindsTheHotOnes(t *testing.T) {
 func TestRebuildsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := DefaultRebuildLimits()
-		r, k, began := NewRebuildLimiter(limits), RowKey(1, Vertex{1, 1}), time.Now()
+		r, k, start := NewRebuildLimiter(limits), RowKey(1, Vertex{1, 1}), time.Now()
 		var at []time.Duration
-		for time.Since(began) < 5*time.Minute {
+		for time.Since(start) < 5*time.Minute {
 			if r.Allow(k) {
-				at = append(at, time.Since(began))
+				at = append(at, time.Since(start))
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -327,16 +327,16 @@ func TestRebuildsAreLimited(t *testing.T) {
 		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, Vertex{1, 2})) {
 			t.Error("refused after its time")
 		}
-		for i := range uint64(3 * rebuildKeys) {
+		for i := range uint64(3 * maxRebuildKeys) {
 			r.Allow(RowKey(1, Vertex{2, i}))
 		}
-		if len(r.byKey) > rebuildKeys {
+		if len(r.byKey) > maxRebuildKeys {
 			t.Errorf("%d keys remembered", len(r.byKey))
 		}
 	})
 }
 
-func TestTokenKnowsWhatOnlyStorageCanTell(t *testing.T) {
+func TestTokenMinPosition(t *testing.T) {
 	var tok Token
 	for i := range Slot(40) {
 		tok.See(i, Position{7, uint64(i) + 1})
@@ -355,31 +355,31 @@ func TestTokenKnowsWhatOnlyStorageCanTell(t *testing.T) {
 	}
 }
 
-// leaders answers for slot 1; that of slot 2 is away.
-type leaders struct{ asked atomic.Int64 }
+// partialLeaders answers for slot 1; that of slot 2 is away.
+type partialLeaders struct{ calls atomic.Int64 }
 
-func (l *leaders) Poll(ctx context.Context, slots []Slot, tell func(Slot, Position)) error {
-	l.asked.Add(1)
-	tell(1, Position{1, uint64(time.Now().UnixMilli())})
+func (l *partialLeaders) Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error {
+	l.calls.Add(1)
+	emit(1, Position{1, uint64(time.Now().UnixMilli())})
 	<-ctx.Done()
 	return ctx.Err()
 }
 
 // Reads of a shard without a leader make nobody poll the others more often, or entries of
 // these would have to be newer than the bound asks for.
-func TestASlotWithoutLeaderDoesNotHastenPolls(t *testing.T) {
+func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, l := NewPoller(time.Second), &leaders{}
+		p, l := NewPoller(time.Second), &partialLeaders{}
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { p.Run(ctx, l, func(error) {}) })
-		as := make([]asked, 2)
+		results := make([]queryState, 2)
 		for range 5000 {
-			p.needs([]Query{{Slot: 1}, {Slot: 2}}, as)
+			p.setMinPositions([]Query{{Slot: 1}, {Slot: 2}}, results)
 			time.Sleep(time.Millisecond)
 		}
-		if age := time.Now().UnixMilli() - int64(as[0].min.Number); l.asked.Load() > 25 || age < 750 {
-			t.Errorf("%d polls in 5 s; entries have to show what was %d ms ago", l.asked.Load(), age)
+		if age := time.Now().UnixMilli() - int64(results[0].min.Number); l.calls.Load() > 25 || age < 750 {
+			t.Errorf("%d polls in 5 s; entries have to show what was %d ms ago", l.calls.Load(), age)
 		}
 		cancel()
 		run.Wait()

@@ -12,42 +12,42 @@ func mix(n uint64) uint64 {
 // lies at the first free place from its hash on. Peer 0 marks a free place, so
 // whether it is in the set is kept apart.
 type peerSet struct {
-	table []uint64
-	zero  bool
+	table   []uint64
+	hasZero bool
 }
 
-// setBytes is how much memory the set of so many peers takes.
-func setBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
+// peerSetBytes is how much memory the set of so many peers takes.
+func peerSetBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
 
 func newPeerSet(edges []Edge) *peerSet {
 	s := &peerSet{table: make([]uint64, 2<<bits.Len(uint(len(edges))))}
 	for i := range edges {
 		peer := edges[i].Peer
 		if peer == 0 {
-			s.zero = true
+			s.hasZero = true
 			continue
 		}
-		place := s.place(peer)
+		place := s.probe(peer)
 		s.table[place] = peer
 	}
 	return s
 }
 
-// place is where a peer lies, or would.
-func (s *peerSet) place(peer uint64) uint64 {
-	last := uint64(len(s.table) - 1)
-	place := mix(peer) & last
-	for s.table[place] != 0 && s.table[place] != peer {
-		place = (place + 1) & last
+// probe is where a peer lies, or would.
+func (s *peerSet) probe(peer uint64) uint64 {
+	mask := uint64(len(s.table) - 1)
+	cell := mix(peer) & mask
+	for s.table[cell] != 0 && s.table[cell] != peer {
+		cell = (cell + 1) & mask
 	}
-	return place
+	return cell
 }
 
 func (s *peerSet) has(peer uint64) bool {
 	if peer == 0 {
-		return s.zero
+		return s.hasZero
 	}
-	return s.table[s.place(peer)] == peer
+	return s.table[s.probe(peer)] == peer
 }
 
 // hash is the same for the same key.
@@ -64,8 +64,8 @@ type keyIndex struct {
 	table []int32 // places, plus 1; as peerSet's
 }
 
-// clear makes an empty index for up to n keys.
-func (x *keyIndex) clear(n int) {
+// reset makes an empty index for up to n keys.
+func (x *keyIndex) reset(n int) {
 	if need := 2 << bits.Len(uint(n)); need > cap(x.table) {
 		x.table = make([]int32, need)
 	} else {
@@ -74,20 +74,20 @@ func (x *keyIndex) clear(n int) {
 	}
 }
 
-// place returns the place of a key's want. Where it is not known it is to be added at
+// index returns the place of a key's want. Where it is not known it is to be added at
 // the end of wants, and that is its place.
-func (x *keyIndex) place(wants []Request, k *Key) (place int, known bool) {
-	if n := len(wants); n > 0 && wants[n-1].Key == *k { // many questions of one list
+func (x *keyIndex) findOrAdd(reqs []Request, k *Key) (index int, known bool) {
+	if n := len(reqs); n > 0 && reqs[n-1].Key == *k { // many questions of one list
 		return n - 1, true
 	}
-	last := uint64(len(x.table) - 1)
-	for at := k.hash() & last; ; at = (at + 1) & last {
-		switch place := int(x.table[at]) - 1; {
-		case place < 0:
-			x.table[at] = int32(len(wants) + 1)
-			return len(wants), false
-		case wants[place].Key == *k:
-			return place, true
+	mask := uint64(len(x.table) - 1)
+	for at := k.hash() & mask; ; at = (at + 1) & mask {
+		switch index := int(x.table[at]) - 1; {
+		case index < 0:
+			x.table[at] = int32(len(reqs) + 1)
+			return len(reqs), false
+		case reqs[index].Key == *k:
+			return index, true
 		}
 	}
 }

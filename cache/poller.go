@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// pollsKept is how many polls of a slot are kept. With four in each bound, the
+// maxPollHistory is how many polls of a slot are kept. With four in each bound, the
 // oldest of them has left the bound when the next one comes.
-const pollsKept = 8
+const maxPollHistory = 8
 
 // poll is what a leader said when it was asked at sent.
 type poll struct {
-	sent moment
+	sent monoTime
 	at   Position
 }
 
-// moment is a time by this process' monotonic clock, which begins a moment before Polls do.
-type moment time.Duration
+// monoTime is a time by this process' monotonic clock, which begins a moment before Polls do.
+type monoTime time.Duration
 
-func (p *Poller) moment(t time.Time) moment { return moment(t.Sub(p.begun)) + 1 }
+func (p *Poller) toMono(t time.Time) monoTime { return monoTime(t.Sub(p.start)) + 1 }
 
-func (p *Poller) now() moment { return p.moment(time.Now()) }
+func (p *Poller) now() monoTime { return p.toMono(time.Now()) }
 
 // Poller knows how far each slot had come, and when. From it follows how old a
 // copy is at most (CACHE R1): a state at or past what a leader said to a poll that
@@ -29,84 +29,84 @@ func (p *Poller) now() moment { return p.moment(time.Now()) }
 // monotonic clock is used, and only for when polls were sent.
 type Poller struct {
 	bound time.Duration
-	begun time.Time
+	start time.Time
 
 	mu    sync.Mutex
-	slots [NumSlots / slotsTogether]*[slotsTogether]slotPolls // nil: none of them was ever read here
+	slots [NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // nil: none of them was ever read here
 	wake  chan struct{}                                       // a slot is being read that no round polls
 }
 
-// slotsTogether is how many slots' polls lie in one piece of memory.
-const slotsTogether = 64
+// slotsPerBlock is how many slots' polls lie in one piece of memory.
+const slotsPerBlock = 64
 
 // slotPolls are the polls of a slot. What a read looks at comes first, and is little: a call may
 // be about a hundred slots.
 type slotPolls struct {
-	read moment // about when the slot was last asked for; 0: never
-	n    int
-	kept [pollsKept]poll // by sent, oldest first
+	lastRead monoTime // about when the slot was last asked for; 0: never
+	n        int
+	history  [maxPollHistory]poll // by sent, oldest first
 }
 
 // NewPoller returns Polls for a bound of staleness.
 func NewPoller(bound time.Duration) *Poller {
-	return &Poller{bound: bound, begun: time.Now(), wake: make(chan struct{}, 1)}
+	return &Poller{bound: bound, start: time.Now(), wake: make(chan struct{}, 1)}
 }
 
-// tell keeps what a leader said to a poll sent at the given time.
-func (p *Poller) tell(slot Slot, asked time.Time, at Position) {
-	sent := p.moment(asked)
+// record keeps what a leader said to a poll sent at the given time.
+func (p *Poller) record(slot Slot, sentAt time.Time, at Position) {
+	sent := p.toMono(sentAt)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.slot(slot)
 	i := s.n
-	for i > 0 && s.kept[i-1].sent > sent {
+	for i > 0 && s.history[i-1].sent > sent {
 		i--
 	}
-	if i < s.n && s.kept[i].at.Timeline != at.Timeline {
+	if i < s.n && s.history[i].at.Timeline != at.Timeline {
 		return // from before a restore, answered late
 	}
-	if i > 0 && s.kept[i-1].at.Timeline != at.Timeline {
-		s.n, i = copy(s.kept[:], s.kept[i:s.n]), 0
+	if i > 0 && s.history[i-1].at.Timeline != at.Timeline {
+		s.n, i = copy(s.history[:], s.history[i:s.n]), 0
 	}
-	if s.n == pollsKept {
+	if s.n == maxPollHistory {
 		if i == 0 {
 			return
 		}
-		copy(s.kept[:], s.kept[1:])
+		copy(s.history[:], s.history[1:])
 		s.n, i = s.n-1, i-1
 	}
-	copy(s.kept[i+1:s.n+1], s.kept[i:s.n])
-	s.kept[i] = poll{sent, at}
+	copy(s.history[i+1:s.n+1], s.history[i:s.n])
+	s.history[i] = poll{sent, at}
 	s.n++
 }
 
 func (p *Poller) slot(slot Slot) *slotPolls {
-	together := &p.slots[slot/slotsTogether]
-	if *together == nil {
-		*together = new([slotsTogether]slotPolls)
+	block := &p.slots[slot/slotsPerBlock]
+	if *block == nil {
+		*block = new([slotsPerBlock]slotPolls)
 	}
-	return &(*together)[slot%slotsTogether]
+	return &(*block)[slot%slotsPerBlock]
 }
 
-// needs sets for each query the least position of its slot that is within the bound,
+// setMinPositions sets for each query the least position of its slot that is within the bound,
 // or that only storage may answer, as no leader was heard within it. The slots are
 // polled from now on.
-func (p *Poller) needs(qs []Query, asked []asked) {
+func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now, known := p.now(), true
+	now, allPolled := p.now(), true
 	for i := range qs {
 		if i > 0 && qs[i].Slot == qs[i-1].Slot {
-			asked[i].min, asked[i].storage = asked[i-1].min, asked[i-1].storage
+			states[i].min, states[i].bypass = states[i-1].min, states[i-1].bypass
 			continue
 		}
 		s := p.slot(qs[i].Slot)
-		polled := p.isPolled(s, now) // else nobody would ask for it before the next tick
-		at, ok := s.need(now, moment(p.bound))
-		asked[i].min, asked[i].storage = at, !ok
-		known = known && (ok || polled)
+		polled := p.isActive(s, now) // else nobody would ask for it before the next tick
+		at, ok := s.minPosition(now, monoTime(p.bound))
+		states[i].min, states[i].bypass = at, !ok
+		allPolled = allPolled && (ok || polled)
 	}
-	if !known {
+	if !allPolled {
 		select {
 		case p.wake <- struct{}{}:
 		default:
@@ -114,33 +114,33 @@ func (p *Poller) needs(qs []Query, asked []asked) {
 	}
 }
 
-// need is the oldest of the polls within the bound.
-func (s *slotPolls) need(now, bound moment) (Position, bool) {
-	if s.read == 0 || now-s.read > bound/pollsABound { // what is written, other processors fetch anew
-		s.read = now
+// minPosition is the oldest of the polls within the bound.
+func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
+	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // what is written, other processors fetch anew
+		s.lastRead = now
 	}
-	old := 0
-	for old < s.n && now-s.kept[old].sent > bound {
-		old++
+	expired := 0
+	for expired < s.n && now-s.history[expired].sent > bound {
+		expired++
 	}
-	if old > 0 { // no read wants them any more
-		s.n = copy(s.kept[:], s.kept[old:s.n])
+	if expired > 0 { // no read wants them any more
+		s.n = copy(s.history[:], s.history[expired:s.n])
 	}
 	if s.n == 0 {
 		return Position{}, false
 	}
-	return s.kept[0].at, true
+	return s.history[0].at, true
 }
 
-// age is how old a state of a slot at a position is at most: it shows all that was
+// maxStaleness is how old a state of a slot at a position is at most: it shows all that was
 // acknowledged before the newest poll that it covers was sent.
-func (p *Poller) age(slot Slot, at Position) time.Duration {
+func (p *Poller) maxStaleness(slot Slot, at Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, now := p.slot(slot), p.now()
 	for i := s.n - 1; i >= 0; i-- {
-		if at.Covers(s.kept[i].at) {
-			return min(time.Duration(now-s.kept[i].sent), p.bound)
+		if at.Covers(s.history[i].at) {
+			return min(time.Duration(now-s.history[i].sent), p.bound)
 		}
 	}
 	return p.bound
@@ -148,28 +148,28 @@ func (p *Poller) age(slot Slot, at Position) time.Duration {
 
 // The rhythm of polls.
 const (
-	pollsABound = 4
-	// pollFor is for how many bounds after its last read a slot is polled.
-	pollFor = 20
-	// pollPause is the shortest time between two rounds, in parts of the bound.
-	pollPause = 100
+	pollsPerBound = 4
+	// idleBounds is for how many bounds after its last read a slot is polled.
+	idleBounds = 20
+	// maxPollsPerBound is the shortest time between two rounds, in parts of the bound.
+	maxPollsPerBound = 100
 )
 
-// isPolled reports whether rounds ask for a slot.
-func (p *Poller) isPolled(s *slotPolls, now moment) bool {
-	return s.read != 0 && now-s.read <= pollFor*moment(p.bound)
+// isActive reports whether rounds ask for a slot.
+func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
+	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-// lately returns the slots that were read lately.
-func (p *Poller) lately() []Slot {
+// activeSlots returns the slots that were read lately.
+func (p *Poller) activeSlots() []Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var slots []Slot
 	now := p.now()
-	for i, together := range p.slots {
-		for j := 0; together != nil && j < slotsTogether; j++ {
-			if p.isPolled(&together[j], now) {
-				slots = append(slots, Slot(i*slotsTogether+j))
+	for i, block := range p.slots {
+		for j := 0; block != nil && j < slotsPerBlock; j++ {
+			if p.isActive(&block[j], now) {
+				slots = append(slots, Slot(i*slotsPerBlock+j))
 			}
 		}
 	}
@@ -178,30 +178,30 @@ func (p *Poller) lately() []Slot {
 
 // PollOnce polls all slots that were read lately, once.
 func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
-	slots := p.lately()
+	slots := p.activeSlots()
 	if len(slots) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s Slot, at Position) { p.tell(s, sent, at) })
+	return leaders.Poll(ctx, slots, func(s Slot, at Position) { p.record(s, sent, at) })
 }
 
 // Run polls until ctx ends. A round that hangs does not hold up the next. Failed
 // rounds are told to failed.
-func (p *Poller) Run(ctx context.Context, leaders Leaders, failed func(error)) {
+func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
-	tick := time.NewTicker(p.bound / pollsABound)
+	tick := time.NewTicker(p.bound / pollsPerBound)
 	defer tick.Stop()
 	for {
 		rounds.Go(func() {
 			if err := p.PollOnce(ctx, leaders); err != nil && ctx.Err() == nil {
-				failed(err)
+				onError(err)
 			}
 		})
-		pause := time.NewTimer(p.bound / pollPause)
+		pause := time.NewTimer(p.bound / maxPollsPerBound)
 		select {
 		case <-ctx.Done():
 		case <-pause.C:

@@ -12,7 +12,7 @@ import (
 )
 
 // A window answers the same whether it is searched through or by the set of its peers.
-func TestWindowAnswersTheSameBySet(t *testing.T) {
+func TestPeerSetMatchesLinearSearch(t *testing.T) {
 	for _, peers := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
 		w := &Window{Total: uint64(len(peers))}
 		for i, p := range peers {
@@ -21,9 +21,9 @@ func TestWindowAnswersTheSameBySet(t *testing.T) {
 		for i := uint64(8); len(peers) > 1 && i < 1000; i++ {
 			w.Edges, w.Total = append(w.Edges, Edge{Time: int64(i), Peer: i << (i % 50)}), w.Total+1
 		}
-		asked := []uint64{0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10}
-		ask := func() (found []bool) {
-			for _, p := range asked {
+		probes := []uint64{0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10}
+		read := func() (found []bool) {
+			for _, p := range probes {
 				f, known := w.has(p)
 				if !known {
 					t.Errorf("%d edges, complete, and it cannot tell of %d", len(w.Edges), p)
@@ -32,13 +32,13 @@ func TestWindowAnswersTheSameBySet(t *testing.T) {
 			}
 			return found
 		}
-		first := ask()
+		first := read()
 		if w.peers.Load() == nil {
 			t.Fatal("no set after many lookups")
 		}
-		for i, f := range ask() {
+		for i, f := range read() {
 			if f != first[i] {
-				t.Errorf("%d edges, peer %d: %v by the set, %v by searching", len(w.Edges), asked[i], f, first[i])
+				t.Errorf("%d edges, peer %d: %v by the set, %v by searching", len(w.Edges), probes[i], f, first[i])
 			}
 		}
 		w.Total++
@@ -48,41 +48,41 @@ func TestWindowAnswersTheSameBySet(t *testing.T) {
 	}
 }
 
-func TestKeyIndexFindsPlaces(t *testing.T) {
+func TestKeyIndexDeduplicates(t *testing.T) {
 	var x keyIndex
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, n := range []int{1, 2, 300, 7} {
-		x.clear(n)
-		var wants []Request
-		places := map[Key]int{}
+		x.reset(n)
+		var reqs []Request
+		indexes := map[Key]int{}
 		for range n {
 			l := List{Vertex: Vertex{Type: uint16(r.IntN(2)), ID: r.Uint64N(4)}, Edge: uint16(r.IntN(2)), In: r.IntN(2) == 0}
 			k := []Key{RowKey(Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkPeers)}[r.IntN(3)]
-			place, known := x.place(wants, &k)
-			if was, there := places[k]; known != there || known && place != was || !known && place != len(wants) {
-				t.Fatalf("%v: place %d, %v; %d of them, known %v", k, place, known, len(wants), there)
+			index, known := x.findOrAdd(reqs, &k)
+			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
+				t.Fatalf("%v: place %d, %v; %d of them, known %v", k, index, known, len(reqs), exists)
 			}
 			if !known {
-				places[k] = place
-				wants = append(wants, Request{Key: k})
+				indexes[k] = index
+				reqs = append(reqs, Request{Key: k})
 			}
 		}
 	}
 }
 
-// listed is a source with a window and chunks of one list, which counts what is asked.
-type listed struct {
-	edges  int
-	chunks bool
-	asked  map[Kind]int
+// listStorage is a source with a window and chunks of one list, which counts what is asked.
+type listStorage struct {
+	edges    int
+	chunks   bool
+	requests map[Kind]int
 }
 
-func (l *listed) Load(_ context.Context, wants []Request, got []Entry) error {
-	for i := range wants {
-		l.asked[wants[i].Key.Kind]++
-		got[i].At = wants[i].Min
+func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
+	for i := range reqs {
+		l.requests[reqs[i].Key.Kind]++
+		got[i].At = reqs[i].Min
 		switch {
-		case wants[i].Key.Kind == KindWindow:
+		case reqs[i].Key.Kind == KindWindow:
 			w := &Window{Total: uint64(l.edges)}
 			for p := range min(l.edges, WindowEdges) {
 				w.Edges = append(w.Edges, Edge{Time: 1, Peer: uint64(2 * p)})
@@ -96,82 +96,84 @@ func (l *listed) Load(_ context.Context, wants []Request, got []Entry) error {
 	return nil
 }
 
-func (l *listed) Read(_ context.Context, _ Options, qs []Query, _ []Result) (Token, error) {
-	l.asked[0] += len(qs)
+func (l *listStorage) Read(_ context.Context, _ Options, qs []Query, _ []Result) (Token, error) {
+	l.requests[0] += len(qs)
 	return Token{}, nil
 }
 
-func (l *listed) Poll(_ context.Context, slots []Slot, tell func(Slot, Position)) error {
+func (l *listStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
 	for _, s := range slots {
-		tell(s, Position{1, 1})
+		emit(s, Position{1, 1})
 	}
 	return nil
 }
 
-// leaderless is storage that answers questions and has nobody to load entries from.
-type leaderless struct{ *listed }
+// leaderlessStorage is storage that answers questions and has nobody to load entries from.
+type leaderlessStorage struct{ *listStorage }
 
-func (leaderless) Load(context.Context, []Request, []Entry) error { return errors.New("no leader") }
+func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
+	return errors.New("no leader")
+}
 
 // Questions are answered where entries cannot be loaded: while a shard was without leader, reads
 // failed that its followers could answer.
-func TestQuestionsAreAnsweredWhereNothingCanBeLoaded(t *testing.T) {
-	l := leaderless{&listed{asked: map[Kind]int{}}}
-	polls := NewPoller(time.Hour)
-	polls.tell(0, time.Now(), Position{1, 1})
-	_, err := NewReader(l, l, polls).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
-	if err != nil || l.asked[0] != 1 {
-		t.Errorf("storage was asked %d times, the read ended with %v", l.asked[0], err)
+func TestReadFallsBackWhenLoadFails(t *testing.T) {
+	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
+	poller := NewPoller(time.Hour)
+	poller.record(0, time.Now(), Position{1, 1})
+	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
+	if err != nil || l.requests[0] != 1 {
+		t.Errorf("storage was asked %d times, the read ended with %v", l.requests[0], err)
 	}
 }
 
-// halved is a tier that has the entries of odd vertices, and fails at the others.
-type halved struct{ *listed }
+// partialSource is a tier that has the entries of odd vertices, and fails at the others.
+type partialSource struct{ *listStorage }
 
-func (h halved) Load(ctx context.Context, wants []Request, got []Entry) error {
-	for i := range wants {
-		if wants[i].Key.Vertex.ID%2 == 1 {
-			_ = h.listed.Load(ctx, wants[i:i+1], got[i:i+1])
+func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
+	for i := range reqs {
+		if reqs[i].Key.Vertex.ID%2 == 1 {
+			_ = h.listStorage.Load(ctx, reqs[i:i+1], got[i:i+1])
 		}
 	}
 	return errors.New("storage is slow")
 }
 
 // Storage that cannot load one entry is not asked for all others of the call as well.
-func TestWhatWasFoundCountsWhereTheRestCannotBeLoaded(t *testing.T) {
-	l := &listed{edges: 5, asked: map[Kind]int{}}
-	polls := NewPoller(time.Hour)
-	polls.tell(0, time.Now(), Position{1, 1})
+func TestReadUsesPartialLoad(t *testing.T) {
+	l := &listStorage{edges: 5, requests: map[Kind]int{}}
+	poller := NewPoller(time.Hour)
+	poller.record(0, time.Now(), Position{1, 1})
 	var qs []Query
 	for id := range uint64(10) {
 		qs = append(qs, Query{Kind: HasEdge, List: List{Vertex: Vertex{1, id}}, Peer: 2})
 	}
-	as := make([]Result, len(qs))
-	r := NewReader(l, NewSingleFlight(halved{l}), polls)
-	if _, err := r.Read(t.Context(), Options{}, qs, as); err != nil || l.asked[0] != 5 || !as[1].Found {
-		t.Errorf("storage was asked %d of 10 questions, the read ended with %v", l.asked[0], err)
+	results := make([]Result, len(qs))
+	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
+	if _, err := r.Read(t.Context(), Options{}, qs, results); err != nil || l.requests[0] != 5 || !results[1].Found {
+		t.Errorf("storage was asked %d of 10 questions, the read ended with %v", l.requests[0], err)
 	}
 }
 
 // Of long lists of dense ids the chunk is asked first, and of those without a chunk it
 // is asked for rarely.
-func TestLongListsAreAskedByTheirChunks(t *testing.T) {
+func TestLongListsPreferChunks(t *testing.T) {
 	for name, c := range map[string]struct {
 		edges  int
 		chunks bool
 		want   map[Kind]int
 	}{
-		"short":          {longWindow - 1, true, map[Kind]int{KindWindow: 1000}},
-		"long":           {longWindow, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
+		"short":          {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
+		"long":           {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
 		"longer":         {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
-		"long and thin":  {longWindow, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / longRetry}},
+		"long and thin":  {minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval}},
 		"more than kept": {WindowEdges + 1, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000, 0: 1000}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &listed{edges: c.edges, chunks: c.chunks, asked: map[Kind]int{}}
-			polls := NewPoller(time.Hour)
-			r := NewReader(l, l, polls)
-			polls.tell(0, time.Now(), Position{1, 1})
+			l := &listStorage{edges: c.edges, chunks: c.chunks, requests: map[Kind]int{}}
+			poller := NewPoller(time.Hour)
+			r := NewReader(l, l, poller)
+			poller.record(0, time.Now(), Position{1, 1})
 			for range 1000 {
 				q := Query{Kind: HasEdge, Peer: 5, Dense: true}
 				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Result, 1)); err != nil {
@@ -179,7 +181,7 @@ func TestLongListsAreAskedByTheirChunks(t *testing.T) {
 				}
 			}
 			for _, k := range []Kind{0, KindWindow, KindChunk} {
-				if got := l.asked[k]; got < c.want[k] || got > c.want[k]+c.want[k]/50+1 {
+				if got := l.requests[k]; got < c.want[k] || got > c.want[k]+c.want[k]/50+1 {
 					t.Errorf("kind %d: asked %d times, want %d", k, got, c.want[k])
 				}
 			}
@@ -203,34 +205,34 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 	}
 }
 
-// hung is a tier that never answers.
-type hung struct{}
+// hangingSource is a tier that never answers.
+type hangingSource struct{}
 
-func (hung) Load(ctx context.Context, _ []Request, _ []Entry) error {
+func (hangingSource) Load(ctx context.Context, _ []Request, _ []Entry) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
 // An entry that does not come is given up while there is time left for the question itself, also
 // by those who wait for what another caller loads.
-func TestALoadLeavesTimeForTheQuestion(t *testing.T) {
+func TestLoadLeavesTimeForFallback(t *testing.T) {
 	const wait = 500 * time.Millisecond
-	for _, most := range []uint64{0, 1 << 20} {
+	for _, maxBytes := range []uint64{0, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			h := NewMemoryTier(hung{}, NewTopK(16, 1), 1, most, wait)
+			h := NewMemoryTier(hangingSource{}, NewTopK(16, 1), 1, maxBytes, wait)
 			var wg sync.WaitGroup
 			for i := range 20 {
-				has, want := time.Minute, wait
+				timeout, want := time.Minute, wait
 				if i%2 > 0 {
-					has, want = 100*time.Millisecond, 50*time.Millisecond
+					timeout, want = 100*time.Millisecond, 50*time.Millisecond
 				}
 				wg.Go(func() {
 					time.Sleep(time.Duration(i) * 7 * time.Millisecond)
-					ctx, cancel := context.WithTimeout(t.Context(), has)
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
-					began := time.Now()
-					if err := h.Load(ctx, make([]Request, 1), make([]Entry, 1)); err == nil || time.Since(began) != want {
-						t.Errorf("of %v a load took %v and ended with %v", has, time.Since(began), err)
+					start := time.Now()
+					if err := h.Load(ctx, make([]Request, 1), make([]Entry, 1)); err == nil || time.Since(start) != want {
+						t.Errorf("of %v a load took %v and ended with %v", timeout, time.Since(start), err)
 					}
 				})
 			}

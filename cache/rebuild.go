@@ -23,7 +23,7 @@ func DefaultRebuildLimits() RebuildLimits {
 	return RebuildLimits{Loads: 3, Window: 10 * time.Second, MinBackoff: 500 * time.Millisecond, MaxBackoff: 30 * time.Second}
 }
 
-const rebuildKeys = 65536 // remembered
+const maxRebuildKeys = 65536 // remembered
 
 // RebuildLimiter limits how often one entry is loaded whole from storage: an entry that
 // will not stay, as its slot changes faster than it is loaded or the tier evicts
@@ -33,17 +33,17 @@ type RebuildLimiter struct {
 	now    func() time.Time
 
 	mu    sync.Mutex
-	byKey map[Key]*rebuild
+	byKey map[Key]*rebuildState
 }
 
-type rebuild struct {
-	times   []time.Time // of the last loads, oldest first
-	until   time.Time   // none before
-	backoff backoff.ExponentialBackOff
+type rebuildState struct {
+	times        []time.Time // of the last loads, oldest first
+	blockedUntil time.Time   // none before
+	backoff      backoff.ExponentialBackOff
 }
 
-// last is when the entry was loaded last; zero: never.
-func (b *rebuild) last() (at time.Time) {
+// lastLoad is when the entry was loaded last; zero: never.
+func (b *rebuildState) lastLoad() (at time.Time) {
 	if n := len(b.times); n > 0 {
 		at = b.times[n-1]
 	}
@@ -52,7 +52,7 @@ func (b *rebuild) last() (at time.Time) {
 
 // NewRebuildLimiter returns Rebuilds that remember nothing yet.
 func NewRebuildLimiter(l RebuildLimits) *RebuildLimiter {
-	return &RebuildLimiter{limits: l, now: time.Now, byKey: map[Key]*rebuild{}}
+	return &RebuildLimiter{limits: l, now: time.Now, byKey: map[Key]*rebuildState{}}
 }
 
 // Allow reports whether an entry may be loaded now, and counts it if so.
@@ -61,10 +61,10 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	defer r.mu.Unlock()
 	now := r.now()
 	b := r.get(k, now)
-	if now.Before(b.until) {
+	if now.Before(b.blockedUntil) {
 		return false
 	}
-	if now.Sub(b.until) > r.limits.MaxBackoff {
+	if now.Sub(b.blockedUntil) > r.limits.MaxBackoff {
 		b.backoff.Reset()
 	}
 	if len(b.times) < r.limits.Loads {
@@ -72,7 +72,7 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 		return true
 	}
 	if now.Sub(b.times[0]) < r.limits.Window {
-		b.until = now.Add(b.backoff.NextBackOff())
+		b.blockedUntil = now.Add(b.backoff.NextBackOff())
 		return false
 	}
 	copy(b.times, b.times[1:])
@@ -85,16 +85,16 @@ func (r *RebuildLimiter) Postpone(k Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.get(k, now).until = now.Add(r.limits.MaxBackoff)
+	r.get(k, now).blockedUntil = now.Add(r.limits.MaxBackoff)
 }
 
-func (r *RebuildLimiter) get(k Key, now time.Time) *rebuild {
+func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 	b := r.byKey[k]
 	if b == nil {
-		if len(r.byKey) >= rebuildKeys {
-			r.forget(now)
+		if len(r.byKey) >= maxRebuildKeys {
+			r.prune(now)
 		}
-		b = &rebuild{backoff: backoff.ExponentialBackOff{
+		b = &rebuildState{backoff: backoff.ExponentialBackOff{
 			InitialInterval: min(r.limits.MinBackoff, r.limits.MaxBackoff), MaxInterval: r.limits.MaxBackoff, Multiplier: 2,
 		}}
 		r.byKey[k] = b
@@ -102,15 +102,15 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuild {
 	return b
 }
 
-// forget lets go the keys that no longer limit anything, or, under a flood of new
+// prune lets go the keys that no longer limit anything, or, under a flood of new
 // ones, all.
-func (r *RebuildLimiter) forget(now time.Time) {
+func (r *RebuildLimiter) prune(now time.Time) {
 	for k, b := range r.byKey {
-		if now.After(b.until) && now.Sub(b.last()) > r.limits.Window {
+		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Window {
 			delete(r.byKey, k)
 		}
 	}
-	if len(r.byKey) > rebuildKeys/2 {
+	if len(r.byKey) > maxRebuildKeys/2 {
 		clear(r.byKey)
 	}
 }

@@ -16,7 +16,7 @@ type Source interface {
 	// length of wants, and holds nothing yet; neither is kept. An error is one of
 	// storage: a tier that fails only leaves gaps. It is no answer to a question, which
 	// is then put to storage.
-	Load(ctx context.Context, wants []Request, got []Entry) error
+	Load(ctx context.Context, reqs []Request, got []Entry) error
 }
 
 // Storage is what the cache stands on. package graph's reader and its cluster
@@ -29,7 +29,7 @@ type Storage interface {
 	Source
 	// Read answers queries as the token and the level in opt ask, and returns
 	// opt's token with what was seen.
-	Read(ctx context.Context, opt Options, qs []Query, as []Result) (Token, error)
+	Read(ctx context.Context, opt Options, qs []Query, results []Result) (Token, error)
 	Leaders
 }
 
@@ -51,7 +51,7 @@ type Leaders interface {
 	// linearizable read does: their leadership confirmed by a round begun after the
 	// call, and what was acknowledged before the call applied. Slots whose leader
 	// cannot say so in time are left out. tell may be called by several goroutines.
-	Poll(ctx context.Context, slots []Slot, tell func(Slot, Position)) error
+	Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error
 }
 
 // Options are what a read asks for.
@@ -112,7 +112,7 @@ type Log interface {
 	// until limit of them are told, and returns the position up to which all are
 	// told. Numbers of changes rise, with gaps; changes of one number are told
 	// together. What was trimmed meanwhile is an error.
-	Changes(ctx context.Context, shard uint32, after uint64, limit int, tell func(*Change)) (through uint64, err error)
+	Changes(ctx context.Context, shard uint32, after uint64, limit int, emit func(*Change)) (through uint64, err error)
 }
 
 // Shard is a range of slots, and the timeline of its state.

@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func hot(t *testing.T, next cache.Source) cache.Source {
+func newMemoryTier(t *testing.T, next cache.Source) cache.Source {
 	h := cache.NewMemoryTier(next, cache.NewTopK(64, 1), 1, 1<<20, 0)
 	return h
 }
@@ -23,9 +23,11 @@ func TestConformance(t *testing.T) {
 		"Flights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 			return cachetest.Stack{Source: cache.NewSingleFlight(m), Dense: true}
 		},
-		"Hot": func(t *testing.T, m *cachetest.Model) cachetest.Stack { return cachetest.Stack{Source: hot(t, m)} },
+		"Hot": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
+			return cachetest.Stack{Source: newMemoryTier(t, m)}
+		},
 		"HotOverFlights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
-			return cachetest.Stack{Source: hot(t, cache.NewSingleFlight(m)), Dense: true}
+			return cachetest.Stack{Source: newMemoryTier(t, cache.NewSingleFlight(m)), Dense: true}
 		},
 	} {
 		t.Run(name, func(t *testing.T) { cachetest.Run(t, build) })
@@ -34,26 +36,26 @@ func TestConformance(t *testing.T) {
 
 // CACHE R5: a list of incoming edges follows the facts, so what is cached of it proves
 // nothing about one edge, however new it is.
-func TestHasEdgeIsNotAnsweredByTheOtherSide(t *testing.T) {
-	m, polls := cachetest.NewModel(16), cache.NewPoller(time.Hour)
-	r := cache.NewReader(m, m, polls)
+func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
+	m, poller := cachetest.NewModel(16), cache.NewPoller(time.Hour)
+	r := cache.NewReader(m, m, poller)
 	for _, in := range []bool{false, true} {
 		l := cachetest.Like(1)
 		l.In = in
 		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7, Dense: true}
-		ask := func() (reads int) {
+		read := func() (reads int) {
 			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
 				t.Fatal(err)
 			}
 			_, reads = m.Calls()
 			return reads
 		}
-		before := ask() // has the slot polled
-		if err := polls.PollOnce(t.Context(), m); err != nil {
+		before := read() // has the slot polled
+		if err := poller.PollOnce(t.Context(), m); err != nil {
 			t.Fatal(err)
 		}
-		if asked := ask() > before; asked != in {
-			t.Errorf("in %v: storage was asked: %v", in, asked)
+		if readStorage := read() > before; readStorage != in {
+			t.Errorf("in %v: storage was asked: %v", in, readStorage)
 		}
 	}
 }

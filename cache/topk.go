@@ -18,90 +18,90 @@ type TopK struct {
 	weight    uint64 // of one touch that is counted
 	now       func() time.Time
 
-	mu     sync.Mutex
-	sets   []topSet
-	halved time.Time
+	mu        sync.Mutex
+	buckets   []topBucket
+	lastDecay time.Time
 }
 
-// topSet is the places of the keys of some hashes. What is looked at for each touch lies together.
-type topSet struct {
-	hashes [topPlaces]uint64 // of the keys
-	counts [topPlaces]uint64
-	over   [topPlaces]uint64
-	keys   [topPlaces]Key
+// topBucket is the places of the keys of some hashes. What is looked at for each touch lies together.
+type topBucket struct {
+	hashes        [topWays]uint64 // of the keys
+	counts        [topWays]uint64
+	overestimates [topWays]uint64
+	keys          [topWays]Key
 }
 
 const (
-	topPlaces  = 4
-	topHalving = time.Second
+	topWays     = 4
+	topHalfLife = time.Second
 )
 
 // NewTopK returns a TopK with counters for about size keys. A key is hot once it was
 // surely touched threshold times, older touches counting less. Where the threshold
 // allows, only some touches are counted, each for several.
 func NewTopK(size int, threshold uint64) *TopK {
-	sets := 1 << bits.Len(uint(max(size-1, 1)/topPlaces))
-	return &TopK{threshold: threshold, weight: max(1, threshold/samplesAHotKey), now: time.Now, sets: make([]topSet, sets)}
+	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
+	return &TopK{threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now, buckets: make([]topBucket, buckets)}
 }
 
-// samplesAHotKey is how many touches are counted at least before a key is hot.
-const samplesAHotKey = 8
+// minHotSamples is how many touches are counted at least before a key is hot.
+const minHotSamples = 8
 
 // Touch counts one use of a key.
 func (t *TopK) Touch(k Key) { t.touch([]Request{{Key: k}}) }
 
 // touch counts one use of the key of each want.
-func (t *TopK) touch(wants []Request) {
+func (t *TopK) touch(reqs []Request) {
 	first := uint64(0)
 	if t.weight > 1 {
 		first = rand.Uint64N(t.weight)
 	}
-	if first >= uint64(len(wants)) {
+	if first >= uint64(len(reqs)) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.halve()
-	for i := first; i < uint64(len(wants)); i += t.weight {
-		t.count(&wants[i].Key)
+	t.decay()
+	for i := first; i < uint64(len(reqs)); i += t.weight {
+		t.count(&reqs[i].Key)
 	}
 }
 
-func (t *TopK) set(hash uint64) *topSet { return &t.sets[hash&uint64(len(t.sets)-1)] }
+func (t *TopK) bucket(hash uint64) *topBucket { return &t.buckets[hash&uint64(len(t.buckets)-1)] }
 
 func (t *TopK) count(k *Key) {
 	hash := k.hash()
-	s := t.set(hash)
-	least := 0
+	s := t.bucket(hash)
+	smallest := 0
 	for i := range s.hashes {
 		if s.hashes[i] == hash {
 			s.counts[i] += t.weight
 			return
 		}
-		if s.counts[i] < s.counts[least] {
-			least = i
+		if s.counts[i] < s.counts[smallest] {
+			smallest = i
 		}
 	}
-	s.hashes[least], s.keys[least], s.over[least] = hash, *k, s.counts[least]
-	s.counts[least] += t.weight
+	s.hashes[smallest], s.keys[smallest], s.overestimates[smallest] = hash, *k, s.counts[smallest]
+	s.counts[smallest] += t.weight
 }
 
-// halve ages the counts.
-func (t *TopK) halve() {
+// decay ages the counts.
+func (t *TopK) decay() {
 	now := t.now()
-	if t.halved.IsZero() {
-		t.halved = now
+	if t.lastDecay.IsZero() {
+		t.lastDecay = now
 	}
-	n := now.Sub(t.halved) / topHalving
+	n := now.Sub(t.lastDecay) / topHalfLife
 	if n == 0 {
 		return
 	}
-	t.halved = now
-	for i := range t.sets {
-		s := &t.sets[i]
+	t.lastDecay = now
+	for i := range t.buckets {
+		s := &t.buckets[i]
 		for j := range s.counts {
 			s.counts[j] >>= min(n, 63)
-			s.over[j] >>= min(n, 63)
+			s.overestimates[j] >>= min(n, 63)
 		}
 	}
 }
@@ -112,17 +112,17 @@ func (t *TopK) IsHot(k Key) bool {
 }
 
 // areHot reports it for some wants.
-func (t *TopK) areHot(wants []Request, some []int) []bool {
-	hot := make([]bool, len(some))
+func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
+	hot := make([]bool, len(indexes))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.halve()
-	for j, i := range some {
-		hash := wants[i].Key.hash()
-		s := t.set(hash)
+	t.decay()
+	for j, i := range indexes {
+		hash := reqs[i].Key.hash()
+		s := t.bucket(hash)
 		for p := range s.hashes {
 			if s.hashes[p] == hash {
-				hot[j] = s.counts[p]-s.over[p] >= t.threshold
+				hot[j] = s.counts[p]-s.overestimates[p] >= t.threshold
 			}
 		}
 	}
@@ -139,13 +139,13 @@ type HotKey struct {
 func (t *TopK) Top(n int) []HotKey {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.halve()
+	t.decay()
 	var top []HotKey
-	for i := range t.sets {
-		s := &t.sets[i]
+	for i := range t.buckets {
+		s := &t.buckets[i]
 		for j := range s.keys {
 			if s.keys[j] != (Key{}) {
-				top = append(top, HotKey{s.keys[j], s.counts[j] - s.over[j]})
+				top = append(top, HotKey{s.keys[j], s.counts[j] - s.overestimates[j]})
 			}
 		}
 	}

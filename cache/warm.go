@@ -40,16 +40,16 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 	if err != nil {
 		return 0, err
 	}
-	var wants []Request
+	var reqs []Request
 	for _, k := range keys {
-		if p, led := at[k.Slot]; led {
-			wants = append(wants, Request{Key: k, Min: p})
+		if p, ok := at[k.Slot]; ok {
+			reqs = append(reqs, Request{Key: k, Min: p})
 		}
 	}
-	for len(wants) > 0 {
-		n := min(warmBatch, len(wants))
+	for len(reqs) > 0 {
+		n := min(warmBatch, len(reqs))
 		got := make([]Entry, n)
-		if err := tier.Load(ctx, wants[:n], got); err != nil {
+		if err := tier.Load(ctx, reqs[:n], got); err != nil {
 			return warm, err
 		}
 		for i := range got {
@@ -57,7 +57,7 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 				warm++
 			}
 		}
-		wants = wants[n:]
+		reqs = reqs[n:]
 	}
 	return warm, nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-func TestWarmLoadsWhatItIsGiven(t *testing.T) {
+func TestWarmLoadsKeys(t *testing.T) {
 	m := cachetest.NewModel(4)
 	h := cache.NewMemoryTier(m, cache.NewTopK(512, 1), 1, 1<<20, 0)
 	var keys []cache.Key
@@ -34,7 +34,7 @@ func TestWarmLoadsWhatItIsGiven(t *testing.T) {
 	}
 }
 
-func TestHotTellsItsKeysAndCounts(t *testing.T) {
+func TestMemoryTierStats(t *testing.T) {
 	m := cachetest.NewModel(4)
 	h := cache.NewMemoryTier(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
 	load := func(id uint64, times int) {

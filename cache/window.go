@@ -96,8 +96,8 @@ func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 		i, _ := slices.BinarySearchFunc(w.Edges, *q.From, Edge.Compare)
 		to = max(from, min(to, i))
 	}
-	left := uint64(to - from)
-	if q.Skip >= left {
+	remaining := uint64(to - from)
+	if q.Skip >= remaining {
 		return nil, false, w.covers(q.Since)
 	}
 	to -= int(q.Skip)

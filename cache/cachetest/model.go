@@ -37,16 +37,16 @@ type Model struct {
 	mu       sync.Mutex
 	timeline uint64
 	shards   []*shard
-	lists    map[cache.List]map[uint64]element
+	lists    map[cache.List]map[uint64]edgeValue
 	metrics  map[cache.Vertex]map[uint16]cache.Field
 	last     map[cache.Slot]uint64
 	history  map[cache.List][]version
-	values   map[metric][]version
+	values   map[metricKey][]version
 	loads    int
 	reads    int
 }
 
-type element struct {
+type edgeValue struct {
 	time  int64
 	props bool
 }
@@ -58,7 +58,7 @@ type shard struct {
 	floor   uint64 // changes at or below are trimmed
 }
 
-type metric struct {
+type metricKey struct {
 	vertex cache.Vertex
 	metric uint16
 }
@@ -75,8 +75,8 @@ type version struct {
 func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
-		lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{},
-		last: map[cache.Slot]uint64{}, history: map[cache.List][]version{}, values: map[metric][]version{},
+		lists: map[cache.List]map[uint64]edgeValue{}, metrics: map[cache.Vertex]map[uint16]cache.Field{},
+		last: map[cache.Slot]uint64{}, history: map[cache.List][]version{}, values: map[metricKey][]version{},
 	}
 	m.shards = []*shard{{Shard: cache.Shard{ID: 1, Timeline: 1, Last: cache.Slot(slots - 1)}}}
 	return m
@@ -100,11 +100,11 @@ func (m *Model) owner(s cache.Slot) *shard {
 func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var made []cache.Change
+	var applied []cache.Change
 	entry := map[uint32]uint64{}
 	for _, c := range cs {
 		c.Slot = m.SlotOf(c.List.Vertex)
-		if !m.change(&c) {
+		if !m.mutate(&c) {
 			continue
 		}
 		sh := m.owner(c.Slot)
@@ -114,14 +114,14 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 		}
 		c.Number = sh.counter
 		sh.log = append(sh.log, c)
-		m.note(&c)
-		made = append(made, c)
+		m.record(&c)
+		applied = append(applied, c)
 	}
-	return made
+	return applied
 }
 
-// change changes the state.
-func (m *Model) change(c *cache.Change) bool {
+// mutate changes the state.
+func (m *Model) mutate(c *cache.Change) bool {
 	if c.Kind == cache.UncachedChange {
 		return true
 	}
@@ -132,20 +132,20 @@ func (m *Model) change(c *cache.Change) bool {
 			m.metrics[c.List.Vertex] = row
 		}
 		if c.Kind == cache.MetricDeleted {
-			_, had := row[c.Metric]
+			_, existed := row[c.Metric]
 			delete(row, c.Metric)
-			return had
+			return existed
 		}
 		row[c.Metric] = c.Value
 		return true
 	}
 	l := m.lists[c.List]
 	if l == nil {
-		l = map[uint64]element{}
+		l = map[uint64]edgeValue{}
 		m.lists[c.List] = l
 	}
-	old, had := l[c.Edge.Peer]
-	if had != (c.Kind != cache.EdgeAdded) {
+	old, existed := l[c.Edge.Peer]
+	if existed != (c.Kind != cache.EdgeAdded) {
 		return false
 	}
 	switch c.Kind {
@@ -154,15 +154,15 @@ func (m *Model) change(c *cache.Change) bool {
 		delete(l, c.Edge.Peer)
 	case cache.EdgeUpdated:
 		c.Old = cache.Edge{Time: old.time, Peer: c.Edge.Peer}
-		l[c.Edge.Peer] = element{c.Edge.Time, c.HasProps}
+		l[c.Edge.Peer] = edgeValue{c.Edge.Time, c.HasProps}
 	default:
-		l[c.Edge.Peer] = element{c.Edge.Time, c.HasProps}
+		l[c.Edge.Peer] = edgeValue{c.Edge.Time, c.HasProps}
 	}
 	return true
 }
 
-// note writes the state after a change into the history.
-func (m *Model) note(c *cache.Change) {
+// record writes the state after a change into the history.
+func (m *Model) record(c *cache.Change) {
 	m.last[c.Slot] = c.Number
 	if c.Kind == cache.UncachedChange {
 		return
@@ -173,7 +173,7 @@ func (m *Model) note(c *cache.Change) {
 	at := cache.Position{Timeline: m.timeline, Number: c.Number}
 	now := time.Now()
 	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
-		k := metric{c.List.Vertex, c.Metric}
+		k := metricKey{c.List.Vertex, c.Metric}
 		v := cache.Absent
 		if c.Kind == cache.MetricSet {
 			v = c.Value
@@ -209,20 +209,20 @@ func (m *Model) Calls() (loads, reads int) {
 }
 
 // Poll implements cache.Leaders.
-func (m *Model) Poll(_ context.Context, slots []cache.Slot, tell func(cache.Slot, cache.Position)) error {
+func (m *Model) Poll(_ context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
 	for _, s := range slots {
-		tell(s, m.Last(s))
+		emit(s, m.Last(s))
 	}
 	return nil
 }
 
 // Load implements cache.Source.
-func (m *Model) Load(_ context.Context, wants []cache.Request, got []cache.Entry) error {
+func (m *Model) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i := range wants {
+	for i := range reqs {
 		m.loads++
-		k := &wants[i].Key
+		k := &reqs[i].Key
 		got[i] = m.entry(k)
 	}
 	return nil
@@ -297,7 +297,7 @@ func (m *Model) window(l cache.List) *cache.Window {
 var ErrOldTimeline = fmt.Errorf("token is from before a restore")
 
 // Read implements cache.Storage.
-func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
+func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if opt.Token.Timeline != 0 && opt.Token.Timeline != m.timeline {
@@ -308,7 +308,7 @@ func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, as 
 	for i := range qs {
 		m.reads++
 		q := &qs[i]
-		as[i] = answer(q, m.edges(q.List), m.value(q))
+		results[i] = evaluate(q, m.edges(q.List), m.value(q))
 		t.See(q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
 	}
 	return t, nil
@@ -353,7 +353,7 @@ func (m *Model) Bounds(id uint32) (cache.Bounds, error) {
 }
 
 // Changes implements cache.Log.
-func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, tell func(*cache.Change)) (uint64, error) {
+func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, emit func(*cache.Change)) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	sh, err := m.shard(id)
@@ -363,17 +363,17 @@ func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, t
 	if after < sh.floor {
 		return 0, fmt.Errorf("changes past %d are trimmed up to %d", after, sh.floor)
 	}
-	told, through := 0, after
+	emitted, through := 0, after
 	for i := range sh.log {
 		c := sh.log[i]
 		if c.Number <= after {
 			continue
 		}
-		if told >= limit && c.Number > through {
+		if emitted >= limit && c.Number > through {
 			return through, nil
 		}
-		tell(&c)
-		told, through = told+1, c.Number
+		emit(&c)
+		emitted, through = emitted+1, c.Number
 	}
 	return sh.counter, nil
 }
@@ -432,7 +432,7 @@ type Backup struct{ m *Model }
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := &Model{last: maps.Clone(m.last), lists: map[cache.List]map[uint64]element{}, metrics: map[cache.Vertex]map[uint16]cache.Field{}}
+	b := &Model{last: maps.Clone(m.last), lists: map[cache.List]map[uint64]edgeValue{}, metrics: map[cache.Vertex]map[uint16]cache.Field{}}
 	for l, s := range m.lists {
 		b.lists[l] = maps.Clone(s)
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// answer answers a query from a list or a value.
-func answer(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result {
+// evaluate answers a query from a list or a value.
+func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result {
 	var a cache.Result
 	in := func(e cache.Edge) bool {
 		return e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
@@ -48,8 +48,8 @@ func answer(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result 
 	return a
 }
 
-// same reports whether two answers are equal.
-func same(a, b *cache.Result) bool {
+// equalResults reports whether two answers are equal.
+func equalResults(a, b *cache.Result) bool {
 	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More && slices.Equal(a.Edges, b.Edges)
 }
 
@@ -64,29 +64,29 @@ type Invocation struct {
 // Check compares an answer with the history. It must be the state at a position
 // that covers the token and was not over already when the bound began; and the
 // token returned must not tell of a later state than the one that was answered.
-func (m *Model) Check(k *Invocation, a *cache.Result, t *cache.Token) error {
+func (m *Model) Check(inv *Invocation, a *cache.Result, t *cache.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	q := &k.Query
+	q := &inv.Query
 	states := m.states(q)
-	told, fits := false, false
+	existed, valid := false, false
 	number := numberOf(t, q.Slot)
 	for i := range states {
-		expect := answer(q, states[i].edges, states[i].value)
-		if !same(a, &expect) {
+		want := evaluate(q, states[i].edges, states[i].value)
+		if !equalResults(a, &want) {
 			continue
 		}
-		told = true
-		if m.fresh(k, states, i) && covers(states, i, k.Token.Timeline, numberOf(&k.Token, q.Slot)) &&
+		existed = true
+		if m.withinBound(inv, states, i) && covers(states, i, inv.Token.Timeline, numberOf(&inv.Token, q.Slot)) &&
 			covers(states, i, t.Timeline, number) {
-			fits = true
+			valid = true
 		}
 	}
 	switch {
-	case !told:
+	case !existed:
 		return fmt.Errorf("%v: answer %+v: no such state ever was", describe(q), *a)
-	case !fits:
-		return fmt.Errorf("%v under token %+v: answer %+v with token %+v is of an older state", describe(q), k.Token, *a, *t)
+	case !valid:
+		return fmt.Errorf("%v under token %+v: answer %+v with token %+v is of an older state", describe(q), inv.Token, *a, *t)
 	}
 	return nil
 }
@@ -108,14 +108,14 @@ func numberOf(t *cache.Token, s cache.Slot) uint64 {
 func (m *Model) states(q *cache.Query) []version {
 	first := version{value: cache.Absent}
 	if q.Kind == cache.ReadMetric {
-		return append([]version{first}, m.values[metric{q.List.Vertex, q.Metric}]...)
+		return append([]version{first}, m.values[metricKey{q.List.Vertex, q.Metric}]...)
 	}
 	return append([]version{first}, m.history[q.List]...)
 }
 
-// fresh reports whether state i was still in force when the bound began.
-func (m *Model) fresh(k *Invocation, states []version, i int) bool {
-	return i+1 == len(states) || !states[i+1].since.Before(k.At.Add(-k.Bound))
+// withinBound reports whether state i was still in force when the bound began.
+func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
+	return i+1 == len(states) || !states[i+1].since.Before(inv.At.Add(-inv.Bound))
 }
 
 // covers reports whether state i is the one at a position, or later than it.

@@ -19,19 +19,19 @@ type Stack struct {
 	Dense bool
 }
 
-// bound of staleness in the suite. Only the polls that the suite makes count.
-const bound = time.Hour
+// stalenessBound of staleness in the suite. Only the polls that the suite makes count.
+const stalenessBound = time.Hour
 
 // Run runs the suite: the same questions to a stack of tiers and to the model must
 // be answered alike.
 func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	for _, c := range []struct {
 		name string
-		run  func(*testing.T, *world)
+		run  func(*testing.T, *harness)
 	}{
 		{"Empty", testEmpty},
 		{"OwnWrites", testOwnWrites},
-		{"WindowEdge", testWindowEdge},
+		{"WindowEdge", testWindowBoundary},
 		{"NewestRemoved", testNewestRemoved},
 		{"BackDated", testBackDated},
 		{"LargeNumbers", testLargeNumbers},
@@ -43,8 +43,8 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := NewModel(8)
-			w := &world{t: t, m: m, s: build(t, m), polls: cache.NewPoller(bound)}
-			w.reader = cache.NewReader(m, w.s.Source, w.polls)
+			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
+			w.reader = cache.NewReader(m, w.s.Source, w.poller)
 			for s := range m.Slots { // so that each slot is polled from the first on
 				w.read(has(Like(uint64(s)), 1))
 			}
@@ -53,37 +53,37 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	}
 }
 
-// world is one storage with one reader.
-type world struct {
+// harness is one storage with one reader.
+type harness struct {
 	t      *testing.T
 	m      *Model
 	s      Stack
-	polls  *cache.Poller
+	poller *cache.Poller
 	reader *cache.Reader
 	token  cache.Token
 }
 
 // write applies changes, one entry each, and has the token know of them.
-func (w *world) write(cs ...cache.Change) {
+func (w *harness) write(cs ...cache.Change) {
 	for _, c := range cs {
 		w.m.Apply(c)
 	}
 	w.seeAll(cs)
 }
 
-func (w *world) seeAll(cs []cache.Change) {
+func (w *harness) seeAll(cs []cache.Change) {
 	for _, c := range cs {
 		s := w.m.SlotOf(c.List.Vertex)
 		w.token.See(s, w.m.Last(s))
 	}
 }
 
-// settle feeds the tiers and polls.
-func (w *world) settle() {
+// sync feeds the tiers and polls.
+func (w *harness) sync() {
 	if w.s.Feed != nil {
 		w.s.Feed(w.t)
 	}
-	if err := w.polls.PollOnce(context.Background(), w.m); err != nil {
+	if err := w.poller.PollOnce(context.Background(), w.m); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -91,24 +91,24 @@ func (w *world) settle() {
 // read asks under the token and compares with the model as it is now: the token
 // knows of all writes. Each query is asked three times, so that it is answered from
 // entries that are missing, new and there already.
-func (w *world) read(qs ...cache.Query) {
+func (w *harness) read(qs ...cache.Query) {
 	w.t.Helper()
 	for i := range qs {
 		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
 		qs[i].Dense = w.s.Dense
 	}
-	expect := make([]cache.Result, len(qs))
+	want := make([]cache.Result, len(qs))
 	for i := range qs {
-		expect[i] = answer(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
+		want[i] = evaluate(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
 	}
 	for round := range 3 {
-		as := make([]cache.Result, len(qs))
-		if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, qs, as); err != nil {
+		results := make([]cache.Result, len(qs))
+		if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, qs, results); err != nil {
 			w.t.Fatal(err)
 		}
 		for i := range qs {
-			if !same(&as[i], &expect[i]) {
-				w.t.Fatalf("%s, round %d: got %+v, want %+v", describe(&qs[i]), round, as[i], expect[i])
+			if !equalResults(&results[i], &want[i]) {
+				w.t.Fatalf("%s, round %d: got %+v, want %+v", describe(&qs[i]), round, results[i], want[i])
 			}
 		}
 	}
@@ -157,19 +157,19 @@ func value(v cache.Vertex, metric uint16) cache.Query {
 	return cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: v}, Metric: metric}
 }
 
-func testEmpty(t *testing.T, w *world) {
+func testEmpty(t *testing.T, w *harness) {
 	for range 2 {
 		w.read(has(Like(1), 7), count(Like(1)), page(Like(1), 10), value(cache.Vertex{Type: 1, ID: 1}, 2))
-		w.settle()
+		w.sync()
 	}
 }
 
-func testOwnWrites(t *testing.T, w *world) {
+func testOwnWrites(t *testing.T, w *harness) {
 	l := Like(3)
 	for i := range uint64(40) {
 		w.write(Add(l, i+1, int64(i)))
 		if i%3 == 0 {
-			w.settle()
+			w.sync()
 		}
 		w.read(has(l, i+1), has(l, i+2), count(l), page(l, 5))
 		if i%5 == 4 {
@@ -179,7 +179,7 @@ func testOwnWrites(t *testing.T, w *world) {
 	}
 }
 
-func testWindowEdge(t *testing.T, w *world) {
+func testWindowBoundary(t *testing.T, w *harness) {
 	l := Like(2)
 	var cs []cache.Change
 	for i := range int64(998) {
@@ -195,12 +195,12 @@ func testWindowEdge(t *testing.T, w *world) {
 		}
 		for range 2 {
 			w.read(has(l, 1), has(l, 2), has(l, uint64(i)), has(l, uint64(i)+1), count(l), page(l, 20), page(l, 998), page(l, 999), page(l, 1000), page(l, 1001))
-			w.settle()
+			w.sync()
 		}
 	}
 }
 
-func testNewestRemoved(t *testing.T, w *world) {
+func testNewestRemoved(t *testing.T, w *harness) {
 	l := Like(5)
 	var cs []cache.Change
 	for i := range int64(1300) {
@@ -209,24 +209,24 @@ func testNewestRemoved(t *testing.T, w *world) {
 	w.m.Apply(cs...)
 	w.seeAll(cs)
 	w.read(page(l, 10), count(l))
-	w.settle()
+	w.sync()
 	for i := 1300; i > 0; i-- {
 		w.write(Remove(l, uint64(i)))
 		if i%50 > 2 && i > 5 {
 			continue
 		}
-		w.settle()
+		w.sync()
 		w.read(page(l, 10), count(l), has(l, uint64(i)), has(l, uint64(max(1, i-1))), has(l, 1), page(l, 500))
 	}
 }
 
-func testBackDated(t *testing.T, w *world) {
+func testBackDated(t *testing.T, w *harness) {
 	l := Like(6)
 	for i := range int64(1100) {
 		w.write(Add(l, uint64(i+1), 1000+i%7)) // most share a time
 	}
 	w.read(page(l, 30), count(l))
-	w.settle()
+	w.sync()
 	for i, c := range []cache.Change{
 		Add(l, 5000, 0), Add(l, 5001, 1003), Add(l, 1<<63, 1003), Add(l, 5002, -5), Add(l, 5003, 1000), Remove(l, 5000),
 		{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: 5002, Time: 1004}},
@@ -235,27 +235,27 @@ func testBackDated(t *testing.T, w *world) {
 	} {
 		w.write(c)
 		if i%2 == 0 {
-			w.settle()
+			w.sync()
 		}
 		w.read(page(l, 30), page(l, 700), page(l, 1000), count(l), has(l, c.Edge.Peer), has(l, 3), has(l, 5001))
 	}
 }
 
-func testLargeNumbers(t *testing.T, w *world) {
+func testLargeNumbers(t *testing.T, w *harness) {
 	l := Like(4)
 	for i := range uint64(30) {
 		w.write(Add(l, math.MaxUint64-1-i, 1_700_000_000_000_000+int64(i/3)), Add(l, 1<<63+i, math.MaxInt64-int64(i)), Add(l, 1<<53+i, math.MinInt64+int64(i)))
 		if i%4 == 0 {
-			w.settle()
+			w.sync()
 		}
 		w.read(page(l, 100), count(l), has(l, math.MaxUint64-1-i), has(l, 1<<63+i), has(l, 1<<53+i), has(l, 1<<53+i+1))
 	}
 	w.write(Remove(l, 1<<63), Remove(l, 1<<53+1))
-	w.settle()
+	w.sync()
 	w.read(page(l, 100), count(l), has(l, 1<<63), has(l, 1<<53), has(l, 1<<53+1))
 }
 
-func testMetrics(t *testing.T, w *world) {
+func testMetrics(t *testing.T, w *harness) {
 	v := cache.Vertex{Type: 2, ID: 9}
 	set := func(metric uint16, f cache.Field) cache.Change {
 		return cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: v}, Metric: metric, Value: f}
@@ -269,47 +269,47 @@ func testMetrics(t *testing.T, w *world) {
 	} {
 		w.write(c)
 		if i%2 == 0 {
-			w.settle()
+			w.sync()
 		}
 		w.read(all...)
 	}
 }
 
-func testProperties(t *testing.T, w *world) {
+func testProperties(t *testing.T, w *harness) {
 	l := Like(7)
 	w.write(Add(l, 1, 1), Add(l, 2, 2))
 	w.read(page(l, 5), has(l, 1))
 	c := Add(l, 3, 3)
 	c.HasProps = true
 	w.write(c)
-	w.settle()
-	before, _ := w.m.Calls()
-	_, asked := w.m.Calls()
+	w.sync()
+	loads, _ := w.m.Calls()
+	_, reads := w.m.Calls()
 	w.read(page(l, 5))
-	if _, now := w.m.Calls(); now < asked+3 {
-		t.Errorf("pages with properties were answered %d times by storage, %d entries were loaded, want 3 answers", now-asked, before)
+	if _, now := w.m.Calls(); now < reads+3 {
+		t.Errorf("pages with properties were answered %d times by storage, %d entries were loaded, want 3 answers", now-reads, loads)
 	}
 	w.read(has(l, 3), count(l))
 }
 
-func testPages(t *testing.T, w *world) {
+func testPages(t *testing.T, w *harness) {
 	l := Like(1)
 	for i := range int64(60) {
 		w.write(Add(l, uint64(i*7919%61)+1, i/4))
 	}
-	w.settle()
+	w.sync()
 	for _, limit := range []int{1, 7, 60, 100} {
 		q := page(l, limit)
 		for {
-			as := make([]cache.Result, 1)
+			results := make([]cache.Result, 1)
 			w.read(q)
-			if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, []cache.Query{q}, as); err != nil {
+			if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, []cache.Query{q}, results); err != nil {
 				t.Fatal(err)
 			}
-			if !as[0].More {
+			if !results[0].More {
 				break
 			}
-			last := as[0].Edges[len(as[0].Edges)-1]
+			last := results[0].Edges[len(results[0].Edges)-1]
 			q.Page.From = &last
 		}
 	}
@@ -326,7 +326,7 @@ func testPages(t *testing.T, w *world) {
 	}
 }
 
-func testBigBatch(t *testing.T, w *world) {
+func testBigBatch(t *testing.T, w *harness) {
 	var qs []cache.Query
 	for i := range uint64(300) {
 		w.m.Apply(Add(Like(i), i+1, int64(i)), cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: Like(i).Vertex}, Metric: 1, Value: cache.Field(i)})
@@ -334,11 +334,11 @@ func testBigBatch(t *testing.T, w *world) {
 		w.token.See(w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
 	}
 	w.read(qs...)
-	w.settle()
+	w.sync()
 	w.read(qs...)
 }
 
-func testRandom(t *testing.T, w *world) {
+func testRandom(t *testing.T, w *harness) {
 	for seed := range uint64(6) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		w.t.Logf("seed %d", seed)
@@ -355,7 +355,7 @@ func testRandom(t *testing.T, w *world) {
 			case 5:
 				w.write(cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(r.IntN(3)), Value: cache.Field(r.IntN(100))})
 			case 6:
-				w.settle()
+				w.sync()
 			}
 			q := page(l, r.IntN(14)+1)
 			q.Page.Skip = r.Uint64N(3)

@@ -8,31 +8,31 @@ import (
 )
 
 // Large entries are held back only while entries go that were stored, and counts never are.
-func TestLargeEntriesAreHeldBackOnlyWhereRedisIsFull(t *testing.T) {
+func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 	a := newAdmission()
 	stored := func(k cache.Kind, size int) (n int) {
 		for draw := range uint64(10_000) {
-			if a.admits(k, size, func() uint64 { return draw }) {
+			if a.shouldStore(k, size, func() uint64 { return draw }) {
 				n++
 			}
 		}
 		return n
 	}
-	for i := range 2 * missesALook { // all are new
-		a.miss(fmt.Sprint("new ", i))
-		a.keep(fmt.Sprint("new ", i))
+	for i := range 2 * missesPerSample { // all are new
+		a.recordMiss(fmt.Sprint("new ", i))
+		a.recordStore(fmt.Sprint("new ", i))
 	}
 	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
 		t.Errorf("%d of 10,000 windows stored in a Redis with room", n)
 	}
-	for i := range missesALook { // a quarter was there before
-		a.miss(fmt.Sprint("new ", i*8))
+	for i := range missesPerSample { // a quarter was there before
+		a.recordMiss(fmt.Sprint("new ", i*8))
 	}
-	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, freeBytes), stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
+	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes), stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
 		t.Errorf("of 10,000 each, %d long windows, %d short ones and %d rows stored in a full Redis", long, short, row)
 	}
-	for i := range missesALook {
-		a.miss(fmt.Sprint("other ", i))
+	for i := range missesPerSample {
+		a.recordMiss(fmt.Sprint("other ", i))
 	}
 	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
 		t.Errorf("%d of 10,000 windows stored once there is room again", n)

@@ -13,9 +13,9 @@ import (
 
 // An operator's SET of an entry in Redis is what the protocol cannot see. The auditor
 // finds it, and forgetting its slot puts it right.
-func TestAuditorFindsAnOperatorsSet(t *testing.T) {
+func TestAuditorDetectsManualEdit(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	l := cachetest.Like(1)
 	w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2))
 	must(t, w.feeder.Sync(t.Context()))
@@ -23,21 +23,21 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	audit := cache.NewAuditor(w.tier, w.m, w.polls)
+	audit := cache.NewAuditor(w.tier, w.m, w.poller)
 	found := make(chan cache.Key, 1000)
 	running.Go(func() { audit.Run(ctx, func(k cache.Key, err error) { found <- k }) })
-	reader := cache.NewReader(w.m, audit, w.polls)
-	must(t, w.polls.PollOnce(t.Context(), w.m))
+	reader := cache.NewReader(w.m, audit, w.poller)
+	must(t, w.poller.PollOnce(t.Context(), w.m))
 	q := count(1)
 	q.Slot = 1
 	read := func() uint64 {
-		as := make([]cache.Result, 1)
-		_, err := reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, as)
+		results := make([]cache.Result, 1)
+		_, err := reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, results)
 		must(t, err)
-		return as[0].Count
+		return results[0].Count
 	}
-	await := func(what string, done func() bool) {
-		eventually(t, what, func() error {
+	await := func(desc string, done func() bool) {
+		eventually(t, desc, func() error {
 			if read(); !done() {
 				return fmt.Errorf("%d equal, %d wrong, %d skipped", audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
 			}
@@ -53,7 +53,7 @@ func TestAuditorFindsAnOperatorsSet(t *testing.T) {
 	fields := e.Row.Fields()
 	fields[cache.CountField(l)] = 77
 	e.Row = cache.NewRow(fields...)
-	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].p.gen, &k), encodeEntry(&e), time.Hour).Err())
+	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.gen, &k), encodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
 		t.Fatal("the operator's row is not read")
 	}

@@ -27,17 +27,17 @@ const (
 	benchCalls  = 16    // callers at once
 )
 
-// benchWorld has everything cached and polled: what is measured are hits.
-type benchWorld struct {
+// benchEnv has everything cached and polled: what is measured are hits.
+type benchEnv struct {
 	m     *cachetest.Model
-	bare  redis.UniversalClient
+	plain redis.UniversalClient
 	redis *cache.Reader
 	hot   *cache.Reader
 	likes [][]uint64
 }
 
-func newBenchWorld(b *testing.B, clients func(...func(*redis.UniversalOptions)) redis.UniversalClient) *benchWorld {
-	w := &benchWorld{m: cachetest.NewModel(cache.NumSlots), bare: clients()}
+func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) redis.UniversalClient) *benchEnv {
+	w := &benchEnv{m: cachetest.NewModel(cache.NumSlots), plain: clients()}
 	w.m.MinChunkEdges = cache.MinChunkEdges
 	r := rand.New(rand.NewPCG(1, 1))
 	for user := range benchShort + benchMedium + benchLong {
@@ -51,11 +51,11 @@ func newBenchWorld(b *testing.B, clients func(...func(*redis.UniversalOptions)) 
 		w.likes = append(w.likes, w.like(b, uint64(user), r, n))
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
-	must(b, NewFeeder(FeederConfig{}, clients(onlyFeeder), w.m).Sync(b.Context()))
+	must(b, NewFeeder(FeederConfig{}, clients(withFeederOptions), w.m).Sync(b.Context()))
 	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // all that stands above Redis, and nothing is hot
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
-	for _, q := range w.everything() {
+	for _, q := range w.allQueries() {
 		for range 2 {
 			for part := range slices.Chunk(q, 1000) {
 				w.read(b, w.redis, part)
@@ -66,8 +66,8 @@ func newBenchWorld(b *testing.B, clients func(...func(*redis.UniversalOptions)) 
 }
 
 // like gives a user n likes, in Liana and as a plain client would keep them.
-func (w *benchWorld) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes []uint64) {
-	pipe := w.bare.Pipeline()
+func (w *benchEnv) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes []uint64) {
+	pipe := w.plain.Pipeline()
 	for i, note := range r.Perm(benchNotes)[:n] {
 		notes = append(notes, uint64(note))
 		in := cachetest.Add(cachetest.Like(uint64(note)), user, int64(i))
@@ -90,30 +90,30 @@ func benchNote(id uint64) cache.List {
 }
 
 // reader has polled every slot, and goes on believing it.
-func (w *benchWorld) reader(b *testing.B, s cache.Source) *cache.Reader {
-	polls := cache.NewPoller(time.Hour)
-	r := cache.NewReader(w.m, s, polls)
+func (w *benchEnv) reader(b *testing.B, s cache.Source) *cache.Reader {
+	poller := cache.NewPoller(time.Hour)
+	r := cache.NewReader(w.m, s, poller)
 	var qs []cache.Query
 	for id := range uint64(cache.NumSlots) {
 		qs = append(qs, w.count(id))
 	}
 	_, err := r.Read(b.Context(), cache.Options{}, qs, make([]cache.Result, len(qs)))
 	must(b, err)
-	must(b, polls.PollOnce(b.Context(), w.m))
+	must(b, poller.PollOnce(b.Context(), w.m))
 	return r
 }
 
-func (w *benchWorld) count(note uint64) cache.Query {
+func (w *benchEnv) count(note uint64) cache.Query {
 	l := benchNote(note)
 	return cache.Query{Kind: cache.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
 }
 
-func (w *benchWorld) has(user, note uint64) cache.Query {
+func (w *benchEnv) has(user, note uint64) cache.Query {
 	l := benchUser(user)
 	return cache.Query{Kind: cache.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note, Dense: true}
 }
 
-func (w *benchWorld) everything() [][]cache.Query {
+func (w *benchEnv) allQueries() [][]cache.Query {
 	var counts, has []cache.Query
 	for note := range uint64(benchNotes) {
 		counts = append(counts, w.count(note))
@@ -124,23 +124,23 @@ func (w *benchWorld) everything() [][]cache.Query {
 	return [][]cache.Query{counts, has}
 }
 
-func (w *benchWorld) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
-	as := make([]cache.Result, len(qs))
-	if _, err := r.Read(context.Background(), cache.Options{}, qs, as); err != nil {
+func (w *benchEnv) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
+	results := make([]cache.Result, len(qs))
+	if _, err := r.Read(context.Background(), cache.Options{}, qs, results); err != nil {
 		b.Error(err)
 	}
 }
 
 // note is one that a user likes, or any.
-func (w *benchWorld) note(user int, r *rand.Rand) uint64 {
+func (w *benchEnv) note(user int, r *rand.Rand) uint64 {
 	if likes := w.likes[user]; len(likes) > 0 && r.IntN(2) == 0 {
 		return likes[r.IntN(len(likes))]
 	}
 	return r.Uint64N(benchNotes)
 }
 
-// from returns a draw of one of n users, the first of which is given.
-func from(first, n int) func(*rand.Rand) int {
+// userRange returns a draw of one of n users, the first of which is given.
+func userRange(first, n int) func(*rand.Rand) int {
 	return func(r *rand.Rand) int { return first + r.IntN(n) }
 }
 
@@ -149,7 +149,7 @@ func from(first, n int) func(*rand.Rand) int {
 // benchCalls callers.
 func BenchmarkReads(b *testing.B) {
 	s := startServer(b)
-	w := newBenchWorld(b, s.client)
+	w := newBenchEnv(b, s.client)
 	b.Run("CountEdgesBatch", func(b *testing.B) {
 		w.compare(b, func(r *rand.Rand) []cache.Query {
 			qs := make([]cache.Query, benchBatch)
@@ -164,11 +164,11 @@ func BenchmarkReads(b *testing.B) {
 		user func(*rand.Rand) int
 		one  bool
 	}{
-		{"OneUserOf128Likes", from(benchShort, 20), true},
-		{"OneUserOf1500Likes", from(benchShort+benchMedium, 20), true},
-		{"ManyUsersOfFewLikes", from(0, benchShort/4), false},
-		{"ManyUsersOf128Likes", from(benchShort, benchMedium), false},
-		{"ManyUsersOf1500Likes", from(benchShort+benchMedium, benchLong), false},
+		{"OneUserOf128Likes", userRange(benchShort, 20), true},
+		{"OneUserOf1500Likes", userRange(benchShort+benchMedium, 20), true},
+		{"ManyUsersOfFewLikes", userRange(0, benchShort/4), false},
+		{"ManyUsersOf128Likes", userRange(benchShort, benchMedium), false},
+		{"ManyUsersOf1500Likes", userRange(benchShort+benchMedium, benchLong), false},
 	} {
 		b.Run("HasEdges/"+c.name, func(b *testing.B) {
 			w.compare(b, func(r *rand.Rand) []cache.Query {
@@ -187,17 +187,17 @@ func BenchmarkReads(b *testing.B) {
 
 // compare runs rounds of each way to ask, and reports questions a second and their
 // ratios.
-func (w *benchWorld) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
-	ways := []func(qs []cache.Query){
-		func(qs []cache.Query) { w.askBare(b, qs) },
+func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
+	methods := []func(qs []cache.Query){
+		func(qs []cache.Query) { w.readPlain(b, qs) },
 		func(qs []cache.Query) { w.read(b, w.redis, qs) },
 		func(qs []cache.Query) { w.read(b, w.hot, qs) },
 	}
 	_, before := w.m.Calls()
-	rates := make([][]float64, len(ways))
+	rates := make([][]float64, len(methods))
 	for b.Loop() {
-		for i, ask := range ways {
-			rates[i] = append(rates[i], benchRate(ask, draw))
+		for i, read := range methods {
+			rates[i] = append(rates[i], benchRate(read, draw))
 		}
 	}
 	if _, after := w.m.Calls(); after > before {
@@ -207,21 +207,21 @@ func (w *benchWorld) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) 
 		slices.Sort(rates[i])
 		return rates[i][len(rates[i])/2]
 	}
-	bare, inRedis, hot := median(0), median(1), median(2)
+	plain, inRedis, hot := median(0), median(1), median(2)
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(bare, "bare/s")
+	b.ReportMetric(plain, "bare/s")
 	b.ReportMetric(inRedis, "redis/s")
 	b.ReportMetric(hot, "hot/s")
-	b.ReportMetric(inRedis/bare, "redis:bare")
+	b.ReportMetric(inRedis/plain, "redis:bare")
 	b.ReportMetric(hot/inRedis, "hot:redis")
 }
 
 // benchRate is how many questions a second are answered, after a while of the same.
-func benchRate(ask func([]cache.Query), draw func(*rand.Rand) []cache.Query) float64 {
-	const before, length = 150 * time.Millisecond, 300 * time.Millisecond
-	var asked atomic.Int64
+func benchRate(read func([]cache.Query), draw func(*rand.Rand) []cache.Query) float64 {
+	const warmup, duration = 150 * time.Millisecond, 300 * time.Millisecond
+	var queries atomic.Int64
 	var callers sync.WaitGroup
-	seed, began := rand.Uint64(), time.Now()
+	seed, start := rand.Uint64(), time.Now()
 	for i := range uint64(benchCalls) {
 		r := rand.New(rand.NewPCG(i, seed))
 		batches := make([][]cache.Query, 32)
@@ -230,24 +230,24 @@ func benchRate(ask func([]cache.Query), draw func(*rand.Rand) []cache.Query) flo
 		}
 		callers.Go(func() {
 			for n := 0; ; n++ {
-				now := time.Since(began)
-				if now > before+length {
+				now := time.Since(start)
+				if now > warmup+duration {
 					return
 				}
-				ask(batches[n%len(batches)])
-				if now > before {
-					asked.Add(benchBatch)
+				read(batches[n%len(batches)])
+				if now > warmup {
+					queries.Add(benchBatch)
 				}
 			}
 		})
 	}
 	callers.Wait()
-	return float64(asked.Load()) / (time.Since(began) - before).Seconds()
+	return float64(queries.Load()) / (time.Since(start) - warmup).Seconds()
 }
 
-// askBare asks as a client would that keeps a bitmap a user and a number a note.
-func (w *benchWorld) askBare(b *testing.B, qs []cache.Query) {
-	ctx, pipe := context.Background(), w.bare.Pipeline()
+// readPlain asks as a client would that keeps a bitmap a user and a number a note.
+func (w *benchEnv) readPlain(b *testing.B, qs []cache.Query) {
+	ctx, pipe := context.Background(), w.plain.Pipeline()
 	for i := range qs {
 		if q := &qs[i]; q.Kind == cache.HasEdge {
 			pipe.GetBit(ctx, fmt.Sprint("bits:", q.List.Vertex.ID), int64(q.Peer))

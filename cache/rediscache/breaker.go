@@ -67,7 +67,7 @@ func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(e
 	}
 	byServer, byCall := map[string]*roundTrip{}, make([]*roundTrip, len(calls))
 	for i := range calls {
-		server := c.node(calls[i].keys[0])
+		server := c.serverFor(calls[i].keys[0])
 		if byServer[server] == nil {
 			byServer[server] = new(roundTrip)
 		}

@@ -13,8 +13,8 @@ import (
 // stubConn treats each key as a server name and replies with the error that respond returns.
 type stubConn struct{ respond func() error }
 
-func (stubConn) node(key string) string { return key }
-func (stubConn) together() bool         { return false }
+func (stubConn) serverFor(key string) string { return key }
+func (stubConn) allowsCrossSlot() bool       { return false }
 
 func (c stubConn) do(context.Context, []call) []reply { return []reply{{err: c.respond()}} }
 

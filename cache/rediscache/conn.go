@@ -28,10 +28,10 @@ type reply struct {
 // order given.
 type conn interface {
 	do(ctx context.Context, calls []call) []reply
-	// together reports whether one MGET may ask for keys of several tags.
-	together() bool
-	// node names the server that has a key, by the latest map.
-	node(key string) string
+	// allowsCrossSlot reports whether one MGET may ask for keys of several tags.
+	allowsCrossSlot() bool
+	// serverFor names the server that has a key, by the latest map.
+	serverFor(key string) string
 }
 
 // redisConn is a conn over go-redis.
@@ -71,14 +71,14 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 }
 
 // pipeline sends the calls in which, and sets their replies.
-func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply, which []int, withText bool) {
+func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply, indexes []int, sendSource bool) {
 	pipe := c.client.Pipeline()
-	sent := make([]sentCall, len(which))
-	for j, i := range which {
+	sent := make([]pendingCall, len(indexes))
+	for j, i := range indexes {
 		if calls[i].script == scriptNone {
 			c.queueGet(ctx, pipe, calls[i].keys, &sent[j])
 		} else {
-			sent[j].script = c.queueScript(ctx, pipe, &calls[i], withText)
+			sent[j].script = c.queueScript(ctx, pipe, &calls[i], sendSource)
 		}
 	}
 	cmds, err := pipe.Exec(ctx)
@@ -89,63 +89,63 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 			cmd.SetErr(err)
 		}
 	}
-	for j, i := range which {
+	for j, i := range indexes {
 		replies[i] = sent[j].reply(len(calls[i].keys))
 	}
 }
 
-// sentCall is a call under way: a script, or an MGET.
-type sentCall struct {
+// pendingCall is a call under way: a script, or an MGET.
+type pendingCall struct {
 	script *redis.Cmd
 	// The reply to an MGET comes as it is, in one piece of memory. A Cluster's client has to
 	// see what it says, to follow redirections.
-	raw  *redis.RawWriteToCmd
-	text replyText
-	get  *redis.SliceCmd
+	raw *redis.RawWriteToCmd
+	buf replyBuffer
+	get *redis.SliceCmd
 }
 
-// gatherKeys is how many keys one MGET asks for at most, so that no command holds
+// maxMGetKeys is how many keys one MGET asks for at most, so that no command holds
 // up Redis.
-const gatherKeys = 256
+const maxMGetKeys = 256
 
-// gather adds an MGET for keys of one tag to calls. Where all keys lie on one server, the last
+// appendMGet adds an MGET for keys of one tag to calls. Where all keys lie on one server, the last
 // call takes them too, which spares both sides most of the work: keys lie in memory behind those
 // that were gathered before. A Cluster takes keys of one tag only.
-func gather(calls []call, keys []string, together bool) []call {
-	if last := len(calls) - 1; together && last >= 0 && len(calls[last].keys)+len(keys) <= gatherKeys {
+func appendMGet(calls []call, keys []string, crossSlot bool) []call {
+	if last := len(calls) - 1; crossSlot && last >= 0 && len(calls[last].keys)+len(keys) <= maxMGetKeys {
 		calls[last].keys = calls[last].keys[:len(calls[last].keys)+len(keys)]
 		return calls
 	}
 	return append(calls, call{keys: keys})
 }
 
-func (c *redisConn) together() bool {
+func (c *redisConn) allowsCrossSlot() bool {
 	_, clustered := c.client.(*redis.ClusterClient)
 	return !clustered
 }
 
-func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []string, s *sentCall) {
+func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []string, s *pendingCall) {
 	args := make([]any, 1, 1+len(keys))
 	args[0] = "mget"
-	room := typicalValue // for how many values there are
+	size := typicalValueBytes // for how many values there are
 	for k := range keys {
 		args = append(args, &keys[k]) // a pointer takes no room in an interface
-		room += roomOf(keys[k])
+		size += estimateValueBytes(keys[k])
 	}
-	if !c.together() {
+	if !c.allowsCrossSlot() {
 		s.get = redis.NewSliceCmd(ctx, args...)
 		_ = pipe.Process(ctx, s.get)
 		return
 	}
-	s.text = make(replyText, 0, room)
-	s.raw = redis.NewRawWriteToCmd(ctx, &s.text, args...)
+	s.buf = make(replyBuffer, 0, size)
+	s.raw = redis.NewRawWriteToCmd(ctx, &s.buf, args...)
 	_ = pipe.Process(ctx, s.raw)
 }
 
 // reply is what came of a call with so many keys.
-func (s *sentCall) reply(keys int) reply {
+func (s *pendingCall) reply(keys int) reply {
 	if s.script != nil {
-		return replyOf(s.script)
+		return scriptReply(s.script)
 	}
 	values, err := s.values()
 	if err == nil && len(values) != keys {
@@ -155,12 +155,12 @@ func (s *sentCall) reply(keys int) reply {
 }
 
 // values are what an MGET found; nil is absence.
-func (s *sentCall) values() ([][]byte, error) {
+func (s *pendingCall) values() ([][]byte, error) {
 	if s.raw != nil {
 		if err := s.raw.Err(); err != nil {
 			return nil, err
 		}
-		return parseValues(s.text)
+		return parseMGetReply(s.buf)
 	}
 	found, err := s.get.Result()
 	values := make([][]byte, len(found))
@@ -176,18 +176,18 @@ func (s *sentCall) values() ([][]byte, error) {
 	return values, err
 }
 
-func (c *redisConn) queueScript(ctx context.Context, pipe redis.Pipeliner, call *call, withText bool) *redis.Cmd {
+func (c *redisConn) queueScript(ctx context.Context, pipe redis.Pipeliner, call *call, sendSource bool) *redis.Cmd {
 	args := make([]any, len(call.args))
 	for i, a := range call.args {
 		args[i] = a
 	}
-	if withText {
-		return pipe.Eval(ctx, call.script.text(), call.keys, args...)
+	if sendSource {
+		return pipe.Eval(ctx, call.script.source(), call.keys, args...)
 	}
 	return pipe.EvalSha(ctx, c.shas[call.script], call.keys, args...)
 }
 
-func replyOf(cmd *redis.Cmd) reply {
+func scriptReply(cmd *redis.Cmd) reply {
 	text, err := cmd.Text()
 	if errors.Is(err, redis.Nil) {
 		return reply{values: [][]byte{nil}}
@@ -195,7 +195,7 @@ func replyOf(cmd *redis.Cmd) reply {
 	return reply{values: [][]byte{[]byte(text)}, err: err}
 }
 
-func (c *redisConn) node(key string) string {
+func (c *redisConn) serverFor(key string) string {
 	cluster, ok := c.client.(*redis.ClusterClient)
 	if !ok {
 		return ""
@@ -216,8 +216,8 @@ func isMigrating(err error) bool {
 	if err == nil {
 		return false
 	}
-	_, ask := redis.IsAskError(err)
-	return ask || redis.IsTryAgainError(err)
+	_, read := redis.IsAskError(err)
+	return read || redis.IsTryAgainError(err)
 }
 
 // isReadOnly reports whether the server said that it takes no writes at present, as its memory or

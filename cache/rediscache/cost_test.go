@@ -11,7 +11,7 @@ import (
 // allocations say more than its time where other work goes on.
 func BenchmarkCallCost(b *testing.B) {
 	s := startServer(b)
-	w := newBenchWorld(b, s.client)
+	w := newBenchEnv(b, s.client)
 	for _, from := range []struct {
 		name string
 		r    *cache.Reader
@@ -34,7 +34,7 @@ func BenchmarkCallCost(b *testing.B) {
 	}
 }
 
-func (w *benchWorld) cost(b *testing.B, from *cache.Reader, draw func(*rand.Rand, []cache.Query)) {
+func (w *benchEnv) cost(b *testing.B, from *cache.Reader, draw func(*rand.Rand, []cache.Query)) {
 	r := rand.New(rand.NewPCG(1, 1))
 	batches := make([][]cache.Query, 512)
 	for i := range batches {

@@ -21,15 +21,15 @@ import (
 
 // The cases of section H of the list of cases, by their numbers, on a real Redis.
 
-// heldLoads holds a load back between storage's snapshot and the fill.
-type heldLoads struct {
+// hookedSource holds a load back between storage's snapshot and the fill.
+type hookedSource struct {
 	cache.Source
-	hold atomic.Pointer[func()]
+	afterLoad atomic.Pointer[func()]
 }
 
-func (h *heldLoads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	err := h.Source.Load(ctx, wants, got)
-	if f := h.hold.Swap(nil); f != nil {
+func (h *hookedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	err := h.Source.Load(ctx, reqs, got)
+	if f := h.afterLoad.Swap(nil); f != nil {
 		(*f)()
 	}
 	return err
@@ -37,12 +37,12 @@ func (h *heldLoads) Load(ctx context.Context, wants []cache.Request, got []cache
 
 // Case 28: a reader that holds an old value across a write, and across its way to
 // Redis, does not put it there.
-func TestCase28ASlowReaderIsRefused(t *testing.T) {
+func TestLateFillIsRejected(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
-	held := &heldLoads{Source: w.m}
-	tier := NewTier(patient(), s.client(), held)
-	slow := cache.NewReader(w.m, tier, w.polls)
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	held := &hookedSource{Source: w.m}
+	tier := NewTier(testTierConfig(), s.client(), held)
+	slow := cache.NewReader(w.m, tier, w.poller)
 	must(t, w.feeder.Sync(t.Context()))
 	for i, c := range []cache.Query{
 		{Kind: cache.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
@@ -54,25 +54,25 @@ func TestCase28ASlowReaderIsRefused(t *testing.T) {
 			w.m.Apply(cachetest.Add(c.List, 7, 7))
 			must(t, w.feeder.Sync(t.Context()))
 		}
-		held.hold.Store(&wrote)
+		held.afterLoad.Store(&wrote)
 		_, err := slow.Read(t.Context(), cache.Options{}, []cache.Query{c}, make([]cache.Result, 1))
 		must(t, err)
 		if st := tier.Stats(); st.FillsRejected.Load() != uint64(i+1) || st.Fills.Load() != 0 {
 			t.Errorf("query %d: %d fills refused, %d taken", i, st.FillsRejected.Load(), st.Fills.Load())
 		}
-		must(t, w.polls.PollOnce(t.Context(), w.m))
-		w.ask(c)
-		w.ask(c)
+		must(t, w.poller.PollOnce(t.Context(), w.m))
+		w.checkRead(c)
+		w.checkRead(c)
 	}
 }
 
 // Case 28: fifty readers and five writers on twenty keys, over two gateways with copies
 // in memory. Each answer is within the bound and its token; at the end what is cached
 // equals storage.
-func TestCase28ManyReadersFewWriters(t *testing.T) {
-	length := 2 * time.Second
+func TestManyReadersFewWriters(t *testing.T) {
+	duration := 2 * time.Second
 	if os.Getenv("LIANA_LONG") != "" {
-		length = 10 * time.Minute
+		duration = 10 * time.Minute
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var running, clients sync.WaitGroup
@@ -80,32 +80,32 @@ func TestCase28ManyReadersFewWriters(t *testing.T) {
 	defer stop()
 	s := startServer(t)
 	o := startOracle(t, ctx, &running, s.client)
-	o.few = true
-	working, end := context.WithTimeout(ctx, length)
+	o.fewKeys = true
+	working, end := context.WithTimeout(ctx, duration)
 	defer end()
 	for i := range uint64(55) { // one call in ten is a write
 		clients.Go(func() { o.client(working, i) })
 	}
 	clients.Wait()
 	if !t.Failed() {
-		o.atRest(ctx, s.client())
-		o.sums()
+		o.verifyWhenIdle(ctx, s.client())
+		o.totals()
 	}
 }
 
 // Case 29: a window that is filled one by one holds exactly the newest edges at each step.
-func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
+func TestWindowKeepsNewestEdges(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	l := cachetest.Like(1)
 	page := func(limit int) cache.Query {
 		return cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 	}
 	k := cache.WindowKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
-	w.ask(page(1)) // filled, with nothing in it
-	key := entryKey(w.feeder.shards[1].slots[1].p.gen, &k)
+	w.checkRead(page(1)) // filled, with nothing in it
+	key := entryKey(w.feeder.shards[1].slots[1].header.gen, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
 		must(t, w.feeder.Sync(t.Context()))
@@ -118,12 +118,12 @@ func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
 			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
 		}
 		if n >= 999 && n <= 1001 || n == 1500 {
-			must(t, w.polls.PollOnce(t.Context(), w.m))
+			must(t, w.poller.PollOnce(t.Context(), w.m))
 			for _, q := range []cache.Query{page(1), page(999), page(1000), page(1001), {Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
-				w.ask(q)
+				w.checkRead(q)
 			}
 			for _, peer := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
-				w.ask(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer, Dense: true})
+				w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer, Dense: true})
 			}
 		}
 	}
@@ -134,9 +134,9 @@ func TestCase29AWindowGrowsPastItsEnd(t *testing.T) {
 
 // Case 30: ids near 2^63 and 2^64 and times a microsecond apart keep their order and
 // value in Redis, in storage and across the border of the window.
-func TestCase30LargeIDsAndCloseTimes(t *testing.T) {
+func TestLargeIDsAndCloseTimes(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	l := cachetest.Like(1)
 	add := func(from, to uint64) {
 		for i := from; i < to; i++ {
@@ -147,22 +147,22 @@ func TestCase30LargeIDsAndCloseTimes(t *testing.T) {
 	add(0, 700)
 	must(t, w.feeder.Sync(t.Context()))
 	all := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
-	w.ask(all)
+	w.checkRead(all)
 	add(700, 1200) // by PUSH
 	must(t, w.feeder.Sync(t.Context()))
-	must(t, w.polls.PollOnce(t.Context(), w.m))
+	must(t, w.poller.PollOnce(t.Context(), w.m))
 	hits := w.tier.Stats().Hits.Load()
 	_, reads := w.m.Calls()
 	var got []cache.Edge
 	q := all
 	q.Slot, q.Page.Limit = w.m.SlotOf(l.Vertex), 70
 	for more := true; more; {
-		w.ask(q)
-		as := make([]cache.Result, 1)
-		_, err := w.reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, as)
+		w.checkRead(q)
+		results := make([]cache.Result, 1)
+		_, err := w.reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, results)
 		must(t, err)
-		got = append(got, as[0].Edges...)
-		q.Page.From, more = &got[len(got)-1], as[0].More
+		got = append(got, results[0].Edges...)
+		q.Page.From, more = &got[len(got)-1], results[0].More
 	}
 	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Edge: l.Edge}).Window
 	slices.Reverse(got)
@@ -178,7 +178,7 @@ func TestCase30LargeIDsAndCloseTimes(t *testing.T) {
 // Case 31: no command that blocks a server or that an operator may have taken away is
 // used, foreign keys stay, the keys of a slot lie together and the slots spread, and no
 // script of ours takes long.
-func TestCase31ASharedServer(t *testing.T) {
+func TestSharedServer(t *testing.T) {
 	foreign := 100_000
 	if os.Getenv("LIANA_LONG") != "" {
 		foreign = 1_000_000
@@ -189,22 +189,22 @@ func TestCase31ASharedServer(t *testing.T) {
 	must(t, c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l2{foreign}' .. i, i) end return 1", nil, foreign).Err())
 	must(t, c.ConfigResetStat(ctx).Err())
 	must(t, c.SlowLogReset(ctx).Err())
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(ctx))
 	for i := range uint64(1200) { // a long window and its chunks, in pushes of as many changes as one carries
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
 	}
 	for round := range uint64(5) {
-		must(t, w.polls.PollOnce(ctx, w.m))
-		w.ask(cache.Query{Kind: cache.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
-		w.ask(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round, Dense: true})
+		must(t, w.poller.PollOnce(ctx, w.m))
+		w.checkRead(cache.Query{Kind: cache.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
+		w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round, Dense: true})
 		for i := range uint64(80) {
 			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
 		must(t, c.ScriptFlush(ctx).Err())
 		must(t, w.feeder.Sync(ctx))
 	}
-	w.everythingCachedIsRight(c, 1)
+	w.verifySlot(c, 1)
 	stats, err := c.Info(ctx, "commandstats").Result()
 	must(t, err)
 	calls := strings.Count(stats, "cmdstat_")
@@ -217,7 +217,7 @@ func TestCase31ASharedServer(t *testing.T) {
 	must(t, err)
 	// On a busy machine a server may be held up in any command, but not in each: a script that
 	// does too much is slow whenever it runs.
-	if ours := scripts(stats); len(slow) > max(2, ours/5) {
+	if ours := countScriptCalls(stats); len(slow) > max(2, ours/5) {
 		t.Errorf("%d of %d scripts took longer than 10 ms: %+v", len(slow), ours, slow[0].Duration)
 	}
 	n, err := c.Eval(ctx, "local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l2{foreign}' .. i) end return n", nil, foreign).Int()
@@ -227,8 +227,8 @@ func TestCase31ASharedServer(t *testing.T) {
 	}
 }
 
-// scripts is how many scripts a server has run, by its command statistics.
-func scripts(stats string) (n int) {
+// countScriptCalls is how many scripts a server has run, by its command statistics.
+func countScriptCalls(stats string) (n int) {
 	for line := range strings.Lines(stats) {
 		for _, name := range []string{"cmdstat_eval:calls=%d", "cmdstat_evalsha:calls=%d"} {
 			calls := 0
@@ -241,7 +241,7 @@ func scripts(stats string) (n int) {
 }
 
 // Case 31: the slots spread evenly over the nodes of a cluster.
-func TestCase31SlotsSpread(t *testing.T) {
+func TestSlotsSpreadEvenly(t *testing.T) {
 	var nodes [3]int
 	for slot := range cache.Slot(cache.NumSlots) {
 		nodes[hashSlot(fmt.Sprint(slot))*3/16384]++
@@ -270,11 +270,11 @@ func hashSlot(tag string) int {
 }
 
 // Case 32: a Redis that hangs does not eat the time of a caller with a deadline.
-func TestCase32DeadlinesAreKept(t *testing.T) {
+func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, TierConfig{Timeout: time.Minute}, s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, TierConfig{Timeout: time.Minute}, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
-	w.ask(count(1))
+	w.checkRead(count(1))
 	s.pause()
 	defer s.resume()
 	var late int
@@ -296,10 +296,10 @@ func TestCase32DeadlinesAreKept(t *testing.T) {
 }
 
 // Case 33: ids of any size are no offsets: they cost no more than an edge does.
-func TestCase33HugeIDs(t *testing.T) {
+func TestHugeIDsUseLittleMemory(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	peers := []uint64{0, math.MaxUint32, math.MaxUint32 + 1, 1_000_000_000_000_000_000, math.MaxUint64 - 1}
 	memory := func() (n int) {
 		for line := range strings.Lines(c.Info(t.Context(), "memory").Val()) {
@@ -315,11 +315,11 @@ func TestCase33HugeIDs(t *testing.T) {
 			likes++
 		}
 		must(t, w.feeder.Sync(t.Context()))
-		must(t, w.polls.PollOnce(t.Context(), w.m))
+		must(t, w.poller.PollOnce(t.Context(), w.m))
 		for range 2 {
 			for _, p := range peers {
 				for _, peer := range []uint64{p, p + 1, p - 1} {
-					w.ask(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(id), Peer: peer, Dense: true})
+					w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(id), Peer: peer, Dense: true})
 				}
 			}
 		}
@@ -345,7 +345,7 @@ func (c *countedConn) do(ctx context.Context, calls []call) []reply {
 
 // Whatever the number of callers, a hot note costs a gateway at most two calls a second,
 // also while it is written.
-func TestHotNoteCostsNoCalls(t *testing.T) {
+func TestHotKeyRarelyReachesRedis(t *testing.T) {
 	for name, c := range map[string]struct {
 		written bool
 		most    int64 // a second
@@ -355,17 +355,17 @@ func TestHotNoteCostsNoCalls(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
 				hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 64), 64, 1<<20, 0)
-				polls := cache.NewPoller(time.Second)
-				reader := cache.NewReader(m, hot, polls)
+				poller := cache.NewPoller(time.Second)
+				reader := cache.NewReader(m, hot, poller)
 				ctx, stop := context.WithCancel(t.Context())
 				var running sync.WaitGroup
 				defer running.Wait()
 				defer stop()
-				running.Go(func() { polls.Run(ctx, m, func(err error) { t.Error(err) }) })
+				running.Go(func() { poller.Run(ctx, m, func(err error) { t.Error(err) }) })
 				running.Go(func() {
 					newFeeder(FeederConfig{}, r.modelRedis, m).Run(ctx, func(err error) { t.Error(err) })
 				})
-				var asked atomic.Int64
+				var served atomic.Int64
 				for i := range 64 {
 					running.Go(func() {
 						for time.Sleep(time.Duration(i) * 17 * time.Microsecond); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
@@ -373,7 +373,7 @@ func TestHotNoteCostsNoCalls(t *testing.T) {
 							q.Slot = 5
 							_, err := reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 							must(t, err)
-							asked.Add(1)
+							served.Add(1)
 						}
 					})
 				}
@@ -387,16 +387,16 @@ func TestHotNoteCostsNoCalls(t *testing.T) {
 				}
 				time.Sleep(2 * time.Second)
 				const seconds = 10
-				calls, questions := r.calls.Load(), asked.Load()
+				calls, queries := r.calls.Load(), served.Load()
 				loads, reads := m.Calls()
 				time.Sleep(seconds * time.Second)
-				calls, questions = r.calls.Load()-calls, asked.Load()-questions
+				calls, queries = r.calls.Load()-calls, served.Load()-queries
 				l, rd := m.Calls()
 				stop()
-				if calls > c.most*seconds || l+rd-loads-reads > 2*seconds || questions < 60_000 {
-					t.Errorf("%d questions in %d s made %d calls of Redis, %d loads and %d reads of storage", questions, seconds, calls, l-loads, rd-reads)
+				if calls > c.most*seconds || l+rd-loads-reads > 2*seconds || queries < 60_000 {
+					t.Errorf("%d questions in %d s made %d calls of Redis, %d loads and %d reads of storage", queries, seconds, calls, l-loads, rd-reads)
 				}
-				t.Logf("%d calls of Redis, %d of storage for %d questions in %d s", calls, l+rd-loads-reads, questions, seconds)
+				t.Logf("%d calls of Redis, %d of storage for %d questions in %d s", calls, l+rd-loads-reads, queries, seconds)
 			})
 		})
 	}

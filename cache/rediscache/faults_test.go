@@ -18,24 +18,24 @@ import (
 )
 
 // world is a model of storage behind a tier on a real Redis.
-type realWorld struct {
+type redisEnv struct {
 	t      *testing.T
 	m      *cachetest.Model
 	tier   *Tier
 	feeder *Feeder
-	polls  *cache.Poller
+	poller *cache.Poller
 	reader *cache.Reader
 }
 
-func newRealWorld(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *realWorld {
+func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *redisEnv {
 	m := cachetest.NewModel(16)
 	m.RecordHistory = true
-	w := &realWorld{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), polls: cache.NewPoller(10 * time.Second)}
-	w.reader = cache.NewReader(m, cache.NewSingleFlight(w.tier), w.polls)
+	w := &redisEnv{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), poller: cache.NewPoller(10 * time.Second)}
+	w.reader = cache.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
 	for s := range uint64(16) {
-		w.ask(count(s))
+		w.checkRead(count(s))
 	}
-	must(t, w.polls.PollOnce(t.Context(), m))
+	must(t, w.poller.PollOnce(t.Context(), m))
 	return w
 }
 
@@ -43,31 +43,31 @@ func count(id uint64) cache.Query {
 	return cache.Query{Kind: cache.CountEdges, List: cachetest.Like(id), Page: cache.PageQuery{}.AllTime()}
 }
 
-// ask asks one query and checks the answer against the history.
-func (w *realWorld) ask(q cache.Query) time.Duration {
+// checkRead asks one query and checks the answer against the history.
+func (w *redisEnv) checkRead(q cache.Query) time.Duration {
 	w.t.Helper()
 	q.Slot = w.m.SlotOf(q.List.Vertex)
-	asked := cachetest.Invocation{Query: q, At: time.Now(), Bound: 10 * time.Second}
-	as := make([]cache.Result, 1)
-	tok, err := w.reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, as)
+	inv := cachetest.Invocation{Query: q, At: time.Now(), Bound: 10 * time.Second}
+	results := make([]cache.Result, 1)
+	tok, err := w.reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, results)
 	must(w.t, err)
-	if err := w.m.Check(&asked, &as[0], &tok); err != nil {
+	if err := w.m.Check(&inv, &results[0], &tok); err != nil {
 		w.t.Error(err)
 	}
-	return time.Since(asked.At)
+	return time.Since(inv.At)
 }
 
-func onlyFeeder(o *redis.UniversalOptions) { *o = FeederOptions(*o) }
+func withFeederOptions(o *redis.UniversalOptions) { *o = FeederOptions(*o) }
 
 // A Redis that neither answers nor refuses costs one bounded wait, then nothing, and
 // is used again when it is back (CASES 32). What changed meanwhile is not forgotten.
-func TestRedisThatDoesNotAnswer(t *testing.T) {
+func TestUnresponsiveRedis(t *testing.T) {
 	s := startServer(t)
 	const timeout = 150 * time.Millisecond
-	w := newRealWorld(t, TierConfig{Timeout: timeout}, s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, TierConfig{Timeout: timeout}, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	eventually(t, "something is cached", func() error {
-		if w.ask(count(1)); w.tier.Stats().Hits.Load() == 0 {
+		if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == 0 {
 			return errors.New("no hit")
 		}
 		return nil
@@ -75,7 +75,7 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 	s.pause()
 	waited := 0
 	for i := range uint64(200) {
-		if w.ask(count(i%4)) >= timeout {
+		if w.checkRead(count(i%4)) >= timeout {
 			waited++
 		}
 	}
@@ -90,7 +90,7 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 	eventually(t, "Redis is used again", func() error {
 		before := w.tier.Stats().Hits.Load()
 		_ = w.feeder.Sync(t.Context())
-		w.ask(count(1))
+		w.checkRead(count(1))
 		if w.tier.Stats().Hits.Load() == before {
 			return fmt.Errorf("no hit")
 		}
@@ -99,11 +99,11 @@ func TestRedisThatDoesNotAnswer(t *testing.T) {
 }
 
 // A Redis that is full and lets nothing go takes no writes. What is there is read all the same.
-func TestAFullRedisIsRead(t *testing.T) {
+func TestFullRedisStillServesReads(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
-	w.ask(count(1))
+	w.checkRead(count(1))
 	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures { // in a row, as where many read what is missing
 		if r := w.tier.do(t.Context(), []call{{scriptLease, []string{"l2{000}x"}, []string{"1000"}}}); !isReadOnly(r[0].err) {
@@ -111,44 +111,44 @@ func TestAFullRedisIsRead(t *testing.T) {
 		}
 	}
 	before := w.tier.Stats().Hits.Load()
-	w.ask(count(1))
+	w.checkRead(count(1))
 	if w.tier.Stats().Hits.Load() == before || w.tier.OpenBreakers() > 0 {
 		t.Errorf("no hit; %d breakers are open", w.tier.OpenBreakers())
 	}
 }
 
 // What a server says that lets nobody in is what operators are told.
-func TestAServerThatRefusesUsIsQuoted(t *testing.T) {
-	alone, several := startServer(t), startCluster(t)
-	for how, o := range map[string]redis.UniversalOptions{"one server": {Addrs: []string{alone.addr()}}, "a cluster": several.options()} {
-		t.Run(how, func(t *testing.T) {
+func TestAuthErrorIsReported(t *testing.T) {
+	standalone, clustered := startServer(t), startCluster(t)
+	for name, o := range map[string]redis.UniversalOptions{"one server": {Addrs: []string{standalone.addr()}}, "a cluster": clustered.options()} {
+		t.Run(name, func(t *testing.T) {
 			for _, addr := range o.Addrs {
 				must(t, newClient(t, redis.UniversalOptions{Addrs: []string{addr}}).ConfigSet(t.Context(), "requirepass", "secret").Err())
 			}
 			o.Password = "wrong"
-			client, key := newClient(t, o), headKey(1, 0)
-			for _, r := range newRedisConn(client).do(t.Context(), []call{{keys: []string{key}}, {scriptOpen, []string{key}, []string{"p"}}}) {
+			client, key := newClient(t, o), headerKey(1, 0)
+			for _, r := range newRedisConn(client).do(t.Context(), []call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {
 					t.Errorf("the error is %v", r.err)
 				}
 			}
-			m, cfg, why := cachetest.NewModel(4), patient(), []error(nil)
-			cfg.OnBreakerOpen = func(err error) { why = append(why, err) }
+			m, cfg, reported := cachetest.NewModel(4), testTierConfig(), []error(nil)
+			cfg.OnBreakerOpen = func(err error) { reported = append(reported, err) }
 			tier := NewTier(cfg, client, m)
 			for range 2 * breakerFailures {
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
 			}
-			if len(why) == 0 || !strings.Contains(why[0].Error(), "WRONGPASS") {
-				t.Errorf("the server is left alone since %v", why)
+			if len(reported) == 0 || !strings.Contains(reported[0].Error(), "WRONGPASS") {
+				t.Errorf("the server is left alone since %v", reported)
 			}
 		})
 	}
 }
 
 // A server that comes back empty is opened anew (P9: Redis empty).
-func TestRedisThatLostEverything(t *testing.T) {
+func TestRedisRestartsEmpty(t *testing.T) {
 	s := startServer(t)
-	w := newRealWorld(t, patient(), s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	id := uint64(1)
 	for round := range uint64(3) {
@@ -160,7 +160,7 @@ func TestRedisThatLostEverything(t *testing.T) {
 			id += 16 // another vertex each time: rebuilds of one are limited
 			must(t, w.feeder.Sync(t.Context()))
 			for range 3 {
-				w.ask(count(id))
+				w.checkRead(count(id))
 			}
 			if w.tier.Stats().Hits.Load() == before {
 				return fmt.Errorf("no hit")
@@ -168,7 +168,7 @@ func TestRedisThatLostEverything(t *testing.T) {
 			return nil
 		})
 		s.kill()
-		w.ask(count(1))
+		w.checkRead(count(1))
 		w.m.Apply(cachetest.Add(cachetest.Like(2), round+1, 5))
 		if err := w.feeder.Sync(t.Context()); err == nil {
 			t.Error("fed a server that is not there")
@@ -184,14 +184,14 @@ func TestRedisThatLostEverything(t *testing.T) {
 // a lease between them.
 func TestOneLoadForAllGateways(t *testing.T) {
 	s := startServer(t)
-	cfg := patient()
+	cfg := testTierConfig()
 	cfg.Lease = 10 * time.Second
-	w := newRealWorld(t, cfg, s.client(), s.client(onlyFeeder))
+	w := newRedisEnv(t, cfg, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	loads, _ := w.m.Calls()
 	var all sync.WaitGroup
 	for range 4 {
-		reader := cache.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.polls)
+		reader := cache.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.poller)
 		for range 16 {
 			all.Go(func() {
 				q := count(3)
@@ -211,7 +211,7 @@ func TestOneLoadForAllGateways(t *testing.T) {
 // A connection that takes longer to set up than a read waits, as over TLS to a server far
 // away, is finished behind the read, and the next one has it: at the start, and where an
 // open breaker tries a single request.
-func TestAConnectionThatTakesLongIsUsed(t *testing.T) {
+func TestSlowDialCompletesInBackground(t *testing.T) {
 	s := startServer(t)
 	cfg := TierConfig{Timeout: 100 * time.Millisecond}
 	far := func(o *redis.UniversalOptions) {
@@ -220,7 +220,7 @@ func TestAConnectionThatTakesLongIsUsed(t *testing.T) {
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
 	}
-	w := newRealWorld(t, cfg, s.client(far), s.client(onlyFeeder))
+	w := newRedisEnv(t, cfg, s.client(far), s.client(withFeederOptions))
 	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // an operator waits for it
 	for range 2 {
 		eventually(t, "Redis answers reads", func() error {
@@ -228,14 +228,14 @@ func TestAConnectionThatTakesLongIsUsed(t *testing.T) {
 				return err
 			}
 			before := w.tier.Stats().Hits.Load()
-			if w.ask(count(1)); w.tier.Stats().Hits.Load() == before {
+			if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == before {
 				return errors.New("no hit")
 			}
 			return nil
 		})
 		s.kill()
 		eventually(t, "the breaker opens", func() error {
-			if w.ask(count(1)); w.tier.OpenBreakers() == 0 {
+			if w.checkRead(count(1)); w.tier.OpenBreakers() == 0 {
 				return errors.New("none is open")
 			}
 			return nil
@@ -245,7 +245,7 @@ func TestAConnectionThatTakesLongIsUsed(t *testing.T) {
 }
 
 // A caller that gives up while it tries a server for all does not have it left alone for good.
-func TestATrialThatIsGivenUp(t *testing.T) {
+func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &hangingConn{modelRedis: newModelRedis()}
 		tier, f := newTier(TierConfig{}, c, m), newFeeder(FeederConfig{}, c.modelRedis, m)
@@ -273,7 +273,7 @@ func TestATrialThatIsGivenUp(t *testing.T) {
 }
 
 // A Cluster that hangs since before this process began costs a read no more than another.
-func TestAClusterThatWasNeverSeen(t *testing.T) {
+func TestClusterUnresponsiveAtStartup(t *testing.T) {
 	o := redis.UniversalOptions{IsClusterMode: true, DialTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
 	for range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
@@ -283,11 +283,11 @@ func TestAClusterThatWasNeverSeen(t *testing.T) {
 	}
 	m := cachetest.NewModel(4)
 	tier := NewTier(TierConfig{}, newClient(t, o), m)
-	began := time.Now()
+	start := time.Now()
 	for range 5 {
 		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
 	}
-	if waited := time.Since(began); waited > 10*time.Second {
+	if waited := time.Since(start); waited > 10*time.Second {
 		t.Errorf("five reads waited %v", waited)
 	}
 }
@@ -295,12 +295,12 @@ func TestAClusterThatWasNeverSeen(t *testing.T) {
 // slowConn answers after a while.
 type slowConn struct {
 	*modelRedis
-	takes time.Duration
+	latency time.Duration
 }
 
 func (c *slowConn) do(ctx context.Context, calls []call) []reply {
 	select {
-	case <-time.After(c.takes):
+	case <-time.After(c.latency):
 		return c.modelRedis.do(ctx, calls)
 	case <-ctx.Done():
 	}
@@ -313,23 +313,23 @@ func (c *slowConn) do(ctx context.Context, calls []call) []reply {
 
 // One wait in vain is one failure, whatever was asked for; and none where the caller had next
 // to no time.
-func TestOneSlowAnswerOpensNoBreaker(t *testing.T) {
-	for what, c := range map[string]struct{ takes, left time.Duration }{
+func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
+	for desc, c := range map[string]struct{ latency, left time.Duration }{
 		"an answer that takes long": {50 * time.Millisecond, time.Second},
 		"a caller without time":     {2 * time.Millisecond, 3 * time.Millisecond},
 	} {
-		t.Run(what, func(t *testing.T) {
+		t.Run(desc, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(4), newModelRedis()
 				must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
-				tier := newTier(TierConfig{}, &slowConn{r, c.takes}, m)
-				wants := make([]cache.Request, 4)
-				for i := range wants {
-					wants[i] = cache.Request{Key: cache.RowKey(cache.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(cache.Slot(i))}
+				tier := newTier(TierConfig{}, &slowConn{r, c.latency}, m)
+				reqs := make([]cache.Request, 4)
+				for i := range reqs {
+					reqs[i] = cache.Request{Key: cache.RowKey(cache.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(cache.Slot(i))}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)
 				defer cancel()
-				must(t, tier.Load(ctx, wants, make([]cache.Entry, len(wants))))
+				must(t, tier.Load(ctx, reqs, make([]cache.Entry, len(reqs))))
 				if tier.OpenBreakers() > 0 {
 					t.Error("Redis is left alone")
 				}

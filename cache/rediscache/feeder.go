@@ -62,12 +62,12 @@ type Feeder struct {
 	conn   conn
 	log    cache.Log
 	now    func() time.Time
-	shards map[uint32]*fedShard
+	shards map[uint32]*shardFeeder
 	// breakers are its own: a reader waits for less, so what it gives up may be fed.
-	breakers *breakers
-	relook   func(context.Context) // learns anew which server has which slot
-	stats    FeederStats
-	since    atomic.Int64 // ns since 1970: all that was in the logs then is in Redis; 0: nothing to feed
+	breakers       *breakers
+	reloadTopology func(context.Context) // learns anew which server has which slot
+	stats          FeederStats
+	syncedAt       atomic.Int64 // ns since 1970: all that was in the logs then is in Redis; 0: nothing to feed
 }
 
 // FeederStats count what a Feeder did.
@@ -83,7 +83,7 @@ type FeederStats struct {
 func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *Feeder {
 	f := newFeeder(cfg, newRedisConn(client), log)
 	if c, ok := client.(*redis.ClusterClient); ok {
-		f.relook = c.ReloadState // it follows no redirection, which would do so
+		f.reloadTopology = c.ReloadState // it follows no redirection, which would do so
 	}
 	return f
 }
@@ -91,8 +91,8 @@ func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *F
 func newFeeder(cfg FeederConfig, c conn, log cache.Log) *Feeder {
 	cfg.setDefaults()
 	return &Feeder{
-		cfg: cfg, conn: c, log: log, now: time.Now, shards: map[uint32]*fedShard{},
-		breakers: newBreakers(feederCooldown, func(error) {}), relook: func(context.Context) {},
+		cfg: cfg, conn: c, log: log, now: time.Now, shards: map[uint32]*shardFeeder{},
+		breakers: newBreakers(feederCooldown, func(error) {}), reloadTopology: func(context.Context) {},
 	}
 }
 
@@ -118,7 +118,7 @@ func (f *Feeder) do(ctx context.Context, calls []call) []reply {
 func (f *Feeder) get(ctx context.Context, keys []string) []reply {
 	var calls []call
 	for i := range keys {
-		calls = gather(calls, keys[i:i+1], f.conn.together())
+		calls = appendMGet(calls, keys[i:i+1], f.conn.allowsCrossSlot())
 	}
 	replies := make([]reply, 0, len(keys))
 	for i, r := range f.do(ctx, calls) {
@@ -142,7 +142,7 @@ func (f *Feeder) Stats() *FeederStats { return &f.stats }
 // Lag is for how long there have been changes that are not in Redis: about a tick
 // while all is well, 0 where no shard is led. Any goroutine may ask.
 func (f *Feeder) Lag() time.Duration {
-	since := f.since.Load()
+	since := f.syncedAt.Load()
 	if since == 0 {
 		return 0
 	}
@@ -150,7 +150,7 @@ func (f *Feeder) Lag() time.Duration {
 }
 
 // Run feeds until ctx ends. Failed rounds are told to failed.
-func (f *Feeder) Run(ctx context.Context, failed func(error)) {
+func (f *Feeder) Run(ctx context.Context, onError func(error)) {
 	tick := time.NewTicker(f.cfg.Tick)
 	defer tick.Stop()
 	for {
@@ -160,7 +160,7 @@ func (f *Feeder) Run(ctx context.Context, failed func(error)) {
 		case <-tick.C:
 		}
 		if err := f.Sync(ctx); err != nil && ctx.Err() == nil {
-			failed(err)
+			onError(err)
 		}
 	}
 }
@@ -168,35 +168,35 @@ func (f *Feeder) Run(ctx context.Context, failed func(error)) {
 // Sync brings every slot that is led here as far as its log goes. What fails is
 // tried again in the next round.
 func (f *Feeder) Sync(ctx context.Context) error {
-	led := map[uint32]bool{}
+	leading := map[uint32]bool{}
 	var errs []error
 	for _, sh := range f.log.LeaderShards() {
-		led[sh.ID] = true
+		leading[sh.ID] = true
 		s := f.shards[sh.ID]
 		if s == nil || s.Shard != sh {
-			s = newFedShard(f, sh)
+			s = newShardFeeder(f, sh)
 			f.shards[sh.ID] = s
 		}
-		if err := s.round(ctx); err != nil {
+		if err := s.sync(ctx); err != nil {
 			errs = append(errs, fmt.Errorf("feed shard %d: %w", sh.ID, err))
 		}
 	}
 	for id := range f.shards { // any order: removed
-		if !led[id] {
+		if !leading[id] {
 			delete(f.shards, id)
 		}
 	}
-	f.since.Store(f.oldest())
+	f.syncedAt.Store(f.oldestSyncTime())
 	if len(errs) > 0 {
-		f.relook(ctx)
+		f.reloadTopology(ctx)
 	}
 	return errors.Join(errs...)
 }
 
-// oldest is since when the shard that is furthest behind is so.
-func (f *Feeder) oldest() (since int64) {
+// oldestSyncTime is since when the shard that is furthest behind is so.
+func (f *Feeder) oldestSyncTime() (since int64) {
 	for _, s := range f.shards { // any order: the least
-		if at := s.fedAt.UnixNano(); since == 0 || at < since {
+		if at := s.syncedAt.UnixNano(); since == 0 || at < since {
 			since = at
 		}
 	}

@@ -14,10 +14,10 @@ import (
 
 // The lag of a feeder grows while a server is away, and is gone with it; what it does
 // is counted.
-func TestFeederTellsItsLag(t *testing.T) {
+func TestFeederReportsLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
-		c := &halfConn{modelRedis: newModelRedis()}
+		c := &partialOutageConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{}, c, m)
 		if f.Lag() != 0 {
 			t.Errorf("a feeder that has nothing to feed lags %v", f.Lag())
@@ -48,8 +48,8 @@ func TestFeederTellsItsLag(t *testing.T) {
 			t.Errorf("it lags %v after a round", f.Lag())
 		}
 		m.Apply(cache.Change{Kind: cache.EdgeAdded, List: cachetest.Like(3), Edge: cache.Edge{Peer: 1}})
-		delete(c.keys, headKey(1, 3))
-		time.Sleep(lookEvery)
+		delete(c.keys, headerKey(1, 3))
+		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
 		s := f.Stats()
 		if s.SlotInits.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Errors.Load() < 2 || s.SlotResets.Load() != 0 {
@@ -60,23 +60,23 @@ func TestFeederTellsItsLag(t *testing.T) {
 
 // A server that does not answer costs a feeder one wait, and then no more than one in each
 // pause of its breaker: the slots of others are fed as ever.
-func TestAServerThatHangsHoldsUpNoOtherSlots(t *testing.T) {
+func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
 		c := &hangingConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{Timeout: 300 * time.Millisecond}, c, m)
 		must(t, f.Sync(t.Context()))
 		c.hangs = true
-		began, waited := time.Now(), time.Duration(0)
-		for peer := uint64(1); time.Since(began) < 20*time.Second; peer++ {
+		start, waited := time.Now(), time.Duration(0)
+		for peer := uint64(1); time.Since(start) < 20*time.Second; peer++ {
 			m.Apply(cachetest.Add(cachetest.Like(0), peer, 1), cachetest.Add(cachetest.Like(1), peer, 1))
 			at := time.Now()
 			if err := f.Sync(t.Context()); err == nil {
 				t.Fatal("a server hangs and the feeder says nothing")
 			}
 			waited += time.Since(at)
-			if p := f.shards[1].slots[1].p; peer > 3 && p.h < m.Last(1).Number {
-				t.Fatalf("round %d: the slot of the other server is fed up to %d, its last change is %d", peer, p.h, m.Last(1).Number)
+			if p := f.shards[1].slots[1].header; peer > 3 && p.applied < m.Last(1).Number {
+				t.Fatalf("round %d: the slot of the other server is fed up to %d, its last change is %d", peer, p.applied, m.Last(1).Number)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -90,8 +90,8 @@ func TestAServerThatHangsHoldsUpNoOtherSlots(t *testing.T) {
 		time.Sleep(feederCooldown)
 		_ = f.Sync(t.Context()) // asks for one slot
 		must(t, f.Sync(t.Context()))
-		if p := f.shards[1].slots[0].p; p.h < m.Last(0).Number || f.OpenBreakers() > 0 {
-			t.Errorf("the slot of the server that is back is fed up to %d, its last change is %d", p.h, m.Last(0).Number)
+		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Number || f.OpenBreakers() > 0 {
+			t.Errorf("the slot of the server that is back is fed up to %d, its last change is %d", p.applied, m.Last(0).Number)
 		}
 	})
 }
@@ -102,7 +102,7 @@ type hangingConn struct {
 	hangs bool
 }
 
-func (c *hangingConn) node(key string) string { return "ab"[nodeOf(key, 2):][:1] }
+func (c *hangingConn) serverFor(key string) string { return "ab"[nodeOf(key, 2):][:1] }
 
 func (c *hangingConn) do(ctx context.Context, calls []call) []reply {
 	out := make([]reply, len(calls))
@@ -119,10 +119,10 @@ func (c *hangingConn) do(ctx context.Context, calls []call) []reply {
 
 // A change that concerns no entry moves its slot all the same: readers ask for entries that are up to it, and
 // have them within about a second.
-func TestEntriesKeepUpWithChangesBesideThem(t *testing.T) {
+func TestUncachedChangeAdvancesSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
-		tier, f := newTier(patient(), c, m), newFeeder(FeederConfig{}, c, m)
+		tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, m)
 		load := func() (hit bool) {
 			before := tier.Stats().Hits.Load()
 			must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)}}, make([]cache.Entry, 1)))
@@ -146,26 +146,26 @@ func TestEntriesKeepUpWithChangesBesideThem(t *testing.T) {
 	})
 }
 
-// tornLog ends a read in the middle, once.
-type tornLog struct {
+// failingLog ends a read in the middle, once.
+type failingLog struct {
 	*cachetest.Model
-	tears bool
+	failNext bool
 }
 
-func (l *tornLog) Changes(ctx context.Context, id uint32, after uint64, limit int, tell func(*cache.Change)) (uint64, error) {
-	through, err := l.Model.Changes(ctx, id, after, limit, tell)
-	if l.tears {
-		l.tears = false
+func (l *failingLog) Changes(ctx context.Context, id uint32, after uint64, limit int, emit func(*cache.Change)) (uint64, error) {
+	through, err := l.Model.Changes(ctx, id, after, limit, emit)
+	if l.failNext {
+		l.failNext = false
 		return after, errors.New("torn")
 	}
 	return through, err
 }
 
 // What was told before a read of the log failed is told again, and counts once.
-func TestATornReadOfTheLogCountsOnce(t *testing.T) {
+func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
-	log := &tornLog{Model: m}
-	tier, f := newTier(patient(), c, m), newFeeder(FeederConfig{}, c, log)
+	log := &failingLog{Model: m}
+	tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, log)
 	want := []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex)}}
 	got := make([]cache.Entry, 1)
 	load := func() {
@@ -176,7 +176,7 @@ func TestATornReadOfTheLogCountsOnce(t *testing.T) {
 	must(t, f.Sync(t.Context()))
 	load()
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
-	log.tears = true
+	log.failNext = true
 	if err := f.Sync(t.Context()); err == nil {
 		t.Fatal("a torn read is no error")
 	}

@@ -72,18 +72,18 @@ func (z zipf) draw(r *rand.Rand) int { return sort.SearchFloat64s(z, r.Float64()
 
 // lru is an ideal LRU of a number of bytes.
 type lru struct {
-	room, used int
-	byKey      map[cache.Key]*list.Element
-	order      list.List // the last used first
-	sizes      map[cache.Key]int
-	hits, asks int
-	missed     map[cache.Key]bool // of the call under way
-	wanted     []cache.Key        // all that was asked for
+	capacity, used int
+	byKey          map[cache.Key]*list.Element
+	order          list.List // the last used first
+	sizes          map[cache.Key]int
+	hits, requests int
+	missed         map[cache.Key]bool // of the call under way
+	history        []cache.Key        // all that was asked for
 }
 
 func (c *lru) touch(k cache.Key) {
-	c.asks++
-	c.wanted = append(c.wanted, k)
+	c.requests++
+	c.history = append(c.history, k)
 	if e := c.byKey[k]; e != nil {
 		c.hits++
 		c.order.MoveToFront(e)
@@ -91,84 +91,84 @@ func (c *lru) touch(k cache.Key) {
 	}
 	c.missed[k] = true
 	c.byKey[k] = c.order.PushFront(k)
-	for c.used += c.sizes[k]; c.used > c.room; {
+	for c.used += c.sizes[k]; c.used > c.capacity; {
 		last := c.order.Back()
 		c.used -= c.sizes[last.Value.(cache.Key)]
 		delete(c.byKey, c.order.Remove(last).(cache.Key))
 	}
 }
 
-// fixed is the share of wants that the best choice of entries has which never changes and
+// bestStaticHitRate is the share of wants that the best choice of entries has which never changes and
 // knows what will be wanted.
-func (c *lru) fixed(wanted []cache.Key) float64 {
+func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
 	times := map[cache.Key]int{}
-	for _, k := range wanted {
+	for _, k := range history {
 		times[k]++
 	}
 	keys := slices.Collect(maps.Keys(times)) // any order: sorted
 	worth := func(k cache.Key) float64 { return float64(times[k]) / float64(c.sizes[k]) }
 	slices.SortFunc(keys, func(a, b cache.Key) int { return cmp.Compare(worth(b), worth(a)) })
-	room, hits := c.room, 0
+	capacity, hits := c.capacity, 0
 	for _, k := range keys {
-		if c.sizes[k] <= room {
-			room, hits = room-c.sizes[k], hits+times[k]
+		if c.sizes[k] <= capacity {
+			capacity, hits = capacity-c.sizes[k], hits+times[k]
 		}
 	}
-	return float64(hits) / float64(len(wanted))
+	return float64(hits) / float64(len(history))
 }
 
-// bound is a share of wants that no policy passes, also not one that knows what comes: to
+// hitRateUpperBound is a share of wants that no policy passes, also not one that knows what comes: to
 // hit, an entry takes its bytes from the want before on, and all bytes over the whole time
 // are given to the cheapest hits, wherever these lie.
-func (c *lru) bound(wanted []cache.Key) float64 {
+func (c *lru) hitRateUpperBound(history []cache.Key) float64 {
 	last := map[cache.Key]int{} // at the beginning all may be there
-	costs := make([]int, len(wanted))
-	for i, k := range wanted {
+	costs := make([]int, len(history))
+	for i, k := range history {
 		costs[i], last[k] = (i-last[k])*c.sizes[k], i
 	}
 	slices.Sort(costs)
-	room, hits := c.room*len(wanted), 0
-	for hits < len(costs) && costs[hits] <= room {
-		room, hits = room-costs[hits], hits+1
+	capacity, hits := c.capacity*len(history), 0
+	for hits < len(costs) && costs[hits] <= capacity {
+		capacity, hits = capacity-costs[hits], hits+1
 	}
-	return float64(hits) / float64(len(wanted))
+	return float64(hits) / float64(len(history))
 }
 
-// overLRU tells an ideal LRU what is wanted of a tier.
-type overLRU struct {
+// lruRecorder tells an ideal LRU what is wanted of a tier.
+type lruRecorder struct {
 	cache.Source
 	lru *lru
 }
 
-func (o overLRU) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	for i := range wants {
-		o.lru.touch(wants[i].Key)
+func (o lruRecorder) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i := range reqs {
+		o.lru.touch(reqs[i].Key)
 	}
-	return o.Source.Load(ctx, wants, got)
+	return o.Source.Load(ctx, reqs, got)
 }
 
-// loads notes which entries the call under way took from storage.
-type loads struct {
+// loadRecorder notes which entries the call under way took from storage.
+type loadRecorder struct {
 	cache.Source
-	of map[cache.Key]bool
+	keys map[cache.Key]bool
 }
 
-func (l loads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	for i := range wants {
-		l.of[wants[i].Key] = true
+func (l loadRecorder) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i := range reqs {
+		l.keys[reqs[i].Key] = true
 	}
-	return l.Source.Load(ctx, wants, got)
+	return l.Source.Load(ctx, reqs, got)
 }
 
-// byQuestion counts questions by where their answers were: a batch asks much of one entry.
-type byQuestion struct {
+// queryHitCounter counts questions by where their answers were: a batch asks much of one entry.
+type queryHitCounter struct {
 	all, hits, ideal float64
 	loaded, missed   map[cache.Key]bool
 }
 
 // count takes in a call, of whose questions so many were put to storage.
-func (c *byQuestion) count(qs []cache.Query, asked uint64) {
-	hits := len(qs) - int(asked)
+func (c *queryHitCounter) count(qs []cache.Query, storageReads uint64) {
+	hits := len(qs) - int(storageReads)
 	for i := range qs {
 		k := cache.WindowKey(qs[i].Slot, qs[i].List)
 		if qs[i].Kind == cache.CountEdges {
@@ -186,9 +186,9 @@ func (c *byQuestion) count(qs []cache.Query, asked uint64) {
 	clear(c.missed)
 }
 
-// feedWorld asks as the readers of a feed do: the mix, batch sizes and popularity are
+// feedWorkload asks as the readers of a feed do: the mix, batch sizes and popularity are
 // those of the proposed likes profile, users and notes those of the stream.
-type feedWorld struct {
+type feedWorkload struct {
 	b       *testing.B
 	m       *cachetest.Model
 	r       *rand.Rand
@@ -196,11 +196,11 @@ type feedWorld struct {
 	notes   []uint64 // the most liked first
 	readers zipf
 	popular zipf
-	asked   int
+	reads   int
 }
 
-func newFeedWorld(b *testing.B, likes []like) *feedWorld {
-	w := &feedWorld{b: b, m: cachetest.NewModel(cache.NumSlots), r: rand.New(rand.NewPCG(4, 4))}
+func newFeedWorkload(b *testing.B, likes []like) *feedWorkload {
+	w := &feedWorkload{b: b, m: cachetest.NewModel(cache.NumSlots), r: rand.New(rand.NewPCG(4, 4))}
 	times := map[uint64]int{}
 	seen := map[uint64]bool{}
 	for _, l := range likes {
@@ -219,7 +219,7 @@ func newFeedWorld(b *testing.B, likes []like) *feedWorld {
 	return w
 }
 
-func (w *feedWorld) like(kind cache.ChangeKind, user, note uint64, time int64) {
+func (w *feedWorkload) like(kind cache.ChangeKind, user, note uint64, time int64) {
 	w.m.Apply(
 		cache.Change{Kind: kind, List: benchUser(user), Edge: cache.Edge{Peer: note, Time: time}},
 		cache.Change{Kind: kind, List: benchNote(note), Edge: cache.Edge{Peer: user, Time: time}},
@@ -227,7 +227,7 @@ func (w *feedWorld) like(kind cache.ChangeKind, user, note uint64, time int64) {
 }
 
 // keys are all entries that the mix asks for.
-func (w *feedWorld) keys() (keys []cache.Key) {
+func (w *feedWorkload) keys() (keys []cache.Key) {
 	for _, u := range w.users {
 		l := benchUser(u)
 		keys = append(keys, cache.WindowKey(w.m.SlotOf(l.Vertex), l))
@@ -240,7 +240,7 @@ func (w *feedWorld) keys() (keys []cache.Key) {
 }
 
 // batch is a batch size: half up to 4, 90 % up to 49, 99 % up to 241, none over 500.
-func (w *feedWorld) batch() int {
+func (w *feedWorkload) batch() int {
 	points := []struct{ p, n float64 }{{0, 1}, {0.5, 4}, {0.9, 49}, {0.99, 241}, {1, 500}}
 	u, i := w.r.Float64(), 1
 	for u > points[i].p {
@@ -250,10 +250,10 @@ func (w *feedWorld) batch() int {
 	return int(math.Round(a.n * math.Pow(b.n/a.n, (u-a.p)/(b.p-a.p))))
 }
 
-func (w *feedWorld) note() uint64 { return w.notes[w.popular.draw(w.r)] }
+func (w *feedWorkload) note() uint64 { return w.notes[w.popular.draw(w.r)] }
 
 // step makes one operation of the mix.
-func (w *feedWorld) step(read func([]cache.Query)) {
+func (w *feedWorkload) step(read func([]cache.Query)) {
 	user, x := w.users[w.readers.draw(w.r)], w.r.Float64()*100
 	var qs []cache.Query
 	add := func(q cache.Query, l cache.List) {
@@ -286,7 +286,7 @@ func (w *feedWorld) step(read func([]cache.Query)) {
 		w.like(cache.EdgeDeleted, user, w.note(), 0)
 		return
 	}
-	w.asked += len(qs)
+	w.reads += len(qs)
 	read(qs)
 }
 
@@ -296,22 +296,22 @@ func (w *feedWorld) step(read func([]cache.Query)) {
 func BenchmarkHitRate(b *testing.B) {
 	likes := readLikes(b)
 	for b.Loop() {
-		hitRate(b, newFeedWorld(b, likes))
+		hitRate(b, newFeedWorkload(b, likes))
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
-func hitRate(b *testing.B, w *feedWorld) {
+func hitRate(b *testing.B, w *feedWorkload) {
 	s := startServer(b, append([]string{"--maxmemory-policy", "volatile-lfu"}, strings.Fields(os.Getenv("LIANA_REDIS_ARGS"))...)...)
 	admin := s.client()
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	q := &byQuestion{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
-	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(), loads{cache.NewSingleFlight(w.m), q.loaded})
+	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
+	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(), loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
-	feeder := NewFeeder(FeederConfig{}, s.client(onlyFeeder), w.m)
+	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), w.m)
 	must(b, feeder.Sync(ctx))
 	before := usedMemory(b, admin)
 	n, err := cache.Warm(ctx, w.m, tier, w.keys())
@@ -323,15 +323,15 @@ func hitRate(b *testing.B, w *feedWorld) {
 	must(b, admin.FlushAll(ctx).Err())
 	must(b, admin.ConfigSet(ctx, "maxmemory", fmt.Sprint(before+all/4)).Err())
 	must(b, feeder.Sync(ctx))
-	polls := cache.NewPoller(time.Second)
-	reader := cache.NewReader(w.m, overLRU{hot, c}, polls)
-	running.Go(func() { polls.Run(ctx, w.m, func(err error) { b.Error(err) }) })
+	poller := cache.NewPoller(time.Second)
+	reader := cache.NewReader(w.m, lruRecorder{hot, c}, poller)
+	running.Go(func() { poller.Run(ctx, w.m, func(err error) { b.Error(err) }) })
 	running.Go(func() { feeder.Run(ctx, func(err error) { b.Error(err) }) })
 	read := func(qs []cache.Query) {
-		asked := reader.Stats().StorageReads.Load()
+		storageReads := reader.Stats().StorageReads.Load()
 		_, err := reader.Read(ctx, cache.Options{}, qs, make([]cache.Result, len(qs)))
 		must(b, err)
-		q.count(qs, reader.Stats().StorageReads.Load()-asked)
+		q.count(qs, reader.Stats().StorageReads.Load()-storageReads)
 	}
 	run := func() {
 		for range 60_000 { // about 400,000 entries wanted
@@ -339,27 +339,27 @@ func hitRate(b *testing.B, w *feedWorld) {
 		}
 	}
 	run()
-	hits, asks, questions := c.hits, c.asks, w.asked
+	hits, requests, queries := c.hits, c.requests, w.reads
 	loads, reads := w.m.Calls()
 	h, t := hot.Stats(), tier.Stats()
 	inMemory, inRedis, limited := h.Hits.Load(), t.Hits.Load(), t.Throttled.Load()
-	unpolled := reader.Stats().FreshnessUnknown.Load()
+	bypassed := reader.Stats().FreshnessUnknown.Load()
 	q.all, q.hits, q.ideal = 0, 0, 0
 	run()
-	hits, asks, questions = c.hits-hits, c.asks-asks, w.asked-questions
+	hits, requests, queries = c.hits-hits, c.requests-requests, w.reads-queries
 	l, r := w.m.Calls()
 	inMemory, inRedis, limited = h.Hits.Load()-inMemory, t.Hits.Load()-inRedis, t.Throttled.Load()-limited
-	rate, ideal := float64(inMemory+inRedis)/float64(asks), float64(hits)/float64(asks)
+	rate, ideal := float64(inMemory+inRedis)/float64(requests), float64(hits)/float64(requests)
 	b.Logf("%d vertices, %d entries of %d bytes in all, Redis with room for a quarter; %d questions wanted %d entries: %d hits in memory, %d in Redis; %d loads and %d questions to storage; %d loads limited, %d questions unpolled",
-		len(w.users)+len(w.notes), n, all, questions, asks, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().FreshnessUnknown.Load()-unpolled)
+		len(w.users)+len(w.notes), n, all, queries, requests, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().FreshnessUnknown.Load()-bypassed)
 	b.ReportMetric(100*rate, "%hits")
 	b.ReportMetric(100*q.hits/q.all, "%question-hits")
 	b.ReportMetric(100*q.ideal/q.all, "%question-ideal-LRU")
 	b.ReportMetric(100*ideal, "%ideal-LRU")
-	b.ReportMetric(100*c.fixed(c.wanted[len(c.wanted)-asks:]), "%best-fixed")
-	b.ReportMetric(100*c.bound(c.wanted[len(c.wanted)-asks:]), "%any-policy")
+	b.ReportMetric(100*c.bestStaticHitRate(c.history[len(c.history)-requests:]), "%best-fixed")
+	b.ReportMetric(100*c.hitRateUpperBound(c.history[len(c.history)-requests:]), "%any-policy")
 	b.ReportMetric(rate/ideal, "hits:ideal")
-	b.ReportMetric(100*(1-float64(l-loads+r-reads)/float64(questions)), "%saved")
+	b.ReportMetric(100*(1-float64(l-loads+r-reads)/float64(queries)), "%saved")
 }
 
 // usedMemory is what a Redis uses without leases that have ended: looking at a key clears
@@ -378,8 +378,8 @@ func usedMemory(b *testing.B, c redis.UniversalClient) (n int) {
 
 // idealLRU has room for a quarter of all entries, of which Redis took so many bytes. What
 // that is beyond their values is shared evenly: keys, and what Redis adds.
-func (w *feedWorld) idealLRU(all int) *lru {
-	c := &lru{room: all / 4, byKey: map[cache.Key]*list.Element{}, sizes: map[cache.Key]int{}}
+func (w *feedWorkload) idealLRU(all int) *lru {
+	c := &lru{capacity: all / 4, byKey: map[cache.Key]*list.Element{}, sizes: map[cache.Key]int{}}
 	keys := w.keys()
 	for _, k := range keys {
 		e := w.m.Entry(&k)

@@ -12,17 +12,17 @@ import (
 // keyVersion is the version of all that lies in Redis.
 const keyVersion = "l2"
 
-// gen is a generation of the entries of a slot. Entries of another one are never
+// generation is a generation of the entries of a slot. Entries of another one are never
 // read again, whatever timeline they were of: what p says is drawn anew for each, from so
 // many that none comes twice while entries of the first are left.
-type gen uint64
+type generation uint64
 
 const (
 	genDigits = 8
 	genBits   = digitBits * genDigits
 )
 
-func newGen(rand func() uint64) gen { return gen(rand() & (1<<genBits - 1)) }
+func newGeneration(rand func() uint64) generation { return generation(rand() & (1<<genBits - 1)) }
 
 // digits are those of numbers in keys. Keys are half of what a read of Redis has to make, and
 // more than half of what a count takes there, so they are short.
@@ -38,8 +38,8 @@ func appendNumber(b []byte, n uint64) []byte {
 	return b
 }
 
-// readNumber is the reverse of appendNumber. What is no number is read as some other one.
-func readNumber(s string) (n uint64) {
+// parseNumber is the reverse of appendNumber. What is no number is read as some other one.
+func parseNumber(s string) (n uint64) {
 	for i := range len(s) {
 		n = n<<digitBits | uint64(strings.IndexByte(digits, s[i]))
 	}
@@ -54,22 +54,22 @@ func appendTag(b []byte, s cache.Slot) []byte {
 
 const tagSize = len(keyVersion) + len("{123}")
 
-// headKey is the key of p of a slot.
-func headKey(timeline uint64, s cache.Slot) string {
+// headerKey is the key of p of a slot.
+func headerKey(timeline uint64, s cache.Slot) string {
 	var stack [32]byte
-	return string(appendHeadKey(stack[:0], timeline, s))
+	return string(appendHeaderKey(stack[:0], timeline, s))
 }
 
-func appendHeadKey(b []byte, timeline uint64, s cache.Slot) []byte {
+func appendHeaderKey(b []byte, timeline uint64, s cache.Slot) []byte {
 	return appendNumber(append(appendTag(b, s), ':'), timeline)
 }
 
-func entryKey(g gen, k *cache.Key) string {
+func entryKey(g generation, k *cache.Key) string {
 	var stack [64]byte
 	return string(appendEntryKey(stack[:0], g, k))
 }
 
-func appendEntryKey(b []byte, g gen, k *cache.Key) []byte {
+func appendEntryKey(b []byte, g generation, k *cache.Key) []byte {
 	b = appendTag(b, k.Slot)
 	for shift := genBits - digitBits; shift >= 0; shift -= digitBits {
 		b = append(b, digits[g>>shift&(1<<digitBits-1)])
@@ -107,43 +107,43 @@ func letterOf(k cache.Kind) byte {
 	return letterChunk
 }
 
-// keyNames builds many keys at once, in one piece of memory.
-type keyNames struct {
+// keyBuilder builds many keys at once, in one piece of memory.
+type keyBuilder struct {
 	text []byte
 	keys []string
 }
 
-// begin makes room for about n keys. Those from before stay as they are.
-func (n *keyNames) begin(keys int) {
+// reset makes room for about n keys. Those from before stay as they are.
+func (n *keyBuilder) reset(keys int) {
 	const typical = 24
 	n.text, n.keys = make([]byte, 0, keys*typical), slices.Grow(n.keys[:0], keys)
 }
 
-func (n *keyNames) head(timeline uint64, s cache.Slot) {
-	n.add(appendHeadKey(n.text, timeline, s))
+func (n *keyBuilder) addHeader(timeline uint64, s cache.Slot) {
+	n.add(appendHeaderKey(n.text, timeline, s))
 }
 
-func (n *keyNames) entry(g gen, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
+func (n *keyBuilder) addEntry(g generation, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
 
 // add takes in text with one more key at its end.
-func (n *keyNames) add(text []byte) {
+func (n *keyBuilder) add(text []byte) {
 	key := text[len(n.text):]
 	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // not written to any more
 	n.text = text
 }
 
-func leaseKey(g gen, k *cache.Key) string {
+func leaseKey(g generation, k *cache.Key) string {
 	var stack [64]byte
 	return string(append(appendEntryKey(stack[:0], g, k), ":x"...))
 }
 
-// parseHeadKey is the reverse of headKey. ok is false for all other keys.
-func parseHeadKey(text string) (timeline uint64, s cache.Slot, ok bool) {
+// parseHeaderKey is the reverse of headerKey. ok is false for all other keys.
+func parseHeaderKey(text string) (timeline uint64, s cache.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
 	}
-	s, timeline = slotOfKey(text), readNumber(text[tagSize+1:])
-	return timeline, s, headKey(timeline, s) == text
+	s, timeline = slotOfKey(text), parseNumber(text[tagSize+1:])
+	return timeline, s, headerKey(timeline, s) == text
 }
 
 func slotOfKey(text string) cache.Slot {
@@ -156,13 +156,13 @@ func slotOfKey(text string) cache.Slot {
 }
 
 // parseEntryKey is the reverse of entryKey. ok is false for all other keys.
-func parseEntryKey(text string) (g gen, k cache.Key, ok bool) {
-	const before = tagSize + genDigits
-	if len(text) <= before {
+func parseEntryKey(text string) (g generation, k cache.Key, ok bool) {
+	const prefixSize = tagSize + genDigits
+	if len(text) <= prefixSize {
 		return 0, k, false
 	}
-	k.Slot, g = slotOfKey(text), gen(readNumber(text[tagSize:before]))
-	switch text[before] {
+	k.Slot, g = slotOfKey(text), generation(parseNumber(text[tagSize:prefixSize]))
+	switch text[prefixSize] {
 	case letterRow:
 		k.Kind = cache.KindRow
 	case letterWindow:
@@ -170,13 +170,13 @@ func parseEntryKey(text string) (g gen, k cache.Key, ok bool) {
 	case letterChunk:
 		k.Kind = cache.KindChunk
 	}
-	vertex, list := text[before+1:], ""
+	vertex, list := text[prefixSize+1:], ""
 	if i := strings.IndexAny(vertex, "<>"); i >= 0 {
 		vertex, list, k.In = vertex[:i], vertex[i+1:], vertex[i] == '<'
 	}
 	kind, id, _ := strings.Cut(vertex, ".")
 	edge, chunk, _ := strings.Cut(list, ".")
-	k.Vertex = cache.Vertex{Type: uint16(readNumber(kind)), ID: readNumber(id)}
-	k.Edge, k.Chunk = uint16(readNumber(edge)), readNumber(chunk)
+	k.Vertex = cache.Vertex{Type: uint16(parseNumber(kind)), ID: parseNumber(id)}
+	k.Edge, k.Chunk = uint16(parseNumber(edge)), parseNumber(chunk)
 	return g, k, k.Kind != 0 && entryKey(g, &k) == text
 }

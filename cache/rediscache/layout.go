@@ -17,41 +17,41 @@ func corruptf(format string, args ...any) error {
 
 // Sizes of the layouts, see the package comment.
 const (
-	headSize      = 16
-	numberSize    = 8
-	windowHeader  = numberSize + 1
-	windowPart    = 24 // total and floor of a window that is not complete
-	edgeSize      = 16
-	flagProps     = 1
-	flagPart      = 2
-	windowOpSize  = 42
-	rowOpSize     = 19
-	chunkOpSize   = 11
-	maxWindowSize = windowHeader + windowPart + edgeSize*4*cache.WindowEdges
+	slotHeaderSize    = 16
+	numberSize        = 8
+	windowHeader      = numberSize + 1
+	partialHeaderSize = 24 // total and floor of a window that is not complete
+	edgeSize          = 16
+	flagProps         = 1
+	flagPartial       = 2
+	windowOpSize      = 42
+	rowOpSize         = 19
+	chunkOpSize       = 11
+	maxWindowSize     = windowHeader + partialHeaderSize + edgeSize*4*cache.WindowEdges
 )
 
-// head is p of a slot.
-type head struct {
-	gen gen
-	h   uint64
+// slotHeader is p of a slot.
+type slotHeader struct {
+	gen     generation
+	applied uint64
 }
 
-func (p head) encode() string {
-	var b [headSize]byte
-	binary.BigEndian.PutUint64(b[:], uint64(p.gen))
-	binary.BigEndian.PutUint64(b[8:], p.h)
+func (h slotHeader) encode() string {
+	var b [slotHeaderSize]byte
+	binary.BigEndian.PutUint64(b[:], uint64(h.gen))
+	binary.BigEndian.PutUint64(b[8:], h.applied)
 	return string(b[:])
 }
 
-func decodeHead(b []byte) (head, error) {
-	if len(b) != headSize {
-		return head{}, corruptf("p of %d bytes", len(b))
+func decodeHeader(b []byte) (slotHeader, error) {
+	if len(b) != slotHeaderSize {
+		return slotHeader{}, corruptf("p of %d bytes", len(b))
 	}
-	p := head{gen(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
-	if p.h > cache.MaxNumber || p.gen>>genBits != 0 {
-		return head{}, corruptf("p at %d of gen %x", p.h, uint64(p.gen))
+	h := slotHeader{generation(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
+	if h.applied > cache.MaxNumber || h.gen>>genBits != 0 {
+		return slotHeader{}, corruptf("p at %d of gen %x", h.applied, uint64(h.gen))
 	}
-	return p, nil
+	return h, nil
 }
 
 func encodeNumber(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
@@ -80,7 +80,7 @@ func encodeEntry(e *cache.Entry) string {
 			b[numberSize] = flagProps
 		}
 		if !e.Window.Complete() {
-			b[numberSize] |= flagPart
+			b[numberSize] |= flagPartial
 			b = binary.BigEndian.AppendUint64(b, e.Window.Total)
 			b = appendEdge(b, e.Window.Floor)
 		}
@@ -93,27 +93,29 @@ func encodeEntry(e *cache.Entry) string {
 	return string(b)
 }
 
-// entries is memory for many small entries that are decoded together.
-type entries struct {
+// entryDecoder is memory for many small entries that are decoded together.
+type entryDecoder struct {
 	rows   []cache.Row
 	chunks []cache.Chunk
 }
 
-// next returns room for one more of what comes n times at most.
-func next[T any](room *[]T, n int) *T {
-	if len(*room) == 0 {
-		*room = make([]T, max(n, 1))
+// allocFrom returns room for one more of what comes n times at most.
+func allocFrom[T any](slab *[]T, n int) *T {
+	if len(*slab) == 0 {
+		*slab = make([]T, max(n, 1))
 	}
-	one := &(*room)[0]
-	*room = (*room)[1:]
+	one := &(*slab)[0]
+	*slab = (*slab)[1:]
 	return one
 }
 
 // decodeEntry reads an entry of a kind. Its position is still its own.
-func decodeEntry(k cache.Kind, b []byte) (cache.Entry, error) { return new(entries).decode(k, b, 1) }
+func decodeEntry(k cache.Kind, b []byte) (cache.Entry, error) {
+	return new(entryDecoder).decode(k, b, 1)
+}
 
 // decode is decodeEntry for one of up to n entries. Rows and chunks go on using b.
-func (s *entries) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err error) {
+func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err error) {
 	if len(b) < numberSize {
 		return e, corruptf("entry of %d bytes", len(b))
 	}
@@ -123,7 +125,7 @@ func (s *entries) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err erro
 	}
 	switch k {
 	case cache.KindRow:
-		row := next(&s.rows, n)
+		row := allocFrom(&s.rows, n)
 		if row.Bytes = b[numberSize:]; !row.Valid() {
 			return e, corruptf("row of %x", row.Bytes)
 		}
@@ -134,7 +136,7 @@ func (s *entries) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err erro
 		if len(b) != numberSize+cache.ChunkBytes {
 			return e, corruptf("chunk of %d bytes", len(b))
 		}
-		e.Chunk = next(&s.chunks, n)
+		e.Chunk = allocFrom(&s.chunks, n)
 		e.Chunk.Bits = b[numberSize:]
 	default:
 		err = corruptf("entry of kind %d", k)
@@ -147,15 +149,15 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		return nil, corruptf("window of %d bytes", len(b))
 	}
 	flags, size := b[numberSize], len(b)
-	part := flags&flagPart != 0
-	if flags > flagProps|flagPart || part && size < windowHeader+windowPart {
+	partial := flags&flagPartial != 0
+	if flags > flagProps|flagPartial || partial && size < windowHeader+partialHeaderSize {
 		return nil, corruptf("window of %d bytes with flags %#x", size, flags)
 	}
 	w := &cache.Window{HasProps: flags&flagProps != 0}
 	b = b[windowHeader:]
-	if part {
+	if partial {
 		w.Total, w.Floor = binary.BigEndian.Uint64(b), decodeEdge(b[numberSize:])
-		b = b[windowPart:]
+		b = b[partialHeaderSize:]
 	}
 	if len(b)%edgeSize != 0 {
 		return nil, corruptf("window of %d bytes with flags %#x", size, flags)
@@ -168,7 +170,7 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		}
 	}
 	n := uint64(len(w.Edges))
-	if !part {
+	if !partial {
 		w.Total = n
 		return w, nil
 	}
@@ -185,8 +187,8 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 
 const (
 	opAdd    = 1
-	opRemove = 2
-	opMove   = 3
+	opDelete = 2
+	opUpdate = 3
 
 	rowSet = 0
 	rowInc = 1
@@ -198,9 +200,9 @@ func appendWindowOp(b []byte, c *cache.Change) []byte {
 	kind := byte(opAdd)
 	switch c.Kind {
 	case cache.EdgeDeleted:
-		kind = opRemove
+		kind = opDelete
 	case cache.EdgeUpdated:
-		kind = opMove
+		kind = opUpdate
 	}
 	b = append(b, kind, 0)
 	if c.HasProps {

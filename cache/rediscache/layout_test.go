@@ -37,13 +37,13 @@ func goldenEntries() []struct {
 }
 
 // A key tells what it is the key of, and nothing else is taken for one.
-func TestKeysAreReadBack(t *testing.T) {
+func TestKeyRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		key := entryKey(1<<47+35, &g.key)
 		if at, k, ok := parseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
 			t.Errorf("%v is read back as %v of gen %d", g.key, k, at)
 		}
-		if _, _, ok := parseHeadKey(key); ok {
+		if _, _, ok := parseHeaderKey(key); ok {
 			t.Errorf("the entry %s is taken for a p", key)
 		}
 		if _, k, ok := parseEntryKey(leaseKey(35, &g.key)); ok {
@@ -51,12 +51,12 @@ func TestKeysAreReadBack(t *testing.T) {
 		}
 	}
 	for _, slot := range []cache.Slot{0, 77, cache.NumSlots - 1} {
-		if timeline, s, ok := parseHeadKey(headKey(1<<64-1, slot)); !ok || timeline != 1<<64-1 || s != slot {
+		if timeline, s, ok := parseHeaderKey(headerKey(1<<64-1, slot)); !ok || timeline != 1<<64-1 || s != slot {
 			t.Errorf("p of slot %d is read back as that of %d, timeline %d", slot, s, timeline)
 		}
 	}
 	for _, key := range []string{
-		"", headKey(1, 2), headKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1", "l2{005}00000001c1", "l2{005}00000001c01.1", "l2{005}0000001c1.1", "l2{005}00000001a1.1",
+		"", headerKey(1, 2), headerKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1", "l2{005}00000001c1", "l2{005}00000001c01.1", "l2{005}0000001c1.1", "l2{005}00000001a1.1",
 		"l1{005}00000001c1.1", "l2{05}00000001c1.1", "l2{00g}00000001c1.1", "l2{005}0000000?c1.1", "l2{005}00000001l1.1", "l2{005}00000001l1.1<1.1", "l2{005}00000001b1.1<1", "l2{005}00000001c1.g_________-",
 	} {
 		if _, k, ok := parseEntryKey(key); ok {
@@ -72,7 +72,7 @@ func TestGoldenLayout(t *testing.T) {
 		var out strings.Builder
 		switch d.Cmd {
 		case "entries":
-			fmt.Fprintf(&out, "%s\n  %x\n", headKey(1<<63, 4095), head{1<<genBits - 1, 5}.encode())
+			fmt.Fprintf(&out, "%s\n  %x\n", headerKey(1<<63, 4095), slotHeader{1<<genBits - 1, 5}.encode())
 			for _, g := range goldenEntries() {
 				g.entry.At.Number = 258
 				fmt.Fprintf(&out, "%s\n", entryKey(35, &g.key))
@@ -84,7 +84,7 @@ func TestGoldenLayout(t *testing.T) {
 			}
 		case "push":
 			l := cache.List{Vertex: cache.Vertex{Type: 2, ID: 5}, Edge: 1}
-			for _, o := range foldOps([]cache.Change{
+			for _, o := range groupOpsByEntry([]cache.Change{
 				{Kind: cache.EdgeAdded, Number: 6, Slot: 1, List: l, Edge: cache.Edge{Time: 3, Peer: 70000}, HasProps: true},
 				{Kind: cache.EdgeUpdated, Number: 7, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}, Old: cache.Edge{Time: 3, Peer: 70000}},
 				{Kind: cache.MetricSet, Number: 8, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2, Value: -5},
@@ -98,7 +98,7 @@ func TestGoldenLayout(t *testing.T) {
 	})
 }
 
-func TestEntriesComeBackAsTheyWere(t *testing.T) {
+func TestEntryRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		g.entry.At.Number = 258
 		text := encodeEntry(&g.entry)
@@ -121,21 +121,21 @@ func FuzzDecodeEntry(f *testing.F) {
 	})
 }
 
-func FuzzDecodeHead(f *testing.F) {
-	f.Add([]byte(head{1, 2}.encode()))
+func FuzzDecodeHeader(f *testing.F) {
+	f.Add([]byte(slotHeader{1, 2}.encode()))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, err := decodeHead(b); err == nil && p.encode() != string(b) {
+		if p, err := decodeHeader(b); err == nil && p.encode() != string(b) {
 			t.Errorf("%x is read as %+v", b, p)
 		}
 	})
 }
 
-// TestMemoryOfWindows measures what Redis takes for an edge in a window, key and all.
-func TestMemoryOfWindows(t *testing.T) {
+// TestWindowMemoryUsage measures what Redis takes for an edge in a window, key and all.
+func TestWindowMemoryUsage(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx := newRedisConn(c), context.Background()
-	p := head{1<<47 + 1, 10}
-	must(t, c.Set(ctx, headKey(1<<63, 5), p.encode(), 0).Err())
+	p := slotHeader{1<<47 + 1, 10}
+	must(t, c.Set(ctx, headerKey(1<<63, 5), p.encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
 		l := cache.List{Vertex: cache.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Edge: 1}
 		w := &cache.Window{Total: uint64(n)}
@@ -144,13 +144,13 @@ func TestMemoryOfWindows(t *testing.T) {
 		}
 		k := cache.WindowKey(5, l)
 		key := entryKey(p.gen, &k)
-		r := conn.do(ctx, []call{{scriptFill, []string{headKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.gen)), encodeEntry(&cache.Entry{At: cache.Position{Number: p.h}, Window: w}), "3600000"}}})
+		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.gen)), encodeEntry(&cache.Entry{At: cache.Position{Number: p.applied}, Window: w}), "3600000"}}})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
-		sh := &fedShard{Shard: cache.Shard{Timeline: 1 << 63, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
-		push := sh.pushCall(0, p, p.h+1, []cache.Change{{Kind: cache.EdgeAdded, Number: p.h + 1, Slot: 5, List: l, Edge: cache.Edge{Time: 1e6, Peer: 1e6}}})
+		sh := &shardFeeder{Shard: cache.Shard{Timeline: 1 << 63, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+		push := sh.pushCall(0, p, p.applied+1, []cache.Change{{Kind: cache.EdgeAdded, Number: p.applied + 1, Slot: 5, List: l, Edge: cache.Edge{Time: 1e6, Peer: 1e6}}})
 		must(t, conn.do(ctx, []call{push})[0].err)
-		p.h++
+		p.applied++
 		pushed := c.MemoryUsage(ctx, key).Val()
 		if string(r[0].values[0]) != "1" || filled == 0 || pushed == 0 {
 			t.Fatalf("%d edges: fill answered %q; %d bytes, then %d", n, r[0].values[0], filled, pushed)

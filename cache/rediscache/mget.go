@@ -11,31 +11,31 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// replyText gathers a reply as it comes. Values, of which it is told how long they are, are read
+// replyBuffer gathers a reply as it comes. Values, of which it is told how long they are, are read
 // to their place at once.
-type replyText []byte
+type replyBuffer []byte
 
-// typicalValue is how many bytes a small entry, or a p, takes in a reply.
-const typicalValue = 32
+// typicalValueBytes is how many bytes a small entry, or a p, takes in a reply.
+const typicalValueBytes = 32
 
-// chunkValue is how many bytes a chunk takes in a reply.
-const chunkValue = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
+// chunkValueBytes is how many bytes a chunk takes in a reply.
+const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
 
-// roomOf is about how many bytes the value of a key takes in a reply. A p may be taken for a chunk.
-func roomOf(key string) int {
+// estimateValueBytes is about how many bytes the value of a key takes in a reply. A p may be taken for a chunk.
+func estimateValueBytes(key string) int {
 	if at := tagSize + genDigits; len(key) > at && key[at] == letterChunk {
-		return chunkValue
+		return chunkValueBytes
 	}
-	return typicalValue
+	return typicalValueBytes
 }
 
-func (t *replyText) Write(p []byte) (int, error) {
+func (t *replyBuffer) Write(p []byte) (int, error) {
 	*t = append(*t, p...)
 	return len(p), nil
 }
 
 // ReadFrom implements io.ReaderFrom.
-func (t *replyText) ReadFrom(r io.Reader) (int64, error) {
+func (t *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
 	value, ok := r.(*io.LimitedReader)
 	if !ok {
 		all, err := io.ReadAll(r)
@@ -58,30 +58,30 @@ type serverError string
 
 func (e serverError) Error() string { return "redis: " + string(e) }
 
-var errReply = errors.New("rediscache: a reply that is no list of values")
+var errMalformedReply = errors.New("rediscache: a reply that is no list of values")
 
-// parseValues reads the reply to an MGET as it came: an array of strings, of which those
+// parseMGetReply reads the reply to an MGET as it came: an array of strings, of which those
 // that are absent are nil. The values stay in text.
-func parseValues(text []byte) ([][]byte, error) {
+func parseMGetReply(text []byte) ([][]byte, error) {
 	kind, rest, text, ok := cutLine(text)
 	if ok && kind == '-' {
 		return nil, serverError(rest)
 	}
 	n, err := strconv.Atoi(string(rest))
 	if !ok || kind != '*' || err != nil || n < 0 || n > len(text)/3 { // a value takes 3 bytes at least
-		return nil, errReply
+		return nil, errMalformedReply
 	}
 	values := make([][]byte, n)
 	for i := range values {
 		if kind, rest, text, ok = cutLine(text); !ok || kind != '$' && kind != '_' {
-			return nil, fmt.Errorf("%w: value %d", errReply, i)
+			return nil, fmt.Errorf("%w: value %d", errMalformedReply, i)
 		}
 		if kind == '_' || len(rest) == 2 && rest[0] == '-' {
 			continue
 		}
 		size, err := strconv.Atoi(string(rest))
 		if err != nil || size < 0 || size > len(text)-2 {
-			return nil, fmt.Errorf("%w: value %d", errReply, i)
+			return nil, fmt.Errorf("%w: value %d", errMalformedReply, i)
 		}
 		values[i], text = text[:size:size], text[size+2:]
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-func TestValuesOfAReply(t *testing.T) {
-	values, err := parseValues([]byte("*5\r\n$3\r\na\r\n\r\n$-1\r\n$0\r\n\r\n_\r\n$1\r\nb\r\n"))
+func TestParseMGetReply(t *testing.T) {
+	values, err := parseMGetReply([]byte("*5\r\n$3\r\na\r\n\r\n$-1\r\n$0\r\n\r\n_\r\n$1\r\nb\r\n"))
 	want := [][]byte{[]byte("a\r\n"), nil, {}, nil, []byte("b")}
 	if err != nil || len(values) != len(want) {
 		t.Fatalf("%q, %v", values, err)
@@ -17,18 +17,18 @@ func TestValuesOfAReply(t *testing.T) {
 			t.Errorf("value %d is %q, want %q", i, values[i], want[i])
 		}
 	}
-	var said serverError
-	if _, err := parseValues([]byte("-LOADING Redis is loading\r\n")); !errors.As(err, &said) || said != "LOADING Redis is loading" {
+	var serverErr serverError
+	if _, err := parseMGetReply([]byte("-LOADING Redis is loading\r\n")); !errors.As(err, &serverErr) || serverErr != "LOADING Redis is loading" {
 		t.Errorf("an error came as %v", err)
 	}
 }
 
-func FuzzValues(f *testing.F) {
+func FuzzParseMGetReply(f *testing.F) {
 	for _, s := range []string{"*1\r\n$1\r\nx\r\n", "*2\r\n$-1\r\n", "*1\r\n$9\r\nx\r\n", "*-1\r\n", "*99999999999\r\n", "+OK\r\n", "$1\r\nx\r\n", "\n", "*1\r\n$1\r\nx", "*1\r\n$-2\r\n"} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		values, err := parseValues(text)
+		values, err := parseMGetReply(text)
 		size := 0
 		for _, v := range values {
 			size += len(v)

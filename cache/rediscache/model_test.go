@@ -11,21 +11,21 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// redisFlaws are the rules of the scripts that a modelRedis may break.
-type redisFlaws struct {
-	fillAnyPosition bool // F3: a fill may be older than h
-	pushAnywhere    bool // F4: p is not compared
-	pushCreates     bool // F2: a push creates rows
-	floorIsTime     bool // L1: only the floor's time is compared
-	addAppends      bool // L1: an add is taken to be the newest
-	notOnlyNewer    bool // changes are applied whatever the entry's number
+// scriptBugs are the rules of the scripts that a modelRedis may break.
+type scriptBugs struct {
+	fillAnyPosition   bool // F3: a fill may be older than h
+	pushWithoutCAS    bool // F4: p is not compared
+	pushCreates       bool // F2: a push creates rows
+	floorIsTime       bool // L1: only the floor's time is compared
+	addAppends        bool // L1: an add is taken to be the newest
+	reapplyOldChanges bool // changes are applied whatever the entry's number
 }
 
 // modelRedis does what the scripts do, written anew in Go over decoded entries.
 type modelRedis struct {
-	flaws redisFlaws
-	mu    sync.Mutex
-	keys  map[string]string
+	bugs scriptBugs
+	mu   sync.Mutex
+	keys map[string]string
 
 	leases map[string]time.Time
 }
@@ -40,13 +40,13 @@ func (r *modelRedis) flush() {
 	clear(r.keys)
 }
 
-func (r *modelRedis) node(string) string { return "" }
-func (r *modelRedis) together() bool     { return false }
+func (r *modelRedis) serverFor(string) string { return "" }
+func (r *modelRedis) allowsCrossSlot() bool   { return false }
 
 // oneServer is a modelRedis of which one MGET may ask for all keys.
 type oneServer struct{ *modelRedis }
 
-func (oneServer) together() bool { return true }
+func (oneServer) allowsCrossSlot() bool { return true }
 
 func (r *modelRedis) do(_ context.Context, calls []call) []reply {
 	r.mu.Lock()
@@ -58,11 +58,11 @@ func (r *modelRedis) do(_ context.Context, calls []call) []reply {
 	return out
 }
 
-func one(s string) reply { return reply{values: [][]byte{[]byte(s)}} }
+func singleReply(s string) reply { return reply{values: [][]byte{[]byte(s)}} }
 
 func (r *modelRedis) get(key string) reply {
 	if v, ok := r.keys[key]; ok {
-		return one(v)
+		return singleReply(v)
 	}
 	return reply{values: [][]byte{nil}}
 }
@@ -79,60 +79,60 @@ func (r *modelRedis) call(c *call) reply {
 		return r.push(c)
 	case scriptFill:
 		return r.fill(c)
-	case scriptOpen:
+	case scriptInit:
 		if _, ok := r.keys[c.keys[0]]; !ok {
 			r.keys[c.keys[0]] = c.args[0]
 		}
 		return r.get(c.keys[0])
-	case scriptRegen:
+	case scriptReset:
 		if v, ok := r.keys[c.keys[0]]; ok && v == c.args[0] {
 			r.keys[c.keys[0]] = c.args[1]
 		}
 		return r.get(c.keys[0])
 	case scriptLease:
 		if time.Now().Before(r.leases[c.keys[0]]) {
-			return one("0")
+			return singleReply("0")
 		}
-		ms, _ := strconv.Atoi(c.args[0])
-		r.leases[c.keys[0]] = time.Now().Add(time.Duration(ms) * time.Millisecond)
-		return one("1")
+		outcomes, _ := strconv.Atoi(c.args[0])
+		r.leases[c.keys[0]] = time.Now().Add(time.Duration(outcomes) * time.Millisecond)
+		return singleReply("1")
 	}
 	panic("bug: no such script")
 }
 
-func be(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
+func bigEndian(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
 
 func (r *modelRedis) push(c *call) reply {
 	p, ok := r.keys[c.keys[0]]
-	if !ok || p != c.args[0] && !r.flaws.pushAnywhere {
+	if !ok || p != c.args[0] && !r.bugs.pushWithoutCAS {
 		return r.get(c.keys[0])
 	}
 	limit, _ := strconv.Atoi(c.args[2])
-	least, _ := strconv.Atoi(c.args[3])
+	minEdges, _ := strconv.Atoi(c.args[3])
 	for i, key := range c.keys[1:] {
 		arg := c.args[4+i]
 		v, ok := r.keys[key]
-		if !ok && r.flaws.pushCreates && arg[0] == 'c' {
+		if !ok && r.bugs.pushCreates && arg[0] == 'c' {
 			v, ok = encodeEntry(&cache.Entry{Row: cache.NewRow(make([]cache.Field, 12)...)}), true
 		}
 		if !ok {
 			continue
 		}
-		if v, ok = r.apply(v, arg[0], arg[1:], limit, least); ok {
+		if v, ok = r.apply(v, arg[0], arg[1:], limit, minEdges); ok {
 			r.keys[key] = v
 		} else {
 			delete(r.keys, key)
 		}
 	}
 	r.keys[c.keys[0]] = p[:8] + c.args[1]
-	if r.flaws.pushAnywhere && be(p[8:]) > be(c.args[1]) {
+	if r.bugs.pushWithoutCAS && bigEndian(p[8:]) > bigEndian(c.args[1]) {
 		r.keys[c.keys[0]] = p
 	}
-	return one(p[:8] + c.args[1])
+	return singleReply(p[:8] + c.args[1])
 }
 
 // apply applies operations to an entry; false: it has to go.
-func (r *modelRedis) apply(v string, kind byte, ops string, limit, least int) (string, bool) {
+func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int) (string, bool) {
 	kinds := map[byte]cache.Kind{'c': cache.KindRow, 'l': cache.KindWindow, 'b': cache.KindChunk}
 	sizes := map[byte]int{'c': rowOpSize, 'l': windowOpSize, 'b': chunkOpSize}
 	e, err := decodeEntry(kinds[kind], []byte(v))
@@ -142,27 +142,27 @@ func (r *modelRedis) apply(v string, kind byte, ops string, limit, least int) (s
 	a := e.At.Number
 	for ; len(ops) > 0; ops = ops[sizes[kind]:] {
 		op := ops[:sizes[kind]]
-		if be(op) <= a && !r.flaws.notOnlyNewer {
+		if bigEndian(op) <= a && !r.bugs.reapplyOldChanges {
 			continue
 		}
-		e.At.Number = max(e.At.Number, be(op))
-		fits := false
+		e.At.Number = max(e.At.Number, bigEndian(op))
+		consistent := false
 		switch kind {
 		case 'c':
-			fits = applyRowOp(e.Row, op[8:])
+			consistent = applyRowOp(e.Row, op[8:])
 		case 'l':
-			fits = r.applyWindowOp(e.Window, op[8:], limit)
+			consistent = r.applyWindowOp(e.Window, op[8:], limit)
 		case 'b':
 			i := binary.BigEndian.Uint16([]byte(op[8:]))
 			mask := byte(0x80) >> (i % 8)
-			fits = e.Chunk.Bits[i/8]&mask != 0 == (op[10] == 0)
+			consistent = e.Chunk.Bits[i/8]&mask != 0 == (op[10] == 0)
 			e.Chunk.Bits[i/8] ^= mask
 		}
-		if !fits {
+		if !consistent {
 			return "", false
 		}
 	}
-	if w := e.Window; w != nil && !w.Complete() && len(w.Edges) < least {
+	if w := e.Window; w != nil && !w.Complete() && len(w.Edges) < minEdges {
 		return "", false
 	}
 	return encodeEntry(&e), true
@@ -177,7 +177,7 @@ func applyRowOp(row *cache.Row, op string) bool {
 	f := &fields[field]
 	defer func() { *row = *cache.NewRow(fields...) }()
 	if op[0] == rowSet {
-		*f = cache.Field(be(op[3:]))
+		*f = cache.Field(bigEndian(op[3:]))
 		return true
 	}
 	if *f < 0 || *f > cache.MaxNumber {
@@ -195,18 +195,18 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 	edge, old := decodeEdge([]byte(op[2:])), decodeEdge([]byte(op[18:]))
 	complete := w.Complete()
 	covered := func(e cache.Edge) bool {
-		return complete || e.Compare(w.Floor) >= 0 || r.flaws.floorIsTime && e.Time >= w.Floor.Time
+		return complete || e.Compare(w.Floor) >= 0 || r.bugs.floorIsTime && e.Time >= w.Floor.Time
 	}
 	add := func(e cache.Edge) bool {
 		i, found := slices.BinarySearchFunc(w.Edges, e, cache.Edge.Compare)
 		if !covered(e) || found {
 			return !found
 		}
-		if r.flaws.addAppends {
+		if r.bugs.addAppends {
 			i = len(w.Edges)
 		}
 		w.Edges = slices.Insert(w.Edges, i, e)
-		if r.flaws.floorIsTime && !complete && e.Compare(w.Floor) < 0 {
+		if r.bugs.floorIsTime && !complete && e.Compare(w.Floor) < 0 {
 			w.Floor = e
 		}
 		return true
@@ -221,16 +221,16 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 		}
 		return found
 	}
-	fits := false
+	consistent := false
 	switch op[0] {
 	case opAdd:
-		fits = add(edge)
+		consistent = add(edge)
 		w.Total++
-	case opRemove:
-		fits = remove(edge)
+	case opDelete:
+		consistent = remove(edge)
 		w.Total--
-	case opMove:
-		fits = remove(old) && add(edge)
+	case opUpdate:
+		consistent = remove(old) && add(edge)
 	}
 	if op[1] == 1 {
 		w.HasProps = true
@@ -239,17 +239,17 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 		w.Edges = w.Edges[n:]
 		w.Floor = w.Edges[0]
 	}
-	return fits && w.Total <= cache.MaxNumber && uint64(len(w.Edges)) <= w.Total
+	return consistent && w.Total <= cache.MaxNumber && uint64(len(w.Edges)) <= w.Total
 }
 
 func (r *modelRedis) fill(c *call) reply {
 	p, ok := r.keys[c.keys[0]]
-	if !ok || p[:8] != c.args[0] || be(c.args[1]) < be(p[8:]) && !r.flaws.fillAnyPosition {
-		return one("0")
+	if !ok || p[:8] != c.args[0] || bigEndian(c.args[1]) < bigEndian(p[8:]) && !r.bugs.fillAnyPosition {
+		return singleReply("0")
 	}
-	if was, ok := r.keys[c.keys[1]]; ok && be(was) >= be(c.args[1]) {
-		return one("0")
+	if was, ok := r.keys[c.keys[1]]; ok && bigEndian(was) >= bigEndian(c.args[1]) {
+		return singleReply("0")
 	}
 	r.keys[c.keys[1]] = c.args[1]
-	return one("1")
+	return singleReply("1")
 }

@@ -10,34 +10,34 @@ import (
 
 // naiveFlights shares loads and takes what comes (what R3 forbids).
 type naiveFlights struct {
-	next  cache.Source
-	mu    sync.Mutex
-	under map[cache.Key]chan cache.Entry
+	next     cache.Source
+	mu       sync.Mutex
+	inFlight map[cache.Key]chan cache.Entry
 }
 
-func (f *naiveFlights) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	for i := range wants {
+func (f *naiveFlights) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i := range reqs {
 		f.mu.Lock()
-		ch, there := f.under[wants[i].Key]
-		if !there {
+		ch, exists := f.inFlight[reqs[i].Key]
+		if !exists {
 			ch = make(chan cache.Entry, 100)
-			f.under[wants[i].Key] = ch
+			f.inFlight[reqs[i].Key] = ch
 		}
 		f.mu.Unlock()
-		if there {
+		if exists {
 			select {
 			case got[i] = <-ch:
-				got[i].At = wants[i].Min
+				got[i].At = reqs[i].Min
 			case <-ctx.Done():
 				return ctx.Err()
 			}
 			continue
 		}
 		one := make([]cache.Entry, 1)
-		err := f.next.Load(ctx, wants[i:i+1], one)
+		err := f.next.Load(ctx, reqs[i:i+1], one)
 		got[i] = one[0]
 		f.mu.Lock()
-		delete(f.under, wants[i].Key)
+		delete(f.inFlight, reqs[i].Key)
 		f.mu.Unlock()
 		for range cap(ch) {
 			ch <- one[0]
@@ -49,8 +49,8 @@ func (f *naiveFlights) Load(ctx context.Context, wants []cache.Request, got []ca
 	return nil
 }
 
-// naiveHot keeps copies by age (what R2 forbids).
-type naiveHot struct {
+// naiveMemory keeps copies by age (what R2 forbids).
+type naiveMemory struct {
 	next   cache.Source
 	mu     sync.Mutex
 	copies map[cache.Key]naiveCopy
@@ -61,23 +61,23 @@ type naiveCopy struct {
 	since time.Time
 }
 
-func (h *naiveHot) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	for i := range wants {
+func (h *naiveMemory) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i := range reqs {
 		h.mu.Lock()
-		c, ok := h.copies[wants[i].Key]
+		c, ok := h.copies[reqs[i].Key]
 		h.mu.Unlock()
 		if ok && time.Since(c.since) <= time.Second {
 			got[i] = c.entry
-			got[i].At = wants[i].Min
+			got[i].At = reqs[i].Min
 			continue
 		}
 		one := make([]cache.Entry, 1)
-		if err := h.next.Load(ctx, wants[i:i+1], one); err != nil {
+		if err := h.next.Load(ctx, reqs[i:i+1], one); err != nil {
 			return err
 		}
 		if got[i] = one[0]; !one[0].IsZero() {
 			h.mu.Lock()
-			h.copies[wants[i].Key] = naiveCopy{one[0], time.Now()}
+			h.copies[reqs[i].Key] = naiveCopy{one[0], time.Now()}
 			h.mu.Unlock()
 		}
 	}

@@ -24,8 +24,8 @@ type oracle struct {
 	readers []*cache.Reader
 	tiers   []*Tier
 	audits  []*cache.Auditor
-	asked   atomic.Int64
-	few     bool // all clients use twenty lists
+	reads   atomic.Int64
+	fewKeys bool // all clients use twenty lists
 }
 
 const oracleBound = time.Second
@@ -38,16 +38,16 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 	o.m.RecordHistory = true
 	for range 2 {
 		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond, Lease: 50 * time.Millisecond}, dial(), slowLoads{o.m})
-		polls := cache.NewPoller(oracleBound)
+		poller := cache.NewPoller(oracleBound)
 		hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)
-		audit := cache.NewAuditor(hot, o.m, polls)
-		running.Go(func() { polls.Run(ctx, o.m, func(err error) { t.Error(err) }) })
+		audit := cache.NewAuditor(hot, o.m, poller)
+		running.Go(func() { poller.Run(ctx, o.m, func(err error) { t.Error(err) }) })
 		running.Go(func() {
 			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("the auditor found %v: %v", k, err) })
 		})
-		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cache.NewReader(o.m, audit, polls))
+		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cache.NewReader(o.m, audit, poller))
 	}
-	f := NewFeeder(FeederConfig{Tick: 20 * time.Millisecond}, dial(onlyFeeder), o.m)
+	f := NewFeeder(FeederConfig{Tick: 20 * time.Millisecond}, dial(withFeederOptions), o.m)
 	running.Go(func() { f.Run(ctx, func(error) {}) })
 	return o
 }
@@ -55,8 +55,8 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 // slowLoads lets some loads take so long that their slots move on meanwhile.
 type slowLoads struct{ cache.Source }
 
-func (s slowLoads) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	err := s.Source.Load(ctx, wants, got)
+func (s slowLoads) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	err := s.Source.Load(ctx, reqs, got)
 	if rand.IntN(2) == 0 {
 		time.Sleep(time.Duration(rand.IntN(80)) * time.Millisecond)
 	}
@@ -69,15 +69,15 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	var tok cache.Token
 	for ctx.Err() == nil {
 		l, peer := cachetest.Like(r.Uint64N(200)), r.Uint64N(40_000)+1
-		if o.few {
+		if o.fewKeys {
 			l, peer = cachetest.Like(r.Uint64N(20)), r.Uint64N(20)+1
 		} else if r.IntN(3) > 0 {
 			l, peer = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)+1
 		}
 		if r.IntN(10) == 0 {
-			made := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
-			if len(made) > 0 {
-				tok.See(made[0].Slot, cache.Position{Timeline: 1, Number: made[0].Number})
+			applied := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
+			if len(applied) > 0 {
+				tok.See(applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
 			}
 		}
 		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(4)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Dense: true, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
@@ -86,16 +86,16 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			k.Token = tok
 			k.Token.Seen = slices.Clone(tok.Seen)
 		}
-		as := make([]cache.Result, 1)
-		got, err := o.readers[r.IntN(2)].Read(ctx, cache.Options{Token: k.Token}, []cache.Query{q}, as)
+		results := make([]cache.Result, 1)
+		got, err := o.readers[r.IntN(2)].Read(ctx, cache.Options{Token: k.Token}, []cache.Query{q}, results)
 		if err != nil {
 			if ctx.Err() == nil {
 				o.t.Error(err)
 			}
 			return
 		}
-		o.asked.Add(1)
-		if err := o.m.Check(&k, &as[0], &got); err != nil {
+		o.reads.Add(1)
+		if err := o.m.Check(&k, &results[0], &got); err != nil {
 			o.t.Error(err)
 			return
 		}
@@ -105,8 +105,8 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	}
 }
 
-// upset does things to a Redis until ctx ends.
-func (s *server) upset(ctx context.Context, c redis.UniversalClient) {
+// injectFaults does things to a Redis until ctx ends.
+func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for i := 0; ctx.Err() == nil; i++ {
 		time.Sleep(time.Duration(20+r.IntN(150)) * time.Millisecond)
@@ -138,9 +138,9 @@ func (s *server) upset(ctx context.Context, c redis.UniversalClient) {
 // Whatever happens to Redis, no answer is older than its token or the bound, and none of
 // a state that never was; at rest, what is cached equals storage.
 func TestOracleOnRedisUnderFaults(t *testing.T) {
-	length := 3 * time.Second
+	duration := 3 * time.Second
 	if os.Getenv("LIANA_LONG") != "" {
-		length = 2 * time.Minute
+		duration = 2 * time.Minute
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var running, clients sync.WaitGroup
@@ -150,35 +150,35 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	dial := s.client
 	o := startOracle(t, ctx, &running, dial)
 	admin := dial()
-	faults, calm := context.WithTimeout(ctx, length)
-	defer calm()
-	working, end := context.WithTimeout(ctx, length+2*time.Second)
+	faults, stopFaults := context.WithTimeout(ctx, duration)
+	defer stopFaults()
+	working, end := context.WithTimeout(ctx, duration+2*time.Second)
 	defer end()
 	for i := range uint64(4) {
 		clients.Go(func() { o.client(working, i) })
 	}
-	clients.Go(func() { s.upset(faults, admin) })
+	clients.Go(func() { s.injectFaults(faults, admin) })
 	clients.Wait()
 	if t.Failed() {
 		return
 	}
-	o.atRest(ctx, admin)
-	hits, fills, failed, equal := o.sums()
+	o.verifyWhenIdle(ctx, admin)
+	hits, fills, failed, equal := o.totals()
 	if hits == 0 || fills == 0 || failed == 0 || equal == 0 {
 		t.Error("the test did not test what it was made for")
 	}
 }
 
-// atRest waits until the feeder is done, and compares all that is cached with storage.
-func (o *oracle) atRest(ctx context.Context, admin redis.UniversalClient) {
+// verifyWhenIdle waits until the feeder is done, and compares all that is cached with storage.
+func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
 	eventually(o.t, "the feeder has come to the end", func() error {
 		for slot := range cache.Slot(16) {
-			v, err := admin.Get(ctx, headKey(1, slot)).Bytes()
+			v, err := admin.Get(ctx, headerKey(1, slot)).Bytes()
 			if err != nil {
 				return err
 			}
-			if p, err := decodeHead(v); err != nil || p.h < o.m.Last(slot).Number {
+			if p, err := decodeHeader(v); err != nil || p.applied < o.m.Last(slot).Number {
 				return errLost
 			}
 		}
@@ -186,12 +186,12 @@ func (o *oracle) atRest(ctx context.Context, admin redis.UniversalClient) {
 	})
 	kinds := map[cache.Kind]int{}
 	must(o.t, Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
-		truth := o.m.Entry(&k)
-		if truth.IsZero() { // a chunk that is not worth it any more
+		stored := o.m.Entry(&k)
+		if stored.IsZero() { // a chunk that is not worth it any more
 			return
 		}
 		kinds[k.Kind]++
-		if err := e.Verify(&truth); err != nil {
+		if err := e.Verify(&stored); err != nil {
 			o.t.Errorf("%v at %+v: %v", k, e.At, err)
 		}
 	}))
@@ -200,8 +200,8 @@ func (o *oracle) atRest(ctx context.Context, admin redis.UniversalClient) {
 	}
 }
 
-// sums are the counters of both gateways.
-func (o *oracle) sums() (hits, fills, failed, equal uint64) {
+// totals are the counters of both gateways.
+func (o *oracle) totals() (hits, fills, failed, equal uint64) {
 	for _, tier := range o.tiers {
 		s := tier.Stats()
 		hits, fills, failed = hits+s.Hits.Load(), fills+s.Fills.Load(), failed+s.Unavailable.Load()
@@ -210,6 +210,6 @@ func (o *oracle) sums() (hits, fills, failed, equal uint64) {
 	for _, a := range o.audits {
 		equal, skipped = equal+a.Stats().Matches.Load(), skipped+a.Stats().Skipped.Load()
 	}
-	o.t.Logf("%d answers, %d hits and %d fills in Redis, %d lookups failed; %d entries audited, %d more were skipped", o.asked.Load(), hits, fills, failed, equal, skipped)
+	o.t.Logf("%d answers, %d hits and %d fills in Redis, %d lookups failed; %d entries audited, %d more were skipped", o.reads.Load(), hits, fills, failed, equal, skipped)
 	return hits, fills, failed, equal
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// far is a storage that takes a while to answer.
-type far struct {
+// slowStorage is a storage that takes a while to answer.
+type slowStorage struct {
 	*cachetest.Model
-	takes time.Duration
+	latency time.Duration
 }
 
-func (f far) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	time.Sleep(f.takes)
-	return f.Model.Load(ctx, wants, got)
+func (f slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	time.Sleep(f.latency)
+	return f.Model.Load(ctx, reqs, got)
 }
 
-func (f far) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
-	time.Sleep(f.takes)
-	return f.Model.Read(ctx, opt, qs, as)
+func (f slowStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+	time.Sleep(f.latency)
+	return f.Model.Read(ctx, opt, qs, results)
 }
 
 // BenchmarkReadsWhileRedisIsDown compares the times of reads with a Redis that does not
@@ -41,40 +41,40 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 			m.Apply(cachetest.Add(cachetest.Like(id), peer, 1))
 		}
 	}
-	storage := far{m, 300 * time.Microsecond}
-	polls := cache.NewPoller(time.Hour)
-	feeder := NewFeeder(FeederConfig{}, s.client(onlyFeeder), m)
+	storage := slowStorage{m, 300 * time.Microsecond}
+	poller := cache.NewPoller(time.Hour)
+	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), m)
 	gateway := func() func(cache.Query) {
 		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)), cache.NewTopK(4096, 64), 2, 1<<24, 0)
-		r := cache.NewReader(storage, hot, polls)
+		r := cache.NewReader(storage, hot, poller)
 		return func(q cache.Query) {
 			_, err := r.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 			must(b, err)
 		}
 	}
-	bare := func(q cache.Query) {
+	plain := func(q cache.Query) {
 		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 		must(b, err)
 	}
 	for range 2 { // has all slots polled
 		for id := range uint64(16) {
-			gateway()(benchQuestion(m, id, 1))
+			gateway()(benchQuery(m, id, 1))
 		}
-		must(b, polls.PollOnce(b.Context(), m))
+		must(b, poller.PollOnce(b.Context(), m))
 	}
-	var none, hangs, gone []time.Duration
+	var none, hangs, killed []time.Duration
 	for b.Loop() {
 		must(b, feeder.Sync(b.Context()))
-		none = append(none, readTimes(m, bare)...)
+		none = append(none, measureLatencies(m, plain)...)
 		read := gateway()
-		readTimes(m, read)
+		measureLatencies(m, read)
 		s.pause()
-		hangs = append(hangs, readTimes(m, read)...)
+		hangs = append(hangs, measureLatencies(m, read)...)
 		s.resume()
 		read = gateway()
-		readTimes(m, read)
+		measureLatencies(m, read)
 		s.kill()
-		gone = append(gone, readTimes(m, read)...)
+		killed = append(killed, measureLatencies(m, read)...)
 		s.start()
 		eventually(b, "Redis is fed again", func() error { return feeder.Sync(b.Context()) })
 	}
@@ -85,7 +85,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	}{{"p50", quantile(0.50)}, {"p99", quantile(0.99)}, {"p99.9", quantile(0.999)}} {
 		b.ReportMetric(p.at(none), p.name+"-none-µs")
 		b.ReportMetric(p.at(hangs)/p.at(none), p.name+"-hangs:none")
-		b.ReportMetric(p.at(gone)/p.at(none), p.name+"-gone:none")
+		b.ReportMetric(p.at(killed)/p.at(none), p.name+"-gone:none")
 	}
 }
 
@@ -96,7 +96,7 @@ func quantile(q float64) func([]time.Duration) float64 {
 	}
 }
 
-func benchQuestion(m *cachetest.Model, id, n uint64) cache.Query {
+func benchQuery(m *cachetest.Model, id, n uint64) cache.Query {
 	l := cachetest.Like(id)
 	q := cache.Query{Kind: cache.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
 	if n%2 == 0 {
@@ -105,16 +105,16 @@ func benchQuestion(m *cachetest.Model, id, n uint64) cache.Query {
 	return q
 }
 
-// readTimes has 16 callers ask for two seconds, one question a call.
-func readTimes(m *cachetest.Model, read func(cache.Query)) (times []time.Duration) {
+// measureLatencies has 16 callers ask for two seconds, one question a call.
+func measureLatencies(m *cachetest.Model, read func(cache.Query)) (times []time.Duration) {
 	var mu sync.Mutex
 	var callers sync.WaitGroup
-	began := time.Now()
+	start := time.Now()
 	for range benchCalls {
 		callers.Go(func() {
 			var own []time.Duration
-			for time.Since(began) < 2*time.Second {
-				q := benchQuestion(m, rand.Uint64N(5000), rand.Uint64())
+			for time.Since(start) < 2*time.Second {
+				q := benchQuery(m, rand.Uint64N(5000), rand.Uint64())
 				at := time.Now()
 				read(q)
 				own = append(own, time.Since(at))

@@ -13,12 +13,12 @@ type entryOps struct {
 }
 
 // pushArgs are the arguments of a PUSH before those of entries.
-func pushArgs(p head, to uint64, window, least int) []string {
-	return []string{p.encode(), encodeNumber(to), strconv.Itoa(window), strconv.Itoa(least)}
+func pushArgs(header slotHeader, to uint64, maxEdges, minEdges int) []string {
+	return []string{header.encode(), encodeNumber(to), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
 }
 
-// foldOps sorts changes by the entries that they concern.
-func foldOps(cs []cache.Change) []entryOps {
+// groupOpsByEntry sorts changes by the entries that they concern.
+func groupOpsByEntry(cs []cache.Change) []entryOps {
 	var out []entryOps
 	index := map[cache.Key]int{}
 	entry := func(k cache.Key) *entryOps {

@@ -84,8 +84,8 @@ func (m *migration) finish() {
 	}
 }
 
-func isHead(key string) bool {
-	_, _, ok := parseHeadKey(key)
+func isHeaderKey(key string) bool {
+	_, _, ok := parseHeaderKey(key)
 	return ok
 }
 
@@ -93,28 +93,28 @@ func isHead(key string) bool {
 // way, and begins anew when it has arrived.
 func TestReshardingUnderChanges(t *testing.T) {
 	for name, first := range map[string]func(string) bool{
-		"PositionMovesFirst": isHead,
-		"PositionMovesLast":  func(k string) bool { return !isHead(k) },
+		"PositionMovesFirst": isHeaderKey,
+		"PositionMovesLast":  func(k string) bool { return !isHeaderKey(k) },
 		"NothingMovesYet":    func(string) bool { return false },
 		"AllMovesAtOnce":     func(string) bool { return true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl := startCluster(t)
-			w := newRealWorld(t, patient(), newClient(t, cl.options()), newClient(t, cl.options(), onlyFeeder))
+			w := newRedisEnv(t, testTierConfig(), newClient(t, cl.options()), newClient(t, cl.options(), withFeederOptions))
 			round := func() error { return w.feeder.Sync(t.Context()) }
 			change := func(peer uint64) {
 				w.m.Apply(cachetest.Add(cachetest.Like(5), peer, 1), cachetest.Add(cachetest.Like(21), peer, 1))
-				must(t, w.polls.PollOnce(t.Context(), w.m))
-				w.ask(count(5))
-				w.ask(count(21))
+				must(t, w.poller.PollOnce(t.Context(), w.m))
+				w.checkRead(count(5))
+				w.checkRead(count(21))
 			}
 			must(t, round())
 			for peer := range uint64(4) {
 				change(peer + 1)
 				must(t, round())
 			}
-			before := w.feeder.shards[1].slots[5].p
-			m := startMigration(t, cl, headKey(1, 5))
+			before := w.feeder.shards[1].slots[5].header
+			m := startMigration(t, cl, headerKey(1, 5))
 			m.move(first)
 			faults := 0
 			for peer := range uint64(4) {
@@ -127,24 +127,24 @@ func TestReshardingUnderChanges(t *testing.T) {
 			eventually(t, "the moved slot is fed", round)
 			change(30)
 			eventually(t, "the moved slot is fed again", round)
-			if p := w.feeder.shards[1].slots[5].p; (faults > 0) != (p.gen != before.gen) {
+			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.gen != before.gen) {
 				t.Errorf("%d rounds met a migration; gen was %d, is %d", faults, before.gen, p.gen)
 			}
-			w.everythingCachedIsRight(newClient(t, cl.options()), 5)
+			w.verifySlot(newClient(t, cl.options()), 5)
 		})
 	}
 }
 
-// everythingCachedIsRight compares the entries of a slot with storage.
-func (w *realWorld) everythingCachedIsRight(c redis.UniversalClient, slot cache.Slot) {
+// verifySlot compares the entries of a slot with storage.
+func (w *redisEnv) verifySlot(c redis.UniversalClient, slot cache.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
-	v, err := c.Get(ctx, headKey(last.Timeline, slot)).Bytes()
+	v, err := c.Get(ctx, headerKey(last.Timeline, slot)).Bytes()
 	must(w.t, err)
-	p, err := decodeHead(v)
+	p, err := decodeHeader(v)
 	must(w.t, err)
-	if p.h < last.Number {
-		w.t.Errorf("slot %d is fed up to %d, its last change is %d", slot, p.h, last.Number)
+	if p.applied < last.Number {
+		w.t.Errorf("slot %d is fed up to %d, its last change is %d", slot, p.applied, last.Number)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
 		k := cache.RowKey(slot, cachetest.Like(id).Vertex)

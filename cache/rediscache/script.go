@@ -13,10 +13,10 @@ var (
 	luaPush string
 	//go:embed scripts/fill.lua
 	luaFill string
-	//go:embed scripts/open.lua
-	luaOpen string
-	//go:embed scripts/regen.lua
-	luaRegen string
+	//go:embed scripts/init.lua
+	luaInit string
+	//go:embed scripts/reset.lua
+	luaReset string
 	//go:embed scripts/lease.lua
 	luaLease string
 )
@@ -28,24 +28,24 @@ const (
 	scriptNone script = iota
 	scriptPush
 	scriptFill
-	scriptOpen
-	scriptRegen
+	scriptInit
+	scriptReset
 	scriptLease
 	numScripts
 )
 
 func (s script) String() string {
-	return [...]string{"mget", "push", "fill", "open", "regen", "lease"}[s]
+	return [...]string{"mget", "push", "fill", "init", "reset", "lease"}[s]
 }
 
-// text is the script as Redis gets it.
-func (s script) text() string {
+// source is the script as Redis gets it.
+func (s script) source() string {
 	return [...]string{
-		"", luaCommon + luaPush, luaCommon + luaFill, luaOpen, luaRegen, luaLease,
+		"", luaCommon + luaPush, luaCommon + luaFill, luaInit, luaReset, luaLease,
 	}[s]
 }
 
 func (s script) sha() string {
-	sum := sha1.Sum([]byte(s.text()))
+	sum := sha1.Sum([]byte(s.source()))
 	return hex.EncodeToString(sum[:])
 }

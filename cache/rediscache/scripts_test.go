@@ -14,30 +14,30 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// scriptRun makes random calls of scripts over few keys, so that most of them meet
+// callGenerator makes random calls of scripts over few keys, so that most of them meet
 // something.
-type scriptRun struct {
+type callGenerator struct {
 	r    *rand.Rand
 	slot cache.Slot
-	gens [2]gen
+	gens [2]generation
 	at   uint64 // of the last change
 }
 
-func (s *scriptRun) number() uint64 { return max(3, s.at) - s.r.Uint64N(3) }
+func (s *callGenerator) number() uint64 { return max(3, s.at) - s.r.Uint64N(3) }
 
-func (s *scriptRun) gen() gen { return s.gens[s.r.IntN(8)/7] }
+func (s *callGenerator) gen() generation { return s.gens[s.r.IntN(8)/7] }
 
-func (s *scriptRun) edge() cache.Edge {
+func (s *callGenerator) edge() cache.Edge {
 	times := []int64{0, 1, -1, 1<<63 - 1, -1 << 63, 1 << 32, 1<<32 - 1, -1 << 32, 255, 256}
 	peers := []uint64{1, 2, 1 << 31, 1 << 32, 1<<32 + 1, 1 << 63, 1<<64 - 2, 1<<63 - 1, 7, 8, 9, 32767, 255, 256}
 	return cache.Edge{Time: times[s.r.IntN(len(times))], Peer: peers[s.r.IntN(len(peers))]}
 }
 
-func (s *scriptRun) list() cache.List {
+func (s *callGenerator) list() cache.List {
 	return cache.List{Vertex: cache.Vertex{Type: 1, ID: s.r.Uint64N(2) + 1}, Edge: 1}
 }
 
-func (s *scriptRun) change() cache.Change {
+func (s *callGenerator) change() cache.Change {
 	s.at += s.r.Uint64N(3)
 	c := cache.Change{
 		Kind: cache.ChangeKind(1 + s.r.IntN(5)), Number: s.at, Slot: s.slot, List: s.list(), Edge: s.edge(), Old: s.edge(),
@@ -50,7 +50,7 @@ func (s *scriptRun) change() cache.Change {
 }
 
 // entry makes an entry of a kind, mostly at or past the last change.
-func (s *scriptRun) entry(kind cache.Kind) cache.Entry {
+func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	e := cache.Entry{At: cache.Position{Number: s.at + 2 - min(s.at, s.r.Uint64N(3))}}
 	switch kind {
 	case cache.KindRow:
@@ -80,27 +80,27 @@ func (s *scriptRun) entry(kind cache.Kind) cache.Entry {
 	return e
 }
 
-func (s *scriptRun) key() cache.Key {
+func (s *callGenerator) key() cache.Key {
 	l := s.list()
 	return []cache.Key{cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Peer)}[s.r.IntN(3)]
 }
 
 // next makes a call; p is the slot's as it is.
-func (s *scriptRun) next(now []byte) call {
-	head1 := headKey(1, s.slot)
-	p, _ := decodeHead(now)
+func (s *callGenerator) next(now []byte) call {
+	hdrKey := headerKey(1, s.slot)
+	p, _ := decodeHeader(now)
 	switch n := s.r.IntN(20); {
 	case n == 0:
-		return call{scriptOpen, []string{head1}, []string{head{s.gens[0], s.number()}.encode()}}
+		return call{scriptInit, []string{hdrKey}, []string{slotHeader{s.gens[0], s.number()}.encode()}}
 	case n == 1:
 		old := now
 		if old == nil || s.r.IntN(3) == 0 {
-			old = []byte(head{s.gen(), s.number()}.encode())
+			old = []byte(slotHeader{s.gen(), s.number()}.encode())
 		}
-		return call{scriptRegen, []string{head1}, []string{string(old), head{s.gen(), s.number()}.encode()}}
+		return call{scriptReset, []string{hdrKey}, []string{string(old), slotHeader{s.gen(), s.number()}.encode()}}
 	case n < 9:
 		k := s.key()
-		return call{scriptFill, []string{head1, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
+		return call{scriptFill, []string{hdrKey, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
 	}
 	var cs []cache.Change
 	from := s.at
@@ -108,10 +108,10 @@ func (s *scriptRun) next(now []byte) call {
 		cs = append(cs, s.change())
 	}
 	if s.r.IntN(12) > 0 {
-		from = p.h
+		from = p.applied
 	}
-	sh := &fedShard{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, f: newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil)}
-	return sh.pushCall(0, head{p.gen, from}, s.at+s.r.Uint64N(2), cs)
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, f: newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil)}
+	return sh.pushCall(0, slotHeader{p.gen, from}, s.at+s.r.Uint64N(2), cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -131,16 +131,16 @@ func dump(t *testing.T, c redis.UniversalClient) map[string]string {
 }
 
 // The model of the scripts, with which the protocol is simulated, does what they do.
-func TestScriptsDoWhatTheirModelDoes(t *testing.T) {
+func TestScriptsMatchModel(t *testing.T) {
 	c := startServer(t).client()
 	real, ctx := newRedisConn(c), context.Background()
 	counts := map[string]int{}
 	for seed := range uint64(10) {
 		must(t, c.FlushDB(ctx).Err())
 		model := newModelRedis()
-		s := &scriptRun{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]gen{1<<47 + 5, 9}, at: 10}
+		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]generation{1<<47 + 5, 9}, at: 10}
 		for step := range 300 {
-			call := s.next(model.get(headKey(1, s.slot)).values[0])
+			call := s.next(model.get(headerKey(1, s.slot)).values[0])
 			before := dump(t, c)
 			got, want := real.do(ctx, []call1{call})[0], model.do(ctx, []call1{call})[0]
 			must(t, got.err)
@@ -160,7 +160,7 @@ func TestScriptsDoWhatTheirModelDoes(t *testing.T) {
 		}
 	}
 	t.Log(counts)
-	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "regen, 1 keys changed"} {
+	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "reset, 1 keys changed"} {
 		if counts[want] < 5 {
 			t.Errorf("%s: only %d times", want, counts[want])
 		}
@@ -184,12 +184,12 @@ func changed(a, b map[string]string) (n int) {
 }
 
 // Bytes that nobody wrote are removed by PUSH and replaced by FILL, and harm nothing.
-func TestScriptsMeetForeignBytes(t *testing.T) {
+func TestScriptsTolerateCorruptValues(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
-	p := head{3, 10}
-	must(t, c.Set(ctx, headKey(1, 5), p.encode(), 0).Err())
-	sh := &fedShard{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+	p := slotHeader{3, 10}
+	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
 	for _, foreign := range []string{"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)), "12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000))} {
 		c1 := cache.Change{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}
 		call := sh.pushCall(0, p, 11, []cache.Change{c1})
@@ -198,14 +198,14 @@ func TestScriptsMeetForeignBytes(t *testing.T) {
 		}
 		r := conn.do(ctx, []call1{call})[0]
 		must(t, r.err)
-		if string(r.values[0]) != (head{3, 11}).encode() {
+		if string(r.values[0]) != (slotHeader{3, 11}).encode() {
 			t.Errorf("%q: PUSH returned %q", foreign, r.values[0])
 		}
 		fill := call1{scriptFill, []string{call.keys[0], call.keys[1]}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 1 << 52}, Row: &cache.Row{}}), "1000"}}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
 			t.Errorf("%q: FILL: %v", foreign, r.err)
 		}
-		must(t, c.Set(ctx, headKey(1, 5), p.encode(), 0).Err())
+		must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
 	}
 }
 
@@ -216,9 +216,9 @@ func TestScriptsAreReloaded(t *testing.T) {
 	for i := range 3 {
 		must(t, c.ScriptFlush(ctx).Err())
 		calls := []call{
-			{scriptOpen, []string{headKey(1, 5)}, []string{head{3, uint64(i)}.encode()}},
+			{scriptInit, []string{headerKey(1, 5)}, []string{slotHeader{3, uint64(i)}.encode()}},
 			{scriptLease, []string{fmt.Sprint("x", i)}, []string{"1000"}},
-			{keys: []string{headKey(1, 5)}},
+			{keys: []string{headerKey(1, 5)}},
 		}
 		for j, r := range conn.do(ctx, calls) {
 			if r.err != nil || r.values[0] == nil && j < 2 {
@@ -229,15 +229,15 @@ func TestScriptsAreReloaded(t *testing.T) {
 }
 
 // What PUSH rewrites keeps its time to live; p has none.
-func TestPushKeepsTheTimeToLive(t *testing.T) {
+func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
-	p, k := head{3, 10}, cache.WindowKey(5, l)
-	sh := &fedShard{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
 	push := sh.pushCall(0, p, 11, []cache.Change{{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}})
 	for _, call := range []call{
-		{scriptOpen, []string{headKey(1, 5)}, []string{p.encode()}},
-		{scriptFill, []string{headKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 10}, Window: &cache.Window{}}), "60000"}},
+		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},
+		{scriptFill, []string{headerKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 10}, Window: &cache.Window{}}), "60000"}},
 		push,
 	} {
 		must(t, conn.do(ctx, []call1{call})[0].err)
@@ -248,7 +248,7 @@ func TestPushKeepsTheTimeToLive(t *testing.T) {
 	if ttl := c.PTTL(ctx, entryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
 		t.Errorf("the window lives for %v", ttl)
 	}
-	if ttl := c.PTTL(ctx, headKey(1, 5)).Val(); ttl != -1 {
+	if ttl := c.PTTL(ctx, headerKey(1, 5)).Val(); ttl != -1 {
 		t.Errorf("p lives for %v", ttl)
 	}
 }

@@ -87,13 +87,13 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	for i := range uint64(4) {
 		clients.Go(func() { o.client(working, i) })
 	}
-	used := func(what string) {
+	waitForHits := func(desc string) {
 		t.Helper()
 		from := make([]uint64, len(o.tiers))
 		for i, tier := range o.tiers {
 			from[i] = tier.Stats().Hits.Load()
 		}
-		eventually(t, what, func() error {
+		eventually(t, desc, func() error {
 			for i, tier := range o.tiers {
 				if n := tier.Stats().Hits.Load() - from[i]; n < 50 {
 					return fmt.Errorf("gateway %d: %d hits", i, n)
@@ -102,10 +102,10 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 			return nil
 		})
 	}
-	used("Redis is used")
+	waitForHits("Redis is used")
 	pair[0].pause()
 	eventually(t, "the replica is made master", func() error { return isMaster(pair[1], opts) })
-	used("Redis is used after the failover")
+	waitForHits("Redis is used after the failover")
 	pair[0].resume()
 	old := pair[0].client()
 	eventually(t, "the old master is made a replica", func() error {
@@ -115,17 +115,17 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 		}
 		return err
 	})
-	used("Redis is used with the old master back")
+	waitForHits("Redis is used with the old master back")
 	pair[1].kill()
 	eventually(t, "the old master is made master again", func() error { return isMaster(pair[0], opts) })
-	used("Redis is used after the second failover")
+	waitForHits("Redis is used after the second failover")
 	end()
 	clients.Wait()
 	if t.Failed() {
 		return
 	}
-	o.atRest(ctx, dial())
-	if _, _, failed, _ := o.sums(); failed == 0 {
+	o.verifyWhenIdle(ctx, dial())
+	if _, _, failed, _ := o.totals(); failed == 0 {
 		t.Error("the test did not test what it was made for")
 	}
 }

@@ -81,7 +81,7 @@ func newClient(t testing.TB, o redis.UniversalOptions, change ...func(*redis.Uni
 	return c
 }
 
-func eventually(t testing.TB, what string, f func() error) {
+func eventually(t testing.TB, desc string, f func() error) {
 	t.Helper()
 	var err error
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
@@ -89,7 +89,7 @@ func eventually(t testing.TB, what string, f func() error) {
 			return
 		}
 	}
-	t.Fatalf("%s: %v", what, err)
+	t.Fatalf("%s: %v", desc, err)
 }
 
 // cluster is a Redis Cluster of three masters.

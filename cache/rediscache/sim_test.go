@@ -38,15 +38,15 @@ type simFaults struct {
 	noPolls      bool // h alone says what is fresh (what R1 forbids)
 	naiveFlights bool // what R3 forbids
 	entriesFirst bool // p is read after the entries (what R4 forbids)
-	naiveHot     bool // what R2 forbids
+	naiveMemory  bool // what R2 forbids
 	oneGen       bool // gens do not change
 	slotCursor   bool // the feeder keeps its own cursor (what F4 forbids)
-	redis        redisFlaws
+	redis        scriptBugs
 	storage      cachetest.Bugs
 }
 
-// everything is all faults that the protocol has to bear.
-func everything() simFaults {
+// allFaults is all faults that the protocol has to bear.
+func allFaults() simFaults {
 	return simFaults{
 		lose: true, repeat: true, evict: true, flush: true, failover: true, split: true, trim: true, oldLeader: true,
 		restore: true, groupCommit: true,
@@ -57,9 +57,9 @@ const simBound = time.Second
 
 // simNode is a Redis node: a master, what its replica may be, and old masters.
 type simNode struct {
-	now  *modelRedis
-	past []map[string]string // the last ten states, newest last
-	old  *modelRedis         // the master before the last failover
+	master    *modelRedis
+	history   []map[string]string // the last ten states, newest last
+	oldMaster *modelRedis         // the master before the last failover
 }
 
 // message is a request under way, or its answer.
@@ -71,29 +71,29 @@ type message struct {
 }
 
 type sim struct {
-	t      *testing.T
-	r      *rand.Rand
-	faults simFaults
-	m      *cachetest.Model
-	nodes  []*simNode
-	gates  []*gateway
-	feeds  []*simFeeder
-	old    *cachetest.Model // as an old leader sees it
-	backup *cachetest.Backup
-	tokens []cache.Token // of sessions
+	t        *testing.T
+	r        *rand.Rand
+	faults   simFaults
+	m        *cachetest.Model
+	nodes    []*simNode
+	gateways []*gateway
+	feeders  []*simFeeder
+	old      *cachetest.Model // as an old leader sees it
+	backup   *cachetest.Backup
+	tokens   []cache.Token // of sessions
 
-	mu       sync.Mutex
-	messages []*message
-	sent     int
-	procs    sync.WaitGroup
-	trace    []string
-	bad      error
+	mu        sync.Mutex
+	messages  []*message
+	sent      int
+	procs     sync.WaitGroup
+	trace     []string
+	violation error
 }
 
 type gateway struct {
 	name   string
 	tier   *Tier
-	polls  *cache.Poller
+	poller *cache.Poller
 	reader *cache.Reader
 	conn   *simConn
 }
@@ -126,7 +126,7 @@ func (s *sim) send(from string, done chan error, steps []func()) {
 }
 
 // deliver moves one message by one step. It reports whether there was any.
-func (s *sim) deliver(calm bool) bool {
+func (s *sim) deliver(reliable bool) bool {
 	synctest.Wait()
 	s.mu.Lock()
 	slices.SortFunc(s.messages, func(a, b *message) int {
@@ -147,20 +147,20 @@ func (s *sim) deliver(calm bool) bool {
 		s.messages = slices.DeleteFunc(s.messages, func(o *message) bool { return o == m })
 		s.mu.Unlock()
 	}
-	answer := func(err error) {
+	respond := func(err error) {
 		if m.done != nil {
 			m.done <- err
 		}
 		remove()
 	}
 	switch {
-	case s.faults.lose && !calm && s.r.IntN(25) == 0:
-		s.note("%s: lost with %d steps to go", m.from, len(m.steps))
-		answer(errLost)
+	case s.faults.lose && !reliable && s.r.IntN(25) == 0:
+		s.logf("%s: lost with %d steps to go", m.from, len(m.steps))
+		respond(errLost)
 	case len(m.steps) == 0:
-		answer(nil)
+		respond(nil)
 	default:
-		if s.faults.repeat && !calm && s.r.IntN(25) == 0 {
+		if s.faults.repeat && !reliable && s.r.IntN(25) == 0 {
 			s.send(m.from+"'", nil, slices.Clone(m.steps))
 		}
 		step := m.steps[0]
@@ -173,7 +173,7 @@ func (s *sim) deliver(calm bool) bool {
 	return true
 }
 
-func (s *sim) note(format string, args ...any) {
+func (s *sim) logf(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.trace = append(s.trace, fmt.Sprintf(format, args...))
@@ -182,25 +182,25 @@ func (s *sim) note(format string, args ...any) {
 func (s *sim) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.bad == nil {
-		s.bad = err
+	if s.violation == nil {
+		s.violation = err
 	}
 }
 
 // simConn is the connections of one process to the Redis nodes.
 type simConn struct {
-	s      *sim
-	name   string
-	behind []bool // per node: it still talks to the old master
+	s             *sim
+	name          string
+	usesOldMaster []bool // per node: it still talks to the old master
 }
 
-func (c *simConn) node(string) string { return "" }
+func (c *simConn) serverFor(string) string { return "" }
 
 func nodeOf(key string, n int) int {
 	return int(slotOfKey(key)) % n
 }
 
-func (c *simConn) together() bool { return false }
+func (c *simConn) allowsCrossSlot() bool { return false }
 
 func (c *simConn) do(ctx context.Context, calls []call) []reply {
 	calls = slices.Clone(calls) // some of them arrive after their caller has gone on
@@ -213,13 +213,13 @@ func (c *simConn) do(ctx context.Context, calls []call) []reply {
 	}
 	for n := range c.s.nodes {
 		var steps []func()
-		var which []int
+		var indexes []int
 		got := map[int]reply{}
 		for i := range calls {
 			if nodeOf(calls[i].keys[0], len(c.s.nodes)) != n {
 				continue
 			}
-			which = append(which, i)
+			indexes = append(indexes, i)
 			if entries := calls[i].keys[1:]; c.s.faults.entriesFirst && calls[i].script == scriptNone && len(entries) > 0 {
 				var found reply
 				steps = append(steps, func() { found = c.s.exec(c, n, &call{keys: entries}) }, func() {
@@ -235,7 +235,7 @@ func (c *simConn) do(ctx context.Context, calls []call) []reply {
 		if err := c.s.call(ctx, fmt.Sprintf("%s redis%d", c.name, n), steps...); err != nil {
 			continue
 		}
-		for _, i := range which {
+		for _, i := range indexes {
 			out[i] = got[i]
 		}
 	}
@@ -245,22 +245,22 @@ func (c *simConn) do(ctx context.Context, calls []call) []reply {
 // exec executes a call on a node, as the caller finds it.
 func (s *sim) exec(c *simConn, n int, call *call) reply {
 	node := s.nodes[n]
-	r := node.now
-	if c.behind[n] && node.old != nil {
-		r = node.old
+	r := node.master
+	if c.usesOldMaster[n] && node.oldMaster != nil {
+		r = node.oldMaster
 	}
-	if r == node.now && call.script != scriptNone {
-		node.past = append(node.past, maps.Clone(r.keys))
-		node.past = node.past[max(0, len(node.past)-10):]
+	if r == node.master && call.script != scriptNone {
+		node.history = append(node.history, maps.Clone(r.keys))
+		node.history = node.history[max(0, len(node.history)-10):]
 	}
 	rep := r.call(call)
 	if call.script != scriptNone {
-		s.note("%s: %v %s %q -> %q", c.name, call.script, strings.Join(call.keys, " "), short(call), rep.values)
+		s.logf("%s: %v %s %q -> %q", c.name, call.script, strings.Join(call.keys, " "), truncatedArgs(call), rep.values)
 	}
 	return rep
 }
 
-func short(c *call) []string {
+func truncatedArgs(c *call) []string {
 	out := []string{}
 	for _, a := range c.args {
 		out = append(out, a[:min(len(a), 60)])
@@ -275,28 +275,28 @@ type simStorage struct {
 	gate *gateway
 }
 
-func (st *simStorage) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
+func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	found := make([]cache.Entry, len(got))
 	var err error
-	if e := st.s.call(ctx, st.name+" load", func() { err = st.s.m.Load(ctx, wants, found) }); e != nil {
+	if e := st.s.call(ctx, st.name+" load", func() { err = st.s.m.Load(ctx, reqs, found) }); e != nil {
 		return e
 	}
 	copy(got, found)
 	return err
 }
 
-func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
-	found := make([]cache.Result, len(as))
+func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+	found := make([]cache.Result, len(results))
 	var tok cache.Token
 	var err error
 	if e := st.s.call(ctx, st.name+" read", func() { tok, err = st.s.m.Read(ctx, opt, qs, found) }); e != nil {
 		return tok, e
 	}
-	copy(as, found)
+	copy(results, found)
 	return tok, err
 }
 
-func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.Slot, cache.Position)) error {
+func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
 	at := make([]cache.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
@@ -314,7 +314,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, tell func(ca
 		return err
 	}
 	for i, slot := range slots {
-		tell(slot, at[i])
+		emit(slot, at[i])
 	}
 	return nil
 }
@@ -325,46 +325,46 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s.m.RecordHistory, s.m.WindowEdges, s.m.Bugs = true, 3, f.storage
 	s.m.SharedPositions = seed%2 == 1
 	for range 2 {
-		n := &simNode{now: newModelRedis()}
-		n.now.flaws = f.redis
+		n := &simNode{master: newModelRedis()}
+		n.master.bugs = f.redis
 		s.nodes = append(s.nodes, n)
 	}
 	for i := range 2 {
 		g := &gateway{name: fmt.Sprintf("g%d", i)}
-		g.conn = &simConn{s: s, name: g.name, behind: make([]bool, len(s.nodes))}
+		g.conn = &simConn{s: s, name: g.name, usesOldMaster: make([]bool, len(s.nodes))}
 		st := &simStorage{s, g.name, g}
 		gens := rand.New(rand.NewPCG(seed, uint64(i)))
 		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond, Rand: gens.Uint64}, g.conn, st)
-		g.polls = cache.NewPoller(simBound)
-		g.reader = cache.NewReader(st, s.above(g), g.polls)
-		s.gates = append(s.gates, g)
+		g.poller = cache.NewPoller(simBound)
+		g.reader = cache.NewReader(st, s.upperTiers(g), g.poller)
+		s.gateways = append(s.gateways, g)
 	}
 	s.tokens = make([]cache.Token, 3)
 	s.addFeeder(s.m)
 	return s
 }
 
-func (s *sim) above(g *gateway) cache.Source {
+func (s *sim) upperTiers(g *gateway) cache.Source {
 	if s.faults.naiveFlights {
 		// Omit the memory tier, whose own load sharing would usually hide the bug.
-		return &naiveFlights{next: g.tier, under: map[cache.Key]chan cache.Entry{}}
+		return &naiveFlights{next: g.tier, inFlight: map[cache.Key]chan cache.Entry{}}
 	}
 	src := cache.NewSingleFlight(g.tier)
-	if s.faults.naiveHot {
-		return &naiveHot{next: src, copies: map[cache.Key]naiveCopy{}}
+	if s.faults.naiveMemory {
+		return &naiveMemory{next: src, copies: map[cache.Key]naiveCopy{}}
 	}
 	return cache.NewMemoryTier(src, cache.NewTopK(16, 2), 2, 1<<16, 0)
 }
 
 func (s *sim) addFeeder(log cache.Log) {
-	name := fmt.Sprintf("f%d", len(s.feeds))
-	c := &simConn{s: s, name: name, behind: make([]bool, len(s.nodes))}
+	name := fmt.Sprintf("f%d", len(s.feeders))
+	c := &simConn{s: s, name: name, usesOldMaster: make([]bool, len(s.nodes))}
 	gens := rand.New(rand.NewPCG(s.r.Uint64(), 7)).Uint64
 	if s.faults.oneGen {
 		gens = func() uint64 { return 7 }
 	}
 	f := newFeeder(FeederConfig{Rand: gens, MaxWindowEdges: 3, MinWindowEdges: 1, IdleAdvanceInterval: 3 * time.Second}, c, log)
-	s.feeds = append(s.feeds, &simFeeder{f: f, conn: c})
+	s.feeders = append(s.feeders, &simFeeder{f: f, conn: c})
 }
 
 // run makes some steps, then lets everything settle and compares what is cached with
@@ -381,16 +381,16 @@ func (s *sim) run(steps int) error {
 		if s.r.IntN(3) == 0 {
 			time.Sleep(time.Duration(s.r.IntN(200)) * time.Millisecond)
 		}
-		if synctest.Wait(); s.bad != nil {
-			return s.bad
+		if synctest.Wait(); s.violation != nil {
+			return s.violation
 		}
 	}
 	for range 3 { // calm: no faults any more
 		synctest.Wait()
-		for _, f := range s.feeds[:1] {
+		for _, f := range s.feeders[:1] {
 			s.feed(ctx, f)
 		}
-		for _, g := range s.gates {
+		for _, g := range s.gateways {
 			s.poll(ctx, g)
 		}
 		for s.deliver(true) {
@@ -398,8 +398,8 @@ func (s *sim) run(steps int) error {
 		time.Sleep(2 * time.Second)
 	}
 	synctest.Wait()
-	if s.bad != nil {
-		return s.bad
+	if s.violation != nil {
+		return s.violation
 	}
 	return s.compare()
 }
@@ -409,14 +409,14 @@ func (s *sim) warm(ctx context.Context) {
 	for range 3 {
 		synctest.Wait()
 		for id := range uint64(3) {
-			for _, g := range s.gates {
+			for _, g := range s.gateways {
 				q := count(id)
 				q.Slot = s.m.SlotOf(q.List.Vertex)
 				s.spawn(func() { _, _ = g.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)) })
 			}
 		}
-		s.feed(ctx, s.feeds[0])
-		for _, g := range s.gates {
+		s.feed(ctx, s.feeders[0])
+		for _, g := range s.gateways {
 			s.poll(ctx, g)
 		}
 		for s.deliver(true) {
@@ -433,11 +433,11 @@ func (s *sim) step(ctx context.Context) {
 	case n < 12:
 		s.read(ctx)
 	case n < 15:
-		s.poll(ctx, s.gates[s.r.IntN(len(s.gates))])
+		s.poll(ctx, s.gateways[s.r.IntN(len(s.gateways))])
 	case n < 18:
-		s.feed(ctx, s.feeds[s.r.IntN(len(s.feeds))])
+		s.feed(ctx, s.feeders[s.r.IntN(len(s.feeders))])
 	default:
-		s.upset()
+		s.injectFault()
 	}
 }
 
@@ -470,14 +470,14 @@ func (s *sim) write(ctx context.Context) {
 			cs = append(cs, cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(s.r.IntN(2)), Value: cache.Field(s.r.IntN(1000))})
 		}
 	}
-	made := s.m.Apply(cs...)
-	s.note("write %+v", made)
-	if len(made) == 0 {
+	applied := s.m.Apply(cs...)
+	s.logf("write %+v", applied)
+	if len(applied) == 0 {
 		return
 	}
-	s.tokens[s.r.IntN(len(s.tokens))].See(made[0].Slot, s.m.Last(made[0].Slot))
+	s.tokens[s.r.IntN(len(s.tokens))].See(applied[0].Slot, s.m.Last(applied[0].Slot))
 	if s.faults.rowWriters {
-		s.writeRow(ctx, &made[len(made)-1])
+		s.writeRow(ctx, &applied[len(applied)-1])
 	}
 }
 
@@ -486,17 +486,17 @@ func (s *sim) writeRow(ctx context.Context, c *cache.Change) {
 	if c.Kind != cache.MetricSet {
 		return
 	}
-	g := s.gates[0]
+	g := s.gateways[0]
 	at := s.m.Last(c.Slot)
 	g.tier.slots.mu.Lock()
-	hint := g.tier.slots.known[c.Slot]
+	hint := g.tier.slots.hints[c.Slot]
 	g.tier.slots.mu.Unlock()
-	if !hint.isOf(at.Timeline) {
+	if !hint.matches(at.Timeline) {
 		return
 	}
 	key := cache.RowKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" row", nil, []func(){func() {
-		r := s.nodes[nodeOf(headKey(at.Timeline, c.Slot), len(s.nodes))].now
+		r := s.nodes[nodeOf(headerKey(at.Timeline, c.Slot), len(s.nodes))].master
 		name := entryKey(hint.gen, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
@@ -521,7 +521,7 @@ func (s *sim) query() cache.Query {
 
 // read has a session ask through some gateway.
 func (s *sim) read(ctx context.Context) {
-	g, session := s.gates[s.r.IntN(len(s.gates))], s.r.IntN(len(s.tokens)+2)
+	g, session := s.gateways[s.r.IntN(len(s.gateways))], s.r.IntN(len(s.tokens)+2)
 	k := cachetest.Invocation{Query: s.query(), At: time.Now(), Bound: simBound}
 	if session < len(s.tokens) {
 		k.Token = s.tokens[session]
@@ -530,8 +530,8 @@ func (s *sim) read(ctx context.Context) {
 	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
 	g.tier.breakers = newReaderBreakers()
 	s.spawn(func() {
-		as := make([]cache.Result, 1)
-		tok, err := g.reader.Read(ctx, cache.Options{Token: k.Token}, []cache.Query{k.Query}, as)
+		results := make([]cache.Result, 1)
+		tok, err := g.reader.Read(ctx, cache.Options{Token: k.Token}, []cache.Query{k.Query}, results)
 		switch {
 		case errors.Is(err, cachetest.ErrOldTimeline):
 			if session < len(s.tokens) {
@@ -541,8 +541,8 @@ func (s *sim) read(ctx context.Context) {
 		case err != nil:
 			return
 		}
-		s.note("%s: %+v -> %+v with %+v", g.name, k, as[0], tok)
-		if err := s.m.Check(&k, &as[0], &tok); err != nil {
+		s.logf("%s: %+v -> %+v with %+v", g.name, k, results[0], tok)
+		if err := s.m.Check(&k, &results[0], &tok); err != nil {
 			s.fail(fmt.Errorf("%s: %w", g.name, err))
 		}
 		if session < len(s.tokens) {
@@ -564,7 +564,7 @@ func (s *sim) see(session int, tok cache.Token, reset bool) {
 }
 
 func (s *sim) poll(ctx context.Context, g *gateway) {
-	s.spawn(func() { _ = g.polls.PollOnce(ctx, &simStorage{s, g.name, g}) })
+	s.spawn(func() { _ = g.poller.PollOnce(ctx, &simStorage{s, g.name, g}) })
 }
 
 func (s *sim) feed(ctx context.Context, f *simFeeder) {
@@ -584,47 +584,47 @@ func (s *sim) feed(ctx context.Context, f *simFeeder) {
 func (f *simFeeder) keepCursor() {
 	for _, sh := range f.f.shards {
 		for i := range sh.slots {
-			if sl := &sh.slots[i]; sl.p.gen != 0 {
-				sl.known, sl.seen = true, time.Now().Add(time.Hour)
+			if sl := &sh.slots[i]; sl.header.gen != 0 {
+				sl.known, sl.checkedAt = true, time.Now().Add(time.Hour)
 			}
 		}
 	}
 }
 
-// upset is a fault.
-func (s *sim) upset() {
+// injectFault is a fault.
+func (s *sim) injectFault() {
 	node := s.nodes[s.r.IntN(len(s.nodes))]
 	switch n := s.r.IntN(9); {
 	case n < 2 && s.faults.evict:
-		if keys := slices.Sorted(maps.Keys(node.now.keys)); len(keys) > 0 {
+		if keys := slices.Sorted(maps.Keys(node.master.keys)); len(keys) > 0 {
 			k := keys[s.r.IntN(len(keys))]
-			s.note("evict %s", k)
-			delete(node.now.keys, k)
+			s.logf("evict %s", k)
+			delete(node.master.keys, k)
 		}
 	case n == 2 && s.faults.flush && s.r.IntN(3) == 0:
-		s.note("flush")
-		clear(node.now.keys)
-	case n == 3 && s.faults.failover && len(node.past) > 0:
+		s.logf("flush")
+		clear(node.master.keys)
+	case n == 3 && s.faults.failover && len(node.history) > 0:
 		s.failover(node)
 	case n == 4 && s.faults.split:
 		at := cache.Slot(1 + s.r.IntN(2))
-		s.note("split at %d", at)
+		s.logf("split at %d", at)
 		s.m.Split(at)
 	case n == 5 && s.faults.trim:
-		s.note("trim")
+		s.logf("trim")
 		s.m.Trim(s.r.Uint64N(5))
-	case n == 6 && s.faults.oldLeader && len(s.feeds) < 3:
-		s.note("old leader")
+	case n == 6 && s.faults.oldLeader && len(s.feeders) < 3:
+		s.logf("old leader")
 		s.old = s.m.StaleLeader()
 		s.addFeeder(s.old)
 	case n == 7 && s.faults.restore:
 		if s.backup == nil {
-			s.note("backup")
+			s.logf("backup")
 			b := s.m.Backup()
 			s.backup = &b
 			return
 		}
-		s.note("restore")
+		s.logf("restore")
 		s.m.Restore(*s.backup, s.r)
 		s.backup = nil
 	}
@@ -634,18 +634,18 @@ func (s *sim) upset() {
 // the old one finds out later, one by one.
 func (s *sim) failover(node *simNode) {
 	n := slices.Index(s.nodes, node)
-	lost := 1 + s.r.IntN(len(node.past))
-	s.note("failover of node %d loses %d writes", n, lost)
-	node.old = node.now
-	node.now = newModelRedis()
-	node.now.flaws = s.faults.redis
-	node.now.keys = maps.Clone(node.past[len(node.past)-lost])
-	node.past = nil
-	for _, g := range s.gates {
-		g.conn.behind[n] = s.r.IntN(2) == 0
+	lost := 1 + s.r.IntN(len(node.history))
+	s.logf("failover of node %d loses %d writes", n, lost)
+	node.oldMaster = node.master
+	node.master = newModelRedis()
+	node.master.bugs = s.faults.redis
+	node.master.keys = maps.Clone(node.history[len(node.history)-lost])
+	node.history = nil
+	for _, g := range s.gateways {
+		g.conn.usesOldMaster[n] = s.r.IntN(2) == 0
 	}
-	for _, f := range s.feeds {
-		f.conn.behind[n] = s.r.IntN(4) == 0
+	for _, f := range s.feeders {
+		f.conn.usesOldMaster[n] = s.r.IntN(4) == 0
 	}
 }
 
@@ -654,20 +654,20 @@ func (s *sim) compare() error {
 	for _, node := range s.nodes {
 		for slot := range cache.Slot(3) {
 			last := s.m.Last(slot)
-			v, ok := node.now.keys[headKey(last.Timeline, slot)]
+			v, ok := node.master.keys[headerKey(last.Timeline, slot)]
 			if !ok {
 				continue
 			}
-			p, err := decodeHead([]byte(v))
+			p, err := decodeHeader([]byte(v))
 			if err != nil {
 				return err
 			}
 			for _, k := range s.keys(slot) {
-				v, ok := node.now.keys[entryKey(p.gen, &k)]
+				v, ok := node.master.keys[entryKey(p.gen, &k)]
 				if !ok {
 					continue
 				}
-				if err := s.compareEntry(&k, v, p.h, last.Number); err != nil {
+				if err := s.compareEntry(&k, v, p.applied, last.Number); err != nil {
 					return fmt.Errorf("at rest, %v: %w", k, err)
 				}
 			}
@@ -715,12 +715,12 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		want.Window.HasProps = w.HasProps // a window that had some stays so
 	}
 	if encodeEntry(&e) != encodeEntry(&want) {
-		return fmt.Errorf("cached %s, storage %s", show(&e), show(&want))
+		return fmt.Errorf("cached %s, storage %s", formatEntry(&e), formatEntry(&want))
 	}
 	return nil
 }
 
-func show(e *cache.Entry) string {
+func formatEntry(e *cache.Entry) string {
 	switch {
 	case e.Row != nil:
 		return fmt.Sprintf("%+v", *e.Row)
@@ -731,11 +731,11 @@ func show(e *cache.Entry) string {
 }
 
 // simulate runs one seed in a bubble of its own.
-func simulate(t *testing.T, seed uint64, f simFaults, steps int) (trace []string, bad error) {
+func simulate(t *testing.T, seed uint64, f simFaults, steps int) (trace []string, violation error) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, seed, f)
-		bad = s.run(steps)
+		violation = s.run(steps)
 		trace = s.trace
 	})
-	return trace, bad
+	return trace, violation
 }

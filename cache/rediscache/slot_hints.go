@@ -7,67 +7,67 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// slots is what a Tier remembers of slots from reading their p.
-type slots struct {
-	begun time.Time
+// slotHints is what a Tier remembers of slots from reading their p.
+type slotHints struct {
+	start time.Time
 	mu    sync.Mutex
-	known [cache.NumSlots]knownSlot
+	hints [cache.NumSlots]slotHint
 }
 
-type knownSlot struct {
+type slotHint struct {
 	timeline uint64
-	gen      gen
-	read     time.Duration // when p was, after begun
-	// own is where the entries that were read with p stood by themselves, and behind a
+	gen      generation
+	readAt   time.Duration // when p was, after begun
+	// minEntryPos is where the entries that were read with p stood by themselves, and behind a
 	// position that was wanted, and where some entry did not.
-	own, behind uint64
+	minEntryPos, stalePos uint64
 }
 
-// aloneFor is for how long after a read of p entries are read without it. By then a gen that
+// maxHeaderAge is for how long after a read of p entries are read without it. By then a gen that
 // an operator dropped is noticed.
-const aloneFor = time.Second
+const maxHeaderAge = time.Second
 
-// alone reports whether entries will do without p: they stand at a position by themselves
+// canSkipHeader reports whether entries will do without p: they stand at a position by themselves
 // where the slot has not changed since they were stored.
-func (k *knownSlot) alone(min uint64, now time.Duration) bool {
-	return k.own >= min && k.behind != min && now-k.read < aloneFor
+func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
+	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }
 
-// isOf reports whether anything is known of the slot on a timeline.
-func (k *knownSlot) isOf(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
+// matches reports whether anything is known of the slot on a timeline.
+func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// tell fills in what is known of the slots of groups.
-func (s *slots) tell(groups []group) {
-	now := time.Since(s.begun)
+// emit fills in what is known of the slots of groups.
+func (s *slotHints) emit(groups []slotGroup) {
+	now := time.Since(s.start)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range groups {
 		g := &groups[i]
-		k := &s.known[g.of.slot]
-		g.gen, g.known = k.gen, k.isOf(g.of.timeline)
-		g.alone = g.known && k.alone(g.min, now)
+		k := &s.hints[g.id.slot]
+		g.gen, g.genKnown = k.gen, k.matches(g.id.timeline)
+		g.skipHeader = g.genKnown && k.canSkipHeader(g.min, now)
 	}
 }
 
-// learn takes in what came of asking for groups.
-func (s *slots) learn(groups []group) {
-	now := time.Since(s.begun)
+// update takes in what came of asking for groups.
+func (s *slotHints) update(groups []slotGroup) {
+	now := time.Since(s.start)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range groups {
 		g := &groups[i]
-		k := &s.known[g.of.slot]
+		k := &s.hints[g.id.slot]
 		switch {
-		case g.behind:
-			k.behind = g.min
-		case g.told:
-			*k = knownSlot{g.of.timeline, g.gen, now, g.own, k.behind}
+		case g.needsHeader:
+			k.stalePos = g.min
+		case g.headerRead:
+			*k = slotHint{g.id.timeline, g.gen, now, g.minEntryPos, k.stalePos}
 		}
 	}
 }
 
-func (s *slots) forget(slot cache.Slot) {
+func (s *slotHints) reset(slot cache.Slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.known[slot] = knownSlot{}
+	s.hints[slot] = slotHint{}
 }

@@ -13,12 +13,14 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// patient is a tier's configuration for tests on a busy machine.
-func patient() TierConfig { return TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond} }
+// testTierConfig is a tier's configuration for tests on a busy machine.
+func testTierConfig() TierConfig {
+	return TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond}
+}
 
 // stack is a tier and its feeder over a model.
 func stack(m *cachetest.Model, reads, feeds conn) (*Tier, *Feeder) {
-	return newTier(patient(), reads, m), newFeeder(FeederConfig{}, feeds, m)
+	return newTier(testTierConfig(), reads, m), newFeeder(FeederConfig{}, feeds, m)
 }
 
 func feed(f *Feeder) func(*testing.T) {
@@ -81,16 +83,16 @@ func TestConformanceCluster(t *testing.T) {
 	})
 }
 
-// headCounter counts how often readers ask for a p.
-type headCounter struct {
+// headerCounter counts how often readers ask for a p.
+type headerCounter struct {
 	*modelRedis
-	asked int
+	reads int
 }
 
-func (c *headCounter) do(ctx context.Context, calls []call) []reply {
+func (c *headerCounter) do(ctx context.Context, calls []call) []reply {
 	for i := range calls {
-		if calls[i].script == scriptNone && isHead(calls[i].keys[0]) {
-			c.asked++
+		if calls[i].script == scriptNone && isHeaderKey(calls[i].keys[0]) {
+			c.reads++
 		}
 	}
 	return c.modelRedis.do(ctx, calls)
@@ -98,11 +100,11 @@ func (c *headCounter) do(ctx context.Context, calls []call) []reply {
 
 // Entries that stand by themselves where they are wanted are read without p, and all others
 // with it.
-func TestPIsReadWhereItIsNeeded(t *testing.T) {
+func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := cachetest.NewModel(4), &headCounter{modelRedis: newModelRedis()}
+		m, c := cachetest.NewModel(4), &headerCounter{modelRedis: newModelRedis()}
 		tier, f := stack(m, c, c.modelRedis)
-		l, neighbour := cachetest.Like(1), cachetest.Like(5) // of one slot
+		l, neighbor := cachetest.Like(1), cachetest.Like(5) // of one slot
 		change := func(cs ...cache.Change) func() {
 			return func() {
 				m.Apply(cs...)
@@ -118,18 +120,18 @@ func TestPIsReadWhereItIsNeeded(t *testing.T) {
 		}{
 			{"the slot is seen for the first time", func() {}, 2, 1},
 			{"nothing changes", func() {}, 0, 0},
-			{"p was not read for long", func() { time.Sleep(aloneFor) }, 1, 0},
-			{"another list changes", change(cachetest.Add(neighbour, 1, 1)), 1, 1},
+			{"p was not read for long", func() { time.Sleep(maxHeaderAge) }, 1, 0},
+			{"another list changes", change(cachetest.Add(neighbor, 1, 1)), 1, 1},
 			{"the entry changes", change(cachetest.Add(l, 2, 2)), 1, 0},
 			{"the gen changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
 		} {
 			step.do()
 			for i, want := range []int{step.first, step.then} {
-				c.asked = 0
+				c.reads = 0
 				got := make([]cache.Entry, 1)
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
-				if c.asked != want || !got[0].At.Covers(m.Last(1)) {
-					t.Errorf("%s: read %d asked for p %d times, not %d, and got %+v", step.what, i+1, c.asked, want, got[0])
+				if c.reads != want || !got[0].At.Covers(m.Last(1)) {
+					t.Errorf("%s: read %d asked for p %d times, not %d, and got %+v", step.what, i+1, c.reads, want, got[0])
 				}
 				time.Sleep(2 * time.Millisecond) // leases end
 			}
@@ -137,37 +139,37 @@ func TestPIsReadWhereItIsNeeded(t *testing.T) {
 	})
 }
 
-// capped is storage that loads no more entries in one call than it has to.
-type capped struct{ cache.Source }
+// cappedSource is storage that loads no more entries in one call than it has to.
+type cappedSource struct{ cache.Source }
 
-func (c capped) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	n := min(len(wants), cache.MaxLoads)
-	return c.Source.Load(ctx, wants[:n], got[:n])
+func (c cappedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	n := min(len(reqs), cache.MaxLoads)
+	return c.Source.Load(ctx, reqs[:n], got[:n])
 }
 
 // What a large call leaves out is loaded by the next, and not put off as if not worth it.
-func TestLargeCallsPutNothingOff(t *testing.T) {
+func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
 		m.MinChunkEdges = 0
 		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
-		tier := newTier(patient(), c, capped{m})
-		wants := make([]cache.Request, 3*cache.MaxLoads/2)
-		for i := range wants {
+		tier := newTier(testTierConfig(), c, cappedSource{m})
+		reqs := make([]cache.Request, 3*cache.MaxLoads/2)
+		for i := range reqs {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			wants[i] = cache.Request{Key: cache.ChunkKey(s, l, 0), Min: m.Last(s)}
+			reqs[i] = cache.Request{Key: cache.ChunkKey(s, l, 0), Min: m.Last(s)}
 		}
-		for _, want := range []int{cache.MaxLoads, len(wants)} {
-			got, n := make([]cache.Entry, len(wants)), 0
-			must(t, tier.Load(t.Context(), wants, got))
+		for _, want := range []int{cache.MaxLoads, len(reqs)} {
+			got, n := make([]cache.Entry, len(reqs)), 0
+			must(t, tier.Load(t.Context(), reqs, got))
 			for i := range got {
 				if !got[i].IsZero() {
 					n++
 				}
 			}
 			if n != want {
-				t.Errorf("%d of %d entries, want %d", n, len(wants), want)
+				t.Errorf("%d of %d entries, want %d", n, len(reqs), want)
 			}
 			time.Sleep(time.Second)
 		}
@@ -176,23 +178,23 @@ func TestLargeCallsPutNothingOff(t *testing.T) {
 
 // A call for more windows than Redis can send in time gets some of them, and the questions about
 // the others go to storage. Such calls had Redis taken for one that does not answer, by all.
-func TestACallGetsSoManyWindows(t *testing.T) {
+func TestWindowsPerCallAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, r := cachetest.NewModel(4), newModelRedis()
 		must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
-		c := &widest{modelRedis: r}
-		tier := newTier(patient(), c, m)
-		wants := make([]cache.Request, 4*cache.MaxWindows)
-		for i := range wants {
+		c := &windowCounter{modelRedis: r}
+		tier := newTier(testTierConfig(), c, m)
+		reqs := make([]cache.Request, 4*cache.MaxWindows)
+		for i := range reqs {
 			l := cachetest.Like(uint64(i / 2))
 			s := m.SlotOf(l.Vertex)
-			if wants[i] = (cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}); i%2 == 0 {
-				wants[i].Key = cache.WindowKey(s, l)
+			if reqs[i] = (cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}); i%2 == 0 {
+				reqs[i].Key = cache.WindowKey(s, l)
 			}
 		}
 		for range 2 {
-			got, windows, rows := make([]cache.Entry, len(wants)), 0, 0
-			must(t, tier.Load(t.Context(), wants, got))
+			got, windows, rows := make([]cache.Entry, len(reqs)), 0, 0
+			must(t, tier.Load(t.Context(), reqs, got))
 			for i := range got {
 				if got[i].Window != nil {
 					windows++
@@ -200,8 +202,8 @@ func TestACallGetsSoManyWindows(t *testing.T) {
 					rows++
 				}
 			}
-			if windows != cache.MaxWindows || rows != len(wants)/2 || c.windows > cache.MaxWindows {
-				t.Errorf("%d windows and %d rows of %d, %d windows asked for at once", windows, rows, len(wants), c.windows)
+			if windows != cache.MaxWindows || rows != len(reqs)/2 || c.windows > cache.MaxWindows {
+				t.Errorf("%d windows and %d rows of %d, %d windows asked for at once", windows, rows, len(reqs), c.windows)
 			}
 		}
 		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxWindows || s.Unavailable.Load() > 0 {
@@ -210,13 +212,13 @@ func TestACallGetsSoManyWindows(t *testing.T) {
 	})
 }
 
-// widest is a Redis that notes how many windows it was asked for at once.
-type widest struct {
+// windowCounter is a Redis that notes how many windows it was asked for at once.
+type windowCounter struct {
 	*modelRedis
 	windows int
 }
 
-func (c *widest) do(ctx context.Context, calls []call) []reply {
+func (c *windowCounter) do(ctx context.Context, calls []call) []reply {
 	n := 0
 	for _, call := range calls {
 		for _, key := range call.keys {
@@ -229,13 +231,13 @@ func (c *widest) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// overtaken is a Redis whose next answer about entries comes after between was done.
-type overtaken struct {
+// interleavingConn is a Redis whose next answer about entries comes after between was done.
+type interleavingConn struct {
 	*modelRedis
 	between func()
 }
 
-func (c *overtaken) do(ctx context.Context, calls []call) []reply {
+func (c *interleavingConn) do(ctx context.Context, calls []call) []reply {
 	replies := c.modelRedis.do(ctx, calls)
 	if between := c.between; between != nil && calls[0].script == scriptNone && len(calls[0].keys) > 1 {
 		c.between = nil
@@ -246,30 +248,30 @@ func (c *overtaken) do(ctx context.Context, calls []call) []reply {
 
 // Readers that miss the same entries at once are no sign that Redis lets go what was stored. It was
 // taken for one, and large entries were not stored for a while after each cold start.
-func TestMissesAtOnceAreNoSignOfAFullRedis(t *testing.T) {
+func TestConcurrentMissesAreNotEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := cachetest.NewModel(4), &overtaken{modelRedis: newModelRedis()}
+		m, c := cachetest.NewModel(4), &interleavingConn{modelRedis: newModelRedis()}
 		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
-		tier := newTier(patient(), c, m)
-		wants := make([]cache.Request, missesALook)
-		for i := range wants {
+		tier := newTier(testTierConfig(), c, m)
+		reqs := make([]cache.Request, missesPerSample)
+		for i := range reqs {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			wants[i] = cache.Request{Key: cache.WindowKey(s, l), Min: m.Last(s)}
+			reqs[i] = cache.Request{Key: cache.WindowKey(s, l), Min: m.Last(s)}
 		}
-		load := func() { must(t, tier.Load(t.Context(), wants, make([]cache.Entry, len(wants)))) }
+		load := func() { must(t, tier.Load(t.Context(), reqs, make([]cache.Entry, len(reqs)))) }
 		c.between = load
 		load()
-		if tier.admitted.full.Load() {
+		if tier.admission.full.Load() {
 			t.Error("Redis is taken for full")
 		}
 	})
 }
 
-// deaf is a Redis that does not answer.
-type deaf struct{ *modelRedis }
+// timeoutConn is a Redis that does not answer.
+type timeoutConn struct{ *modelRedis }
 
-func (deaf) do(_ context.Context, calls []call) []reply {
+func (timeoutConn) do(_ context.Context, calls []call) []reply {
 	replies := make([]reply, len(calls))
 	for i := range replies {
 		replies[i].err = context.DeadlineExceeded
@@ -277,10 +279,10 @@ func (deaf) do(_ context.Context, calls []call) []reply {
 	return replies
 }
 
-// full is a Redis that takes no writes.
-type full struct{ conn }
+// outOfMemoryConn is a Redis that takes no writes.
+type outOfMemoryConn struct{ conn }
 
-func (f full) do(ctx context.Context, calls []call) []reply {
+func (f outOfMemoryConn) do(ctx context.Context, calls []call) []reply {
 	replies := f.conn.do(ctx, calls)
 	for i := range replies {
 		if calls[i].script != scriptNone {
@@ -292,7 +294,7 @@ func (f full) do(ctx context.Context, calls []call) []reply {
 
 // Without Redis readers are given what lies in storage. Who warms it is told that nothing is
 // there, whatever others read meanwhile.
-func TestNothingIsWarmWithoutRedis(t *testing.T) {
+func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 	m := cachetest.NewModel(16)
 	l := cachetest.Like(1)
 	m.Apply(cachetest.Add(l, 2, 1))
@@ -302,7 +304,7 @@ func TestNothingIsWarmWithoutRedis(t *testing.T) {
 		name string
 		conn conn
 		kept int
-	}{{"full", full{r}, 0}, {"there", r, 1}, {"away", deaf{r}, 0}} {
+	}{{"full", outOfMemoryConn{r}, 0}, {"there", r, 1}, {"away", timeoutConn{r}, 0}} {
 		tier, f := stack(m, c.conn, r)
 		must(t, f.Sync(t.Context()))
 		for _, s := range []struct {

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// names turns the numbers of changes into the names of the schema.
-type names struct{ *graph.Schema }
+// formatter turns the numbers of changes into the names of the schema.
+type formatter struct{ *graph.Schema }
 
 // kinds are the names of the kinds of changes.
 func kindName(k graph.ChangeKind) string {
@@ -25,12 +25,12 @@ func kindName(k graph.ChangeKind) string {
 	return "SLOTS_MOVED"
 }
 
-func (n names) vertex(v graph.Vertex) string {
+func (n formatter) vertex(v graph.Vertex) string {
 	return n.VertexTypeName(v.Type) + ":" + strconv.FormatUint(v.ID, 10)
 }
 
 // fields are the fields and values of a change.
-func (n names) fields(c *graph.Change) ([]any, error) {
+func (n formatter) fields(c *graph.Change) ([]any, error) {
 	if err := n.Covers(c); err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (n names) fields(c *graph.Change) ([]any, error) {
 	case graph.SlotsMoved:
 		return append(out, "shard", uint64(c.Child)), nil
 	case graph.CounterChanged:
-		return n.counter(out, c), nil
+		return n.appendCounter(out, c), nil
 	}
 	def, _ := n.EdgeTypeByID(c.List.Type)
 	dst := graph.Vertex{Type: def.To, ID: c.Edge.Peer}
@@ -55,7 +55,7 @@ func (n names) fields(c *graph.Change) ([]any, error) {
 	return append(out, "properties", text), err
 }
 
-func (n names) counter(out []any, c *graph.Change) []any {
+func (n formatter) appendCounter(out []any, c *graph.Change) []any {
 	if c.Counter.Key != "" {
 		out = append(out, "key", c.Counter.Key)
 	} else {

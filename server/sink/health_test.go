@@ -14,7 +14,7 @@ func TestHealthReportsErrorUntilStreamAdvances(t *testing.T) {
 	s, _ := run(t, Config{Source: openGraph(t, graph.Retention{}), Client: c})
 	eventually(t, "only the first stream is stalled", func() bool {
 		h := s.Health()
-		return len(h) == 2 && h[0].Err != nil && h[1].Err == nil && h[0].Stalled > h[1].Stalled+retryAfter
+		return len(h) == 2 && h[0].Err != nil && h[1].Err == nil && h[0].Stalled > h[1].Stalled+errorRetryDelay
 	})
 	if err := c.Del(t.Context(), "s:0").Err(); err != nil {
 		t.Fatal(err)

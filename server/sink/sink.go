@@ -38,34 +38,34 @@ type Config struct {
 // Sink writes the streams of the shards that a node leads.
 type Sink struct {
 	cfg    Config
-	script *redis.Script // appendAll
+	script *redis.Script // appendScript
 	metrics
 
 	mu      sync.Mutex
 	workers map[uint32]*worker
-	ended   sync.WaitGroup
+	wg      sync.WaitGroup
 }
 
 // Times of a sink.
 const (
-	lookEvery  = 200 * time.Millisecond // at which shards are led
-	waitChange = time.Second
-	retryAfter = 500 * time.Millisecond
-	retryMoved = 10 * time.Millisecond // where another wrote to the stream
+	reconcileInterval  = 200 * time.Millisecond // at which shards are led
+	changeWait         = time.Second
+	errorRetryDelay    = 500 * time.Millisecond
+	conflictRetryDelay = 10 * time.Millisecond // where another wrote to the stream
 )
 
 // New returns a sink; Run makes it work.
 func New(cfg Config) *Sink {
-	return &Sink{cfg: cfg, script: redis.NewScript(appendAll), metrics: newMetrics(), workers: map[uint32]*worker{}}
+	return &Sink{cfg: cfg, script: redis.NewScript(appendScript), metrics: newMetrics(), workers: map[uint32]*worker{}}
 }
 
 // Run writes until ctx ends.
 func (s *Sink) Run(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(reconcileInterval)
 	defer tick.Stop()
-	defer s.ended.Wait()
+	defer s.wg.Wait()
 	for {
-		s.look(ctx)
+		s.reconcile(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -74,13 +74,13 @@ func (s *Sink) Run(ctx context.Context) {
 	}
 }
 
-// look starts a worker for each shard that is led newly, and stops those of others.
-func (s *Sink) look(ctx context.Context) {
+// reconcile starts a worker for each shard that is led newly, and stops those of others.
+func (s *Sink) reconcile(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	led := map[uint32]bool{}
+	leading := map[uint32]bool{}
 	for _, c := range s.cfg.Source.Led() {
-		led[c.Shard] = true
+		leading[c.Shard] = true
 		if s.workers[c.Shard] != nil {
 			continue
 		}
@@ -88,10 +88,10 @@ func (s *Sink) look(ctx context.Context) {
 		w := s.newWorker(c.Shard)
 		w.cancel = cancel
 		s.workers[c.Shard] = w
-		s.ended.Go(func() { w.run(ctx) })
+		s.wg.Go(func() { w.run(ctx) })
 	}
 	for id, w := range s.workers { // any order: each is stopped for itself
-		if !led[id] {
+		if !leading[id] {
 			w.cancel()
 			delete(s.workers, id)
 		}
@@ -107,13 +107,13 @@ type worker struct {
 	cancel   context.CancelFunc
 	furthest uint64 // highest position processed, across retries
 	progress progress
-	figures
+	streamMetrics
 }
 
 func (s *Sink) newWorker(shard uint32) *worker {
 	n := strconv.FormatUint(uint64(shard), 10)
-	w := &worker{cfg: &s.cfg, script: s.script, shard: shard, key: s.cfg.Stream + ":" + n, figures: s.figuresOf(n)}
-	w.hasAll(time.Now()) // lag counts from here
+	w := &worker{cfg: &s.cfg, script: s.script, shard: shard, key: s.cfg.Stream + ":" + n, streamMetrics: s.forShard(n)}
+	w.markCaughtUp(time.Now()) // lag counts from here
 	w.progress.advanced()
 	return w
 }
@@ -124,9 +124,9 @@ func (w *worker) run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
-		rest := retryAfter
-		if errors.Is(err, errElsewhere) {
-			rest = retryMoved
+		delay := errorRetryDelay
+		if errors.Is(err, errConflict) {
+			delay = conflictRetryDelay
 		} else {
 			w.failed.Inc()
 			w.progress.failed(err)
@@ -134,17 +134,17 @@ func (w *worker) run(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(rest):
+		case <-time.After(delay):
 		}
 	}
 }
 
-// errOtherTimeline: a stream is of another state of the cluster.
-var errOtherTimeline = errors.New("the stream was written before a restore; name another one in sink.stream")
+// errTimelineMismatch: a stream is of another state of the cluster.
+var errTimelineMismatch = errors.New("the stream was written before a restore; name another one in sink.stream")
 
 // write goes on behind the last entry of the stream, until something fails.
 func (w *worker) write(ctx context.Context) error {
-	last, timeline, err := w.last(ctx)
+	last, timeline, err := w.readTail(ctx)
 	if err != nil {
 		return err
 	}
@@ -154,122 +154,122 @@ func (w *worker) write(ctx context.Context) error {
 			return err
 		}
 		if last.pos > now.Through {
-			return errOtherTimeline
+			return errTimelineMismatch
 		}
 	}
 	// The entries of the last position may not all be there.
-	past := max(last.pos, 1) - 1
+	after := max(last.pos, 1) - 1
 	for {
-		asked := time.Now()
-		rows, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: past, Wait: waitChange})
+		readAt := time.Now()
+		rows, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait})
 		if err != nil {
 			return err
 		}
-		mine := timelineText(rows.Timeline)
+		current := formatTimeline(rows.Timeline)
 		if timeline == "" {
-			timeline = mine
+			timeline = current
 		}
-		if timeline != mine {
-			return errOtherTimeline
+		if timeline != current {
+			return errTimelineMismatch
 		}
-		if rows.Floor > past {
-			if last, err = w.skip(ctx, last, &rows); err != nil {
+		if rows.Floor > after {
+			if last, err = w.writeGap(ctx, last, &rows); err != nil {
 				return err
 			}
-			past = rows.Floor
+			after = rows.Floor
 			continue
 		}
 		schema := w.cfg.Source.Schema()
-		changes, err := watch.ForwardChanges(&rows, schema, past)
+		changes, err := watch.ForwardChanges(&rows, schema, after)
 		if err != nil {
 			return err
 		}
-		if last, err = w.add(ctx, names{schema}, rows.Timeline, last, changes); err != nil {
+		if last, err = w.appendChanges(ctx, formatter{schema}, rows.Timeline, last, changes); err != nil {
 			return err
 		}
-		if rows.Through <= past { // nothing came: look whether all is there still
-			asked = time.Now()
+		if rows.Through <= after { // nothing came: look whether all is there still
+			readAt = time.Now()
 			if err := w.send(ctx, last, nil); err != nil {
 				return err
 			}
 		}
 		if !rows.More() {
-			w.hasAll(asked)
+			w.markCaughtUp(readAt)
 		}
 		if rows.Through > w.furthest { // Some changes, such as inverse edges, need no entries.
 			w.furthest = rows.Through
 			w.progress.advanced()
 		}
-		past = max(past, rows.Through)
+		after = max(after, rows.Through)
 	}
 }
 
-// skip goes to where the log begins, and returns the stream's last id. What is lost is told,
+// writeGap goes to where the log begins, and returns the stream's last id. What is lost is told,
 // but to a stream that begins.
-func (w *worker) skip(ctx context.Context, last id, rows *graph.ChangeRows) (id, error) {
+func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeRows) (entryID, error) {
 	if last.pos == 0 || rows.Floor <= last.pos {
 		return last, nil
 	}
-	gap := entry{id{rows.Floor, 0}, []any{"timeline", timelineText(rows.Timeline), "kind", "GAP", "from", last.pos}}
+	gap := entry{entryID{rows.Floor, 0}, []any{"timeline", formatTimeline(rows.Timeline), "kind", "GAP", "from", last.pos}}
 	return gap.id, w.send(ctx, last, []entry{gap})
 }
 
-// id is the id of an entry: a position, and the place among the changes that share it.
-type id struct{ pos, n uint64 }
+// entryID is the id of an entry: a position, and the place among the changes that share it.
+type entryID struct{ pos, seq uint64 }
 
-func (i id) String() string {
-	return strconv.FormatUint(i.pos, 10) + "-" + strconv.FormatUint(i.n, 10)
+func (i entryID) String() string {
+	return strconv.FormatUint(i.pos, 10) + "-" + strconv.FormatUint(i.seq, 10)
 }
 
-func (i id) after(j id) bool { return i.pos > j.pos || i.pos == j.pos && i.n > j.n }
+func (i entryID) after(j entryID) bool { return i.pos > j.pos || i.pos == j.pos && i.seq > j.seq }
 
-func parseID(text string) (i id, err error) {
+func parseID(text string) (i entryID, err error) {
 	pos, n, _ := strings.Cut(text, "-")
 	if i.pos, err = strconv.ParseUint(pos, 10, 64); err == nil {
-		i.n, err = strconv.ParseUint(n, 10, 64)
+		i.seq, err = strconv.ParseUint(n, 10, 64)
 	}
 	return i, err
 }
 
-// last returns the last id that the stream has given, and its timeline; nothing where there
+// readTail returns the last id that the stream has given, and its timeline; nothing where there
 // is none. Its consumers may have deleted entries, the last one too.
-func (w *worker) last(ctx context.Context) (i id, timeline string, err error) {
+func (w *worker) readTail(ctx context.Context) (i entryID, timeline string, err error) {
 	info, err := w.cfg.Client.XInfoStream(ctx, w.key).Result()
 	if redis.HasErrorPrefix(err, "no such key") {
-		return id{}, "", nil
+		return entryID{}, "", nil
 	}
 	if err != nil {
-		return id{}, "", err
+		return entryID{}, "", err
 	}
 	if i, err = parseID(info.LastGeneratedID); err != nil {
-		return id{}, "", fmt.Errorf("entry %s: %w", info.LastGeneratedID, err)
+		return entryID{}, "", fmt.Errorf("entry %s: %w", info.LastGeneratedID, err)
 	}
 	if info.Length == 0 {
 		return i, "", nil
 	}
 	timeline, _ = info.LastEntry.Values["timeline"].(string)
 	if timeline == "" {
-		return id{}, "", fmt.Errorf("entry %s is no change of Liana's", info.LastEntry.ID)
+		return entryID{}, "", fmt.Errorf("entry %s is no change of Liana's", info.LastEntry.ID)
 	}
 	return i, timeline, nil
 }
 
 // entry is an entry of a stream.
 type entry struct {
-	id     id
+	id     entryID
 	fields []any
 }
 
-// add writes the changes that the stream does not have, and returns its last id.
-func (w *worker) add(ctx context.Context, n names, timeline uint64, last id, changes []graph.Change) (id, error) {
-	tl := timelineText(timeline)
-	at := id{}
+// appendChanges writes the changes that the stream does not have, and returns its last id.
+func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64, last entryID, changes []graph.Change) (entryID, error) {
+	tl := formatTimeline(timeline)
+	at := entryID{}
 	var out []entry
 	for i := range changes {
 		c := &changes[i]
-		at.n++
+		at.seq++
 		if c.Position != at.pos {
-			at = id{c.Position, 1}
+			at = entryID{c.Position, 1}
 		}
 		if !at.after(last) {
 			continue
@@ -280,9 +280,9 @@ func (w *worker) add(ctx context.Context, n names, timeline uint64, last id, cha
 		}
 		out = append(out, entry{at, append([]any{"timeline", tl}, fields...)})
 	}
-	const together = 1000
+	const maxBatch = 1000
 	for len(out) > 0 {
-		k := min(len(out), together)
+		k := min(len(out), maxBatch)
 		if err := w.send(ctx, last, out[:k]); err != nil {
 			return last, err
 		}
@@ -291,16 +291,16 @@ func (w *worker) add(ctx context.Context, n names, timeline uint64, last id, cha
 	return last, nil
 }
 
-// errElsewhere: the stream does not end where this worker left it. Another leader has written
+// errConflict: the stream does not end where this worker left it. Another leader has written
 // to it, or this one whose answer was lost, or a server has taken over that has not got all.
-var errElsewhere = errors.New("the stream ends elsewhere")
+var errConflict = errors.New("the stream ends elsewhere")
 
-// appendAll adds entries behind the one that the caller takes for the last, all or none: were
+// appendScript adds entries behind the one that the caller takes for the last, all or none: were
 // one left out and the next taken, it would be missing for ever.
 //
 //	ARGV: last id, most entries, then of each entry its id, the number of its fields and
 //	      values, and these
-const appendAll = `
+const appendScript = `
 local info, last = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0'
 for i = 1, #info, 2 do
   if info[i] == 'last-generated-id' then last = info[i + 1] end
@@ -319,7 +319,7 @@ end
 return 1`
 
 // send adds entries behind the last one.
-func (w *worker) send(ctx context.Context, last id, entries []entry) error {
+func (w *worker) send(ctx context.Context, last entryID, entries []entry) error {
 	args := []any{last.String(), w.cfg.MaxLen}
 	for _, e := range entries {
 		args = append(append(args, e.id.String(), len(e.fields)), e.fields...)
@@ -329,11 +329,11 @@ func (w *worker) send(ctx context.Context, last id, entries []entry) error {
 		return err
 	}
 	if done == 0 {
-		return errElsewhere
+		return errConflict
 	}
 	w.progress.advanced()
 	w.written.Add(float64(len(entries)))
 	return nil
 }
 
-func timelineText(t uint64) string { return strconv.FormatUint(t, 16) }
+func formatTimeline(t uint64) string { return strconv.FormatUint(t, 16) }

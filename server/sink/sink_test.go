@@ -53,11 +53,11 @@ func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 	return g
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
+func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("never: %s", desc)
 		}
 	}
 }
@@ -120,22 +120,22 @@ func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 	}
 }
 
-// facts are the ids and fields that the stream of a shard is to have, from the log itself.
-func facts(t *testing.T, g *store.Store, id uint32) (out []string) {
+// expectedEntries are the ids and fields that the stream of a shard is to have, from the log itself.
+func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	t.Helper()
-	for past := uint64(0); ; {
-		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: past})
+	for after := uint64(0); ; {
+		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: after})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if rows.Floor > past {
-			past = rows.Floor
+		if rows.Floor > after {
+			after = rows.Floor
 			continue
 		}
-		if rows.Through <= past {
+		if rows.Through <= after {
 			return out
 		}
-		changes, err := watch.ForwardChanges(&rows, g.Schema(), past)
+		changes, err := watch.ForwardChanges(&rows, g.Schema(), after)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -143,12 +143,12 @@ func facts(t *testing.T, g *store.Store, id uint32) (out []string) {
 			c := &changes[i]
 			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindName(c.Kind), c.Edge.Peer, c.Counter.Key, c.Value))
 		}
-		past = rows.Through
+		after = rows.Through
 	}
 }
 
-// streamed is the stream of a shard in the form of facts.
-func streamed(t *testing.T, c *redis.Client, id uint32) (out []string) {
+// streamEntries is the stream of a shard in the form of facts.
+func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	t.Helper()
 	entries, err := c.XRange(t.Context(), fmt.Sprint("s:", id), "-", "+").Result()
 	if err != nil {
@@ -172,14 +172,14 @@ func streamed(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	return out
 }
 
-// same waits until the streams have all that the logs have, each once and in order.
-func same(t *testing.T, g *store.Store, c *redis.Client) {
+// waitForStreams waits until the streams have all that the logs have, each once and in order.
+func waitForStreams(t *testing.T, g *store.Store, c *redis.Client) {
 	t.Helper()
 	for id := range uint32(2) {
-		want := facts(t, g, id)
+		want := expectedEntries(t, g, id)
 		var got []string
 		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			if got = streamed(t, c, id); slices.Equal(got, want) {
+			if got = streamEntries(t, c, id); slices.Equal(got, want) {
 				break
 			}
 			if time.Now().After(end) {
@@ -194,15 +194,15 @@ func same(t *testing.T, g *store.Store, c *redis.Client) {
 	}
 }
 
-// lossy fails commands before or after they are carried out.
-type lossy struct {
+// lossyHook fails commands before or after they are carried out.
+type lossyHook struct {
 	mu  sync.Mutex
 	rng *rand.Rand // nil: all is well
 }
 
 var errLost = errors.New("the answer is lost")
 
-func (l *lossy) luck() int {
+func (l *lossyHook) roll() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.rng == nil {
@@ -211,14 +211,14 @@ func (l *lossy) luck() int {
 	return l.rng.Intn(6)
 }
 
-func (l *lossy) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (l *lossyHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
-func (l *lossy) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (l *lossyHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		switch luck := l.luck(); {
-		case luck == 0:
+		switch roll := l.roll(); {
+		case roll == 0:
 			return l.lose(cmd)
-		case luck == 1:
+		case roll == 1:
 			_ = next(ctx, cmd)
 			return l.lose(cmd)
 		}
@@ -226,26 +226,26 @@ func (l *lossy) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	}
 }
 
-func (l *lossy) lose(cmd redis.Cmder) error {
+func (l *lossyHook) lose(cmd redis.Cmder) error {
 	cmd.SetErr(errLost)
 	return errLost
 }
 
-func (l *lossy) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (l *lossyHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return next
 }
 
 // Whatever becomes of single commands, with two nodes that both take themselves for the leader,
 // and keys that are no text: each change is in the stream once, and in its place.
-func TestEachChangeIsInItsStreamOnce(t *testing.T) {
+func TestExactlyOnceDelivery(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	rng := rand.New(rand.NewSource(1))
 	write(t, g, rng, 20)
-	var hooks []*lossy
+	var hooks []*lossyHook
 	for i := range int64(2) {
 		client := redis.NewClient(&redis.Options{Addr: c.Options().Addr, MaxRetries: -1})
 		t.Cleanup(func() { _ = client.Close() })
-		hooks = append(hooks, &lossy{rng: rand.New(rand.NewSource(i))})
+		hooks = append(hooks, &lossyHook{rng: rand.New(rand.NewSource(i))})
 		client.AddHook(hooks[i])
 		run(t, Config{Source: g, Client: client})
 	}
@@ -255,64 +255,64 @@ func TestEachChangeIsInItsStreamOnce(t *testing.T) {
 		h.rng = nil
 		h.mu.Unlock()
 	}
-	same(t, g, c)
+	waitForStreams(t, g, c)
 }
 
 // A server takes over that has not got the last entries, or nothing at all, and nobody writes
 // any more: what is missing comes again.
-func TestWhatAServerLostComesAgain(t *testing.T) {
+func TestLostEntriesAreRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	rng := rand.New(rand.NewSource(2))
 	run(t, Config{Source: g, Client: c})
 	write(t, g, rng, 20)
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	old := map[string]string{}
 	for _, key := range []string{"s:0", "s:1"} {
 		old[key] = c.Dump(t.Context(), key).Val()
 	}
 	write(t, g, rng, 20)
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	for key, dump := range old {
 		if err := c.RestoreReplace(t.Context(), key, 0, dump).Err(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	if err := c.FlushAll(t.Context()).Err(); err != nil {
 		t.Fatal(err)
 	}
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	write(t, g, rng, 5)
-	same(t, g, c)
+	waitForStreams(t, g, c)
 }
 
 // Consumers may delete what they have read, the last entry too: the stream goes on behind it.
-func TestDeletedEntriesDoNotComeAgain(t *testing.T) {
+func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	_, stop := run(t, Config{Source: g, Client: c})
 	rng := rand.New(rand.NewSource(3))
 	write(t, g, rng, 10)
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	stop()
-	before := len(facts(t, g, 0))
+	before := len(expectedEntries(t, g, 0))
 	if err := c.XTrimMaxLen(t.Context(), "s:0", 0).Err(); err != nil {
 		t.Fatal(err)
 	}
 	run(t, Config{Source: g, Client: c})
 	write(t, g, rng, 10)
-	want := facts(t, g, 0)[before:]
-	eventually(t, "only what came later is there", func() bool { return slices.Equal(streamed(t, c, 0), want) })
+	want := expectedEntries(t, g, 0)[before:]
+	eventually(t, "only what came later is there", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
 // Where the log does not reach back to the stream's end, the stream says so.
-func TestAGapIsTold(t *testing.T) {
+func TestGapIsReported(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{Entries: 10}), startRedis(t)
 	_, stop := run(t, Config{Source: g, Client: c})
 	rng := rand.New(rand.NewSource(4))
 	write(t, g, rng, 2)
-	same(t, g, c)
+	waitForStreams(t, g, c)
 	stop()
-	last := streamed(t, c, 0)
+	last := streamEntries(t, c, 0)
 	eventually(t, "the log is trimmed", func() bool {
 		write(t, g, rng, 20)
 		b, err := g.ChangeBounds(0)
@@ -324,18 +324,18 @@ func TestAGapIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := append(last, fmt.Sprintf("%d GAP 0 \"\" 0", b.Floor))
-	want = append(want, facts(t, g, 0)...)
-	eventually(t, "the gap is told", func() bool { return slices.Equal(streamed(t, c, 0), want) })
+	want = append(want, expectedEntries(t, g, 0)...)
+	eventually(t, "the gap is told", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
-func TestAStreamIsKeptShort(t *testing.T) {
+func TestMaxLenTrimsStream(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	run(t, Config{Source: g, Client: c, MaxLen: 50})
 	write(t, g, rand.New(rand.NewSource(5)), 100)
-	want := facts(t, g, 0)
+	want := expectedEntries(t, g, 0)
 	var got []string
 	eventually(t, "the last change is there", func() bool {
-		got = streamed(t, c, 0)
+		got = streamEntries(t, c, 0)
 		return len(got) > 0 && got[len(got)-1] == want[len(want)-1]
 	})
 	// Redis trims whole nodes of a hundred entries.
@@ -344,8 +344,8 @@ func TestAStreamIsKeptShort(t *testing.T) {
 	}
 }
 
-// figure is the sum of a metric over all shards.
-func figure(t *testing.T, s *Sink, name string) (sum float64) {
+// metricSum is the sum of a metric over all shards.
+func metricSum(t *testing.T, s *Sink, name string) (sum float64) {
 	t.Helper()
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(s)
@@ -364,16 +364,16 @@ func figure(t *testing.T, s *Sink, name string) (sum float64) {
 	return sum
 }
 
-func TestASinkTellsHowItGoes(t *testing.T) {
+func TestMetrics(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	client := redis.NewClient(&redis.Options{Addr: c.Options().Addr, MaxRetries: -1})
 	t.Cleanup(func() { _ = client.Close() })
 	s, _ := run(t, Config{Source: g, Client: client})
 	write(t, g, rand.New(rand.NewSource(6)), 10)
-	same(t, g, c)
-	want := float64(len(facts(t, g, 0)) + len(facts(t, g, 1)))
-	eventually(t, "all entries are counted", func() bool { return figure(t, s, "liana_sink_entries_total") >= want }) // once Redis has said so
-	if got := figure(t, s, "liana_sink_entries_total"); got != want {
+	waitForStreams(t, g, c)
+	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)))
+	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want }) // once Redis has said so
+	if got := metricSum(t, s, "liana_sink_entries_total"); got != want {
 		t.Errorf("%v entries written, want %v", got, want)
 	}
 	if err := c.ConfigSet(t.Context(), "maxmemory", "1").Err(); err != nil {
@@ -381,42 +381,42 @@ func TestASinkTellsHowItGoes(t *testing.T) {
 	}
 	write(t, g, rand.New(rand.NewSource(7)), 1)
 	eventually(t, "errors are counted, and the lag rises", func() bool {
-		return figure(t, s, "liana_sink_errors_total") > 1 && figure(t, s, "liana_sink_lag_seconds") > 2.5
+		return metricSum(t, s, "liana_sink_errors_total") > 1 && metricSum(t, s, "liana_sink_lag_seconds") > 2.5
 	})
 	if err := c.ConfigSet(t.Context(), "maxmemory", "0").Err(); err != nil {
 		t.Fatal(err)
 	}
-	same(t, g, c)
-	eventually(t, "the lag falls", func() bool { return figure(t, s, "liana_sink_lag_seconds") < 2.2 })
+	waitForStreams(t, g, c)
+	eventually(t, "the lag falls", func() bool { return metricSum(t, s, "liana_sink_lag_seconds") < 2.2 })
 }
 
-// outdated is a node that has not heard of the schema of its shards yet.
-type outdated struct {
+// outdatedSource is a node that has not heard of the schema of its shards yet.
+type outdatedSource struct {
 	*store.Store
 	known atomic.Pointer[graph.Schema]
 }
 
-func (o *outdated) Schema() *graph.Schema { return o.known.Load() }
+func (o *outdatedSource) Schema() *graph.Schema { return o.known.Load() }
 
 // An entry is for ever: one of a type that the node cannot name yet has to wait.
-func TestAStreamWaitsForTheSchema(t *testing.T) {
+func TestWaitsForSchema(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	old, err := graph.ParseSchema([]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	source := &outdated{Store: g}
+	source := &outdatedSource{Store: g}
 	source.known.Store(old)
-	told := make(chan error, 1)
+	errs := make(chan error, 1)
 	write(t, g, rand.New(rand.NewSource(1)), 5)
 	run(t, Config{Source: source, Client: c, OnError: func(err error) {
 		select {
-		case told <- err:
+		case errs <- err:
 		default:
 		}
 	}})
 	select {
-	case err := <-told:
+	case err := <-errs:
 		if !errors.Is(err, graph.ErrNotFresh) {
 			t.Error(err)
 		}
@@ -424,28 +424,28 @@ func TestAStreamWaitsForTheSchema(t *testing.T) {
 		t.Fatal("entries without a type")
 	}
 	source.known.Store(g.Schema())
-	same(t, g, c)
+	waitForStreams(t, g, c)
 }
 
 // Its consumers have deleted all entries of a stream, so that only its last id tells that it was
 // written by another cluster.
-func TestAnEmptiedStreamOfAnotherClusterIsRefused(t *testing.T) {
+func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	for _, key := range []string{"s:0", "s:1"} {
 		c.XAdd(t.Context(), &redis.XAddArgs{Stream: key, ID: "1000000-1", Values: []string{"timeline", "8"}})
 		c.XTrimMaxLen(t.Context(), key, 0)
 	}
-	told := make(chan error, 1)
+	errs := make(chan error, 1)
 	run(t, Config{Source: g, Client: c, OnError: func(err error) {
 		select {
-		case told <- err:
+		case errs <- err:
 		default:
 		}
 	}})
 	write(t, g, rand.New(rand.NewSource(1)), 5)
 	select {
-	case err := <-told:
-		if !errors.Is(err, errOtherTimeline) {
+	case err := <-errs:
+		if !errors.Is(err, errTimelineMismatch) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):

@@ -35,55 +35,55 @@ type Admin struct {
 }
 
 var (
-	_ peer.CacheAdmin = (*local)(nil)
+	_ peer.CacheAdmin = (*peerService)(nil)
 	_ backend.Cache   = (*Admin)(nil)
 )
 
-// local is the caches of this node.
-type local struct{ p *Admin }
+// peerService is the caches of this node.
+type peerService struct{ admin *Admin }
 
 // Local is what other nodes ask of this one.
-func (p *Admin) Local() peer.CacheAdmin { return &local{p} }
+func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
 
 // HotKeys implements peer.Copies.
-func (l *local) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
+func (l *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	out := &peerv1.HotKeysResponse{}
-	if l.p.Memory == nil {
+	if l.admin.Memory == nil {
 		return out, nil
 	}
-	for _, h := range l.p.Memory.Top(int(req.GetLimit())) {
+	for _, h := range l.admin.Memory.Top(int(req.GetLimit())) {
 		if h.Count > 0 {
-			out.Keys = append(out.Keys, wireKey(h))
+			out.Keys = append(out.Keys, hotKeyToProto(h))
 		}
 	}
 	return out, nil
 }
 
 // CacheStats implements peer.Copies.
-func (l *local) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
 	out := &peerv1.CacheStatsResponse{}
-	for _, f := range l.p.LocalStats() {
+	for _, f := range l.admin.LocalStats() {
 		out.Stats = append(out.Stats, &peerv1.CacheStat{Tier: f.Tier, Name: f.Name, Reason: f.Reason, Value: f.Value})
 	}
 	return out, nil
 }
 
 // InvalidateVertex implements peer.Copies.
-func (l *local) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
-	if l.p.Memory != nil {
-		l.p.Memory.Invalidate(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
+func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+	if l.admin.Memory != nil {
+		l.admin.Memory.Invalidate(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
 	}
 	return &peerv1.InvalidateVertexResponse{}, nil
 }
 
-func wireKey(h cache.HotKey) *peerv1.HotKey {
+func hotKeyToProto(h cache.HotKey) *peerv1.HotKey {
 	return &peerv1.HotKey{
 		Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
 		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Accesses: h.Count,
 	}
 }
 
-func keyOf(k *peerv1.HotKey) cache.Key {
+func keyFromProto(k *peerv1.HotKey) cache.Key {
 	v := cache.Vertex{Type: uint16(k.GetVertexType()), ID: k.GetVertexId()}
 	return cache.Key{
 		Slot: slotOf(graphVertex(v)), Kind: cache.Kind(k.GetKind()), Vertex: v,
@@ -91,37 +91,37 @@ func keyOf(k *peerv1.HotKey) cache.Key {
 	}
 }
 
-// each asks all nodes, as server.FanOut does.
-func each[R any](ctx context.Context, p *Admin, call func(context.Context, peer.CacheAdmin) (R, error), take func(node string, r R)) (unanswered []string) {
-	nodes := p.Peers()
-	nodes[p.Self] = p.Local()
-	return backend.FanOut(ctx, nodes, call, take)
+// callAllNodes asks all nodes, as server.FanOut does.
+func callAllNodes[R any](ctx context.Context, a *Admin, call func(context.Context, peer.CacheAdmin) (R, error), collect func(node string, r R)) (unreachable []string) {
+	nodes := a.Peers()
+	nodes[a.Self] = a.Local()
+	return backend.FanOut(ctx, nodes, call, collect)
 }
 
 // hottest gathers the keys that all gateways are asked for most, the most touched first.
-func (p *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unanswered []string) {
-	touches := map[cache.Key]uint64{}
-	unanswered = each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
+func (a *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unreachable []string) {
+	counts := map[cache.Key]uint64{}
+	unreachable = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
 		return c.HotKeys(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
 	}, func(_ string, r *peerv1.HotKeysResponse) {
 		for _, k := range r.GetKeys() {
-			touches[keyOf(k)] += k.GetAccesses()
+			counts[keyFromProto(k)] += k.GetAccesses()
 		}
 	})
-	for k, t := range touches { // any order: sorted below
+	for k, t := range counts { // any order: sorted below
 		top = append(top, cache.HotKey{Key: k, Count: t})
 	}
 	slices.SortFunc(top, func(a, b cache.HotKey) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Key.String(), b.Key.String()))
 	})
-	return top[:min(n, len(top))], unanswered
+	return top[:min(n, len(top))], unreachable
 }
 
 // HotKeys implements server.Cache.
-func (p *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
-	top, unanswered := p.hottest(ctx, n)
-	out := &pb.ListHotKeysResponse{UnreachableNodes: unanswered}
-	s := p.Graph.Schema()
+func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
+	top, unreachable := a.hottest(ctx, n)
+	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
+	s := a.Graph.Schema()
 	for _, h := range top {
 		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
@@ -144,23 +144,23 @@ func (p *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 }
 
 // Warm implements server.Cache.
-func (p *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
-	if p.Tier == nil {
+func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
+	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
 	}
-	top, unanswered := p.hottest(ctx, n)
+	top, unreachable := a.hottest(ctx, n)
 	keys := make([]cache.Key, len(top))
 	for i := range top {
 		keys[i] = top[i].Key
 	}
-	warm, err := cache.Warm(ctx, p.Storage, p.Tier.StoredOnly(), keys)
-	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unanswered}, err
+	warm, err := cache.Warm(ctx, a.Storage, a.Tier.StoredOnly(), keys)
+	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
 }
 
 // Stats implements server.Cache.
-func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
+func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
-	out.UnreachableNodes = each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
+	out.UnreachableNodes = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
 		return c.CacheStats(ctx, &peerv1.CacheStatsRequest{})
 	}, func(node string, r *peerv1.CacheStatsResponse) {
 		n := &pb.NodeCacheStats{Node: node}
@@ -174,20 +174,20 @@ func (p *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 }
 
 // Drop implements server.Cache: first in Redis, or a gateway would copy what is there still.
-func (p *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
-	if p.Tier == nil {
+func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
+	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
 	}
 	slot := slotOf(v)
-	at, err := cache.Positions(ctx, p.Storage, []cache.Slot{slot})
+	at, err := cache.Positions(ctx, a.Storage, []cache.Slot{slot})
 	if err != nil {
 		return nil, err
 	}
-	if err := p.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
+	if err := a.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
 		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
 	}
-	unanswered := each(ctx, p, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
+	unreachable := callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
 		return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
 	}, func(string, *peerv1.InvalidateVertexResponse) {})
-	return &pb.DropCachedResponse{UnreachableNodes: unanswered}, nil
+	return &pb.DropCachedResponse{UnreachableNodes: unreachable}, nil
 }

@@ -28,9 +28,9 @@ func graphList(l cache.List) graph.ListKey {
 	return key
 }
 
-// tokenOf adds what tokens say to one. ok is false for what is no token, or for tokens of
+// parseTokens adds what tokens say to one. ok is false for what is no token, or for tokens of
 // several timelines: storage says what is wrong with them.
-func tokenOf(texts ...string) (t cache.Token, ok bool) {
+func parseTokens(texts ...string) (t cache.Token, ok bool) {
 	for _, text := range texts {
 		g, err := graph.ParseToken(text)
 		if err != nil || g != nil && t.Timeline != 0 && t.Timeline != g.Timeline {
@@ -59,9 +59,9 @@ func add(t *cache.Token, g *graph.Token) {
 	}
 }
 
-// answered is add for the token of an answer: where it shows a slot, what was pending
+// mergeResponseToken is add for the token of an answer: where it shows a slot, what was pending
 // there has come.
-func answered(t *cache.Token, g *graph.Token) {
+func mergeResponseToken(t *cache.Token, g *graph.Token) {
 	for _, s := range g.Seen {
 		t.Pending = slices.DeleteFunc(t.Pending, func(p cache.Pending) bool { return p.Dst == cache.Slot(s.Slot) })
 	}
@@ -69,8 +69,8 @@ func answered(t *cache.Token, g *graph.Token) {
 	add(t, g)
 }
 
-// textOf is the text of a token; none for one that has seen nothing.
-func textOf(t *cache.Token) string {
+// encodeToken is the text of a token; none for one that has seen nothing.
+func encodeToken(t *cache.Token) string {
 	if t.Timeline == 0 {
 		return ""
 	}

@@ -16,31 +16,33 @@ import (
 type Log struct {
 	graph *store.Store
 
-	mu  sync.Mutex
-	led map[uint32]graph.ShardDescriptor
+	mu          sync.Mutex
+	descriptors map[uint32]graph.ShardDescriptor
 }
 
 var _ cache.Log = (*Log)(nil)
 
 // NewLog returns the log of a node.
-func NewLog(g *store.Store) *Log { return &Log{graph: g, led: map[uint32]graph.ShardDescriptor{}} }
+func NewLog(g *store.Store) *Log {
+	return &Log{graph: g, descriptors: map[uint32]graph.ShardDescriptor{}}
+}
 
 // LeaderShards implements cache.Log.
 func (l *Log) LeaderShards() []cache.Shard {
-	claims := l.graph.Led()
-	led := make(map[uint32]graph.ShardDescriptor, len(claims))
+	descriptors := l.graph.Led()
+	leading := make(map[uint32]graph.ShardDescriptor, len(descriptors))
 	var out []cache.Shard
-	for _, c := range claims {
+	for _, c := range descriptors {
 		b, err := l.graph.ChangeBounds(c.Shard)
 		if err != nil {
 			continue
 		}
-		led[c.Shard] = c
+		leading[c.Shard] = c
 		out = append(out, cache.Shard{ID: c.Shard, Timeline: b.Timeline, First: cache.Slot(c.First), Last: cache.Slot(c.Last)})
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.led = led
+	l.descriptors = leading
 	return out
 }
 
@@ -52,17 +54,17 @@ func (l *Log) Bounds(shard uint32) (cache.Bounds, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c, ok := l.led[shard]; !ok || b.Own == nil || *b.Own != c {
+	if c, ok := l.descriptors[shard]; !ok || b.Own == nil || *b.Own != c {
 		return cache.Bounds{}, fmt.Errorf("shard %d has other slots than it had", shard)
 	}
 	return cache.Bounds{First: b.Floor + 1, Last: b.Last}, nil
 }
 
 // Changes implements cache.Log.
-func (l *Log) Changes(ctx context.Context, shard uint32, after uint64, limit int, tell func(*cache.Change)) (uint64, error) {
+func (l *Log) Changes(ctx context.Context, shard uint32, after uint64, limit int, emit func(*cache.Change)) (uint64, error) {
 	through, err := l.graph.ReadChanges(ctx, shard, after, limit, func(c *graph.Change) {
-		if told, ok := changeOf(c); ok {
-			tell(&told)
+		if converted, ok := convertChange(c); ok {
+			emit(&converted)
 		}
 	})
 	if err != nil {
@@ -75,11 +77,11 @@ func (l *Log) Changes(ctx context.Context, shard uint32, after uint64, limit int
 	return through, nil
 }
 
-// changeOf is a change as caches see it; ok is false for what they do not keep.
-func changeOf(c *graph.Change) (out cache.Change, ok bool) {
+// convertChange is a change as caches see it; ok is false for what they do not keep.
+func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 	switch c.Kind {
 	case graph.CounterChanged:
-		return counterChange(c), true
+		return convertCounterChange(c), true
 	case graph.SlotsMoved:
 		return out, false // Bounds tells of it
 	}
@@ -100,7 +102,7 @@ func changeOf(c *graph.Change) (out cache.Change, ok bool) {
 	return out, true
 }
 
-func counterChange(c *graph.Change) cache.Change {
+func convertCounterChange(c *graph.Change) cache.Change {
 	if c.Counter.Key != "" {
 		return cache.Change{Kind: cache.UncachedChange, Number: c.Position, Slot: cache.Slot(graph.SlotOfKey(c.Counter.Key))}
 	}

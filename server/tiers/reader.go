@@ -15,39 +15,39 @@ import (
 // among it, and whatever is wrong with a request, is the router's.
 type Reader struct {
 	*router.Router
-	graph *store.Store
-	cache *cache.Reader
-	forms sync.Pool // of *form
+	graph   *store.Store
+	cache   *cache.Reader
+	buffers sync.Pool // of *form
 }
 
-// form is the questions of a call and their answers, in memory that is used again.
-type form struct {
-	qs []cache.Query
-	as []cache.Result
+// queryBuffer is the questions of a call and their answers, in memory that is used again.
+type queryBuffer struct {
+	qs      []cache.Query
+	results []cache.Result
 }
 
-// form returns one for n questions; it is to be handed back.
-func (r *Reader) form(n int) *form {
-	f := r.forms.Get().(*form)
-	f.qs, f.as = append(f.qs[:0], make([]cache.Query, n)...), append(f.as[:0], make([]cache.Result, n)...)
-	return f
+// getBuffer returns one for n questions; it is to be handed back.
+func (r *Reader) getBuffer(n int) *queryBuffer {
+	buf := r.buffers.Get().(*queryBuffer)
+	buf.qs, buf.results = append(buf.qs[:0], make([]cache.Query, n)...), append(buf.results[:0], make([]cache.Result, n)...)
+	return buf
 }
 
-func (r *Reader) handBack(f *form) {
-	clear(f.as) // what storage gave goes with the answer
-	r.forms.Put(f)
+func (r *Reader) putBuffer(buf *queryBuffer) {
+	clear(buf.results) // what storage gave goes with the answer
+	r.buffers.Put(buf)
 }
 
 // NewReader returns a Reader over a router. The cache's storage is that router as well.
 func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
-	return &Reader{Router: router, graph: g, cache: c, forms: sync.Pool{New: func() any { return new(form) }}}
+	return &Reader{Router: router, graph: g, cache: c, buffers: sync.Pool{New: func() any { return new(queryBuffer) }}}
 }
 
 // options are what a read of some questions asks of caches. ok is false where they have no say.
-func (r *Reader) options(ro graph.ReadOptions, page string, questions int) (opt cache.Options, ok bool) {
-	opt.Token, ok = tokenOf(ro.Token, page)
+func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt cache.Options, ok bool) {
+	opt.Token, ok = parseTokens(ro.Token, page)
 	if ro.Level > graph.AtLeastAsFresh || opt.Token.Others {
-		r.cache.Stats().Linearizable.Add(uint64(questions))
+		r.cache.Stats().Linearizable.Add(uint64(numQueries))
 		return opt, false
 	}
 	opt.AllowStale = ro.Level == graph.AtLeastAsFresh
@@ -62,23 +62,23 @@ func (r *Reader) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 	if !ok || len(dsts) == 0 || len(dsts) > graph.MaxBatch || len(srcs) != 1 && len(srcs) != len(dsts) {
 		return r.Router.HasEdges(ctx, ro, t, srcs, dsts, exists)
 	}
-	f := r.form(len(dsts))
-	defer r.handBack(f)
-	if !r.pairs(t, srcs, dsts, f.qs) {
+	buf := r.getBuffer(len(dsts))
+	defer r.putBuffer(buf)
+	if !r.buildHasEdgeQueries(t, srcs, dsts, buf.qs) {
 		return r.Router.HasEdges(ctx, ro, t, srcs, dsts, exists)
 	}
-	token, err := r.cache.Read(ctx, opt, f.qs, f.as)
+	token, err := r.cache.Read(ctx, opt, buf.qs, buf.results)
 	if err != nil {
 		return "", err
 	}
-	for i := range f.as {
-		exists[i] = f.as[i].Found
+	for i := range buf.results {
+		exists[i] = buf.results[i].Found
 	}
-	return textOf(&token), nil
+	return encodeToken(&token), nil
 }
 
-// pairs makes the queries for pairs of vertices; false where they make no sense.
-func (r *Reader) pairs(t graph.EdgeType, srcs, dsts []uint64, qs []cache.Query) bool {
+// buildHasEdgeQueries makes the queries for pairs of vertices; false where they make no sense.
+func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs []cache.Query) bool {
 	s := r.graph.Schema()
 	def, ok := s.EdgeTypeByID(t)
 	if !ok {
@@ -106,31 +106,31 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 		return r.Router.CountEdges(ctx, ro, lists, w, counts)
 	}
 	s := r.graph.Schema()
-	f := r.form(len(lists))
-	defer r.handBack(f)
+	buf := r.getBuffer(len(lists))
+	defer r.putBuffer(buf)
 	for i, l := range lists {
 		l, err := s.Resolve(l)
 		if err != nil {
 			return r.Router.CountEdges(ctx, ro, lists, w, counts)
 		}
-		f.qs[i] = cache.Query{Kind: cache.CountEdges, Slot: slotOf(l.Vertex), List: listOf(l), Page: cache.PageQuery{Since: w.Since, Until: w.Until}}
+		buf.qs[i] = cache.Query{Kind: cache.CountEdges, Slot: slotOf(l.Vertex), List: listOf(l), Page: cache.PageQuery{Since: w.Since, Until: w.Until}}
 	}
-	token, err := r.cache.Read(ctx, opt, f.qs, f.as)
+	token, err := r.cache.Read(ctx, opt, buf.qs, buf.results)
 	if err != nil {
 		return "", err
 	}
-	for i := range f.as {
-		counts[i] = f.as[i].Count
+	for i := range buf.results {
+		counts[i] = buf.results[i].Count
 	}
-	return textOf(&token), nil
+	return encodeToken(&token), nil
 }
 
 // ListEdges is graph.Router.ListEdges.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	asked := q
+	original := q
 	from, err := r.graph.PageStart(&q)
 	if err != nil || q.Order != graph.NewestFirst || q.Window.Since == q.Window.Until {
-		return r.Router.ListEdges(ctx, ro, asked)
+		return r.Router.ListEdges(ctx, ro, original)
 	}
 	first := ""
 	if from != nil {
@@ -138,7 +138,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	}
 	opt, ok := r.options(ro, first, 1)
 	if !ok {
-		return r.Router.ListEdges(ctx, ro, asked)
+		return r.Router.ListEdges(ctx, ro, original)
 	}
 	query := cache.Query{Kind: cache.ListPage, Slot: slotOf(q.List.Vertex), List: listOf(q.List), Page: cache.PageQuery{
 		Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until,
@@ -146,16 +146,16 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	if from != nil {
 		query.Page.From = &cache.Edge{Time: from.Time, Peer: from.ID}
 	}
-	as := make([]cache.Result, 1)
-	token, err := r.cache.Read(ctx, opt, []cache.Query{query}, as)
+	results := make([]cache.Result, 1)
+	token, err := r.cache.Read(ctx, opt, []cache.Query{query}, results)
 	if err != nil {
 		return graph.ListPage{}, err
 	}
-	return r.page(&q, &as[0], textOf(&token), first), nil
+	return r.buildPage(&q, &results[0], encodeToken(&token), first), nil
 }
 
-// page is an answer as a page. first is the token of the first page, none on that one.
-func (r *Reader) page(q *graph.ListQuery, a *cache.Result, token, first string) graph.ListPage {
+// buildPage is an answer as a page. first is the token of the first page, none on that one.
+func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first string) graph.ListPage {
 	page := graph.ListPage{Edges: make([]edgelist.Edge, len(a.Edges)), Token: token}
 	for i, e := range a.Edges {
 		page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
@@ -176,24 +176,24 @@ func (r *Reader) page(q *graph.ListQuery, a *cache.Result, token, first string) 
 // GetCounters is graph.Router.GetCounters. Calls that name keys are the router's.
 func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	opt, ok := r.options(ro, "", len(refs))
-	qs := r.metrics(refs)
+	qs := r.buildMetricQueries(refs)
 	if !ok || qs == nil {
 		return r.Router.GetCounters(ctx, ro, refs)
 	}
-	as := make([]cache.Result, len(qs))
-	token, err := r.cache.Read(ctx, opt, qs, as)
+	results := make([]cache.Result, len(qs))
+	token, err := r.cache.Read(ctx, opt, qs, results)
 	if err != nil {
 		return nil, "", err
 	}
 	values := make([]graph.CounterValue, len(refs))
-	for i, a := range as {
+	for i, a := range results {
 		values[i] = graph.CounterValue{Counter: refs[i], Value: a.Value, Exists: a.Found, ExpireAt: a.ExpireAt}
 	}
-	return values, textOf(&token), nil
+	return values, encodeToken(&token), nil
 }
 
-// metrics are the queries for metrics; nil where a ref is none.
-func (r *Reader) metrics(refs []graph.CounterRef) []cache.Query {
+// buildMetricQueries are the queries for metrics; nil where a ref is none.
+func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
 	s := r.graph.Schema()
 	if len(refs) == 0 || len(refs) > graph.MaxBatch {
 		return nil

@@ -23,45 +23,45 @@ var _ cache.Storage = (*Storage)(nil)
 func NewStorage(router *router.Router, g *store.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
-func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, tell func(cache.Slot, cache.Position)) error {
-	ask := make([]graph.Slot, len(slots))
+func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
+	req := make([]graph.Slot, len(slots))
 	for i, slot := range slots {
-		ask[i] = graph.Slot(slot)
+		req[i] = graph.Slot(slot)
 	}
-	return s.router.LastChanges(ctx, ask, func(slot graph.Slot, timeline, pos uint64) {
-		tell(cache.Slot(slot), cache.Position{Timeline: timeline, Number: pos})
+	return s.router.LastChanges(ctx, req, func(slot graph.Slot, timeline, pos uint64) {
+		emit(cache.Slot(slot), cache.Position{Timeline: timeline, Number: pos})
 	})
 }
 
 // Load implements cache.Source. Of a large call only the first entries are loaded.
-func (s *Storage) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
-	wants = wants[:min(len(wants), graph.MaxFills)]
-	ask, found := make([]graph.FillRequest, len(wants)), make([]graph.Fill, len(wants))
-	for i := range wants {
-		ask[i] = excerptOf(&wants[i])
+func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	reqs = reqs[:min(len(reqs), graph.MaxFills)]
+	req, found := make([]graph.FillRequest, len(reqs)), make([]graph.Fill, len(reqs))
+	for i := range reqs {
+		req[i] = fillRequest(&reqs[i])
 	}
-	if err := s.router.ReadFills(ctx, ask, found); err != nil {
+	if err := s.router.ReadFills(ctx, req, found); err != nil {
 		return err
 	}
-	for i := range wants {
+	for i := range reqs {
 		if found[i].Timeline != 0 {
-			got[i] = entryOf(wants[i].Key.Kind, &found[i])
+			got[i] = entryOf(reqs[i].Key.Kind, &found[i])
 		}
 	}
 	return nil
 }
 
-func excerptOf(w *cache.Request) graph.FillRequest {
-	ask := graph.FillRequest{List: graphList(w.Key.List()), Min: w.Min.Number}
+func fillRequest(w *cache.Request) graph.FillRequest {
+	req := graph.FillRequest{List: graphList(w.Key.List()), Min: w.Min.Number}
 	switch w.Key.Kind {
 	case cache.KindRow:
-		ask.Kind = graph.FillCounts
+		req.Kind = graph.FillCounts
 	case cache.KindWindow:
-		ask.Kind, ask.Edges = graph.FillNewest, cache.WindowEdges
+		req.Kind, req.Edges = graph.FillNewest, cache.WindowEdges
 	case cache.KindChunk:
-		ask.Kind, ask.First, ask.Span, ask.Least = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
+		req.Kind, req.First, req.Span, req.Least = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
 	}
-	return ask
+	return req
 }
 
 func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
@@ -120,21 +120,21 @@ func windowOf(x *graph.Fill) *cache.Window {
 }
 
 // Read implements cache.Storage: the queries that are alike are one call.
-func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, as []cache.Result) (cache.Token, error) {
-	r := read{s: s, qs: qs, as: as, out: opt.Token, ro: readOptions(&opt)}
+func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+	r := storageRead{s: s, qs: qs, results: results, out: opt.Token, ro: readOptions(&opt)}
 	r.out.Seen, r.out.Pending = slices.Clone(opt.Token.Seen), slices.Clone(opt.Token.Pending)
 	done := make([]bool, len(qs))
 	for i := range qs {
 		if done[i] {
 			continue
 		}
-		var same []int
+		var batch []int
 		for j := i; j < len(qs); j++ {
-			if !done[j] && alike(&qs[i], &qs[j]) {
-				same, done[j] = append(same, j), true
+			if !done[j] && canBatch(&qs[i], &qs[j]) {
+				batch, done[j] = append(batch, j), true
 			}
 		}
-		token, err := r.some(ctx, same)
+		token, err := r.readBatch(ctx, batch)
 		if err != nil {
 			return cache.Token{}, err
 		}
@@ -143,14 +143,14 @@ func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query,
 			return cache.Token{}, fmt.Errorf("token of an answer: %w", err)
 		}
 		if seen != nil {
-			answered(&r.out, seen)
+			mergeResponseToken(&r.out, seen)
 		}
 	}
 	return r.out, nil
 }
 
 func readOptions(opt *cache.Options) graph.ReadOptions {
-	ro := graph.ReadOptions{Level: graph.MinimizeLatency, Token: textOf(&opt.Token)}
+	ro := graph.ReadOptions{Level: graph.MinimizeLatency, Token: encodeToken(&opt.Token)}
 	switch {
 	case opt.Linearizable:
 		ro.Level = graph.Linearizable
@@ -160,8 +160,8 @@ func readOptions(opt *cache.Options) graph.ReadOptions {
 	return ro
 }
 
-// alike reports whether two queries can be one call.
-func alike(a, b *cache.Query) bool {
+// canBatch reports whether two queries can be one call.
+func canBatch(a, b *cache.Query) bool {
 	switch {
 	case a.Kind != b.Kind:
 		return false
@@ -173,75 +173,75 @@ func alike(a, b *cache.Query) bool {
 	return a.Kind == cache.ReadMetric || a == b
 }
 
-// read is one Read under way.
-type read struct {
-	s   *Storage
-	ro  graph.ReadOptions
-	qs  []cache.Query
-	as  []cache.Result
-	out cache.Token
+// storageRead is one Read under way.
+type storageRead struct {
+	s       *Storage
+	ro      graph.ReadOptions
+	qs      []cache.Query
+	results []cache.Result
+	out     cache.Token
 }
 
-// some answers the queries of which, which are alike.
-func (r *read) some(ctx context.Context, which []int) (token string, err error) {
-	switch q := &r.qs[which[0]]; q.Kind {
+// readBatch answers the queries of which, which are alike.
+func (r *storageRead) readBatch(ctx context.Context, indexes []int) (token string, err error) {
+	switch q := &r.qs[indexes[0]]; q.Kind {
 	case cache.HasEdge:
-		return r.hasEdges(ctx, q, which)
+		return r.hasEdges(ctx, q, indexes)
 	case cache.CountEdges:
-		return r.countEdges(ctx, q, which)
+		return r.countEdges(ctx, q, indexes)
 	case cache.ReadMetric:
-		return r.metrics(ctx, which)
+		return r.readMetrics(ctx, indexes)
 	case cache.ListPage:
-		return r.page(ctx, q, &r.as[which[0]])
+		return r.listEdges(ctx, q, &r.results[indexes[0]])
 	}
-	return "", fmt.Errorf("a query of kind %d", r.qs[which[0]].Kind)
+	return "", fmt.Errorf("a query of kind %d", r.qs[indexes[0]].Kind)
 }
 
-func (r *read) hasEdges(ctx context.Context, q *cache.Query, which []int) (string, error) {
-	srcs, dsts, found := make([]uint64, len(which)), make([]uint64, len(which)), make([]bool, len(which))
-	for j, i := range which {
+func (r *storageRead) hasEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {
+	srcs, dsts, found := make([]uint64, len(indexes)), make([]uint64, len(indexes)), make([]bool, len(indexes))
+	for j, i := range indexes {
 		srcs[j], dsts[j] = r.qs[i].List.Vertex.ID, r.qs[i].Peer
 	}
 	token, err := r.s.router.HasEdges(ctx, r.ro, graph.EdgeType(q.List.Edge), srcs, dsts, found)
-	for j, i := range which {
-		r.as[i].Found = found[j]
+	for j, i := range indexes {
+		r.results[i].Found = found[j]
 	}
 	return token, err
 }
 
-func (r *read) countEdges(ctx context.Context, q *cache.Query, which []int) (string, error) {
-	lists, counts := make([]graph.ListKey, len(which)), make([]uint64, len(which))
-	for j, i := range which {
+func (r *storageRead) countEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {
+	lists, counts := make([]graph.ListKey, len(indexes)), make([]uint64, len(indexes))
+	for j, i := range indexes {
 		lists[j] = graphList(r.qs[i].List)
 	}
-	token, err := r.s.router.CountEdges(ctx, r.ro, lists, windowOfPage(&q.Page), counts)
-	for j, i := range which {
-		r.as[i].Count = counts[j]
+	token, err := r.s.router.CountEdges(ctx, r.ro, lists, timeRange(&q.Page), counts)
+	for j, i := range indexes {
+		r.results[i].Count = counts[j]
 	}
 	return token, err
 }
 
-func (r *read) metrics(ctx context.Context, which []int) (string, error) {
-	refs := make([]graph.CounterRef, len(which))
-	for j, i := range which {
+func (r *storageRead) readMetrics(ctx context.Context, indexes []int) (string, error) {
+	refs := make([]graph.CounterRef, len(indexes))
+	for j, i := range indexes {
 		refs[j] = graph.CounterRef{Vertex: graphVertex(r.qs[i].List.Vertex), Metric: graph.Metric(r.qs[i].Metric)}
 	}
 	values, token, err := r.s.router.GetCounters(ctx, r.ro, refs)
 	if err != nil {
 		return "", err
 	}
-	for j, i := range which {
-		r.as[i].Value, r.as[i].Found, r.as[i].ExpireAt = values[j].Value, values[j].Exists, values[j].ExpireAt
+	for j, i := range indexes {
+		r.results[i].Value, r.results[i].Found, r.results[i].ExpireAt = values[j].Value, values[j].Exists, values[j].ExpireAt
 	}
 	return token, nil
 }
 
-func (r *read) page(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {
-	ask := graph.ListQuery{List: graphList(q.List), PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: windowOfPage(&q.Page)}
+func (r *storageRead) listEdges(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {
+	req := graph.ListQuery{List: graphList(q.List), PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: timeRange(&q.Page)}
 	if from := q.Page.From; from != nil {
-		ask.PageToken = r.s.graph.PageToken(&ask, graph.PageCursor{Time: from.Time, ID: from.Peer})
+		req.PageToken = r.s.graph.PageToken(&req, graph.PageCursor{Time: from.Time, ID: from.Peer})
 	}
-	page, err := r.s.router.ListEdges(ctx, r.ro, ask)
+	page, err := r.s.router.ListEdges(ctx, r.ro, req)
 	if err != nil {
 		return "", err
 	}
@@ -259,6 +259,6 @@ func (r *read) page(ctx context.Context, q *cache.Query, a *cache.Result) (strin
 	return page.Token, nil
 }
 
-func windowOfPage(q *cache.PageQuery) graph.Window {
+func timeRange(q *cache.PageQuery) graph.Window {
 	return graph.Window{Since: q.Since, Until: q.Until}
 }

@@ -46,25 +46,25 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 	return g, router.New(router.Config{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
+func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("never: %s", desc)
 		}
 	}
 }
 
-func TestTheLogTellsWhatCachesKeep(t *testing.T) {
+func TestLogConvertsChanges(t *testing.T) {
 	g, _ := open(t)
 	ctx := context.Background()
 	like, _ := g.Schema().EdgeType("like")
 	edge := graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: 1, Dst: 2, Time: 10}
-	moved := edge
-	moved.Op, moved.Time, moved.Props = graph.OpUpdate, 20, []byte("p")
-	gone := edge
-	gone.Op = graph.OpDelete
-	for _, m := range []graph.Mutation{edge, moved, gone} {
+	updated := edge
+	updated.Op, updated.Time, updated.Props = graph.OpUpdate, 20, []byte("p")
+	deleted := edge
+	deleted.Op = graph.OpDelete
+	for _, m := range []graph.Mutation{edge, updated, deleted} {
 		_, _, err := g.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
 		must(t, err)
 	}
@@ -79,9 +79,9 @@ func TestTheLogTellsWhatCachesKeep(t *testing.T) {
 	must(t, err)
 
 	l := NewLog(g)
-	led := l.LeaderShards()
-	if len(led) != 1 || led[0] != (cache.Shard{Timeline: 77, Last: cache.NumSlots - 1}) {
-		t.Fatalf("led: %+v", led)
+	leading := l.LeaderShards()
+	if len(leading) != 1 || leading[0] != (cache.Shard{Timeline: 77, Last: cache.NumSlots - 1}) {
+		t.Fatalf("led: %+v", leading)
 	}
 	b, err := l.Bounds(0)
 	must(t, err)
@@ -127,7 +127,7 @@ func TestTheLogTellsWhatCachesKeep(t *testing.T) {
 
 // A feeder that read the log after a split, for the slots of before, would take what the
 // child did for told.
-func TestTheLogOfASplitShardIsToldAnew(t *testing.T) {
+func TestLogFailsAfterSplitUntilRefreshed(t *testing.T) {
 	g, _ := open(t)
 	ctx := context.Background()
 	l := NewLog(g)
@@ -148,7 +148,7 @@ func TestTheLogOfASplitShardIsToldAnew(t *testing.T) {
 	}
 }
 
-func TestARowKnowsWhatItMayKeep(t *testing.T) {
+func TestRowMarksUncacheableFields(t *testing.T) {
 	g, router := open(t)
 	ctx := context.Background()
 	note := graph.Vertex{Type: 2, ID: 2}
@@ -172,23 +172,23 @@ func TestARowKnowsWhatItMayKeep(t *testing.T) {
 	}
 }
 
-func TestTokensComeBackAsTheyWere(t *testing.T) {
+func TestTokenRoundTrip(t *testing.T) {
 	want := graph.Token{
 		Timeline: 77, Overflow: true, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
 		Pending: []graph.PendingInverse{{Src: 4000, Pos: 9, Dst: 4}, {Src: 1, Pos: 8, Dst: 7}},
 	}
-	tok, ok := tokenOf(want.Encode(), "")
-	if !ok || textOf(&tok) != want.Encode() {
+	tok, ok := parseTokens(want.Encode(), "")
+	if !ok || encodeToken(&tok) != want.Encode() {
 		t.Errorf("%+v, %v", tok, ok)
 	}
 	// What was pending at a slot is not, once the slot was shown.
-	answered(&tok, &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 4, Pos: 3}}})
+	mergeResponseToken(&tok, &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 4, Pos: 3}}})
 	if len(tok.Pending) != 1 || tok.Pending[0].Dst != 7 {
 		t.Errorf("pending: %+v", tok.Pending)
 	}
 	other := graph.Token{Timeline: 78, Seen: want.Seen}
 	for _, texts := range [][]string{{want.Encode(), other.Encode()}, {"no token"}} {
-		if _, ok := tokenOf(texts...); ok {
+		if _, ok := parseTokens(texts...); ok {
 			t.Errorf("%v were taken", texts)
 		}
 	}
@@ -196,7 +196,7 @@ func TestTokensComeBackAsTheyWere(t *testing.T) {
 
 // What caches cannot tell is asked of storage at the level of the request: a follower that has
 // lost its leader answers where a token is all that is asked for, and else not for long.
-func TestStorageIsAskedAtTheLevelOfTheRequest(t *testing.T) {
+func TestFallbackKeepsReadLevel(t *testing.T) {
 	_, router := open(t)
 	r := NewReader(router, nil, nil)
 	for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh} {
@@ -207,7 +207,7 @@ func TestStorageIsAskedAtTheLevelOfTheRequest(t *testing.T) {
 	}
 }
 
-func TestReadsThatPassCachesByAreCounted(t *testing.T) {
+func TestLinearizableReadsAreCounted(t *testing.T) {
 	g, router := open(t)
 	s := NewStorage(router, g)
 	c := cache.NewReader(s, s, cache.NewPoller(time.Second))

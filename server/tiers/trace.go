@@ -8,16 +8,16 @@ import (
 )
 
 // Traced is a tier whose work is a step of the calls that it is done for.
-func Traced(name string, tier cache.Source) cache.Source { return noted{tier, name} }
+func Traced(name string, tier cache.Source) cache.Source { return tracedSource{tier, name} }
 
-type noted struct {
+type tracedSource struct {
 	tier cache.Source
 	name string
 }
 
 // Load implements cache.Source.
-func (n noted) Load(ctx context.Context, wants []cache.Request, got []cache.Entry) error {
+func (n tracedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	ctx, step := calltrace.Start(ctx, n.name)
 	defer step.End()
-	return n.tier.Load(ctx, wants, got)
+	return n.tier.Load(ctx, reqs, got)
 }
