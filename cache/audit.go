@@ -10,33 +10,32 @@ import (
 	"time"
 )
 
-// Auditor compares a sample of the entries that a tier gives with storage. The protocol
-// keeps copies right; what it cannot see are its own bugs, and hands other than its own.
+// Auditor compares a sample of cached entries with storage. It detects what the cache protocol
+// cannot: bugs and manual edits in Redis. It wraps the top tier, so it sees the entries that are
+// actually served.
 //
-// A comparison tells something only where the slot has not changed from the entry's
-// position to storage's (CACHE 31); else it is skipped. It stands above all tiers,
-// so that what it sees is what is answered.
+// Storage keeps no old versions, so a sample is skipped if its slot has changed since the entry's
+// position.
 type Auditor struct {
 	next       Source
 	storage    AuditSource
 	poller     *Poller
-	sampleNext atomic.Bool // the next call gives a sample
+	sampleNext atomic.Bool // whether the next Load should take a sample
 	samples    chan sample
 	stats      AuditStats
 }
 
-// AuditSource is what an Auditor asks for the truth. A Storage is one.
+// AuditSource is the subset of Storage that an Auditor needs.
 type AuditSource interface {
 	Source
 	Leaders
 }
 
-// AuditStats count what came of the samples. The share of inconsistent entries is
-// Wrong / (Wrong + Equal).
+// AuditStats counts audited samples by result.
 type AuditStats struct {
 	Matches    atomic.Uint64
 	Mismatches atomic.Uint64
-	Skipped    atomic.Uint64 // the slot had changed, or storage could not be asked
+	Skipped    atomic.Uint64 // the slot had changed, or storage was unavailable
 	// Ages count samples by how old they were at most: Ages[i] those of up to
 	// AuditAges[i] and more than the one before, the last all others. AgeSum is in ns.
 	Ages   [len(AuditAges) + 1]atomic.Uint64
@@ -46,22 +45,21 @@ type AuditStats struct {
 // AuditAges are the bounds of AuditStats.Ages, in ms.
 var AuditAges = [...]int64{50, 100, 250, 500, 750, 1000, 2000, 5000}
 
-// sample is an entry that a tier gave.
 type sample struct {
 	key       Key
 	entry     Entry
 	staleness time.Duration
 }
 
-// auditInterval is the shortest time between two samples.
+// auditInterval is the minimum time between samples.
 const auditInterval = 50 * time.Millisecond
 
-// NewAuditor returns an Auditor over the uppermost tier. polls tells the ages.
+// NewAuditor returns an Auditor that wraps next. It uses poller to measure staleness.
 func NewAuditor(next Source, storage AuditSource, poller *Poller) *Auditor {
 	return &Auditor{next: next, storage: storage, poller: poller, samples: make(chan sample, 1)}
 }
 
-// Stats returns the counters of this auditor.
+// Stats returns the auditor's counters.
 func (a *Auditor) Stats() *AuditStats { return &a.stats }
 
 // Load implements Source.
@@ -80,8 +78,8 @@ func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	return nil
 }
 
-// Run compares samples until ctx ends. Entries that are not what storage holds are told
-// to wrong, each with what differs.
+// Run audits samples until ctx is done. It calls onMismatch for each entry that differs from
+// storage.
 func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 	ticker := time.NewTicker(auditInterval)
 	defer ticker.Stop()
@@ -123,7 +121,8 @@ func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, err
 	a.stats.Matches.Add(1)
 }
 
-// loadStored loads what storage holds, and whether it is of the same state as the sample.
+// loadStored loads the sampled key from storage. It returns false if the two entries are not
+// comparable because the slot changed in between.
 func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -139,15 +138,14 @@ func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	return got[0], ok && after == before && got[0].At.Timeline == before.Timeline
 }
 
-// lastChange is the position of a slot's last change.
 func (a *Auditor) lastChange(ctx context.Context, s Slot) (Position, bool) {
 	at, err := Positions(ctx, a.storage, []Slot{s})
 	p, ok := at[s]
 	return p, ok && err == nil
 }
 
-// Verify tells in what an entry is not what it should be, both being of one state. An entry
-// may know less than the truth, as one of a row does that is older than the schema.
+// Verify returns an error if e contradicts stored, which must describe the same state. It is not an
+// error for e to contain less information, such as a row that predates a schema change.
 func (e *Entry) Verify(stored *Entry) error {
 	switch {
 	case e.Row != nil && stored.Row != nil:
@@ -156,18 +154,18 @@ func (e *Entry) Verify(stored *Entry) error {
 		return e.Window.verify(stored.Window)
 	case e.Chunk != nil && stored.Chunk != nil:
 		if !bytes.Equal(e.Chunk.Bits, stored.Chunk.Bits) {
-			return fmt.Errorf("bits %x, should be %x", e.Chunk.Bits, stored.Chunk.Bits)
+			return fmt.Errorf("bitmap is %x, want %x", e.Chunk.Bits, stored.Chunk.Bits)
 		}
 		return nil
 	}
-	return fmt.Errorf("an entry of another kind")
+	return fmt.Errorf("entry has the wrong kind")
 }
 
 func (r *Row) verify(stored *Row) error {
 	for i := range max(len(r.Fields()), len(stored.Fields())) {
 		got, want := r.field(i), stored.field(i)
 		if got != want && got != Unknown && want != Unknown {
-			return fmt.Errorf("field %d is %d, should be %d", i, got, want)
+			return fmt.Errorf("field %d is %d, want %d", i, got, want)
 		}
 	}
 	return nil
@@ -175,18 +173,18 @@ func (r *Row) verify(stored *Row) error {
 
 func (w *Window) verify(stored *Window) error {
 	if w.Total != stored.Total {
-		return fmt.Errorf("a list of %d edges, should be %d", w.Total, stored.Total)
+		return fmt.Errorf("list has %d edges, want %d", w.Total, stored.Total)
 	}
-	// Both are the newest edges of the list; either may reach further back.
+	// Either window may be longer, so compare only the newest n edges.
 	got, want := w.Edges, stored.Edges
 	n := min(len(got), len(want))
 	got, want = got[len(got)-n:], want[len(want)-n:]
 	if !slices.Equal(got, want) {
-		return fmt.Errorf("the newest edges are %v, should be %v", got, want)
+		return fmt.Errorf("newest edges are %v, want %v", got, want)
 	}
 	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
 		if next := older[len(older)-1]; next.Compare(w.Floor) >= 0 {
-			return fmt.Errorf("the window claims all edges from %v on, and lacks %v", w.Floor, next)
+			return fmt.Errorf("window with floor %v is missing edge %v", w.Floor, next)
 		}
 	}
 	return nil

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// auditStorage is a storage whose entries, positions and answers are set by the test.
+// auditStorage is a fake storage whose entry and position are set by the test.
 type auditStorage struct {
 	entry  Entry
 	last   atomic.Uint64
-	onLoad func() // called in each load
+	onLoad func()
 }
 
 func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
@@ -33,7 +33,7 @@ func (s *auditStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Pos
 	return nil
 }
 
-// fixedSource is a tier that gives one entry.
+// fixedSource returns the same entry for every key.
 type fixedSource struct{ entry Entry }
 
 func (f *fixedSource) Load(_ context.Context, reqs []Request, got []Entry) error {
@@ -57,57 +57,55 @@ func chunkOf(peers ...uint64) Entry {
 	return Entry{Chunk: c}
 }
 
-// An auditor finds every kind of wrong entry, and none that is right.
 func TestAuditorFindsWrongEntries(t *testing.T) {
 	a, b, c := Edge{1, 1}, Edge{2, 2}, Edge{3, 3}
 	for name, k := range map[string]struct {
 		cached, stored Entry
 		wrong          bool
 	}{
-		"equal rows":                {row(1, Absent, 5), row(1, Absent, 5), false},
-		"a count that is wrong":     {row(1, 2), row(1, 3), true},
-		"a counter that is gone":    {row(1, 2), row(1, Absent), true},
-		"a field not known here":    {row(1), row(1, 3), false},
-		"a field not known there":   {row(1, 2), row(1, Unknown), false},
-		"equal windows":             {window(2, Edge{}, a, b), window(2, Edge{}, a, b), false},
-		"an edge too many":          {window(3, Edge{}, a, b, c), window(2, Edge{}, a, b), true},
-		"another edge":              {window(2, Edge{}, a, c), window(2, Edge{}, a, b), true},
-		"a shorter window":          {window(3, c, c), window(3, Edge{}, a, b, c), false},
-		"a shorter window, a floor": {window(3, b, c), window(3, Edge{}, a, b, c), true},
-		"a longer window":           {window(9, a, a, b, c), window(9, c, c), false},
-		"a longer window, wrong":    {window(9, a, a, b), window(9, c, c), true},
-		"an empty window":           {window(0, Edge{}), window(0, Edge{}), false},
-		"an empty one with a floor": {window(1, b), window(1, Edge{}, c), true},
-		"equal bits":                {chunkOf(1, 2), chunkOf(1, 2), false},
-		"a bit too many":            {chunkOf(1, 2), chunkOf(1), true},
-		"another kind":              {chunkOf(1, 2), row(1), true},
+		"equal rows":                    {row(1, Absent, 5), row(1, Absent, 5), false},
+		"wrong count":                   {row(1, 2), row(1, 3), true},
+		"deleted counter":               {row(1, 2), row(1, Absent), true},
+		"field missing from cache":      {row(1), row(1, 3), false},
+		"field unknown in storage":      {row(1, 2), row(1, Unknown), false},
+		"equal windows":                 {window(2, Edge{}, a, b), window(2, Edge{}, a, b), false},
+		"extra edge":                    {window(3, Edge{}, a, b, c), window(2, Edge{}, a, b), true},
+		"different edge":                {window(2, Edge{}, a, c), window(2, Edge{}, a, b), true},
+		"shorter window":                {window(3, c, c), window(3, Edge{}, a, b, c), false},
+		"shorter window with low floor": {window(3, b, c), window(3, Edge{}, a, b, c), true},
+		"longer window":                 {window(9, a, a, b, c), window(9, c, c), false},
+		"longer window with wrong edge": {window(9, a, a, b), window(9, c, c), true},
+		"empty window":                  {window(0, Edge{}), window(0, Edge{}), false},
+		"empty window with low floor":   {window(1, b), window(1, Edge{}, c), true},
+		"equal bits":                    {chunkOf(1, 2), chunkOf(1, 2), false},
+		"extra bit":                     {chunkOf(1, 2), chunkOf(1), true},
+		"different kind":                {chunkOf(1, 2), row(1), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			equal, wrong, skipped := runAudit(t, k.cached, 7, &auditStorage{entry: k.stored}, 7)
 			if skipped > 0 || wrong+equal == 0 || (wrong > 0) != k.wrong || (equal > 0) == k.wrong {
-				t.Errorf("%d equal, %d wrong, %d skipped", equal, wrong, skipped)
+				t.Errorf("got %d matches, %d mismatches, %d skipped", equal, wrong, skipped)
 			}
 		})
 	}
 }
 
-// A comparison of states that may differ says nothing.
 func TestAuditorSkipsChangedSlots(t *testing.T) {
 	moving := &auditStorage{entry: row(2)}
 	moving.onLoad = func() { moving.last.Add(1) }
-	for name, s := range map[string]*auditStorage{"since the entry": {entry: row(2)}, "while it is asked": moving} {
+	for name, s := range map[string]*auditStorage{"before the audit": {entry: row(2)}, "during the audit": moving} {
 		at := uint64(7)
 		if s == moving {
 			at = 1 << 40
 		}
 		equal, wrong, skipped := runAudit(t, row(1), at, s, 8)
 		if equal+wrong > 0 || skipped == 0 {
-			t.Errorf("%s: %d equal, %d wrong, %d skipped", name, equal, wrong, skipped)
+			t.Errorf("%s: got %d matches, %d mismatches, %d skipped; want only skips", name, equal, wrong, skipped)
 		}
 	}
 }
 
-// runAudit has an entry at a position audited for a second.
+// runAudit audits the cached entry for one second of simulated time.
 func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
@@ -121,7 +119,7 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 		go a.Run(ctx, func(k Key, err error) {
 			reported.Add(1)
 			if k.Slot != 3 || err == nil {
-				t.Errorf("told of %v: %v", k, err)
+				t.Errorf("onMismatch(%v, %v), want slot 3 and an error", k, err)
 			}
 		})
 		for ctx.Err() == nil {
@@ -134,14 +132,14 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 		equal, wrong, skipped = st.Matches.Load(), st.Mismatches.Load(), st.Skipped.Load()
 		n := equal + wrong + skipped
 		if n < 15 || n > 22 || reported.Load() != wrong {
-			t.Errorf("%d samples in a second, %d told of %d wrong", n, reported.Load(), wrong)
+			t.Errorf("got %d samples and %d callbacks, want about 20 and %d", n, reported.Load(), wrong)
 		}
 		var aged uint64
 		for i := range st.Ages {
 			aged += st.Ages[i].Load()
 		}
 		if mean := time.Duration(st.AgeSum.Load() / n); aged != n || st.Ages[6].Load()+st.Ages[7].Load()+st.Ages[8].Load() > 0 || st.Ages[3].Load() < 4 || mean < 400*time.Millisecond || mean > 600*time.Millisecond {
-			t.Errorf("ages of %d samples, %v on average; they are up to a second old", aged, mean)
+			t.Errorf("got %d samples with mean staleness %v, want about 500ms", aged, mean)
 		}
 	})
 	return equal, wrong, skipped

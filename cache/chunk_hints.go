@@ -2,21 +2,20 @@ package cache
 
 import "sync/atomic"
 
-// minLongWindowEdges is from how many edges on a window is larger than a chunk.
+// minLongWindowEdges is the length at which a window becomes larger than a chunk.
 const minLongWindowEdges = ChunkBytes / 16
 
-// chunkRetryInterval is how often a chunk that storage did not give is asked for again, in
-// reads of its window.
+// chunkRetryInterval is the number of window reads after which a missing chunk is tried again.
 const chunkRetryInterval = 64
 
-// chunkHints remembers for which peers of which lists a chunk is to be asked before the
-// window: those whose window is long or cannot tell, and that have a chunk. What it
-// says decides only what is asked first; it may be wrong, and forgets.
+// chunkHints remembers the chunks that are cheaper to read than their list's window. Hints only
+// affect which entry is tried first, so they may be wrong or lost.
 type chunkHints struct {
-	// A chunk's hash, its lowest bit the verdict. Where two chunks share a place, one of them costs a
-	// window of 16 KiB and mostly a second look; so the places are many, 1 MiB.
+	// Each cell holds the hash of a chunk key, with the lowest bit set if the chunk is preferred.
+	// The table is large (1 MiB) because a collision can cost a 16 KiB window read and another
+	// round trip.
 	table   [1 << 17]atomic.Uint64
-	retries atomic.Uint64 // how often an old verdict stood against a new try
+	retries atomic.Uint64 // window reads for chunks known to be missing
 }
 
 func (h *chunkHints) cell(hash uint64) *atomic.Uint64 {
@@ -25,7 +24,7 @@ func (h *chunkHints) cell(hash uint64) *atomic.Uint64 {
 
 func (h *chunkHints) preferChunk(hash uint64) bool { return h.cell(hash).Load() == hash|1 }
 
-// observe looks at what came of asking for a peer among dense ids in an entry of a kind.
+// observe updates a hint after a membership query has loaded e.
 func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete()) {
 		return

@@ -2,8 +2,7 @@ package cache
 
 import "testing"
 
-// As many long lists as a gateway reads of in a busy minute do not push each other out of what it
-// remembers: each that is forgotten costs a window.
+// The table must hold a realistic working set, because each lost hint costs a window read.
 func TestChunkHintsRarelyCollide(t *testing.T) {
 	const lists = 2000
 	l, forgotten := new(chunkHints), 0
@@ -18,6 +17,6 @@ func TestChunkHintsRarelyCollide(t *testing.T) {
 		}
 	}
 	if share := float64(forgotten) / (10 * lists); share > 0.04 {
-		t.Errorf("%.1f %% are forgotten", 100*share)
+		t.Errorf("lost %.1f%% of hints, want at most 4%%", 100*share)
 	}
 }

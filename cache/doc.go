@@ -1,24 +1,15 @@
-// Package cache answers reads from copies, and never staler than promised.
+// Package cache serves reads from cached entries while honoring consistency tokens and a staleness
+// bound. DESIGN.md describes the protocol and its invariants.
 //
-// A Reader stands in front of storage. For each query it works out the least
-// position that the answer must be at (Polls, Token), asks the tiers for the entry
-// that holds the answer, and asks storage itself for what no entry can answer.
+// An [Entry] holds a vertex's counters (a [Row]), the newest edges of a list (a [Window]) or a
+// membership bitmap (a [Chunk]), as of some [Position] in the change log. For each query, a
+// [Reader] derives a minimum position from the request's token and from recent polls of shard
+// leaders. Any entry at or after that position can serve the query, regardless of its age. Other
+// queries go directly to storage.
 //
-//	Reader -> Auditor -> Hot -> rediscache.Tier -> Flights -> Storage
-//	   |                                                        ^
-//	   +----------------- what no entry answers ----------------+
+// Tiers implement [Source] and are stacked in this order. Every tier is optional.
 //
-// Each arrow of the upper row is a Source; any of the middle ones may be left out.
+//	Reader -> Auditor -> MemoryTier -> rediscache.Tier -> SingleFlight -> Storage
 //
-// # The rule that all tiers share
-//
-// An Entry is the state of one row, list or bitmap chunk at a Position. It may be
-// used for a query if and only if it is of the query's timeline and its position is at
-// least the query's. No tier looks at ages: where a copy came from, and when, is all
-// in its position.
-//
-// # Locks
-//
-// The locks of Polls, Flights (one a part), Hot, TopK and Rebuilds are leaves: none is
-// held while another is taken, or over a call to a Source.
+// No lock in this package is held while acquiring another lock or calling a Source.
 package cache

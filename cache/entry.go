@@ -21,9 +21,9 @@ type List struct {
 	In     bool   // the edges that reach the vertex
 }
 
-// Edge is one edge of a list as tiers keep it. Properties are not cached.
+// Edge is a cached edge. Properties are not cached.
 type Edge struct {
-	Time int64 // µs since 1970
+	Time int64 // Unix microseconds
 	Peer uint64
 }
 
@@ -42,34 +42,33 @@ func (e Edge) Compare(o Edge) int {
 	return 0
 }
 
-// Position is a place in the history of a slot: the number of a change in its
-// shard's counter. Timelines part at a restore; positions of two timelines are
-// not to be compared. Timeline 0 is none.
+// Position is a change sequence number within a timeline. Each restore starts a new timeline, and
+// positions on different timelines are not comparable. Timeline 0 means unset.
 type Position struct {
 	Timeline uint64
 	Number   uint64
 }
 
-// Covers reports whether a state at p may answer what needs a state at need.
+// Covers reports whether p is at or after required on the same timeline.
 func (p Position) Covers(required Position) bool {
 	return p.Timeline == required.Timeline && p.Number >= required.Number
 }
 
-// MaxNumber is the largest position that is cached. Redis' scripts compute in
-// doubles, which hold whole numbers up to it.
+// MaxNumber is the largest cacheable position. Lua scripts in Redis use doubles, which represent
+// integers exactly only up to this value.
 const MaxNumber = 1<<53 - 1
 
-// Kind is what an entry holds.
+// Kind is the type of an Entry.
 type Kind uint8
 
-// The kinds.
+// Entry kinds.
 const (
 	KindRow    Kind = iota + 1 // counts and metrics of a vertex
 	KindWindow                 // the newest edges of a list
-	KindChunk                  // a bitmap of some peers of a list
+	KindChunk                  // membership bitmap for a range of peer IDs
 )
 
-// Key names an entry.
+// Key identifies an entry.
 type Key struct {
 	Slot   Slot
 	Kind   Kind
@@ -79,20 +78,20 @@ type Key struct {
 	Chunk  uint64 // chunks: peer / ChunkPeers
 }
 
-// RowKey names the row of a vertex.
+// RowKey returns the key of a vertex's row.
 func RowKey(s Slot, v Vertex) Key { return Key{Slot: s, Kind: KindRow, Vertex: v} }
 
-// WindowKey names the window of a list.
+// WindowKey returns the key of a list's window.
 func WindowKey(s Slot, l List) Key {
 	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Edge: l.Edge, In: l.In}
 }
 
-// ChunkKey names the chunk of a list that holds a peer.
+// ChunkKey returns the key of the list's chunk that covers peer.
 func ChunkKey(s Slot, l List, peer uint64) Key {
 	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Edge: l.Edge, In: l.In, Chunk: peer / ChunkPeers}
 }
 
-// List is the list of a window or a chunk.
+// List returns the list that a window or chunk belongs to.
 func (k Key) List() List { return List{Vertex: k.Vertex, Edge: k.Edge, In: k.In} }
 
 func (k Key) String() string {
@@ -113,9 +112,8 @@ func (l List) String() string {
 	return fmt.Sprintf("%d:%d %d %s", l.Vertex.Type, l.Vertex.ID, l.Edge, dir)
 }
 
-// Entry is the state of what a key names, as it was at a position. Exactly one
-// of the pointers is set; what they point to is never changed. The zero Entry is
-// none.
+// Entry is an immutable row, window or chunk as of position At. Exactly one pointer is set, except
+// in the zero Entry, which represents a miss.
 type Entry struct {
 	At     Position
 	Row    *Row
@@ -123,17 +121,17 @@ type Entry struct {
 	Chunk  *Chunk
 }
 
-// IsZero reports whether there is no entry.
+// IsZero reports whether e holds no data.
 func (e *Entry) IsZero() bool { return e.Row == nil && e.Window == nil && e.Chunk == nil }
 
-// size is about how many bytes an entry takes in memory.
+// size returns the entry's approximate memory use in bytes.
 func (e *Entry) size() int {
 	n := 160
 	switch {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)
 	case e.Window != nil:
-		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // it gets its set when it is asked often
+		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // The peer set may be built later.
 	case e.Chunk != nil:
 		n += len(e.Chunk.Bits)
 	}

@@ -7,27 +7,26 @@ import (
 	"time"
 )
 
-// entryTable are entries in memory, in a table in which each key has a few places. Reading one
-// takes no lock and writes nothing shared but, now and then, that it was used.
+// entryTable is a lock-free, set-associative cache of entries with CLOCK eviction. A read writes to
+// shared memory only if the item's reference bit is clear.
 type entryTable struct {
-	maxBytes int64 // bytes
+	maxBytes int64
 	bytes    atomic.Int64
-	hand     atomic.Uint64 // how far the search for copies to let go has come
+	hand     atomic.Uint64 // the CLOCK hand
 	cells    []atomic.Pointer[tableItem]
 }
 
-// tableItem is one copy.
 type tableItem struct {
 	key        Key
 	entry      Entry
 	storedAt   time.Time
 	size       int64
-	referenced atomic.Bool // since the hand came by
+	referenced atomic.Bool // whether the item was read since the hand last passed
 }
 
 const (
-	tableWays         = 4   // of a key
-	typicalEntryBytes = 256 // bytes of a copy, for the size of the table
+	tableWays         = 4   // cells per bucket
+	typicalEntryBytes = 256 // used to size the table
 )
 
 func newEntryTable(maxBytes uint64) *entryTable {
@@ -40,7 +39,7 @@ func (c *entryTable) bucket(k *Key) []atomic.Pointer[tableItem] {
 	return c.cells[first : first+tableWays]
 }
 
-// get returns the copy of a key; nil: there is none.
+// get returns the item for k, or nil.
 func (c *entryTable) get(k *Key) *tableItem {
 	bucket := c.bucket(k)
 	for i := range bucket {
@@ -54,8 +53,8 @@ func (c *entryTable) get(k *Key) *tableItem {
 	return nil
 }
 
-// put keeps a copy, in the place of an older one, in a free one, or of one that was not used
-// lately. Where others do the same at the same moment one of them wins.
+// put stores an entry. It prefers the key's current cell, then a free cell, then an unreferenced
+// one. If concurrent puts choose the same cell, only one takes effect.
 func (c *entryTable) put(k Key, e Entry, now time.Time) {
 	newItem := &tableItem{key: k, entry: e.detach(), storedAt: now, size: int64(e.size())}
 	bucket := c.bucket(&k)
@@ -92,8 +91,7 @@ func (c *entryTable) swap(cell *atomic.Pointer[tableItem], old, newItem *tableIt
 	}
 }
 
-// evict lets copies go until the rest fits: the hand goes round the table and takes those
-// that were not used since it came by.
+// evict removes unreferenced items until the table is within its size limit.
 func (c *entryTable) evict() {
 	for c.bytes.Load() > c.maxBytes {
 		cell := &c.cells[c.hand.Add(1)%uint64(len(c.cells))]
@@ -103,7 +101,6 @@ func (c *entryTable) evict() {
 	}
 }
 
-// deleteVertex forgets the copies of a vertex.
 func (c *entryTable) deleteVertex(v Vertex) {
 	for i := range c.cells {
 		if item := c.cells[i].Load(); item != nil && item.key.Vertex == v {
@@ -112,8 +109,8 @@ func (c *entryTable) deleteVertex(v Vertex) {
 	}
 }
 
-// detach returns the entry in memory of its own: tiers may give many in one piece, which each of
-// them would hold.
+// detach copies the entry's bytes. Entries may point into one large reply buffer, which a single
+// cached entry would otherwise keep alive.
 func (e Entry) detach() Entry {
 	switch {
 	case e.Row != nil:
@@ -124,13 +121,13 @@ func (e Entry) detach() Entry {
 	return e
 }
 
-// readCounter counts how often keys were looked for lately, by their hashes, in fixed memory: a key
-// takes the place of another once it was looked for as often.
+// readCounter approximates recent reads per key in fixed memory. A colliding key decrements the
+// count in a cell and takes the cell over when the count runs out.
 type readCounter [1 << 14]atomic.Uint64
 
-const readCountBits = 8 // of a place, for the number; the others tell whose it is
+const readCountBits = 8 // low bits of a cell; the other bits hold the key's hash
 
-// add counts one more, and returns how many there were.
+// add records a read of k and returns its count.
 func (r *readCounter) add(k *Key) uint64 {
 	const maxCount = 1<<readCountBits - 1
 	hash := k.hash()

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// recountBytes is what the copies of a table take, counted anew.
+// recountBytes sums the item sizes, to check the table's running total.
 func (c *entryTable) recountBytes() (bytes int64) {
 	for i := range c.cells {
 		if item := c.cells[i].Load(); item != nil {
@@ -24,7 +24,7 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 		k := RowKey(Slot(r.IntN(4)), Vertex{1, r.Uint64N(400)})
 		switch item := c.get(&k); {
 		case item != nil && item.entry.At.Number != last[k]:
-			t.Fatalf("%v is of %d, the last was %d", k, item.entry.At.Number, last[k])
+			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Number, last[k])
 		case item != nil:
 			found++
 		}
@@ -32,17 +32,17 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 		e.At.Number, last[k] = n, n
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
-			t.Fatalf("%d bytes of at most %d, counted anew %d", c.bytes.Load(), c.maxBytes, c.recountBytes())
+			t.Fatalf("size = %d, want at most %d and equal to the recount %d", c.bytes.Load(), c.maxBytes, c.recountBytes())
 		}
 	}
 	if found < 1000 {
-		t.Errorf("only %d were found", found)
+		t.Errorf("got %d hits, want at least 1000", found)
 	}
 	for id := range uint64(400) {
 		c.deleteVertex(Vertex{1, id})
 	}
 	if c.recountBytes() != 0 || c.bytes.Load() != 0 {
-		t.Errorf("%d bytes are left", c.bytes.Load())
+		t.Errorf("size = %d after deleting everything, want 0", c.bytes.Load())
 	}
 }
 
@@ -55,7 +55,7 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 			for range 5000 {
 				k := RowKey(1, Vertex{1, r.Uint64N(100)})
 				if item := c.get(&k); item != nil && (item.key != k || item.entry.Row.field(0) != Field(k.Vertex.ID)) {
-					t.Errorf("%v for %v", item.key, k)
+					t.Errorf("got entry of %v, want %v", item.key, k)
 				}
 				c.put(k, row(Field(k.Vertex.ID)), time.Now())
 				if r.IntN(50) == 0 {
@@ -66,7 +66,7 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 	}
 	callers.Wait()
 	if c.bytes.Load() != c.recountBytes() {
-		t.Errorf("%d bytes, counted anew %d", c.bytes.Load(), c.recountBytes())
+		t.Errorf("size = %d, want %d", c.bytes.Load(), c.recountBytes())
 	}
 }
 
@@ -83,6 +83,6 @@ func TestReadCounterSurvivesCollisions(t *testing.T) {
 		r.add(&k)
 	}
 	if got := r.add(&hot); got < 200 {
-		t.Errorf("%d reads are left of a hot key", got)
+		t.Errorf("hot key's count = %d, want at least 200", got)
 	}
 }

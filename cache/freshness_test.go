@@ -11,14 +11,13 @@ import (
 	"time"
 )
 
-// blockingSource is a source whose loads wait to be let through, and answer at a position
-// that is set beforehand.
+// blockingSource returns entries at a preset position, optionally after blocking.
 type blockingSource struct {
 	mu      sync.Mutex
 	at      Position
 	loads   int
 	err     error
-	release chan struct{} // nil: loads pass
+	release chan struct{} // if non-nil, loads block until it is closed
 }
 
 func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
@@ -54,8 +53,7 @@ func requestAt(number uint64) []Request {
 	return []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, number}}}
 }
 
-// CACHE 1.13, rule R3: R1 loads at 10, slowly; a write at 11; R2 with token 11
-// must not take what R1 gets.
+// A reader that requires position 11 must not use a load in progress that started at position 10.
 func TestSingleFlightRejectsStaleResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := make(chan struct{})
@@ -95,12 +93,12 @@ func TestSingleFlightSharesLoad(t *testing.T) {
 		close(slow)
 		synctest.Wait()
 		if g.count() != 1 {
-			t.Errorf("%d loads for 50 callers at once", g.count())
+			t.Errorf("got %d loads for 50 concurrent callers, want 1", g.count())
 		}
 	})
 }
 
-// A leader that fails, or is cancelled, is no reason for others to fail.
+// One caller's failure or cancellation must not fail the callers that share its load.
 func TestSingleFlightRetriesFailedSharedLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := make(chan struct{})
@@ -124,7 +122,6 @@ func TestSingleFlightRetriesFailedSharedLoad(t *testing.T) {
 	})
 }
 
-// CACHE 1.14, rule R2: a copy is used by its position, not by its age.
 func TestMemoryTierChecksPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &blockingSource{}
@@ -140,15 +137,15 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 		load(10)
 		load(10)
 		if g.count() != 1 {
-			t.Fatalf("%d loads of what is kept", g.count())
+			t.Fatalf("got %d loads, want 1", g.count())
 		}
 		g.set(11, nil)
 		if at := load(11); at.Number != 11 {
-			t.Errorf("an answer at %d to who wants 11", at.Number)
+			t.Errorf("got position %d, want 11", at.Number)
 		}
 		time.Sleep(2 * memoryTTL)
 		if load(11); g.count() != 3 {
-			t.Errorf("%d loads, want one more after the copy's time", g.count())
+			t.Errorf("got %d loads after the TTL, want 3", g.count())
 		}
 	})
 }
@@ -167,31 +164,30 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 	}
 }
 
-// requiredPosition is the position that a query of a slot must be answered at, if a cache may.
+// requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
 func requiredPosition(p *Poller, slot Slot) (Position, bool) {
 	a := make([]queryState, 1)
 	p.setMinPositions([]Query{{Slot: slot}}, a)
 	return a[0].min, !a[0].bypass
 }
 
-// CACHE R1: the oldest poll within the bound counts, and none outside.
 func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPoller(time.Second)
 		if _, ok := requiredPosition(p, 5); ok {
-			t.Error("a need without a poll")
+			t.Error("cache is usable before the first poll")
 		}
 		for i := range uint64(20) {
 			p.record(5, time.Now(), Position{1, 100 + i})
 			time.Sleep(250 * time.Millisecond)
 			at, ok := requiredPosition(p, 5)
 			if want := 100 + max(i, 3) - 3; !ok || at.Number != want {
-				t.Errorf("after poll %d: need %d, %v; want %d", i, at.Number, ok, want)
+				t.Errorf("after poll %d: got position %d, %v; want %d", i, at.Number, ok, want)
 			}
 		}
 		time.Sleep(751 * time.Millisecond)
 		if at, ok := requiredPosition(p, 5); ok {
-			t.Errorf("no poll within the bound, and a need of %d", at.Number)
+			t.Errorf("got position %d after all polls expired, want a bypass", at.Number)
 		}
 	})
 }
@@ -204,24 +200,24 @@ func TestPollerHandlesReorderedResponses(t *testing.T) {
 		p.record(5, time.Now(), Position{1, 20})
 		p.record(5, early, Position{1, 10})
 		if at, _ := requiredPosition(p, 5); at.Number != 10 {
-			t.Errorf("need %d, want that of the oldest poll", at.Number)
+			t.Errorf("got position %d, want 10 from the oldest poll", at.Number)
 		}
 		time.Sleep(600 * time.Millisecond)
 		if at, _ := requiredPosition(p, 5); at.Number != 20 {
-			t.Errorf("need %d, want 20 when the older poll is out of the bound", at.Number)
+			t.Errorf("got position %d, want 20 after the older poll expired", at.Number)
 		}
-		// A restore: what was said before it counts no more, whenever it arrives.
+		// After a restore, responses from the old timeline are ignored even if they arrive late.
 		late := time.Now()
 		time.Sleep(time.Millisecond)
 		p.record(5, time.Now(), Position{2, 3})
 		p.record(5, late, Position{1, 30})
 		if at, _ := requiredPosition(p, 5); at != (Position{2, 3}) {
-			t.Errorf("need %+v after a restore", at)
+			t.Errorf("got %+v after a restore, want position 3 on timeline 2", at)
 		}
 	})
 }
 
-// countingLeaders answers each poll at once with the next number.
+// countingLeaders returns the number of polls so far as the position.
 type countingLeaders struct {
 	poller atomic.Int64
 }
@@ -241,26 +237,26 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 		go p.Run(ctx, l, func(err error) { t.Error(err) })
 		time.Sleep(time.Minute)
 		if n := l.poller.Load(); n != 0 {
-			t.Errorf("%d polls of nothing", n)
+			t.Errorf("got %d polls without reads, want 0", n)
 		}
 		requiredPosition(p, 7)
 		time.Sleep(20 * time.Millisecond)
 		if _, ok := requiredPosition(p, 7); !ok {
-			t.Error("a slot just read for the first time is not polled at once")
+			t.Error("slot was not polled immediately after its first read")
 		}
 		time.Sleep(10 * time.Second)
 		n := l.poller.Load()
 		if n < 40 || n > 43 {
-			t.Errorf("%d polls in ten seconds with a bound of one", n)
+			t.Errorf("got %d polls in 10s, want 40 to 43", n)
 		}
 		if at, ok := requiredPosition(p, 7); !ok || uint64(n)-at.Number > 4 {
-			t.Errorf("need %+v, %v after %d polls", at, ok, n)
+			t.Errorf("got position %+v, %v after %d polls; want one of the last five", at, ok, n)
 		}
 		time.Sleep(time.Minute)
 		n = l.poller.Load()
 		time.Sleep(time.Minute)
 		if more := l.poller.Load() - n; more != 0 {
-			t.Errorf("%d polls of a slot nobody reads", more)
+			t.Errorf("got %d polls of an idle slot, want 0", more)
 		}
 		stop()
 	})
@@ -280,17 +276,17 @@ func TestTopKFindsHotKeys(t *testing.T) {
 		for _, k := range top.Top(10) {
 			found[k.Key.Vertex.ID] = true
 			if !top.IsHot(k.Key) {
-				t.Errorf("%v is on top and not hot: %d touches", k.Key, k.Count)
+				t.Errorf("top key %v with count %d is not hot", k.Key, k.Count)
 			}
 		}
 		for id := range uint64(10) {
 			if !found[id] {
-				t.Errorf("vertex %d had 1000 of 40,000 touches and is not among %v", id, found)
+				t.Errorf("vertex %d had 1,000 of 40,000 reads but is not in the top keys %v", id, found)
 			}
 		}
 		time.Sleep(20 * time.Second)
 		if top.IsHot(RowKey(1, Vertex{1, 1})) {
-			t.Error("still hot after 20 s without a touch")
+			t.Error("key is still hot after 20s without reads")
 		}
 	})
 }
@@ -312,26 +308,26 @@ func TestRebuildsAreLimited(t *testing.T) {
 			}
 		}
 		if len(at) < 10 || len(at) > 40 {
-			t.Errorf("%d rebuilds in five minutes, want few but some: %v", len(at), at)
+			t.Errorf("got %d rebuilds in five minutes, want 10 to 40: %v", len(at), at)
 		}
 		time.Sleep(time.Minute)
 		for i := range 3 {
 			if !r.Allow(k) {
-				t.Errorf("rebuild %d after a quiet minute is refused", i)
+				t.Errorf("rebuild %d was rejected after an idle minute", i)
 			}
 		}
 		r.Postpone(RowKey(1, Vertex{1, 2}))
 		if time.Sleep(limits.MaxBackoff - time.Nanosecond); r.Allow(RowKey(1, Vertex{1, 2})) {
-			t.Error("allowed before its time")
+			t.Error("postponed load was allowed before MaxBackoff")
 		}
 		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, Vertex{1, 2})) {
-			t.Error("refused after its time")
+			t.Error("postponed load was rejected after MaxBackoff")
 		}
 		for i := range uint64(3 * maxRebuildKeys) {
 			r.Allow(RowKey(1, Vertex{2, i}))
 		}
 		if len(r.byKey) > maxRebuildKeys {
-			t.Errorf("%d keys remembered", len(r.byKey))
+			t.Errorf("tracking %d keys, want at most maxRebuildKeys", len(r.byKey))
 		}
 	})
 }
@@ -341,7 +337,7 @@ func TestTokenMinPosition(t *testing.T) {
 	for i := range Slot(40) {
 		tok.See(i, Position{7, uint64(i) + 1})
 	}
-	tok.See(3, Position{7, 1}) // older than what is known
+	tok.See(3, Position{7, 1}) // older than the recorded position
 	tok.See(4, Position{8, 99})
 	tok.Pending = append(tok.Pending, Pending{Src: 1, Number: 5, Dst: 9})
 	for _, c := range []struct {
@@ -350,12 +346,12 @@ func TestTokenMinPosition(t *testing.T) {
 		known bool
 	}{{3, 4, true}, {4, 5, true}, {31, 32, true}, {32, 0, false}, {2000, 0, false}, {9, 0, false}} {
 		if n, known := tok.need(c.slot); n != c.want || known != c.known {
-			t.Errorf("slot %d: need %d, %v; want %d, %v", c.slot, n, known, c.want, c.known)
+			t.Errorf("slot %d: got %d, %v; want %d, %v", c.slot, n, known, c.want, c.known)
 		}
 	}
 }
 
-// partialLeaders answers for slot 1; that of slot 2 is away.
+// partialLeaders responds for slot 1 and hangs for all other slots.
 type partialLeaders struct{ calls atomic.Int64 }
 
 func (l *partialLeaders) Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error {
@@ -365,8 +361,8 @@ func (l *partialLeaders) Poll(ctx context.Context, slots []Slot, emit func(Slot,
 	return ctx.Err()
 }
 
-// Reads of a shard without a leader make nobody poll the others more often, or entries of
-// these would have to be newer than the bound asks for.
+// Extra polls would push older ones out of the history, so entries of healthy slots would have to
+// be fresher than the bound requires.
 func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &partialLeaders{}
@@ -379,7 +375,7 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if age := time.Now().UnixMilli() - int64(results[0].min.Number); l.calls.Load() > 25 || age < 750 {
-			t.Errorf("%d polls in 5 s; entries have to show what was %d ms ago", l.calls.Load(), age)
+			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750", l.calls.Load(), age)
 		}
 		cancel()
 		run.Wait()

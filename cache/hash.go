@@ -2,21 +2,19 @@ package cache
 
 import "math/bits"
 
-// mix spreads a number over 64 bits.
+// mix is a fast 64-bit integer hash.
 func mix(n uint64) uint64 {
 	hi, lo := bits.Mul64(n^0x9e3779b97f4a7c15, 0xd6e8feb86659fd93)
 	return hi ^ lo
 }
 
-// peerSet is the set of the peers of a window: a table at most half full, where a peer
-// lies at the first free place from its hash on. Peer 0 marks a free place, so
-// whether it is in the set is kept apart.
+// peerSet is a hash set with linear probing that is at most half full. Zero marks a free cell, so
+// peer 0 is tracked separately.
 type peerSet struct {
 	table   []uint64
 	hasZero bool
 }
 
-// peerSetBytes is how much memory the set of so many peers takes.
 func peerSetBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
 
 func newPeerSet(edges []Edge) *peerSet {
@@ -33,7 +31,7 @@ func newPeerSet(edges []Edge) *peerSet {
 	return s
 }
 
-// probe is where a peer lies, or would.
+// probe returns the cell that holds peer, or the free cell where it belongs.
 func (s *peerSet) probe(peer uint64) uint64 {
 	mask := uint64(len(s.table) - 1)
 	cell := mix(peer) & mask
@@ -50,7 +48,6 @@ func (s *peerSet) has(peer uint64) bool {
 	return s.table[s.probe(peer)] == peer
 }
 
-// hash is the same for the same key.
 func (k *Key) hash() uint64 {
 	n := uint64(k.Slot) | uint64(k.Kind)<<16 | uint64(k.Vertex.Type)<<24 | uint64(k.Edge)<<40
 	if k.In {
@@ -59,12 +56,12 @@ func (k *Key) hash() uint64 {
 	return mix(mix(mix(k.Vertex.ID)^k.Chunk) ^ n)
 }
 
-// keyIndex finds the places of keys among wants.
+// keyIndex is a hash table with linear probing that deduplicates the keys of a batch.
 type keyIndex struct {
-	table []int32 // places, plus 1; as peerSet's
+	table []int32 // request index plus 1, or 0 if free
 }
 
-// reset makes an empty index for up to n keys.
+// reset empties the index and sizes it for n keys.
 func (x *keyIndex) reset(n int) {
 	if need := 2 << bits.Len(uint(n)); need > cap(x.table) {
 		x.table = make([]int32, need)
@@ -74,10 +71,10 @@ func (x *keyIndex) reset(n int) {
 	}
 }
 
-// index returns the place of a key's want. Where it is not known it is to be added at
-// the end of wants, and that is its place.
+// findOrAdd returns the index of k in reqs. If k is new, it returns len(reqs) and the caller must
+// append the request.
 func (x *keyIndex) findOrAdd(reqs []Request, k *Key) (index int, known bool) {
-	if n := len(reqs); n > 0 && reqs[n-1].Key == *k { // many questions of one list
+	if n := len(reqs); n > 0 && reqs[n-1].Key == *k { // Consecutive queries often read the same list.
 		return n - 1, true
 	}
 	mask := uint64(len(x.table) - 1)

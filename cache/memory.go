@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// MemoryTier keeps the entries that are asked for again and again in the memory of this process. A
-// copy carries its position and is used by the same test as any other entry (CACHE R2), so
-// it adds nothing to how old an answer can be.
+// MemoryTier caches frequently read entries in process memory. Its entries pass the same position
+// check as those of any other tier, so it adds no staleness.
 type MemoryTier struct {
 	flights       *SingleFlight
 	top           *TopK
@@ -17,26 +16,27 @@ type MemoryTier struct {
 	reads         *readCounter
 	admitAfter    uint64
 	loadTimeout   time.Duration
-	table         *entryTable // nil: none are kept
+	table         *entryTable // nil if in-memory caching is disabled
 	invalidations atomic.Uint64
 	stats         MemoryStats
 }
 
-// MemoryStats count what became of the entries that were wanted of a Hot.
+// MemoryStats counts lookups in a MemoryTier by result.
 type MemoryStats struct {
 	Hits   atomic.Uint64
-	Absent atomic.Uint64 // no copy
-	Stale  atomic.Uint64 // there was a copy, from before what was wanted
+	Absent atomic.Uint64 // the entry was missing or expired
+	Stale  atomic.Uint64 // the entry was older than the required position
 }
 
-// memoryTTL is for how long a copy is used, though its position would do for longer: by then
-// what an operator has dropped is gone everywhere, also where that was not heard.
+// memoryTTL limits how long a gateway keeps serving an entry if it misses an operator's
+// invalidation. Consistency does not depend on it.
 const memoryTTL = 10 * time.Second
 
-// NewMemoryTier returns a Hot over a source. An entry is kept when it was looked for so many times
-// lately, in up to maxBytes. 0 bytes: it keeps no copies, and only finds out what is hot. What it
-// lacks is waited for so long, and for half of the time that the caller has left: only leaders give
-// entries, and the question itself is answered also where there is none. 0: as long as it takes.
+// NewMemoryTier returns a MemoryTier that loads from next. It caches an entry after admitAfter
+// recent misses and holds up to maxBytes. If maxBytes is 0, it only tracks hot keys.
+//
+// A nonzero loadTimeout limits the wait for next; see FallbackTimeout. Loads need a shard leader,
+// whereas a follower may still be able to serve the query.
 func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
 	m := &MemoryTier{flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter, loadTimeout: loadTimeout}
 	if maxBytes > 0 {
@@ -45,13 +45,13 @@ func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTime
 	return m
 }
 
-// Stats returns the counters of this tier.
+// Stats returns the tier's counters.
 func (m *MemoryTier) Stats() *MemoryStats { return &m.stats }
 
-// Top returns the n keys that are asked for most, the most asked for first.
+// Top returns the n most frequently read keys in descending order.
 func (m *MemoryTier) Top(n int) []HotKey { return m.top.Top(n) }
 
-// Bytes is about how much memory the copies take.
+// Bytes returns the approximate size of the cached entries.
 func (m *MemoryTier) Bytes() uint64 {
 	if m.table == nil {
 		return 0
@@ -59,8 +59,7 @@ func (m *MemoryTier) Bytes() uint64 {
 	return uint64(max(m.table.bytes.Load(), 0))
 }
 
-// Load implements Source. Callers that miss the same hot entry at the same time share
-// one load of it.
+// Load implements Source. Concurrent misses on a hot key share one load.
 func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	m.top.touch(reqs)
 	if m.table == nil {
@@ -84,7 +83,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		return err
 	}
 	for _, i := range remaining {
-		if m.invalidations.Load() != invalidations { // what was loaded may be what was dropped
+		if m.invalidations.Load() != invalidations { // The loaded entries may predate the invalidation.
 			break
 		}
 		if !got[i].IsZero() && m.reads.add(&reqs[i].Key) >= m.admitAfter {
@@ -94,7 +93,6 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 	return nil
 }
 
-// withLoadTimeout bounds how long is waited for what is not here.
 func (m *MemoryTier) withLoadTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if m.loadTimeout == 0 {
 		return ctx, func() {}
@@ -102,8 +100,8 @@ func (m *MemoryTier) withLoadTimeout(ctx context.Context) (context.Context, cont
 	return context.WithTimeout(ctx, FallbackTimeout(ctx, m.loadTimeout))
 }
 
-// FallbackTimeout is how long to wait for an answer that storage can give as well: most, and half of the time
-// that the caller has left.
+// FallbackTimeout returns limit or half the time until ctx's deadline, whichever is shorter. This
+// leaves the caller time to fall back to storage.
 func FallbackTimeout(ctx context.Context, limit time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(limit, time.Until(deadline)/2)
@@ -111,8 +109,7 @@ func FallbackTimeout(ctx context.Context, limit time.Duration) time.Duration {
 	return limit
 }
 
-// lookup gives the entries of which there are copies that will do, and returns the places of
-// the others.
+// lookup stores the hits in got and returns the indexes of the misses.
 func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
 	var stale uint64
 	now := m.now()
@@ -138,7 +135,7 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
 	return remaining
 }
 
-// Invalidate forgets the copies of a vertex.
+// Invalidate removes all entries of a vertex.
 func (m *MemoryTier) Invalidate(v Vertex) {
 	if m.table != nil {
 		m.invalidations.Add(1)

@@ -6,53 +6,52 @@ import (
 	"time"
 )
 
-// maxPollHistory is how many polls of a slot are kept. With four in each bound, the
-// oldest of them has left the bound when the next one comes.
+// maxPollHistory is the number of polls kept per slot. It exceeds pollsPerBound so that polls
+// normally expire before they are overwritten.
 const maxPollHistory = 8
 
-// poll is what a leader said when it was asked at sent.
+// poll records the position that a leader returned and when the request was sent.
 type poll struct {
 	sent monoTime
 	at   Position
 }
 
-// monoTime is a time by this process' monotonic clock, which begins a moment before Polls do.
+// monoTime is the monotonic time since the Poller was created, plus 1 ns so that zero can mean
+// "never".
 type monoTime time.Duration
 
 func (p *Poller) toMono(t time.Time) monoTime { return monoTime(t.Sub(p.start)) + 1 }
 
 func (p *Poller) now() monoTime { return p.toMono(time.Now()) }
 
-// Poller knows how far each slot had come, and when. From it follows how old a
-// copy is at most (CACHE R1): a state at or past what a leader said to a poll that
-// was sent at t shows all that was acknowledged before t. Only this process'
-// monotonic clock is used, and only for when polls were sent.
+// Poller enforces the staleness bound by polling shard leaders for the positions of recently read
+// slots. If a poll sent at time t returns position p, every entry at or after p includes all writes
+// acknowledged before t. Only the local monotonic clock is used.
 type Poller struct {
 	bound time.Duration
 	start time.Time
 
 	mu    sync.Mutex
-	slots [NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // nil: none of them was ever read here
-	wake  chan struct{}                                       // a slot is being read that no round polls
+	slots [NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	wake  chan struct{}                                       // signaled when an inactive slot is read
 }
 
-// slotsPerBlock is how many slots' polls lie in one piece of memory.
 const slotsPerBlock = 64
 
-// slotPolls are the polls of a slot. What a read looks at comes first, and is little: a call may
-// be about a hundred slots.
+// slotPolls is the poll history of a slot. The fields that reads access come first so that they
+// share a cache line.
 type slotPolls struct {
-	lastRead monoTime // about when the slot was last asked for; 0: never
+	lastRead monoTime // approximate; 0 if the slot was never read
 	n        int
-	history  [maxPollHistory]poll // by sent, oldest first
+	history  [maxPollHistory]poll // the first n are valid, ordered by send time
 }
 
-// NewPoller returns Polls for a bound of staleness.
+// NewPoller returns a Poller with the given staleness bound.
 func NewPoller(bound time.Duration) *Poller {
 	return &Poller{bound: bound, start: time.Now(), wake: make(chan struct{}, 1)}
 }
 
-// record keeps what a leader said to a poll sent at the given time.
+// record inserts a poll response into the slot's history. Responses may arrive out of order.
 func (p *Poller) record(slot Slot, sentAt time.Time, at Position) {
 	sent := p.toMono(sentAt)
 	p.mu.Lock()
@@ -63,7 +62,7 @@ func (p *Poller) record(slot Slot, sentAt time.Time, at Position) {
 		i--
 	}
 	if i < s.n && s.history[i].at.Timeline != at.Timeline {
-		return // from before a restore, answered late
+		return // This is a late response from before a restore.
 	}
 	if i > 0 && s.history[i-1].at.Timeline != at.Timeline {
 		s.n, i = copy(s.history[:], s.history[i:s.n]), 0
@@ -88,9 +87,8 @@ func (p *Poller) slot(slot Slot) *slotPolls {
 	return &(*block)[slot%slotsPerBlock]
 }
 
-// setMinPositions sets for each query the least position of its slot that is within the bound,
-// or that only storage may answer, as no leader was heard within it. The slots are
-// polled from now on.
+// setMinPositions sets each query's minimum position from the poll history, or makes it bypass the
+// cache if there is no poll within the bound. It also marks the slots as active.
 func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,7 +99,7 @@ func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 			continue
 		}
 		s := p.slot(qs[i].Slot)
-		polled := p.isActive(s, now) // else nobody would ask for it before the next tick
+		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		states[i].min, states[i].bypass = at, !ok
 		allPolled = allPolled && (ok || polled)
@@ -114,16 +112,16 @@ func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	}
 }
 
-// minPosition is the oldest of the polls within the bound.
+// minPosition returns the position from the oldest poll within the bound.
 func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
-	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // what is written, other processors fetch anew
+	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
 		s.lastRead = now
 	}
 	expired := 0
 	for expired < s.n && now-s.history[expired].sent > bound {
 		expired++
 	}
-	if expired > 0 { // no read wants them any more
+	if expired > 0 {
 		s.n = copy(s.history[:], s.history[expired:s.n])
 	}
 	if s.n == 0 {
@@ -132,8 +130,8 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 	return s.history[0].at, true
 }
 
-// maxStaleness is how old a state of a slot at a position is at most: it shows all that was
-// acknowledged before the newest poll that it covers was sent.
+// maxStaleness returns an upper bound on the staleness of an entry at the given position. This is
+// the age of the newest poll that the position covers.
 func (p *Poller) maxStaleness(slot Slot, at Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,21 +144,20 @@ func (p *Poller) maxStaleness(slot Slot, at Position) time.Duration {
 	return p.bound
 }
 
-// The rhythm of polls.
+// Polling rates, relative to the staleness bound.
 const (
 	pollsPerBound = 4
-	// idleBounds is for how many bounds after its last read a slot is polled.
+	// idleBounds is how long a slot is polled after its last read, in multiples of the bound.
 	idleBounds = 20
-	// maxPollsPerBound is the shortest time between two rounds, in parts of the bound.
+	// maxPollsPerBound limits the extra polls that newly active slots trigger.
 	maxPollsPerBound = 100
 )
 
-// isActive reports whether rounds ask for a slot.
+// isActive reports whether the slot was read recently enough to be polled.
 func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-// activeSlots returns the slots that were read lately.
 func (p *Poller) activeSlots() []Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,7 +173,7 @@ func (p *Poller) activeSlots() []Slot {
 	return slots
 }
 
-// PollOnce polls all slots that were read lately, once.
+// PollOnce polls all recently read slots.
 func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	slots := p.activeSlots()
 	if len(slots) == 0 {
@@ -188,8 +185,8 @@ func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	return leaders.Poll(ctx, slots, func(s Slot, at Position) { p.record(s, sent, at) })
 }
 
-// Run polls until ctx ends. A round that hangs does not hold up the next. Failed
-// rounds are told to failed.
+// Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next
+// one.
 func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()

@@ -5,26 +5,26 @@ import (
 	"sync"
 )
 
-// Reader answers queries from entries where they can tell, and from storage
-// where not.
+// Reader serves queries from cached entries if possible, and from storage otherwise.
 type Reader struct {
 	storage Storage
 	source  Source
 	poller  *Poller
 	hints   chunkHints
-	scratch sync.Pool // of *scratch
+	scratch sync.Pool // holds *scratch
 	stats   Stats
 }
 
-// NewReader returns a Reader over storage. source is the uppermost tier.
+// NewReader returns a Reader whose top cache tier is source.
 func NewReader(storage Storage, source Source, poller *Poller) *Reader {
 	return &Reader{storage: storage, source: source, poller: poller, scratch: sync.Pool{New: func() any { return new(scratch) }}}
 }
 
-// Stats returns the counters of this reader.
+// Stats returns the reader's counters.
 func (r *Reader) Stats() *Stats { return &r.stats }
 
-// Read answers queries. The token it returns is opt's with what was seen.
+// Read executes qs and stores the result of qs[i] in results[i]. It returns opt.Token, extended
+// with the positions that were read.
 func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (Token, error) {
 	if opt.Linearizable {
 		r.stats.Linearizable.Add(uint64(len(qs)))
@@ -38,13 +38,13 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 	b.setMinPositions()
 	for _, first := range [...]bool{true, false} {
 		if err := b.readFromCache(ctx, first); err != nil {
-			break // storage may answer all the same: a follower does where no leader is there to load from
+			break // Loads need a leader, but a follower may still serve the queries.
 		}
 	}
 	return b.readFromStorage(ctx)
 }
 
-// batch is one call of Read under way.
+// batch holds the state of one Read call.
 type batch struct {
 	r       *Reader
 	opt     *Options
@@ -54,7 +54,7 @@ type batch struct {
 	*scratch
 }
 
-// scratch is memory of a read that is used again by others. No tier keeps it.
+// scratch holds buffers that are reused between reads. Tiers must not retain them.
 type scratch struct {
 	states  []queryState
 	index   keyIndex
@@ -62,23 +62,23 @@ type scratch struct {
 	entries []Entry
 }
 
-// release gives the scratch back, without the entries that it held.
+// release clears references to entries and returns the buffers to the pool.
 func (b *batch) release() {
 	clear(b.entries[:cap(b.entries)])
 	b.r.scratch.Put(b.scratch)
 }
 
-// queryState is how far a query has come.
 type queryState struct {
-	min        Position // that its answer must be at
-	hash       uint64   // HasEdge of dense ids: of the chunk's key
-	request    int      // its place in the round's wants, -1: none
-	chunkFirst bool     // the chunk is asked before the window
-	bypass     bool     // no entry may answer it
+	min        Position // oldest acceptable position
+	hash       uint64   // hash of the chunk key, for HasEdge with dense IDs
+	request    int      // index into reqs, or -1
+	chunkFirst bool     // try the chunk before the window
+	bypass     bool     // only storage may serve the query
 	done       bool
 }
 
-// setMinPositions finds out the position that each answer must be at (CACHE R1).
+// setMinPositions sets each query's minimum position to the later of the polled position and the
+// token's position.
 func (b *batch) setMinPositions() {
 	b.r.poller.setMinPositions(b.qs, b.states)
 	t, bypassed := &b.opt.Token, uint64(0)
@@ -93,13 +93,13 @@ func (b *batch) setMinPositions() {
 	b.r.stats.FreshnessUnknown.Add(bypassed)
 }
 
-// key names the entry that may answer a query in a round.
+// key returns the entry to try for query i in the first or second pass, if there is one.
 func (b *batch) key(i int, first bool) (Key, bool) {
 	q := &b.qs[i]
 	switch q.Kind {
 	case HasEdge:
-		// The fact is in the OUT list. The IN list only follows it, so its
-		// copy proves nothing about the edge (CACHE R5).
+		// The forward edge decides whether an edge exists. An inverse list is updated
+		// asynchronously, so even an up-to-date copy of it can be missing the edge.
 		switch {
 		case q.List.In || !first && !q.Dense:
 			return Key{}, false
@@ -128,7 +128,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 	return Key{}, false
 }
 
-// readFromCache loads the entries that may answer what is not answered, and answers from them.
+// readFromCache loads entries for the unresolved queries and resolves as many as it can.
 func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	reqs := b.reqs[:0]
 	b.index.reset(len(b.qs))
@@ -157,8 +157,7 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	err := b.r.source.Load(ctx, reqs, got)
 	var hits, notCovered uint64
 	for i := range b.qs {
-		// What was found before something failed is as good: storage would be asked for it as well, and it is
-		// storage that has failed.
+		// Use partial results after an error, to avoid adding load to storage while it is failing.
 		if j := b.states[i].request; j >= 0 && (err == nil || !got[j].IsZero()) {
 			b.resolve(i, &reqs[j], &got[j], &hits, &notCovered)
 		}
@@ -184,7 +183,7 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 	}
 }
 
-// readFromStorage puts to storage what is not answered yet.
+// readFromStorage executes the unresolved queries in storage.
 func (b *batch) readFromStorage(ctx context.Context) (Token, error) {
 	var qs []Query
 	var indexes []int
@@ -198,8 +197,7 @@ func (b *batch) readFromStorage(ctx context.Context) (Token, error) {
 	}
 	b.r.stats.StorageReads.Add(uint64(len(qs)))
 	results := make([]Result, len(qs))
-	// The token of the request, not of what the entries showed: what they
-	// showed of other slots does not bind these answers.
+	// Pass the request's token. The positions of cache hits need not constrain the other queries.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
 	if err != nil {
 		return Token{}, err
@@ -214,7 +212,7 @@ func (b *batch) readFromStorage(ctx context.Context) (Token, error) {
 	return t, nil
 }
 
-// evaluate answers a query if the entry can tell.
+// evaluate computes the result of q. It returns false if the entry lacks the necessary data.
 func (e *Entry) evaluate(q *Query, result *Result) (known bool) {
 	switch {
 	case e.Chunk != nil && q.Kind == HasEdge:

@@ -11,7 +11,6 @@ import (
 	"time"
 )
 
-// A window answers the same whether it is searched through or by the set of its peers.
 func TestPeerSetMatchesLinearSearch(t *testing.T) {
 	for _, peers := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
 		w := &Window{Total: uint64(len(peers))}
@@ -26,7 +25,7 @@ func TestPeerSetMatchesLinearSearch(t *testing.T) {
 			for _, p := range probes {
 				f, known := w.has(p)
 				if !known {
-					t.Errorf("%d edges, complete, and it cannot tell of %d", len(w.Edges), p)
+					t.Errorf("complete window of %d edges returned unknown for peer %d", len(w.Edges), p)
 				}
 				found = append(found, f)
 			}
@@ -34,16 +33,16 @@ func TestPeerSetMatchesLinearSearch(t *testing.T) {
 		}
 		first := read()
 		if w.peers.Load() == nil {
-			t.Fatal("no set after many lookups")
+			t.Fatal("peer set was not built")
 		}
 		for i, f := range read() {
 			if f != first[i] {
-				t.Errorf("%d edges, peer %d: %v by the set, %v by searching", len(w.Edges), probes[i], f, first[i])
+				t.Errorf("%d edges, peer %d: set returned %v, linear search returned %v", len(w.Edges), probes[i], f, first[i])
 			}
 		}
 		w.Total++
 		if _, known := w.has(3); known {
-			t.Error("a window that is not complete knows that a peer is missing")
+			t.Error("partial window reported a peer as definitely absent")
 		}
 	}
 }
@@ -60,7 +59,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 			k := []Key{RowKey(Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkPeers)}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
 			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
-				t.Fatalf("%v: place %d, %v; %d of them, known %v", k, index, known, len(reqs), exists)
+				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
 			}
 			if !known {
 				indexes[k] = index
@@ -70,7 +69,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 	}
 }
 
-// listStorage is a source with a window and chunks of one list, which counts what is asked.
+// listStorage serves one list and counts requests by entry kind. Kind 0 counts direct queries.
 type listStorage struct {
 	edges    int
 	chunks   bool
@@ -108,26 +107,25 @@ func (l *listStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Posi
 	return nil
 }
 
-// leaderlessStorage is storage that answers questions and has nobody to load entries from.
+// leaderlessStorage serves queries but cannot load entries.
 type leaderlessStorage struct{ *listStorage }
 
 func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
 	return errors.New("no leader")
 }
 
-// Questions are answered where entries cannot be loaded: while a shard was without leader, reads
-// failed that its followers could answer.
+// Followers can serve queries while a shard has no leader to load entries from.
 func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
 	poller.record(0, time.Now(), Position{1, 1})
 	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
 	if err != nil || l.requests[0] != 1 {
-		t.Errorf("storage was asked %d times, the read ended with %v", l.requests[0], err)
+		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
 	}
 }
 
-// partialSource is a tier that has the entries of odd vertices, and fails at the others.
+// partialSource returns the entries of odd vertices together with an error.
 type partialSource struct{ *listStorage }
 
 func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
@@ -139,7 +137,6 @@ func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) er
 	return errors.New("storage is slow")
 }
 
-// Storage that cannot load one entry is not asked for all others of the call as well.
 func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
 	poller := NewPoller(time.Hour)
@@ -151,23 +148,23 @@ func TestReadUsesPartialLoad(t *testing.T) {
 	results := make([]Result, len(qs))
 	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
 	if _, err := r.Read(t.Context(), Options{}, qs, results); err != nil || l.requests[0] != 5 || !results[1].Found {
-		t.Errorf("storage was asked %d of 10 questions, the read ended with %v", l.requests[0], err)
+		t.Errorf("got %d storage reads, error %v; want 5, nil", l.requests[0], err)
 	}
 }
 
-// Of long lists of dense ids the chunk is asked first, and of those without a chunk it
-// is asked for rarely.
+// For long lists with dense IDs the reader tries the chunk first. It retries a missing chunk only
+// occasionally.
 func TestLongListsPreferChunks(t *testing.T) {
 	for name, c := range map[string]struct {
 		edges  int
 		chunks bool
 		want   map[Kind]int
 	}{
-		"short":          {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
-		"long":           {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
-		"longer":         {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
-		"long and thin":  {minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval}},
-		"more than kept": {WindowEdges + 1, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000, 0: 1000}},
+		"short":             {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
+		"long":              {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
+		"longer":            {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
+		"long and sparse":   {minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval}},
+		"longer and sparse": {WindowEdges + 1, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000, 0: 1000}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &listStorage{edges: c.edges, chunks: c.chunks, requests: map[Kind]int{}}
@@ -182,14 +179,13 @@ func TestLongListsPreferChunks(t *testing.T) {
 			}
 			for _, k := range []Kind{0, KindWindow, KindChunk} {
 				if got := l.requests[k]; got < c.want[k] || got > c.want[k]+c.want[k]/50+1 {
-					t.Errorf("kind %d: asked %d times, want %d", k, got, c.want[k])
+					t.Errorf("kind %d: got %d requests, want %d", k, got, c.want[k])
 				}
 			}
 		})
 	}
 }
 
-// Where only some touches are counted, hot keys are found all the same.
 func TestSampledTouchesFindHotKeys(t *testing.T) {
 	top, now := NewTopK(100, 400), time.Now()
 	top.now = func() time.Time { return now }
@@ -198,14 +194,14 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 		top.Touch(RowKey(1, Vertex{2, i % 500}))
 	}
 	if !top.IsHot(RowKey(1, Vertex{1, 1})) || top.IsHot(RowKey(1, Vertex{2, 7})) {
-		t.Error("a key with 20,000 touches should be hot, those with 40 not")
+		t.Error("want the key with 20,000 reads to be hot and the key with 40 reads to be cold")
 	}
 	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {
-		t.Errorf("%d touches of 20,000", n)
+		t.Errorf("count = %d, want about 20,000", n)
 	}
 }
 
-// hangingSource is a tier that never answers.
+// hangingSource blocks until the context is done.
 type hangingSource struct{}
 
 func (hangingSource) Load(ctx context.Context, _ []Request, _ []Entry) error {
@@ -213,8 +209,7 @@ func (hangingSource) Load(ctx context.Context, _ []Request, _ []Entry) error {
 	return ctx.Err()
 }
 
-// An entry that does not come is given up while there is time left for the question itself, also
-// by those who wait for what another caller loads.
+// A load times out early enough to fall back to storage, even if it is shared with another caller.
 func TestLoadLeavesTimeForFallback(t *testing.T) {
 	const wait = 500 * time.Millisecond
 	for _, maxBytes := range []uint64{0, 1 << 20} {
@@ -232,7 +227,7 @@ func TestLoadLeavesTimeForFallback(t *testing.T) {
 					defer cancel()
 					start := time.Now()
 					if err := h.Load(ctx, make([]Request, 1), make([]Entry, 1)); err == nil || time.Since(start) != want {
-						t.Errorf("of %v a load took %v and ended with %v", timeout, time.Since(start), err)
+						t.Errorf("with timeout %v, Load took %v and returned %v", timeout, time.Since(start), err)
 					}
 				})
 			}

@@ -7,27 +7,24 @@ import (
 	"github.com/cenkalti/backoff/v5"
 )
 
-// RebuildLimits bound how often one entry is loaded whole.
+// RebuildLimits limits how often an entry is loaded from storage.
 type RebuildLimits struct {
-	// Loads is how often in any Window. Default 3 in 10 s.
+	// Loads is the maximum number of loads per Window.
 	Loads  int
 	Window time.Duration
-	// MinBackoff and Most are the pauses of an entry that was wanted more often: each is twice
-	// the one before. Default 0.5 s to 30 s. Most is also the pause of an entry that was
-	// not worth its memory.
+	// MinBackoff and MaxBackoff bound the exponential backoff for an entry that exceeds the limit.
 	MinBackoff, MaxBackoff time.Duration
 }
 
-// DefaultRebuildLimits are those of the fields' descriptions.
+// DefaultRebuildLimits allows 3 loads per 10 s, with a backoff of 0.5 s to 30 s.
 func DefaultRebuildLimits() RebuildLimits {
 	return RebuildLimits{Loads: 3, Window: 10 * time.Second, MinBackoff: 500 * time.Millisecond, MaxBackoff: 30 * time.Second}
 }
 
-const maxRebuildKeys = 65536 // remembered
+const maxRebuildKeys = 65536
 
-// RebuildLimiter limits how often one entry is loaded whole from storage: an entry that
-// will not stay, as its slot changes faster than it is loaded or the tier evicts
-// it at once, must not cost storage more than the questions themselves would.
+// RebuildLimiter applies RebuildLimits per key. Without it, an entry that is repeatedly evicted or
+// rejected would cost storage more than uncached queries do.
 type RebuildLimiter struct {
 	limits RebuildLimits
 	now    func() time.Time
@@ -37,12 +34,11 @@ type RebuildLimiter struct {
 }
 
 type rebuildState struct {
-	times        []time.Time // of the last loads, oldest first
-	blockedUntil time.Time   // none before
+	times        []time.Time // recent loads, oldest first
+	blockedUntil time.Time
 	backoff      backoff.ExponentialBackOff
 }
 
-// lastLoad is when the entry was loaded last; zero: never.
 func (b *rebuildState) lastLoad() (at time.Time) {
 	if n := len(b.times); n > 0 {
 		at = b.times[n-1]
@@ -50,12 +46,12 @@ func (b *rebuildState) lastLoad() (at time.Time) {
 	return at
 }
 
-// NewRebuildLimiter returns Rebuilds that remember nothing yet.
+// NewRebuildLimiter returns a RebuildLimiter with the given limits.
 func NewRebuildLimiter(l RebuildLimits) *RebuildLimiter {
 	return &RebuildLimiter{limits: l, now: time.Now, byKey: map[Key]*rebuildState{}}
 }
 
-// Allow reports whether an entry may be loaded now, and counts it if so.
+// Allow reports whether k may be loaded now, and if so records the load.
 func (r *RebuildLimiter) Allow(k Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -80,7 +76,7 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	return true
 }
 
-// Postpone puts off the next load of an entry that is not worth one.
+// Postpone blocks loads of k for MaxBackoff. It is used for entries that are not worth caching.
 func (r *RebuildLimiter) Postpone(k Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,8 +98,7 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 	return b
 }
 
-// prune lets go the keys that no longer limit anything, or, under a flood of new
-// ones, all.
+// prune removes keys whose limits have expired. If too many keys remain, it removes all of them.
 func (r *RebuildLimiter) prune(now time.Time) {
 	for k, b := range r.byKey {
 		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Window {

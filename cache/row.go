@@ -5,21 +5,20 @@ import (
 	"math/bits"
 )
 
-// Row holds the counts and metrics of a vertex as tiers keep them, since of all that a row has
-// one field is mostly asked for: of each field how many bytes its value has, then these,
-// big-endian. Most values are small. A field past the row's end is unknown: the row is older
-// than the schema that gave the field.
+// Row holds the edge counts and metrics of a vertex. It stays encoded because most reads need a
+// single field. Each field is a length byte followed by a big-endian value. Fields past the end are
+// Unknown, because the row may predate the schema that added them.
 type Row struct {
 	Bytes []byte
 }
 
-// What stands in place of a size where a field has no value.
+// Special length bytes for fields without a value.
 const (
 	sizeAbsent  = 9
 	sizeUnknown = 10
 )
 
-// NewRow returns a row of fields.
+// NewRow encodes fields as a Row.
 func NewRow(fields ...Field) *Row {
 	r := &Row{make([]byte, 0, 2*len(fields))}
 	for _, f := range fields {
@@ -43,7 +42,7 @@ func appendField(b []byte, f Field) []byte {
 	return b
 }
 
-// valueSize is how many bytes follow a size.
+// valueSize returns the number of bytes that follow a length byte.
 func valueSize(size byte) int {
 	if size > 8 {
 		return 0
@@ -51,7 +50,7 @@ func valueSize(size byte) int {
 	return int(size)
 }
 
-// Valid reports whether a row that was read consists of fields.
+// Valid reports whether the row is well formed.
 func (r *Row) Valid() bool {
 	at := 0
 	for at < len(r.Bytes) && r.Bytes[at] <= sizeUnknown {
@@ -82,17 +81,17 @@ func fieldAt(b []byte) Field {
 	return Field(n)
 }
 
-// Field is the value of a counter. The two lowest values have meanings of their
-// own; a counter that stands at one of them is Unknown to caches.
+// Field is a counter value. The two lowest values are reserved, so counters with those values are
+// not cached.
 type Field int64
 
-// The fields that are no values.
+// Reserved Field values.
 const (
-	Unknown Field = math.MinInt64     // ask storage, e.g. because it expires
-	Absent  Field = math.MinInt64 + 1 // the counter does not exist, and reads as 0
+	Unknown Field = math.MinInt64     // not cached, for example because the counter expires
+	Absent  Field = math.MinInt64 + 1 // the counter does not exist
 )
 
-// FieldOf is the field of a counter that has a value.
+// FieldOf returns value as a Field, or Unknown if it is reserved.
 func FieldOf(value int64) Field {
 	if Field(value) <= Absent {
 		return Unknown
@@ -100,12 +99,11 @@ func FieldOf(value int64) Field {
 	return Field(value)
 }
 
-// MetricField is the place of a metric in its vertex's row, CountField that of
-// the length of a list. Numbers of the schema are never used twice, so neither
-// are places.
+// MetricField returns the index of a metric in a row. Indexes are stable because the schema never
+// reuses IDs.
 func MetricField(metric uint16) int { return 3 * int(metric) }
 
-// CountField is described at MetricField.
+// CountField returns the index of a list's edge count in a row.
 func CountField(l List) int {
 	if l.In {
 		return 3*int(l.Edge) + 2
@@ -113,7 +111,7 @@ func CountField(l List) int {
 	return 3*int(l.Edge) + 1
 }
 
-// field returns a field of the row, Unknown past its end.
+// field returns field i, or Unknown if the row is too short.
 func (r *Row) field(i int) Field {
 	for at := 0; at < len(r.Bytes); at += 1 + valueSize(r.Bytes[at]) {
 		if i == 0 {
@@ -124,19 +122,18 @@ func (r *Row) field(i int) Field {
 	return Unknown
 }
 
-// ChunkPeers is the number of peers that a chunk covers, ChunkBytes its size, and
-// MinChunkEdges how many edges it must hold to be worth its memory. A chunk is small
-// enough to be read whole for one of its bits.
+// A chunk covers ChunkPeers IDs in ChunkBytes bytes, which is small enough to fetch for a single
+// bit. With fewer than MinChunkEdges edges it is not worth caching.
 const (
 	ChunkPeers    = 2048
 	ChunkBytes    = ChunkPeers / 8
 	MinChunkEdges = 20
 )
 
-// Chunk tells for ChunkPeers adjacent peers which of them are in a list: bit i
-// from the highest of the first byte on is peer Key.Chunk*ChunkPeers + i.
+// Chunk is a membership bitmap for a range of peer IDs in a list. Bit i, counted from the most
+// significant bit of the first byte, represents peer Key.Chunk*ChunkPeers + i.
 type Chunk struct {
-	Bits []byte // ChunkBytes of them
+	Bits []byte // length ChunkBytes
 }
 
 func (c *Chunk) has(peer uint64) bool {

@@ -8,9 +8,9 @@ import (
 
 const flightStripes = 64
 
-// SingleFlight lets callers that want the same entry at the same time share one load.
-// A shared result is taken only if it covers what its taker wants (CACHE R3):
-// a load that began before a write may well end after it.
+// SingleFlight is a Source that deduplicates concurrent loads of the same key. A caller accepts a
+// shared result only if it satisfies that caller's minimum position, because a load that started
+// before a write can finish after it.
 type SingleFlight struct {
 	next    Source
 	seed    maphash.Seed
@@ -22,7 +22,7 @@ type flightStripe struct {
 	inFlight map[Key]*flight
 }
 
-// flight is one load of one entry. got and err are written before done is closed.
+// flight is a load in progress. Its entry and failed fields are valid once done is closed.
 type flight struct {
 	timeline uint64
 	done     chan struct{}
@@ -30,7 +30,7 @@ type flight struct {
 	failed   bool
 }
 
-// NewSingleFlight returns Flights over a source.
+// NewSingleFlight returns a SingleFlight that loads from next.
 func NewSingleFlight(next Source) *SingleFlight {
 	f := &SingleFlight{next: next, seed: maphash.MakeSeed()}
 	for i := range f.stripes {
@@ -43,8 +43,8 @@ func (f *SingleFlight) stripe(k Key) *flightStripe {
 	return &f.stripes[maphash.Comparable(f.seed, k)%flightStripes]
 }
 
-// maxJoinAttempts is how often a caller joins flights that turn out too old before it
-// loads for itself alone.
+// maxJoinAttempts is the number of failed or stale shared loads after which a caller loads the
+// entry itself.
 const maxJoinAttempts = 3
 
 // Load implements Source.
@@ -56,21 +56,21 @@ func (f *SingleFlight) Load(ctx context.Context, reqs []Request, got []Entry) er
 	return f.load(ctx, reqs, got, remaining, all)
 }
 
-// load loads those of wants whose places are in left, and shares the loads of which
-// shared says so. All that is not loaded by others is loaded in one call.
+// load loads the requests whose indexes are in remaining. The request remaining[j] may share a load
+// only if shared[j] is true.
 func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) error {
 	for range maxJoinAttempts {
 		var err error
 		if remaining, err = f.loadOrJoin(ctx, reqs, got, remaining, shared); err != nil || len(remaining) == 0 {
 			return err
 		}
-		shared = nil // what is left was shared
+		shared = nil // Only shared loads are retried.
 	}
 	return loadSubset(ctx, f.next, reqs, got, remaining)
 }
 
-// loadOrJoin gets the entries in left, by loads of its own and of others, and returns
-// those for which another's load was no good. shared nil: all may be shared.
+// loadOrJoin joins the loads already in progress and loads the other entries in one call. It
+// returns the indexes whose shared load failed or was stale. A nil shared lets all requests share.
 func (f *SingleFlight) loadOrJoin(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) (retry []int, err error) {
 	var own, joined []int
 	var flights, others []*flight
@@ -108,8 +108,8 @@ func (f *SingleFlight) loadOrJoin(ctx context.Context, reqs []Request, got []Ent
 	return retry, nil
 }
 
-// join returns the flight of a want: one under way, or a new one that the caller
-// has to lead.
+// join returns the flight for req. If isOwner is true, the flight is new and the caller must
+// complete it.
 func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	p := f.stripe(req.Key)
 	p.mu.Lock()
@@ -122,9 +122,9 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	return fl, true
 }
 
-// loadOwned loads the entries in own and ends their flights; nil is none.
+// loadOwned loads the requests at the indexes in own and completes their non-nil flights.
 func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entry, own []int, flights []*flight) error {
-	defer func() { // also where the source panics: others wait
+	defer func() { // Release the waiters even if the source panics.
 		for j, i := range own {
 			if flights[j] == nil {
 				continue
@@ -149,7 +149,7 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 	return nil
 }
 
-// loadSubset loads those of wants whose places are in some. With an error, some may be there all the same.
+// loadSubset loads the requests at the given indexes. It keeps partial results on error.
 func loadSubset(ctx context.Context, s Source, reqs []Request, got []Entry, indexes []int) error {
 	if len(indexes) == len(reqs) {
 		return s.Load(ctx, reqs, got)

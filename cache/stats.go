@@ -2,13 +2,12 @@ package cache
 
 import "sync/atomic"
 
-// Stats count what became of the queries of a Reader.
+// Stats counts a Reader's queries by how they were served.
 type Stats struct {
-	Hits         atomic.Uint64 // by an entry
-	StorageReads atomic.Uint64 // storage was asked
-	Linearizable atomic.Uint64 // caches were passed by, as asked
-	// Reasons for asking storage. A query that could have been answered by a
-	// window or a chunk may count twice.
-	FreshnessUnknown atomic.Uint64 // no leader was heard within the bound, or the token forbids caches
-	NotCovered       atomic.Uint64 // there was an entry, and it could not tell
+	Hits         atomic.Uint64 // served from an entry
+	StorageReads atomic.Uint64 // fell back to storage
+	Linearizable atomic.Uint64 // bypassed the cache because they must be linearizable
+	// Reasons for misses. A query that tries both a window and a chunk may be counted twice.
+	FreshnessUnknown atomic.Uint64 // no recent poll, or the token requires storage
+	NotCovered       atomic.Uint64 // the entry did not contain the requested data
 }

@@ -2,159 +2,148 @@ package cache
 
 import "context"
 
-// Request asks a Source for an entry at or past a position.
+// Request identifies an entry and the oldest acceptable position.
 type Request struct {
 	Key Key
 	Min Position
 }
 
-// Source gives entries. Tiers are Sources that stand on another.
+// Source provides entries. A cache tier is a Source that wraps another Source.
 type Source interface {
-	// Load sets got[i] to an entry for wants[i], or leaves it none: then the
-	// question itself is to be put to storage. An entry must cover its want;
-	// absence is an entry too (an empty window, a row of absent fields). got has the
-	// length of wants, and holds nothing yet; neither is kept. An error is one of
-	// storage: a tier that fails only leaves gaps. It is no answer to a question, which
-	// is then put to storage.
+	// Load sets got[i] to an entry at or after reqs[i].Min, or leaves it zero to make the query
+	// fall back to storage. An empty list or missing counter has an entry too. got must be zeroed
+	// and as long as reqs, and Load must not retain either slice.
+	//
+	// Errors come only from storage. A failing cache tier leaves entries zero instead.
 	Load(ctx context.Context, reqs []Request, got []Entry) error
 }
 
-// Storage is what the cache stands on. package graph's reader and its cluster
-// router fit behind it.
+// Storage is the source of truth behind the cache.
 type Storage interface {
-	// Load reads entries. Of each, position, head and edges come from one
-	// snapshot, and the entry's position is the shard's change counter in it, not the
-	// version of the list. A window has the newest WindowEdges edges. A chunk that
-	// holds few edges is left none.
+	// Load must read each entry from a single snapshot and label it with the shard's position in
+	// that snapshot. Windows hold the newest WindowEdges edges. Chunks with fewer than
+	// MinChunkEdges edges are left zero.
 	Source
-	// Read answers queries as the token and the level in opt ask, and returns
-	// opt's token with what was seen.
+	// Read executes queries with the consistency that opt requires. It returns opt.Token, extended
+	// with the positions that were read.
 	Read(ctx context.Context, opt Options, qs []Query, results []Result) (Token, error)
 	Leaders
 }
 
-// WindowEdges is how many edges a window has when it is filled.
+// WindowEdges is the maximum number of edges in a window.
 const WindowEdges = 1000
 
-// MaxLoads is how many entries a tier has loaded in one call; what is left is loaded by later
-// calls. MaxWindows is how many windows a tier outside of this process gives in one call: each
-// may have 16 KB, and the questions themselves are answered by storage in less time.
+// Per-call limits of a remote tier. It loads at most MaxLoads missing entries and returns at most
+// MaxWindows windows. A window takes up to 16 KB, so beyond that limit querying storage is faster.
 const (
 	MaxLoads   = 1000
 	MaxWindows = 128
 )
 
-// Leaders tells how far slots have come.
+// Leaders reports the current positions of slots.
 type Leaders interface {
-	// Poll calls tell for each of slots with the position of its last change, or a
-	// later one, and that of the shard's timeline. It asks the leaders as a
-	// linearizable read does: their leadership confirmed by a round begun after the
-	// call, and what was acknowledged before the call applied. Slots whose leader
-	// cannot say so in time are left out. tell may be called by several goroutines.
+	// Poll calls emit, possibly concurrently, with a position at or after each slot's last change.
+	// It must be linearizable: the positions include every write acknowledged before the call.
+	// Slots whose leader does not respond in time are omitted.
 	Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error
 }
 
-// Options are what a read asks for.
+// Options specifies the consistency of a read.
 type Options struct {
 	Linearizable bool
-	// AllowStale says that storage may answer from any state that the token permits, also one
-	// that is older than the bound.
+	// AllowStale lets storage use any state that satisfies Token, even beyond the staleness bound.
 	AllowStale bool
 	Token      Token
 }
 
-// QueryKind is what a query asks.
+// QueryKind is the operation that a Query performs.
 type QueryKind uint8
 
-// The kinds of queries.
+// Query kinds.
 const (
-	HasEdge    QueryKind = iota + 1 // is Peer in List?
-	CountEdges                      // how many edges has List between Since and Until?
+	HasEdge    QueryKind = iota + 1 // whether List contains Peer
+	CountEdges                      // number of edges in List from Page.Since to Page.Until
 	ListPage                        // a page of List
-	ReadMetric                      // the value of Metric of List.Vertex
+	ReadMetric                      // value of Metric for List.Vertex
 )
 
-// Query is one question about the list or the vertex of a slot.
+// Query is a read of one list or metric.
 type Query struct {
 	Kind   QueryKind
 	Slot   Slot
 	List   List
 	Peer   uint64
-	Dense  bool // HasEdge: the ids of peers are dense, a bitmap may pay
+	Dense  bool // for HasEdge: peer IDs are dense, so chunks may be used
 	Page   PageQuery
 	Metric uint16
 }
 
-// Result is the answer to a query.
+// Result is the result of a Query. Which fields are set depends on the query's kind.
 type Result struct {
-	Found bool   // HasEdge; ReadMetric: the counter exists
+	Found bool   // HasEdge and ReadMetric: the edge or counter exists
 	Count uint64 // CountEdges
 	Value int64  // ReadMetric
 	Edges []Edge // ListPage
-	More  bool   // ListPage: edges lie behind the page
-	// What only storage tells, as it is not cached: of a page the properties of each
-	// edge, nil if none has any; of a counter its expiry.
+	More  bool   // ListPage: there is a next page
+	// Properties and expiry times are not cached, so only storage sets these fields. Props is
+	// parallel to Edges, or nil if no edge has properties.
 	Props    [][]byte
 	ExpireAt int64
 }
 
-// The change log, as the feeder of a tier needs it.
-
-// Log is the change log of the shards that are led here.
+// Log gives a feeder access to the change logs of the shards that this node leads.
 type Log interface {
-	// LeaderShards returns the shards that this node leads. What is told of a shard by Bounds and
-	// Changes is for the slots that Led told; where it has lost some since, they fail.
+	// LeaderShards returns the shards that this node leads. Bounds and Changes fail if a shard's
+	// slot range has changed since the last call.
 	LeaderShards() []Shard
-	// Bounds returns where a shard's log begins and ends: the changes with
-	// first <= number <= last can be read. All of them are committed.
+	// Bounds returns the range of committed positions that can be read.
 	Bounds(shard uint32) (Bounds, error)
-	// Changes calls tell with the changes of a shard past after, in order,
-	// until limit of them are told, and returns the position up to which all are
-	// told. Numbers of changes rise, with gaps; changes of one number are told
-	// together. What was trimmed meanwhile is an error.
+	// Changes calls emit in order for about limit changes following position after, and returns the
+	// position it has read through. Positions may have gaps. Changes that share a position are
+	// never split across calls. Changes fails if the range has been trimmed.
 	Changes(ctx context.Context, shard uint32, after uint64, limit int, emit func(*Change)) (through uint64, err error)
 }
 
-// Shard is a range of slots, and the timeline of its state.
+// Shard describes a shard's slot range and timeline.
 type Shard struct {
 	ID       uint32
 	Timeline uint64
 	First    Slot
-	Last     Slot // included
+	Last     Slot // inclusive
 }
 
-// Bounds of a change log.
+// Bounds is an inclusive range of change log positions.
 type Bounds struct {
 	First, Last uint64
 }
 
-// ChangeKind is what a change does.
+// ChangeKind is the type of a Change.
 type ChangeKind uint8
 
-// The kinds of changes.
+// Change kinds.
 const (
 	EdgeAdded ChangeKind = iota + 1
 	EdgeDeleted
-	EdgeUpdated   // a new time, or new properties
-	MetricSet     // a new value
-	MetricDeleted // deleted, or expired
-	// SlotInvalidated says that more changed in the slot than is told: a vertex was removed or
-	// hidden as a whole. What is cached of the slot is to be forgotten.
+	EdgeUpdated // the time or properties changed
+	MetricSet
+	MetricDeleted // deleted or expired
+	// SlotInvalidated is a change that the log does not describe edge by edge, such as a list
+	// repair. All entries of the slot must be invalidated.
 	SlotInvalidated
-	// UncachedChange is a change that concerns nothing which is cached, and yet the slot has changed: of a counter
-	// without a vertex.
+	// UncachedChange advances the slot's position without affecting any entry. Updates of free-form
+	// counters have this kind.
 	UncachedChange
 )
 
-// Change is one change of a list or of a metric.
+// Change is a change log record for a list or metric.
 type Change struct {
 	Kind     ChangeKind
 	Number   uint64
 	Slot     Slot
-	List     List // metrics: only List.Vertex
-	Edge     Edge // EdgeDeleted: with the time that it had
-	Old      Edge // EdgeUpdated
-	HasProps bool // the edge has properties
+	List     List // only Vertex is set for metrics
+	Edge     Edge // for EdgeDeleted, includes the deleted edge's time
+	Old      Edge // for EdgeUpdated
+	HasProps bool
 	Metric   uint16
-	Value    Field // MetricSet; Unknown if the counter expires
+	Value    Field // for MetricSet; Unknown if the counter expires
 }

@@ -34,8 +34,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// CACHE R5: a list of incoming edges follows the facts, so what is cached of it proves
-// nothing about one edge, however new it is.
+// Inverse edges are applied asynchronously, so an inverse list cannot decide whether an edge
+// exists.
 func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 	m, poller := cachetest.NewModel(16), cache.NewPoller(time.Hour)
 	r := cache.NewReader(m, m, poller)
@@ -50,12 +50,12 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 			_, reads = m.Calls()
 			return reads
 		}
-		before := read() // has the slot polled
+		before := read() // Mark the slot as active.
 		if err := poller.PollOnce(t.Context(), m); err != nil {
 			t.Fatal(err)
 		}
 		if readStorage := read() > before; readStorage != in {
-			t.Errorf("in %v: storage was asked: %v", in, readStorage)
+			t.Errorf("inverse list = %v, but read from storage = %v", in, readStorage)
 		}
 	}
 }

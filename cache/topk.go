@@ -9,13 +9,12 @@ import (
 	"time"
 )
 
-// TopK finds the keys that are touched most, in bounded memory: each key has a few places by
-// its hash, for a counter, and a new key takes over the smallest of these and its count (the
-// Space-Saving algorithm, within each few places). A count is too high by at most what was
-// taken over, so count - over is what a key surely had. Counts halve each second.
+// TopK finds the most frequently read keys in bounded memory. It runs the Space-Saving algorithm
+// (Metwally et al., 2005) within each hash bucket: a new key replaces the key with the smallest
+// count and inherits that count as its overestimate. Counts halve every second.
 type TopK struct {
 	threshold uint64
-	weight    uint64 // of one touch that is counted
+	weight    uint64 // one in weight reads is sampled
 	now       func() time.Time
 
 	mu        sync.Mutex
@@ -23,9 +22,9 @@ type TopK struct {
 	lastDecay time.Time
 }
 
-// topBucket is the places of the keys of some hashes. What is looked at for each touch lies together.
+// topBucket uses parallel arrays so that hashes and counts share a cache line.
 type topBucket struct {
-	hashes        [topWays]uint64 // of the keys
+	hashes        [topWays]uint64
 	counts        [topWays]uint64
 	overestimates [topWays]uint64
 	keys          [topWays]Key
@@ -36,21 +35,20 @@ const (
 	topHalfLife = time.Second
 )
 
-// NewTopK returns a TopK with counters for about size keys. A key is hot once it was
-// surely touched threshold times, older touches counting less. Where the threshold
-// allows, only some touches are counted, each for several.
+// NewTopK returns a TopK that tracks about size keys. A key is hot once the lower bound of its
+// count reaches threshold. With a high threshold, reads are sampled.
 func NewTopK(size int, threshold uint64) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
 	return &TopK{threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now, buckets: make([]topBucket, buckets)}
 }
 
-// minHotSamples is how many touches are counted at least before a key is hot.
+// minHotSamples is the minimum number of samples that make a key hot when reads are sampled.
 const minHotSamples = 8
 
-// Touch counts one use of a key.
+// Touch records a read of k.
 func (t *TopK) Touch(k Key) { t.touch([]Request{{Key: k}}) }
 
-// touch counts one use of the key of each want.
+// touch records a read of each requested key.
 func (t *TopK) touch(reqs []Request) {
 	first := uint64(0)
 	if t.weight > 1 {
@@ -86,7 +84,7 @@ func (t *TopK) count(k *Key) {
 	s.counts[smallest] += t.weight
 }
 
-// decay ages the counts.
+// decay halves the counts once for every elapsed half-life.
 func (t *TopK) decay() {
 	now := t.now()
 	if t.lastDecay.IsZero() {
@@ -106,12 +104,12 @@ func (t *TopK) decay() {
 	}
 }
 
-// IsHot reports whether a key is among the most touched.
+// IsHot reports whether k has reached the threshold.
 func (t *TopK) IsHot(k Key) bool {
 	return t.areHot([]Request{{Key: k}}, []int{0})[0]
 }
 
-// areHot reports it for some wants.
+// areHot reports which of the requests at the given indexes have hot keys.
 func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	hot := make([]bool, len(indexes))
 	t.mu.Lock()
@@ -129,13 +127,13 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	return hot
 }
 
-// HotKey is a key and how often it was surely touched, older touches counting less.
+// HotKey is a key with a lower bound on its decayed read count.
 type HotKey struct {
 	Key   Key
 	Count uint64
 }
 
-// Top returns the n most touched keys, the most touched first.
+// Top returns the n most frequently read keys in descending order.
 func (t *TopK) Top(n int) []HotKey {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// warmBatch is how many entries Warm loads in one call.
+// warmBatch is the number of entries that Warm loads per call.
 const warmBatch = MaxWindows
 
-// Positions asks the leaders of slots for the positions of their last changes. Slots
-// whose leader did not answer are left out.
+// Positions returns the position of each slot's last change. It omits slots whose leader did not
+// respond.
 func Positions(ctx context.Context, leaders Leaders, slots []Slot) (map[Slot]Position, error) {
 	var mu sync.Mutex
 	at := make(map[Slot]Position, len(slots))
@@ -19,14 +19,13 @@ func Positions(ctx context.Context, leaders Leaders, slots []Slot) (map[Slot]Pos
 		defer mu.Unlock()
 		at[s] = p
 	})
-	mu.Lock() // a late answer may still come
+	mu.Lock() // A late response may still arrive.
 	defer mu.Unlock()
 	return maps.Clone(at), err
 }
 
-// Warm has a tier load the entries of keys, in the order given. It returns how many
-// of them are there now; the others' slots have no leader, or the tier did not find
-// them worth an entry.
+// Warm loads keys into tier in order and returns the number of entries that are now cached. It
+// skips keys whose shard has no leader and entries that the tier declines to cache.
 func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm int, err error) {
 	slots := make([]Slot, 0, len(keys))
 	seen := map[Slot]bool{}

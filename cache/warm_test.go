@@ -16,11 +16,11 @@ func TestWarmLoadsKeys(t *testing.T) {
 		m.Apply(cachetest.Add(l, 1, 1))
 		keys = append(keys, cache.WindowKey(m.SlotOf(l.Vertex), l))
 	}
-	// A chunk that storage does not find worth an entry.
+	// This chunk is too sparse to be cached.
 	keys = append(keys, cache.ChunkKey(1, cachetest.Like(1), 7))
 	n, err := cache.Warm(t.Context(), m, h, keys)
 	if err != nil || n != 300 {
-		t.Fatalf("%d entries are warm, %v; want 300", n, err)
+		t.Fatalf("Warm() = %d, %v; want 300", n, err)
 	}
 	before, _ := m.Calls()
 	got := make([]cache.Entry, 1)
@@ -52,7 +52,7 @@ func TestMemoryTierStats(t *testing.T) {
 	load(1, 1)
 	top := h.Top(2)
 	if len(top) != 2 || top[0].Key.Vertex.ID != 1 || top[0].Count != 10 || top[1].Key.Vertex.ID != 2 {
-		t.Errorf("the hottest are %+v", top)
+		t.Errorf("Top(2) = %+v, want vertex 1 with count 10, then vertex 2", top)
 	}
 	s := h.Stats()
 	if s.Hits.Load() != 6+2 || s.Absent.Load() != 3+3+1 || s.Stale.Load() != 1 {
@@ -61,6 +61,6 @@ func TestMemoryTierStats(t *testing.T) {
 	before := h.Bytes()
 	h.Invalidate(cachetest.Like(1).Vertex)
 	if h.Bytes() >= before || before == 0 {
-		t.Errorf("%d bytes before a drop, %d after", before, h.Bytes())
+		t.Errorf("size went from %d to %d bytes, want a decrease after Invalidate", before, h.Bytes())
 	}
 }

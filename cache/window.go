@@ -6,29 +6,29 @@ import (
 	"sync/atomic"
 )
 
-// Window holds the newest edges of a list: exactly those at or above Floor.
+// Window holds the newest edges of a list: all edges at or above Floor, and no others.
 type Window struct {
 	Edges    []Edge // oldest first
-	Total    uint64 // edges of the whole list
-	Floor    Edge   // the least edge that the window covers; no matter when Complete
-	HasProps bool   // some edges had properties, which are not here
+	Total    uint64 // length of the whole list
+	Floor    Edge   // ignored if the window is complete
+	HasProps bool   // some edges have properties, so pages must come from storage
 
 	lookups atomic.Uint32
-	peers   atomic.Pointer[peerSet] // of Edges, once there were many lookups
+	peers   atomic.Pointer[peerSet] // built after lookupsBeforeSet lookups
 }
 
 // Complete reports whether the window holds the whole list.
 func (w *Window) Complete() bool { return uint64(len(w.Edges)) == w.Total }
 
-// PageQuery asks for a page of a list, newest edge first.
+// PageQuery selects a page of a list, newest edge first.
 type PageQuery struct {
-	From         *Edge // begin behind this edge, the last of the page before
+	From         *Edge // if non-nil, start after this edge
 	Skip         uint64
 	Limit        int
 	Since, Until int64 // only edges with Since <= time < Until
 }
 
-// AllTime asks for edges of any time.
+// AllTime returns q with an unbounded time range.
 func (q PageQuery) AllTime() PageQuery {
 	q.Since, q.Until = math.MinInt64, math.MaxInt64
 	return q
@@ -36,11 +36,10 @@ func (q PageQuery) AllTime() PageQuery {
 
 func (q *PageQuery) isAllTime() bool { return q.Since == math.MinInt64 && q.Until == math.MaxInt64 }
 
-// lookupsBeforeSet is how many times a window is searched through before a set of its
-// peers is made, which takes about as long.
+// lookupsBeforeSet is the number of linear searches that cost about as much as building a peerSet.
 const lookupsBeforeSet = 8
 
-// has tells whether peer is in the list, or that the window cannot tell.
+// has reports whether the list contains peer. If a partial window lacks peer, known is false.
 func (w *Window) has(peer uint64) (found, known bool) {
 	if set := w.peers.Load(); set != nil {
 		found = set.has(peer)
@@ -57,8 +56,8 @@ func (w *Window) has(peer uint64) (found, known bool) {
 	return false, w.Complete()
 }
 
-// span returns the places of the edges with since <= time < until. The end of time
-// is without bound: an edge may lie at it.
+// span returns the index range of edges with since <= time < until. If until is math.MaxInt64,
+// there is no upper bound.
 func (w *Window) span(since, until int64) (from, to int) {
 	at := func(t int64) int {
 		i, _ := slices.BinarySearchFunc(w.Edges, Edge{Time: t}, Edge.Compare)
@@ -71,12 +70,12 @@ func (w *Window) span(since, until int64) (from, to int) {
 	return from, max(from, to)
 }
 
-// covers reports whether all edges of the list from since on are in the window.
+// covers reports whether the window holds all of the list's edges with time >= since.
 func (w *Window) covers(since int64) bool {
 	return w.Complete() || Edge{Time: since}.Compare(w.Floor) >= 0
 }
 
-// count counts the edges of a window of time.
+// count returns the number of edges in a time range, if the window covers that range.
 func (w *Window) count(since, until int64) (n uint64, known bool) {
 	if since == math.MinInt64 && until == math.MaxInt64 {
 		return w.Total, true
@@ -85,8 +84,8 @@ func (w *Window) count(since, until int64) (n uint64, known bool) {
 	return uint64(to - from), w.covers(since)
 }
 
-// page returns a page, and whether more edges of the query lie behind it. It is
-// known only where the page lies wholly inside the window.
+// page returns a page and whether another follows. If the page extends beyond the window, known is
+// false.
 func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 	if w.HasProps || q.Limit <= 0 {
 		return nil, false, false
@@ -111,7 +110,7 @@ func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 	if w.covers(q.Since) {
 		return edges, false, true
 	}
-	// The page ends where the window does, and more edges lie below it. Which
-	// of these the query wants is known only if it wants all.
+	// The page ends at the window's floor. Older edges exist, but they are only certain to match if
+	// the query has no lower time bound.
 	return edges, true, n == q.Limit && q.Since == math.MinInt64
 }

@@ -1,5 +1,5 @@
-// Package cachetest holds a model of storage with its history, against which
-// answers are checked, and the conformance suite that every stack of tiers runs.
+// Package cachetest provides a conformance suite for cache tiers and an in-memory model of storage
+// that checks read results against its history.
 package cachetest
 
 import (
@@ -14,21 +14,19 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// Bugs are the rules of docs/design/cache.md that a storage may break. They show that the
-// tests would notice.
+// Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
 type Bugs struct {
-	SplitResetsPosition  bool // V2: a split's child counts from 1
-	RestoreKeepsTimeline bool // V3: a restore keeps the timeline
+	SplitResetsPosition  bool // a child shard starts again at position 1
+	RestoreKeepsTimeline bool // a restore does not start a new timeline
 }
 
-// Model is a storage in memory: shards, positions, a change log, and every state
-// that there ever was. Slots are id % Slots.
+// Model is an in-memory cache.Storage and cache.Log. A vertex belongs to slot ID % Slots.
 type Model struct {
 	Bugs          Bugs
 	Slots         int
-	RecordHistory bool // keep the history, for Check
-	WindowEdges   int  // edges in a window
-	// MinChunkEdges is the number of edges below which a chunk is not given.
+	RecordHistory bool // keep all past states; required by Check
+	WindowEdges   int  // maximum edges per window
+	// MinChunkEdges is the minimum number of edges for which Load returns a chunk.
 	MinChunkEdges int
 	// SharedPositions gives all changes of one Apply call the same position, as real storage
 	// does for counters.
@@ -55,7 +53,7 @@ type shard struct {
 	cache.Shard
 	counter uint64
 	log     []cache.Change
-	floor   uint64 // changes at or below are trimmed
+	floor   uint64 // changes up to this position have been trimmed
 }
 
 type metricKey struct {
@@ -63,7 +61,7 @@ type metricKey struct {
 	metric uint16
 }
 
-// version is a state of a list or metric, in force from a position and a time on.
+// version is a state of a list or metric, with the position and time at which it took effect.
 type version struct {
 	at    cache.Position
 	since time.Time
@@ -71,7 +69,7 @@ type version struct {
 	value cache.Field
 }
 
-// NewModel returns an empty storage of one shard.
+// NewModel returns an empty Model with one shard.
 func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
@@ -82,7 +80,7 @@ func NewModel(slots int) *Model {
 	return m
 }
 
-// SlotOf is the slot of a vertex.
+// SlotOf returns the slot of v.
 func (m *Model) SlotOf(v cache.Vertex) cache.Slot { return cache.Slot(v.ID % uint64(m.Slots)) }
 
 func (m *Model) owner(s cache.Slot) *shard {
@@ -91,12 +89,11 @@ func (m *Model) owner(s cache.Slot) *shard {
 			return sh
 		}
 	}
-	panic("bug: a slot without a shard")
+	panic("bug: no shard owns the slot")
 }
 
-// Apply applies changes as one log entry. Slots and numbers are filled in; edges to
-// remove or move need no time. Changes that change nothing are left out. It
-// returns those that were made.
+// Apply applies changes as one log entry and returns those that had an effect. It fills in slots,
+// positions and the previous times of deleted or updated edges.
 func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -120,7 +117,7 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 	return applied
 }
 
-// mutate changes the state.
+// mutate applies c and reports whether it had an effect.
 func (m *Model) mutate(c *cache.Change) bool {
 	if c.Kind == cache.UncachedChange {
 		return true
@@ -161,7 +158,7 @@ func (m *Model) mutate(c *cache.Change) bool {
 	return true
 }
 
-// record writes the state after a change into the history.
+// record advances the slot's position and appends the new state to the history.
 func (m *Model) record(c *cache.Change) {
 	m.last[c.Slot] = c.Number
 	if c.Kind == cache.UncachedChange {
@@ -184,7 +181,7 @@ func (m *Model) record(c *cache.Change) {
 	m.history[c.List] = append(m.history[c.List], version{at: at, since: now, edges: m.edges(c.List)})
 }
 
-// edges returns a list as it stands, oldest first.
+// edges returns the current edges of l, oldest first.
 func (m *Model) edges(l cache.List) []cache.Edge {
 	var out []cache.Edge
 	for peer, e := range m.lists[l] {
@@ -194,14 +191,14 @@ func (m *Model) edges(l cache.List) []cache.Edge {
 	return out
 }
 
-// Last is the position of the last change of a slot.
+// Last returns the position of the slot's last change.
 func (m *Model) Last(s cache.Slot) cache.Position {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return cache.Position{Timeline: m.timeline, Number: m.last[s]}
 }
 
-// Calls returns how many entries were loaded, and how many queries were asked.
+// Calls returns the number of entries loaded and queries executed so far.
 func (m *Model) Calls() (loads, reads int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -228,7 +225,7 @@ func (m *Model) Load(_ context.Context, reqs []cache.Request, got []cache.Entry)
 	return nil
 }
 
-// Entry is an entry as it would be loaded now.
+// Entry returns the current entry for k without counting a load.
 func (m *Model) Entry(k *cache.Key) cache.Entry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -257,7 +254,7 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 	return e
 }
 
-// The schema of the model.
+// The numbers of metrics and edge types in the model's schema.
 const (
 	Metrics   = 4
 	EdgeTypes = 4
@@ -293,7 +290,7 @@ func (m *Model) window(l cache.List) *cache.Window {
 	return w
 }
 
-// ErrOldTimeline is the answer to a token from before a restore.
+// ErrOldTimeline is returned for a token that was issued before a restore.
 var ErrOldTimeline = fmt.Errorf("token is from before a restore")
 
 // Read implements cache.Storage.
@@ -338,7 +335,7 @@ func (m *Model) shard(id uint32) (*shard, error) {
 			return sh, nil
 		}
 	}
-	return nil, fmt.Errorf("no shard %d", id)
+	return nil, fmt.Errorf("shard %d not found", id)
 }
 
 // Bounds implements cache.Log.
@@ -361,7 +358,7 @@ func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, e
 		return 0, err
 	}
 	if after < sh.floor {
-		return 0, fmt.Errorf("changes past %d are trimmed up to %d", after, sh.floor)
+		return 0, fmt.Errorf("cannot read changes after %d: log is trimmed through %d", after, sh.floor)
 	}
 	emitted, through := 0, after
 	for i := range sh.log {
@@ -378,8 +375,8 @@ func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, e
 	return sh.counter, nil
 }
 
-// StaleLeader is the storage as a leader sees it that has lost its quorum now: it goes
-// on to tell what it knows.
+// StaleLeader returns a copy of the current state. It acts like a deposed leader that keeps serving
+// requests but sees no further writes.
 func (m *Model) StaleLeader() *Model {
 	b := m.Backup().m
 	m.mu.Lock()
@@ -388,7 +385,7 @@ func (m *Model) StaleLeader() *Model {
 	return b
 }
 
-// Trim forgets the changes of all shards but the newest.
+// Trim discards all but the last keep positions of each shard's change log.
 func (m *Model) Trim(keep uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -400,7 +397,7 @@ func (m *Model) Trim(keep uint64) {
 	}
 }
 
-// Split gives the slots from at on to a new shard.
+// Split moves slot at and the later slots of its shard to a new shard.
 func (m *Model) Split(at cache.Slot) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -418,17 +415,17 @@ func (m *Model) Split(at cache.Slot) {
 	if m.Bugs.SplitResetsPosition {
 		return
 	}
-	child.counter++ // the split is a change of the slots that moved
+	child.counter++ // The split counts as a change to each moved slot.
 	child.floor = child.counter
 	for s := child.First; s <= child.Last; s++ {
 		m.last[s] = child.counter
 	}
 }
 
-// Backup is a state to restore.
+// Backup is a saved state that can be passed to Restore.
 type Backup struct{ m *Model }
 
-// Backup returns the state as it is.
+// Backup returns a copy of the current state.
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -447,7 +444,7 @@ func (m *Model) Backup() Backup {
 	return Backup{b}
 }
 
-// Restore brings a state back, on a timeline of its own.
+// Restore replaces the state with b and starts a new timeline.
 func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// evaluate answers a query from a list or a value.
+// evaluate is the reference implementation of queries.
 func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result {
 	var a cache.Result
 	in := func(e cache.Edge) bool {
@@ -48,12 +48,11 @@ func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Resul
 	return a
 }
 
-// equalResults reports whether two answers are equal.
 func equalResults(a, b *cache.Result) bool {
 	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More && slices.Equal(a.Edges, b.Edges)
 }
 
-// Invocation is a query as it was asked: alone, at a time, under a token.
+// Invocation describes a read: its query, consistency token, start time and staleness bound.
 type Invocation struct {
 	Query cache.Query
 	Token cache.Token
@@ -61,9 +60,9 @@ type Invocation struct {
 	Bound time.Duration
 }
 
-// Check compares an answer with the history. It must be the state at a position
-// that covers the token and was not over already when the bound began; and the
-// token returned must not tell of a later state than the one that was answered.
+// Check verifies a read result against the history. The result must match a state that was current
+// within the staleness bound, and that is at least as new as both the request's token and the
+// returned token t.
 func (m *Model) Check(inv *Invocation, a *cache.Result, t *cache.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -84,15 +83,15 @@ func (m *Model) Check(inv *Invocation, a *cache.Result, t *cache.Token) error {
 	}
 	switch {
 	case !existed:
-		return fmt.Errorf("%v: answer %+v: no such state ever was", describe(q), *a)
+		return fmt.Errorf("%v: result %+v matches no state in the history", describe(q), *a)
 	case !valid:
-		return fmt.Errorf("%v under token %+v: answer %+v with token %+v is of an older state", describe(q), inv.Token, *a, *t)
+		return fmt.Errorf("%v with token %+v: result %+v (returned token %+v) is stale", describe(q), inv.Token, *a, *t)
 	}
 	return nil
 }
 
 func describe(q *cache.Query) string {
-	return fmt.Sprintf("query %d of %v, peer %d, metric %d, page %+v", q.Kind, q.List, q.Peer, q.Metric, q.Page)
+	return fmt.Sprintf("query kind %d on list %v, peer %d, metric %d, page %+v", q.Kind, q.List, q.Peer, q.Metric, q.Page)
 }
 
 func numberOf(t *cache.Token, s cache.Slot) uint64 {
@@ -104,7 +103,7 @@ func numberOf(t *cache.Token, s cache.Slot) uint64 {
 	return 0
 }
 
-// states returns the history of what a query is about, beginning with nothing.
+// states returns the history of the list or metric that q reads, starting with the empty state.
 func (m *Model) states(q *cache.Query) []version {
 	first := version{value: cache.Absent}
 	if q.Kind == cache.ReadMetric {
@@ -113,12 +112,12 @@ func (m *Model) states(q *cache.Query) []version {
 	return append([]version{first}, m.history[q.List]...)
 }
 
-// withinBound reports whether state i was still in force when the bound began.
+// withinBound reports whether state i was replaced no earlier than inv.Bound before the read.
 func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
 	return i+1 == len(states) || !states[i+1].since.Before(inv.At.Add(-inv.Bound))
 }
 
-// covers reports whether state i is the one at a position, or later than it.
+// covers reports whether state i includes all changes up to the given position.
 func covers(states []version, i int, timeline, number uint64) bool {
 	if number == 0 || timeline == 0 || i+1 == len(states) {
 		return true

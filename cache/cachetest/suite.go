@@ -10,20 +10,19 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// Stack is a stack of tiers under test over a model.
+// Stack is the set of cache tiers under test.
 type Stack struct {
 	Source cache.Source
-	// Feed brings to the tiers all that has changed. Nil: there is no feeder.
+	// Feed, if non-nil, applies all outstanding changes to the tiers.
 	Feed func(t *testing.T)
-	// Dense: ids are dense, so that chunks are asked for.
+	// Dense marks peer IDs as dense, which enables chunks.
 	Dense bool
 }
 
-// stalenessBound of staleness in the suite. Only the polls that the suite makes count.
+// stalenessBound is long enough that no poll expires during a test.
 const stalenessBound = time.Hour
 
-// Run runs the suite: the same questions to a stack of tiers and to the model must
-// be answered alike.
+// Run checks that reads through the tiers returned by build match reads from the model.
 func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	for _, c := range []struct {
 		name string
@@ -45,7 +44,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 			m := NewModel(8)
 			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
 			w.reader = cache.NewReader(m, w.s.Source, w.poller)
-			for s := range m.Slots { // so that each slot is polled from the first on
+			for s := range m.Slots { // Only slots that have been read are polled.
 				w.read(has(Like(uint64(s)), 1))
 			}
 			c.run(t, w)
@@ -53,7 +52,6 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	}
 }
 
-// harness is one storage with one reader.
 type harness struct {
 	t      *testing.T
 	m      *Model
@@ -63,7 +61,7 @@ type harness struct {
 	token  cache.Token
 }
 
-// write applies changes, one entry each, and has the token know of them.
+// write applies each change as a separate log entry and updates the session token.
 func (w *harness) write(cs ...cache.Change) {
 	for _, c := range cs {
 		w.m.Apply(c)
@@ -78,7 +76,7 @@ func (w *harness) seeAll(cs []cache.Change) {
 	}
 }
 
-// sync feeds the tiers and polls.
+// sync feeds outstanding changes to the tiers and polls the model.
 func (w *harness) sync() {
 	if w.s.Feed != nil {
 		w.s.Feed(w.t)
@@ -88,9 +86,8 @@ func (w *harness) sync() {
 	}
 }
 
-// read asks under the token and compares with the model as it is now: the token
-// knows of all writes. Each query is asked three times, so that it is answered from
-// entries that are missing, new and there already.
+// read runs queries with the session token and compares the results with the model. It runs them
+// three times to exercise missing, newly filled and already cached entries.
 func (w *harness) read(qs ...cache.Query) {
 	w.t.Helper()
 	for i := range qs {
@@ -126,17 +123,17 @@ func (m *Model) valueOf(q *cache.Query) cache.Field {
 	return m.value(q)
 }
 
-// Like is the list that the suite writes to most: what user id likes.
+// Like returns the list of a user's likes.
 func Like(id uint64) cache.List {
 	return cache.List{Vertex: cache.Vertex{Type: 1, ID: id}, Edge: 1}
 }
 
-// Add is a change that adds an edge.
+// Add returns a change that adds an edge.
 func Add(l cache.List, peer uint64, time int64) cache.Change {
 	return cache.Change{Kind: cache.EdgeAdded, List: l, Edge: cache.Edge{Peer: peer, Time: time}}
 }
 
-// Remove is a change that removes an edge.
+// Remove returns a change that deletes an edge.
 func Remove(l cache.List, peer uint64) cache.Change {
 	return cache.Change{Kind: cache.EdgeDeleted, List: l, Edge: cache.Edge{Peer: peer}}
 }
@@ -223,7 +220,7 @@ func testNewestRemoved(t *testing.T, w *harness) {
 func testBackDated(t *testing.T, w *harness) {
 	l := Like(6)
 	for i := range int64(1100) {
-		w.write(Add(l, uint64(i+1), 1000+i%7)) // most share a time
+		w.write(Add(l, uint64(i+1), 1000+i%7)) // Many edges share a timestamp.
 	}
 	w.read(page(l, 30), count(l))
 	w.sync()
@@ -287,7 +284,7 @@ func testProperties(t *testing.T, w *harness) {
 	_, reads := w.m.Calls()
 	w.read(page(l, 5))
 	if _, now := w.m.Calls(); now < reads+3 {
-		t.Errorf("pages with properties were answered %d times by storage, %d entries were loaded, want 3 answers", now-reads, loads)
+		t.Errorf("got %d storage reads for pages with properties (%d loads), want 3", now-reads, loads)
 	}
 	w.read(has(l, 3), count(l))
 }

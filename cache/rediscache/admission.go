@@ -7,27 +7,26 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// admission keeps large entries that are read seldom out of a Redis that is full. One window
-// of a thousand edges takes the room of a hundred counts, and Redis, which goes by how often
-// a key is read and not by its size, would let these go for it.
+// admission keeps large, rarely read entries out of a full Redis. Redis ignores size when it
+// evicts, so a single 1,000-edge window could displace a hundred rows.
 //
-// That it is full is seen by entries that are missing though this gateway stored them lately.
-// Nothing is held back before.
+// Redis is considered full when entries that this gateway stored recently go missing. Until then,
+// all entries are admitted.
 type admission struct {
 	seed      maphash.Seed
-	stored    [trackedKeys]atomic.Uint64 // by hash, the last entry that was stored
+	stored    [trackedKeys]atomic.Uint64 // hashes of recently stored keys
 	misses    atomic.Uint32
-	evictions atomic.Uint32 // of these, those that had been stored
+	evictions atomic.Uint32 // misses in this sample on recently stored keys
 	full      atomic.Bool
 }
 
 const (
 	trackedKeys = 1 << 14
-	// missesPerSample is how many missing entries are looked at together, and fullEvictionDivisor the share of
-	// them, one in so many, that had been stored where Redis is full.
+	// Redis is considered full if evictions cause more than 1/fullEvictionDivisor of a sample of
+	// missesPerSample misses.
 	missesPerSample     = 512
 	fullEvictionDivisor = 32
-	// halfAdmissionBytes is the size of a value that is stored half the time; larger ones less often.
+	// halfAdmissionBytes is the value size at which the admission probability is 50%.
 	halfAdmissionBytes = 128
 )
 
@@ -38,13 +37,11 @@ func (a *admission) cell(key string) (*atomic.Uint64, uint64) {
 	return &a.stored[h%trackedKeys], h
 }
 
-// recordStore notes that an entry was stored.
 func (a *admission) recordStore(key string) {
 	p, h := a.cell(key)
 	p.Store(h)
 }
 
-// recordMiss notes that an entry is not there.
 func (a *admission) recordMiss(key string) {
 	if p, h := a.cell(key); p.CompareAndSwap(h, 0) {
 		a.evictions.Add(1)
@@ -54,7 +51,8 @@ func (a *admission) recordMiss(key string) {
 	}
 }
 
-// shouldStore draws whether an entry is stored. One that is read often is stored in the end.
+// shouldStore decides whether to admit an entry. The decision is random, so a frequently read entry
+// is eventually admitted whatever its size.
 func (a *admission) shouldStore(k cache.Kind, size int, random func() uint64) bool {
 	return k == cache.KindRow || !a.full.Load() || random()%uint64(halfAdmissionBytes+size) < halfAdmissionBytes
 }

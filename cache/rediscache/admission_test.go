@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// Large entries are held back only while entries go that were stored, and counts never are.
+// Large entries are throttled only while Redis is evicting. Rows are always admitted.
 func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 	a := newAdmission()
 	stored := func(k cache.Kind, size int) (n int) {
@@ -18,23 +18,23 @@ func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 		}
 		return n
 	}
-	for i := range 2 * missesPerSample { // all are new
+	for i := range 2 * missesPerSample { // no evictions
 		a.recordMiss(fmt.Sprint("new ", i))
 		a.recordStore(fmt.Sprint("new ", i))
 	}
 	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
-		t.Errorf("%d of 10,000 windows stored in a Redis with room", n)
+		t.Errorf("admitted %d of 10,000 windows without evictions, want all", n)
 	}
-	for i := range missesPerSample { // a quarter was there before
+	for i := range missesPerSample { // a quarter are evictions
 		a.recordMiss(fmt.Sprint("new ", i*8))
 	}
 	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes), stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
-		t.Errorf("of 10,000 each, %d long windows, %d short ones and %d rows stored in a full Redis", long, short, row)
+		t.Errorf("admitted %d long windows, %d short windows and %d rows of 10,000 each; want few, half and all", long, short, row)
 	}
 	for i := range missesPerSample {
 		a.recordMiss(fmt.Sprint("other ", i))
 	}
 	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
-		t.Errorf("%d of 10,000 windows stored once there is room again", n)
+		t.Errorf("admitted %d of 10,000 windows after evictions stopped, want all", n)
 	}
 }

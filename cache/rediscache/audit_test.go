@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// An operator's SET of an entry in Redis is what the protocol cannot see. The auditor
-// finds it, and forgetting its slot puts it right.
+// The protocol cannot detect a manual SET in Redis. The auditor reports it, and invalidating the
+// slot repairs it.
 func TestAuditorDetectsManualEdit(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
@@ -39,14 +39,14 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	await := func(desc string, done func() bool) {
 		eventually(t, desc, func() error {
 			if read(); !done() {
-				return fmt.Errorf("%d equal, %d wrong, %d skipped", audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
+				return fmt.Errorf("got %d matches, %d mismatches, %d skipped", audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
 			}
 			return nil
 		})
 	}
 	await("the row is audited", func() bool { return audit.Stats().Matches.Load() > 2 })
 	if audit.Stats().Mismatches.Load() > 0 || read() != 2 {
-		t.Fatalf("%d wrong entries before anything happened", audit.Stats().Mismatches.Load())
+		t.Fatalf("got %d mismatches or a wrong count before the edit", audit.Stats().Mismatches.Load())
 	}
 	k := cache.RowKey(1, l.Vertex)
 	e := w.m.Entry(&k)
@@ -55,12 +55,12 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	e.Row = cache.NewRow(fields...)
 	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.gen, &k), encodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
-		t.Fatal("the operator's row is not read")
+		t.Fatal("read did not return the edited row")
 	}
-	await("the wrong row is found", func() bool { return audit.Stats().Mismatches.Load() > 0 })
+	await("the mismatch is detected", func() bool { return audit.Stats().Mismatches.Load() > 0 })
 	if got := <-found; got != k {
-		t.Errorf("found %v, the operator has set %v", got, k)
+		t.Errorf("mismatch reported for %v, want %v", got, k)
 	}
 	must(t, w.tier.InvalidateSlot(ctx, 1, 1))
-	await("the row is right again", func() bool { return read() == 2 })
+	await("the row is repaired", func() bool { return read() == 2 })
 }

@@ -16,18 +16,18 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// The benchmark's users like notes with dense ids: most of them few, as LinkBench says,
-// some a screen full, some more than a window holds.
+// The benchmark's users like notes with dense IDs. As in LinkBench, most lists are short and a few
+// are longer than a window.
 const (
 	benchNotes  = 10_000
-	benchShort  = 4_000 // users 0 … with 0 to 15 likes
-	benchMedium = 200   // users after them, with 128
-	benchLong   = 200   // and with 1,500
-	benchBatch  = 100   // questions a call
-	benchCalls  = 16    // callers at once
+	benchShort  = 4_000 // users with 0 to 15 likes
+	benchMedium = 200   // users with 128 likes
+	benchLong   = 200   // users with 1,500 likes
+	benchBatch  = 100   // queries per call
+	benchCalls  = 16    // concurrent callers
 )
 
-// benchEnv has everything cached and polled: what is measured are hits.
+// benchEnv is fully cached and polled, so benchmarks measure hits only.
 type benchEnv struct {
 	m     *cachetest.Model
 	plain redis.UniversalClient
@@ -52,7 +52,7 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
 	must(b, NewFeeder(FeederConfig{}, clients(withFeederOptions), w.m).Sync(b.Context()))
-	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // all that stands above Redis, and nothing is hot
+	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // never admits an entry
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
 	for _, q := range w.allQueries() {
@@ -65,7 +65,7 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 	return w
 }
 
-// like gives a user n likes, in Liana and as a plain client would keep them.
+// like adds n likes to the model and to the plain Redis baseline.
 func (w *benchEnv) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes []uint64) {
 	pipe := w.plain.Pipeline()
 	for i, note := range r.Perm(benchNotes)[:n] {
@@ -89,7 +89,7 @@ func benchNote(id uint64) cache.List {
 	return cache.List{Vertex: cache.Vertex{Type: 2, ID: id}, Edge: 1, In: true}
 }
 
-// reader has polled every slot, and goes on believing it.
+// reader returns a Reader that has polled every slot, with polls that outlast the benchmark.
 func (w *benchEnv) reader(b *testing.B, s cache.Source) *cache.Reader {
 	poller := cache.NewPoller(time.Hour)
 	r := cache.NewReader(w.m, s, poller)
@@ -131,7 +131,7 @@ func (w *benchEnv) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
 	}
 }
 
-// note is one that a user likes, or any.
+// note returns a note that the user likes half of the time, and a random note otherwise.
 func (w *benchEnv) note(user int, r *rand.Rand) uint64 {
 	if likes := w.likes[user]; len(likes) > 0 && r.IntN(2) == 0 {
 		return likes[r.IntN(len(likes))]
@@ -139,14 +139,13 @@ func (w *benchEnv) note(user int, r *rand.Rand) uint64 {
 	return r.Uint64N(benchNotes)
 }
 
-// userRange returns a draw of one of n users, the first of which is given.
+// userRange returns a function that picks a user in [first, first+n).
 func userRange(first, n int) func(*rand.Rand) int {
 	return func(r *rand.Rand) int { return first + r.IntN(n) }
 }
 
-// BenchmarkReads compares reads of hits in Redis with a bare client's on the same server,
-// and hits in memory with both, in rounds of the same run: benchBatch questions a call,
-// benchCalls callers.
+// BenchmarkReads compares the throughput of Redis hits and memory hits with that of a plain Redis
+// client.
 func BenchmarkReads(b *testing.B) {
 	s := startServer(b)
 	w := newBenchEnv(b, s.client)
@@ -185,8 +184,7 @@ func BenchmarkReads(b *testing.B) {
 	}
 }
 
-// compare runs rounds of each way to ask, and reports questions a second and their
-// ratios.
+// compare alternates between the read methods and reports their median queries per second.
 func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
 	methods := []func(qs []cache.Query){
 		func(qs []cache.Query) { w.readPlain(b, qs) },
@@ -201,7 +199,7 @@ func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
 		}
 	}
 	if _, after := w.m.Calls(); after > before {
-		b.Logf("%d questions went to storage", after-before)
+		b.Logf("%d queries fell back to storage", after-before)
 	}
 	median := func(i int) float64 {
 		slices.Sort(rates[i])
@@ -216,7 +214,7 @@ func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
 	b.ReportMetric(hot/inRedis, "hot:redis")
 }
 
-// benchRate is how many questions a second are answered, after a while of the same.
+// benchRate returns the queries per second after a warmup.
 func benchRate(read func([]cache.Query), draw func(*rand.Rand) []cache.Query) float64 {
 	const warmup, duration = 150 * time.Millisecond, 300 * time.Millisecond
 	var queries atomic.Int64
@@ -245,7 +243,7 @@ func benchRate(read func([]cache.Query), draw func(*rand.Rand) []cache.Query) fl
 	return float64(queries.Load()) / (time.Since(start) - warmup).Seconds()
 }
 
-// readPlain asks as a client would that keeps a bitmap a user and a number a note.
+// readPlain is the baseline: one Redis bitmap per user and one counter per note.
 func (w *benchEnv) readPlain(b *testing.B, qs []cache.Query) {
 	ctx, pipe := context.Background(), w.plain.Pipeline()
 	for i := range qs {

@@ -10,31 +10,31 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// call is one command: a script over keys of one tag, or (scriptNone) an MGET of them.
+// call is one Redis command: a script whose keys share a hash tag, or an MGET if script is
+// scriptNone.
 type call struct {
 	script script
 	keys   []string
 	args   []string
 }
 
-// reply answers a call: the values of an MGET, or the one value of a script. nil is
-// absence.
+// reply holds the values of an MGET or the single result of a script. A missing key has a nil
+// value.
 type reply struct {
 	values [][]byte
 	err    error
 }
 
-// conn is a Redis as the protocol uses it. The calls of one tag are executed in the
-// order given.
+// conn executes pipelines of calls. Calls with the same hash tag run in order.
 type conn interface {
 	do(ctx context.Context, calls []call) []reply
-	// allowsCrossSlot reports whether one MGET may ask for keys of several tags.
+	// allowsCrossSlot reports whether an MGET may contain keys with different hash tags.
 	allowsCrossSlot() bool
-	// serverFor names the server that has a key, by the latest map.
+	// serverFor identifies the server that owns key, according to the cached cluster topology.
 	serverFor(key string) string
 }
 
-// redisConn is a conn over go-redis.
+// redisConn implements conn with go-redis.
 type redisConn struct {
 	client redis.UniversalClient
 	shas   [numScripts]string
@@ -55,9 +55,8 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 		all[i] = i
 	}
 	c.pipeline(ctx, calls, replies, all, false)
-	// A server that was restarted, or flushed its scripts, is sent the text. Where a
-	// call of a tag failed so, all later ones of that pipeline to that server did, or
-	// came after a reload: the order of a tag's calls stands.
+	// Retry with the script source if a server has lost its script cache. This cannot apply changes
+	// out of order, because each push is a compare-and-set on the slot header.
 	var unknown []int
 	for i := range replies {
 		if replies[i].err != nil && redis.HasErrorPrefix(replies[i].err, "NOSCRIPT") {
@@ -70,7 +69,7 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 	return replies
 }
 
-// pipeline sends the calls in which, and sets their replies.
+// pipeline sends the calls at the given indexes and stores their replies.
 func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply, indexes []int, sendSource bool) {
 	pipe := c.client.Pipeline()
 	sent := make([]pendingCall, len(indexes))
@@ -83,8 +82,8 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 	}
 	cmds, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return cmd.Err() != nil }) {
-		// The server refused the connection, as with a wrong password: go-redis leaves the
-		// calls without an answer and without an error.
+		// If the handshake fails, for example because of a wrong password, go-redis sets neither a
+		// result nor an error on the commands.
 		for _, cmd := range cmds {
 			cmd.SetErr(err)
 		}
@@ -94,23 +93,22 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 	}
 }
 
-// pendingCall is a call under way: a script, or an MGET.
+// pendingCall is a queued command. Exactly one of script, raw and get is set.
 type pendingCall struct {
 	script *redis.Cmd
-	// The reply to an MGET comes as it is, in one piece of memory. A Cluster's client has to
-	// see what it says, to follow redirections.
+	// raw reads an MGET reply into buf without parsing it. Cluster clients use get instead, because
+	// they must parse replies to follow redirects.
 	raw *redis.RawWriteToCmd
 	buf replyBuffer
 	get *redis.SliceCmd
 }
 
-// maxMGetKeys is how many keys one MGET asks for at most, so that no command holds
-// up Redis.
+// maxMGetKeys limits the size of merged MGETs so that they do not block Redis.
 const maxMGetKeys = 256
 
-// appendMGet adds an MGET for keys of one tag to calls. Where all keys lie on one server, the last
-// call takes them too, which spares both sides most of the work: keys lie in memory behind those
-// that were gathered before. A Cluster takes keys of one tag only.
+// appendMGet appends an MGET for keys, which share a hash tag. If crossSlot is true, it extends the
+// last call instead when possible. In that case keys must directly follow the last call's keys in
+// the same backing array.
 func appendMGet(calls []call, keys []string, crossSlot bool) []call {
 	if last := len(calls) - 1; crossSlot && last >= 0 && len(calls[last].keys)+len(keys) <= maxMGetKeys {
 		calls[last].keys = calls[last].keys[:len(calls[last].keys)+len(keys)]
@@ -127,9 +125,9 @@ func (c *redisConn) allowsCrossSlot() bool {
 func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []string, s *pendingCall) {
 	args := make([]any, 1, 1+len(keys))
 	args[0] = "mget"
-	size := typicalValueBytes // for how many values there are
+	size := typicalValueBytes // for the array header
 	for k := range keys {
-		args = append(args, &keys[k]) // a pointer takes no room in an interface
+		args = append(args, &keys[k]) // Boxing a pointer does not allocate.
 		size += estimateValueBytes(keys[k])
 	}
 	if !c.allowsCrossSlot() {
@@ -142,19 +140,19 @@ func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []s
 	_ = pipe.Process(ctx, s.raw)
 }
 
-// reply is what came of a call with so many keys.
+// reply returns the result of the call, given its number of keys.
 func (s *pendingCall) reply(keys int) reply {
 	if s.script != nil {
 		return scriptReply(s.script)
 	}
 	values, err := s.values()
 	if err == nil && len(values) != keys {
-		err = fmt.Errorf("an MGET of %d keys answered with %d values", keys, len(values))
+		err = fmt.Errorf("MGET of %d keys returned %d values", keys, len(values))
 	}
 	return reply{values, err}
 }
 
-// values are what an MGET found; nil is absence.
+// values returns the result of an MGET, with nil for missing keys.
 func (s *pendingCall) values() ([][]byte, error) {
 	if s.raw != nil {
 		if err := s.raw.Err(); err != nil {
@@ -166,7 +164,7 @@ func (s *pendingCall) values() ([][]byte, error) {
 	values := make([][]byte, len(found))
 	for i, v := range found {
 		if s, ok := v.(string); ok {
-			// The string is ours alone, and what is made of it is never changed.
+			// This is safe because decoded entries are never modified.
 			values[i] = unsafe.Slice(unsafe.StringData(s), len(s))
 			if values[i] == nil {
 				values[i] = []byte{} // empty, not absent
@@ -200,7 +198,7 @@ func (c *redisConn) serverFor(key string) string {
 	if !ok {
 		return ""
 	}
-	// By the map that is there: without one the client would ask server after server for it.
+	// Use a canceled context so that the client does not fetch a missing topology from the servers.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	master, err := cluster.MasterForKey(ctx, key)
@@ -210,8 +208,8 @@ func (c *redisConn) serverFor(key string) string {
 	return master.Options().Addr
 }
 
-// isMigrating reports whether the server said that the keys of a tag are on their way
-// to another: what was applied may have missed some of them.
+// isMigrating reports whether err indicates that the hash slot is moving to another server. Updates
+// may have missed some of its keys.
 func isMigrating(err error) bool {
 	if err == nil {
 		return false
@@ -220,8 +218,8 @@ func isMigrating(err error) bool {
 	return read || redis.IsTryAgainError(err)
 }
 
-// isReadOnly reports whether the server said that it takes no writes at present, as its memory or
-// its disk is full, or as it is a replica. It answers reads all the same.
+// isReadOnly reports whether the server rejected a write because it is out of memory, cannot
+// persist, or is a replica. Such a server still serves reads.
 func isReadOnly(err error) bool {
 	return slices.ContainsFunc([]string{"OOM", "MISCONF", "READONLY"}, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }

@@ -7,8 +7,7 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// BenchmarkCallCost is what one call of benchBatch questions costs this process: its
-// allocations say more than its time where other work goes on.
+// BenchmarkCallCost measures the time and allocations of one batch of queries.
 func BenchmarkCallCost(b *testing.B) {
 	s := startServer(b)
 	w := newBenchEnv(b, s.client)
@@ -41,7 +40,7 @@ func (w *benchEnv) cost(b *testing.B, from *cache.Reader, draw func(*rand.Rand, 
 		batches[i] = make([]cache.Query, benchBatch)
 		draw(r, batches[i])
 	}
-	for range 40 { // until what is hot is in memory
+	for range 40 { // Warm the memory tier.
 		for _, qs := range batches[:64] {
 			w.read(b, from, qs)
 		}

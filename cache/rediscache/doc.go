@@ -1,26 +1,29 @@
-// Package rediscache keeps entries in Redis: standalone, Sentinel or Cluster.
+// Package rediscache stores cache entries in standalone Redis, Sentinel or Redis Cluster. Gateways
+// read and fill entries through a [Tier], and shard leaders update them through a [Feeder]. All
+// writes use the Lua scripts in the scripts directory. See cache/DESIGN.md for the protocol.
 //
-// All of a slot lies under one hash tag, so on one Redis node, where one script sees
-// it whole. "l2" is the version of all that follows. The slot is hexadecimal, all other numbers
-// have the digits 0-9, a-z, A-Z, - and _, of six bits each; a gen has eight of them.
+// # Keys
 //
-//	l2{<slot>}:<timeline>                       p: gen [8] h [8]
+// The keys of a slot share a hash tag, so a script can update them atomically. The prefix "l2" is
+// the format version. The slot is hexadecimal. Other numbers are in base 64 (0-9, a-z, A-Z, -, _),
+// and the generation always has eight digits.
+//
+//	l2{<slot>}:<timeline>                       slot header
 //	l2{<slot>}<gen>c<type>.<id>                 row
-//	l2{<slot>}<gen>l<type>.<id>><edge>          window (>: OUT, <: IN)
+//	l2{<slot>}<gen>l<type>.<id>><edge>          window ('>' outgoing, '<' incoming)
 //	l2{<slot>}<gen>b<type>.<id>><edge>.<chunk>  chunk
-//	l2{<slot>}<gen>…:x                          lease of an entry's load
+//	<entry key>:x                               lease for loading the entry
 //
-// h says: every change of the slot up to h has been applied to every entry of this gen.
-// An entry's own number a says up to where it stands by itself; it is the state at the
-// larger of the two. Numbers are big-endian.
+// # Values
 //
-//	row     a [8] | fields…, each its size [1] and its value: see cache.Row
-//	window  a [8] flags [1] | edges [16]…, oldest first
-//	window  a [8] flags [1] total [8] floor [16] | edges [16]…, where not all edges are there
-//	chunk   a [8] | bits [256]
-//	edge    time with its sign bit flipped [8] peer [8]
+// Sizes are in bytes and integers are big-endian.
 //
-// flags: 1 = some edges have properties, 2 = not all edges are there.
+//	slot header     generation [8] | applied position [8]
+//	row             position [8] | fields (see cache.Row)
+//	window          position [8] | flags [1] | edges, oldest first
+//	partial window  position [8] | flags [1] | total [8] | floor edge [16] | edges
+//	chunk           position [8] | bitmap [256]
+//	edge            time with the sign bit flipped [8] | peer [8]
 //
-// Nothing is written but by the scripts in scripts/*.lua, each over keys of one tag.
+// Flag 1 means that some edges have properties. Flag 2 marks a partial window.
 package rediscache

@@ -19,9 +19,9 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// The cases of section H of the list of cases, by their numbers, on a real Redis.
+// These tests check common cache failure modes against a real Redis.
 
-// hookedSource holds a load back between storage's snapshot and the fill.
+// hookedSource runs a hook once between a load and its fill.
 type hookedSource struct {
 	cache.Source
 	afterLoad atomic.Pointer[func()]
@@ -35,8 +35,7 @@ func (h *hookedSource) Load(ctx context.Context, reqs []cache.Request, got []cac
 	return err
 }
 
-// Case 28: a reader that holds an old value across a write, and across its way to
-// Redis, does not put it there.
+// A reader must not store an entry if a later write has already been pushed to Redis.
 func TestLateFillIsRejected(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
@@ -58,7 +57,7 @@ func TestLateFillIsRejected(t *testing.T) {
 		_, err := slow.Read(t.Context(), cache.Options{}, []cache.Query{c}, make([]cache.Result, 1))
 		must(t, err)
 		if st := tier.Stats(); st.FillsRejected.Load() != uint64(i+1) || st.Fills.Load() != 0 {
-			t.Errorf("query %d: %d fills refused, %d taken", i, st.FillsRejected.Load(), st.Fills.Load())
+			t.Errorf("query %d: %d fills rejected and %d accepted, want all rejected", i, st.FillsRejected.Load(), st.Fills.Load())
 		}
 		must(t, w.poller.PollOnce(t.Context(), w.m))
 		w.checkRead(c)
@@ -66,9 +65,8 @@ func TestLateFillIsRejected(t *testing.T) {
 	}
 }
 
-// Case 28: fifty readers and five writers on twenty keys, over two gateways with copies
-// in memory. Each answer is within the bound and its token; at the end what is cached
-// equals storage.
+// Many clients contend for twenty lists through two gateways. Every result must satisfy its token
+// and the staleness bound, and the cache must match storage at the end.
 func TestManyReadersFewWriters(t *testing.T) {
 	duration := 2 * time.Second
 	if os.Getenv("LIANA_LONG") != "" {
@@ -93,7 +91,7 @@ func TestManyReadersFewWriters(t *testing.T) {
 	}
 }
 
-// Case 29: a window that is filled one by one holds exactly the newest edges at each step.
+// A window holds exactly the newest edges as its list grows past the window size.
 func TestWindowKeepsNewestEdges(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
@@ -104,7 +102,7 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 	}
 	k := cache.WindowKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
-	w.checkRead(page(1)) // filled, with nothing in it
+	w.checkRead(page(1)) // Cache the empty window.
 	key := entryKey(w.feeder.shards[1].slots[1].header.gen, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
@@ -128,12 +126,12 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 		}
 	}
 	if st := w.tier.Stats(); st.Corrupt.Load()+st.FillsRejected.Load() > 0 {
-		t.Errorf("%d corrupt, %d refused", st.Corrupt.Load(), st.FillsRejected.Load())
+		t.Errorf("got %d corrupt entries and %d rejected fills, want none", st.Corrupt.Load(), st.FillsRejected.Load())
 	}
 }
 
-// Case 30: ids near 2^63 and 2^64 and times a microsecond apart keep their order and
-// value in Redis, in storage and across the border of the window.
+// IDs near 2^63 and 2^64 and timestamps a microsecond apart keep their values and order, including
+// when pagination crosses from Redis to storage.
 func TestLargeIDsAndCloseTimes(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
@@ -148,7 +146,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	must(t, w.feeder.Sync(t.Context()))
 	all := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
 	w.checkRead(all)
-	add(700, 1200) // by PUSH
+	add(700, 1200) // These edges go through the push script.
 	must(t, w.feeder.Sync(t.Context()))
 	must(t, w.poller.PollOnce(t.Context(), w.m))
 	hits := w.tier.Stats().Hits.Load()
@@ -167,17 +165,16 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Edge: l.Edge}).Window
 	slices.Reverse(got)
 	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) || !slices.IsSortedFunc(got, cache.Edge.Compare) {
-		t.Errorf("%d edges of %d, or not in order", len(got), want.Total)
+		t.Errorf("got %d edges, want %d in order", len(got), want.Total)
 	}
 	_, after := w.m.Calls()
 	if w.tier.Stats().Hits.Load()-hits < 26 || after-reads < 4 {
-		t.Errorf("%d pages were asked of Redis, %d of storage: the test is to cross the border", w.tier.Stats().Hits.Load()-hits, after-reads)
+		t.Errorf("got %d Redis hits and %d storage reads, want at least 26 and 4", w.tier.Stats().Hits.Load()-hits, after-reads)
 	}
 }
 
-// Case 31: no command that blocks a server or that an operator may have taken away is
-// used, foreign keys stay, the keys of a slot lie together and the slots spread, and no
-// script of ours takes long.
+// Liana can share a Redis server: it avoids blocking and commonly disabled commands, leaves other
+// keys intact, and runs only short scripts.
 func TestSharedServer(t *testing.T) {
 	foreign := 100_000
 	if os.Getenv("LIANA_LONG") != "" {
@@ -191,7 +188,7 @@ func TestSharedServer(t *testing.T) {
 	must(t, c.SlowLogReset(ctx).Err())
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(ctx))
-	for i := range uint64(1200) { // a long window and its chunks, in pushes of as many changes as one carries
+	for i := range uint64(1200) { // Fill a window to get the most expensive pushes.
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
 	}
 	for round := range uint64(5) {
@@ -215,19 +212,18 @@ func TestSharedServer(t *testing.T) {
 	}
 	slow, err := c.SlowLogGet(ctx, 100).Result()
 	must(t, err)
-	// On a busy machine a server may be held up in any command, but not in each: a script that
-	// does too much is slow whenever it runs.
+	// Tolerate a few slow calls on a busy machine. An expensive script would be slow every time.
 	if ours := countScriptCalls(stats); len(slow) > max(2, ours/5) {
 		t.Errorf("%d of %d scripts took longer than 10 ms: %+v", len(slow), ours, slow[0].Duration)
 	}
 	n, err := c.Eval(ctx, "local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l2{foreign}' .. i) end return n", nil, foreign).Int()
 	must(t, err)
 	if n != foreign {
-		t.Errorf("%d foreign keys of %d are left", n, foreign)
+		t.Errorf("got %d unrelated keys, want %d", n, foreign)
 	}
 }
 
-// countScriptCalls is how many scripts a server has run, by its command statistics.
+// countScriptCalls counts EVAL and EVALSHA calls in the output of INFO commandstats.
 func countScriptCalls(stats string) (n int) {
 	for line := range strings.Lines(stats) {
 		for _, name := range []string{"cmdstat_eval:calls=%d", "cmdstat_evalsha:calls=%d"} {
@@ -240,7 +236,6 @@ func countScriptCalls(stats string) (n int) {
 	return n
 }
 
-// Case 31: the slots spread evenly over the nodes of a cluster.
 func TestSlotsSpreadEvenly(t *testing.T) {
 	var nodes [3]int
 	for slot := range cache.Slot(cache.NumSlots) {
@@ -253,7 +248,7 @@ func TestSlotsSpreadEvenly(t *testing.T) {
 	}
 }
 
-// hashSlot is a Redis Cluster's hash of a tag: CRC-16/XMODEM.
+// hashSlot returns the Redis Cluster hash slot of a tag (CRC-16/XMODEM).
 func hashSlot(tag string) int {
 	crc := uint16(0)
 	for _, b := range []byte(tag) {
@@ -269,7 +264,6 @@ func hashSlot(tag string) int {
 	return int(crc % 16384)
 }
 
-// Case 32: a Redis that hangs does not eat the time of a caller with a deadline.
 func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, TierConfig{Timeout: time.Minute}, s.client(), s.client(withFeederOptions))
@@ -278,7 +272,7 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 	s.pause()
 	defer s.resume()
 	var late int
-	for i := range uint64(12) { // each waits for half of its time
+	for i := range uint64(12) { // A read waits for Redis for at most half of its timeout.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		q := count(i)
 		q.Slot = w.m.SlotOf(q.List.Vertex)
@@ -291,11 +285,11 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 		cancel()
 	}
 	if late > 3 { // the machine may be busy
-		t.Errorf("%d of 12 reads came after their deadline", late)
+		t.Errorf("%d of 12 reads missed their deadline, want at most 3", late)
 	}
 }
 
-// Case 33: ids of any size are no offsets: they cost no more than an edge does.
+// IDs must not be used directly as bitmap offsets, or large IDs would exhaust memory.
 func TestHugeIDsUseLittleMemory(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
@@ -328,7 +322,7 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 		t.Errorf("%d likes take %d bytes, more than a chunk each", likes, grown)
 	}
 	if w.tier.Stats().Hits.Load() < uint64(likes) {
-		t.Errorf("%d hits", w.tier.Stats().Hits.Load())
+		t.Errorf("got %d hits, want at least one per like", w.tier.Stats().Hits.Load())
 	}
 }
 
@@ -343,13 +337,13 @@ func (c *countedConn) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// Whatever the number of callers, a hot note costs a gateway at most two calls a second,
-// also while it is written.
+// A hot key costs a gateway at most two Redis calls per second, regardless of the number of readers
+// and even while it is being written.
 func TestHotKeyRarelyReachesRedis(t *testing.T) {
 	for name, c := range map[string]struct {
 		written bool
-		most    int64 // a second
-	}{"read only": {false, 2}, "written too": {true, 2}} {
+		most    int64 // calls per second
+	}{"read only": {false, 2}, "with writes": {true, 2}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
@@ -394,9 +388,9 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				l, rd := m.Calls()
 				stop()
 				if calls > c.most*seconds || l+rd-loads-reads > 2*seconds || queries < 60_000 {
-					t.Errorf("%d questions in %d s made %d calls of Redis, %d loads and %d reads of storage", queries, seconds, calls, l-loads, rd-reads)
+					t.Errorf("%d queries in %d s caused %d Redis calls, %d loads and %d storage reads", queries, seconds, calls, l-loads, rd-reads)
 				}
-				t.Logf("%d calls of Redis, %d of storage for %d questions in %d s", calls, l+rd-loads-reads, queries, seconds)
+				t.Logf("%d Redis calls and %d storage calls for %d queries in %d s", calls, l+rd-loads-reads, queries, seconds)
 			})
 		})
 	}

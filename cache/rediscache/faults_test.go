@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// world is a model of storage behind a tier on a real Redis.
+// redisEnv connects a tier and a feeder to a real Redis and a storage model.
 type redisEnv struct {
 	t      *testing.T
 	m      *cachetest.Model
@@ -43,7 +43,7 @@ func count(id uint64) cache.Query {
 	return cache.Query{Kind: cache.CountEdges, List: cachetest.Like(id), Page: cache.PageQuery{}.AllTime()}
 }
 
-// checkRead asks one query and checks the answer against the history.
+// checkRead runs a query, verifies the result against the history and returns the latency.
 func (w *redisEnv) checkRead(q cache.Query) time.Duration {
 	w.t.Helper()
 	q.Slot = w.m.SlotOf(q.List.Vertex)
@@ -59,14 +59,13 @@ func (w *redisEnv) checkRead(q cache.Query) time.Duration {
 
 func withFeederOptions(o *redis.UniversalOptions) { *o = FeederOptions(*o) }
 
-// A Redis that neither answers nor refuses costs one bounded wait, then nothing, and
-// is used again when it is back (CASES 32). What changed meanwhile is not forgotten.
+// Only a few reads wait for a hanging Redis, and it is used again once it recovers.
 func TestUnresponsiveRedis(t *testing.T) {
 	s := startServer(t)
 	const timeout = 150 * time.Millisecond
 	w := newRedisEnv(t, TierConfig{Timeout: timeout}, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
-	eventually(t, "something is cached", func() error {
+	eventually(t, "a read hits Redis", func() error {
 		if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == 0 {
 			return errors.New("no hit")
 		}
@@ -79,11 +78,11 @@ func TestUnresponsiveRedis(t *testing.T) {
 			waited++
 		}
 	}
-	if waited > 15 { // three, and one after each pause of the breaker; some for a busy machine
-		t.Errorf("%d of 200 reads waited for a Redis that does not answer", waited)
+	if waited > 15 { // three failures, one probe per cooldown, and some slack
+		t.Errorf("%d of 200 reads waited for the timeout, want at most 15", waited)
 	}
 	if w.tier.OpenBreakers() != 1 {
-		t.Error("its breaker is not open")
+		t.Error("circuit breaker is not open")
 	}
 	w.m.Apply(cachetest.Add(cachetest.Like(1), 5, 5))
 	s.resume()
@@ -98,16 +97,16 @@ func TestUnresponsiveRedis(t *testing.T) {
 	})
 }
 
-// A Redis that is full and lets nothing go takes no writes. What is there is read all the same.
+// A full Redis with the noeviction policy rejects writes. That must not open the circuit breaker.
 func TestFullRedisStillServesReads(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	w.checkRead(count(1))
 	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
-	for range breakerFailures { // in a row, as where many read what is missing
+	for range breakerFailures {
 		if r := w.tier.do(t.Context(), []call{{scriptLease, []string{"l2{000}x"}, []string{"1000"}}}); !isReadOnly(r[0].err) {
-			t.Fatalf("a write to a full Redis ended with %v", r[0].err)
+			t.Fatalf("write to a full Redis returned %v, want an OOM error", r[0].err)
 		}
 	}
 	before := w.tier.Stats().Hits.Load()
@@ -117,7 +116,7 @@ func TestFullRedisStillServesReads(t *testing.T) {
 	}
 }
 
-// What a server says that lets nobody in is what operators are told.
+// The server's authentication error must reach the operator.
 func TestAuthErrorIsReported(t *testing.T) {
 	standalone, clustered := startServer(t), startCluster(t)
 	for name, o := range map[string]redis.UniversalOptions{"one server": {Addrs: []string{standalone.addr()}}, "a cluster": clustered.options()} {
@@ -129,7 +128,7 @@ func TestAuthErrorIsReported(t *testing.T) {
 			client, key := newClient(t, o), headerKey(1, 0)
 			for _, r := range newRedisConn(client).do(t.Context(), []call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {
-					t.Errorf("the error is %v", r.err)
+					t.Errorf("got error %v, want WRONGPASS", r.err)
 				}
 			}
 			m, cfg, reported := cachetest.NewModel(4), testTierConfig(), []error(nil)
@@ -139,13 +138,13 @@ func TestAuthErrorIsReported(t *testing.T) {
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
 			}
 			if len(reported) == 0 || !strings.Contains(reported[0].Error(), "WRONGPASS") {
-				t.Errorf("the server is left alone since %v", reported)
+				t.Errorf("OnBreakerOpen got %v, want WRONGPASS", reported)
 			}
 		})
 	}
 }
 
-// A server that comes back empty is opened anew (P9: Redis empty).
+// The feeder initializes the slots again after Redis restarts without data.
 func TestRedisRestartsEmpty(t *testing.T) {
 	s := startServer(t)
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
@@ -154,10 +153,10 @@ func TestRedisRestartsEmpty(t *testing.T) {
 	for round := range uint64(3) {
 		w.m.Apply(cachetest.Add(cachetest.Like(1), round+1, 5))
 		must(t, w.feeder.Sync(t.Context()))
-		// The client's pool may take a second to believe in the server again.
-		eventually(t, "something is cached", func() error {
+		// The connection pool may take a second to redial.
+		eventually(t, "a read hits Redis", func() error {
 			before := w.tier.Stats().Hits.Load()
-			id += 16 // another vertex each time: rebuilds of one are limited
+			id += 16 // Use a new vertex to avoid the rebuild limit.
 			must(t, w.feeder.Sync(t.Context()))
 			for range 3 {
 				w.checkRead(count(id))
@@ -171,17 +170,17 @@ func TestRedisRestartsEmpty(t *testing.T) {
 		w.checkRead(count(1))
 		w.m.Apply(cachetest.Add(cachetest.Like(2), round+1, 5))
 		if err := w.feeder.Sync(t.Context()); err == nil {
-			t.Error("fed a server that is not there")
+			t.Error("Sync succeeded while Redis was down")
 		}
 		s.start()
-		eventually(t, "fed again", func() error { return w.feeder.Sync(t.Context()) })
+		eventually(t, "the feeder recovers", func() error { return w.feeder.Sync(t.Context()) })
 		must(t, w.feeder.Sync(t.Context()))
 		w.tier.breakers = newReaderBreakers()
 	}
 }
 
-// Gateways that miss the same entry at once load it once: single flight within each,
-// a lease between them.
+// Concurrent misses cause one load. SingleFlight deduplicates them within a gateway, and the lease
+// does so across gateways.
 func TestOneLoadForAllGateways(t *testing.T) {
 	s := startServer(t)
 	cfg := testTierConfig()
@@ -204,13 +203,12 @@ func TestOneLoadForAllGateways(t *testing.T) {
 	}
 	all.Wait()
 	if now, _ := w.m.Calls(); now != loads+1 {
-		t.Errorf("%d loads of one entry by four gateways", now-loads)
+		t.Errorf("got %d loads from four gateways, want 1", now-loads)
 	}
 }
 
-// A connection that takes longer to set up than a read waits, as over TLS to a server far
-// away, is finished behind the read, and the next one has it: at the start, and where an
-// open breaker tries a single request.
+// A dial that outlasts the read timeout, as with TLS to a distant server, completes in the
+// background and serves the next read. This must work at startup and for circuit breaker probes.
 func TestSlowDialCompletesInBackground(t *testing.T) {
 	s := startServer(t)
 	cfg := TierConfig{Timeout: 100 * time.Millisecond}
@@ -221,10 +219,10 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 		}
 	}
 	w := newRedisEnv(t, cfg, s.client(far), s.client(withFeederOptions))
-	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // an operator waits for it
+	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // This has a longer timeout.
 	for range 2 {
-		eventually(t, "Redis answers reads", func() error {
-			if err := w.feeder.Sync(t.Context()); err != nil { // opens the slots, also those of a Redis that came back
+		eventually(t, "a read hits Redis", func() error {
+			if err := w.feeder.Sync(t.Context()); err != nil { // Initialize the slots.
 				return err
 			}
 			before := w.tier.Stats().Hits.Load()
@@ -236,7 +234,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 		s.kill()
 		eventually(t, "the breaker opens", func() error {
 			if w.checkRead(count(1)); w.tier.OpenBreakers() == 0 {
-				return errors.New("none is open")
+				return errors.New("no breaker is open")
 			}
 			return nil
 		})
@@ -244,7 +242,6 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 	}
 }
 
-// A caller that gives up while it tries a server for all does not have it left alone for good.
 func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &hangingConn{modelRedis: newModelRedis()}
@@ -267,16 +264,16 @@ func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
 			load(t.Context())
 		}
 		if tier.Stats().Hits.Load() == 0 || tier.OpenBreakers() > 0 {
-			t.Errorf("a server that is back is not asked, %d breakers are open", tier.OpenBreakers())
+			t.Errorf("recovered server is not used; %d breakers are open", tier.OpenBreakers())
 		}
 	})
 }
 
-// A Cluster that hangs since before this process began costs a read no more than another.
+// Reads must not block on fetching the topology of a Redis Cluster that has never responded.
 func TestClusterUnresponsiveAtStartup(t *testing.T) {
 	o := redis.UniversalOptions{IsClusterMode: true, DialTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
 	for range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
+		l, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 		must(t, err)
 		defer l.Close()
 		o.Addrs = append(o.Addrs, l.Addr().String())
@@ -292,7 +289,7 @@ func TestClusterUnresponsiveAtStartup(t *testing.T) {
 	}
 }
 
-// slowConn answers after a while.
+// slowConn adds latency to a modelRedis.
 type slowConn struct {
 	*modelRedis
 	latency time.Duration
@@ -311,12 +308,12 @@ func (c *slowConn) do(ctx context.Context, calls []call) []reply {
 	return out
 }
 
-// One wait in vain is one failure, whatever was asked for; and none where the caller had next
-// to no time.
+// A pipeline that times out counts as one failure, or as none if the caller's deadline was very
+// short.
 func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 	for desc, c := range map[string]struct{ latency, left time.Duration }{
-		"an answer that takes long": {50 * time.Millisecond, time.Second},
-		"a caller without time":     {2 * time.Millisecond, 3 * time.Millisecond},
+		"slow reply":     {50 * time.Millisecond, time.Second},
+		"short deadline": {2 * time.Millisecond, 3 * time.Millisecond},
 	} {
 		t.Run(desc, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -331,7 +328,7 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				defer cancel()
 				must(t, tier.Load(ctx, reqs, make([]cache.Entry, len(reqs))))
 				if tier.OpenBreakers() > 0 {
-					t.Error("Redis is left alone")
+					t.Error("circuit breaker is open, want closed")
 				}
 			})
 		})

@@ -16,20 +16,18 @@ import (
 
 // FeederConfig configures a Feeder.
 type FeederConfig struct {
-	// Tick is how often changes are brought to Redis. A tenth of the bound of
-	// staleness, or less. Default 100 ms.
+	// Tick is the interval between syncs. It should be at most a tenth of the staleness bound. The
+	// default is 100 ms.
 	Tick time.Duration
-	// IdleAdvanceInterval is how often the slots that do not change are brought up to the shard's
-	// position, so that the log may be trimmed. Default 1 minute.
+	// IdleAdvanceInterval is how often unchanged slots are advanced to the shard's position, so
+	// that log trimming does not overtake them. The default is 1 minute.
 	IdleAdvanceInterval time.Duration
-	// Timeout bounds the wait for Redis in each step of a round. A server that does not
-	// answer in time again and again is left alone for up to 5 s at a time, so that it does
-	// not hold up the slots of others. Default 500 ms.
+	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
-	// Rand makes gens. Default: the runtime's source.
+	// Rand generates slot generations. The default is rand.Uint64.
 	Rand func() uint64
-	// MaxWindowEdges and Least are how many edges a window holds, and below how many one
-	// that is not complete is given up. Default cache.WindowEdges and half of it.
+	// Windows are trimmed to MaxWindowEdges, and partial windows are deleted if they shrink below
+	// MinWindowEdges. The defaults are cache.WindowEdges and half of that.
 	MaxWindowEdges, MinWindowEdges int
 }
 
@@ -51,39 +49,38 @@ func (c *FeederConfig) setDefaults() {
 	}
 }
 
-// Feeder brings the changes of the shards that are led here to Redis. It keeps nothing
-// durable: how far a slot has come stands in Redis, beside the data (CACHE F4). Several
-// feeders of one slot do no harm. It is used by one goroutine.
+// Feeder applies the change logs of the shards that this node leads to the entries in Redis. Its
+// progress is stored in Redis next to the entries, so a failover cannot lose one without the other.
+// Several feeders may safely feed the same slot.
 //
-// The client must not follow redirections by itself, or a slot under migration
-// would lose changes (F6): see FeederOptions.
+// Run and Sync must not be called concurrently.
 type Feeder struct {
 	cfg    FeederConfig
 	conn   conn
 	log    cache.Log
 	now    func() time.Time
 	shards map[uint32]*shardFeeder
-	// breakers are its own: a reader waits for less, so what it gives up may be fed.
+	// breakers is separate from the Tier's breakers because the feeder has a longer timeout.
 	breakers       *breakers
-	reloadTopology func(context.Context) // learns anew which server has which slot
+	reloadTopology func(context.Context)
 	stats          FeederStats
-	syncedAt       atomic.Int64 // ns since 1970: all that was in the logs then is in Redis; 0: nothing to feed
+	syncedAt       atomic.Int64 // Unix ns; all earlier changes are in Redis; 0 without shards
 }
 
-// FeederStats count what a Feeder did.
+// FeederStats counts a Feeder's activity.
 type FeederStats struct {
-	Changes    atomic.Uint64 // of the logs, sent; again after a failure
-	Pushes     atomic.Uint64 // calls of PUSH that moved p
-	SlotInits  atomic.Uint64 // slots that had no p
-	SlotResets atomic.Uint64 // slots whose entries were all forgotten
-	Errors     atomic.Uint64 // calls that failed
+	Changes    atomic.Uint64 // changes sent, including retries
+	Pushes     atomic.Uint64 // successful calls of the push script
+	SlotInits  atomic.Uint64 // slot headers created
+	SlotResets atomic.Uint64 // slots invalidated by starting a new generation
+	Errors     atomic.Uint64 // failed calls
 }
 
-// NewFeeder returns a Feeder.
+// NewFeeder returns a Feeder. The client must be configured with FeederOptions.
 func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *Feeder {
 	f := newFeeder(cfg, newRedisConn(client), log)
 	if c, ok := client.(*redis.ClusterClient); ok {
-		f.reloadTopology = c.ReloadState // it follows no redirection, which would do so
+		f.reloadTopology = c.ReloadState // Redirects normally trigger this, but they are disabled.
 	}
 	return f
 }
@@ -96,8 +93,7 @@ func newFeeder(cfg FeederConfig, c conn, log cache.Log) *Feeder {
 	}
 }
 
-// do makes calls of servers that answer, in parts that a pipeline holds well, and tells the
-// breakers of it.
+// do sends calls through the circuit breakers in pipelines of bounded size.
 func (f *Feeder) do(ctx context.Context, calls []call) []reply {
 	const maxPipelineCalls = 512
 	replies := make([]reply, 0, len(calls))
@@ -114,7 +110,7 @@ func (f *Feeder) do(ctx context.Context, calls []call) []reply {
 	return replies
 }
 
-// get asks for the values of keys, each of another tag.
+// get returns one reply per key. The keys may have different hash tags.
 func (f *Feeder) get(ctx context.Context, keys []string) []reply {
 	var calls []call
 	for i := range keys {
@@ -133,14 +129,14 @@ func (f *Feeder) get(ctx context.Context, keys []string) []reply {
 	return replies
 }
 
-// OpenBreakers returns how many servers are left alone at present.
+// OpenBreakers returns the number of Redis servers whose circuit breaker is not closed.
 func (f *Feeder) OpenBreakers() int { return f.breakers.numOpen() }
 
-// Stats returns the counters of this feeder.
+// Stats returns the feeder's counters.
 func (f *Feeder) Stats() *FeederStats { return &f.stats }
 
-// Lag is for how long there have been changes that are not in Redis: about a tick
-// while all is well, 0 where no shard is led. Any goroutine may ask.
+// Lag returns the time since Redis was last known to have all changes. It is normally about one
+// tick, and 0 if this node leads no shards. It is safe for concurrent use.
 func (f *Feeder) Lag() time.Duration {
 	since := f.syncedAt.Load()
 	if since == 0 {
@@ -149,7 +145,7 @@ func (f *Feeder) Lag() time.Duration {
 	return max(0, f.now().Sub(time.Unix(0, since)))
 }
 
-// Run feeds until ctx ends. Failed rounds are told to failed.
+// Run calls Sync on every tick until ctx is done, and passes errors to onError.
 func (f *Feeder) Run(ctx context.Context, onError func(error)) {
 	tick := time.NewTicker(f.cfg.Tick)
 	defer tick.Stop()
@@ -165,8 +161,7 @@ func (f *Feeder) Run(ctx context.Context, onError func(error)) {
 	}
 }
 
-// Sync brings every slot that is led here as far as its log goes. What fails is
-// tried again in the next round.
+// Sync pushes all outstanding changes to Redis. Slots that fail are retried by the next call.
 func (f *Feeder) Sync(ctx context.Context) error {
 	leading := map[uint32]bool{}
 	var errs []error
@@ -181,7 +176,7 @@ func (f *Feeder) Sync(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("feed shard %d: %w", sh.ID, err))
 		}
 	}
-	for id := range f.shards { // any order: removed
+	for id := range f.shards { // any order: only deletes
 		if !leading[id] {
 			delete(f.shards, id)
 		}
@@ -193,9 +188,9 @@ func (f *Feeder) Sync(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// oldestSyncTime is since when the shard that is furthest behind is so.
+// oldestSyncTime returns the earliest syncedAt of all shards in Unix nanoseconds.
 func (f *Feeder) oldestSyncTime() (since int64) {
-	for _, s := range f.shards { // any order: the least
+	for _, s := range f.shards { // any order: computes a minimum
 		if at := s.syncedAt.UnixNano(); since == 0 || at < since {
 			since = at
 		}

@@ -12,38 +12,37 @@ import (
 )
 
 const (
-	// maxPushChanges is how many changes one PUSH carries at most, so that no script
-	// holds up Redis. Changes of one number are not parted.
+	// maxPushChanges limits the changes per push so that the script does not block Redis. Changes
+	// that share a position are never split, even if they exceed the limit.
 	maxPushChanges = 64
-	// logBatchSize is how many changes of the log are read at once.
+	// logBatchSize is the number of changes per read of the log.
 	logBatchSize = 4096
-	// headerCheckInterval is how often p of a slot that does not change is looked at: a
-	// server that lost it takes no fills until it is opened again.
+	// headerCheckInterval is how often the header of an idle slot is checked. If Redis loses the
+	// header, it rejects fills until the feeder creates a new one.
 	headerCheckInterval = time.Second
 )
 
-// uncachedAdvanceInterval is how often slots are brought up to changes that concern no entry.
+// uncachedAdvanceInterval is how often a slot is advanced past changes that affect no cached entry.
 const uncachedAdvanceInterval = time.Second
 
-// shardFeeder is a shard as its feeder sees it.
+// shardFeeder feeds the slots of one shard.
 type shardFeeder struct {
 	cache.Shard
 	f        *Feeder
 	slots    []slotState
-	syncedAt time.Time // all that was in the log then is in Redis
+	syncedAt time.Time // all changes logged before this time are in Redis
 }
 
-// slotState is a slot as its feeder sees it.
 type slotState struct {
-	known bool // p is what the last answer said
-	// needsReset: some keys may have missed changes, so none may stay
+	known bool // header matches the last reply from Redis
+	// needsReset is set if entries may have missed changes during a Redis Cluster migration.
 	needsReset   bool
 	header       slotHeader
-	readThrough  uint64 // the log was read up to here: what the slot changed was pushed
-	lastUncached uint64 // the last change that concerns no entry
+	readThrough  uint64 // changes up to this position have been pushed
+	lastUncached uint64 // position of the last cache.UncachedChange
 	advancedAt   time.Time
-	checkedAt    time.Time      // when p was last heard to be so
-	pending      []cache.Change // to be pushed
+	checkedAt    time.Time      // when Redis last confirmed header
+	pending      []cache.Change // read from the log but not yet pushed
 }
 
 func newShardFeeder(f *Feeder, sh cache.Shard) *shardFeeder {
@@ -61,9 +60,9 @@ func (s *shardFeeder) sync(ctx context.Context) error {
 		return err
 	}
 	if b.Last > cache.MaxNumber {
-		return fmt.Errorf("position %d is past what is cached", b.Last)
+		return fmt.Errorf("position %d exceeds the maximum cacheable position", b.Last)
 	}
-	// Each goes on with the slots whose server answers.
+	// Run every step even after an error, so that slots on healthy servers make progress.
 	err = errors.Join(s.refreshHeaders(ctx, b), s.pushLog(ctx, b.Last), s.advanceIdleSlots(ctx, b.Last))
 	if s.isSynced(b.Last) {
 		s.syncedAt = start
@@ -71,7 +70,7 @@ func (s *shardFeeder) sync(ctx context.Context) error {
 	return err
 }
 
-// isSynced reports whether Redis has all changes up to a position.
+// isSynced reports whether Redis has all changes up to the given position.
 func (s *shardFeeder) isSynced(to uint64) bool {
 	for i := range s.slots {
 		if sl := &s.slots[i]; !sl.known || sl.readThrough < to {
@@ -81,15 +80,15 @@ func (s *shardFeeder) isSynced(to uint64) bool {
 	return true
 }
 
-// refreshHeaders learns p of the slots where it is not known, and sets it where there is
-// none or where the log does not reach back to it.
+// refreshHeaders reads the slot headers that are unknown or due for a check. It creates missing
+// headers and resets slots that the log can no longer bring up to date.
 func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error {
 	var keys []string
 	var indexes []int
 	now := s.f.now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		sl.known = sl.known && sl.readThrough+1 >= b.First // else changes are missing
+		sl.known = sl.known && sl.readThrough+1 >= b.First // The log may have been trimmed past the slot.
 		if !sl.known || now.Sub(sl.checkedAt) >= headerCheckInterval {
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
@@ -115,7 +114,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 			continue
 		}
 		header, err := decodeHeader(r.values[0])
-		// Another feeder was quicker, maybe: then look again.
+		// If another feeder won the race, the next sync reads the header again.
 		if err == nil && header.encode() == expectedHeader(&repairs[j]) {
 			s.countSuccess(&repairs[j])
 			s.slots[i].needsReset = false
@@ -125,7 +124,8 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 	return firstErr
 }
 
-// checkHeader takes in what p was found to be. change: it has to be set by the call.
+// checkHeader adopts a header read from Redis. If the header is missing or unusable, it returns the
+// call that replaces it.
 func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, needsRepair bool) {
 	sl := &s.slots[i]
 	if sl.known && string(value) == sl.header.encode() {
@@ -150,7 +150,8 @@ func (s *shardFeeder) setHeader(i int, header slotHeader) {
 	sl.known, sl.header, sl.readThrough, sl.checkedAt, sl.pending = true, header, header.applied, s.f.now(), nil
 }
 
-// recordFailure notes that what became of a call on a slot is not known.
+// recordFailure marks a slot's header as unknown after a failed call and returns the first error so
+// far.
 func (s *shardFeeder) recordFailure(i int, err, first error) error {
 	if !errors.Is(err, gobreaker.ErrOpenState) {
 		s.f.stats.Errors.Add(1)
@@ -163,7 +164,7 @@ func (s *shardFeeder) recordFailure(i int, err, first error) error {
 	return first
 }
 
-// pushLog reads the log from the slot that is furthest behind, and pushes.
+// pushLog reads and pushes the log, starting at the slot that is furthest behind.
 func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 	from := last
 	for i := range s.slots {
@@ -174,13 +175,13 @@ func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 	for from < last {
 		through, err := s.f.log.Changes(ctx, s.ID, from, logBatchSize, s.enqueue)
 		if err != nil {
-			for i := range s.slots { // they are told again
+			for i := range s.slots { // The next sync reads these changes again.
 				s.slots[i].pending = nil
 			}
 			return err
 		}
 		if through <= from {
-			return fmt.Errorf("the log ends at %d, its bound was %d", through, last)
+			return fmt.Errorf("change log ends at position %d, expected %d", through, last)
 		}
 		if err := s.pushPending(ctx, through); err != nil {
 			return err
@@ -203,7 +204,7 @@ func (s *shardFeeder) enqueue(c *cache.Change) {
 	}
 }
 
-// pushPending pushes what was taken of the log up to a position.
+// pushPending pushes the queued changes, which cover the log up to through.
 func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	var calls []call
 	var indexes []int
@@ -225,8 +226,8 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	return s.handleReplies(indexes, calls, s.f.do(ctx, calls))
 }
 
-// buildPushes returns the calls that bring a slot to a position, in order. Their
-// expectation of p is that all before have succeeded.
+// buildPushes returns the calls that advance slot i to through. Each call expects the header that
+// the previous one writes.
 func (s *shardFeeder) buildPushes(i int, cs []cache.Change, through uint64) (calls []call) {
 	header := s.slots[i].header
 	for len(cs) > 0 {
@@ -259,7 +260,7 @@ func invalidatesSlot(cs []cache.Change) bool {
 	return false
 }
 
-// pushCall makes one PUSH: the operations of each entry that the changes concern.
+// pushCall builds a call of the push script that applies cs and advances the header to position to.
 func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.Change) call {
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.f.cfg.MaxWindowEdges, s.f.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
@@ -270,8 +271,8 @@ func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.C
 	return c
 }
 
-// handleReplies takes in what became of pushes. All of a slot must have come to what they
-// were to; else the slot is looked at again.
+// handleReplies records the results of pushes. An unexpected header causes the next sync to read it
+// again.
 func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply) (firstErr error) {
 	for j, r := range replies {
 		i := indexes[j]
@@ -293,7 +294,7 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 	return firstErr
 }
 
-// expectedHeader is p as an OPEN, REGEN or PUSH leaves it.
+// expectedHeader returns the encoded header that a successful init, reset or push writes.
 func expectedHeader(c *call) string {
 	if c.script == scriptPush {
 		return c.args[0][:numberSize] + c.args[1]
@@ -301,7 +302,6 @@ func expectedHeader(c *call) string {
 	return c.args[len(c.args)-1]
 }
 
-// countSuccess counts a call that did what it was made for.
 func (s *shardFeeder) countSuccess(c *call) {
 	switch c.script {
 	case scriptInit:
@@ -313,8 +313,7 @@ func (s *shardFeeder) countSuccess(c *call) {
 	}
 }
 
-// advanceIdleSlots brings the slots that have not changed for long, or are new here, up to a
-// position.
+// advanceIdleSlots advances the headers of idle or newly acquired slots to the given position.
 func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	var calls []call
 	var indexes []int
@@ -322,7 +321,7 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	for i := range s.slots {
 		sl := &s.slots[i]
 		interval := s.f.cfg.IdleAdvanceInterval
-		if sl.lastUncached > sl.header.applied { // readers ask for entries that are up to it
+		if sl.lastUncached > sl.header.applied { // Readers miss until the header reaches this change.
 			interval = min(interval, uncachedAdvanceInterval)
 		}
 		if !sl.known || sl.header.applied >= to || sl.readThrough < to || !sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {

@@ -12,40 +12,39 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// The lag of a feeder grows while a server is away, and is gone with it; what it does
-// is counted.
+// Lag grows while a server is down and returns to zero when it recovers.
 func TestFeederReportsLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
 		c := &partialOutageConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{}, c, m)
 		if f.Lag() != 0 {
-			t.Errorf("a feeder that has nothing to feed lags %v", f.Lag())
+			t.Errorf("Lag() = %v without shards, want 0", f.Lag())
 		}
 		must(t, f.Sync(t.Context()))
 		m.Apply(cachetest.Add(cachetest.Like(0), 1, 1), cachetest.Add(cachetest.Like(1), 1, 1))
 		time.Sleep(100 * time.Millisecond)
 		if f.Lag() != 100*time.Millisecond {
-			t.Errorf("a tick after its round it lags %v", f.Lag())
+			t.Errorf("Lag() = %v, want 100ms", f.Lag())
 		}
 		c.down = true
 		for range 10 {
 			if err := f.Sync(t.Context()); err == nil {
-				t.Error("a node is down and the feeder says nothing")
+				t.Error("Sync succeeded while a server was down")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		if f.Lag() != 1100*time.Millisecond {
-			t.Errorf("it lags %v, of 1.1 s without the node", f.Lag())
+			t.Errorf("Lag() = %v, want 1.1s", f.Lag())
 		}
 		c.down = false
 		for back := time.Now(); f.Sync(t.Context()) != nil; time.Sleep(100 * time.Millisecond) {
 			if time.Since(back) > feederCooldown {
-				t.Fatal("a node that is back is not fed")
+				t.Fatal("Sync still fails after the breaker's cooldown")
 			}
 		}
 		if f.Lag() != 0 {
-			t.Errorf("it lags %v after a round", f.Lag())
+			t.Errorf("Lag() = %v after Sync, want 0", f.Lag())
 		}
 		m.Apply(cache.Change{Kind: cache.EdgeAdded, List: cachetest.Like(3), Edge: cache.Edge{Peer: 1}})
 		delete(c.keys, headerKey(1, 3))
@@ -53,13 +52,12 @@ func TestFeederReportsLag(t *testing.T) {
 		must(t, f.Sync(t.Context()))
 		s := f.Stats()
 		if s.SlotInits.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Errors.Load() < 2 || s.SlotResets.Load() != 0 {
-			t.Errorf("opened %d, %d pushes, %d changes, %d faults, %d regens", s.SlotInits.Load(), s.Pushes.Load(), s.Changes.Load(), s.Errors.Load(), s.SlotResets.Load())
+			t.Errorf("unexpected stats: %d inits, %d pushes, %d changes, %d errors, %d resets", s.SlotInits.Load(), s.Pushes.Load(), s.Changes.Load(), s.Errors.Load(), s.SlotResets.Load())
 		}
 	})
 }
 
-// A server that does not answer costs a feeder one wait, and then no more than one in each
-// pause of its breaker: the slots of others are fed as ever.
+// Once its breaker is open, a hanging server costs the feeder one timeout per cooldown.
 func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
@@ -72,31 +70,31 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 			m.Apply(cachetest.Add(cachetest.Like(0), peer, 1), cachetest.Add(cachetest.Like(1), peer, 1))
 			at := time.Now()
 			if err := f.Sync(t.Context()); err == nil {
-				t.Fatal("a server hangs and the feeder says nothing")
+				t.Fatal("Sync succeeded while a server was hanging")
 			}
 			waited += time.Since(at)
 			if p := f.shards[1].slots[1].header; peer > 3 && p.applied < m.Last(1).Number {
-				t.Fatalf("round %d: the slot of the other server is fed up to %d, its last change is %d", peer, p.applied, m.Last(1).Number)
+				t.Fatalf("sync %d: healthy server is at position %d, want %d", peer, p.applied, m.Last(1).Number)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		if waited > 5*time.Second {
-			t.Errorf("rounds waited %v in 20 s for a server that hangs", waited)
+			t.Errorf("Sync blocked for %v of 20s, want at most 5s", waited)
 		}
 		if f.OpenBreakers() != 1 {
-			t.Errorf("%d breakers are open", f.OpenBreakers())
+			t.Errorf("got %d open breakers, want 1", f.OpenBreakers())
 		}
 		c.hangs = false
 		time.Sleep(feederCooldown)
-		_ = f.Sync(t.Context()) // asks for one slot
+		_ = f.Sync(t.Context()) // Probe the server.
 		must(t, f.Sync(t.Context()))
 		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Number || f.OpenBreakers() > 0 {
-			t.Errorf("the slot of the server that is back is fed up to %d, its last change is %d", p.applied, m.Last(0).Number)
+			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.applied, m.Last(0).Number)
 		}
 	})
 }
 
-// hangingConn is two nodes, of which that of the even slots can hang.
+// hangingConn simulates two servers. The one with the even slots can hang.
 type hangingConn struct {
 	*modelRedis
 	hangs bool
@@ -117,8 +115,8 @@ func (c *hangingConn) do(ctx context.Context, calls []call) []reply {
 	return out
 }
 
-// A change that concerns no entry moves its slot all the same: readers ask for entries that are up to it, and
-// have them within about a second.
+// A change that affects no entry still raises the position that readers require, so the feeder must
+// advance the slot within about a second.
 func TestUncachedChangeAdvancesSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
@@ -131,7 +129,7 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 		m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
 		must(t, f.Sync(t.Context()))
 		if load(); !load() {
-			t.Fatal("the row is not cached: the test is wrong")
+			t.Fatal("setup failed: row is not cached")
 		}
 		for range 5 {
 			m.Apply(cache.Change{Kind: cache.UncachedChange, List: cachetest.Like(1)})
@@ -140,13 +138,13 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			if !load() {
-				t.Fatal("what is cached is of no use for longer than a second")
+				t.Fatal("entry is still stale after a second")
 			}
 		}
 	})
 }
 
-// failingLog ends a read in the middle, once.
+// failingLog can fail a read after emitting its changes.
 type failingLog struct {
 	*cachetest.Model
 	failNext bool
@@ -161,7 +159,6 @@ func (l *failingLog) Changes(ctx context.Context, id uint32, after uint64, limit
 	return through, err
 }
 
-// What was told before a read of the log failed is told again, and counts once.
 func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
 	log := &failingLog{Model: m}
@@ -178,12 +175,12 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
 	log.failNext = true
 	if err := f.Sync(t.Context()); err == nil {
-		t.Fatal("a torn read is no error")
+		t.Fatal("Sync succeeded although the log read failed")
 	}
 	must(t, f.Sync(t.Context()))
 	before := tier.Stats().Hits.Load()
 	load()
 	if hit := tier.Stats().Hits.Load() > before; !hit || !bytes.Equal(got[0].Row.Bytes, m.Entry(&want[0].Key).Row.Bytes) {
-		t.Errorf("hit %v: %v, storage has %v", hit, got[0].Row.Fields(), m.Entry(&want[0].Key).Row.Fields())
+		t.Errorf("hit = %v, fields = %v; want true, %v", hit, got[0].Row.Fields(), m.Entry(&want[0].Key).Row.Fields())
 	}
 }

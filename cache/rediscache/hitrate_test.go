@@ -24,14 +24,13 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// like is one line of a stream of likes.
 type like struct {
 	user, note uint64
 	time       int64
 }
 
-// readLikes reads MovieTweetings 100k (MIT), which is not part of the repository: lines
-// of user::item::rating::unix seconds.
+// readLikes reads the MovieTweetings 100K data set (MIT license) from $LIANA_RATINGS. Lines have
+// the form user::item::rating::unix_seconds.
 func readLikes(b *testing.B) (likes []like) {
 	for _, path := range []string{
 		os.Getenv("LIANA_RATINGS"),
@@ -52,7 +51,7 @@ func readLikes(b *testing.B) (likes []like) {
 		}
 		return likes
 	}
-	b.Skip("no ratings.dat: set LIANA_RATINGS to the file of MovieTweetings 100k")
+	b.Skip("set LIANA_RATINGS to the path of ratings.dat from MovieTweetings 100K")
 	return nil
 }
 
@@ -70,15 +69,15 @@ func newZipf(n int, shape float64) zipf {
 
 func (z zipf) draw(r *rand.Rand) int { return sort.SearchFloat64s(z, r.Float64()*z[len(z)-1]) }
 
-// lru is an ideal LRU of a number of bytes.
+// lru simulates an exact LRU cache with a capacity in bytes.
 type lru struct {
 	capacity, used int
 	byKey          map[cache.Key]*list.Element
-	order          list.List // the last used first
+	order          list.List // most recently used first
 	sizes          map[cache.Key]int
 	hits, requests int
-	missed         map[cache.Key]bool // of the call under way
-	history        []cache.Key        // all that was asked for
+	missed         map[cache.Key]bool // misses in the current call
+	history        []cache.Key        // all requested keys
 }
 
 func (c *lru) touch(k cache.Key) {
@@ -98,8 +97,8 @@ func (c *lru) touch(k cache.Key) {
 	}
 }
 
-// bestStaticHitRate is the share of wants that the best choice of entries has which never changes and
-// knows what will be wanted.
+// bestStaticHitRate returns the hit rate of a fixed set of entries chosen with knowledge of all
+// requests.
 func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
 	times := map[cache.Key]int{}
 	for _, k := range history {
@@ -117,11 +116,11 @@ func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
 	return float64(hits) / float64(len(history))
 }
 
-// hitRateUpperBound is a share of wants that no policy passes, also not one that knows what comes: to
-// hit, an entry takes its bytes from the want before on, and all bytes over the whole time
-// are given to the cheapest hits, wherever these lie.
+// hitRateUpperBound returns a hit rate that no eviction policy can exceed. A hit costs the entry's
+// size times the time since its previous request, and the total budget is spent on the cheapest
+// hits.
 func (c *lru) hitRateUpperBound(history []cache.Key) float64 {
-	last := map[cache.Key]int{} // at the beginning all may be there
+	last := map[cache.Key]int{} // Any entry may be cached initially.
 	costs := make([]int, len(history))
 	for i, k := range history {
 		costs[i], last[k] = (i-last[k])*c.sizes[k], i
@@ -134,7 +133,7 @@ func (c *lru) hitRateUpperBound(history []cache.Key) float64 {
 	return float64(hits) / float64(len(history))
 }
 
-// lruRecorder tells an ideal LRU what is wanted of a tier.
+// lruRecorder replays a tier's requests against the simulated LRU.
 type lruRecorder struct {
 	cache.Source
 	lru *lru
@@ -147,7 +146,7 @@ func (o lruRecorder) Load(ctx context.Context, reqs []cache.Request, got []cache
 	return o.Source.Load(ctx, reqs, got)
 }
 
-// loadRecorder notes which entries the call under way took from storage.
+// loadRecorder records the keys loaded from storage during the current call.
 type loadRecorder struct {
 	cache.Source
 	keys map[cache.Key]bool
@@ -160,13 +159,14 @@ func (l loadRecorder) Load(ctx context.Context, reqs []cache.Request, got []cach
 	return l.Source.Load(ctx, reqs, got)
 }
 
-// queryHitCounter counts questions by where their answers were: a batch asks much of one entry.
+// queryHitCounter counts hits per query instead of per entry, because many queries can share an
+// entry.
 type queryHitCounter struct {
 	all, hits, ideal float64
 	loaded, missed   map[cache.Key]bool
 }
 
-// count takes in a call, of whose questions so many were put to storage.
+// count records a call in which storageReads queries fell back to storage.
 func (c *queryHitCounter) count(qs []cache.Query, storageReads uint64) {
 	hits := len(qs) - int(storageReads)
 	for i := range qs {
@@ -181,13 +181,12 @@ func (c *queryHitCounter) count(qs []cache.Query, storageReads uint64) {
 			c.ideal++
 		}
 	}
-	c.all, c.hits = c.all+float64(len(qs)), c.hits+float64(max(0, hits)) // what was loaded and could not tell counts twice
+	c.all, c.hits = c.all+float64(len(qs)), c.hits+float64(max(0, hits)) // A query may both load and fall back.
 	clear(c.loaded)
 	clear(c.missed)
 }
 
-// feedWorkload asks as the readers of a feed do: the mix, batch sizes and popularity are
-// those of the proposed likes profile, users and notes those of the stream.
+// feedWorkload generates the requests of a social feed over the users and notes of a data set.
 type feedWorkload struct {
 	b       *testing.B
 	m       *cachetest.Model
@@ -226,7 +225,7 @@ func (w *feedWorkload) like(kind cache.ChangeKind, user, note uint64, time int64
 	)
 }
 
-// keys are all entries that the mix asks for.
+// keys returns every key that the workload can request.
 func (w *feedWorkload) keys() (keys []cache.Key) {
 	for _, u := range w.users {
 		l := benchUser(u)
@@ -239,7 +238,7 @@ func (w *feedWorkload) keys() (keys []cache.Key) {
 	return keys
 }
 
-// batch is a batch size: half up to 4, 90 % up to 49, 99 % up to 241, none over 500.
+// batch returns a random batch size with median 4, p90 49, p99 241 and maximum 500.
 func (w *feedWorkload) batch() int {
 	points := []struct{ p, n float64 }{{0, 1}, {0.5, 4}, {0.9, 49}, {0.99, 241}, {1, 500}}
 	u, i := w.r.Float64(), 1
@@ -252,7 +251,7 @@ func (w *feedWorkload) batch() int {
 
 func (w *feedWorkload) note() uint64 { return w.notes[w.popular.draw(w.r)] }
 
-// step makes one operation of the mix.
+// step runs one random operation.
 func (w *feedWorkload) step(read func([]cache.Query)) {
 	user, x := w.users[w.readers.draw(w.r)], w.r.Float64()*100
 	var qs []cache.Query
@@ -269,7 +268,7 @@ func (w *feedWorkload) step(read func([]cache.Query)) {
 		for range w.batch() {
 			add(cache.Query{Kind: cache.CountEdges, Page: cache.PageQuery{}.AllTime()}, benchNote(w.note()))
 		}
-	case x < 97.2: // 0.2 of them later pages
+	case x < 97.2: // includes 0.2% for later pages
 		q := cache.Query{Kind: cache.ListPage, Page: cache.PageQuery{Limit: 20}.AllTime()}
 		if x >= 97 {
 			q.Page.Skip = 20 * (1 + w.r.Uint64N(10))
@@ -290,9 +289,8 @@ func (w *feedWorkload) step(read func([]cache.Query)) {
 	read(qs)
 }
 
-// BenchmarkHitRate measures how much of the feed mix over a real stream the tiers answer,
-// with a Redis that has room for a quarter of what all vertices take, against an ideal
-// LRU of that size on the same wants.
+// BenchmarkHitRate measures the hit rate of the feed workload when Redis can hold a quarter of the
+// data, and compares it with an exact LRU of the same size.
 func BenchmarkHitRate(b *testing.B) {
 	likes := readLikes(b)
 	for b.Loop() {
@@ -319,7 +317,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	all := usedMemory(b, admin) - before
 	c := w.idealLRU(all)
 	c.missed = q.missed
-	// Empty, as the tables of a Redis that once held all do not shrink with what is in them.
+	// Flush first, because eviction alone would not shrink Redis's hash tables.
 	must(b, admin.FlushAll(ctx).Err())
 	must(b, admin.ConfigSet(ctx, "maxmemory", fmt.Sprint(before+all/4)).Err())
 	must(b, feeder.Sync(ctx))
@@ -334,7 +332,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 		q.count(qs, reader.Stats().StorageReads.Load()-storageReads)
 	}
 	run := func() {
-		for range 60_000 { // about 400,000 entries wanted
+		for range 60_000 { // about 400,000 entry requests
 			w.step(read)
 		}
 	}
@@ -350,7 +348,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	l, r := w.m.Calls()
 	inMemory, inRedis, limited = h.Hits.Load()-inMemory, t.Hits.Load()-inRedis, t.Throttled.Load()-limited
 	rate, ideal := float64(inMemory+inRedis)/float64(requests), float64(hits)/float64(requests)
-	b.Logf("%d vertices, %d entries of %d bytes in all, Redis with room for a quarter; %d questions wanted %d entries: %d hits in memory, %d in Redis; %d loads and %d questions to storage; %d loads limited, %d questions unpolled",
+	b.Logf("%d vertices, %d entries, %d bytes; %d queries requested %d entries: %d memory hits, %d Redis hits, %d loads, %d storage reads, %d throttled, %d bypassed",
 		len(w.users)+len(w.notes), n, all, queries, requests, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().FreshnessUnknown.Load()-bypassed)
 	b.ReportMetric(100*rate, "%hits")
 	b.ReportMetric(100*q.hits/q.all, "%question-hits")
@@ -362,8 +360,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	b.ReportMetric(100*(1-float64(l-loads+r-reads)/float64(queries)), "%saved")
 }
 
-// usedMemory is what a Redis uses without leases that have ended: looking at a key clears
-// it away.
+// usedMemory returns Redis's memory use. It scans all keys first to purge expired leases.
 func usedMemory(b *testing.B, c redis.UniversalClient) (n int) {
 	for keys := c.Scan(context.Background(), 0, "", 10_000).Iterator(); keys.Next(context.Background()); {
 	}
@@ -371,13 +368,13 @@ func usedMemory(b *testing.B, c redis.UniversalClient) (n int) {
 		_, _ = fmt.Sscanf(line, "used_memory:%d", &n)
 	}
 	if n == 0 {
-		b.Fatal("redis does not tell how much memory it uses")
+		b.Fatal("INFO memory has no used_memory field")
 	}
 	return n
 }
 
-// idealLRU has room for a quarter of all entries, of which Redis took so many bytes. What
-// that is beyond their values is shared evenly: keys, and what Redis adds.
+// idealLRU returns an LRU with a quarter of the total size that Redis reported. Redis's overhead is
+// spread evenly over the entries.
 func (w *feedWorkload) idealLRU(all int) *lru {
 	c := &lru{capacity: all / 4, byKey: map[cache.Key]*list.Element{}, sizes: map[cache.Key]int{}}
 	keys := w.keys()

@@ -9,12 +9,12 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// keyVersion is the version of all that lies in Redis.
+// keyVersion prefixes all keys. It must change whenever a key or value format changes.
 const keyVersion = "l2"
 
-// generation is a generation of the entries of a slot. Entries of another one are never
-// read again, whatever timeline they were of: what p says is drawn anew for each, from so
-// many that none comes twice while entries of the first are left.
+// generation is a random 48-bit ID that is part of every entry key. Changing the generation in a
+// slot's header invalidates all of its entries. It also separates timelines, which have different
+// headers.
 type generation uint64
 
 const (
@@ -24,8 +24,7 @@ const (
 
 func newGeneration(rand func() uint64) generation { return generation(rand() & (1<<genBits - 1)) }
 
-// digits are those of numbers in keys. Keys are half of what a read of Redis has to make, and
-// more than half of what a count takes there, so they are short.
+// Keys use base 64 because they account for more than half of a row's memory in Redis.
 const (
 	digits    = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
 	digitBits = 6
@@ -38,7 +37,7 @@ func appendNumber(b []byte, n uint64) []byte {
 	return b
 }
 
-// parseNumber is the reverse of appendNumber. What is no number is read as some other one.
+// parseNumber is the inverse of appendNumber. It returns an arbitrary value for invalid input.
 func parseNumber(s string) (n uint64) {
 	for i := range len(s) {
 		n = n<<digitBits | uint64(strings.IndexByte(digits, s[i]))
@@ -46,15 +45,13 @@ func parseNumber(s string) (n uint64) {
 	return n
 }
 
-// appendTag begins a key with the slot in three hexadecimal digits, which spread well over the
-// servers of a Cluster.
+// appendTag appends the version and the hash tag, which is the slot in three hexadecimal digits.
 func appendTag(b []byte, s cache.Slot) []byte {
 	return append(b, keyVersion[0], keyVersion[1], '{', digits[s>>8&15], digits[s>>4&15], digits[s&15], '}')
 }
 
 const tagSize = len(keyVersion) + len("{123}")
 
-// headerKey is the key of p of a slot.
 func headerKey(timeline uint64, s cache.Slot) string {
 	var stack [32]byte
 	return string(appendHeaderKey(stack[:0], timeline, s))
@@ -90,7 +87,7 @@ func appendEntryKey(b []byte, g generation, k *cache.Key) []byte {
 	return b
 }
 
-// The letters of kinds, in keys and in what a PUSH says.
+// These letters identify the entry kind in keys and in push arguments.
 const (
 	letterRow    = 'c'
 	letterWindow = 'l'
@@ -107,13 +104,13 @@ func letterOf(k cache.Kind) byte {
 	return letterChunk
 }
 
-// keyBuilder builds many keys at once, in one piece of memory.
+// keyBuilder builds many keys in a single allocation.
 type keyBuilder struct {
 	text []byte
 	keys []string
 }
 
-// reset makes room for about n keys. Those from before stay as they are.
+// reset starts a new buffer for the expected number of keys. Strings built earlier remain valid.
 func (n *keyBuilder) reset(keys int) {
 	const typical = 24
 	n.text, n.keys = make([]byte, 0, keys*typical), slices.Grow(n.keys[:0], keys)
@@ -125,10 +122,10 @@ func (n *keyBuilder) addHeader(timeline uint64, s cache.Slot) {
 
 func (n *keyBuilder) addEntry(g generation, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
 
-// add takes in text with one more key at its end.
+// add records a key. text must be n.text with the key appended.
 func (n *keyBuilder) add(text []byte) {
 	key := text[len(n.text):]
-	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // not written to any more
+	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // These bytes are never modified.
 	n.text = text
 }
 
@@ -137,7 +134,7 @@ func leaseKey(g generation, k *cache.Key) string {
 	return string(append(appendEntryKey(stack[:0], g, k), ":x"...))
 }
 
-// parseHeaderKey is the reverse of headerKey. ok is false for all other keys.
+// parseHeaderKey is the inverse of headerKey. It returns false for any other key.
 func parseHeaderKey(text string) (timeline uint64, s cache.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
@@ -155,7 +152,7 @@ func slotOfKey(text string) cache.Slot {
 	return cache.Slot(n)
 }
 
-// parseEntryKey is the reverse of entryKey. ok is false for all other keys.
+// parseEntryKey is the inverse of entryKey. It returns false for any other key.
 func parseEntryKey(text string) (g generation, k cache.Key, ok bool) {
 	const prefixSize = tagSize + genDigits
 	if len(text) <= prefixSize {

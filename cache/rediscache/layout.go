@@ -8,19 +8,19 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// ErrCorrupt marks bytes in Redis that no version of this package wrote.
-var ErrCorrupt = errors.New("rediscache: corrupt")
+// ErrCorrupt is wrapped by errors for Redis values that cannot be decoded.
+var ErrCorrupt = errors.New("rediscache: corrupt value")
 
 func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
 }
 
-// Sizes of the layouts, see the package comment.
+// Sizes and flags of the formats described in the package comment.
 const (
 	slotHeaderSize    = 16
 	numberSize        = 8
 	windowHeader      = numberSize + 1
-	partialHeaderSize = 24 // total and floor of a window that is not complete
+	partialHeaderSize = 24 // total and floor of a partial window
 	edgeSize          = 16
 	flagProps         = 1
 	flagPartial       = 2
@@ -30,7 +30,8 @@ const (
 	maxWindowSize     = windowHeader + partialHeaderSize + edgeSize*4*cache.WindowEdges
 )
 
-// slotHeader is p of a slot.
+// slotHeader is the per-slot metadata in Redis. Every entry of generation gen includes all changes
+// up to position applied.
 type slotHeader struct {
 	gen     generation
 	applied uint64
@@ -45,11 +46,11 @@ func (h slotHeader) encode() string {
 
 func decodeHeader(b []byte) (slotHeader, error) {
 	if len(b) != slotHeaderSize {
-		return slotHeader{}, corruptf("p of %d bytes", len(b))
+		return slotHeader{}, corruptf("slot header has invalid length %d", len(b))
 	}
 	h := slotHeader{generation(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
 	if h.applied > cache.MaxNumber || h.gen>>genBits != 0 {
-		return slotHeader{}, corruptf("p at %d of gen %x", h.applied, uint64(h.gen))
+		return slotHeader{}, corruptf("slot header position %d or generation %x is out of range", h.applied, uint64(h.gen))
 	}
 	return h, nil
 }
@@ -67,7 +68,7 @@ func decodeEdge(b []byte) cache.Edge {
 	return cache.Edge{Time: int64(binary.BigEndian.Uint64(b) ^ signBit), Peer: binary.BigEndian.Uint64(b[8:])}
 }
 
-// encodeEntry returns an entry as it lies in Redis, with its own number.
+// encodeEntry returns the Redis value for e.
 func encodeEntry(e *cache.Entry) string {
 	b := make([]byte, 0, windowHeader+cache.ChunkBytes)
 	b = binary.BigEndian.AppendUint64(b, e.At.Number)
@@ -93,13 +94,13 @@ func encodeEntry(e *cache.Entry) string {
 	return string(b)
 }
 
-// entryDecoder is memory for many small entries that are decoded together.
+// entryDecoder decodes a batch of entries with few allocations.
 type entryDecoder struct {
 	rows   []cache.Row
 	chunks []cache.Chunk
 }
 
-// allocFrom returns room for one more of what comes n times at most.
+// allocFrom takes one element from slab, first allocating n more if it is empty.
 func allocFrom[T any](slab *[]T, n int) *T {
 	if len(*slab) == 0 {
 		*slab = make([]T, max(n, 1))
@@ -109,49 +110,49 @@ func allocFrom[T any](slab *[]T, n int) *T {
 	return one
 }
 
-// decodeEntry reads an entry of a kind. Its position is still its own.
+// decodeEntry decodes a Redis value. The entry's position does not yet reflect the slot header.
 func decodeEntry(k cache.Kind, b []byte) (cache.Entry, error) {
 	return new(entryDecoder).decode(k, b, 1)
 }
 
-// decode is decodeEntry for one of up to n entries. Rows and chunks go on using b.
+// decode is like decodeEntry, with up to n entries left in the batch. Rows and chunks alias b.
 func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err error) {
 	if len(b) < numberSize {
-		return e, corruptf("entry of %d bytes", len(b))
+		return e, corruptf("entry has invalid length %d", len(b))
 	}
 	e.At.Number = binary.BigEndian.Uint64(b)
 	if e.At.Number > cache.MaxNumber {
-		return e, corruptf("entry at %d", e.At.Number)
+		return e, corruptf("entry position %d is out of range", e.At.Number)
 	}
 	switch k {
 	case cache.KindRow:
 		row := allocFrom(&s.rows, n)
 		if row.Bytes = b[numberSize:]; !row.Valid() {
-			return e, corruptf("row of %x", row.Bytes)
+			return e, corruptf("malformed row %x", row.Bytes)
 		}
 		e.Row = row
 	case cache.KindWindow:
 		e.Window, err = decodeWindow(b)
 	case cache.KindChunk:
 		if len(b) != numberSize+cache.ChunkBytes {
-			return e, corruptf("chunk of %d bytes", len(b))
+			return e, corruptf("chunk has invalid length %d", len(b))
 		}
 		e.Chunk = allocFrom(&s.chunks, n)
 		e.Chunk.Bits = b[numberSize:]
 	default:
-		err = corruptf("entry of kind %d", k)
+		err = corruptf("unknown entry kind %d", k)
 	}
 	return e, err
 }
 
 func decodeWindow(b []byte) (*cache.Window, error) {
 	if len(b) < windowHeader || len(b) > maxWindowSize {
-		return nil, corruptf("window of %d bytes", len(b))
+		return nil, corruptf("window has invalid length %d", len(b))
 	}
 	flags, size := b[numberSize], len(b)
 	partial := flags&flagPartial != 0
 	if flags > flagProps|flagPartial || partial && size < windowHeader+partialHeaderSize {
-		return nil, corruptf("window of %d bytes with flags %#x", size, flags)
+		return nil, corruptf("window has invalid length %d or flags %#x", size, flags)
 	}
 	w := &cache.Window{HasProps: flags&flagProps != 0}
 	b = b[windowHeader:]
@@ -160,13 +161,13 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		b = b[partialHeaderSize:]
 	}
 	if len(b)%edgeSize != 0 {
-		return nil, corruptf("window of %d bytes with flags %#x", size, flags)
+		return nil, corruptf("window has invalid length %d or flags %#x", size, flags)
 	}
 	w.Edges = make([]cache.Edge, len(b)/edgeSize)
 	for i := range w.Edges {
 		w.Edges[i] = decodeEdge(b[edgeSize*i:])
 		if i > 0 && w.Edges[i-1].Compare(w.Edges[i]) >= 0 {
-			return nil, corruptf("window with its edge %d out of order", i)
+			return nil, corruptf("window edge %d is out of order", i)
 		}
 	}
 	n := uint64(len(w.Edges))
@@ -175,15 +176,15 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		return w, nil
 	}
 	if n >= w.Total || w.Total > cache.MaxNumber {
-		return nil, corruptf("part of a window with %d edges of %d", n, w.Total)
+		return nil, corruptf("partial window with %d edges has invalid total %d", n, w.Total)
 	}
 	if n > 0 && w.Edges[0].Compare(w.Floor) < 0 {
-		return nil, corruptf("window with an edge below its floor")
+		return nil, corruptf("window has an edge below its floor")
 	}
 	return w, nil
 }
 
-// Operations of PUSH.
+// Operation codes and encodings must match scripts/push.lua.
 
 const (
 	opAdd    = 1

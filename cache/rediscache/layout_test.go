@@ -36,23 +36,22 @@ func goldenEntries() []struct {
 	}
 }
 
-// A key tells what it is the key of, and nothing else is taken for one.
 func TestKeyRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		key := entryKey(1<<47+35, &g.key)
 		if at, k, ok := parseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
-			t.Errorf("%v is read back as %v of gen %d", g.key, k, at)
+			t.Errorf("key %v parsed as %v, generation %d", g.key, k, at)
 		}
 		if _, _, ok := parseHeaderKey(key); ok {
-			t.Errorf("the entry %s is taken for a p", key)
+			t.Errorf("entry key %s parsed as a header key", key)
 		}
 		if _, k, ok := parseEntryKey(leaseKey(35, &g.key)); ok {
-			t.Errorf("a lease is taken for the entry %v", k)
+			t.Errorf("lease key parsed as entry key %v", k)
 		}
 	}
 	for _, slot := range []cache.Slot{0, 77, cache.NumSlots - 1} {
 		if timeline, s, ok := parseHeaderKey(headerKey(1<<64-1, slot)); !ok || timeline != 1<<64-1 || s != slot {
-			t.Errorf("p of slot %d is read back as that of %d, timeline %d", slot, s, timeline)
+			t.Errorf("header key of slot %d parsed as slot %d, timeline %d", slot, s, timeline)
 		}
 	}
 	for _, key := range []string{
@@ -60,13 +59,12 @@ func TestKeyRoundTrip(t *testing.T) {
 		"l1{005}00000001c1.1", "l2{05}00000001c1.1", "l2{00g}00000001c1.1", "l2{005}0000000?c1.1", "l2{005}00000001l1.1", "l2{005}00000001l1.1<1.1", "l2{005}00000001b1.1<1", "l2{005}00000001c1.g_________-",
 	} {
 		if _, k, ok := parseEntryKey(key); ok {
-			t.Errorf("%q is taken for %v", key, k)
+			t.Errorf("invalid key %q parsed as %v", key, k)
 		}
 	}
 }
 
-// The formats are what testdata/layout shows. Redis servers hold them: a change of
-// any needs a new keyVersion.
+// Entries in Redis outlive an upgrade, so any change to testdata/layout requires a new keyVersion.
 func TestGoldenLayout(t *testing.T) {
 	datadriven.RunTest(t, "testdata/layout", func(t *testing.T, d *datadriven.TestData) string {
 		var out strings.Builder
@@ -116,7 +114,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, kind uint8, b []byte) {
 		e, err := decodeEntry(cache.Kind(kind), b)
 		if err == nil && !bytes.Equal([]byte(encodeEntry(&e)), b) {
-			t.Errorf("%x is read as %+v, which is written as %x", b, e, encodeEntry(&e))
+			t.Errorf("%x decodes to %+v, which encodes to %x", b, e, encodeEntry(&e))
 		}
 	})
 }
@@ -125,12 +123,12 @@ func FuzzDecodeHeader(f *testing.F) {
 	f.Add([]byte(slotHeader{1, 2}.encode()))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := decodeHeader(b); err == nil && p.encode() != string(b) {
-			t.Errorf("%x is read as %+v", b, p)
+			t.Errorf("%x decodes to %+v, which encodes differently", b, p)
 		}
 	})
 }
 
-// TestWindowMemoryUsage measures what Redis takes for an edge in a window, key and all.
+// TestWindowMemoryUsage measures Redis memory per cached edge, including the key.
 func TestWindowMemoryUsage(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx := newRedisConn(c), context.Background()
@@ -153,12 +151,12 @@ func TestWindowMemoryUsage(t *testing.T) {
 		p.applied++
 		pushed := c.MemoryUsage(ctx, key).Val()
 		if string(r[0].values[0]) != "1" || filled == 0 || pushed == 0 {
-			t.Fatalf("%d edges: fill answered %q; %d bytes, then %d", n, r[0].values[0], filled, pushed)
+			t.Fatalf("%d edges: fill returned %q; %d bytes before the push, %d after", n, r[0].values[0], filled, pushed)
 		}
 		held := min(n+1, cache.WindowEdges)
-		t.Logf("%4d edges: %5d bytes when filled; %5d after one more: %.2f an edge", n, filled, pushed, float64(pushed)/float64(held))
+		t.Logf("%4d edges: %5d bytes after fill, %5d after push, %.2f per edge", n, filled, pushed, float64(pushed)/float64(held))
 		if n == 1000 && (float64(filled)/1000 > 20 || float64(pushed)/1000 > 20) {
-			t.Errorf("a full window takes %d bytes filled, %d pushed to: over 20 an edge", filled, pushed)
+			t.Errorf("full window takes %d bytes after fill and %d after push, want at most 20 per edge", filled, pushed)
 		}
 	}
 }

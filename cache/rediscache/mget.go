@@ -11,17 +11,16 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// replyBuffer gathers a reply as it comes. Values, of which it is told how long they are, are read
-// to their place at once.
+// replyBuffer collects a raw RESP reply. It reads values of known length directly into place.
 type replyBuffer []byte
 
-// typicalValueBytes is how many bytes a small entry, or a p, takes in a reply.
+// typicalValueBytes is the approximate RESP size of a small entry or a slot header.
 const typicalValueBytes = 32
 
-// chunkValueBytes is how many bytes a chunk takes in a reply.
+// chunkValueBytes is the RESP size of a chunk.
 const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
 
-// estimateValueBytes is about how many bytes the value of a key takes in a reply. A p may be taken for a chunk.
+// estimateValueBytes estimates the RESP size of key's value. It may mistake a header for a chunk.
 func estimateValueBytes(key string) int {
 	if at := tagSize + genDigits; len(key) > at && key[at] == letterChunk {
 		return chunkValueBytes
@@ -44,7 +43,7 @@ func (t *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
 	}
 	from, size := len(*t), int(value.N)
 	if cap(*t)-from < size {
-		// Twice as much: append grows by a quarter, and would copy windows again and again.
+		// Double the capacity. Growing by 25%, as append does, would copy large replies many times.
 		*t = slices.Grow(*t, max(size, from))
 	}
 	*t = (*t)[:from+size]
@@ -53,22 +52,22 @@ func (t *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
 	return int64(n), err
 }
 
-// serverError is an error that Redis answered.
+// serverError is an error reply from Redis.
 type serverError string
 
 func (e serverError) Error() string { return "redis: " + string(e) }
 
-var errMalformedReply = errors.New("rediscache: a reply that is no list of values")
+var errMalformedReply = errors.New("rediscache: malformed MGET reply")
 
-// parseMGetReply reads the reply to an MGET as it came: an array of strings, of which those
-// that are absent are nil. The values stay in text.
+// parseMGetReply parses a RESP array of bulk strings. The values alias text, and missing keys are
+// nil.
 func parseMGetReply(text []byte) ([][]byte, error) {
 	kind, rest, text, ok := cutLine(text)
 	if ok && kind == '-' {
 		return nil, serverError(rest)
 	}
 	n, err := strconv.Atoi(string(rest))
-	if !ok || kind != '*' || err != nil || n < 0 || n > len(text)/3 { // a value takes 3 bytes at least
+	if !ok || kind != '*' || err != nil || n < 0 || n > len(text)/3 { // Each value takes at least 3 bytes.
 		return nil, errMalformedReply
 	}
 	values := make([][]byte, n)
@@ -88,7 +87,7 @@ func parseMGetReply(text []byte) ([][]byte, error) {
 	return values, nil
 }
 
-// cutLine cuts off the first line, and its first byte, which says what it is.
+// cutLine splits off the first RESP line and its type byte.
 func cutLine(text []byte) (kind byte, line, rest []byte, ok bool) {
 	end := bytes.IndexByte(text, '\n')
 	if end < 2 {

@@ -19,7 +19,7 @@ func TestParseMGetReply(t *testing.T) {
 	}
 	var serverErr serverError
 	if _, err := parseMGetReply([]byte("-LOADING Redis is loading\r\n")); !errors.As(err, &serverErr) || serverErr != "LOADING Redis is loading" {
-		t.Errorf("an error came as %v", err)
+		t.Errorf("got %v, want the server's LOADING error", err)
 	}
 }
 
@@ -34,7 +34,7 @@ func FuzzParseMGetReply(f *testing.F) {
 			size += len(v)
 		}
 		if err == nil && size > len(text) {
-			t.Errorf("%d bytes of values in a reply of %d", size, len(text))
+			t.Errorf("parsed %d bytes of values from a %d-byte reply", size, len(text))
 		}
 	})
 }

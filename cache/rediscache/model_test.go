@@ -11,17 +11,17 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// scriptBugs are the rules of the scripts that a modelRedis may break.
+// scriptBugs makes a modelRedis violate invariants of the protocol.
 type scriptBugs struct {
-	fillAnyPosition   bool // F3: a fill may be older than h
-	pushWithoutCAS    bool // F4: p is not compared
-	pushCreates       bool // F2: a push creates rows
-	floorIsTime       bool // L1: only the floor's time is compared
-	addAppends        bool // L1: an add is taken to be the newest
-	reapplyOldChanges bool // changes are applied whatever the entry's number
+	fillAnyPosition   bool // accept fills older than the slot header
+	pushWithoutCAS    bool // push ignores the expected header
+	pushCreates       bool // push creates missing rows
+	floorIsTime       bool // comparisons with the floor ignore the peer
+	addAppends        bool // an added edge is assumed to be the newest
+	reapplyOldChanges bool // push applies changes that the entry already includes
 }
 
-// modelRedis does what the scripts do, written anew in Go over decoded entries.
+// modelRedis is an independent Go implementation of the Lua scripts.
 type modelRedis struct {
 	bugs scriptBugs
 	mu   sync.Mutex
@@ -43,7 +43,7 @@ func (r *modelRedis) flush() {
 func (r *modelRedis) serverFor(string) string { return "" }
 func (r *modelRedis) allowsCrossSlot() bool   { return false }
 
-// oneServer is a modelRedis of which one MGET may ask for all keys.
+// oneServer is a modelRedis that allows cross-slot MGETs.
 type oneServer struct{ *modelRedis }
 
 func (oneServer) allowsCrossSlot() bool { return true }
@@ -131,7 +131,7 @@ func (r *modelRedis) push(c *call) reply {
 	return singleReply(p[:8] + c.args[1])
 }
 
-// apply applies operations to an entry; false: it has to go.
+// apply applies operations to an entry. It returns false if the entry must be deleted.
 func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int) (string, bool) {
 	kinds := map[byte]cache.Kind{'c': cache.KindRow, 'l': cache.KindWindow, 'b': cache.KindChunk}
 	sizes := map[byte]int{'c': rowOpSize, 'l': windowOpSize, 'b': chunkOpSize}

@@ -8,7 +8,8 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// naiveFlights shares loads and takes what comes (what R3 forbids).
+// naiveFlights is a deliberately broken SingleFlight that accepts shared results without checking
+// their position.
 type naiveFlights struct {
 	next     cache.Source
 	mu       sync.Mutex
@@ -49,7 +50,7 @@ func (f *naiveFlights) Load(ctx context.Context, reqs []cache.Request, got []cac
 	return nil
 }
 
-// naiveMemory keeps copies by age (what R2 forbids).
+// naiveMemory is a deliberately broken MemoryTier that checks age instead of position.
 type naiveMemory struct {
 	next   cache.Source
 	mu     sync.Mutex

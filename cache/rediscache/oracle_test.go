@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// oracle is two gateways and a feeder on a real Redis, with everything running by
-// itself, and clients that check each answer.
+// oracle runs two gateways and a feeder against a real Redis, with clients that verify every
+// result.
 type oracle struct {
 	t       *testing.T
 	m       *cachetest.Model
@@ -25,12 +25,12 @@ type oracle struct {
 	tiers   []*Tier
 	audits  []*cache.Auditor
 	reads   atomic.Int64
-	fewKeys bool // all clients use twenty lists
+	fewKeys bool // restrict clients to twenty lists
 }
 
 const oracleBound = time.Second
 
-// dialer makes clients; change may alter their options.
+// dialer creates a client, applying each change to its options.
 type dialer func(change ...func(*redis.UniversalOptions)) redis.UniversalClient
 
 func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dial dialer) *oracle {
@@ -43,7 +43,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 		audit := cache.NewAuditor(hot, o.m, poller)
 		running.Go(func() { poller.Run(ctx, o.m, func(err error) { t.Error(err) }) })
 		running.Go(func() {
-			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("the auditor found %v: %v", k, err) })
+			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("audit mismatch for %v: %v", k, err) })
 		})
 		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cache.NewReader(o.m, audit, poller))
 	}
@@ -52,7 +52,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 	return o
 }
 
-// slowLoads lets some loads take so long that their slots move on meanwhile.
+// slowLoads delays half of the loads so that fills race with pushes.
 type slowLoads struct{ cache.Source }
 
 func (s slowLoads) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -63,7 +63,7 @@ func (s slowLoads) Load(ctx context.Context, reqs []cache.Request, got []cache.E
 	return err
 }
 
-// client writes and reads until ctx ends, through either gateway, under its token.
+// client issues random writes and verified reads through both gateways until ctx is done.
 func (o *oracle) client(ctx context.Context, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 5))
 	var tok cache.Token
@@ -105,7 +105,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	}
 }
 
-// injectFaults does things to a Redis until ctx ends.
+// injectFaults repeatedly flushes, pauses, restarts and evicts keys from Redis until ctx is done.
 func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for i := 0; ctx.Err() == nil; i++ {
@@ -135,8 +135,8 @@ func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient) {
 	}
 }
 
-// Whatever happens to Redis, no answer is older than its token or the bound, and none of
-// a state that never was; at rest, what is cached equals storage.
+// Under Redis faults, every result must be a real state that satisfies its token and the staleness
+// bound. Afterward the cache must match storage.
 func TestOracleOnRedisUnderFaults(t *testing.T) {
 	duration := 3 * time.Second
 	if os.Getenv("LIANA_LONG") != "" {
@@ -165,14 +165,14 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	o.verifyWhenIdle(ctx, admin)
 	hits, fills, failed, equal := o.totals()
 	if hits == 0 || fills == 0 || failed == 0 || equal == 0 {
-		t.Error("the test did not test what it was made for")
+		t.Error("the run did not exercise all expected paths; see the logged totals")
 	}
 }
 
-// verifyWhenIdle waits until the feeder is done, and compares all that is cached with storage.
+// verifyWhenIdle waits for the feeder to catch up and compares every cached entry with storage.
 func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
-	eventually(o.t, "the feeder has come to the end", func() error {
+	eventually(o.t, "the feeder catches up", func() error {
 		for slot := range cache.Slot(16) {
 			v, err := admin.Get(ctx, headerKey(1, slot)).Bytes()
 			if err != nil {
@@ -187,7 +187,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 	kinds := map[cache.Kind]int{}
 	must(o.t, Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
 		stored := o.m.Entry(&k)
-		if stored.IsZero() { // a chunk that is not worth it any more
+		if stored.IsZero() { // The chunk has become too sparse to load.
 			return
 		}
 		kinds[k.Kind]++
@@ -195,12 +195,12 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 			o.t.Errorf("%v at %+v: %v", k, e.At, err)
 		}
 	}))
-	if kinds[cache.KindRow] == 0 || kinds[cache.KindWindow] == 0 { // chunks are few
-		o.t.Errorf("at rest, entries of these kinds were there to be compared: %v", kinds)
+	if kinds[cache.KindRow] == 0 || kinds[cache.KindWindow] == 0 { // Chunks are too rare to require.
+		o.t.Errorf("compared entries by kind = %v, want both rows and windows", kinds)
 	}
 }
 
-// totals are the counters of both gateways.
+// totals logs and returns the combined counters of both gateways.
 func (o *oracle) totals() (hits, fills, failed, equal uint64) {
 	for _, tier := range o.tiers {
 		s := tier.Stats()
@@ -210,6 +210,6 @@ func (o *oracle) totals() (hits, fills, failed, equal uint64) {
 	for _, a := range o.audits {
 		equal, skipped = equal+a.Stats().Matches.Load(), skipped+a.Stats().Skipped.Load()
 	}
-	o.t.Logf("%d answers, %d hits and %d fills in Redis, %d lookups failed; %d entries audited, %d more were skipped", o.reads.Load(), hits, fills, failed, equal, skipped)
+	o.t.Logf("%d reads, %d Redis hits, %d fills, %d failed lookups, %d audits matched, %d audits skipped", o.reads.Load(), hits, fills, failed, equal, skipped)
 	return hits, fills, failed, equal
 }

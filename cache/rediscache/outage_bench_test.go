@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// slowStorage is a storage that takes a while to answer.
+// slowStorage adds latency to a Model.
 type slowStorage struct {
 	*cachetest.Model
 	latency time.Duration
@@ -28,12 +28,10 @@ func (f slowStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Que
 	return f.Model.Read(ctx, opt, qs, results)
 }
 
-// BenchmarkReadsWhileRedisIsDown compares the times of reads with a Redis that does not
-// answer, and one that is gone, with those of a gateway that has none, in rounds of the
-// same run. Storage takes 300 µs. Outages begin with each round, so what it takes to
-// find out is in.
+// BenchmarkReadsWhileRedisIsDown compares read latency with a hanging Redis, a killed Redis and no
+// cache. Storage takes 300 µs. The measurements include the time to detect each outage.
 func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
-	b.Cleanup(func() { time.Sleep(1100 * time.Millisecond) }) // the clients' pools try to dial once a second
+	b.Cleanup(func() { time.Sleep(1100 * time.Millisecond) }) // Wait for the pools' redial loops to exit.
 	s := startServer(b)
 	m := cachetest.NewModel(16)
 	for id := range uint64(5000) {
@@ -56,7 +54,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 		must(b, err)
 	}
-	for range 2 { // has all slots polled
+	for range 2 { // Get all slots polled.
 		for id := range uint64(16) {
 			gateway()(benchQuery(m, id, 1))
 		}
@@ -76,7 +74,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		s.kill()
 		killed = append(killed, measureLatencies(m, read)...)
 		s.start()
-		eventually(b, "Redis is fed again", func() error { return feeder.Sync(b.Context()) })
+		eventually(b, "the feeder recovers", func() error { return feeder.Sync(b.Context()) })
 	}
 	b.ReportMetric(0, "ns/op")
 	for _, p := range []struct {
@@ -105,7 +103,7 @@ func benchQuery(m *cachetest.Model, id, n uint64) cache.Query {
 	return q
 }
 
-// measureLatencies has 16 callers ask for two seconds, one question a call.
+// measureLatencies runs single-query reads from benchCalls goroutines for two seconds.
 func measureLatencies(m *cachetest.Model, read func(cache.Query)) (times []time.Duration) {
 	var mu sync.Mutex
 	var callers sync.WaitGroup

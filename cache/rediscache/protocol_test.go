@@ -13,7 +13,7 @@ func simSeeds() uint64 {
 	return 150
 }
 
-// The protocol bears all faults at once.
+// The protocol must tolerate all faults at once.
 func TestProtocolHolds(t *testing.T) {
 	for seed := range simSeeds() {
 		if trace, violation := simulate(t, seed, allFaults(), 60); violation != nil {
@@ -22,36 +22,37 @@ func TestProtocolHolds(t *testing.T) {
 	}
 }
 
-// Each rule is needed: without it the simulator finds a wrong answer.
+// Breaking any one invariant must make the simulator find a violation.
 func TestProtocolNeedsEachRule(t *testing.T) {
-	// Where to begin, so that the rare ones are found at once; any start does.
+	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"F3 a fill is at or past h": 3530, "L1 the floor is a whole key": 3326,
+		"late fills are rejected": 3530, "floor includes the peer": 3326,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
-		"V2 the counter is inherited":       func(f *simFaults) { f.storage.SplitResetsPosition = true },
-		"V3 a timeline a restore":           func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
-		"R1 polls":                          func(f *simFaults) { f.noPolls = true },
-		"R1 confirmed leaders":              func(f *simFaults) { f.unconfirmed = true },
-		"R2 positions on hot copies":        func(f *simFaults) { f.naiveMemory = true },
-		"R3 a flight's result is looked at": func(f *simFaults) { f.naiveFlights = true },
-		"R4 p is read before the entries":   func(f *simFaults) { f.entriesFirst = true },
-		"F1 only the feeder writes rows":    func(f *simFaults) { f.rowWriters = true },
-		"F2 only a fill creates":            func(f *simFaults) { f.redis.pushCreates = true },
-		"F3 a fill is at or past h":         func(f *simFaults) { f.redis.fillAnyPosition = true },
-		"F4 h moves by compare and set":     func(f *simFaults) { f.redis.pushWithoutCAS = true },
-		"F4 the cursor is h":                func(f *simFaults) { f.slotCursor = true },
-		"F3 a change newer than the entry":  func(f *simFaults) { f.redis.reapplyOldChanges = true },
-		"F5 a new gen for a new p":          func(f *simFaults) { f.oneGen = true },
-		"L1 the floor is a whole key":       func(f *simFaults) { f.redis.floorIsTime = true },
-		"L1 an add may be an insertion":     func(f *simFaults) { f.redis.addAppends = true },
+		"split inherits the position":   func(f *simFaults) { f.storage.SplitResetsPosition = true },
+		"restore starts a timeline":     func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
+		"leaders are polled":            func(f *simFaults) { f.noPolls = true },
+		"polls are linearizable":        func(f *simFaults) { f.unconfirmed = true },
+		"memory tier checks positions":  func(f *simFaults) { f.naiveMemory = true },
+		"shared loads are checked":      func(f *simFaults) { f.naiveFlights = true },
+		"header is read with entries":   func(f *simFaults) { f.entriesFirst = true },
+		"only the feeder updates rows":  func(f *simFaults) { f.rowWriters = true },
+		"only fills create entries":     func(f *simFaults) { f.redis.pushCreates = true },
+		"late fills are rejected":       func(f *simFaults) { f.redis.fillAnyPosition = true },
+		"push is a compare-and-set":     func(f *simFaults) { f.redis.pushWithoutCAS = true },
+		"cursor is stored in Redis":     func(f *simFaults) { f.slotCursor = true },
+		"changes are applied once":      func(f *simFaults) { f.redis.reapplyOldChanges = true },
+		"new header has new generation": func(f *simFaults) { f.oneGen = true },
+		"floor includes the peer":       func(f *simFaults) { f.redis.floorIsTime = true },
+		"edges are inserted in order":   func(f *simFaults) { f.redis.addAppends = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := allFaults()
 			breakRule(&f)
 			for i := range 2000 + simSeeds() {
 				seed := first[name] + i
-				if i%2 == 1 { // a seed does not settle the order of goroutines: what it found once it may miss now and then
+				// A seed does not fix goroutine scheduling, so keep retrying the first seeds.
+				if i%2 == 1 {
 					seed = first[name] + i/2%32
 				}
 				if _, violation := simulate(t, seed, f, 60); violation != nil {
@@ -59,7 +60,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 					return
 				}
 			}
-			t.Error("nothing goes wrong without it")
+			t.Error("found no violation with the invariant broken")
 		})
 	}
 }

@@ -6,18 +6,18 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// entryOps are what a PUSH does to one entry.
+// entryOps holds the operations that a push applies to one entry.
 type entryOps struct {
 	key cache.Key
-	ops []byte // letter of the kind [1], then operations
+	ops []byte // the kind's letter, followed by the encoded operations
 }
 
-// pushArgs are the arguments of a PUSH before those of entries.
+// pushArgs returns the fixed leading arguments of the push script.
 func pushArgs(header slotHeader, to uint64, maxEdges, minEdges int) []string {
 	return []string{header.encode(), encodeNumber(to), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
 }
 
-// groupOpsByEntry sorts changes by the entries that they concern.
+// groupOpsByEntry converts changes to operations and groups them by entry.
 func groupOpsByEntry(cs []cache.Change) []entryOps {
 	var out []entryOps
 	index := map[cache.Key]int{}

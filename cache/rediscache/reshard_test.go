@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// migration moves one hash slot of a cluster from its node to another, key by key.
+// migration moves a Redis Cluster hash slot between servers, key by key.
 type migration struct {
 	t        *testing.T
 	hash     int64
@@ -47,7 +47,7 @@ func startMigration(t *testing.T, c *cluster, key string) *migration {
 	return m
 }
 
-// ownsHash reads a node's own line of CLUSTER NODES.
+// ownsHash reports whether the "myself" line of CLUSTER NODES includes the hash slot.
 func ownsHash(nodes string, hash int64) bool {
 	for line := range strings.Lines(nodes) {
 		if !strings.Contains(line, "myself") {
@@ -89,8 +89,8 @@ func isHeaderKey(key string) bool {
 	return ok
 }
 
-// Rule F6: a slot that moves to another node under load answers nothing wrong on the
-// way, and begins anew when it has arrived.
+// Reads stay correct while a slot migrates. If the feeder runs into the migration, it resets the
+// slot afterward.
 func TestReshardingUnderChanges(t *testing.T) {
 	for name, first := range map[string]func(string) bool{
 		"PositionMovesFirst": isHeaderKey,
@@ -124,18 +124,18 @@ func TestReshardingUnderChanges(t *testing.T) {
 				}
 			}
 			m.finish()
-			eventually(t, "the moved slot is fed", round)
+			eventually(t, "Sync succeeds after the migration", round)
 			change(30)
-			eventually(t, "the moved slot is fed again", round)
+			eventually(t, "Sync succeeds after another write", round)
 			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.gen != before.gen) {
-				t.Errorf("%d rounds met a migration; gen was %d, is %d", faults, before.gen, p.gen)
+				t.Errorf("%d syncs failed and the generation went from %d to %d; want a change only after failures", faults, before.gen, p.gen)
 			}
 			w.verifySlot(newClient(t, cl.options()), 5)
 		})
 	}
 }
 
-// verifySlot compares the entries of a slot with storage.
+// verifySlot compares a slot's cached rows with storage.
 func (w *redisEnv) verifySlot(c redis.UniversalClient, slot cache.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
@@ -144,7 +144,7 @@ func (w *redisEnv) verifySlot(c redis.UniversalClient, slot cache.Slot) {
 	p, err := decodeHeader(v)
 	must(w.t, err)
 	if p.applied < last.Number {
-		w.t.Errorf("slot %d is fed up to %d, its last change is %d", slot, p.applied, last.Number)
+		w.t.Errorf("slot %d is at position %d, want %d", slot, p.applied, last.Number)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
 		k := cache.RowKey(slot, cachetest.Like(id).Vertex)

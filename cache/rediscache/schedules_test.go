@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// scenario is one gateway, one feeder, one Redis and one storage, driven step by step.
+// scenario drives one gateway, one feeder and models of Redis and storage step by step.
 type scenario struct {
 	t         *testing.T
 	m         *cachetest.Model
@@ -22,11 +22,11 @@ type scenario struct {
 	tier      *Tier
 	feeder    *Feeder
 	leaders   cache.Leaders
-	source    cache.Source // above the tier
+	source    cache.Source // top tier
 	afterLoad func()       // called once, between a load's snapshot and its fill
-	violation error        // the first wrong answer
+	violation error        // first incorrect result
 
-	unconfirmed bool // R1 is broken: an old leader's polls are heard
+	unconfirmed bool // injected bug: a deposed leader responds to polls
 }
 
 func newScenario(t *testing.T, f simFaults) *scenario {
@@ -44,7 +44,7 @@ func newScenario(t *testing.T, f simFaults) *scenario {
 	return w
 }
 
-// scenarioSource is storage with a hook.
+// scenarioSource loads from the model and then runs scenario.afterLoad.
 type scenarioSource struct{ w *scenario }
 
 func (h scenarioSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -56,7 +56,7 @@ func (h scenarioSource) Load(ctx context.Context, reqs []cache.Request, got []ca
 	return err
 }
 
-// feed brings all changes to Redis, as if its slots had not been looked at for a while.
+// feed makes the feeder recheck every slot header and push all changes.
 func (w *scenario) feed() {
 	w.t.Helper()
 	for _, s := range w.feeder.shards {
@@ -69,7 +69,7 @@ func (w *scenario) feed() {
 	}
 }
 
-// checkRead polls, then asks, and checks that the answer is of now.
+// checkRead polls, runs q and records a violation unless the result is current.
 func (w *scenario) checkRead(q cache.Query, tok cache.Token) (cache.Result, cache.Token) {
 	w.t.Helper()
 	poller := cache.NewPoller(time.Hour)
@@ -81,7 +81,7 @@ func (w *scenario) checkRead(q cache.Query, tok cache.Token) (cache.Result, cach
 	must(w.t, poller.PollOnce(context.Background(), w.leaders))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
 	w.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
-	time.Sleep(2 * time.Millisecond) // leases end
+	time.Sleep(2 * time.Millisecond) // Let leases expire.
 	got, err := reader.Read(context.Background(), cache.Options{Token: tok}, []cache.Query{q}, results)
 	must(w.t, err)
 	if err := w.m.Check(&inv, &results[0], &got); err != nil && w.violation == nil {
@@ -90,7 +90,7 @@ func (w *scenario) checkRead(q cache.Query, tok cache.Token) (cache.Result, cach
 	return results[0], got
 }
 
-// checkAllReads asks everything about a list and its vertex, once to fill and once to hit.
+// checkAllReads runs every kind of query on l twice, first to fill the cache and then to hit it.
 func (w *scenario) checkAllReads(l cache.List) {
 	w.t.Helper()
 	for range 2 {
@@ -115,22 +115,22 @@ func set(v cache.Vertex, metric uint16, f cache.Field) cache.Change {
 	return cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: v}, Metric: metric, Value: f}
 }
 
-// The counterexamples of docs/design/cache.md section 1, by their numbers. Each schedule ends well,
-// and badly with its rule taken out.
+// Each scenario breaks a simpler cache design. It must pass with the real protocol, and fail when
+// the invariant that protects it is disabled.
 func TestCounterexamples(t *testing.T) {
 	l := cachetest.Like(1)
 	for name, c := range map[string]struct {
 		run     func(*scenario)
-		without func(*simFaults) // nil: see the test's own checks
+		without func(*simFaults) // disables the invariant; may be nil
 	}{
-		"1 group commit": {func(w *scenario) {
+		"changes share a position": {func(w *scenario) {
 			w.checkAllReads(l)
 			w.m.SharedPositions = true
 			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2))
 			w.feed()
 			w.checkAllReads(l)
 		}, nil},
-		"2 split": {func(w *scenario) {
+		"split": {func(w *scenario) {
 			for i := range uint64(9) {
 				w.m.Apply(cachetest.Add(cachetest.Like(2), i%2+1, 1), cachetest.Remove(cachetest.Like(2), i%2+1))
 			}
@@ -142,7 +142,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(cachetest.Like(3))
 		}, func(f *simFaults) { f.storage.SplitResetsPosition = true }},
-		"3 restore": {func(w *scenario) {
+		"restore": {func(w *scenario) {
 			b := w.m.Backup()
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
@@ -152,7 +152,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.storage.RestoreKeepsTimeline = true }},
-		"4 a token past a quiet list": {func(w *scenario) {
+		"token is newer than an idle list": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -161,10 +161,10 @@ func TestCounterexamples(t *testing.T) {
 			var tok cache.Token
 			tok.See(1, w.m.Last(1))
 			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, tok) }) == 0 {
-				w.violation = errors.New("no hit under a token of another list of the slot")
+				w.violation = errors.New("got a miss with a token from another list in the slot")
 			}
 		}, nil},
-		"5 emptied and made anew": {func(w *scenario) {
+		"list is emptied and recreated": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -174,7 +174,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, nil},
-		"6 two writers of a row": {func(w *scenario) {
+		"two fields of a row change": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 9), set(l.Vertex, 1, 54))
 			w.feed()
 			w.checkAllReads(l)
@@ -183,7 +183,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, nil},
-		"7 a change of an absent row": {func(w *scenario) {
+		"evicted row changes": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 10), set(l.Vertex, 1, 54))
 			w.feed()
 			delete(w.redis.keys, entryKey(w.feeder.shards[1].slots[1].header.gen, ptr(cache.RowKey(1, l.Vertex))))
@@ -191,7 +191,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.pushCreates = true }},
-		"8 a chunk has no chain": {func(w *scenario) {
+		"chunk survives unrelated changes": {func(w *scenario) {
 			far := uint64(5 * cache.ChunkPeers)
 			w.m.Apply(cachetest.Add(l, 1, 9), cachetest.Add(l, 2, 9), cachetest.Add(l, far, 9), cachetest.Add(l, far+1, 9), cachetest.Add(l, far+2, 9))
 			w.feed()
@@ -200,10 +200,10 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1, Dense: true}, cache.Token{}) }) < 2 {
-				w.violation = errors.New("changes elsewhere have dropped the chunk")
+				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
-		"9 an absent chunk says nothing": {func(w *scenario) {
+		"missing chunk is not an empty chunk": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3), cachetest.Add(l, 4, 4), cachetest.Add(l, 5, 5))
 			w.feed()
 			w.checkAllReads(l)
@@ -214,16 +214,16 @@ func TestCounterexamples(t *testing.T) {
 			}
 			w.checkAllReads(l)
 		}, nil},
-		"10 a late fill": {func(w *scenario) {
+		"late fill": {func(w *scenario) {
 			w.afterLoad = func() {
 				w.m.Apply(cachetest.Add(l, 2, 2))
 				w.feed()
 			}
 			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, cache.Token{})
-			w.violation = nil // it was asked before the write
+			w.violation = nil // That read started before the write.
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.fillAnyPosition = true }},
-		"11 a very late fill": {func(w *scenario) {
+		"late fill after a flush": {func(w *scenario) {
 			w.afterLoad = func() {
 				for i := range uint64(100) {
 					w.m.Apply(cachetest.Add(l, i%5+1, 1), cachetest.Remove(l, (i+3)%5+1))
@@ -236,7 +236,7 @@ func TestCounterexamples(t *testing.T) {
 			w.violation = nil
 			w.checkAllReads(l)
 		}, nil},
-		"12 two writers' deltas swapped": {func(w *scenario) {
+		"window survives consecutive adds": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -246,7 +246,7 @@ func TestCounterexamples(t *testing.T) {
 				w.violation = errors.New("the window was dropped")
 			}
 		}, nil},
-		"15 failover loses what was pushed": {func(w *scenario) {
+		"failover loses pushes": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -261,7 +261,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.pushWithoutCAS = true }},
-		"17 an old leader says it is fresh": {func(w *scenario) {
+		"deposed leader keeps running": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -276,7 +276,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.unconfirmed = true }},
-		"19 p is evicted, the entries are not": {func(w *scenario) {
+		"header is evicted before entries": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
@@ -286,7 +286,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.oneGen = true }},
-		"22 a pending inverse": {func(w *scenario) {
+		"pending inverse edge": {func(w *scenario) {
 			in := l
 			in.In = true
 			w.feed()
@@ -295,20 +295,20 @@ func TestCounterexamples(t *testing.T) {
 			if w.hits(func() {
 				w.checkRead(cache.Query{Kind: cache.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
 			}) > 0 {
-				w.violation = errors.New("a cache answered what only storage knows")
+				w.violation = errors.New("got a cache hit despite a pending inverse edge")
 			}
 		}, nil},
-		"23 HasEdge of the IN side": {func(w *scenario) {
+		"HasEdge on an inverse list": {func(w *scenario) {
 			in := l
 			in.In = true
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
 			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1, Dense: true}, cache.Token{}) }) > 0 {
-				w.violation = errors.New("a cache answered for the edge from its mirror")
+				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},
-		"25 pages from two places": {func(w *scenario) {
+		"pagination across gateways": {func(w *scenario) {
 			for i := range uint64(3) {
 				w.m.Apply(cachetest.Add(l, i+1, int64(i)))
 			}
@@ -316,13 +316,13 @@ func TestCounterexamples(t *testing.T) {
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // 3 moves to the end
 			q := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
-			a, tok := w.checkRead(q, cache.Token{}) // of storage: Redis is behind
-			// Another gateway, which has heard of no change, goes on.
+			a, tok := w.checkRead(q, cache.Token{}) // served by storage because Redis is behind
+			// Continue on a gateway whose polls predate the change.
 			w.leaders = outdatedLeaders{w.m}
 			q.Page.From = &a.Edges[1]
 			w.checkRead(q, tok)
 		}, nil},
-		"27 many edges at the floor's time": {func(w *scenario) {
+		"edges share the floor's timestamp": {func(w *scenario) {
 			for _, peer := range []uint64{2, 4, 6, 8} {
 				w.m.Apply(cachetest.Add(l, peer, 5))
 			}
@@ -332,7 +332,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.floorIsTime = true }},
-		"28 a counter that expires": {func(w *scenario) {
+		"expiring counter": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 5))
 			w.feed()
 			w.checkAllReads(l)
@@ -341,20 +341,20 @@ func TestCounterexamples(t *testing.T) {
 			storageReads := w.reads(func() {
 				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: l.Vertex}}, cache.Token{})
 			})
-			if w.violation = nil; storageReads < 2 { // one of them before the poll
-				w.violation = errors.New("a cache answered for a counter that expires")
+			if w.violation = nil; storageReads < 2 { // checkRead always reads storage once before it polls.
+				w.violation = errors.New("expiring counter was served from the cache")
 			}
 		}, nil},
-		"29 a row from before a metric": {func(w *scenario) {
+		"row predates a metric": {func(w *scenario) {
 			w.checkAllReads(l)
 			if _, ok := w.redis.keys[headerKey(1, 1)]; !ok {
-				w.t.Fatal("not fed")
+				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
 				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: l.Vertex}, Metric: 100}, cache.Token{})
 			})
 			if storageReads < 2 {
-				w.violation = errors.New("a cache answered for a metric that its row does not have")
+				w.violation = errors.New("metric was served from a row that does not contain it")
 			}
 		}, nil},
 	} {
@@ -371,9 +371,9 @@ func TestCounterexamples(t *testing.T) {
 				c.without(&f)
 				w = newScenario(t, f)
 				if c.run(w); w.violation == nil {
-					t.Error("its rule taken out, the schedule still ends well")
+					t.Error("scenario still passes with its invariant disabled")
 				} else {
-					t.Logf("without the rule: %v", w.violation)
+					t.Logf("with the invariant disabled: %v", w.violation)
 				}
 			})
 		})
@@ -387,7 +387,7 @@ func (w *scenario) reads(f func()) int {
 	return after - before
 }
 
-// outdatedLeaders are leaders that were asked before anything happened.
+// outdatedLeaders reports position 0 for every slot.
 type outdatedLeaders struct{ m *cachetest.Model }
 
 func (l outdatedLeaders) Poll(_ context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
@@ -399,7 +399,7 @@ func (l outdatedLeaders) Poll(_ context.Context, slots []cache.Slot, emit func(c
 	return nil
 }
 
-// CACHE 1.16: where one node cannot be reached, the slots of the others go on.
+// An unreachable server must not affect the slots on other servers.
 func TestServerOutageIsIsolated(t *testing.T) {
 	m := cachetest.NewModel(4)
 	c := &partialOutageConn{modelRedis: newModelRedis()}
@@ -409,7 +409,7 @@ func TestServerOutageIsIsolated(t *testing.T) {
 	m.Apply(cachetest.Add(cachetest.Like(0), 1, 1), cachetest.Add(cachetest.Like(1), 1, 1))
 	for range 5 {
 		if err := f.Sync(t.Context()); err == nil {
-			t.Error("a node is down and the feeder says nothing")
+			t.Error("Sync succeeded while a server was down")
 		}
 		reqs := []cache.Request{
 			{Key: cache.WindowKey(0, cachetest.Like(0)), Min: m.Last(0)}, {Key: cache.WindowKey(1, cachetest.Like(1)), Min: m.Last(1)},
@@ -419,17 +419,17 @@ func TestServerOutageIsIsolated(t *testing.T) {
 	}
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 2))
 	if err := f.Sync(t.Context()); err == nil {
-		t.Error("a node is down and the feeder says nothing")
+		t.Error("Sync succeeded while a server was down")
 	}
 	if p := f.shards[1].slots[1].header; p.applied < m.Last(1).Number {
-		t.Errorf("the slot of the node that is up is fed up to %d, its last change is %d", p.applied, m.Last(1).Number)
+		t.Errorf("healthy server is at position %d, want %d", p.applied, m.Last(1).Number)
 	}
 	if s := tier.Stats(); s.Hits.Load() != 4 || tier.OpenBreakers() != 1 {
-		t.Errorf("%d hits of 4 on the node that is up, %d breakers open", s.Hits.Load(), tier.OpenBreakers())
+		t.Errorf("got %d hits and %d open breakers, want 4 and 1", s.Hits.Load(), tier.OpenBreakers())
 	}
 }
 
-// partialOutageConn is two nodes, of which that of the even slots can be down.
+// partialOutageConn simulates two servers. The one with the even slots can be down.
 type partialOutageConn struct {
 	*modelRedis
 	down bool
@@ -457,14 +457,14 @@ func TestInvalidateSlot(t *testing.T) {
 		w.feed()
 		w.checkAllReads(l)
 		before := w.redis.keys[headerKey(1, 1)]
-		for k := range maps.Clone(w.redis.keys) { // something that storage never said
+		for k := range maps.Clone(w.redis.keys) { // Overwrite the rows with wrong values.
 			if _, key, ok := parseEntryKey(k); ok && key.Kind == cache.KindRow {
 				w.redis.keys[k] = encodeEntry(&cache.Entry{At: cache.Position{Number: 1}, Row: cache.NewRow(make([]cache.Field, 12)...)})
 			}
 		}
 		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
 		if after := w.redis.keys[headerKey(1, 1)]; after == before || after[8:] != before[8:] {
-			t.Errorf("p was %x, is %x", before, after)
+			t.Errorf("header went from %x to %x, want a new generation at the same position", before, after)
 		}
 		w.checkAllReads(l)
 		w.m.Apply(cachetest.Add(l, 2, 2))
@@ -476,7 +476,6 @@ func TestInvalidateSlot(t *testing.T) {
 	})
 }
 
-// Nothing is cached past the largest number that scripts can hold.
 func TestHugePositionsAreNotCached(t *testing.T) {
 	c, far := newModelRedis(), uint64(math.MaxUint64/4)
 	l := cachetest.Like(1)
@@ -488,7 +487,7 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 		time.Sleep(2 * time.Millisecond)
 	}
 	if len(c.keys) != 1 || tier.Stats().Fills.Load() > 0 {
-		t.Errorf("%d keys, %d fills", len(c.keys), tier.Stats().Fills.Load())
+		t.Errorf("got %d keys and %d fills, want 1 and 0", len(c.keys), tier.Stats().Fills.Load())
 	}
 }
 

@@ -21,7 +21,7 @@ var (
 	luaLease string
 )
 
-// script is one of the scripts that write.
+// script identifies a Lua script.
 type script uint8
 
 const (
@@ -38,7 +38,6 @@ func (s script) String() string {
 	return [...]string{"mget", "push", "fill", "init", "reset", "lease"}[s]
 }
 
-// source is the script as Redis gets it.
 func (s script) source() string {
 	return [...]string{
 		"", luaCommon + luaPush, luaCommon + luaFill, luaInit, luaReset, luaLease,

@@ -14,13 +14,12 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// callGenerator makes random calls of scripts over few keys, so that most of them meet
-// something.
+// callGenerator generates random script calls. It uses few keys so that calls interact.
 type callGenerator struct {
 	r    *rand.Rand
 	slot cache.Slot
 	gens [2]generation
-	at   uint64 // of the last change
+	at   uint64 // position of the last change
 }
 
 func (s *callGenerator) number() uint64 { return max(3, s.at) - s.r.Uint64N(3) }
@@ -49,7 +48,7 @@ func (s *callGenerator) change() cache.Change {
 	return c
 }
 
-// entry makes an entry of a kind, mostly at or past the last change.
+// entry returns a random entry at or shortly after the last change.
 func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	e := cache.Entry{At: cache.Position{Number: s.at + 2 - min(s.at, s.r.Uint64N(3))}}
 	switch kind {
@@ -85,7 +84,7 @@ func (s *callGenerator) key() cache.Key {
 	return []cache.Key{cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Peer)}[s.r.IntN(3)]
 }
 
-// next makes a call; p is the slot's as it is.
+// next returns a random call, given the slot's current header.
 func (s *callGenerator) next(now []byte) call {
 	hdrKey := headerKey(1, s.slot)
 	p, _ := decodeHeader(now)
@@ -116,7 +115,7 @@ func (s *callGenerator) next(now []byte) call {
 
 func ptr[T any](v T) *T { return &v }
 
-// dump is all that a Redis holds.
+// dump returns all keys and values in Redis.
 func dump(t *testing.T, c redis.UniversalClient) map[string]string {
 	t.Helper()
 	ctx, out := context.Background(), map[string]string{}
@@ -130,7 +129,7 @@ func dump(t *testing.T, c redis.UniversalClient) map[string]string {
 	return out
 }
 
-// The model of the scripts, with which the protocol is simulated, does what they do.
+// The simulator relies on modelRedis, so it must behave exactly like the Lua scripts.
 func TestScriptsMatchModel(t *testing.T) {
 	c := startServer(t).client()
 	real, ctx := newRedisConn(c), context.Background()
@@ -162,7 +161,7 @@ func TestScriptsMatchModel(t *testing.T) {
 	t.Log(counts)
 	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "reset, 1 keys changed"} {
 		if counts[want] < 5 {
-			t.Errorf("%s: only %d times", want, counts[want])
+			t.Errorf("%s: happened %d times, want at least 5", want, counts[want])
 		}
 	}
 }
@@ -183,7 +182,6 @@ func changed(a, b map[string]string) (n int) {
 	return n
 }
 
-// Bytes that nobody wrote are removed by PUSH and replaced by FILL, and harm nothing.
 func TestScriptsTolerateCorruptValues(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
@@ -209,7 +207,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	}
 }
 
-// A server that lost the scripts gets them again, within the call.
+// A call succeeds even if the server's script cache was flushed.
 func TestScriptsAreReloaded(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx := newRedisConn(c), context.Background()
@@ -228,7 +226,6 @@ func TestScriptsAreReloaded(t *testing.T) {
 	}
 }
 
-// What PUSH rewrites keeps its time to live; p has none.
 func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
@@ -243,12 +240,12 @@ func TestPushKeepsTTL(t *testing.T) {
 		must(t, conn.do(ctx, []call1{call})[0].err)
 	}
 	if v, err := c.Get(ctx, entryKey(3, &k)).Result(); err != nil || len(v) != windowHeader+edgeSize {
-		t.Errorf("window of %d bytes, %v", len(v), err)
+		t.Errorf("got a %d-byte window, error %v; want one edge", len(v), err)
 	}
 	if ttl := c.PTTL(ctx, entryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
-		t.Errorf("the window lives for %v", ttl)
+		t.Errorf("window TTL = %v, want up to 1m", ttl)
 	}
 	if ttl := c.PTTL(ctx, headerKey(1, 5)).Val(); ttl != -1 {
-		t.Errorf("p lives for %v", ttl)
+		t.Errorf("header TTL = %v, want none", ttl)
 	}
 }

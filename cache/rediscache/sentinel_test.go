@@ -56,7 +56,7 @@ sentinel failover-timeout %s 3000
 	return pair, o
 }
 
-// isMaster reports whether the sentinels have made a server the master.
+// isMaster returns an error unless the sentinels consider s the master.
 func isMaster(s *server, o redis.UniversalOptions) error {
 	watch := redis.NewSentinelClient(&redis.Options{Addr: o.Addrs[1]})
 	defer watch.Close()
@@ -67,9 +67,8 @@ func isMaster(s *server, o redis.UniversalOptions) error {
 	return err
 }
 
-// Sentinel replaces a master that hangs, which comes back as the master it was and is
-// told that it is none, and then one that dies. No answer is wrong on the way, and
-// Redis is used again after each.
+// Sentinel first replaces a hanging master, which later returns, and then a killed one. Reads must
+// stay correct, and Redis must be used again after each failover.
 func TestOracleOnSentinelFailovers(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	pair, opts := startSentinels(t)
@@ -104,20 +103,20 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	}
 	waitForHits("Redis is used")
 	pair[0].pause()
-	eventually(t, "the replica is made master", func() error { return isMaster(pair[1], opts) })
+	eventually(t, "the replica is promoted", func() error { return isMaster(pair[1], opts) })
 	waitForHits("Redis is used after the failover")
 	pair[0].resume()
 	old := pair[0].client()
-	eventually(t, "the old master is made a replica", func() error {
+	eventually(t, "the old master is demoted", func() error {
 		role, err := old.Do(ctx, "role").Slice()
 		if err == nil && (role[0] != "slave" || role[3] != "connected") {
-			err = fmt.Errorf("it is %v", role)
+			err = fmt.Errorf("role is %v", role)
 		}
 		return err
 	})
 	waitForHits("Redis is used with the old master back")
 	pair[1].kill()
-	eventually(t, "the old master is made master again", func() error { return isMaster(pair[0], opts) })
+	eventually(t, "the old master is promoted again", func() error { return isMaster(pair[0], opts) })
 	waitForHits("Redis is used after the second failover")
 	end()
 	clients.Wait()
@@ -126,6 +125,6 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	}
 	o.verifyWhenIdle(ctx, dial())
 	if _, _, failed, _ := o.totals(); failed == 0 {
-		t.Error("the test did not test what it was made for")
+		t.Error("the run did not exercise all expected paths; see the logged totals")
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// server is a redis-server of a test.
+// server is a redis-server process.
 type server struct {
 	t    testing.TB
 	port int
@@ -29,7 +29,7 @@ type server struct {
 
 func (s *server) addr() string { return "127.0.0.1:" + strconv.Itoa(s.port) }
 
-// startServer starts a redis-server that ends with the test.
+// startServer starts a redis-server and stops it when the test ends.
 func startServer(t testing.TB, args ...string) *server {
 	t.Helper()
 	testenv.Program(t, "redis-server")
@@ -50,7 +50,7 @@ func (s *server) start() {
 	}
 	c := redis.NewClient(&redis.Options{Addr: s.addr(), MaxRetries: -1})
 	defer c.Close()
-	eventually(s.t, "redis-server answers", func() error { return c.Ping(context.Background()).Err() })
+	eventually(s.t, "redis-server responds", func() error { return c.Ping(context.Background()).Err() })
 }
 
 func (s *server) kill() {
@@ -66,7 +66,7 @@ func (s *server) kill() {
 func (s *server) pause()  { _ = s.cmd.Process.Signal(syscall.SIGSTOP) }
 func (s *server) resume() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
 
-// client returns a client of the server; change may alter its options.
+// client returns a client for s, applying each change to its options.
 func (s *server) client(change ...func(*redis.UniversalOptions)) redis.UniversalClient {
 	return newClient(s.t, redis.UniversalOptions{Addrs: []string{s.addr()}}, change...)
 }
@@ -120,7 +120,7 @@ func startCluster(t testing.TB) *cluster {
 	for _, s := range c.servers {
 		one := redis.NewClient(&redis.Options{Addr: s.addr()})
 		defer one.Close()
-		eventually(t, "the cluster is whole", func() error {
+		eventually(t, "the cluster is ready", func() error {
 			info, err := one.ClusterInfo(ctx).Result()
 			if err == nil && (!strings.Contains(info, "cluster_state:ok") || !strings.Contains(info, "cluster_known_nodes:3") || !strings.Contains(info, "cluster_size:3")) {
 				err = fmt.Errorf("%s", info)

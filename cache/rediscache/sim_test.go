@@ -19,33 +19,33 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// The simulator runs the real reader, tiers and feeder against the model of Redis and
-// the model of storage. Every message between them is delivered, delayed, lost
-// before or after it took effect, or delivered twice, by the choice of a seed; every
-// answer is checked against the history of storage (docs/design/cache.md section 3).
+// The simulator runs the real reader, tiers and feeder against models of Redis and storage. A seed
+// decides whether each message is delayed, duplicated, or lost before or after it takes effect.
+// Every read is checked against the history of storage.
 
-// simFaults say what may go wrong in a run.
+// simFaults selects the faults to inject. The fields from rowWriters on are protocol bugs, which
+// must cause violations.
 type simFaults struct {
-	lose, repeat bool // messages
+	lose, repeat bool // lose or duplicate messages
 	evict, flush bool
-	failover     bool // losing up to ten writes, the old master still readable
+	failover     bool // loses up to ten writes; the old master stays reachable
 	split, trim  bool
-	oldLeader    bool // feeds and answers polls of who is cut off with it
+	oldLeader    bool // a deposed leader keeps feeding Redis
 	restore      bool
 	groupCommit  bool
-	rowWriters   bool // rows are written by writers too (what F1 forbids)
-	unconfirmed  bool // an old leader's answers to polls are heard (what R1 forbids)
-	noPolls      bool // h alone says what is fresh (what R1 forbids)
-	naiveFlights bool // what R3 forbids
-	entriesFirst bool // p is read after the entries (what R4 forbids)
-	naiveMemory  bool // what R2 forbids
-	oneGen       bool // gens do not change
-	slotCursor   bool // the feeder keeps its own cursor (what F4 forbids)
+	rowWriters   bool // writers update rows directly
+	unconfirmed  bool // a deposed leader responds to polls
+	noPolls      bool // polls always return position 0
+	naiveFlights bool // shared loads skip the position check
+	entriesFirst bool // the slot header is read after the entries
+	naiveMemory  bool // the memory tier skips the position check
+	oneGen       bool // generations never change
+	slotCursor   bool // the feeder trusts its own cursor instead of the header
 	redis        scriptBugs
 	storage      cachetest.Bugs
 }
 
-// allFaults is all faults that the protocol has to bear.
+// allFaults enables every fault that the protocol must tolerate.
 func allFaults() simFaults {
 	return simFaults{
 		lose: true, repeat: true, evict: true, flush: true, failover: true, split: true, trim: true, oldLeader: true,
@@ -55,19 +55,19 @@ func allFaults() simFaults {
 
 const simBound = time.Second
 
-// simNode is a Redis node: a master, what its replica may be, and old masters.
+// simNode is a Redis master with a lagging replica.
 type simNode struct {
 	master    *modelRedis
 	history   []map[string]string // the last ten states, newest last
 	oldMaster *modelRedis         // the master before the last failover
 }
 
-// message is a request under way, or its answer.
+// message is a request or response in flight.
 type message struct {
 	from  string
 	n     int
-	steps []func()   // what is still to be done, one a delivery
-	done  chan error // nil: nobody waits
+	steps []func()   // remaining work, one step per delivery
+	done  chan error // nil if no caller is waiting
 }
 
 type sim struct {
@@ -78,9 +78,9 @@ type sim struct {
 	nodes    []*simNode
 	gateways []*gateway
 	feeders  []*simFeeder
-	old      *cachetest.Model // as an old leader sees it
+	old      *cachetest.Model // state of the deposed leader
 	backup   *cachetest.Backup
-	tokens   []cache.Token // of sessions
+	tokens   []cache.Token // one per client session
 
 	mu        sync.Mutex
 	messages  []*message
@@ -106,7 +106,7 @@ type simFeeder struct {
 
 var errLost = errors.New("connection lost")
 
-// call sends a message and waits for its answer.
+// call sends a message and waits for the response.
 func (s *sim) call(ctx context.Context, from string, steps ...func()) error {
 	done := make(chan error, 1)
 	s.send(from, done, steps)
@@ -125,7 +125,7 @@ func (s *sim) send(from string, done chan error, steps []func()) {
 	s.messages = append(s.messages, &message{from, s.sent, steps, done})
 }
 
-// deliver moves one message by one step. It reports whether there was any.
+// deliver advances a random message by one step. It returns false if none is in flight.
 func (s *sim) deliver(reliable bool) bool {
 	synctest.Wait()
 	s.mu.Lock()
@@ -187,11 +187,11 @@ func (s *sim) fail(err error) {
 	}
 }
 
-// simConn is the connections of one process to the Redis nodes.
+// simConn connects one process to the simulated Redis nodes.
 type simConn struct {
 	s             *sim
 	name          string
-	usesOldMaster []bool // per node: it still talks to the old master
+	usesOldMaster []bool // indexed by node
 }
 
 func (c *simConn) serverFor(string) string { return "" }
@@ -203,7 +203,7 @@ func nodeOf(key string, n int) int {
 func (c *simConn) allowsCrossSlot() bool { return false }
 
 func (c *simConn) do(ctx context.Context, calls []call) []reply {
-	calls = slices.Clone(calls) // some of them arrive after their caller has gone on
+	calls = slices.Clone(calls) // Calls may be delivered after the caller reuses its buffers.
 	for i := range calls {
 		calls[i].keys = slices.Clone(calls[i].keys)
 	}
@@ -242,7 +242,7 @@ func (c *simConn) do(ctx context.Context, calls []call) []reply {
 	return out
 }
 
-// exec executes a call on a node, as the caller finds it.
+// exec executes a call on the server that c considers the master of node n.
 func (s *sim) exec(c *simConn, n int, call *call) reply {
 	node := s.nodes[n]
 	r := node.master
@@ -268,7 +268,7 @@ func truncatedArgs(c *call) []string {
 	return out
 }
 
-// simStorage is storage behind messages.
+// simStorage accesses the storage model through the simulated network.
 type simStorage struct {
 	s    *sim
 	name string
@@ -319,7 +319,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, emit func(ca
 	return nil
 }
 
-// newSim builds two gateways, a feeder and two Redis nodes over an empty storage.
+// newSim creates two gateways, a feeder, two Redis nodes and empty storage.
 func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s := &sim{t: t, r: rand.New(rand.NewPCG(seed, 99)), faults: f, m: cachetest.NewModel(3)}
 	s.m.RecordHistory, s.m.WindowEdges, s.m.Bugs = true, 3, f.storage
@@ -367,8 +367,8 @@ func (s *sim) addFeeder(log cache.Log) {
 	s.feeders = append(s.feeders, &simFeeder{f: f, conn: c})
 }
 
-// run makes some steps, then lets everything settle and compares what is cached with
-// storage. It returns the first violation.
+// run executes random steps, lets the system settle and compares the cache with storage. It returns
+// the first violation.
 func (s *sim) run(steps int) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer s.procs.Wait()
@@ -385,7 +385,7 @@ func (s *sim) run(steps int) error {
 			return s.violation
 		}
 	}
-	for range 3 { // calm: no faults any more
+	for range 3 { // Settle without faults.
 		synctest.Wait()
 		for _, f := range s.feeders[:1] {
 			s.feed(ctx, f)
@@ -404,7 +404,7 @@ func (s *sim) run(steps int) error {
 	return s.compare()
 }
 
-// warm opens the slots and has them polled.
+// warm initializes and polls all slots.
 func (s *sim) warm(ctx context.Context) {
 	for range 3 {
 		synctest.Wait()
@@ -424,7 +424,7 @@ func (s *sim) warm(ctx context.Context) {
 	}
 }
 
-// step lets something happen.
+// step starts one random operation or fault.
 func (s *sim) step(ctx context.Context) {
 	synctest.Wait()
 	switch n := s.r.IntN(20); {
@@ -481,7 +481,8 @@ func (s *sim) write(ctx context.Context) {
 	}
 }
 
-// writeRow breaks F1: a writer stores its own fact in the row, as of its position.
+// writeRow injects a bug: a writer updates its field and the row's position without going through
+// the feeder.
 func (s *sim) writeRow(ctx context.Context, c *cache.Change) {
 	if c.Kind != cache.MetricSet {
 		return
@@ -519,7 +520,7 @@ func (s *sim) query() cache.Query {
 	return q
 }
 
-// read has a session ask through some gateway.
+// read starts a verified read from a random session through a random gateway.
 func (s *sim) read(ctx context.Context) {
 	g, session := s.gateways[s.r.IntN(len(s.gateways))], s.r.IntN(len(s.tokens)+2)
 	k := cachetest.Invocation{Query: s.query(), At: time.Now(), Bound: simBound}
@@ -580,7 +581,7 @@ func (s *sim) feed(ctx context.Context, f *simFeeder) {
 	})
 }
 
-// keepCursor breaks F4: what the feeder has pushed it takes to be there.
+// keepCursor injects a bug: the feeder assumes that Redis still has everything it pushed.
 func (f *simFeeder) keepCursor() {
 	for _, sh := range f.f.shards {
 		for i := range sh.slots {
@@ -591,7 +592,6 @@ func (f *simFeeder) keepCursor() {
 	}
 }
 
-// injectFault is a fault.
 func (s *sim) injectFault() {
 	node := s.nodes[s.r.IntN(len(s.nodes))]
 	switch n := s.r.IntN(9); {
@@ -630,8 +630,8 @@ func (s *sim) injectFault() {
 	}
 }
 
-// failover makes a replica the master; it lacks some of the last writes. Who talks to
-// the old one finds out later, one by one.
+// failover promotes a replica that lacks some recent writes. Some clients keep using the old
+// master.
 func (s *sim) failover(node *simNode) {
 	n := slices.Index(s.nodes, node)
 	lost := 1 + s.r.IntN(len(node.history))
@@ -649,7 +649,7 @@ func (s *sim) failover(node *simNode) {
 	}
 }
 
-// compare compares what can be read from Redis with storage, which stands still.
+// compare checks the readable entries in Redis against storage, which must be idle.
 func (s *sim) compare() error {
 	for _, node := range s.nodes {
 		for slot := range cache.Slot(3) {
@@ -668,7 +668,7 @@ func (s *sim) compare() error {
 					continue
 				}
 				if err := s.compareEntry(&k, v, p.applied, last.Number); err != nil {
-					return fmt.Errorf("at rest, %v: %w", k, err)
+					return fmt.Errorf("final state of %v: %w", k, err)
 				}
 			}
 		}
@@ -694,10 +694,10 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		return err
 	}
 	if max(e.At.Number, h) < last {
-		return nil // it answers nothing
+		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
-	if k.Kind == cache.KindChunk && want.Chunk == nil { // too thin to be given
+	if k.Kind == cache.KindChunk && want.Chunk == nil { // too sparse to load
 		return nil
 	}
 	if w := e.Window; w != nil && !w.Complete() {
@@ -712,7 +712,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		want.Window.Floor = w.Floor
 	}
 	if w := e.Window; w != nil {
-		want.Window.HasProps = w.HasProps // a window that had some stays so
+		want.Window.HasProps = w.HasProps // A cached window never clears this flag.
 	}
 	if encodeEntry(&e) != encodeEntry(&want) {
 		return fmt.Errorf("cached %s, storage %s", formatEntry(&e), formatEntry(&want))
@@ -730,7 +730,7 @@ func formatEntry(e *cache.Entry) string {
 	return fmt.Sprintf("%x", e.Chunk.Bits[:4])
 }
 
-// simulate runs one seed in a bubble of its own.
+// simulate runs one seed with simulated time.
 func simulate(t *testing.T, seed uint64, f simFaults, steps int) (trace []string, violation error) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, seed, f)

@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// slotHints is what a Tier remembers of slots from reading their p.
+// slotHints remembers the last header read for each slot, so that lookups can build entry keys and
+// sometimes skip the header.
 type slotHints struct {
 	start time.Time
 	mu    sync.Mutex
@@ -17,26 +18,25 @@ type slotHints struct {
 type slotHint struct {
 	timeline uint64
 	gen      generation
-	readAt   time.Duration // when p was, after begun
-	// minEntryPos is where the entries that were read with p stood by themselves, and behind a
-	// position that was wanted, and where some entry did not.
+	readAt   time.Duration // when the header was read, relative to slotHints.start
+	// minEntryPos is the lowest position stored in the entries that were read with the header.
+	// stalePos is the last required position for which skipping the header caused a miss.
 	minEntryPos, stalePos uint64
 }
 
-// maxHeaderAge is for how long after a read of p entries are read without it. By then a gen that
-// an operator dropped is noticed.
+// maxHeaderAge is how long lookups may skip the header. It bounds the time to notice an
+// invalidation by an operator.
 const maxHeaderAge = time.Second
 
-// canSkipHeader reports whether entries will do without p: they stand at a position by themselves
-// where the slot has not changed since they were stored.
+// canSkipHeader predicts whether the positions stored in the entries will satisfy min. That is the
+// case if the slot has not changed since they were written.
 func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }
 
-// matches reports whether anything is known of the slot on a timeline.
 func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// emit fills in what is known of the slots of groups.
+// apply copies hints into groups before a fetch.
 func (s *slotHints) emit(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()
@@ -49,7 +49,7 @@ func (s *slotHints) emit(groups []slotGroup) {
 	}
 }
 
-// update takes in what came of asking for groups.
+// update records the results of a fetch.
 func (s *slotHints) update(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()

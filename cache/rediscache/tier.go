@@ -15,20 +15,19 @@ import (
 
 // TierConfig configures a Tier.
 type TierConfig struct {
-	// TTL of entries, on average. It only clears away what nobody reads.
-	// Default 1 hour.
+	// TTL is the average time to live of entries. It only reclaims memory and does not affect
+	// consistency. The default is 1 hour.
 	TTL time.Duration
-	// Timeout bounds the wait for Redis in each step of a read, as does half of the
-	// time that the caller still has. Default 25 ms.
+	// Timeout limits each round trip to Redis; see cache.FallbackTimeout. The default is 25 ms.
 	Timeout time.Duration
-	// Lease is for how long one gateway has the right to load an entry. Default
-	// 500 ms.
+	// Lease is how long one gateway has the exclusive right to load an entry. The default is 500
+	// ms.
 	Lease time.Duration
-	// Rebuilds bound how often one entry is loaded. Default DefaultRebuildLimits.
+	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
-	// Rand is the source of jitter. Default: the runtime's.
+	// Rand generates TTL jitter, admission decisions and generations. The default is rand.Uint64.
 	Rand func() uint64
-	// OnBreakerOpen is told why a server is left alone for a while. Default: nobody is.
+	// OnBreakerOpen, if non-nil, is called with the error that opened a server's circuit breaker.
 	OnBreakerOpen func(error)
 }
 
@@ -53,8 +52,7 @@ func (c *TierConfig) setDefaults() {
 	}
 }
 
-// Tier is a cache.Source of entries in Redis. What it lacks it loads from the
-// source below and stores. Its failures are gaps, never errors.
+// Tier is a read-through cache.Source backed by Redis. Redis failures cause misses, never errors.
 type Tier struct {
 	cfg       TierConfig
 	conn      conn
@@ -63,24 +61,25 @@ type Tier struct {
 	admission *admission
 	breakers  *breakers
 	stats     Stats
-	buffers   sync.Pool // of *room
+	buffers   sync.Pool // holds *lookupBuffers
 	slots     slotHints
 }
 
-// Stats count what became of the entries that were wanted.
+// Stats counts a Tier's lookups and fills by result.
 type Stats struct {
 	Hits          atomic.Uint64
-	Absent        atomic.Uint64 // no such entry
-	Stale         atomic.Uint64 // there was one, from before what was wanted
-	Uninitialized atomic.Uint64 // the slot has no p: no feeder has opened it
-	Unavailable   atomic.Uint64 // Redis did not answer in time, or was left alone
+	Absent        atomic.Uint64 // the entry did not exist
+	Stale         atomic.Uint64 // the entry was older than the required position
+	Uninitialized atomic.Uint64 // no feeder had created the slot header yet
+	Unavailable   atomic.Uint64 // the call failed or the circuit breaker was open
 	Corrupt       atomic.Uint64
 	Fills         atomic.Uint64
-	FillsRejected atomic.Uint64 // fills that came too late
-	Throttled     atomic.Uint64 // not asked for, as the call wants too many, not loaded, as somebody else does or it was too often, or not stored, as Redis is full
+	FillsRejected atomic.Uint64 // the slot changed while the entry was being loaded
+	Throttled     atomic.Uint64 // skipped by a per-call limit, lease, rebuild limit or admission
 }
 
-// NewTier returns a Tier over client. next is what entries are loaded from.
+// NewTier returns a Tier that loads missing entries from next. The client must be configured with
+// ReaderOptions.
 func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *Tier {
 	return newTier(cfg, newRedisConn(client), next)
 }
@@ -94,43 +93,43 @@ func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	}
 }
 
-// Stats returns the counters of this tier.
+// Stats returns the tier's counters.
 func (t *Tier) Stats() *Stats { return &t.stats }
 
-// OpenBreakers returns how many servers are left alone at present.
+// OpenBreakers returns the number of Redis servers whose circuit breaker is not closed.
 func (t *Tier) OpenBreakers() int { return t.breakers.numOpen() }
 
-// outcome says why an entry was not found.
+// outcome is the result of looking up one entry.
 type outcome uint8
 
 const (
 	hit           outcome = iota
-	absent                // to be loaded and stored
-	stale                 // its feeder will bring it up to date
-	uninitialized         // nothing can be stored in the slot
-	unavailable           // Redis cannot be asked
-	corrupt               // to be loaded and stored
-	throttled             // not looked for, as the call wants too many windows
-	numOutcomes           // how many there are
+	absent                // load the entry and store it
+	stale                 // the feeder will update the entry
+	uninitialized         // the slot has no header, so nothing can be stored
+	unavailable           // Redis could not be reached
+	corrupt               // load the entry and store it
+	throttled             // not looked up because of cache.MaxWindows
+	numOutcomes
 )
 
-// lookup is one Load under way.
+// lookup holds the state of one Load call.
 type lookup struct {
 	t          *Tier
 	reqs       []cache.Request
 	got        []cache.Entry
-	storedOnly bool // only what Redis can keep is wanted
+	storedOnly bool // omit entries that could not be stored in Redis
 	*lookupBuffers
 	decoder entryDecoder
 }
 
-// lookupBuffers is memory of lookups, which others use after them.
+// lookupBuffers is reused between lookups.
 type lookupBuffers struct {
 	outcomes []outcome
-	headers  []slotHeader // of each want's slot, where miss is hit, absent, behind or corrupt
-	next     []int        // the next want of the same group, -1 at its end
+	headers  []slotHeader // per request; set if the entry's key was read
+	next     []int        // per request, the next request in its group, or -1
 	groups   []slotGroup
-	index    [cache.NumSlots]int32 // of the groups, plus 1; all 0 but while they are sorted
+	index    [cache.NumSlots]int32 // group index plus 1; all zero outside groupBySlot
 	keys     keyBuilder
 	calls    []call
 }
@@ -142,8 +141,8 @@ func (t *Tier) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry
 	return t.load(ctx, reqs, got, false)
 }
 
-// StoredOnly is the tier for cache.Warm, which is to load what Redis can keep: where it cannot be
-// asked, there is no entry.
+// StoredOnly returns a view of the tier that omits entries it could not store in Redis. It lets
+// cache.Warm report an accurate count.
 func (t *Tier) StoredOnly() cache.Source { return storedOnlySource{t} }
 
 type storedOnlySource struct{ t *Tier }
@@ -174,34 +173,34 @@ func (t *Tier) count(outcomes []outcome) {
 	}
 }
 
-// slotID is what a want has in common with those it can be looked up with.
+// slotID identifies a slot header.
 type slotID struct {
 	slot     cache.Slot
 	timeline uint64
 }
 
-// slotGroup is the wants of one slot.
+// slotGroup is a linked list of the requests that share a slot header.
 type slotGroup struct {
 	id         slotID
-	min        uint64 // the latest position that a want needs
+	min        uint64 // highest minimum position of the requests
 	gen        generation
 	genKnown   bool
-	skipHeader bool // its entries are asked for without p
-	nextInSlot int  // the next group of the same slot, of another timeline; -1: none
-	first      int  // of its wants; the others by lookup.next
+	skipHeader bool
+	nextInSlot int // group for the same slot on another timeline, or -1
+	first      int // first request; lookup.next links the others
 	last       int
-	call       int // that asks for it
-	numKeys    int // of that call
+	call       int // index of the MGET that fetches this group
+	numKeys    int // this group's share of that MGET
 
-	// What came of asking.
-	headerRead  bool   // gen and own are what p and the entries said
-	minEntryPos uint64 // the least position at which an entry stood by itself
-	needsHeader bool   // one that was read alone needs p
-	retry       bool   // is to be asked for again
+	// Results of the fetch.
+	headerRead  bool   // gen and minEntryPos are up to date
+	minEntryPos uint64 // lowest position stored in an entry
+	needsHeader bool   // an entry appeared stale because the header was skipped
+	retry       bool
 }
 
-// groupBySlot sorts the wants by slot. Windows past the first cache.MaxWindows are left out: Redis could
-// not send them within the timeout, and would be taken for one that does not answer.
+// groupBySlot groups the requests by slot. It skips windows beyond cache.MaxWindows, because a very
+// large reply would time out and open the circuit breaker for all callers.
 func (l *lookup) groupBySlot() []slotGroup {
 	groups, index, windows := l.groups[:0], &l.index, 0
 	for i := range l.reqs {
@@ -234,8 +233,8 @@ func (l *lookup) groupBySlot() []slotGroup {
 	return groups
 }
 
-// fetchAll looks the wants up in Redis, one MGET of p and entries a slot. Where it turns out that
-// p was left out and is needed, or that a slot has another gen than was known, once more.
+// fetchAll reads the entries from Redis. It retries groups that used an outdated generation or
+// turned out to need the header.
 func (l *lookup) fetchAll(ctx context.Context) {
 	groups := l.groupBySlot()
 	for range 3 {
@@ -245,7 +244,7 @@ func (l *lookup) fetchAll(ctx context.Context) {
 		groups = l.fetch(ctx, groups)
 	}
 	for i := range groups {
-		l.setOutcome(&groups[i], uninitialized) // its gen changes faster than it can be read
+		l.setOutcome(&groups[i], uninitialized) // The generation keeps changing.
 	}
 }
 
@@ -255,7 +254,7 @@ func (l *lookup) setOutcome(g *slotGroup, m outcome) {
 	}
 }
 
-// fetch asks for some groups, and returns those that have to be asked for again.
+// fetch reads groups in one pipeline and returns those that must be retried.
 func (l *lookup) fetch(ctx context.Context, groups []slotGroup) (retry []slotGroup) {
 	l.keys.reset(len(l.reqs) + len(groups))
 	for i := range groups {
@@ -289,7 +288,6 @@ func (l *lookup) fetch(ctx context.Context, groups []slotGroup) (retry []slotGro
 	return retry
 }
 
-// buildCalls makes the calls that ask for the groups.
 func (l *lookup) buildCalls(groups []slotGroup) []call {
 	calls, keys, crossSlot := l.calls[:0], l.keys.keys, l.t.conn.allowsCrossSlot()
 	for i := range groups {
@@ -301,7 +299,7 @@ func (l *lookup) buildCalls(groups []slotGroup) []call {
 	return calls
 }
 
-// do calls Redis within the timeout and tells the breakers of it.
+// do sends calls through the circuit breakers with the configured timeout.
 func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	if len(calls) == 0 {
 		return nil
@@ -320,7 +318,7 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	})
 }
 
-// decodeGroup takes what was found for a group.
+// decodeGroup decodes the values fetched for g and sets the outcome of its requests.
 func (l *lookup) decodeGroup(g *slotGroup, values [][]byte) {
 	header := slotHeader{gen: g.gen}
 	if !g.skipHeader {
@@ -351,7 +349,7 @@ func (l *lookup) decodeGroup(g *slotGroup, values [][]byte) {
 	}
 }
 
-// decodeValue takes an entry, and tells where it stands by itself.
+// decodeValue decodes the entry for request i. It also returns the position stored in the entry.
 func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos uint64, m outcome) {
 	if value == nil {
 		return 0, absent
@@ -361,7 +359,7 @@ func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos u
 	if err != nil {
 		return 0, corrupt
 	}
-	// All changes up to h have been applied to it, so it stands at h at least.
+	// The feeder has applied all changes up to header.applied, even if none affected this entry.
 	entryPos = e.At.Number
 	e.At = cache.Position{Timeline: w.Min.Timeline, Number: max(entryPos, header.applied)}
 	if !e.At.Covers(w.Min) {
@@ -371,7 +369,7 @@ func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos u
 	return entryPos, hit
 }
 
-// loadMissing gets from the source below what Redis lacks, and stores it.
+// loadMissing loads missing entries from the next source and stores them in Redis.
 func (l *lookup) loadMissing(ctx context.Context) error {
 	var reqs []cache.Request
 	var indexes []int
@@ -386,7 +384,7 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 		return err
 	}
 	for j, i := range indexes {
-		if found[j].IsZero() { // not worth an entry, nor another try soon
+		if found[j].IsZero() { // Storage does not consider this entry worth caching.
 			l.t.rebuilds.Postpone(reqs[j].Key)
 			continue
 		}
@@ -396,14 +394,14 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 	return nil
 }
 
-// fillable reports whether what was loaded for a want may be stored.
+// fillable reports whether the entry loaded for request i may be stored.
 func (l *lookup) fillable(i int) bool {
 	e := &l.got[i]
 	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline && e.At.Number <= cache.MaxNumber
 }
 
-// selectLoads returns the places of those missing entries that are to be loaded here and now.
-// The others' questions go to storage one by one.
+// selectLoads applies limits and acquires leases, and returns the indexes of the requests to load.
+// Queries that need the other entries fall back to storage.
 func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 	var calls []call
 	var leased []int
@@ -415,13 +413,13 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// A row costs storage no more than the question for which it is wanted.
+		// Rows are exempt because loading one costs no more than the query itself.
 		if l.reqs[i].Key.Kind != cache.KindRow && !l.t.rebuilds.Allow(l.reqs[i].Key) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
 		if m == unavailable {
-			indexes = append(indexes, i) // for the tiers above
+			indexes = append(indexes, i) // The memory tier can still cache it.
 			continue
 		}
 		key := leaseKey(l.headers[i].gen, &l.reqs[i].Key)
@@ -433,7 +431,8 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// Who has no lease may have read just before another stored the entry.
+		// Only the lease holder records a miss. Others may have read just before the holder's fill,
+		// which would look like an eviction.
 		if i := leased[j]; l.outcomes[i] == absent {
 			l.t.admission.recordMiss(l.entryKey(i))
 		}
@@ -448,7 +447,7 @@ func (l *lookup) entryKey(i int) string {
 
 func millis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
 
-// fill stores what was loaded. An entry that is refused is still the answer.
+// fill stores loaded entries in Redis. An entry that Redis rejects is still valid for this read.
 func (l *lookup) fill(ctx context.Context, indexes []int) {
 	var calls []call
 	var called []int
@@ -483,26 +482,24 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 	}
 }
 
-// markNotStored takes an entry from who wants only what Redis can keep.
 func (l *lookup) markNotStored(i int) {
 	if l.storedOnly {
 		l.got[i] = cache.Entry{}
 	}
 }
 
-// randomTTL is the time to live of one entry: from three to five quarters of the
-// average, so that what was filled together does not go together.
+// randomTTL returns the configured TTL ±25%, so that entries filled together do not expire
+// together.
 func (t *Tier) randomTTL() time.Duration {
 	half := uint64(t.cfg.TTL / 2)
 	return t.cfg.TTL*3/4 + time.Duration(t.cfg.Rand()%max(half, 1))
 }
 
-// invalidateTimeout is for how long Forget waits for Redis. An operator waits longer than a read
-// does, as for a connection that is to be set up first.
+// invalidateTimeout is much longer than the read timeout, to allow time to establish a connection.
 const invalidateTimeout = 5 * time.Second
 
-// InvalidateSlot has all that is cached of a slot read anew: it gives the slot a new gen, as
-// REGEN does, at the position where it stands. A slot without p has nothing to forget.
+// InvalidateSlot invalidates all entries of a slot by giving it a new generation. It does nothing
+// if the slot has no header.
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot cache.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
@@ -525,7 +522,7 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot cache.S
 			return nil
 		}
 		if err := ctx.Err(); err != nil {
-			return err // a feeder moves it all the time
+			return err // Every attempt lost a race with the feeder.
 		}
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 )
 
-// testTierConfig is a tier's configuration for tests on a busy machine.
+// testTierConfig has a timeout that is long enough for a busy machine.
 func testTierConfig() TierConfig {
 	return TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond}
 }
 
-// stack is a tier and its feeder over a model.
+// stack returns a tier and a feeder backed by m.
 func stack(m *cachetest.Model, reads, feeds conn) (*Tier, *Feeder) {
 	return newTier(testTierConfig(), reads, m), newFeeder(FeederConfig{}, feeds, m)
 }
@@ -54,7 +54,7 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 				return cachetest.Stack{Source: above(t, tier), Feed: feed(f), Dense: true}
 			})
 			if hits < 500 || fills < 30 {
-				t.Errorf("the suite was answered by storage: %d hits, %d fills", hits, fills)
+				t.Errorf("got %d hits and %d fills, want at least 500 and 30", hits, fills)
 			}
 		})
 	}
@@ -83,7 +83,7 @@ func TestConformanceCluster(t *testing.T) {
 	})
 }
 
-// headerCounter counts how often readers ask for a p.
+// headerCounter counts reads of slot headers.
 type headerCounter struct {
 	*modelRedis
 	reads int
@@ -98,13 +98,12 @@ func (c *headerCounter) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// Entries that stand by themselves where they are wanted are read without p, and all others
-// with it.
+// The header is skipped if the position stored in the entry is recent enough.
 func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &headerCounter{modelRedis: newModelRedis()}
 		tier, f := stack(m, c, c.modelRedis)
-		l, neighbor := cachetest.Like(1), cachetest.Like(5) // of one slot
+		l, neighbor := cachetest.Like(1), cachetest.Like(5) // in the same slot
 		change := func(cs ...cache.Change) func() {
 			return func() {
 				m.Apply(cs...)
@@ -115,15 +114,15 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 		for _, step := range []struct {
 			what  string
 			do    func()
-			first int // times that p is asked for by the first read after it, and then
+			first int // header reads by the first lookup; then is for the second
 			then  int
 		}{
 			{"the slot is seen for the first time", func() {}, 2, 1},
 			{"nothing changes", func() {}, 0, 0},
-			{"p was not read for long", func() { time.Sleep(maxHeaderAge) }, 1, 0},
+			{"the header has not been read recently", func() { time.Sleep(maxHeaderAge) }, 1, 0},
 			{"another list changes", change(cachetest.Add(neighbor, 1, 1)), 1, 1},
 			{"the entry changes", change(cachetest.Add(l, 2, 2)), 1, 0},
-			{"the gen changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
+			{"the generation changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
 		} {
 			step.do()
 			for i, want := range []int{step.first, step.then} {
@@ -131,15 +130,15 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 				got := make([]cache.Entry, 1)
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
 				if c.reads != want || !got[0].At.Covers(m.Last(1)) {
-					t.Errorf("%s: read %d asked for p %d times, not %d, and got %+v", step.what, i+1, c.reads, want, got[0])
+					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v", step.what, i+1, c.reads, want, got[0])
 				}
-				time.Sleep(2 * time.Millisecond) // leases end
+				time.Sleep(2 * time.Millisecond) // Let leases expire.
 			}
 		}
 	})
 }
 
-// cappedSource is storage that loads no more entries in one call than it has to.
+// cappedSource loads at most cache.MaxLoads entries per call.
 type cappedSource struct{ cache.Source }
 
 func (c cappedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -147,7 +146,7 @@ func (c cappedSource) Load(ctx context.Context, reqs []cache.Request, got []cach
 	return c.Source.Load(ctx, reqs[:n], got[:n])
 }
 
-// What a large call leaves out is loaded by the next, and not put off as if not worth it.
+// Entries beyond the per-call limit must be loaded by the next call, without a backoff.
 func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
@@ -176,8 +175,8 @@ func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	})
 }
 
-// A call for more windows than Redis can send in time gets some of them, and the questions about
-// the others go to storage. Such calls had Redis taken for one that does not answer, by all.
+// Without this limit, a very large reply would time out and open the circuit breaker for all
+// callers.
 func TestWindowsPerCallAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, r := cachetest.NewModel(4), newModelRedis()
@@ -203,16 +202,16 @@ func TestWindowsPerCallAreLimited(t *testing.T) {
 				}
 			}
 			if windows != cache.MaxWindows || rows != len(reqs)/2 || c.windows > cache.MaxWindows {
-				t.Errorf("%d windows and %d rows of %d, %d windows asked for at once", windows, rows, len(reqs), c.windows)
+				t.Errorf("got %d windows and %d rows for %d requests; up to %d windows per pipeline", windows, rows, len(reqs), c.windows)
 			}
 		}
 		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxWindows || s.Unavailable.Load() > 0 {
-			t.Errorf("%d entries are counted as limited, %d as failed", s.Throttled.Load(), s.Unavailable.Load())
+			t.Errorf("got %d throttled and %d unavailable, want 2*MaxWindows and 0", s.Throttled.Load(), s.Unavailable.Load())
 		}
 	})
 }
 
-// windowCounter is a Redis that notes how many windows it was asked for at once.
+// windowCounter records the largest number of windows read in one pipeline.
 type windowCounter struct {
 	*modelRedis
 	windows int
@@ -231,7 +230,7 @@ func (c *windowCounter) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// interleavingConn is a Redis whose next answer about entries comes after between was done.
+// interleavingConn runs between once, after reading entries and before returning them.
 type interleavingConn struct {
 	*modelRedis
 	between func()
@@ -246,8 +245,7 @@ func (c *interleavingConn) do(ctx context.Context, calls []call) []reply {
 	return replies
 }
 
-// Readers that miss the same entries at once are no sign that Redis lets go what was stored. It was
-// taken for one, and large entries were not stored for a while after each cold start.
+// Concurrent misses are common after a cold start and must not trigger admission control.
 func TestConcurrentMissesAreNotEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &interleavingConn{modelRedis: newModelRedis()}
@@ -263,12 +261,12 @@ func TestConcurrentMissesAreNotEvictions(t *testing.T) {
 		c.between = load
 		load()
 		if tier.admission.full.Load() {
-			t.Error("Redis is taken for full")
+			t.Error("admission control considers Redis full")
 		}
 	})
 }
 
-// timeoutConn is a Redis that does not answer.
+// timeoutConn fails every call with a timeout.
 type timeoutConn struct{ *modelRedis }
 
 func (timeoutConn) do(_ context.Context, calls []call) []reply {
@@ -279,7 +277,7 @@ func (timeoutConn) do(_ context.Context, calls []call) []reply {
 	return replies
 }
 
-// outOfMemoryConn is a Redis that takes no writes.
+// outOfMemoryConn rejects all writes.
 type outOfMemoryConn struct{ conn }
 
 func (f outOfMemoryConn) do(ctx context.Context, calls []call) []reply {
@@ -292,8 +290,7 @@ func (f outOfMemoryConn) do(ctx context.Context, calls []call) []reply {
 	return replies
 }
 
-// Without Redis readers are given what lies in storage. Who warms it is told that nothing is
-// there, whatever others read meanwhile.
+// If Redis cannot store an entry, readers still receive it, but Warm must not count it.
 func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 	m := cachetest.NewModel(16)
 	l := cachetest.Like(1)
@@ -312,7 +309,7 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 			want int
 		}{{tier.StoredOnly(), c.kept}, {tier, 1}} {
 			if n, err := cache.Warm(t.Context(), m, s.of, keys); err != nil || n != s.want {
-				t.Errorf("Redis is %s: %d entries of %T, %v, want %d", c.name, n, s.of, err, s.want)
+				t.Errorf("Redis %s: warmed %d entries through %T, error %v; want %d", c.name, n, s.of, err, s.want)
 			}
 		}
 	}

@@ -10,12 +10,11 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// scanCount is about how many keys one step of Walk looks at.
+// scanCount is the COUNT argument of SCAN.
 const scanCount = 256
 
-// Walk tells of all entries on one server that readers may find there: those of the gen
-// that p of their slot names, each at the position where it stands. It looks at every key
-// of the server, twice, and is for checks, not for the service.
+// Walk calls emit for every entry of a current generation on one server, with the position that a
+// reader would see. It scans the keyspace twice and is intended for tests.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
 	w := walker{server, emit, map[slotGen]uint64{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
@@ -29,7 +28,7 @@ func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.
 type walker struct {
 	server *redis.Client
 	emit   func(cache.Key, cache.Entry)
-	// timelines of what p names: the key of an entry has only the gen.
+	// timelines is collected from the slot headers, because entry keys contain only the generation.
 	timelines map[slotGen]uint64
 }
 

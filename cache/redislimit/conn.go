@@ -1,4 +1,8 @@
 // Package redislimit limits the memory that a Redis server can make its client allocate.
+//
+// go-redis allocates whatever length a reply announces. This package wraps its dialer, which also
+// covers sentinels and cluster nodes, and withholds each reply until it is complete. Otherwise a
+// header alone could make every pooled connection allocate up to the limit.
 package redislimit
 
 import (

@@ -305,7 +305,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	waitFor(t, "the state of the cluster tells of it", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		all := strings.Join(d.overview(t).GetWarnings(), "\n")
-		return strings.Contains(all, "does not answer this gateway") && strings.Contains(all, "does not take the changes")
+		return strings.Contains(all, "cannot read from 1 Redis server") && strings.Contains(all, "cannot write changes to 1 Redis server")
 	})
 	d.readUntil("WarmCache finds hot keys", func() bool {
 		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{})

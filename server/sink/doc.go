@@ -1,15 +1,25 @@
-// Package sink brings the changes of the shards to Redis as streams: one a shard, written by
-// whichever node leads it. The id of an entry is the position of its change, so Redis itself
-// refuses what it has already, and the last entry of a stream says where to go on.
+// Package sink publishes each shard's change log to a Redis stream, exactly once and in order.
 //
-// An entry has the fields:
+// The shard's leader writes the stream. An entry's ID is the position of its change plus a sequence
+// number, so the stream's last ID is the only cursor. Each append is conditional on that ID. If it
+// does not match, because of another leader, a lost reply or a Redis failover, the writer resumes
+// from the actual last ID. Consumers may delete entries that they have read.
 //
-//	timeline  of the cluster, in hex
-//	kind      EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED, SLOTS_MOVED, GAP
-//	slot      of the source vertex or the counter
-//	an edge:    src, type, dst ("user:42"); time, in µs; old_time of an update; properties as
-//	            a JSON object where there are any
-//	a counter:  vertex and metric, or key; value; gone or expires "1" where it is so
-//	SLOTS_MOVED: shard: changes of slots from `slot` on are in that one's stream from here on
-//	GAP:        from: changes past that position are lost; begin with an export
+// Shards have separate streams because a parent and its child reuse the same positions after a
+// split. Entries carry the timeline because positions also repeat after a restore.
+//
+// Entries have these fields:
+//
+//	timeline  the cluster's timeline, in hexadecimal
+//	kind      one of the kinds below
+//	slot      the slot of the source vertex or counter (not set for GAP)
+//
+// The other fields depend on the kind:
+//
+//   - EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED: src and dst (such as "user:42"), type, time in Unix
+//     microseconds, old_time for updates, and properties as a JSON object if there are any.
+//   - COUNTER_CHANGED: vertex and metric, or key; value; and deleted or expires, set to 1 if true.
+//   - SLOTS_MOVED: shard, whose stream continues the changes of the slots starting at slot.
+//   - GAP: from, the position after which changes were trimmed before they could be published.
+//     Consumers must resynchronize from an export.
 package sink

@@ -7,10 +7,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// formatter turns the numbers of changes into the names of the schema.
+// formatter converts changes to stream fields, using the schema's names instead of numeric IDs.
 type formatter struct{ *graph.Schema }
 
-// kinds are the names of the kinds of changes.
 func kindName(k graph.ChangeKind) string {
 	switch k {
 	case graph.EdgeAdded:
@@ -29,7 +28,7 @@ func (n formatter) vertex(v graph.Vertex) string {
 	return n.VertexTypeName(v.Type) + ":" + strconv.FormatUint(v.ID, 10)
 }
 
-// fields are the fields and values of a change.
+// fields returns alternating field names and values for c.
 func (n formatter) fields(c *graph.Change) ([]any, error) {
 	if err := n.Covers(c); err != nil {
 		return nil, err

@@ -7,7 +7,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are those of all streams that a node has written.
 type metrics struct {
 	entries, failures *prometheus.CounterVec
 	lag               *prometheus.Desc
@@ -16,21 +15,20 @@ type metrics struct {
 func newMetrics() metrics {
 	return metrics{
 		entries: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_sink_entries_total", Help: "Entries that this node has added to the shard's stream.",
+			Name: "liana_sink_entries_total", Help: "Entries that this node appended to the shard's Redis stream.",
 		}, []string{"shard"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "liana_sink_errors_total", Help: "Failed attempts to read the shard's changes or to write its stream.",
 		}, []string{"shard"}),
 		lag: prometheus.NewDesc("liana_sink_lag_seconds",
-			"Time since the stream of a shard that this node leads was seen to have all changes. About a second where nothing changes.", []string{"shard"}, nil),
+			"Time since the shard's stream was last known to be up to date. About one second for an idle shard.", []string{"shard"}, nil),
 	}
 }
 
-// streamMetrics are those of one stream.
 type streamMetrics struct {
 	shardLabel      string
 	written, failed prometheus.Counter
-	caughtUpAt      atomic.Int64 // ns since 1970: when the stream had all
+	caughtUpAt      atomic.Int64 // when the stream was last up to date, in Unix nanoseconds
 }
 
 func (m *metrics) forShard(shard string) streamMetrics {

@@ -15,10 +15,9 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 )
 
-// Source is where changes come from; graph.Graph is one.
+// Source provides the change logs of the local shards.
 type Source interface {
 	Schema() *graph.Schema
-	// Led are the shards that this node leads.
 	Led() []graph.ShardDescriptor
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }
@@ -27,18 +26,18 @@ type Source interface {
 type Config struct {
 	Source Source
 	Client redis.UniversalClient
-	// Stream begins the key of each stream: a colon and the number of the shard follow.
+	// Stream is the key prefix. Each shard's stream has the key "<Stream>:<shard>".
 	Stream string
-	// MaxLen is about how many entries a stream keeps; 0: all.
+	// MaxLen is the approximate number of entries to keep per stream, or 0 for no limit.
 	MaxLen int64
-	// OnError hears of errors; the sink goes on by itself.
+	// OnError is called for each failed attempt. The sink retries automatically.
 	OnError func(error)
 }
 
 // Sink writes the streams of the shards that a node leads.
 type Sink struct {
 	cfg    Config
-	script *redis.Script // appendScript
+	script *redis.Script
 	metrics
 
 	mu      sync.Mutex
@@ -46,20 +45,19 @@ type Sink struct {
 	wg      sync.WaitGroup
 }
 
-// Times of a sink.
 const (
-	reconcileInterval  = 200 * time.Millisecond // at which shards are led
+	reconcileInterval  = 200 * time.Millisecond // between checks for leadership changes
 	changeWait         = time.Second
 	errorRetryDelay    = 500 * time.Millisecond
-	conflictRetryDelay = 10 * time.Millisecond // where another wrote to the stream
+	conflictRetryDelay = 10 * time.Millisecond // after errConflict
 )
 
-// New returns a sink; Run makes it work.
+// New returns a Sink. Call Run to start it.
 func New(cfg Config) *Sink {
 	return &Sink{cfg: cfg, script: redis.NewScript(appendScript), metrics: newMetrics(), workers: map[uint32]*worker{}}
 }
 
-// Run writes until ctx ends.
+// Run publishes changes until ctx is done.
 func (s *Sink) Run(ctx context.Context) {
 	tick := time.NewTicker(reconcileInterval)
 	defer tick.Stop()
@@ -74,7 +72,7 @@ func (s *Sink) Run(ctx context.Context) {
 	}
 }
 
-// reconcile starts a worker for each shard that is led newly, and stops those of others.
+// reconcile starts and stops workers so that each shard that this node leads has one.
 func (s *Sink) reconcile(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +88,7 @@ func (s *Sink) reconcile(ctx context.Context) {
 		s.workers[c.Shard] = w
 		s.wg.Go(func() { w.run(ctx) })
 	}
-	for id, w := range s.workers { // any order: each is stopped for itself
+	for id, w := range s.workers { // any order: workers are independent
 		if !leading[id] {
 			w.cancel()
 			delete(s.workers, id)
@@ -113,7 +111,7 @@ type worker struct {
 func (s *Sink) newWorker(shard uint32) *worker {
 	n := strconv.FormatUint(uint64(shard), 10)
 	w := &worker{cfg: &s.cfg, script: s.script, shard: shard, key: s.cfg.Stream + ":" + n, streamMetrics: s.forShard(n)}
-	w.markCaughtUp(time.Now()) // lag counts from here
+	w.markCaughtUp(time.Now()) // Measure lag from the worker's start.
 	w.progress.advanced()
 	return w
 }
@@ -139,16 +137,17 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// errTimelineMismatch: a stream is of another state of the cluster.
-var errTimelineMismatch = errors.New("the stream was written before a restore; name another one in sink.stream")
+// errTimelineMismatch means that the stream's IDs are not comparable with the log's positions.
+var errTimelineMismatch = errors.New("the stream was written before a restore or by another cluster; set sink.stream to a new name")
 
-// write goes on behind the last entry of the stream, until something fails.
+// write resumes after the stream's last ID and publishes changes until an error occurs.
 func (w *worker) write(ctx context.Context) error {
 	last, timeline, err := w.readTail(ctx)
 	if err != nil {
 		return err
 	}
-	if timeline == "" && last.pos > 0 { // its consumers have deleted all entries: only the position can tell
+	// If consumers have deleted all entries, only the position can reveal a different timeline.
+	if timeline == "" && last.pos > 0 {
 		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
 		if err != nil {
 			return err
@@ -157,7 +156,7 @@ func (w *worker) write(ctx context.Context) error {
 			return errTimelineMismatch
 		}
 	}
-	// The entries of the last position may not all be there.
+	// Reread the last position, because only some of its changes may have been written.
 	after := max(last.pos, 1) - 1
 	for {
 		readAt := time.Now()
@@ -187,7 +186,7 @@ func (w *worker) write(ctx context.Context) error {
 		if last, err = w.appendChanges(ctx, formatter{schema}, rows.Timeline, last, changes); err != nil {
 			return err
 		}
-		if rows.Through <= after { // nothing came: look whether all is there still
+		if rows.Through <= after { // While idle, check that Redis has not lost entries.
 			readAt = time.Now()
 			if err := w.send(ctx, last, nil); err != nil {
 				return err
@@ -204,8 +203,8 @@ func (w *worker) write(ctx context.Context) error {
 	}
 }
 
-// writeGap goes to where the log begins, and returns the stream's last id. What is lost is told,
-// but to a stream that begins.
+// writeGap appends a GAP entry if the log was trimmed past the end of an existing stream. It
+// returns the stream's last ID.
 func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeRows) (entryID, error) {
 	if last.pos == 0 || rows.Floor <= last.pos {
 		return last, nil
@@ -214,7 +213,8 @@ func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeR
 	return gap.id, w.send(ctx, last, []entry{gap})
 }
 
-// entryID is the id of an entry: a position, and the place among the changes that share it.
+// entryID is a Redis stream ID: a position and a sequence number among the changes at that
+// position.
 type entryID struct{ pos, seq uint64 }
 
 func (i entryID) String() string {
@@ -231,8 +231,8 @@ func parseID(text string) (i entryID, err error) {
 	return i, err
 }
 
-// readTail returns the last id that the stream has given, and its timeline; nothing where there
-// is none. Its consumers may have deleted entries, the last one too.
+// readTail returns the stream's last generated ID and the timeline of its last entry. The timeline
+// is empty if the stream is missing or consumers have deleted all entries.
 func (w *worker) readTail(ctx context.Context) (i entryID, timeline string, err error) {
 	info, err := w.cfg.Client.XInfoStream(ctx, w.key).Result()
 	if redis.HasErrorPrefix(err, "no such key") {
@@ -249,18 +249,17 @@ func (w *worker) readTail(ctx context.Context) (i entryID, timeline string, err 
 	}
 	timeline, _ = info.LastEntry.Values["timeline"].(string)
 	if timeline == "" {
-		return entryID{}, "", fmt.Errorf("entry %s is no change of Liana's", info.LastEntry.ID)
+		return entryID{}, "", fmt.Errorf("entry %s was not written by Liana; set sink.stream to an unused name", info.LastEntry.ID)
 	}
 	return i, timeline, nil
 }
 
-// entry is an entry of a stream.
 type entry struct {
 	id     entryID
 	fields []any
 }
 
-// appendChanges writes the changes that the stream does not have, and returns its last id.
+// appendChanges writes the changes that follow last and returns the new last ID.
 func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64, last entryID, changes []graph.Change) (entryID, error) {
 	tl := formatTimeline(timeline)
 	at := entryID{}
@@ -291,15 +290,15 @@ func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64
 	return last, nil
 }
 
-// errConflict: the stream does not end where this worker left it. Another leader has written
-// to it, or this one whose answer was lost, or a server has taken over that has not got all.
-var errConflict = errors.New("the stream ends elsewhere")
+// errConflict means that the stream's last ID is not the expected one. Another leader wrote to the
+// stream, a reply was lost, or Redis lost entries in a failover.
+var errConflict = errors.New("unexpected last stream ID")
 
-// appendScript adds entries behind the one that the caller takes for the last, all or none: were
-// one left out and the next taken, it would be missing for ever.
+// appendScript atomically appends entries if the stream's last ID is as expected. Redis accepts
+// only increasing IDs, so a skipped entry could never be added later.
 //
-//	ARGV: last id, most entries, then of each entry its id, the number of its fields and
-//	      values, and these
+// ARGV holds the expected ID and the maximum length, followed for each entry by its ID, its
+// argument count and its field names and values.
 const appendScript = `
 local info, last = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0'
 for i = 1, #info, 2 do
@@ -318,7 +317,7 @@ while at <= #ARGV do
 end
 return 1`
 
-// send adds entries behind the last one.
+// send appends entries. It returns errConflict unless the stream ends at last.
 func (w *worker) send(ctx context.Context, last entryID, entries []entry) error {
 	args := []any{last.String(), w.cfg.MaxLen}
 	for _, e := range entries {

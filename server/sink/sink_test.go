@@ -29,7 +29,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// openGraph is a graph of two shards, on engines in memory.
+// openGraph returns an in-memory store with two shards.
 func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 	t.Helper()
 	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
@@ -49,7 +49,7 @@ func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 		_ = log.Close()
 		_ = state.Close()
 	})
-	eventually(t, "the graph serves", func() bool { return g.Ready() == nil })
+	eventually(t, "the store is ready", func() bool { return g.Ready() == nil })
 	return g
 }
 
@@ -57,12 +57,12 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", desc)
+			t.Fatalf("timed out waiting until %s", desc)
 		}
 	}
 }
 
-// startRedis starts a redis-server that ends with the test.
+// startRedis starts a redis-server and stops it when the test ends.
 func startRedis(t *testing.T) *redis.Client {
 	t.Helper()
 	testenv.Program(t, "redis-server")
@@ -77,7 +77,7 @@ func startRedis(t *testing.T) *redis.Client {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	eventually(t, "redis-server answers", func() bool { return c.Ping(t.Context()).Err() == nil })
+	eventually(t, "redis-server responds", func() bool { return c.Ping(t.Context()).Err() == nil })
 	return c
 }
 
@@ -88,7 +88,7 @@ func run(t *testing.T, cfg Config) (s *Sink, stop func()) {
 		cfg.Stream = "s"
 	}
 	if cfg.OnError == nil {
-		cfg.OnError = func(err error) { t.Logf("told: %v", err) }
+		cfg.OnError = func(err error) { t.Logf("sink error: %v", err) }
 	}
 	s = New(cfg)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -120,7 +120,7 @@ func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 	}
 }
 
-// expectedEntries are the ids and fields that the stream of a shard is to have, from the log itself.
+// expectedEntries formats a shard's change log, one string per expected stream entry.
 func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	t.Helper()
 	for after := uint64(0); ; {
@@ -147,7 +147,7 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	}
 }
 
-// streamEntries is the stream of a shard in the form of facts.
+// streamEntries formats a shard's stream in the same way as expectedEntries.
 func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	t.Helper()
 	entries, err := c.XRange(t.Context(), fmt.Sprint("s:", id), "-", "+").Result()
@@ -172,7 +172,7 @@ func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	return out
 }
 
-// waitForStreams waits until the streams have all that the logs have, each once and in order.
+// waitForStreams waits until each stream equals its shard's change log.
 func waitForStreams(t *testing.T, g *store.Store, c *redis.Client) {
 	t.Helper()
 	for id := range uint32(2) {
@@ -194,13 +194,13 @@ func waitForStreams(t *testing.T, g *store.Store, c *redis.Client) {
 	}
 }
 
-// lossyHook fails commands before or after they are carried out.
+// lossyHook randomly fails commands before or after they are executed.
 type lossyHook struct {
 	mu  sync.Mutex
-	rng *rand.Rand // nil: all is well
+	rng *rand.Rand // nil disables failures
 }
 
-var errLost = errors.New("the answer is lost")
+var errLost = errors.New("connection lost")
 
 func (l *lossyHook) roll() int {
 	l.mu.Lock()
@@ -235,8 +235,8 @@ func (l *lossyHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pr
 	return next
 }
 
-// Whatever becomes of single commands, with two nodes that both take themselves for the leader,
-// and keys that are no text: each change is in the stream once, and in its place.
+// Each change appears once and in order despite lost commands, two concurrent writers and binary
+// counter keys.
 func TestExactlyOnceDelivery(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	rng := rand.New(rand.NewSource(1))
@@ -258,8 +258,7 @@ func TestExactlyOnceDelivery(t *testing.T) {
 	waitForStreams(t, g, c)
 }
 
-// A server takes over that has not got the last entries, or nothing at all, and nobody writes
-// any more: what is missing comes again.
+// Entries that Redis loses in a failover are written again, even if the shard is idle.
 func TestLostEntriesAreRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	rng := rand.New(rand.NewSource(2))
@@ -286,7 +285,7 @@ func TestLostEntriesAreRewritten(t *testing.T) {
 	waitForStreams(t, g, c)
 }
 
-// Consumers may delete what they have read, the last entry too: the stream goes on behind it.
+// Consumers may delete entries, including the last one.
 func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	_, stop := run(t, Config{Source: g, Client: c})
@@ -301,10 +300,10 @@ func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	run(t, Config{Source: g, Client: c})
 	write(t, g, rng, 10)
 	want := expectedEntries(t, g, 0)[before:]
-	eventually(t, "only what came later is there", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
+	eventually(t, "the stream holds only the new entries", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
-// Where the log does not reach back to the stream's end, the stream says so.
+// The sink writes a GAP entry if the log was trimmed past the end of the stream.
 func TestGapIsReported(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{Entries: 10}), startRedis(t)
 	_, stop := run(t, Config{Source: g, Client: c})
@@ -325,7 +324,7 @@ func TestGapIsReported(t *testing.T) {
 	}
 	want := append(last, fmt.Sprintf("%d GAP 0 \"\" 0", b.Floor))
 	want = append(want, expectedEntries(t, g, 0)...)
-	eventually(t, "the gap is told", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
+	eventually(t, "the stream has a GAP entry", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
 func TestMaxLenTrimsStream(t *testing.T) {
@@ -334,17 +333,17 @@ func TestMaxLenTrimsStream(t *testing.T) {
 	write(t, g, rand.New(rand.NewSource(5)), 100)
 	want := expectedEntries(t, g, 0)
 	var got []string
-	eventually(t, "the last change is there", func() bool {
+	eventually(t, "the last change is published", func() bool {
 		got = streamEntries(t, c, 0)
 		return len(got) > 0 && got[len(got)-1] == want[len(want)-1]
 	})
 	// Redis trims whole nodes of a hundred entries.
 	if len(got) > 200 || len(got) < 50 || !slices.Equal(got, want[len(want)-len(got):]) {
-		t.Errorf("%d entries of %d", len(got), len(want))
+		t.Errorf("got %d entries, want the last 50 to 200 of %d", len(got), len(want))
 	}
 }
 
-// metricSum is the sum of a metric over all shards.
+// metricSum returns the sum of a metric over all shards.
 func metricSum(t *testing.T, s *Sink, name string) (sum float64) {
 	t.Helper()
 	reg := prometheus.NewRegistry()
@@ -372,7 +371,7 @@ func TestMetrics(t *testing.T) {
 	write(t, g, rand.New(rand.NewSource(6)), 10)
 	waitForStreams(t, g, c)
 	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)))
-	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want }) // once Redis has said so
+	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want })
 	if got := metricSum(t, s, "liana_sink_entries_total"); got != want {
 		t.Errorf("%v entries written, want %v", got, want)
 	}
@@ -390,7 +389,7 @@ func TestMetrics(t *testing.T) {
 	eventually(t, "the lag falls", func() bool { return metricSum(t, s, "liana_sink_lag_seconds") < 2.2 })
 }
 
-// outdatedSource is a node that has not heard of the schema of its shards yet.
+// outdatedSource simulates a node that has not received the latest schema.
 type outdatedSource struct {
 	*store.Store
 	known atomic.Pointer[graph.Schema]
@@ -398,7 +397,8 @@ type outdatedSource struct {
 
 func (o *outdatedSource) Schema() *graph.Schema { return o.known.Load() }
 
-// An entry is for ever: one of a type that the node cannot name yet has to wait.
+// Stream entries cannot be corrected later, so the sink must wait until it knows a change's type
+// name.
 func TestWaitsForSchema(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	old, err := graph.ParseSchema([]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
@@ -421,14 +421,14 @@ func TestWaitsForSchema(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("entries without a type")
+		t.Fatal("sink reported no error for an unknown edge type")
 	}
 	source.known.Store(g.Schema())
 	waitForStreams(t, g, c)
 }
 
-// Its consumers have deleted all entries of a stream, so that only its last id tells that it was
-// written by another cluster.
+// If consumers have deleted all entries, only the last ID shows that another cluster wrote the
+// stream.
 func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	for _, key := range []string{"s:0", "s:1"} {
@@ -449,6 +449,6 @@ func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("changes are lost in silence")
+		t.Fatal("sink reported no error for another cluster's stream")
 	}
 }

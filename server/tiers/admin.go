@@ -16,21 +16,21 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Admin is what operators see of the caches, and do with them: of this node for others
-// (peer.Copies), of all for who asks here (server.Cache).
+// Admin implements the cache administration API. It sends each request to all nodes and lists those
+// that did not respond.
 type Admin struct {
 	Graph *store.Store
-	// Of a gateway; else all are nil.
+	// These fields are nil unless the node is a gateway.
 	Reader  *cache.Reader
 	Memory  *cache.MemoryTier
 	Auditor *cache.Auditor
 	Tier    *rediscache.Tier
 	Storage *Storage
-	// Of a node with storage; else nil.
+	// Feeder is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 
-	Self string // id of this node
-	// Peers returns the other nodes, by their ids.
+	Self string // this node's ID
+	// Peers returns a new map of clients for the other nodes, keyed by node ID.
 	Peers func() map[string]peer.CacheAdmin
 }
 
@@ -39,10 +39,10 @@ var (
 	_ backend.Cache   = (*Admin)(nil)
 )
 
-// peerService is the caches of this node.
+// peerService handles requests for this node's caches only.
 type peerService struct{ admin *Admin }
 
-// Local is what other nodes ask of this one.
+// Local returns the handler for cache requests from other nodes.
 func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
 
 // HotKeys implements peer.Copies.
@@ -91,14 +91,14 @@ func keyFromProto(k *peerv1.HotKey) cache.Key {
 	}
 }
 
-// callAllNodes asks all nodes, as server.FanOut does.
+// callAllNodes calls every node concurrently, including this one.
 func callAllNodes[R any](ctx context.Context, a *Admin, call func(context.Context, peer.CacheAdmin) (R, error), collect func(node string, r R)) (unreachable []string) {
 	nodes := a.Peers()
 	nodes[a.Self] = a.Local()
 	return backend.FanOut(ctx, nodes, call, collect)
 }
 
-// hottest gathers the keys that all gateways are asked for most, the most touched first.
+// hottest returns the n most frequently read keys across all gateways in descending order.
 func (a *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unreachable []string) {
 	counts := map[cache.Key]uint64{}
 	unreachable = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
@@ -146,7 +146,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 // Warm implements server.Cache.
 func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
+		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
 	}
 	top, unreachable := a.hottest(ctx, n)
 	keys := make([]cache.Key, len(top))
@@ -173,10 +173,11 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	return out, nil
 }
 
-// Drop implements server.Cache: first in Redis, or a gateway would copy what is there still.
+// Drop invalidates a vertex on all nodes. It starts with Redis, because gateways would otherwise
+// refill their memory tiers from the old entries.
 func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is no gateway; ask one that is", backend.ErrCacheDisabled)
+		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
 	}
 	slot := slotOf(v)
 	at, err := cache.Positions(ctx, a.Storage, []cache.Slot{slot})

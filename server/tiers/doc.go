@@ -1,4 +1,6 @@
-// Package tiers puts the caches of package cache before the stores of package graph.
-// Storage and Log are graph as the caches see it, Reader is the caches as the services
-// see them.
+// Package tiers connects package cache to the graph router and store.
+//
+// [Reader] wraps the router and serves cacheable reads through the cache. [Storage] and [Log]
+// implement the interfaces through which the cache reads the graph. [Admin] provides stats and
+// cluster-wide cache operations.
 package tiers

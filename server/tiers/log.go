@@ -10,9 +10,9 @@ import (
 	"github.com/lianadb/liana/graph/store"
 )
 
-// Log is the change log of the shards that this node leads. All that is told of a shard is
-// told for the slots that Led gave it: where a split has taken some of them away since, it is
-// an error, as what changed there is not told any more.
+// Log implements cache.Log for the local store. After a split, reads of the parent shard fail until
+// LeaderShards is called again. Otherwise a feeder would advance the moved slots past changes that
+// are only in the child's log.
 type Log struct {
 	graph *store.Store
 
@@ -22,7 +22,7 @@ type Log struct {
 
 var _ cache.Log = (*Log)(nil)
 
-// NewLog returns the log of a node.
+// NewLog returns a Log that reads from g.
 func NewLog(g *store.Store) *Log {
 	return &Log{graph: g, descriptors: map[uint32]graph.ShardDescriptor{}}
 }
@@ -55,7 +55,7 @@ func (l *Log) Bounds(shard uint32) (cache.Bounds, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c, ok := l.descriptors[shard]; !ok || b.Own == nil || *b.Own != c {
-		return cache.Bounds{}, fmt.Errorf("shard %d has other slots than it had", shard)
+		return cache.Bounds{}, fmt.Errorf("slot range of shard %d has changed", shard)
 	}
 	return cache.Bounds{First: b.Floor + 1, Last: b.Last}, nil
 }
@@ -70,20 +70,21 @@ func (l *Log) Changes(ctx context.Context, shard uint32, after uint64, limit int
 	if err != nil {
 		return through, err
 	}
-	// Slots never come back, so if they are the same after the read, they were in it.
+	// A shard never regains slots, so if the range is unchanged now, it was unchanged during the
+	// read.
 	if _, err := l.Bounds(shard); err != nil {
 		return after, err
 	}
 	return through, nil
 }
 
-// convertChange is a change as caches see it; ok is false for what they do not keep.
+// convertChange converts a change log record. It returns false if the cache should ignore it.
 func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 	switch c.Kind {
 	case graph.CounterChanged:
 		return convertCounterChange(c), true
 	case graph.SlotsMoved:
-		return out, false // Bounds tells of it
+		return out, false // Bounds detects splits.
 	}
 	out = cache.Change{
 		Number: c.Position, Slot: slotOf(c.List.Vertex), List: listOf(c.List),
@@ -97,7 +98,7 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 	case graph.EdgeUpdated:
 		out.Kind, out.Old = cache.EdgeUpdated, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
 	default:
-		out.Kind = cache.SlotInvalidated // a list was mended, or a newer version knows
+		out.Kind = cache.SlotInvalidated // a list repair or an unknown kind
 	}
 	return out, true
 }

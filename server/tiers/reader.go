@@ -11,22 +11,21 @@ import (
 	"github.com/lianadb/liana/graph/store"
 )
 
-// Reader answers reads from caches where they can tell. What is not cached, writes
-// among it, and whatever is wrong with a request, is the router's.
+// Reader wraps a router and serves reads through the cache. It passes writes, uncacheable reads and
+// invalid requests to the router, so errors are the same with and without the cache.
 type Reader struct {
 	*router.Router
 	graph   *store.Store
 	cache   *cache.Reader
-	buffers sync.Pool // of *form
+	buffers sync.Pool // holds *queryBuffer
 }
 
-// queryBuffer is the questions of a call and their answers, in memory that is used again.
 type queryBuffer struct {
 	qs      []cache.Query
 	results []cache.Result
 }
 
-// getBuffer returns one for n questions; it is to be handed back.
+// getBuffer returns a zeroed buffer for n queries. Release it with putBuffer.
 func (r *Reader) getBuffer(n int) *queryBuffer {
 	buf := r.buffers.Get().(*queryBuffer)
 	buf.qs, buf.results = append(buf.qs[:0], make([]cache.Query, n)...), append(buf.results[:0], make([]cache.Result, n)...)
@@ -34,16 +33,17 @@ func (r *Reader) getBuffer(n int) *queryBuffer {
 }
 
 func (r *Reader) putBuffer(buf *queryBuffer) {
-	clear(buf.results) // what storage gave goes with the answer
+	clear(buf.results) // Do not keep the results alive in the pool.
 	r.buffers.Put(buf)
 }
 
-// NewReader returns a Reader over a router. The cache's storage is that router as well.
+// NewReader returns a Reader. The storage behind c must use the same router.
 func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
 	return &Reader{Router: router, graph: g, cache: c, buffers: sync.Pool{New: func() any { return new(queryBuffer) }}}
 }
 
-// options are what a read of some questions asks of caches. ok is false where they have no say.
+// options converts read options, merging in the consistency token of a listing's first page. It
+// returns false if the read must bypass the cache.
 func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt cache.Options, ok bool) {
 	opt.Token, ok = parseTokens(ro.Token, page)
 	if ro.Level > graph.AtLeastAsFresh || opt.Token.Others {
@@ -56,7 +56,7 @@ func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt
 
 func validID(id uint64) bool { return id >= graph.MinID && id <= graph.MaxID }
 
-// HasEdges is graph.Router.HasEdges.
+// HasEdges is the cached version of the router's HasEdges.
 func (r *Reader) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
 	opt, ok := r.options(ro, "", len(dsts))
 	if !ok || len(dsts) == 0 || len(dsts) > graph.MaxBatch || len(srcs) != 1 && len(srcs) != len(dsts) {
@@ -77,7 +77,7 @@ func (r *Reader) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 	return encodeToken(&token), nil
 }
 
-// buildHasEdgeQueries makes the queries for pairs of vertices; false where they make no sense.
+// buildHasEdgeQueries fills qs. It returns false if the edge type or an ID is invalid.
 func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs []cache.Query) bool {
 	s := r.graph.Schema()
 	def, ok := s.EdgeTypeByID(t)
@@ -99,7 +99,7 @@ func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs [
 	return true
 }
 
-// CountEdges is graph.Router.CountEdges.
+// CountEdges is the cached version of the router's CountEdges.
 func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
 	opt, ok := r.options(ro, "", len(lists))
 	if !ok || len(lists) == 0 || len(lists) > graph.MaxBatch || w.Since > w.Until {
@@ -125,7 +125,7 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 	return encodeToken(&token), nil
 }
 
-// ListEdges is graph.Router.ListEdges.
+// ListEdges is the cached version of the router's ListEdges. Only newest-first order is cached.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	original := q
 	from, err := r.graph.PageStart(&q)
@@ -154,7 +154,8 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	return r.buildPage(&q, &results[0], encodeToken(&token), first), nil
 }
 
-// buildPage is an answer as a page. first is the token of the first page, none on that one.
+// buildPage converts a result to a page. first is the consistency token of the listing's first
+// page, or empty if this is the first page.
 func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first string) graph.ListPage {
 	page := graph.ListPage{Edges: make([]edgelist.Edge, len(a.Edges)), Token: token}
 	for i, e := range a.Edges {
@@ -173,7 +174,8 @@ func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first str
 	return page
 }
 
-// GetCounters is graph.Router.GetCounters. Calls that name keys are the router's.
+// GetCounters is the cached version of the router's GetCounters. Requests that include free-form
+// counters bypass the cache.
 func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	opt, ok := r.options(ro, "", len(refs))
 	qs := r.buildMetricQueries(refs)
@@ -192,7 +194,7 @@ func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 	return values, encodeToken(&token), nil
 }
 
-// buildMetricQueries are the queries for metrics; nil where a ref is none.
+// buildMetricQueries returns a query per ref, or nil unless all refs are valid vertex metrics.
 func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
 	s := r.graph.Schema()
 	if len(refs) == 0 || len(refs) > graph.MaxBatch {

@@ -14,13 +14,13 @@ func (p *Admin) LocalStats() []backend.CacheStat {
 	}
 	if p.Feeder != nil {
 		s := p.Feeder.Stats()
-		f.counter("feeder", "changes_total", "Changes sent to Redis; again after a failure.", &s.Changes)
-		f.counter("feeder", "pushes_total", "Calls that brought changes to Redis.", &s.Pushes)
-		f.counter("feeder", "slot_inits_total", "Slots that Redis knew nothing of.", &s.SlotInits)
-		f.counter("feeder", "slot_resets_total", "Slots whose entries were all forgotten.", &s.SlotResets)
-		f.counter("feeder", "errors_total", "Calls to Redis that failed.", &s.Errors)
+		f.counter("feeder", "changes_total", "Changes sent to Redis, including retries.", &s.Changes)
+		f.counter("feeder", "pushes_total", "Batches of changes successfully applied to Redis.", &s.Pushes)
+		f.counter("feeder", "slot_inits_total", "Slots initialized because Redis had no metadata for them.", &s.SlotInits)
+		f.counter("feeder", "slot_resets_total", "Times the feeder invalidated all cached entries of a slot.", &s.SlotResets)
+		f.counter("feeder", "errors_total", "Failed Redis calls by the feeder.", &s.Errors)
 		f.gauge("feeder", "breakers_open", breakersHelp, float64(p.Feeder.OpenBreakers()))
-		f.gauge("feeder", "lag_seconds", "For how long there have been changes that are not in Redis.", p.Feeder.Lag().Seconds())
+		f.gauge("feeder", "lag_seconds", "Time since Redis was last known to have all changes of the shards that this node leads.", p.Feeder.Lag().Seconds())
 	}
 	return f
 }
@@ -38,28 +38,28 @@ func (f *statList) gauge(tier, name, help string, v float64) {
 func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
 	*f = append(*f, backend.CacheStat{
 		Tier: tier, Name: "misses_total", Reason: reason, Value: float64(v.Load()),
-		Help: "What a tier was asked for in vain, by reason.",
+		Help: "Cache misses by tier and reason.",
 	})
 }
 
-// The help of figures that several tiers have.
+// Help text for metrics that several tiers share.
 const (
-	hitsHelp     = "What a tier was asked for and had."
-	breakersHelp = "Redis servers that are left alone, as they do not answer."
+	hitsHelp     = "Cache hits by tier."
+	breakersHelp = "Redis servers whose circuit breaker is open."
 )
 
 func (f *statList) addGatewayStats(p *Admin) {
 	r := p.Reader.Stats()
 	f.counter("reader", "hits_total", hitsHelp, &r.Hits)
-	f.counter("reader", "storage_reads_total", "Questions that the storage answered.", &r.StorageReads)
-	f.counter("reader", "linearizable_reads_total", "Questions that pass caches by.", &r.Linearizable)
+	f.counter("reader", "storage_reads_total", "Queries that fell back to storage after a cache miss.", &r.StorageReads)
+	f.counter("reader", "linearizable_reads_total", "Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
 	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
 	f.miss("reader", "not_covered", &r.NotCovered)
 	h := p.Memory.Stats()
 	f.counter("memory", "hits_total", hitsHelp, &h.Hits)
 	f.miss("memory", "absent", &h.Absent)
 	f.miss("memory", "stale", &h.Stale)
-	f.gauge("memory", "bytes", "Memory of the copies, about.", float64(p.Memory.Bytes()))
+	f.gauge("memory", "bytes", "Approximate size of the in-memory cache.", float64(p.Memory.Bytes()))
 	t := p.Tier.Stats()
 	f.counter("redis", "hits_total", hitsHelp, &t.Hits)
 	f.miss("redis", "absent", &t.Absent)
@@ -68,17 +68,17 @@ func (f *statList) addGatewayStats(p *Admin) {
 	f.miss("redis", "unavailable", &t.Unavailable)
 	f.miss("redis", "corrupt", &t.Corrupt)
 	f.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
-	f.counter("redis", "fills_rejected_total", "Entries that came too late to be stored.", &t.FillsRejected)
-	f.counter("redis", "throttled_total", "Entries that were not asked for, loaded or stored: a call wanted too many, another gateway did, it was too often, or Redis is full.", &t.Throttled)
+	f.counter("redis", "fills_rejected_total", "Entries not stored in Redis because their slot changed while they were being loaded.", &t.FillsRejected)
+	f.counter("redis", "throttled_total", "Lookups and fills skipped because of rate or size limits, a concurrent fill, or a full Redis.", &t.Throttled)
 	f.gauge("redis", "breakers_open", breakersHelp, float64(p.Tier.OpenBreakers()))
 	a := p.Auditor.Stats()
-	f.counter("audit", "audit_matches_total", "Sampled entries that were what the storage holds.", &a.Matches)
-	f.counter("audit", "audit_mismatches_total", "Sampled entries that were not.", &a.Mismatches)
-	f.counter("audit", "audits_skipped_total", "Sampled entries whose slot had changed.", &a.Skipped)
+	f.counter("audit", "audit_matches_total", "Sampled entries that matched storage.", &a.Matches)
+	f.counter("audit", "audit_mismatches_total", "Sampled entries that did not match storage.", &a.Mismatches)
+	f.counter("audit", "audits_skipped_total", "Sampled entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
 	var samples uint64
 	for i := range a.Ages {
 		samples += a.Ages[i].Load()
 	}
-	f.gauge("audit", "audits_total", "Samples whose age was taken.", float64(samples))
-	f.gauge("audit", "audit_staleness_seconds_total", "How old these were at most, together.", float64(a.AgeSum.Load())/1e9)
+	f.gauge("audit", "audits_total", "Entries sampled for comparison with storage.", float64(samples))
+	f.gauge("audit", "audit_staleness_seconds_total", "Sum of the staleness upper bounds of all sampled entries.", float64(a.AgeSum.Load())/1e9)
 }

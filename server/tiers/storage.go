@@ -11,15 +11,15 @@ import (
 	"github.com/lianadb/liana/graph/store"
 )
 
-// Storage is the cluster as caches stand on it.
+// Storage implements cache.Storage with a router.
 type Storage struct {
 	router *router.Router
-	graph  *store.Store // of this node
+	graph  *store.Store
 }
 
 var _ cache.Storage = (*Storage)(nil)
 
-// NewStorage returns the cluster that a router reaches.
+// NewStorage returns a Storage that reads through the given router.
 func NewStorage(router *router.Router, g *store.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
@@ -33,7 +33,7 @@ func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, emit func(cache.
 	})
 }
 
-// Load implements cache.Source. Of a large call only the first entries are loaded.
+// Load implements cache.Source. Requests beyond the router's batch limit are left as misses.
 func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	reqs = reqs[:min(len(reqs), graph.MaxFills)]
 	req, found := make([]graph.FillRequest, len(reqs)), make([]graph.Fill, len(reqs))
@@ -77,8 +77,7 @@ func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
 	return e
 }
 
-// maxFields bounds a row where the schema has high numbers; what lies past it is asked of
-// storage.
+// maxFields limits the size of a row if the schema uses large IDs. Later fields are not cached.
 const maxFields = 3 * 256
 
 func rowOf(x *graph.Fill) *cache.Row {
@@ -95,7 +94,7 @@ func rowOf(x *graph.Fill) *cache.Row {
 	for _, m := range x.Metrics {
 		f := cache.Absent
 		switch {
-		case m.ExpireAt != 0: // that it goes is told by no change
+		case m.ExpireAt != 0: // The change log has no record at the moment of expiry.
 			f = cache.Unknown
 		case m.Exists:
 			f = cache.FieldOf(m.Value)
@@ -119,7 +118,7 @@ func windowOf(x *graph.Fill) *cache.Window {
 	return w
 }
 
-// Read implements cache.Storage: the queries that are alike are one call.
+// Read implements cache.Storage. It batches compatible queries into one router call.
 func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
 	r := storageRead{s: s, qs: qs, results: results, out: opt.Token, ro: readOptions(&opt)}
 	r.out.Seen, r.out.Pending = slices.Clone(opt.Token.Seen), slices.Clone(opt.Token.Pending)
@@ -140,7 +139,7 @@ func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query,
 		}
 		seen, err := graph.ParseToken(token)
 		if err != nil {
-			return cache.Token{}, fmt.Errorf("token of an answer: %w", err)
+			return cache.Token{}, fmt.Errorf("parse token in storage response: %w", err)
 		}
 		if seen != nil {
 			mergeResponseToken(&r.out, seen)
@@ -160,7 +159,7 @@ func readOptions(opt *cache.Options) graph.ReadOptions {
 	return ro
 }
 
-// canBatch reports whether two queries can be one call.
+// canBatch reports whether one router call can execute both queries.
 func canBatch(a, b *cache.Query) bool {
 	switch {
 	case a.Kind != b.Kind:
@@ -173,7 +172,7 @@ func canBatch(a, b *cache.Query) bool {
 	return a.Kind == cache.ReadMetric || a == b
 }
 
-// storageRead is one Read under way.
+// storageRead holds the state of one Storage.Read call.
 type storageRead struct {
 	s       *Storage
 	ro      graph.ReadOptions
@@ -182,7 +181,7 @@ type storageRead struct {
 	out     cache.Token
 }
 
-// readBatch answers the queries of which, which are alike.
+// readBatch executes the queries at the given indexes, which must satisfy canBatch.
 func (r *storageRead) readBatch(ctx context.Context, indexes []int) (token string, err error) {
 	switch q := &r.qs[indexes[0]]; q.Kind {
 	case cache.HasEdge:
@@ -194,7 +193,7 @@ func (r *storageRead) readBatch(ctx context.Context, indexes []int) (token strin
 	case cache.ListPage:
 		return r.listEdges(ctx, q, &r.results[indexes[0]])
 	}
-	return "", fmt.Errorf("a query of kind %d", r.qs[indexes[0]].Kind)
+	return "", fmt.Errorf("unknown query kind %d", r.qs[indexes[0]].Kind)
 }
 
 func (r *storageRead) hasEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {

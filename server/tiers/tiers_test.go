@@ -27,7 +27,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// open returns a graph of one shard in memory, and a router to it.
+// open returns an in-memory store with one shard and a router for it.
 func open(t *testing.T) (*store.Store, *router.Router) {
 	t.Helper()
 	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
@@ -42,7 +42,7 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 		_ = node.Close()
 		_, _ = state.Close(), log.Close()
 	})
-	eventually(t, "the shard serves", func() bool { return g.Ready() == nil })
+	eventually(t, "the shard is ready", func() bool { return g.Ready() == nil })
 	return g, router.New(router.Config{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
 }
 
@@ -50,7 +50,7 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", desc)
+			t.Fatalf("timed out waiting until %s", desc)
 		}
 	}
 }
@@ -75,13 +75,13 @@ func TestLogConvertsChanges(t *testing.T) {
 	must(t, err)
 	_, _, err = g.DeleteCounter(ctx, views)
 	must(t, err)
-	_, err = g.SetCounter(ctx, graph.CounterRef{Key: "free"}, 5, 0) // is not cached
+	_, err = g.SetCounter(ctx, graph.CounterRef{Key: "free"}, 5, 0) // not cached
 	must(t, err)
 
 	l := NewLog(g)
 	leading := l.LeaderShards()
 	if len(leading) != 1 || leading[0] != (cache.Shard{Timeline: 77, Last: cache.NumSlots - 1}) {
-		t.Fatalf("led: %+v", leading)
+		t.Fatalf("LeaderShards() = %+v, want one shard with all slots", leading)
 	}
 	b, err := l.Bounds(0)
 	must(t, err)
@@ -89,7 +89,7 @@ func TestLogConvertsChanges(t *testing.T) {
 	through, err := l.Changes(ctx, 0, b.First-1, 1000, func(c *cache.Change) { got = append(got, *c) })
 	must(t, err)
 	if through != b.Last {
-		t.Errorf("told through %d, the log ends at %d", through, b.Last)
+		t.Errorf("read through position %d, want %d", through, b.Last)
 	}
 	user, note := cache.Vertex{Type: 1, ID: 1}, cache.Vertex{Type: 2, ID: 2}
 	var want []cache.Change
@@ -114,7 +114,7 @@ func TestLogConvertsChanges(t *testing.T) {
 	want = append(want, cache.Change{Kind: cache.UncachedChange, Slot: cache.Slot(graph.SlotOfKey("free"))})
 	for i := range got {
 		if i > 0 && got[i].Number <= got[i-1].Number {
-			t.Errorf("change %d after %d", got[i].Number, got[i-1].Number)
+			t.Errorf("position %d follows %d, want increasing positions", got[i].Number, got[i-1].Number)
 		}
 	}
 	for i := range got {
@@ -125,8 +125,7 @@ func TestLogConvertsChanges(t *testing.T) {
 	}
 }
 
-// A feeder that read the log after a split, for the slots of before, would take what the
-// child did for told.
+// A feeder that kept using the old slot range would skip the child shard's changes.
 func TestLogFailsAfterSplitUntilRefreshed(t *testing.T) {
 	g, _ := open(t)
 	ctx := context.Background()
@@ -134,12 +133,12 @@ func TestLogFailsAfterSplitUntilRefreshed(t *testing.T) {
 	l.LeaderShards()
 	must(t, g.Split(ctx, 0, 1, 2048))
 	if b, err := l.Bounds(0); err == nil {
-		t.Errorf("bounds of before the split: %+v", b)
+		t.Errorf("Bounds() = %+v after a split, want an error", b)
 	}
 	if through, err := l.Changes(ctx, 0, 0, 10, func(*cache.Change) {}); err == nil {
-		t.Errorf("changes of before the split, through %d", through)
+		t.Errorf("Changes() = %d after a split, want an error", through)
 	}
-	eventually(t, "the child is led", func() bool { return len(l.LeaderShards()) == 2 })
+	eventually(t, "the child shard has a leader", func() bool { return len(l.LeaderShards()) == 2 })
 	for id := range uint32(2) {
 		b, err := l.Bounds(id)
 		must(t, err)
@@ -164,11 +163,11 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	}
 	likes := cache.CountField(cache.List{Edge: 1, In: true})
 	if f := r.Fields(); f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown || f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
-		t.Errorf("fields %v", f)
+		t.Errorf("unexpected fields %v", f)
 	}
 	high := rowOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
 	if len(high.Fields()) > maxFields {
-		t.Errorf("a row of %d fields", len(high.Fields()))
+		t.Errorf("row has %d fields, want at most maxFields", len(high.Fields()))
 	}
 }
 
@@ -181,28 +180,27 @@ func TestTokenRoundTrip(t *testing.T) {
 	if !ok || encodeToken(&tok) != want.Encode() {
 		t.Errorf("%+v, %v", tok, ok)
 	}
-	// What was pending at a slot is not, once the slot was shown.
+	// Once storage has served a slot, its inverse edges are no longer pending.
 	mergeResponseToken(&tok, &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 4, Pos: 3}}})
 	if len(tok.Pending) != 1 || tok.Pending[0].Dst != 7 {
-		t.Errorf("pending: %+v", tok.Pending)
+		t.Errorf("Pending = %+v, want only slot 7", tok.Pending)
 	}
 	other := graph.Token{Timeline: 78, Seen: want.Seen}
 	for _, texts := range [][]string{{want.Encode(), other.Encode()}, {"no token"}} {
 		if _, ok := parseTokens(texts...); ok {
-			t.Errorf("%v were taken", texts)
+			t.Errorf("parseTokens(%v) succeeded, want failure", texts)
 		}
 	}
 }
 
-// What caches cannot tell is asked of storage at the level of the request: a follower that has
-// lost its leader answers where a token is all that is asked for, and else not for long.
+// The read level decides whether a follower that has lost its leader may serve the fallback read.
 func TestFallbackKeepsReadLevel(t *testing.T) {
 	_, router := open(t)
 	r := NewReader(router, nil, nil)
 	for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh} {
 		want := graph.ReadOptions{Level: level, Token: (&graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}}}).Encode()}
 		if opt, ok := r.options(want, "", 1); !ok || readOptions(&opt) != want {
-			t.Errorf("%+v became %+v", want, readOptions(&opt))
+			t.Errorf("read options %+v were converted to %+v", want, readOptions(&opt))
 		}
 	}
 }
@@ -215,6 +213,6 @@ func TestLinearizableReadsAreCounted(t *testing.T) {
 	_, err := NewReader(router, g, c).CountEdges(t.Context(), graph.ReadOptions{Level: graph.Linearizable}, lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
 	must(t, err)
 	if n := c.Stats().Linearizable.Load(); n != 1 {
-		t.Errorf("%d are counted", n)
+		t.Errorf("got %d linearizable reads, want 1", n)
 	}
 }

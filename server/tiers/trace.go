@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 )
 
-// Traced is a tier whose work is a step of the calls that it is done for.
+// Traced wraps tier so that each Load appears in call traces under the given name.
 func Traced(name string, tier cache.Source) cache.Source { return tracedSource{tier, name} }
 
 type tracedSource struct {

@@ -5,32 +5,31 @@ import (
 	"time"
 )
 
-// lagWarningThreshold is for how long changes may be on their way to Redis before it is remarked.
 const lagWarningThreshold = 5 * time.Second
 
-// Warnings are what operators should know of this node's caches. Answers are right all the
-// same; they cost the storage more.
+// Warnings describes this node's cache problems. They increase the load on storage but do not
+// affect correctness.
 func (a *Admin) Warnings() (out []string) {
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
-			out = append(out, fmt.Sprintf("node %s: %s not answer this gateway: what would be cached there is read from the storage", a.Self, formatServers(n)))
+			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage", a.Self, formatServers(n)))
 		}
 	}
 	if a.Feeder == nil {
 		return out
 	}
 	if n := a.Feeder.OpenBreakers(); n > 0 {
-		out = append(out, fmt.Sprintf("node %s: %s not take the changes of its shards: what changed is read from the storage", a.Self, formatServers(n)))
+		out = append(out, fmt.Sprintf("node %s: cannot write changes to %s; reads of changed data fall back to storage", a.Self, formatServers(n)))
 	}
 	if lag := a.Feeder.Lag(); lag > lagWarningThreshold {
-		out = append(out, fmt.Sprintf("node %s: changes of %v are not in Redis yet: what they concern is read from the storage", a.Self, lag.Round(time.Second)))
+		out = append(out, fmt.Sprintf("node %s: Redis is %v behind; reads of changed data fall back to storage", a.Self, lag.Round(time.Second)))
 	}
 	return out
 }
 
 func formatServers(n int) string {
 	if n == 1 {
-		return "a Redis server does"
+		return "1 Redis server"
 	}
-	return fmt.Sprintf("%d Redis servers do", n)
+	return fmt.Sprintf("%d Redis servers", n)
 }
