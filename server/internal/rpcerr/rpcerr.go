@@ -62,6 +62,8 @@ type rule struct {
 	// fullText exposes the whole error text. By default clients see only the text of target,
 	// because errors from lower layers may contain file paths and keys.
 	fullText bool
+	// text, if set, replaces the text of target.
+	text string
 	// longText raises the length limit to maxLongMessageLen.
 	longText bool
 	// respPrefix overrides the default Redis error prefix, which is TRYAGAIN or ERR.
@@ -101,7 +103,7 @@ var rules = []rule{
 	{target: edgelist.ErrPropsTooLarge, Code: codes.InvalidArgument, Reason: reasonInvalid},
 	{target: edgelist.ErrFull, Code: codes.ResourceExhausted, Reason: "LIST_FULL"},
 
-	{target: kv.ErrNotLeader, Code: codes.Unavailable, Reason: "NO_LEADER", retryAfter: soon},
+	{target: kv.ErrNotLeader, Code: codes.Unavailable, Reason: "NO_LEADER", retryAfter: soon, text: noLeaderText},
 	{target: shard.ErrBusy, Code: codes.ResourceExhausted, Reason: "BUSY", retryAfter: later},
 	{target: admission.ErrOverloaded, Code: codes.ResourceExhausted, Reason: "OVERLOADED", retryAfter: later},
 	{target: shard.ErrTooLarge, Code: codes.InvalidArgument, Reason: "COMMAND_TOO_LARGE"},
@@ -135,6 +137,11 @@ var rules = []rule{
 	{target: context.DeadlineExceeded, Code: codes.DeadlineExceeded, Reason: "DEADLINE_EXCEEDED", respPrefix: "TIMEOUT"},
 	{target: context.Canceled, Code: codes.Canceled, Reason: "CANCELED", respPrefix: "TIMEOUT"},
 }
+
+// noLeaderText explains kv.ErrNotLeader. Nodes forward requests to the leader, so a client sees
+// that error only if no leader could be found.
+const noLeaderText = "no leader is available: a majority of the replicas is unreachable (no quorum), " +
+	"or an election, startup or restore is in progress; no changes were made"
 
 // Suggested retry delays.
 const (
@@ -186,7 +193,7 @@ func matchRule(err error) Error {
 		if !errors.Is(err, r.target) {
 			continue
 		}
-		message := r.target.Error()
+		message := cmp.Or(r.text, r.target.Error())
 		if r.fullText {
 			message = err.Error()
 		}

@@ -189,3 +189,12 @@ func TestMessagesAreBounded(t *testing.T) {
 		t.Errorf("details = %v, want one ErrorInfo", st.Details())
 	}
 }
+
+func TestNoLeaderMessageExplainsQuorum(t *testing.T) {
+	e := Classify(fmt.Errorf("shard 3: %w", kv.ErrNotLeader))
+	for _, got := range []string{status.Convert(e.Status()).Message(), e.RESP()} {
+		if !strings.Contains(got, "no quorum") {
+			t.Errorf("got %q, want a message that mentions the missing quorum", got)
+		}
+	}
+}
