@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/diskspace"
@@ -75,6 +77,10 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 		if !strings.Contains(body, want) {
 			t.Errorf("/metrics does not contain %s", want)
 		}
+	}
+	// These are the checks of "promtool check metrics".
+	if problems, err := promlint.New(strings.NewReader(body)).Lint(); err != nil || len(problems) > 0 {
+		t.Errorf("promlint: %v, %v", problems, err)
 	}
 	var names []string
 	for line := range strings.Lines(body) {

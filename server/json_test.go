@@ -5,11 +5,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -402,7 +405,9 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 
 // net/http drains a request body before it responds, even if the handler ignores the body.
 func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 200 * time.Millisecond })
+	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 2 * time.Second })
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for _, c := range []struct {
 		request string
 		code    int
@@ -415,15 +420,18 @@ func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 		}
 		fmt.Fprint(conn, c.request+" HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\n")
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
-		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil {
-			t.Fatalf("%s: %v", c.request, err)
-		}
-		_ = resp.Body.Close()
-		_ = conn.Close()
-		if resp.StatusCode != c.code {
-			t.Errorf("%s: %d, want %d", c.request, resp.StatusCode, c.code)
-		}
+		wg.Go(func() {
+			defer conn.Close()
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				t.Errorf("%s: %v", c.request, err)
+				return
+			}
+			_ = resp.Body.Close()
+			if resp.StatusCode != c.code {
+				t.Errorf("%s: got status %d, want %d", c.request, resp.StatusCode, c.code)
+			}
+		})
 	}
 }
 
@@ -565,17 +573,13 @@ func TestStalledHTTPClientIsDisconnected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	const requested = 1000
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		_, _ = io.WriteString(conn, strings.Repeat("GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n", requested))
-	}()
-	time.Sleep(3 * time.Second)
-	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
-	if n, _ := io.Copy(io.Discard, conn); n > requested*100_000 {
-		t.Errorf("read %d bytes, want the connection closed earlier", n)
+	// Pipeline requests without reading the responses, until the server closes the connection.
+	_ = conn.SetWriteDeadline(time.Now().Add(time.Minute))
+	requests := strings.Repeat("GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n", 1000)
+	for err == nil {
+		_, err = io.WriteString(conn, requests)
 	}
-	_ = conn.Close()
-	<-sent
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the server did not close the connection")
+	}
 }

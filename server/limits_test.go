@@ -172,7 +172,7 @@ func TestStopDoesNotWaitForSlowConsumer(t *testing.T) {
 		close(stopped)
 	}()
 	<-r.interceptor.stopping.Done()
-	time.Sleep(300 * time.Millisecond)
+	waitFor(t, "the export handler to return", func() bool { return r.interceptor.streams.Load() == 0 })
 	var err error
 	for err == nil { // gRPC keeps the connection until the client has drained the stream.
 		_, err = stream.Recv()
