@@ -8,10 +8,10 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/internal/diskspace"
 )
 
 // Backend is the storage that a Server exposes.

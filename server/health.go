@@ -1,8 +1,8 @@
 package server
 
 import (
-	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 

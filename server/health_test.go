@@ -11,8 +11,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/diskspace"
 )
 
 func TestLocalProblemsAppearInEveryView(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/diskspace"
+	"github.com/lianadb/liana/server/internal/diskspace"
 )
 
 func get(t *testing.T, s *Server, path string) (int, string) {

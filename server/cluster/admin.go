@@ -11,9 +11,9 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server/diskspace"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/internal/diskspace"
 )
 
 var _ backend.Cluster = (*Member)(nil)

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
-	"github.com/lianadb/liana/server/diskspace"
+	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/reclaim"

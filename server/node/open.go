@@ -18,7 +18,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
-	"github.com/lianadb/liana/server/diskspace"
+	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/reclaim"
