@@ -69,7 +69,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	node := resp.GetNodes()[1]
 	last := node.GetPoints()[len(node.GetPoints())-1]
 	if last.GetReads().GetRate() == 0 || last.GetReads().GetP99() == 0 || last.GetWrites().GetRate() != 0 {
-		t.Errorf("last point: %v", last)
+		t.Errorf("last point = %v, want reads and no writes", last)
 	}
 	if m := node.GetMethods(); len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
 		t.Errorf("node: %v", node)
@@ -87,7 +87,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	}
 	longest, err := c.ListLongest(testCtx(t), &pb.ListLongestRequest{})
 	if err != nil || len(longest.GetLists()) != 1 || longest.GetLists()[0].GetDirection() != pb.Direction_IN {
-		t.Errorf("longest: %v, %v", longest, err)
+		t.Errorf("ListLongest = %v, %v; want one incoming list", longest, err)
 	}
 	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // Only the peer has the second list.
 		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: &pb.Vertex{Type: "note", Id: id}, Type: "like", Direction: pb.Direction_IN})

@@ -109,7 +109,8 @@ func summarizeRequest(req any) string {
 			parts = append(parts, string(f.Name())+"=(secret)")
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
 			for j := range min(r.Get(f).List().Len(), 8) {
-				parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), rpcerr.Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
+				parts = append(parts, fmt.Sprintf("%s=%q",
+					f.Name(), rpcerr.Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
 			}
 		case f.IsList(), f.IsMap(), f.Message() != nil, f.Kind() == protoreflect.BytesKind:
 			parts = append(parts, string(f.Name())+"=(…)")

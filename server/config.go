@@ -136,7 +136,8 @@ func (h HTTPConfig) validate() error {
 	for _, o := range h.origins() {
 		u, err := url.Parse(o)
 		if o != "*" && (err != nil || u.Host == "" || o != u.Scheme+"://"+u.Host) {
-			errs = append(errs, fmt.Errorf("http.cors_origins: invalid origin %q; use * or a URL without a path, such as https://app.example.com", o))
+			errs = append(errs, fmt.Errorf(
+				"http.cors_origins: invalid origin %q; use * or a URL without a path, such as https://app.example.com", o))
 		}
 	}
 	for _, n := range h.hosts() {
@@ -179,7 +180,8 @@ func Defaults() Config {
 
 // Validate returns an error that lists every invalid field by its YAML name.
 func (c Config) Validate() error {
-	return errors.Join(c.validateAddrs(), c.validateDurations(), c.Tracing.Validate(), c.TLS.validate(), c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
+	return errors.Join(c.validateAddrs(), c.validateDurations(), c.Tracing.Validate(), c.TLS.validate(),
+		c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
 }
 
 func (c Config) validateAddrs() error {
@@ -248,7 +250,8 @@ func (c Config) validateDurations() error {
 func (l Limits) validate() error {
 	var errs []error
 	if l.MaxMessageBytes < minMessageBytes || l.MaxMessageBytes > maxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_message_bytes: %d (allowed: %d to %d)", l.MaxMessageBytes, minMessageBytes, maxMessageBytes))
+		errs = append(errs, fmt.Errorf("limits.max_message_bytes: %d (allowed: %d to %d)",
+			l.MaxMessageBytes, minMessageBytes, maxMessageBytes))
 	}
 	if l.MaxConnections < 1 {
 		errs = append(errs, fmt.Errorf("limits.max_connections: %d (allowed: 1 or more)", l.MaxConnections))
@@ -257,7 +260,8 @@ func (l Limits) validate() error {
 		errs = append(errs, fmt.Errorf("limits.max_calls: %d (allowed: 1 or more)", l.MaxCalls))
 	}
 	if l.MaxCallBytes < l.MaxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_call_bytes: %d (allowed: limits.max_message_bytes, %d, or more)", l.MaxCallBytes, l.MaxMessageBytes))
+		errs = append(errs, fmt.Errorf("limits.max_call_bytes: %d (allowed: limits.max_message_bytes, %d, or more)",
+			l.MaxCallBytes, l.MaxMessageBytes))
 	}
 	if l.MaxStreams < 1 {
 		errs = append(errs, fmt.Errorf("limits.max_streams: %d (allowed: 1 or more)", l.MaxStreams))

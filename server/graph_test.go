@@ -70,7 +70,7 @@ func TestEdgeTimeValidation(t *testing.T) {
 		}
 		got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(uint64(i + 1))})
 		if err != nil || (at != 0 && got.Edge.Time != at) || got.Edge.Time == 0 {
-			t.Errorf("time %d became %v, %v", at, got, err)
+			t.Errorf("stored time %d, got %v, %v", at, got, err)
 		}
 	}
 	seen, token := 0, ""
@@ -205,7 +205,7 @@ func TestServicesWithRealGraph(t *testing.T) {
 			Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 5}, RequestId: "once",
 		})
 		if err != nil || incr.Value != 5 || !incr.Changed {
-			t.Errorf("increment: %v, %v", incr, err)
+			t.Errorf("IncrBy = %v, %v; want 5", incr, err)
 		}
 	}
 	_, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{

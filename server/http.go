@@ -42,7 +42,8 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	mux.HandleFunc("GET /{$}", serveIndex)
 	root.Handle("/", gateway.CheckHost(mux))
 	return &http.Server{
-		Handler:           withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.RequestTimeout/2), s.limitUnauthenticated(gateway.Handler(root))),
+		Handler: withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.RequestTimeout/2),
+			s.limitUnauthenticated(gateway.Handler(root))),
 		ConnContext:       withConn,
 		HTTP2:             &http.HTTP2Config{MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer},
 		ReadHeaderTimeout: 5 * time.Second,
@@ -115,7 +116,8 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 		caller, err := s.authenticateAndLog(r)
 		if caller != nil && role == auth.Admin {
 			defer func() {
-				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr, func() string { return rpcerr.Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
+				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr,
+					func() string { return rpcerr.Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
 			}()
 		}
 		if err == nil {
@@ -152,7 +154,8 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	pages := console.New(s.inproc, func(err error) { s.log.Error("console request failed", "error", err) })
 	return web.New(web.Config{
 		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
-		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes, MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
+		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes,
+		MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})
 }

@@ -90,7 +90,9 @@ func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) e
 	return nil
 }
 
-func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (resp any, err error) {
+func (c *interceptor) unary(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (resp any, err error) {
 	start := time.Now()
 	var caller *auth.Caller
 	c.inFlight.Add(1)
@@ -105,7 +107,8 @@ func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		}
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
 		if isLianaMethod(info.FullMethod) {
-			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), trace, "code", status.Code(err).String())
+			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), trace, "code",
+				status.Code(err).String())
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()
@@ -175,7 +178,9 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	ctx, cancel := context.WithCancelCause(tracedCtx)
 	// The requests of a client stream are not audited, because the goroutines that read them may
 	// outlive the handler.
-	in := &authorizedStream{ServerStream: ss, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin}
+	in := &authorizedStream{
+		ServerStream: ss, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
+	}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)
 	defer func() {

@@ -133,7 +133,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit := emitter{ch: ch}
 	emit.health(s.recentHealth())
 	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.inFlight.Load()))
-	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.", float64(s.interceptor.requestBytes.Load()))
+	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.",
+		float64(s.interceptor.requestBytes.Load()))
 	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health and reflection.", float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
 	a := s.attached.Load()
@@ -144,7 +145,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		emit.gauge("liana_disk_free_bytes", "Free space on the file system of the data directory.", float64(free))
-		emit.gauge("liana_disk_writes_rejected", "1 if writes are rejected for lack of disk space, 2 if deletes are also rejected.", float64(level))
+		emit.gauge("liana_disk_writes_rejected",
+			"1 if writes are rejected for lack of disk space, 2 if deletes are also rejected.", float64(level))
 	}
 	for _, st := range a.Backend.Status() {
 		emit.shard(st)

@@ -38,17 +38,24 @@ func (e emitter) shard(st store.ShardStatus) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
 	e.gauge("liana_shard_leader", "1 if this node leads the shard.", boolToFloat(st.Leader), "shard", id)
 	e.gauge("liana_shard_failed", "1 if the replica on this node has failed.", boolToFloat(st.Fault != ""), "shard", id)
-	e.gauge("liana_shard_disk_slow", "1 if the replica's disk is slow or stalled.", boolToFloat(st.Raft.DiskProblem != ""), "shard", id)
-	e.counter("liana_shard_slow_disk_leader_transfers_total", "Leadership transfers caused by a slow disk.", float64(st.Raft.SlowDiskTransfers), "shard", id)
-	e.counter("liana_shard_snapshots_applied_total", "Raft snapshots received from other replicas and applied.", float64(st.Raft.SnapshotsInstalled), "shard", id)
+	e.gauge("liana_shard_disk_slow", "1 if the replica's disk is slow or stalled.",
+		boolToFloat(st.Raft.DiskProblem != ""), "shard", id)
+	e.counter("liana_shard_slow_disk_leader_transfers_total", "Leadership transfers caused by a slow disk.",
+		float64(st.Raft.SlowDiskTransfers), "shard", id)
+	e.counter("liana_shard_snapshots_applied_total", "Raft snapshots received from other replicas and applied.",
+		float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term), "shard", id)
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Sequence number of the latest change to a list or counter.", float64(st.Position), "shard", id)
-	e.counter("liana_shard_inverse_mismatches_total", "Inverse edges that disagreed with a delivered change and were corrected.", float64(st.Misfits), "shard", id)
-	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.", st.Raft.Age.Seconds(), "shard", id)
+	e.counter("liana_shard_inverse_mismatches_total",
+		"Inverse edges that disagreed with a delivered change and were corrected.", float64(st.Misfits), "shard", id)
+	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
+		st.Raft.Age.Seconds(), "shard", id)
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
-	e.counter("liana_shard_commands_total", "Write commands that the replica proposed as leader.", float64(st.Raft.Commands), "shard", id)
-	e.counter("liana_shard_commands_rejected_total", "Write commands rejected because the proposal queue was full.", float64(st.Raft.Rejected), "shard", id)
+	e.counter("liana_shard_commands_total", "Write commands that the replica proposed as leader.",
+		float64(st.Raft.Commands), "shard", id)
+	e.counter("liana_shard_commands_rejected_total", "Write commands rejected because the proposal queue was full.",
+		float64(st.Raft.Rejected), "shard", id)
 	e.commitLatency(id, st.Raft.Latency)
 	e.gauge("liana_change_log_entries", "Changes retained in the shard's change log.", float64(st.Log.Entries), "shard", id)
 	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes), "shard", id)
@@ -64,7 +71,8 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 	for i, bound := range shard.LatencyBounds() {
 		cumulative[bound.Seconds()] = t.Cumulative[i]
 	}
-	desc := prometheus.NewDesc("liana_shard_commit_seconds", "Latency of Raft log entries on the leader, from proposal to apply.", []string{"shard"}, nil)
+	desc := prometheus.NewDesc("liana_shard_commit_seconds",
+		"Latency of Raft log entries on the leader, from proposal to apply.", []string{"shard"}, nil)
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
 }
 

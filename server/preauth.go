@@ -145,7 +145,9 @@ func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credential
 	if err != nil {
 		return nil, nil, err
 	}
-	c := &preAuthConn{Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen}, open: map[uint32]preAuthCall{}}
+	c := &preAuthConn{
+		Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen}, open: map[uint32]preAuthCall{},
+	}
 	return c, connInfo{info, c}, nil
 }
 

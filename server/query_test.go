@@ -52,7 +52,7 @@ func TestSetOperations(t *testing.T) {
 
 	both, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: following, B: likers})
 	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Type != "user" || both.NextPageToken != "" || both.Token == "" {
-		t.Errorf("intersect: %v, %v", both, err)
+		t.Errorf("Intersect = %v, %v; want users [3 2] ordered by B", both, err)
 	} else if m := both.Members[0]; m.GetATime() != 3 || m.GetBTime() != 202 {
 		t.Errorf("times: %v", m)
 	}
@@ -77,13 +77,13 @@ func TestSetOperations(t *testing.T) {
 	}
 	union, err := r.graph.Union(ctx, &pb.UnionRequest{A: likers, B: followers})
 	if err != nil || fmt.Sprint(memberIDs(union.Members)) != "[1 2 3 4 6 8 20]" {
-		t.Errorf("union: %v, %v", union, err)
+		t.Errorf("Union = %v, %v; want [1 2 3 4 6 8 20]", union, err)
 	}
 	many, err := r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
 		A: following, Vertices: []*pb.Vertex{note(4), note(5)}, Type: "like", Direction: pb.Direction_IN, Limit: 1,
 	})
 	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 || fmt.Sprint(memberIDs(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
-		t.Errorf("many: %v, %v", many, err)
+		t.Errorf("IntersectMany = %v, %v; want [] and a truncated [3]", many, err)
 	}
 }
 
@@ -118,7 +118,7 @@ func TestTraverse(t *testing.T) {
 	}
 	got, _, err = walk(&pb.TraverseRequest{Start: note(5), Steps: []*pb.Step{{Type: "like", Direction: pb.Direction_IN}, {Type: "follow"}}})
 	if err != nil || len(got) != 4+6 {
-		t.Errorf("from a note: %v, %v", got, err)
+		t.Errorf("Traverse from a note = %v, %v; want 10 vertices", got, err)
 	}
 	for field, req := range map[string]*pb.TraverseRequest{
 		"steps":              {Start: user(1)},

@@ -32,7 +32,9 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 
 // traceRESPBatch starts tracing a batch of commands, which is named after its first command. The
 // returned function finishes the trace and takes the number of commands.
-func (c *interceptor) traceRESPBatch(ctx context.Context, start time.Time, first string, from net.Addr) (context.Context, func(int)) {
+func (c *interceptor) traceRESPBatch(
+	ctx context.Context, start time.Time, first string, from net.Addr,
+) (context.Context, func(int)) {
 	endSpan := func() {}
 	if c.tracer != nil {
 		ctx, endSpan = c.tracer.Start(ctx, "resp "+first)
@@ -55,7 +57,8 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 	case text != "":
 		code = codes.InvalidArgument
 	}
-	c.audit.write("resp "+command, caller, from.String(), func() string { return rpcerr.Truncate(request, maxLoggedString) }, time.Now(), code)
+	c.audit.write("resp "+command, caller, from.String(),
+		func() string { return rpcerr.Truncate(request, maxLoggedString) }, time.Now(), code)
 }
 
 func (s *Server) respBackend() resp.Backend {
@@ -77,7 +80,8 @@ func (e emitter) resp(stats resp.Stats) {
 	e.gauge("liana_resp_connections", "Open Redis-protocol connections.", float64(stats.Connections))
 	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.", float64(stats.BufferBytes))
 	e.counter("liana_resp_connections_total", "Redis-protocol connections accepted.", float64(stats.Accepted))
-	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.", float64(stats.Rejected))
+	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.",
+		float64(stats.Rejected))
 	e.counter("liana_resp_panics_total", "Redis commands whose handler panicked.", float64(stats.Panics))
 	e.counter("liana_resp_bytes_read_total", "Bytes received from Redis clients.", float64(stats.BytesIn))
 	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(stats.BytesOut))

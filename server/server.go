@@ -202,7 +202,8 @@ func (s *Server) Attach(a Attachment) {
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
 			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },
 		},
-		Streams:  api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(), Go: c.streamIO.Go},
+		Streams: api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(),
+			Go: c.streamIO.Go},
 		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
 		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
 	})
@@ -292,7 +293,8 @@ func (s *Server) setHealth(serving bool) {
 		st = healthpb.HealthCheckResponse_SERVING
 	}
 	for _, name := range []string{
-		"", pb.Graph_ServiceDesc.ServiceName, pb.Counters_ServiceDesc.ServiceName, pb.Changes_ServiceDesc.ServiceName, pb.Admin_ServiceDesc.ServiceName,
+		"", pb.Graph_ServiceDesc.ServiceName, pb.Counters_ServiceDesc.ServiceName, pb.Changes_ServiceDesc.ServiceName,
+		pb.Admin_ServiceDesc.ServiceName,
 	} {
 		s.health.SetServingStatus(name, st)
 	}
@@ -318,7 +320,8 @@ func (s *Server) Stop(ctx context.Context) error {
 	select {
 	case <-graceful:
 	case <-ctx.Done():
-		err = fmt.Errorf("shutdown timed out; canceled %d calls and %d streams", s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
+		err = fmt.Errorf("shutdown timed out; canceled %d calls and %d streams",
+			s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
 		s.grpc.Stop()
 		_ = s.http.Close() // This cancels the JSON calls.
 		<-graceful

@@ -177,34 +177,34 @@ func TestEdgesRoundTrip(t *testing.T) {
 
 	add, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Wait: pb.Wait_FORWARD})
 	if err != nil || !add.Changed || add.Token == "" {
-		t.Fatalf("add: %v, %v", add, err)
+		t.Fatalf("AddEdge = %v, %v; want a change and a token", add, err)
 	}
 	if add, err = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil || add.Changed {
-		t.Fatalf("second add: %v, %v", add, err)
+		t.Fatalf("repeated AddEdge = %v, %v; want no change", add, err)
 	}
 	e.Time = 2000
 	if up, err := r.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e}); err != nil || !up.Changed {
-		t.Fatalf("update: %v, %v", up, err)
+		t.Fatalf("UpdateEdge = %v, %v; want a change", up, err)
 	}
 	_, err = r.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: like(1, 3)})
 	wantError(t, err, codes.NotFound, "EDGE_NOT_FOUND", "")
 
 	has, err := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
 	if err != nil || !has.Exists {
-		t.Fatalf("has: %v, %v", has, err)
+		t.Fatalf("HasEdge = %v, %v; want true", has, err)
 	}
 	got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
 	if err != nil || got.Edge.Time != 2000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != 2 {
-		t.Fatalf("get: %v, %v", got, err)
+		t.Fatalf("GetEdge = %v, %v; want the updated edge", got, err)
 	}
 	_, err = r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(9)})
 	wantError(t, err, codes.NotFound, "EDGE_NOT_FOUND", "")
 	del := &pb.DeleteEdgeRequest{Src: user(1), Type: "like", Dst: note(2)}
 	if d, err := r.graph.DeleteEdge(ctx, del); err != nil || !d.Changed {
-		t.Fatalf("delete: %v, %v", d, err)
+		t.Fatalf("delete = %v, %v; want a change", d, err)
 	}
 	if d, err := r.graph.DeleteEdge(ctx, del); err != nil || d.Changed {
-		t.Fatalf("second delete: %v, %v", d, err)
+		t.Fatalf("repeated DeleteEdge = %v, %v; want no change", d, err)
 	}
 }
 
@@ -217,21 +217,21 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	}
 	many, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{1}, DstIds: []uint64{11, 12, 10}})
 	if err != nil || len(many.Exists) != 3 || !many.Exists[0] || many.Exists[1] || !many.Exists[2] {
-		t.Fatalf("one source: %v, %v", many, err)
+		t.Fatalf("HasEdges with one source = %v, %v; want [true false true]", many, err)
 	}
 	many, err = r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{2, 2}, DstIds: []uint64{11, 10}})
 	if err != nil || many.Exists[0] || !many.Exists[1] {
-		t.Fatalf("pairs: %v, %v", many, err)
+		t.Fatalf("HasEdges with pairs = %v, %v; want [false true]", many, err)
 	}
 	count, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN})
 	if err != nil || count.Count != 2 {
-		t.Fatalf("count: %v, %v", count, err)
+		t.Fatalf("CountEdges = %v, %v; want 2", count, err)
 	}
 	counts, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
 		Vertices: []*pb.Vertex{user(1), user(2)}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
 	if err != nil || len(counts.Counts) != 4 || counts.Counts[0] != 2 || counts.Counts[2] != 1 || counts.Counts[3] != 0 {
-		t.Fatalf("counts: %v, %v", counts, err)
+		t.Fatalf("CountEdgesBatch = %v, %v; want [2 0 1 0]", counts, err)
 	}
 	same, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
 		VertexType: "user", VertexIds: []uint64{1, 2}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
@@ -241,7 +241,7 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	}
 	page, err := r.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, PageSize: 1})
 	if err != nil || len(page.Edges) != 1 || page.NextPageToken == "" {
-		t.Fatalf("page: %v, %v", page, err)
+		t.Fatalf("ListEdges = %v, %v; want one edge and a page token", page, err)
 	}
 	if e := page.Edges[0]; e.Src.Type != "user" || e.Src.Id != 1 || e.Dst.Type != "note" || e.Dst.Id != 10 || e.Type != "like" {
 		t.Fatalf("edge of an IN list: %v", e)
@@ -249,7 +249,7 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	until := int64(1000)
 	count, err = r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, Window: &pb.Window{Until: &until}})
 	if err != nil || count.Count != 0 {
-		t.Fatalf("window: %v, %v", count, err)
+		t.Fatalf("CountEdges in an earlier window = %v, %v; want 0", count, err)
 	}
 }
 
@@ -259,7 +259,7 @@ func TestCountersRoundTrip(t *testing.T) {
 	limit := int64(5)
 	incr, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit, ExpireAt: 99}})
 	if err != nil || incr.Value != 5 || !incr.Changed || incr.Token == "" {
-		t.Fatalf("incr: %v, %v", incr, err)
+		t.Fatalf("IncrBy = %v, %v; want 5", incr, err)
 	}
 	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 1, Max: &limit}})
 	if err != nil || incr.Value != 5 || incr.Changed {
@@ -296,7 +296,7 @@ func TestCountersRoundTrip(t *testing.T) {
 	}
 	del, err := r.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: views})
 	if err != nil || !del.Changed {
-		t.Fatalf("delete: %v, %v", del, err)
+		t.Fatalf("delete = %v, %v; want a change", del, err)
 	}
 }
 
@@ -316,10 +316,10 @@ func TestAdmin(t *testing.T) {
 	}
 	first, err := check.Recv()
 	if err != nil || first.Done || first.ListsTotal != 2 {
-		t.Fatalf("progress: %v, %v", first, err)
+		t.Fatalf("first Check message = %v, %v; want progress", first, err)
 	}
 	if last, err := check.Recv(); err != nil || !last.Done || last.Edges != 6 {
-		t.Fatalf("report: %v, %v", last, err)
+		t.Fatalf("last Check message = %v, %v; want a report with 6 edges", last, err)
 	}
 	whole, err := r.admin.Check(ctx, &pb.CheckRequest{Cluster: true})
 	if err != nil {

@@ -100,7 +100,7 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "counters")
 	resp, err := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: refs[:maxKeyBytes/len(key)]})
 	if err != nil || proto.Size(resp) > clientLimit {
-		t.Errorf("%d bytes, %v", proto.Size(resp), err)
+		t.Errorf("BatchGet returned %d bytes, %v; want at most the client limit", proto.Size(resp), err)
 	}
 	worst := &pb.MutateEdgesResponse{}
 	for i := range graph.MaxBatch {
@@ -138,7 +138,7 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	}
 	for _, res := range resp.Results {
 		if len(res.Members) == 0 || !res.More {
-			t.Fatalf("%d members, more: %v", len(res.Members), res.More)
+			t.Fatalf("got %d members and more=%v, want a truncated, nonempty result", len(res.Members), res.More)
 		}
 	}
 	if n := proto.Size(resp); n > clientLimit || n < clientLimit/2 {

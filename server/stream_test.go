@@ -127,7 +127,7 @@ func TestRejectedBatchEndsStream(t *testing.T) {
 	sendBatch(t, stream, 2, like(1, 2), like(1, 0))
 	sendBatch(t, stream, 3, like(1, 3))
 	if resp, err := stream.Recv(); err != nil || resp.Sequence != 1 {
-		t.Fatalf("first: %v, %v", resp, err)
+		t.Fatalf("first response = %v, %v; want sequence 1", resp, err)
 	}
 	_, err = stream.Recv()
 	info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "mutations[1].dst_id")

@@ -36,7 +36,7 @@ func TestVertexJobs(t *testing.T) {
 		}
 	}
 	if j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)}); err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != 5 {
-		t.Fatalf("hide: %v, %v", j, err)
+		t.Fatalf("HideVertex = %v, %v; want a running job with 4 edges", j, err)
 	}
 	waitForState(note(5), pb.VertexState_VERTEX_HIDDEN)
 	likes(0)
@@ -51,11 +51,11 @@ func TestVertexJobs(t *testing.T) {
 	waitForState(user(2), pb.VertexState_VERTEX_ACTIVE)
 	likes(3)
 	if all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{}); err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
-		t.Errorf("jobs: %v, %v", all, err)
+		t.Errorf("ListJobs = %v, %v; want no jobs", all, err)
 	}
 	for _, v := range []*pb.Vertex{nil, {Type: "nobody", Id: 1}, {Type: "user"}} {
 		if _, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("delete %v: %v", v, err)
+			t.Errorf("DeleteVertex(%v) = %v, want InvalidArgument", v, err)
 		}
 	}
 }

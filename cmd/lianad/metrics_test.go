@@ -40,9 +40,7 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range problems {
-		if strings.HasPrefix(p.Metric, "liana_") {
-			t.Errorf("%s: %s", p.Metric, p.Text)
-		}
+		t.Errorf("%s: %s", p.Metric, p.Text)
 	}
 	for _, query := range append(dashboardQueries(t), alertQueries(t)...) {
 		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {

@@ -66,7 +66,7 @@ func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 			t.Errorf("key %q: %v", key, err)
 		}
 		if utf8.ValidString(key) != (ref.Key == key) {
-			t.Errorf("key %q became %q", key, ref.Key)
+			t.Errorf("key %q became %q, want a change only for invalid UTF-8", key, ref.Key)
 		}
 	}
 }
