@@ -87,8 +87,8 @@ func CheckUTF8(req proto.Message) error {
 	return nil
 }
 
-// invalidUTF8Field names a field of m that holds bytes which are no text. gRPC would send none
-// of the message, and not say where.
+// invalidUTF8Field returns the path of a field of m that contains invalid UTF-8, or "". It does not
+// descend into repeated messages.
 func invalidUTF8Field(m protoreflect.Message) (field string) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		name := string(f.Name())

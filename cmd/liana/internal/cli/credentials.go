@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// apiKey is sent with every call; empty: none is. It comes from a file or the environment
-// and never from an argument, which every user of the machine could read.
+// apiKey is sent with every call unless it is empty. It is never taken from an argument, because
+// other users of the machine can read command lines.
 type apiKey string
 
 func (c *Conn) loadKey() (apiKey, error) {
@@ -31,11 +31,11 @@ func (c *Conn) loadKey() (apiKey, error) {
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "", Usagef("the API key: %v", err)
+		return "", Usagef("reading the API key: %v", err)
 	}
 	key := strings.TrimSpace(string(text))
 	if key == "" || strings.ContainsAny(key, " \t\r\n") {
-		return "", Usagef("the API key: %s does not hold one key and nothing else", path)
+		return "", Usagef("API key file %s must contain exactly one key", path)
 	}
 	return apiKey(key), nil
 }
@@ -48,17 +48,18 @@ func (k apiKey) GetRequestMetadata(context.Context, ...string) (map[string]strin
 	return map[string]string{"authorization": "Bearer " + string(k)}, nil
 }
 
-// RequireTransportSecurity implements credentials.PerRPCCredentials: a server on this
-// machine needs no TLS.
+// RequireTransportSecurity implements credentials.PerRPCCredentials. It returns false because a
+// local server needs no TLS.
 func (apiKey) RequireTransportSecurity() bool { return false }
 
-// TLSOptions say how the server is to prove who it is, and the client where it is asked to.
+// TLSOptions holds the TLS flags. Setting CAFile or CertFile implies Enabled. Insecure allows an
+// API key to be sent to a remote host without TLS.
 type TLSOptions struct {
 	Enabled, Insecure         bool
 	CAFile, CertFile, KeyFile string
 }
 
-// credentials are for the connection to addr, on which key is sent.
+// credentials returns the transport credentials for a connection to addr that will carry key.
 func (o *TLSOptions) credentials(addr string, key apiKey) (credentials.TransportCredentials, error) {
 	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv("LIANA_CA")), cmp.Or(o.CertFile, os.Getenv("LIANA_CERT")), cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
 	if o.KeyFile != "" && cert == "" {
@@ -66,7 +67,7 @@ func (o *TLSOptions) credentials(addr string, key apiKey) (credentials.Transport
 	}
 	if !o.Enabled && ca == "" && cert == "" {
 		if host, _, err := net.SplitHostPort(addr); key != "" && !o.Insecure && (err != nil || !auth.IsLoopback(host)) {
-			return nil, Usagef("--addr: %s is another machine, and everybody on the way could read the API key: add --ca FILE or --tls, or --insecure", addr)
+			return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, --tls or --insecure", addr)
 		}
 		return insecure.NewCredentials(), nil
 	}

@@ -19,7 +19,7 @@ func TestLoadKey(t *testing.T) {
 	for _, c := range []struct {
 		flag, env, envFile string
 		want               apiKey
-		wrong              bool
+		wantErr            bool
 	}{
 		{"", "", "", "", false}, {good, "other", "nothing", "liana_a_B", false}, {"", "other", good, "other", false}, {"", "", good, "liana_a_B", false},
 		{"nothing", "", "", "", true}, {file("empty", "\n"), "", "", "", true}, {file("two", "a\nb\n"), "", "", "", true},
@@ -27,7 +27,7 @@ func TestLoadKey(t *testing.T) {
 		t.Setenv("LIANA_KEY", c.env)
 		t.Setenv("LIANA_KEY_FILE", c.envFile)
 		got, err := (&Conn{KeyFile: c.flag}).loadKey()
-		if got != c.want || (err != nil) != c.wrong {
+		if got != c.want || (err != nil) != c.wantErr {
 			t.Errorf("%+v: %q, %v", c, got, err)
 		}
 	}
@@ -35,15 +35,15 @@ func TestLoadKey(t *testing.T) {
 
 func TestKeyRequiresTLSForRemoteHosts(t *testing.T) {
 	for _, c := range []struct {
-		flags TLSOptions
-		addr  string
-		key   apiKey
-		wrong bool
+		flags   TLSOptions
+		addr    string
+		key     apiKey
+		wantErr bool
 	}{
 		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false}, {TLSOptions{}, "10.0.0.1:7400", "k", true},
 		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
 	} {
-		if _, err := c.flags.credentials(c.addr, c.key); (err != nil) != c.wrong {
+		if _, err := c.flags.credentials(c.addr, c.key); (err != nil) != c.wantErr {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -1,3 +1,5 @@
+// Package cli is the runtime of the liana commands: the server connection, argument parsing, and
+// the formatting of results, progress and errors. It does not define commands or flags.
 package cli
 
 import (

@@ -12,17 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// UsageError is a command line that cannot be carried out. Its text names the
-// argument and the form that is expected.
+// UsageError reports an invalid command line. Its text names the argument and the expected format.
 type UsageError struct{ text string }
 
 func (e *UsageError) Error() string { return e.text }
 
+// Usagef returns a *UsageError with a formatted message.
 func Usagef(format string, args ...any) error {
 	return &UsageError{fmt.Sprintf(format, args...)}
 }
 
-// ExitError ends the command with a certain code. A nil err prints nothing.
+// ExitError makes a command exit with a specific code. If Err is nil, nothing is printed.
 type ExitError struct {
 	Code int
 	Err  error
@@ -40,7 +40,7 @@ func (e *ExitError) Unwrap() error { return e.Err }
 // ErrorDomain is the domain of the ErrorInfo that a Liana server attaches.
 const ErrorDomain = "liana.dev"
 
-// ErrorInfo returns what the server attached to err, or nil.
+// ErrorInfo returns the details that the server attached to err, or nil.
 func ErrorInfo(err error) *errdetails.ErrorInfo {
 	st, ok := status.FromError(err)
 	if !ok {
@@ -54,16 +54,17 @@ func ErrorInfo(err error) *errdetails.ErrorInfo {
 	return nil
 }
 
-// Annotate puts text before the message of a server's error and keeps the rest of it.
+// Annotate prefixes the message of a gRPC error with text. It preserves the code and details.
 func Annotate(err error, text string) error {
 	proto := status.Convert(err).Proto()
 	proto.Message = text + ": " + proto.Message
 	return status.FromProto(proto).Err()
 }
 
-// statusPrefix is how a status begins within the text of another error.
+// statusPrefix matches the boilerplate that gRPC adds to the text of a wrapped status.
 var statusPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
+// PrintError prints err with the server's error details and, if possible, a hint.
 func (env *Env) PrintError(err error) {
 	st, ok := status.FromError(err)
 	if errors.Is(err, context.Canceled) || st.Code() == codes.Canceled {
@@ -91,28 +92,28 @@ func (env *Env) PrintError(err error) {
 	}
 }
 
-// hint tells what to do about errors whose remedy does not follow from their text.
+// hint returns advice for errors whose message does not suggest a remedy, or "".
 func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo) string {
 	switch {
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
-		return "the server may speak TLS: give --ca FILE or --tls; or --addr names another of its ports than that of gRPC"
+		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
-		return fmt.Sprintf("%s is a node's port for other nodes, or its lianad is older than this program", c.Addr)
+		return fmt.Sprintf("%s is a peer port, not a client port, or the server is older than this client", c.Addr)
 	case code == codes.Unavailable && info == nil:
-		return fmt.Sprintf("no server answers at %s; start one with: lianad start --data-dir DIR (or give --addr)", c.Addr)
+		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR", c.Addr)
 	case code == codes.DeadlineExceeded:
-		return fmt.Sprintf("no answer within %s; a write may have taken effect or not (--timeout waits longer)", c.Timeout)
+		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)", c.Timeout)
 	case info != nil && (info.Reason == "API_KEY_MISSING" || info.Reason == "API_KEY_INVALID"):
-		return "give a key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin makes one with: liana auth create-key NAME --role read\n" +
+		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case info != nil && info.Reason == "DISK_FULL":
-		return "make room on the disk of the server's data directory; disk.reserve_bytes in its configuration says how much stays free"
+		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
 	case info != nil && (info.Reason == "NO_LEADER" || info.Reason == "UNREACHABLE"):
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
 	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
-		return "the write may have taken effect or not; edge writes may be repeated freely, increments with the same --request-id"
+		return "the write may or may not have been applied; edge writes are safe to retry, and so are increments with the same --request-id"
 	case info != nil && info.Reason == "INVERSE_PENDING":
-		return "the edge is durable, its inverse follows by itself; nothing needs to be done"
+		return "the edge is durable and its inverse will be written automatically; nothing needs to be done"
 	default:
 		return ""
 	}

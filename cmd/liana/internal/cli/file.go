@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// WriteFileAtomic writes a file under a temporary name beside it and renames it once it is
-// complete and durable: nobody sees half of it, and an older file stays until then.
+// WriteFileAtomic calls fill to write a temporary file, syncs it and renames it to name. Readers
+// never see a partial file, and an existing file is kept if fill fails.
 func WriteFileAtomic(name string, fill func(w io.Writer) error) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.tmp")
 	if err != nil {

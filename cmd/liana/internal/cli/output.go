@@ -15,14 +15,13 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Printer is the one place through which results reach stdout: a table for
-// people, or one JSON document for machines.
+// Printer writes the result of a command, either as a table or as one JSON document.
 type Printer struct {
 	W    io.Writer
 	JSON bool
 }
 
-// Message prints an answer: as JSON, or by table, which writes cells separated by tabs.
+// Message prints m in JSON mode. Otherwise it calls table, as Table does.
 func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
 	if !p.JSON {
 		return p.Table(table)
@@ -34,7 +33,7 @@ func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
 	return p.writeJSON(text)
 }
 
-// Value is message for results that are not messages of the API.
+// Value is like Message, but for results that are not protobuf messages.
 func (p Printer) Value(v any, table func(w io.Writer)) error {
 	if !p.JSON {
 		return p.Table(table)
@@ -46,6 +45,7 @@ func (p Printer) Value(v any, table func(w io.Writer)) error {
 	return p.writeJSON(text)
 }
 
+// Table aligns and prints the tab-separated cells that fill writes.
 func (p Printer) Table(fill func(w io.Writer)) error {
 	tw := tabwriter.NewWriter(p.W, 0, 4, 2, ' ', 0)
 	fill(tw)
@@ -67,9 +67,8 @@ func (p Printer) writeJSON(text []byte) error {
 	return nil
 }
 
-// MarshalJSON is the compact protojson form of m, with the names of the .proto
-// files and with empty fields. protojson varies its white space on purpose;
-// compacting makes the output the same each time.
+// MarshalJSON encodes m with the field names of the .proto files, including empty fields. It
+// compacts the result because protojson deliberately randomizes whitespace.
 func MarshalJSON(m proto.Message) ([]byte, error) {
 	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
 	if err != nil {
@@ -82,16 +81,17 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 	return compact.Bytes(), nil
 }
 
+// FormatVertex returns type:id.
 func FormatVertex(v *lianav1.Vertex) string {
 	return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10)
 }
 
-// FormatTime writes microseconds since 1970 as RFC 3339 in UTC.
+// FormatTime formats microseconds since 1970 as RFC 3339 in UTC.
 func FormatTime(micros int64) string {
 	return time.UnixMicro(micros).UTC().Format("2006-01-02T15:04:05.999999Z07:00")
 }
 
-// FormatProperties is a JSON object with sorted names, or nothing where there are none.
+// FormatProperties returns a JSON object with sorted keys, or "" if there are no properties.
 func FormatProperties(properties map[string]string) string {
 	if len(properties) == 0 {
 		return ""
@@ -99,10 +99,11 @@ func FormatProperties(properties map[string]string) string {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(properties) // a map of strings into memory cannot fail
+	_ = encoder.Encode(properties) // Encoding strings into a buffer cannot fail.
 	return string(bytes.TrimSpace(text.Bytes()))
 }
 
+// FormatCounter returns a counter's key, or its vertex and metric.
 func FormatCounter(ref *lianav1.CounterRef) string {
 	if ref.GetVertex() == nil {
 		return ref.GetKey()

@@ -14,7 +14,7 @@ import (
 // maxID is the largest id of a vertex.
 const maxID = math.MaxUint64 - 1
 
-// ParseVertex reads "user:42". name is the argument's name in messages.
+// ParseVertex parses type:id, such as "user:42". Errors refer to the argument by name.
 func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 	vertexType, number, found := strings.Cut(text, ":")
 	if !found || vertexType == "" {
@@ -27,7 +27,7 @@ func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
 }
 
-// ParseID reads an id in decimal; leading zeros do not matter.
+// ParseID parses a decimal vertex ID. Leading zeros are allowed.
 func ParseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	switch {
@@ -39,7 +39,7 @@ func ParseID(text string) (uint64, error) {
 	return id, nil
 }
 
-// ParseInt reads a signed 64-bit number.
+// ParseInt parses a signed 64-bit integer. Errors refer to the argument by name.
 func ParseInt(name, text string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
@@ -51,11 +51,10 @@ func ParseInt(name, text string) (int64, error) {
 	return n, nil
 }
 
-// timeFormats tells what parseTime reads.
 const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
 
-// parseTime reads a time into microseconds since 1970. Text with a sign and a unit
-// is relative to now; a bare integer counts microseconds, but for one of four digits, which is a year.
+// parseTime returns microseconds since 1970. A number with both a sign and a unit is relative to
+// now. A bare integer is a year if it has four digits, and microseconds otherwise.
 func parseTime(name, text string, now time.Time) (int64, error) {
 	if text == "now" {
 		return now.UnixMicro(), nil
@@ -86,8 +85,8 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	return micros, nil
 }
 
-// UnitMicros returns the length of a unit. Minutes and longer only make sense
-// relative to now.
+// UnitMicros returns the number of microseconds in a time unit, and whether the unit is valid.
+// Units of a minute or more are valid only for relative times.
 func UnitMicros(unit string, relative bool) (int64, bool) {
 	switch unit {
 	case "", "us":
@@ -102,20 +101,20 @@ func UnitMicros(unit string, relative bool) (int64, bool) {
 	return length.Microseconds(), known && relative
 }
 
-// ParseEdgeTime reads the time of an edge. 0 is refused: to the server it means
-// now, which nobody who writes 0 (or 1970-01-01) has in mind.
+// ParseEdgeTime parses a time into microseconds since 1970. It rejects 0, which the server would
+// interpret as the current time.
 func ParseEdgeTime(name, text string, now time.Time) (int64, error) {
 	micros, err := parseTime(name, text, now)
 	if err != nil {
 		return 0, err
 	}
 	if micros <= 0 {
-		return 0, Usagef("%s: an edge's time must be after 1970-01-01T00:00:00Z, got %q", name, text)
+		return 0, Usagef("%s: the time must be after 1970-01-01T00:00:00Z, got %q", name, text)
 	}
 	return micros, nil
 }
 
-// ParseProperties reads k=v pairs.
+// ParseProperties parses name=value pairs.
 func ParseProperties(pairs []string) (map[string]string, error) {
 	if len(pairs) == 0 {
 		return nil, nil
@@ -134,8 +133,8 @@ func ParseProperties(pairs []string) (map[string]string, error) {
 	return properties, nil
 }
 
-// ParseWindow reads --since and --until; an empty text is an open bound, and nil
-// is no window at all.
+// ParseWindow parses --since and --until. An empty value leaves that side unbounded. The result is
+// nil if both are empty.
 func ParseWindow(since, until string, now time.Time) (*lianav1.Window, error) {
 	if since == "" && until == "" {
 		return nil, nil

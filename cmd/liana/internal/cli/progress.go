@@ -13,8 +13,7 @@ const (
 	logInterval = 10 * time.Second
 )
 
-// Progress shows how far a long command is: a moving bar on a terminal, a line
-// every 10 seconds elsewhere, nothing with -o json.
+// Progress shows a progress bar on a terminal, and otherwise prints a line every 10 seconds.
 type Progress struct {
 	w        io.Writer
 	terminal bool
@@ -23,19 +22,20 @@ type Progress struct {
 	now      func() time.Time
 
 	start, lastShown time.Time
-	// Units that were done before this run (a resumed import): no part of the rate.
+	// Resumed is the number of units completed by earlier runs. They do not count toward the rate.
 	Resumed uint64
 	drawn   bool
 }
 
+// NewProgress returns a Progress that counts the given unit, such as "rows".
 func (c Console) NewProgress(unit string) *Progress {
 	now := time.Now()
 	return &Progress{w: c.Stderr, terminal: IsTerminal(c.Stderr), silent: c.HideProgress, unit: unit,
 		now: time.Now, start: now, lastShown: now}
 }
 
-// Update tells that `units` are done, which is the given share (0 to 1) of the whole;
-// a share below 0 is unknown.
+// Update reports the total units completed, and the completed fraction of the work from 0 to 1. A
+// negative fraction means unknown.
 func (p *Progress) Update(units uint64, fraction float64) {
 	interval := logInterval
 	if p.terminal {
@@ -72,7 +72,7 @@ func (p *Progress) format(units uint64, fraction float64, elapsed time.Duration)
 	return text
 }
 
-// Clear takes the bar away so that other lines can be printed.
+// Clear erases the bar so that other lines can be printed.
 func (p *Progress) Clear() {
 	if p.drawn {
 		fmt.Fprint(p.w, "\r\x1b[K")
@@ -80,6 +80,7 @@ func (p *Progress) Clear() {
 	}
 }
 
+// Fraction returns done/total, or -1 (unknown) if total is 0.
 func Fraction(done, total uint64) float64 {
 	if total == 0 {
 		return -1

@@ -14,7 +14,7 @@ func TestProgress(t *testing.T) {
 	now = now.Add(9 * time.Second)
 	p.Update(900, 0.4)
 	if out.Len() > 0 {
-		t.Errorf("early: %q", out.String())
+		t.Errorf("got %q before the first interval, want no output", out.String())
 	}
 	now = now.Add(time.Second)
 	p.Update(1500, 0.5)
@@ -33,6 +33,6 @@ func TestProgress(t *testing.T) {
 	now = now.Add(time.Hour)
 	p.Update(2000, 1)
 	if out.Len() > 0 {
-		t.Errorf("silent: %q", out.String())
+		t.Errorf("got %q in silent mode, want no output", out.String())
 	}
 }

@@ -44,20 +44,24 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 	}
 }
 
-var ErrStalled = errors.New("the server is silent")
+// ErrStalled is the cancellation cause of a stream whose Watchdog has fired.
+var ErrStalled = errors.New("no response from the server")
 
-// Watchdog cancels a stream's context when nobody feeds it for the given time.
+// Watchdog cancels a stream's context with ErrStalled unless it is reset within its timeout.
 type Watchdog struct {
 	timer   *time.Timer
 	timeout time.Duration
 }
 
+// NewWatchdog starts a Watchdog and returns the context that it cancels.
 func NewWatchdog(ctx context.Context, limit time.Duration) (context.Context, *Watchdog, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &Watchdog{timeout: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) })}
 	return ctx, w, func() { w.timer.Stop(); cancel(context.Canceled) }
 }
 
+// Reset restarts the timeout.
 func (w *Watchdog) Reset() { w.timer.Reset(w.timeout) }
 
+// Pause stops the timeout until the next Reset.
 func (w *Watchdog) Pause() { w.timer.Stop() }

@@ -16,7 +16,7 @@ import (
 func newSchemaCommand(env *cli.Env) *cobra.Command {
 	show := &cobra.Command{
 		Use:   "show",
-		Short: "Print the schema as YAML, in the form that lianad start --schema reads",
+		Short: "Print the schema as YAML",
 		Example: `  liana schema show
   liana schema show > schema.yaml`,
 		Args: cobra.NoArgs,
@@ -32,9 +32,9 @@ func newSchemaCommand(env *cli.Env) *cobra.Command {
 	}
 	put := &cobra.Command{
 		Use:   "put FILE",
-		Short: "Put a schema into force on the whole cluster",
-		Long: `Put a schema into force on the whole cluster. It may only add to the one in force:
-begin from what "liana schema show" prints. "-" reads standard input.`,
+		Short: "Apply a schema to the cluster",
+		Long: `Apply a schema to the cluster. The new schema can only add to the current one, so start
+from the output of "liana schema show". If FILE is "-", the schema is read from standard input.`,
 		Example: "  liana schema show > schema.yaml\n  liana schema put schema.yaml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -48,10 +48,10 @@ begin from what "liana schema show" prints. "-" reads standard input.`,
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
 				if !resp.GetChanged() {
-					fmt.Fprintf(w, "version %d says the same already\n", resp.GetVersion())
+					fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())
 					return
 				}
-				fmt.Fprintf(w, "version %d is in force\n", resp.GetVersion())
+				fmt.Fprintf(w, "schema version %d applied\n", resp.GetVersion())
 			})
 		},
 	}
@@ -92,7 +92,7 @@ func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 	for _, shard := range status.GetShards() {
 		state := healthState(shard.GetHealth())
 		for _, b := range shard.GetBackfills() {
-			state += fmt.Sprintf(", counts %s %s (%.0f %%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
+			state += fmt.Sprintf(", backfilling %s %s (%.0f%%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 		}
 		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
 			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
@@ -100,7 +100,6 @@ func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 	printProblems(w, status.GetHealth())
 }
 
-// buildVersion is what `liana version` prints.
 type buildVersion struct {
 	Version string `json:"version"`
 	Go      string `json:"go"`

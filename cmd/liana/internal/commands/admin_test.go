@@ -48,17 +48,17 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 	runJSON(t, new(lianav1.CheckResponse), "check", "--addr", addr)
 	if f.wholeCluster {
-		t.Error("the whole cluster was checked unasked")
+		t.Error("check without --cluster requested a cluster check")
 	}
 	if mustRun(t, "check", "--addr", addr, "--cluster"); !f.wholeCluster {
-		t.Error("--cluster was not asked for")
+		t.Error("check --cluster did not request a cluster check")
 	}
-	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "excludes --cluster")
+	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "cannot be used with --cluster")
 
 	f.check = []*lianav1.CheckResponse{{Lists: 2, Edges: 5, Faults: 3, Findings: []string{"note:7 like IN: count 4, entries 5"}, Done: true}}
 	r := liana("check", "--addr", addr)
 	r.expect(t, exitFaults)
-	if r.stdout != "note:7 like IN: count 4, entries 5\n… and 2 more\n2 lists, 5 edges: 3 faults\n" {
+	if r.stdout != "note:7 like IN: count 4, entries 5\n... and 2 more\n2 lists, 5 edges: 3 faults\n" {
 		t.Errorf("got %q", r.stdout)
 	}
 
@@ -81,7 +81,7 @@ func TestCheckOffline(t *testing.T) {
 	}}
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, 0)
 	if dir != "/data" {
-		t.Errorf("checked %q", dir)
+		t.Errorf("checked directory %q, want /data", dir)
 	}
 	resp.Faults = 1
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitFaults)
@@ -89,7 +89,7 @@ func TestCheckOffline(t *testing.T) {
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitNotChecked, "in use")
 }
 
-// TestCheckOfflineDetectsLostState: an empty store is clean, but not where a node has run.
+// An empty state store is clean only if no node has used the directory.
 func TestCheckOfflineDetectsLostState(t *testing.T) {
 	dir := t.TempDir()
 	d, err := datadir.Open(dir, datadir.Options{Shards: 1})
@@ -122,7 +122,7 @@ func TestExport(t *testing.T) {
 	}
 	out := mustRun(t, "export", "edges", "--type", "follow", "--format", "jsonl", "--addr", addr)
 	if strings.Contains(out, " ") {
-		t.Errorf("not compact: %q", out) // protojson alone may put spaces in, build by build
+		t.Errorf("not compact: %q", out) // protojson inserts random spaces.
 	}
 	e := new(lianav1.Edge)
 	if err := protojson.Unmarshal([]byte(out), e); err != nil || e.Dst.Id != 2 || strings.Count(out, "\n") != 1 {
@@ -149,17 +149,17 @@ func TestExportToFileIsAtomic(t *testing.T) {
 	}
 	f.setBatchHook(func(n int) error {
 		if n == 2 {
-			return status.Error(codes.Internal, "a page is damaged")
+			return status.Error(codes.Internal, "a page is corrupt")
 		}
 		return nil
 	})
-	liana("export", "edges", "--output", name, "--addr", addr).expect(t, exitFailed, "a page is damaged")
+	liana("export", "edges", "--output", name, "--addr", addr).expect(t, exitFailed, "a page is corrupt")
 	after, err := os.ReadFile(name)
 	if err != nil || string(after) != string(before) {
-		t.Errorf("the older file was touched: %v", err)
+		t.Errorf("a failed export modified the existing file: %v", err)
 	}
 	if entries, _ := os.ReadDir(dir); len(entries) != 1 {
-		t.Errorf("left over: %v", entries)
+		t.Errorf("unexpected leftover files: %v", entries)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestExportImportRoundTrip(t *testing.T) {
 	mustRun(t, "import", "edges", name, "--type", "like", "--from", "user", "--to", "note",
 		"--columns", "src,type,dst,time,properties", "--header", "--addr", addr)
 	if len(to.edges) != 51 {
-		t.Errorf("%d edges came back", len(to.edges))
+		t.Errorf("imported %d edges, want 51", len(to.edges))
 	}
 	for key, e := range from.edges {
 		if got := to.edges[key]; got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
@@ -214,16 +214,16 @@ func TestCacheCommands(t *testing.T) {
 	_, addr := startFake(t)
 	for _, c := range []struct {
 		args []string
-		says []string
+		want []string
 	}{
-		{[]string{"hot"}, []string{"90     note:7  row", "8      note:7  window of like in", "2      user:1  chunk of like out from id 4096", "node n9 did not answer"}},
+		{[]string{"hot"}, []string{"90     note:7  row", "8      note:7  window of like in", "2      user:1  chunk of like out from id 4096", "node n9 is unreachable"}},
 		{[]string{"hot", "--top", "1"}, []string{"note:7  row"}},
 		{[]string{"warm", "--top", "30"}, []string{"29 of the 30 hottest entries are in Redis"}},
-		{[]string{"stats"}, []string{"TIER    FIGURE", "redis   hits           12345678  1", "redis   misses: stale  2         -", "feeder  lag_seconds    -         0.25"}},
+		{[]string{"stats"}, []string{"TIER    METRIC", "redis   hits           12345678  1", "redis   misses: stale  2         -", "feeder  lag_seconds    -         0.25"}},
 		{[]string{"drop", "note:7"}, []string{"dropped"}},
 	} {
 		out := mustRun(t, append([]string{"cache", "--addr", addr}, c.args...)...)
-		for _, text := range c.says {
+		for _, text := range c.want {
 			if !strings.Contains(out, text) {
 				t.Errorf("%v lacks %q:\n%s", c.args, text, out)
 			}

@@ -31,8 +31,9 @@ func newAuthCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	revoke := &cobra.Command{
-		Use: "revoke ID", Short: "Refuse an API key from now on",
-		Long:    "Refuse an API key from now on, on every node and on connections that are open. The id is\nin \"liana auth list\", and the part of the key between its underscores; the whole key does as well.",
+		Use: "revoke ID", Short: "Revoke an API key",
+		Long: `Revoke an API key on all nodes, including on connections that are already open.
+ID is a key ID from "liana auth list", or the key itself.`,
 		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := cmp.Or(auth.KeyID(args[0]), args[0])
@@ -40,22 +41,21 @@ func newAuthCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "%s is revoked\n", id) })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "key %s revoked\n", id) })
 		},
 	}
-	return newGroup("auth", "Make, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
+	return newGroup("auth", "Create, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
 }
 
 func newCreateKeyCommand(env *cli.Env) *cobra.Command {
 	req := &lianav1.CreateKeyRequest{}
 	cmd := &cobra.Command{
 		Use:   "create-key NAME",
-		Short: "Make an API key and show it, this once",
-		Long: `Make an API key and show it, this once: Liana keeps a hash of it only. NAME says who
-will use it.
+		Short: "Create an API key",
+		Long: `Create an API key and print it to standard output. Save it: Liana stores only a hash and
+cannot show the key again. NAME identifies the user or service that will use it.
 
-The key alone goes to standard output, so that it can be kept in a file. From the
-first key on every call needs one; the first must have the role admin.
+The first key must have the admin role. Once it exists, every request requires a key.
 
 The key is printed before the cluster activates it, so a lost response cannot lock you
 out. If the command fails after printing, keep the output and follow its instructions.`,
@@ -68,9 +68,9 @@ out. If the command fails after printing, keep the output and follow its instruc
 			return createKey(cmd.Context(), env, req)
 		},
 	}
-	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write or admin; each may do what the ones before it may")
-	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "limit the key to calls about these edge types")
-	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "calls a second that each node takes with the key (0: any number)")
+	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write (includes read) or admin (includes write)")
+	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
+	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "maximum requests per second on each node (default: unlimited)")
 	return cmd
 }
 
@@ -101,7 +101,7 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	_, err := env.Auth().CreateKey(ctx, req)
 	switch status.Code(err) {
 	case codes.OK:
-		fmt.Fprintf(env.Stderr, "key %s of %s, role %s; it is not shown again\n", key.ID, req.Name, req.Role)
+		fmt.Fprintf(env.Stderr, "created key %s for %s with role %s; it will not be shown again\n", key.ID, req.Name, req.Role)
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
 		fmt.Fprintf(env.Stderr, "key %s was not created; discard the printed key\n", key.ID)
 	default:
@@ -113,7 +113,7 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 func printKeys(w io.Writer, keys []*lianav1.ApiKey) {
 	fmt.Fprintln(w, "ID\tNAME\tROLE\tEDGE TYPES\tRATE\tCREATED")
 	for _, k := range keys {
-		types, rate := "all", "any"
+		types, rate := "all", "unlimited"
 		if len(k.GetEdgeTypes()) > 0 {
 			types = strings.Join(k.GetEdgeTypes(), ",")
 		}

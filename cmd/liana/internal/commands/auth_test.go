@@ -15,7 +15,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fakeAuthServer makes one key.
+// fakeAuthServer records the most recent CreateKey request.
 type fakeAuthServer struct {
 	lianav1.UnimplementedAuthServer
 	created atomic.Pointer[lianav1.CreateKeyRequest]
@@ -33,12 +33,11 @@ func (f *fakeAuthServer) CreateKey(_ context.Context, req *lianav1.CreateKeyRequ
 	return &lianav1.CreateKeyResponse{Key: &lianav1.ApiKey{Id: req.GetId()}}, nil
 }
 
-// fullDiskWriter is a file on a disk without room.
 type fullDiskWriter struct{}
 
 func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// Once there is a first key, nobody gets in who does not have it.
+// Creating the first key without saving it would lock everyone out.
 func TestAKeyThatCannotBeSavedIsNotCreated(t *testing.T) {
 	f, addr := startFake(t)
 	args := []string{"auth", "create-key", "ops", "--role", "admin", "--addr", addr}

@@ -18,26 +18,26 @@ import (
 )
 
 func newBackupCommand(env *cli.Env) *cobra.Command {
-	return newGroup("backup", "Make, prove, list and prune backups of a cluster",
+	return newGroup("backup", "Create, verify, list and prune backups",
 		newBackupCreateCommand(env), newBackupVerifyCommand(env), newBackupListCommand(env), newBackupPruneCommand(env))
 }
 
-// backupInfo is a backup as commands tell it.
+// backupInfo is the JSON output of the backup and restore commands.
 type backupInfo struct {
 	Name        string    `json:"name"`
-	StartTime   time.Time `json:"began"`
+	StartTime   time.Time `json:"start_time"`
 	ClusterID   string    `json:"cluster_id"`
 	Shards      int       `json:"shards"`
 	Rows        uint64    `json:"rows"`
-	Bytes       uint64    `json:"bytes"`  // of rows
-	StoredBytes int64     `json:"stored"` // bytes on disk, with blocks that others share
-	// Of create: what was written that was not there yet.
-	WrittenBytes *int64 `json:"added,omitempty"`
-	// Of verify.
+	Bytes       uint64    `json:"bytes"`        // uncompressed size of the rows
+	StoredBytes int64     `json:"stored_bytes"` // includes blocks shared with other backups
+	// WrittenBytes is the size of the new blocks. Only "backup create" sets it.
+	WrittenBytes *int64 `json:"written_bytes,omitempty"`
+	// Lists, Edges and Counters are set after a full verification.
 	Lists    uint64 `json:"lists,omitempty"`
 	Edges    uint64 `json:"edges,omitempty"`
 	Counters uint64 `json:"counters,omitempty"`
-	Error    string `json:"damage,omitempty"`
+	Error    string `json:"error,omitempty"`
 }
 
 func newBackupInfo(m *backup.Manifest) backupInfo {
@@ -51,12 +51,12 @@ func newBackupCreateCommand(env *cli.Env) *cobra.Command {
 	var full bool
 	cmd := &cobra.Command{
 		Use:   "create DIR",
-		Short: "Back up the whole cluster into a directory, while it serves",
-		Long: `Back up the whole cluster into a directory of this machine, while it serves.
+		Short: "Back up a running cluster to a local directory",
+		Long: `Back up a running cluster to a local directory.
 
-The backup stands at one point of all shards: it has every write that was acknowledged
-before it began, and both ends of every edge. Only what is not in the directory yet, from
-earlier backups, is sent and written. A backup that is broken off leaves none behind.`,
+A backup is a consistent snapshot of all shards. It contains every write that was acknowledged
+before it started. Backups are incremental: blocks that are already in DIR are not transferred
+again. If the command is interrupted, no backup is recorded.`,
 		Example: `  liana backup create /backup/liana
   liana backup create /backup/liana --rate 20 -o json`,
 		Args: cobra.ExactArgs(1),
@@ -77,7 +77,7 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 			m, err := s.run(cmd.Context())
 			s.bar.Clear()
 			if err != nil {
-				return fmt.Errorf("no backup was made: %w", err)
+				return fmt.Errorf("backup failed: %w", err)
 			}
 			info := newBackupInfo(m)
 			info.WrittenBytes = &s.bytesWritten
@@ -86,12 +86,11 @@ earlier backups, is sent and written. A backup that is broken off leaves none be
 			})
 		},
 	}
-	cmd.Flags().IntVar(&rateMiB, "rate", 100, "read at most so many MiB a second; 0: as fast as it goes")
-	cmd.Flags().BoolVar(&full, "full", false, "read everything anew, and replace blocks that are damaged")
+	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
+	cmd.Flags().BoolVar(&full, "full", false, "transfer all blocks again and replace corrupt ones")
 	return cmd
 }
 
-// formatSize writes a number of bytes for people.
 func formatSize(n int64) string {
 	switch {
 	case n < 1<<20:
@@ -102,22 +101,23 @@ func formatSize(n int64) string {
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 }
 
-// backupWriter is one run of `backup create`.
+// backupWriter copies a cluster snapshot into a backup directory.
 type backupWriter struct {
 	client   lianav1.BackupClient
 	dir      *backup.Dir
 	throttle load.Throttle // in bytes
 	bar      *cli.Progress
-	known    map[string]backup.Block // of the backup before, by shard and the key that they follow
+	known    map[string]backup.Block // blocks of the previous backup, by blockKey
 
-	bytesRead    int   // bytes of rows
-	slotsDone    int   // of shards that are done
-	bytesWritten int64 // bytes written
+	bytesRead    int
+	slotsDone    int // slots of the completed shards
+	bytesWritten int64
 }
 
 func blockKey(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
 
-// loadKnownBlocks looks which blocks there are. One backup that cannot be read costs only time.
+// loadKnownBlocks indexes the blocks of the latest backup. It ignores errors, which only make the
+// new backup slower.
 func (s *backupWriter) loadKnownBlocks() {
 	names, err := s.dir.Names()
 	if err != nil || len(names) == 0 {
@@ -138,7 +138,7 @@ func (s *backupWriter) loadKnownBlocks() {
 	}
 }
 
-// keepAliveInterval is the pause between calls that keep the state of the cluster for the backup.
+// keepAliveInterval is the time between the calls that keep the backup snapshot from expiring.
 const keepAliveInterval = 15 * time.Second
 
 func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
@@ -154,7 +154,8 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	go func() {
 		defer close(stopped)
 		for keepAliveCtx.Err() == nil {
-			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()}) // the next one may come through
+			// A failed keepalive is harmless if a later one succeeds.
+			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()})
 			_ = retry.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
@@ -204,7 +205,7 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 				return nil, err
 			}
 		} else if !isKnown || string(resp.GetChecksum()) != string(known.Digest[:]) {
-			return nil, errors.New("the server left out a block that is not here")
+			return nil, errors.New("the server omitted a block that is not in the backup directory")
 		}
 		blocks, after = append(blocks, b), b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)
@@ -214,12 +215,12 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 	}
 }
 
-// storeBlock stores a block that is not here yet.
+// storeBlock verifies a received block and writes it to the directory.
 func (s *backupWriter) storeBlock(resp *lianav1.ReadBackupResponse) (backup.Block, error) {
 	content := resp.GetContent()
 	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
 	if string(b.Digest[:]) != string(resp.GetChecksum()) {
-		return b, errors.New("a block was altered on its way")
+		return b, errors.New("checksum mismatch in a block received from the server")
 	}
 	stored, added, err := s.dir.Put(content)
 	if added {
@@ -229,11 +230,11 @@ func (s *backupWriter) storeBlock(resp *lianav1.ReadBackupResponse) (backup.Bloc
 	return b, err
 }
 
-// updateProgress shows progress, and rests where reading goes faster than it may.
 func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
 	s.bytesRead += n
 	done := s.slotsDone
-	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) { // else the shard's own rows, behind its data
+	// Data keys start with their slot. The shard's metadata keys sort after all slots.
+	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) {
 		done += slot - int(sh.GetFirstSlot())
 	}
 	s.bar.Update(uint64(s.bytesRead>>20), float64(done)/graph.NumSlots)
@@ -268,7 +269,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE")
 				for _, i := range infos {
 					if i.Error != "" {
-						fmt.Fprintf(w, "%s\tDAMAGED: %s\n", i.Name, i.Error)
+						fmt.Fprintf(w, "%s\tCORRUPT: %s\n", i.Name, i.Error)
 						continue
 					}
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
@@ -282,9 +283,9 @@ func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 	var keep int
 	cmd := &cobra.Command{
 		Use:   "prune DIR --keep N",
-		Short: "Remove all backups of a directory but the newest",
-		Long: `Remove all backups of a directory but the newest, and what no backup that stays
-needs. Any backup can go: none depends on another.`,
+		Short: "Delete old backups",
+		Long: `Delete all but the newest N backups in a directory, and the blocks that only they use.
+The remaining backups stay complete.`,
 		Example: `  liana backup prune /backup/liana --keep 14`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -305,7 +306,7 @@ needs. Any backup can go: none depends on another.`,
 			})
 		},
 	}
-	cmd.Flags().IntVar(&keep, "keep", 0, "how many of the newest backups stay")
+	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep")
 	_ = cmd.MarkFlagRequired("keep")
 	return cmd
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,23 +13,16 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// dump is all edges of a server, in an order that does not depend on its shards.
-func (s *lianadProcess) dump() string {
-	s.t.Helper()
-	lines := strings.Split(s.run("export edges"), "\n")
-	slices.Sort(lines)
-	return strings.Join(lines, "\n")
-}
-
-// (CASES 24, 25) Three nodes are backed up under load; another cluster, of one node and other
-// shards, gets the last state, and is what the first one was.
+// A three-node cluster is backed up under load. Restoring the last backup to a single node with a
+// different number of shards must reproduce the data.
 func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	testenv.Integration(t)
 	first := startLianad(t, "--replication", "3")
 	for range 2 {
 		startLianad(t, "--join", first.peer)
 	}
-	// The other cluster does not have this counter; it comes with the backup, counted.
+	// The target cluster lacks this derived counter. The backup must bring its definition and
+	// values.
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
 	text := strings.Replace(first.run("schema show"), "  metrics:\n", derived, 1)
@@ -61,21 +53,21 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	last := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	again := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	if *again.WrittenBytes*10 > last.StoredBytes {
-		t.Errorf("a backup of what did not change has written %d bytes of %d", *again.WrittenBytes, last.StoredBytes)
+		t.Errorf("a backup of unchanged data wrote %d of %d bytes, want at most a tenth", *again.WrittenBytes, last.StoredBytes)
 	}
 
 	to := startLianad(t, "--shards", "3")
 	to.run("edge add user:1 like note:99999999")
 	liana("--addr", to.addr, "restore", dir, "--scratch", scratch).expect(t, exitUsage, "--yes")
 	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes").expect(t, 0)
-	if got, want := to.dump(), first.dump(); got != want {
-		t.Errorf("%d bytes were restored of %d", len(got), len(want))
+	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
+		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}
 	if out := to.run("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
-		t.Errorf("favourites received: %s", out)
+		t.Errorf("favorites_received: got %s, want 1", out)
 	}
 	if out := to.run("check --cluster"); !strings.Contains(out, "clean") {
-		t.Errorf("check: %s", out)
+		t.Errorf("check printed %s, want a clean result", out)
 	}
 	liana("backup", "prune", dir, "--keep", "1").expect(t, 0)
 	liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
@@ -93,23 +85,22 @@ func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 	return i
 }
 
-// What a broken off import had written before a restore may be gone: it begins anew.
+// A restore may discard the rows of an interrupted import, so the import must not resume.
 func TestImportRestartsAfterRestore(t *testing.T) {
 	s := startLianad(t)
 	dir := filepath.Join(t.TempDir(), "backups")
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
 	args := importArgs(s.addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
 	liana(args...).expect(t, exitFailed, "stopped at a bad row")
-	liana(args...).expect(t, exitFailed, "going on behind line 2")
+	liana(args...).expect(t, exitFailed, "resuming after line 2")
 	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", t.TempDir()).expect(t, 0)
-	liana(args...).expect(t, exitFailed, "restored from a backup since; starting from the beginning")
-	if got := s.dump(); !strings.Contains(got, "note:2") {
+	liana(args...).expect(t, exitFailed, "restored from a backup; starting from the beginning")
+	if got := s.sortedEdges(); !strings.Contains(got, "note:2") {
 		t.Errorf("edges after the import: %s", got)
 	}
 }
 
-// (CASES 24) A backup that breaks off is none, and one that is damaged is refused before the
-// cluster is touched.
+// An interrupted backup is not listed, and a corrupt one is rejected before the cluster changes.
 func TestBrokenBackupsChangeNothing(t *testing.T) {
 	s := startLianad(t)
 	s.run("demo --likes 20000")
@@ -122,14 +113,14 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 		}
 	}
 	s.kill()
-	(<-done).expect(t, exitFailed, "no backup was made")
+	(<-done).expect(t, exitFailed, "backup failed")
 	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {
-		t.Errorf("backups after one that broke off: %s", r.stdout)
+		t.Errorf("got backups %s after an interrupted backup, want none", r.stdout)
 	}
 	s.start()
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
 	s.run("edge add user:1 like note:99999999")
-	before := s.dump()
+	before := s.sortedEdges()
 	blocks, err := filepath.Glob(filepath.Join(dir, "blocks", "*", "*"))
 	if err != nil || len(blocks) == 0 {
 		t.Fatal(err)
@@ -138,19 +129,19 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for what, bad := range map[string][]byte{"cut": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...)} {
+	for what, bad := range map[string][]byte{"truncated": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...)} {
 		if err := os.WriteFile(blocks[len(blocks)/2], bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		r := liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch)
 		r.expect(t, exitFailed, "nothing was changed")
-		if s.dump() != before {
-			t.Errorf("a backup with a block that was %s has changed the cluster", what)
+		if s.sortedEdges() != before {
+			t.Errorf("restoring a backup with a %s block changed the cluster", what)
 		}
 	}
 	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // replaces the block
 	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch).expect(t, 0)
-	if s.dump() != before {
-		t.Error("restored another state than was backed up")
+	if s.sortedEdges() != before {
+		t.Error("the restored data differs from the backup")
 	}
 }

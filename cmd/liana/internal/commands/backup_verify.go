@@ -28,12 +28,11 @@ func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 	var quick bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR [BACKUP]",
-		Short: "Prove a backup, without a server",
-		Long: `Prove a backup, without a server: the newest of a directory, or the one that is named.
+		Short: "Verify a backup without a server",
+		Long: `Verify a backup without a server. BACKUP defaults to the newest backup in DIR.
 
-Every byte of it is read and compared with its checksum. Then its rows are put together in
-a store of its own, under --scratch, as a restore does, and checked as 'liana check' checks
-a server. --quick leaves the second part out.`,
+The command verifies every checksum. It then loads the data into a temporary store under
+--scratch and runs the same checks as "liana check". Use --quick to skip the second step.`,
 		Example: `  liana backup verify /backup/liana
   liana backup verify /backup/liana 2026-12-17T06-01-02.345Z --quick`,
 		Args: cobra.RangeArgs(1, 2),
@@ -61,20 +60,20 @@ a server. --quick leaves the second part out.`,
 				if !quick {
 					fmt.Fprintf(w, "lists\t%d\nedges\t%d\ncounters\t%d\n", info.Lists, info.Edges, info.Counters)
 				}
-				fmt.Fprintln(w, "verdict\tclean")
+				fmt.Fprintln(w, "result\tclean")
 			})
 		},
 	}
 	addScratchFlag(cmd, &scratch)
-	cmd.Flags().BoolVar(&quick, "quick", false, "only compare checksums")
+	cmd.Flags().BoolVar(&quick, "quick", false, "verify checksums only")
 	return cmd
 }
 
 func addScratchFlag(cmd *cobra.Command, scratch *string) {
-	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(), "directory with room for all rows of the backup, uncompressed")
+	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(), "directory for temporary files; needs space for the uncompressed backup")
 }
 
-// openBackup opens the backup that arguments name: a directory, and one in it or the newest.
+// openBackup opens the backup named by the arguments DIR [BACKUP]. The default is the newest.
 func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 	dir, err := backup.Open(args[0], backup.ReadOnly)
 	if err != nil {
@@ -84,13 +83,13 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 	if len(args) > 1 {
 		name = args[1]
 	} else if names, err := dir.Names(); err != nil || len(names) == 0 {
-		return nil, nil, errors.Join(fmt.Errorf("there is no backup in %s", args[0]), err, dir.Close())
+		return nil, nil, errors.Join(fmt.Errorf("no backups found in %s", args[0]), err, dir.Close())
 	} else {
 		name = names[len(names)-1]
 	}
 	m, err := dir.Load(name)
 	if err == nil && m.FeatureLevel > catalog.CurrentLevel {
-		err = fmt.Errorf("backup %s needs a program of feature level %d, and this one is of %d: use a newer one", name, m.FeatureLevel, catalog.CurrentLevel)
+		err = fmt.Errorf("backup %s requires feature level %d, but this binary supports level %d; upgrade liana", name, m.FeatureLevel, catalog.CurrentLevel)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, dir.Close())
@@ -98,7 +97,7 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 	return dir, m, nil
 }
 
-// blockReader tells how far a backup was read.
+// blockReader reads the blocks of a backup and shows the progress.
 type blockReader struct {
 	bar        *cli.Progress
 	done, size uint64
@@ -110,7 +109,7 @@ func newBlockReader(env *cli.Env, m *backup.Manifest) *blockReader {
 	return r
 }
 
-// read reads a block, and has add take its rows. They must be those of the manifest.
+// read passes each row of a block to add, and checks the block against its manifest entry.
 func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block, add func(key, value []byte) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -125,14 +124,13 @@ func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block
 		return add(key, value)
 	})
 	if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
-		err = kv.Corruptionf("block %s has other rows than its manifest says", b.Digest)
+		err = kv.Corruptionf("the rows of block %s do not match the manifest", b.Digest)
 	}
 	r.done += uint64(len(content))
 	r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))
 	return err
 }
 
-// verifyChecksums compares all checksums of a backup.
 func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest) error {
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
@@ -146,7 +144,7 @@ func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *back
 	return nil
 }
 
-// unpackedBackup is a backup that was unpacked and found to be sound.
+// unpackedBackup is a verified backup in a temporary store.
 type unpackedBackup struct {
 	*store.Archive
 	report store.CheckReport
@@ -162,8 +160,8 @@ func (a *unpackedBackup) close() error {
 	return errors.Join(err, os.RemoveAll(a.dir))
 }
 
-// unpackBackup puts a backup together in a store of its own, and proves it. Whatever is wrong with
-// it shows here, before a cluster is touched.
+// unpackBackup loads a backup into a temporary store and verifies it, so that a corrupt backup
+// never reaches a cluster.
 func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
 	a = &unpackedBackup{}
 	defer func() {
@@ -198,7 +196,7 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 		return a, err
 	}
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {
-		err = fmt.Errorf("%d faults, the first: %s", a.report.Faults, a.report.Findings[0])
+		err = fmt.Errorf("found %d faults; the first is: %s", a.report.Faults, a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
 		err = fmt.Errorf("%d items could not be verified", a.report.Skipped)
 	}

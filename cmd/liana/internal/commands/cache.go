@@ -14,7 +14,7 @@ import (
 )
 
 func newCacheCommand(env *cli.Env) *cobra.Command {
-	return newGroup("cache", "Show and change what is cached before the storage",
+	return newGroup("cache", "Inspect, warm and invalidate the cache",
 		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheDropCommand(env))
 }
 
@@ -22,9 +22,12 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:   "hot",
-		Short: "List what all gateways together are asked for most",
-		Long: `List the entries that all gateways together are asked for most. A row holds the counts
-and metrics of a vertex, a window the newest edges of a list, a chunk some peers of one.`,
+		Short: "List the most frequently read cache entries",
+		Long: `List the most frequently read cache entries across all gateways. The kinds of entry are:
+
+  row     the edge counts and metrics of a vertex
+  window  the newest edges of a list
+  chunk   the members of a list within a range of IDs`,
 		Example: "  liana cache hot\n  liana cache hot --top 100 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -35,7 +38,7 @@ and metrics of a vertex, a window the newest edges of a list, a chunk some peers
 			return env.Out.Message(resp, func(w io.Writer) { printHotKeys(w, resp) })
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 20, "how many, at most 4096")
+	cmd.Flags().Uint32Var(&top, "top", 20, "number of entries, up to 4096")
 	return cmd
 }
 
@@ -58,10 +61,10 @@ func formatHotKey(k *lianav1.HotKey) string {
 	return k.GetKind()
 }
 
-// printUnreachable tells of nodes that are missing from an answer.
+// printUnreachable lists the nodes whose data is missing from a response.
 func printUnreachable(w io.Writer, nodes []string) {
 	for _, n := range nodes {
-		fmt.Fprintf(w, "node %s did not answer\n", n)
+		fmt.Fprintf(w, "node %s is unreachable\n", n)
 	}
 }
 
@@ -69,8 +72,8 @@ func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:     "warm",
-		Short:   "Load the entries that are read most into Redis",
-		Long:    "Load the entries that all gateways together are asked for most into Redis, e.g. after it came back empty.",
+		Short:   "Load the most frequently read entries into Redis",
+		Long:    "Load the most frequently read entries into Redis, for example after Redis has restarted.",
 		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -84,16 +87,16 @@ func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 1000, "how many, at most 4096")
+	cmd.Flags().Uint32Var(&top, "top", 1000, "number of entries, up to 4096")
 	return cmd
 }
 
 func newCacheStatsCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats",
-		Short: "Show the figures of the caches, by node",
-		Long: `Show the figures of the caches of all nodes, each since its start. They are the metrics
-liana_cache_…; docs/cache.md explains them.`,
+		Short: "Show cache statistics for each node",
+		Long: `Show each node's cache statistics since it started. They are the same values as the
+liana_cache_* metrics.`,
 		Example: "  liana cache stats\n  liana cache stats -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -106,11 +109,11 @@ liana_cache_…; docs/cache.md explains them.`,
 	}
 }
 
-// printCacheStats has a line for each figure and a column for each node.
+// printCacheStats prints one row per statistic and one column per node.
 func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 	type statKey struct{ tier, name, reason string }
 	var order []statKey
-	head := "TIER\tFIGURE"
+	head := "TIER\tMETRIC"
 	values := map[statKey][]string{}
 	for i, n := range resp.GetNodes() {
 		head += "\t" + shortNodeID(n.GetNode(), "?")
@@ -137,9 +140,9 @@ func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 func newCacheDropCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "drop VERTEX",
-		Short: "Have all that is cached of a vertex read anew",
-		Long: `Have all that is cached of a vertex read anew. Answers never need it: it is for entries
-that were changed in Redis by hand. In Redis the whole slot of the vertex is emptied, one of 4096.`,
+		Short: "Invalidate the cached entries of a vertex",
+		Long: `Invalidate the cached entries of a vertex. This is needed only if the entries were modified
+directly in Redis. In Redis, it invalidates the vertex's whole slot (1/4096 of the cache).`,
 		Example: "  liana cache drop note:7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

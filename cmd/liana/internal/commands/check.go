@@ -14,18 +14,17 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Exit codes of `liana check`.
+// Exit codes of the check and verify commands.
 const (
 	exitFaults     = 1
 	exitNotChecked = 2
 )
 
-// checkStallTimeout is how long a server may work on one list before the check is given up.
+// checkStallTimeout limits the time that the server may spend on one list.
 const checkStallTimeout = 10 * time.Minute
 
-// offlineChecker checks a data directory that no server has open, without writing to
-// it. It reports progress now and then (done = false), and returns the last report.
-// An error says that the directory could not be checked; faults are no error.
+// offlineChecker checks the data directory of a stopped node and returns the final report. Faults
+// in the data are part of the report. An error means that the check could not be completed.
 type offlineChecker func(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error)
 
 func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
@@ -36,27 +35,25 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 	var cluster, repair bool
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Prove lists, counts and forward = inverse, on a server or in a data directory",
-		Long: `Prove the structure of every list, and that forward and inverse edges, counts and
-derived counters agree: on the server at --addr, or in a data directory that no
-server has open (--data-dir; it is only read).
+		Short: "Check the integrity of a node, a cluster or a data directory",
+		Long: `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
+derived counters are consistent. By default, only the replicas on the node at --addr are checked.
 
-With --cluster all nodes are checked, through the one at --addr: also that the replicas of
-a shard say the same, and edges whose ends lie on different nodes. Without it a node
-proves what it has replicas of.
+--cluster checks all nodes. It also compares the replicas of each shard, and edges whose
+vertices are on different nodes.
 
-With --repair what is found on any node is put right while writes go on, and looked at
-again: the fact of an edge wins over its other end, replicas that most agree on over
-others, and sums are corrected. The same runs by itself now and then (cluster.scrub_interval).
+--repair implies --cluster and fixes faults while writes continue. Forward edges take
+precedence over inverse edges, and the majority of replicas over the minority. Derived
+counters are corrected. The cluster also runs this repair periodically (cluster.scrub_interval).
 
-An outbox that delivers nothing for 10 seconds is a fault. If no fault is found but some
-items could not be verified, the result is "incomplete". So is a check without --cluster of
-a node that has no replicas.
+--data-dir checks the directory of a stopped node without modifying it. The check is
+incomplete if the Raft files are corrupt, if "lianad recover log" was interrupted, or if
+writes are only in the Raft log. The last case is normal after a crash: start the node.
 
-With --data-dir, the exit code is 2 if the Raft log or raft.db is corrupt, or if writes are
-only in the Raft log, as after a crash. Start the node to apply those writes.
+An outbox that delivers nothing for 10 seconds is a fault. A check is also incomplete if some
+items could not be verified, or if it covers only a node that has no replicas.
 
-Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not check.`,
+Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`,
 		Example: `  liana check
   liana check --repair
   liana check --addr 127.0.0.1:7400 -o json
@@ -67,11 +64,11 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 			offline := cmd.Flags().Changed("data-dir")
 			switch {
 			case offline && (cluster || repair):
-				return cli.Usagef("--data-dir excludes --cluster and --repair: these need the servers")
+				return cli.Usagef("--data-dir cannot be used with --cluster or --repair, which require running servers")
 			case offline && cmd.Flags().Changed("addr"):
-				return cli.Usagef("--data-dir and --addr exclude each other")
+				return cli.Usagef("--data-dir and --addr cannot be used together")
 			case offline && dir == "":
-				return cli.Usagef("--data-dir: is empty; name a directory")
+				return cli.Usagef("--data-dir: must not be empty")
 			}
 			bar := env.NewProgress("lists")
 			report := func(r *lianav1.CheckResponse) {
@@ -92,7 +89,7 @@ Exit codes: 0 clean, or all repaired, 1 faults left, 2 incomplete or could not c
 		},
 	}
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
-	cmd.Flags().BoolVar(&repair, "repair", false, "put right what is wrong, on all nodes")
+	cmd.Flags().BoolVar(&repair, "repair", false, "repair faults on all nodes")
 	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory instead of a server")
 	return cmd
 }
@@ -121,7 +118,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			fmt.Fprintln(w, finding)
 		}
 		if omitted := last.GetFaults() - min(last.GetFaults(), uint64(len(last.GetFindings()))); omitted > 0 {
-			fmt.Fprintf(w, "… and %d more\n", omitted)
+			fmt.Fprintf(w, "... and %d more\n", omitted)
 		}
 		verdict := "clean"
 		if last.GetFaults() > 0 {

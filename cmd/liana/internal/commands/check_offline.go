@@ -15,8 +15,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// checkDirectoryOffline is the offlineChecker of this program: it opens the state of a
-// data directory for reading only.
+// checkDirectoryOffline implements offlineChecker. It opens the directory read-only.
 func checkDirectoryOffline(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (_ *lianav1.CheckResponse, err error) {
 	d, err := datadir.Open(dir, datadir.Options{ReadOnly: true})
 	if err != nil {
@@ -74,8 +73,8 @@ func checkRaftFiles(d *datadir.Dir, state kv.Store) (int, error) {
 	return n, errors.Join(err, log.Close())
 }
 
-// checkStateNotLost is an error where a node has run on the directory, and yet its state is empty:
-// nothing is wrong with an empty store, so it would be called clean.
+// checkStateNotLost fails if the state store is empty although a node has used the directory. An
+// empty store would otherwise pass the check.
 func checkStateNotLost(d *datadir.Dir, state kv.Store) error {
 	if _, err := os.Stat(d.StablePath()); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -89,7 +88,7 @@ func checkStateNotLost(d *datadir.Dir, state kv.Store) error {
 		return fmt.Errorf("state store: %w", err)
 	}
 	if !hasData {
-		return fmt.Errorf("the state store %s is empty although a node has run on it: bring it back from a copy", d.StatePath())
+		return fmt.Errorf("the state store %s is empty although a node has used this directory; restore it from a backup", d.StatePath())
 	}
 	return nil
 }

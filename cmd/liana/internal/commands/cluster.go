@@ -20,7 +20,7 @@ import (
 )
 
 func newClusterCommand(env *cli.Env) *cobra.Command {
-	return newGroup("cluster", "Show and change the nodes of the cluster",
+	return newGroup("cluster", "Manage nodes, replicas and shards",
 		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env), newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env), newClusterReplicationCommand(env))
 }
@@ -46,7 +46,7 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 }
 
 func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
-	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, level %d\n", resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
+	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n", resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
 	fmt.Fprintf(w, "health\t%s\n\n", healthState(resp.GetHealth().GetState()))
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS")
 	for _, n := range resp.GetNodes() {
@@ -95,12 +95,12 @@ func describeReplicas(s *lianav1.ClusterShard) []string {
 		out = append(out, "removing "+shortNodeID(from, ""))
 	}
 	if s.GetSplittingAt() > 0 {
-		out = append(out, fmt.Sprintf("splitting: slots from %d on go to shard %d", s.GetSplittingAt(), s.GetSplittingInto()))
+		out = append(out, fmt.Sprintf("splitting at slot %d into shard %d", s.GetSplittingAt(), s.GetSplittingInto()))
 	}
 	return out
 }
 
-// shortNodeID is the beginning of a node id, which is enough to tell nodes apart by eye.
+// shortNodeID abbreviates a node ID for display. It returns absent if the ID is empty.
 func shortNodeID(id, absent string) string {
 	if id == "" {
 		return absent
@@ -112,9 +112,9 @@ func shortNodeID(id, absent string) string {
 func newClusterAddCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
-		Short: "Tell how a new node joins this cluster",
-		Long: `Print the command that makes a new node join this cluster. A node joins by
-starting: it takes a place in the map, and the cluster moves replicas to it.`,
+		Short: "Print the command that adds a node",
+		Long: `Print the lianad command that adds a node to this cluster. The node joins when it starts,
+and the cluster then moves replicas to it.`,
 		Example: `  liana cluster add-node`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -129,13 +129,13 @@ starting: it takes a place in the map, and the cluster moves replicas to it.`,
 						return
 					}
 				}
-				fmt.Fprintln(w, "no node of this cluster can be reached by others: start them with --peer-addr")
+				fmt.Fprintln(w, "no reachable node has a peer address; restart the nodes with --peer-addr")
 			})
 		},
 	}
 }
 
-// newNodeCommand is a command that changes one node.
+// newNodeCommand returns a command that calls change for one node, and then wait if it is non-nil.
 func newNodeCommand(env *cli.Env, use, short, long string,
 	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *cli.Env, string) error,
 ) *cobra.Command {
@@ -143,7 +143,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 		Use:     use + " NODE",
 		Short:   short,
 		Long:    long,
-		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # the beginning of a node id is enough", use),
+		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # a unique prefix of the node ID is enough", use),
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			node, err := findNode(cmd.Context(), env, args[0])
@@ -161,7 +161,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 	}
 }
 
-// findNode returns the id of the one node whose id begins with text.
+// findNode expands a unique prefix to a full node ID.
 func findNode(ctx context.Context, env *cli.Env, text string) (string, error) {
 	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
 	if err != nil {
@@ -173,28 +173,27 @@ func findNode(ctx context.Context, env *cli.Env, text string) (string, error) {
 		case n.GetId() == text:
 			return text, nil
 		case strings.HasPrefix(n.GetId(), text) && found != "":
-			return "", cli.Usagef("NODE: more than one node id begins with %q", text)
+			return "", cli.Usagef("NODE: more than one node ID starts with %q; use a longer prefix", text)
 		case strings.HasPrefix(n.GetId(), text):
 			found = n.GetId()
 		}
 	}
 	if found == "" {
-		return "", cli.Usagef("NODE: no node id begins with %q; see liana cluster status", text)
+		return "", cli.Usagef("NODE: no node ID starts with %q; see liana cluster status", text)
 	}
 	return found, nil
 }
 
 func newClusterDrainCommand(env *cli.Env) *cobra.Command {
-	return newNodeCommand(env, "drain", "Move all replicas off a node, and wait until it is empty",
-		`Move all replicas off a node, and wait until it is empty. Breaking off the wait
-does not end the drain; calling it again waits on. "liana cluster activate" ends it.`,
+	return newNodeCommand(env, "drain", "Move all replicas off a node",
+		`Move all replicas off a node and wait until it is empty. The drain continues if you interrupt
+the command; run it again to keep waiting. To cancel the drain, use "liana cluster activate".`,
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
 			_, err := client.DrainNode(ctx, &lianav1.DrainNodeRequest{Node: node})
 			return err
 		}, awaitEmpty)
 }
 
-// nodePollInterval is the pause between looks at a node that is being drained.
 const nodePollInterval = 500 * time.Millisecond
 
 func awaitEmpty(ctx context.Context, env *cli.Env, node string) error {
@@ -247,8 +246,8 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 	}
 }
 
-// replicasOn counts the shards that have a replica on a node, or whose move from it is not over:
-// until then the node cannot be removed.
+// replicasOn counts the shards that have a replica on node or an unfinished move from it. Either
+// prevents the node's removal.
 func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
 	for _, s := range resp.GetShards() {
@@ -260,7 +259,7 @@ func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 }
 
 func newClusterActivateCommand(env *cli.Env) *cobra.Command {
-	return newNodeCommand(env, "activate", "End the drain of a node: it takes replicas again", "",
+	return newNodeCommand(env, "activate", "Cancel a drain so that the node accepts replicas again", "",
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
 			_, err := client.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: node})
 			return err
@@ -268,11 +267,12 @@ func newClusterActivateCommand(env *cli.Env) *cobra.Command {
 }
 
 func newClusterRemoveCommand(env *cli.Env) *cobra.Command {
-	return newNodeCommand(env, "remove-node", "Remove a node that is empty, or lost, for good",
-		`Remove a node from the cluster for good: its id never comes back. A node that
-answers is drained first. One that is lost needs no more than this: what it held is
-made anew on other nodes, and the command waits for that. It is refused, with what
-to do, where a shard has no majority without the node, or no room.`,
+	return newNodeCommand(env, "remove-node", "Permanently remove a drained or failed node",
+		`Permanently remove a node. It cannot rejoin with the same ID.
+
+Drain a running node first. If the node has failed, the command waits while its replicas are
+rebuilt on other nodes. The removal is rejected if a shard has no quorum without the node, or
+if no other node can take a replica.`,
 		func(ctx context.Context, client lianav1.ClusterClient, node string) error {
 			_, err := client.RemoveNode(ctx, &lianav1.RemoveNodeRequest{Node: node})
 			return err
@@ -283,7 +283,7 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 	var replicas uint32
 	cmd := &cobra.Command{
 		Use:     "replication --replicas N",
-		Short:   "Set how many replicas each shard has",
+		Short:   "Set the number of replicas per shard",
 		Example: `  liana cluster replication --replicas 3`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -291,10 +291,12 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, "ok; liana cluster rebalance shows the copying") })
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintln(w, "replication updated; follow the progress with: liana cluster rebalance")
+			})
 		},
 	}
-	cmd.Flags().Uint32Var(&replicas, "replicas", 0, "1, 3, 5 or 7")
+	cmd.Flags().Uint32Var(&replicas, "replicas", 0, "replicas per shard: 1, 3, 5 or 7")
 	_ = cmd.MarkFlagRequired("replicas")
 	return cmd
 }
@@ -304,8 +306,8 @@ func newClusterRebalanceCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rebalance",
 		Short: "Wait until replicas are spread evenly over the nodes",
-		Long: `Wait until replicas are spread evenly over the nodes, and show the moves. The
-cluster makes them by itself; breaking off the wait ends none of them.`,
+		Long: `Wait until replicas are spread evenly over the nodes, and show the moves. The cluster
+rebalances automatically, so interrupting this command does not stop it.`,
 		Example: `  liana cluster rebalance
   liana cluster rebalance --dry-run`,
 		Args: cobra.NoArgs,
@@ -314,13 +316,13 @@ cluster makes them by itself; breaking off the wait ends none of them.`,
 			if err != nil {
 				return err
 			}
-			return awaitDone(env, stream, "moves made", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
+			return awaitDone(env, stream, "moves completed", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
 				done := uint64(resp.GetMovesDone())
 				return done, cli.Fraction(done, done+uint64(resp.GetMovesLeft()))
 			}, printRebalance)
 		},
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only tell what would be moved")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the planned moves without waiting")
 	return cmd
 }
 
@@ -329,47 +331,46 @@ func newClusterSplitCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "split SHARD",
 		Short: "Split a shard in two",
-		Long: `Split a shard in two: the slots from one on go to a new shard, whose replicas lie
-where those of the old one do. No data is copied, and calls go on. Breaking off the
-wait does not end the split; made again, the command waits for it.`,
+		Long: `Split a shard in two. Its upper slots become a new shard on the same nodes, so no data is
+copied and requests are still served. The split continues if you interrupt the command; run it
+again to keep waiting.`,
 		Example: `  liana cluster split 2
   liana cluster split 2 --at 2560`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 32)
 			if err != nil {
-				return cli.Usagef("shard %q: want a number as liana cluster status shows it", args[0])
+				return cli.Usagef("SHARD: want a number from liana cluster status, got %q", args[0])
 			}
 			stream, err := env.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
 				return err
 			}
 			updates := uint64(0)
-			return awaitDone(env, stream, "looks at the split", func(*lianav1.SplitShardResponse) (uint64, float64) {
+			return awaitDone(env, stream, "status updates", func(*lianav1.SplitShardResponse) (uint64, float64) {
 				updates++
 				return updates, -1
 			}, func(w io.Writer, resp *lianav1.SplitShardResponse) { fmt.Fprintln(w, resp.GetPhase()) })
 		},
 	}
-	cmd.Flags().Uint32Var(&at, "at", 0, "first slot of the new shard, 1 to 4095 (0: where the data has its middle)")
+	cmd.Flags().Uint32Var(&at, "at", 0, "first slot of the new shard, 1 to 4095 (default: split the data in half)")
 	return cmd
 }
 
-// progressResponse is an answer of a call that tells how far an operation is until it is done.
+// progressResponse is a message in the progress stream of a long-running operation.
 type progressResponse interface {
 	proto.Message
 	GetDone() bool
 }
 
-// awaitDone shows how far an operation is, as units and a share of the whole, and then
-// its last answer.
+// awaitDone shows the progress of an operation, and prints its final response.
 func awaitDone[T progressResponse](env *cli.Env, stream interface{ Recv() (T, error) }, unit string, progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
 	bar := env.NewProgress(unit)
 	defer bar.Clear()
 	for {
 		resp, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			return errors.New("the server ended the call before it was done")
+			return errors.New("the server closed the stream before the operation finished")
 		}
 		if err != nil {
 			return err
@@ -386,5 +387,5 @@ func printRebalance(w io.Writer, resp *lianav1.RebalanceResponse) {
 	for _, m := range resp.GetMoves() {
 		fmt.Fprintln(w, m)
 	}
-	fmt.Fprintf(w, "moves made: %d, left: %d\n", resp.GetMovesDone(), resp.GetMovesLeft())
+	fmt.Fprintf(w, "moves completed: %d, remaining: %d\n", resp.GetMovesDone(), resp.GetMovesLeft())
 }

@@ -12,7 +12,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// GetCluster tells of two nodes, and of a shard that moves and is split.
+// GetCluster returns two nodes, a shard that is splitting and a shard that is moving.
 func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*lianav1.GetClusterResponse, error) {
 	return &lianav1.GetClusterResponse{
 		ClusterId: f.cluster, Replication: 1, MapVersion: 7, Level: 2, Health: f.health(),
@@ -24,7 +24,7 @@ func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*l
 			{Id: 0, LastSlot: 2047, Leader: "aaaa-1", Replicas: []*lianav1.ClusterReplica{{Node: "aaaa-1", Voter: true}}, SplittingInto: 5, SplittingAt: 1024},
 			{Id: 1, FirstSlot: 2048, LastSlot: 4095, Replicas: []*lianav1.ClusterReplica{{Node: "bbbb-2", Voter: true, Fault: "corrupt page"}}, MovingFrom: "bbbb-2", MovingTo: "aaaa-1"},
 		},
-		Warnings: []string{"node bbbb-2 does not answer"},
+		Warnings: []string{"node bbbb-2 is unreachable"},
 	}, nil
 }
 
@@ -33,7 +33,7 @@ func (f *fakeServer) SplitShard(req *lianav1.SplitShardRequest, stream grpc.Serv
 	for i := range 3 {
 		done := i == 2
 		if done && req.GetShard() == 9 {
-			return nil // as a server that is stopped
+			return nil // Simulate a server shutdown.
 		}
 		if err := stream.Send(&lianav1.SplitShardResponse{NewShard: 5, At: 1024, Done: done, Phase: map[bool]string{true: "shard 5 has slots 1024 to 2047"}[done]}); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (f *fakeServer) Rebalance(req *lianav1.RebalanceRequest, stream grpc.Server
 	return nil
 }
 
-// PutSchema takes each text but "bad", and knows the one that it has.
+// PutSchema rejects a schema that starts with "bad", and detects a repeated schema.
 func (f *fakeServer) PutSchema(_ context.Context, req *lianav1.PutSchemaRequest) (*lianav1.PutSchemaResponse, error) {
 	old, _ := f.last["schema"].(*lianav1.PutSchemaRequest)
 	f.record("schema", req)
@@ -62,7 +62,7 @@ func (f *fakeServer) PutSchema(_ context.Context, req *lianav1.PutSchemaRequest)
 	return &lianav1.PutSchemaResponse{Version: 2, Changed: old.GetYaml() != req.GetYaml()}, nil
 }
 
-// record keeps the newest request of a call.
+// record saves the latest request of a method.
 func (f *fakeServer) record(call string, req any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -73,9 +73,9 @@ func TestClusterStatus(t *testing.T) {
 	_, addr := startFake(t)
 	out := mustRun(t, "cluster", "status", "--addr", addr)
 	for _, text := range []string{
-		"version 7, level 2", "draining, UNREACHABLE",
-		"aaaa, splitting: slots from 1024 on go to shard 5",
-		"NONE", "bbbb (corrupt page), moving from bbbb to aaaa", "node bbbb-2 does not answer",
+		"version 7, feature level 2", "draining, UNREACHABLE",
+		"aaaa, splitting at slot 1024 into shard 5",
+		"NONE", "bbbb (corrupt page), moving from bbbb to aaaa", "node bbbb-2 is unreachable",
 	} {
 		if !strings.Contains(out, text) {
 			t.Errorf("status lacks %q:\n%s", text, out)
@@ -87,7 +87,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 }
 
-// A drained node can be removed once the moves of its replicas are over, not only its replicas gone.
+// A drained node cannot be removed until the moves from it have finished.
 func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
 	a := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{{MovingFrom: "a", Replicas: []*lianav1.ClusterReplica{{Node: "b"}}}}}
 	for node, want := range map[string]int{"a": 1, "b": 1, "c": 0} {
@@ -100,35 +100,35 @@ func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
 func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	f, addr := startFake(t)
 	if out := mustRun(t, "cluster", "split", "0", "--at", "1024", "--addr", addr); out != "shard 5 has slots 1024 to 2047\n" {
-		t.Errorf("split says %q", out)
+		t.Errorf("split printed %q", out)
 	}
 	if req := f.last["split"].(*lianav1.SplitShardRequest); req.GetShard() != 0 || req.GetAt() != 1024 {
-		t.Errorf("asked for %v", req)
+		t.Errorf("got request %v, want shard 0 at slot 1024", req)
 	}
 	if s := runJSON(t, new(lianav1.SplitShardResponse), "cluster", "split", "0", "--addr", addr); s.GetNewShard() != 5 {
 		t.Errorf("split in JSON: %v", s)
 	}
-	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before it was done")
+	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before the operation finished")
 	liana("cluster", "split", "x", "--addr", addr).expect(t, exitUsage, "want a number")
-	if out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr); out != "shard 1: bbbb to aaaa\nmoves made: 2, left: 0\n" {
-		t.Errorf("rebalance says %q", out)
+	if out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr); out != "shard 1: bbbb to aaaa\nmoves completed: 2, remaining: 0\n" {
+		t.Errorf("rebalance printed %q", out)
 	}
 	if !f.last["rebalance"].(*lianav1.RebalanceRequest).GetDryRun() {
-		t.Error("--dry-run was not asked for")
+		t.Error("--dry-run was not set in the request")
 	}
 }
 
 func TestSchemaPut(t *testing.T) {
 	f, addr := startFake(t)
 	file := writeTempFile(t, "vertex_types: []\n")
-	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "version 2 is in force\n" {
-		t.Errorf("put says %q", out)
+	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "schema version 2 applied\n" {
+		t.Errorf("put printed %q", out)
 	}
 	if got := f.last["schema"].(*lianav1.PutSchemaRequest).GetYaml(); got != "vertex_types: []\n" {
 		t.Errorf("the server was sent %q", got)
 	}
-	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "version 2 says the same already\n" {
-		t.Errorf("put again says %q", out)
+	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "schema unchanged (version 2)\n" {
+		t.Errorf("the second put printed %q", out)
 	}
 	if a := runJSON(t, new(lianav1.PutSchemaResponse), "schema", "put", file, "--addr", addr); a.GetChanged() || a.GetVersion() != 2 {
 		t.Errorf("put in JSON: %v", a)

@@ -20,11 +20,11 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "a free-form counter of this name, instead of VERTEX METRIC")
+	cmd.Flags().StringVar(&f.key, "key", "", "use the free-form counter with this key instead of VERTEX METRIC")
 }
 
-// counter takes the counter from the front of args and returns what is left. With
-// --key nothing is taken.
+// counter parses the counter from --key or the first two arguments, and returns the other
+// arguments.
 func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRef, []string, error) {
 	if cmd.Flags().Changed("key") {
 		if f.key == "" {
@@ -42,7 +42,6 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 	return &lianav1.CounterRef{Vertex: vertex, Metric: args[1]}, args[2:], nil
 }
 
-// incrFlags are the flags of `counter incr`.
 type incrFlags struct {
 	keyFlag
 	min, max            int64
@@ -51,10 +50,10 @@ type incrFlags struct {
 
 func (f *incrFlags) register(cmd *cobra.Command) {
 	f.keyFlag.register(cmd)
-	cmd.Flags().Int64Var(&f.min, "min", 0, "change nothing where the sum would lie below")
-	cmd.Flags().Int64Var(&f.max, "max", 0, "change nothing where the sum would lie above")
-	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "time at which the counter ends, if it has none yet (+1d: in a day)")
-	cmd.Flags().StringVar(&f.requestID, "request-id", "", "1 to 64 bytes; a repeated call with it applies once")
+	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
+	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
+	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; applies only if the counter has none")
+	cmd.Flags().StringVar(&f.requestID, "request-id", "", "idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 
 func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {
@@ -83,7 +82,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	return &lianav1.IncrByRequest{Increment: increment, RequestId: f.requestID}, nil
 }
 
-// parseExpiry reads --expire-at; empty is 0, no expiry.
+// parseExpiry parses --expire-at. It returns 0, meaning no expiration, for an empty value.
 func parseExpiry(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
@@ -95,12 +94,12 @@ func newCounterIncrCommand(env *cli.Env) *cobra.Command {
 	flags := new(incrFlags)
 	cmd := &cobra.Command{
 		Use:   "incr VERTEX METRIC [DELTA] | --key KEY [DELTA]",
-		Short: "Add to a counter (by default 1; DELTA may be negative)",
-		Long: `Add to a counter (by default 1; DELTA may be negative). Where the sum would pass
---min or --max, nothing changes and the answer says so.
+		Short: "Increment or decrement a counter",
+		Long: `Add DELTA to a counter. DELTA defaults to 1 and may be negative. If the result would be outside
+--min or --max, the counter is not changed and the output says so.
 
-With --request-id a repeated call applies once, if it is the same in all else: give
---expire-at an absolute time then, since a relative one moves from call to call.`,
+With --request-id, identical retries are applied only once. Use an absolute --expire-at in
+that case, because a relative time differs on each retry.`,
 		Example: `  liana counter incr note:7 views
   liana counter incr note:7 views -3 --request-id visit-1
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
@@ -118,7 +117,7 @@ With --request-id a repeated call applies once, if it is the same in all else: g
 			return env.Out.Message(resp, func(w io.Writer) {
 				changed := yesNo(resp.GetChanged())
 				if !resp.GetChanged() {
-					changed = "no (held back by a cap)"
+					changed = "no (limit reached)"
 				}
 				fmt.Fprintf(w, "VALUE\tCHANGED\tTOKEN\n%d\t%s\t%s\n", resp.GetValue(), changed, resp.GetToken())
 			})
@@ -135,7 +134,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   "get VERTEX [METRIC...] | --key KEY",
-		Short: "Read counters: all metrics of a vertex, some of them, or one by key",
+		Short: "Read the metrics of a vertex, or a counter by key",
 		Example: `  liana counter get note:7
   liana counter get note:7 views shares
   liana counter get --key daily:user:42`,
@@ -148,7 +147,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 					return err
 				}
 				if len(rest) > 0 {
-					return cli.Usagef("--key goes without VERTEX and METRIC, got %q", rest)
+					return cli.Usagef("--key cannot be used with VERTEX or METRIC, got %q", rest)
 				}
 			} else {
 				vertex, err := cli.ParseVertex("VERTEX", args[0])
@@ -219,7 +218,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	flags.register(cmd)
-	cmd.Flags().StringVar(&expireAt, "expire-at", "", "time at which the counter ends (default: never)")
+	cmd.Flags().StringVar(&expireAt, "expire-at", "", "expiration time, such as +1d (default: never)")
 	return cmd
 }
 
@@ -237,7 +236,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			if len(rest) > 0 {
-				return cli.Usagef("want VERTEX METRIC or --key KEY alone, got %q too", rest)
+				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
 			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter})
 			return printWrite(env, resp, err)

@@ -56,7 +56,7 @@ func TestCounterCommands(t *testing.T) {
 	if d := runJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr); !d.Changed {
 		t.Errorf("got %v", d)
 	}
-	if got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "held back by a cap") {
+	if got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "limit reached") {
 		t.Errorf("got %q", got)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// databaseServer is a MariaDB or PostgreSQL server of a test, over a directory of its own.
+// databaseServer is a MariaDB or PostgreSQL process with a temporary data directory.
 type databaseServer struct {
 	t       *testing.T
 	scheme  string
@@ -31,8 +31,8 @@ type databaseServer struct {
 	running *exec.Cmd
 }
 
-// serviceAccount makes a command run as an account of the system: database servers refuse to run
-// as root. dir is handed to it.
+// serviceAccount returns attributes that run a process as "nobody", and gives that user dir.
+// Database servers do not run as root. It returns nil if the test is not running as root.
 func serviceAccount(t *testing.T, dir string) *syscall.SysProcAttr {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -50,7 +50,7 @@ func serviceAccount(t *testing.T, dir string) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
 }
 
-// databaseDir is a directory that another account can reach, as t.TempDir is not.
+// databaseDir returns a temporary directory that, unlike t.TempDir, other users can access.
 func databaseDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "liana-db-")
@@ -68,7 +68,7 @@ func runTool(t *testing.T, command *exec.Cmd) {
 	}
 }
 
-// startMariaDB starts a MariaDB whose own time zone is +05:30.
+// startMariaDB starts a MariaDB server in the time zone +05:30.
 func startMariaDB(t *testing.T) *databaseServer {
 	t.Helper()
 	binary := testenv.Program(t, "mariadbd")
@@ -76,7 +76,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	install := exec.Command("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal",
-		"--skip-test-db", "--datadir="+data, "--tmpdir="+dir) // a server that starts removes others' tables from its own
+		"--skip-test-db", "--datadir="+data, "--tmpdir="+dir) // At startup, MariaDB deletes all temporary tables in tmpdir.
 	install.SysProcAttr, install.Dir = attrs, dir
 	runTool(t, install)
 	s := &databaseServer{t: t, scheme: "mysql", addr: freeport.Addr()}
@@ -95,7 +95,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 	return s
 }
 
-// startPostgres starts a PostgreSQL whose own time zone is +05:30 too.
+// startPostgres starts a PostgreSQL server in the time zone +05:30.
 func startPostgres(t *testing.T) *databaseServer {
 	t.Helper()
 	testenv.Integration(t)
@@ -131,7 +131,7 @@ func startPostgres(t *testing.T) *databaseServer {
 	return s
 }
 
-// sourcePassword is that of all accounts of the databases of tests.
+// sourcePassword is the password of all test databases and Redis servers.
 const sourcePassword = "p'a:ss/w@rd"
 
 func (s *databaseServer) start() {
@@ -147,25 +147,25 @@ func (s *databaseServer) start() {
 			return
 		}
 		if time.Now().After(end) {
-			s.t.Fatalf("%s does not answer: %v", s.scheme, err)
+			s.t.Fatalf("%s did not start: %v", s.scheme, err)
 		}
 	}
 }
 
-// stop ends the server at once: sessions are cut.
+// stop terminates the server without a clean shutdown.
 func (s *databaseServer) stop() {
 	_ = s.running.Process.Signal(syscall.SIGQUIT)
 	if s.scheme == "mysql" {
 		_ = s.running.Process.Kill()
 	}
-	_ = s.running.Wait() // it was told to end
+	_ = s.running.Wait()
 }
 
 func (s *databaseServer) url(account, database string) string {
 	return fmt.Sprintf("%s://%s@%s/%s", s.scheme, account, s.addr, database)
 }
 
-// open connects with the drivers themselves, as any other program would.
+// open connects directly through the driver, without package sqltable.
 func (s *databaseServer) open(account, database string) (*sql.DB, error) {
 	if s.scheme == "postgres" {
 		config, err := pgx.ParseConfig(s.url(account, database) + "?sslmode=disable")

@@ -13,15 +13,15 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// demoResult is what the demo loaded, and ids worth a look.
+// demoResult describes the loaded data, and the vertices used in the suggested commands.
 type demoResult struct {
 	Likes       int     `json:"likes"`
 	Created     uint64  `json:"created"`
-	Existing    uint64  `json:"already_there"`
+	Existing    uint64  `json:"existing"`
 	Seconds     float64 `json:"seconds"`
 	BusiestUser string  `json:"busiest_user"`
 	BusiestNote string  `json:"busiest_note"`
-	// Somebody who likes the busiest note.
+	// Liker is a user who likes BusiestNote.
 	Liker string `json:"liker"`
 }
 
@@ -34,10 +34,10 @@ func newDemoCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Load 100,000 likes to try things with",
-		Long: `Load likes of users on notes to try things with, and show commands to try next.
-The stream has the shape of a real one: 100,000 likes of 16,554 users on 10,506
-notes over half a year of 2013. One seed always makes the same likes.`,
+		Short: "Load 100,000 sample likes",
+		Long: `Load generated sample data and suggest commands to try. The data has a realistic distribution:
+100,000 likes from 16,554 users on 10,506 notes over six months of 2013. The same seed always
+generates the same likes.`,
 		Example: `  liana demo
   liana demo --likes 1000 --seed 7`,
 		Args: cobra.NoArgs,
@@ -59,13 +59,13 @@ notes over half a year of 2013. One seed always makes the same likes.`,
 	}
 	addBatchFlags(&flags.BatchOptions, cmd)
 	flags.waitFlag.register(cmd)
-	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "seed of the stream")
-	cmd.Flags().IntVar(&flags.likes, "likes", demoLikes, "load only the oldest so many likes")
+	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
+	cmd.Flags().IntVar(&flags.likes, "likes", demoLikes, "number of likes to load, oldest first")
 	return cmd
 }
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
-	// A first call shows at once whether there is a server, and whether its schema fits.
+	// Fail quickly if the server is unreachable or its schema has no likes.
 	if err := migrate.CheckSchema(ctx, opts.Client, &migrate.Mapping{Type: "like", From: "user", To: "note"}); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoL
 		result.Created += s.Created
 		result.Existing += s.Existing
 		if len(s.Rejected) > 0 {
-			return fmt.Errorf("the server refused a like: %s", s.Rejected[0].Reason)
+			return fmt.Errorf("the server rejected a like: %s", s.Rejected[0].Reason)
 		}
 		bar.Update(result.Created+result.Existing, b.Fraction)
 		return nil
@@ -119,7 +119,7 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	if env.Conn.Addr != cli.DefaultAddr {
 		addr = " --addr " + env.Conn.Addr
 	}
-	fmt.Fprintf(w, "%d likes loaded in %.1f s (created %d, already there %d). Try:\n\n",
+	fmt.Fprintf(w, "Loaded %d likes in %.1f s (created %d, existing %d). Try:\n\n",
 		r.Likes, r.Seconds, r.Created, r.Existing)
 	for _, command := range []string{
 		"edge count " + r.BusiestNote + " like --in",

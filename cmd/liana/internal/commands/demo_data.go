@@ -13,9 +13,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The demo's shape is that of a real stream of likes (MovieTweetings 100k): so many
-// users and notes, popularity after Zipf's law with the exponents fitted to it, one
-// like a pair, over the same half year.
+// The demo data imitates MovieTweetings 100k. It has the same size and time span, and Zipf
+// exponents fitted to that data set.
 const (
 	demoLikes    = 100_000
 	demoUsers    = 16_554
@@ -24,15 +23,14 @@ const (
 	demoNoteZipf = 0.886
 )
 
-// demoLike is one like of the demo; user and note count from 1.
+// demoLike is a generated like. IDs start at 1, and the time is in microseconds.
 type demoLike struct {
 	user, note uint64
 	time       int64
 }
 
-// generateLikes makes the likes of a seed, oldest first. Each user likes something and
-// each note is liked, as in the real stream: those likes come first, the others are
-// drawn after Zipf's law. limit cuts the result.
+// generateLikes returns the oldest limit likes for a seed, in time order. In the full set, every
+// user and note has at least one like, and the rest follow a Zipf distribution.
 func generateLikes(seed uint64, limit int) []demoLike {
 	rng := rand.New(rand.NewPCG(seed, demoLikes))
 	users, notes := newZipf(demoUsers, demoUserZipf, rng), newZipf(demoNotes, demoNoteZipf, rng)
@@ -73,11 +71,11 @@ func demoTimes(rng *rand.Rand) []int64 {
 	return times
 }
 
-// zipf draws from n ids; the probability of rank r goes with r^-s. Ranks are shuffled
-// over the ids.
+// zipf samples IDs from 1 to n, with a probability proportional to rank^-s. Ranks are assigned to
+// IDs at random. Unlike rand.Zipf, it supports s < 1.
 type zipf struct {
 	sums []float64 // sums[r] is the weight of the ranks 0 to r
-	id   []int     // of a rank
+	id   []int     // indexed by rank
 }
 
 func newZipf(n int, s float64, rng *rand.Rand) *zipf {
@@ -96,7 +94,7 @@ func (z *zipf) draw(rng *rand.Rand) uint64 {
 	return uint64(z.id[min(rank, len(z.id)-1)])
 }
 
-// demoSource hands the likes to the loader.
+// demoSource implements load.BatchSource.
 type demoSource struct {
 	likes []demoLike
 	batch int

@@ -22,11 +22,11 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 		t.Errorf("%d likes, %d pairs, %d users, %d notes", len(likes), len(pairs), len(users), len(notes))
 	}
 	if !slices.IsSortedFunc(likes, func(a, b demoLike) int { return int(a.time - b.time) }) {
-		t.Error("not in the order of time")
+		t.Error("the likes are not sorted by time")
 	}
 	first, last := time.UnixMicro(likes[0].time).UTC(), time.UnixMicro(likes[demoLikes-1].time).UTC()
 	if first.Format(time.DateOnly) != "2013-02-28" || last.Format(time.DateOnly) != "2013-09-01" {
-		t.Errorf("from %s to %s", first, last)
+		t.Errorf("the likes span %s to %s, want 2013-02-28 to 2013-09-01", first, last)
 	}
 	var degrees []int
 	for _, n := range notes {
@@ -37,7 +37,8 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 	for _, n := range degrees[len(degrees)-demoNotes/100:] {
 		top += n
 	}
-	// The real stream: the top note has 1,812 likes, the top 1 % of notes 41 % of all.
+	// In MovieTweetings, the top item has 1,812 likes, and the top 1% of items have 41% of all
+	// likes.
 	if largest := degrees[len(degrees)-1]; largest < 900 || largest > 5000 {
 		t.Errorf("the top note has %d likes", largest)
 	}
@@ -45,7 +46,7 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 		t.Errorf("the top notes have %.2f of the likes", fraction)
 	}
 	if !slices.Equal(likes, generateLikes(1, demoLikes)) || slices.Equal(likes, generateLikes(2, demoLikes)) {
-		t.Error("a seed must make one stream, another seed another one")
+		t.Error("want the same likes for the same seed, and different likes for another seed")
 	}
 }
 
@@ -60,12 +61,12 @@ func TestDemo(t *testing.T) {
 	}
 	has := runJSON(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote, "--addr", addr)
 	if !has.Exists {
-		t.Error("the shown liker does not like the shown note")
+		t.Error("Liker does not like BusiestNote")
 	}
-	// All the commands it shows work, also when it is loaded twice.
+	// The demo can be loaded twice, and every suggested command works.
 	f.check = []*lianav1.CheckResponse{{Done: true}}
 	output := mustRun(t, "demo", "--likes", "5000", "--addr", addr)
-	if !strings.Contains(output, "already there 5000") {
+	if !strings.Contains(output, "existing 5000") {
 		t.Errorf("got %s", output)
 	}
 	shown := 0

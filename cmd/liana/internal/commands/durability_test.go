@@ -78,7 +78,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 		compareReplica(t, g, "note", lianav1.Direction_IN, model.in)
 	}
 	if out := nodes[0].run("check --cluster"); !strings.Contains(out, "clean") {
-		t.Errorf("check: %s", out)
+		t.Errorf("check printed %s, want a clean result", out)
 	}
 }
 
@@ -197,7 +197,7 @@ func (s *lianadProcess) dial() *grpc.ClientConn {
 	return conn
 }
 
-// retry is do for an idempotent command that may fail while leaders change.
+// retry is like run, but retries an idempotent command that may fail while leaders change.
 func (s *lianadProcess) retry(line string) string {
 	s.t.Helper()
 	var r result

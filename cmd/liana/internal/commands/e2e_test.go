@@ -32,7 +32,6 @@ var buildServer = sync.OnceValues(func() (binary string, err error) {
 	return testenv.BuildCommand(serverDir, "lianad")
 })
 
-// lianadProcess is a running lianad.
 type lianadProcess struct {
 	t         *testing.T
 	binary    string
@@ -45,8 +44,8 @@ type lianadProcess struct {
 	awaitReady func()
 }
 
-// startLianad starts lianad over a new data directory and waits until it serves. Where it founds a
-// cluster, that has four shards on any machine.
+// startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
+// four shards, regardless of the number of cores.
 func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	t.Helper()
 	binary, err := buildServer()
@@ -58,8 +57,8 @@ func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	}
 	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: flags}
 	for try := 1; ; try++ {
-		// Fixed ports, so that the server comes back under the same addresses. Until it listens
-		// somebody else may take them.
+		// Fixed ports let the server restart at the same addresses. Another process may take them
+		// before the server listens, so retry.
 		s.addr, s.peer = freeport.Addr(), freeport.Addr()
 		err := s.launch()
 		if err == nil {
@@ -73,7 +72,6 @@ func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	return s
 }
 
-// startTimeout is how long a server may take until it serves.
 const startTimeout = 2 * time.Minute
 
 func (s *lianadProcess) start() {
@@ -83,7 +81,7 @@ func (s *lianadProcess) start() {
 	}
 }
 
-// launch starts the server and returns once it serves.
+// launch starts the process and waits until it listens.
 func (s *lianadProcess) launch() error {
 	s.command = exec.Command(s.binary, append([]string{"start", "--data-dir", s.dir, "--grpc-addr", s.addr,
 		"--http-addr", "127.0.0.1:0", "--resp-addr", "127.0.0.1:0", "--peer-addr", s.peer}, s.flags...)...)
@@ -96,7 +94,7 @@ func (s *lianadProcess) launch() error {
 	if err := s.command.Start(); err != nil {
 		return err
 	}
-	limit := time.AfterFunc(startTimeout, func() { _ = s.command.Process.Kill() }) // ends the read below
+	limit := time.AfterFunc(startTimeout, func() { _ = s.command.Process.Kill() }) // Unblocks the read below.
 	lines := bufio.NewReader(stdout)
 	line, err := lines.ReadString('\n')
 	if !limit.Stop() || err != nil || !strings.Contains(line, "grpc="+s.addr) {
@@ -115,10 +113,10 @@ func (s *lianadProcess) launch() error {
 	return nil
 }
 
-// kill ends the server as kill -9 does.
+// kill sends SIGKILL and waits for the process to exit.
 func (s *lianadProcess) kill() {
-	_ = s.command.Process.Kill() // it may have ended already
-	_ = s.command.Wait()         // it was killed
+	_ = s.command.Process.Kill() // The process may have exited already.
+	_ = s.command.Wait()
 }
 
 // run runs a command line against the server, once it is ready.
@@ -149,7 +147,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"edge has user:44 like note:7", "yes"},
 		{"counter incr note:7 views 10", "10"},
 		{"counter incr note:7 views -3", "7"},
-		{"counter incr note:7 views 4 --max 10", "held back by a cap"},
+		{"counter incr note:7 views 4 --max 10", "limit reached"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "1"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "yes"},
 		{"counter set note:7 shares 5", "TOKEN"},
@@ -185,7 +183,7 @@ func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
 	const n, page = 200, 7
 	var text strings.Builder
 	for i := range n {
-		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // one time for all, ids in no order
+		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // Equal times, and shuffled IDs.
 	}
 	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
@@ -195,7 +193,7 @@ func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
 	oldest := list("--all", "--oldest").Edges
 	slices.Reverse(oldest)
 	if len(newest) != n || srcIDs(newest) != srcIDs(oldest) {
-		t.Errorf("%d edges; one order is not the mirror of the other", len(newest))
+		t.Errorf("got %d edges; want all of them, with --oldest reversing the order", len(newest))
 	}
 	var paged []*lianav1.Edge
 	calls := 0
@@ -228,7 +226,7 @@ func TestReadYourWriteByToken(t *testing.T) {
 		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1), "like", "note:1")
 		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1", "like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
-			t.Errorf("after %d adds: %d", i+1, count.Count)
+			t.Errorf("after %d adds: got count %d", i+1, count.Count)
 		}
 	}
 }
@@ -251,10 +249,10 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 		t.Errorf("got %q", first.stdout)
 	}
 	if again := importJSON(t, exitPartial, args...); again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
-		t.Errorf("again: %+v", again)
+		t.Errorf("second import: got %+v", again)
 	}
 	if out := s.run("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {
-		t.Errorf("check: %s", out)
+		t.Errorf("check printed %s, want a clean result", out)
 	}
 }
 
@@ -267,7 +265,7 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 	s.run("export edges --type like --output " + name)
 	to := startLianad(t)
 	importLine := "import edges " + name + " --type like --from user --to note --columns src,type,dst,time,properties --header"
-	if out := to.run(importLine); out != "read 3001 = created 3001 + already there 0 + rejected 0\n" {
+	if out := to.run(importLine); out != "read 3001 = created 3001 + existing 0 + rejected 0\n" {
 		t.Errorf("got %s", out)
 	}
 	if a, b := s.run("export edges --type like"), to.run("export edges"); a != b {
@@ -276,7 +274,7 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 	for _, line := range []string{"edge list user:1 like --all -o json", "edge get user:1 like note:1000000"} {
 		a, b := s.run(line), to.run(line)
 		if cut, _, found := strings.Cut(a, `"next_page_token"`); found {
-			a, b = cut, strings.SplitN(b, `"next_page_token"`, 2)[0] // tokens belong to their cluster
+			a, b = cut, strings.SplitN(b, `"next_page_token"`, 2)[0] // Tokens differ between clusters.
 		}
 		if a != b {
 			t.Errorf("liana %s:\n%s\nand\n%s", line, a, b)

@@ -13,7 +13,7 @@ import (
 )
 
 func newEdgeCommand(env *cli.Env) *cobra.Command {
-	return newGroup("edge", "Add, delete, test, count and list edges",
+	return newGroup("edge", "Read and write edges",
 		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeHasCommand(env),
 		newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
 }
@@ -27,7 +27,7 @@ type edgeFlags struct {
 
 func (f *edgeFlags) register(cmd *cobra.Command) {
 	f.waitFlag.register(cmd)
-	cmd.Flags().StringVar(&f.time, "time", "", "time of the edge (default: now, by the server)")
+	cmd.Flags().StringVar(&f.time, "time", "", "time of the edge (default: the server's current time)")
 	cmd.Flags().StringArrayVar(&f.properties, "prop", nil, "property as name=value; may be repeated")
 }
 
@@ -50,7 +50,7 @@ func (f *edgeFlags) edge(args []string) (*lianav1.Edge, lianav1.Wait, error) {
 	return e, wait, err
 }
 
-// parseEndpoints reads the vertices of the arguments SRC TYPE DST.
+// parseEndpoints parses the vertices in the arguments SRC TYPE DST.
 func parseEndpoints(args []string) (src, dst *lianav1.Vertex, err error) {
 	if src, err = cli.ParseVertex("SRC", args[0]); err != nil {
 		return nil, nil, err
@@ -61,14 +61,13 @@ func parseEndpoints(args []string) (src, dst *lianav1.Vertex, err error) {
 	return src, dst, nil
 }
 
-// writeResponse is the answer of a write.
 type writeResponse interface {
 	proto.Message
 	GetChanged() bool
 	GetToken() string
 }
 
-// printWrite prints the answer of a write that had no error.
+// printWrite prints the response to a write, or returns err if the write failed.
 func printWrite(env *cli.Env, resp writeResponse, err error) error {
 	if err != nil {
 		return err
@@ -82,7 +81,7 @@ func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "add SRC TYPE DST",
-		Short: "Add an edge; on an edge that exists it changes nothing",
+		Short: "Add an edge if it does not exist",
 		Example: `  liana edge add user:42 like note:7
   liana edge add user:42 like note:7 --time 2013-09-01T12:00:00Z --prop device=phone`,
 		Args: cobra.ExactArgs(3),
@@ -103,9 +102,9 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 	flags := new(edgeFlags)
 	cmd := &cobra.Command{
 		Use:   "update SRC TYPE DST",
-		Short: "Replace time and properties of an edge that exists",
-		Long: `Replace time and properties of an edge that exists. Both are replaced: without
---time the edge moves to now, without --prop it loses its properties.`,
+		Short: "Replace the time and properties of an existing edge",
+		Long: `Replace the time and properties of an existing edge. Both are always replaced: without
+--time the time becomes the current time, and without --prop all properties are removed.`,
 		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -125,7 +124,7 @@ func newEdgeDeleteCommand(env *cli.Env) *cobra.Command {
 	flags := new(waitFlag)
 	cmd := &cobra.Command{
 		Use:     "delete SRC TYPE DST",
-		Short:   "Delete an edge; on an absent edge it changes nothing",
+		Short:   "Delete an edge if it exists",
 		Example: `  liana edge delete user:42 like note:7`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -181,7 +180,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	var since, until string
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
-		Short: "Count the edges of a vertex, all or in a window of time",
+		Short: "Count the edges of a vertex, optionally within a time range",
 		Example: `  liana edge count note:7 like --in
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
 		Args: cobra.ExactArgs(2),

@@ -11,7 +11,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// hasQuery is the question of `edge has`.
+// hasQuery holds the parsed arguments of "edge has".
 type hasQuery struct {
 	src         *lianav1.Vertex
 	edgeType    string
@@ -42,7 +42,7 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:   "has SRC TYPE DST [DST...]",
-		Short: "Test whether edges exist",
+		Short: "Check whether edges exist",
 		Example: `  liana edge has user:42 like note:7
   liana edge has user:42 like note:7 note:8 note:9 -o json`,
 		Args: cobra.MinimumNArgs(3),
@@ -61,8 +61,8 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// printHasEdges asks for one edge, or for many at once. The call for many carries ids only, so
-// the call for one goes first in any case: it checks the types of the vertices.
+// printHasEdges prints whether each edge exists. It always calls HasEdge first, because HasEdges
+// takes only IDs and so cannot detect wrong vertex types.
 func printHasEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, m *hasQuery) error {
 	one, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
@@ -81,7 +81,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient
 		return err
 	}
 	if len(many.GetExists()) != len(m.dsts) {
-		return fmt.Errorf("the server answered %d of %d questions", len(many.GetExists()), len(m.dsts))
+		return fmt.Errorf("the server returned %d results for %d vertices", len(many.GetExists()), len(m.dsts))
 	}
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")

@@ -16,11 +16,10 @@ import (
 
 const (
 	defaultListLimit = 100
-	// The largest page that the API serves.
+	// maxPageSize is the API's limit on edges per page.
 	maxPageSize = 10_000
 )
 
-// listFlags are the flags of `edge list`.
 type listFlags struct {
 	readFlags
 	in, oldest, byID, descending, all bool
@@ -34,12 +33,12 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	addDirectionFlag(cmd, &f.in)
 	addWindowFlags(cmd, &f.since, &f.until)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
-	cmd.Flags().BoolVar(&f.byID, "by-id", false, "in the order of the other vertex's id")
-	cmd.Flags().BoolVar(&f.descending, "descending", false, "with --by-id: largest id first")
-	cmd.Flags().Int64Var(&f.limit, "limit", defaultListLimit, "list at most so many edges")
-	cmd.Flags().BoolVar(&f.all, "all", false, "list all edges, page after page")
-	cmd.Flags().Uint64Var(&f.skip, "skip", 0, "pass over so many edges first")
-	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "go on where an earlier listing ended (its next_page_token)")
+	cmd.Flags().BoolVar(&f.byID, "by-id", false, "sort by the neighbor's ID instead of by time")
+	cmd.Flags().BoolVar(&f.descending, "descending", false, "with --by-id, list the largest ID first")
+	cmd.Flags().Int64Var(&f.limit, "limit", defaultListLimit, "maximum number of edges to list")
+	cmd.Flags().BoolVar(&f.all, "all", false, "list all edges")
+	cmd.Flags().Uint64Var(&f.skip, "skip", 0, "number of edges to skip")
+	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	cmd.MarkFlagsMutuallyExclusive("limit", "all")
 	cmd.MarkFlagsMutuallyExclusive("skip", "page-token")
 	cmd.MarkFlagsMutuallyExclusive("oldest", "by-id")
@@ -57,7 +56,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 		return nil, cli.Usagef("--limit: want 1 or more, got %d", f.limit)
 	}
 	if f.descending && !f.byID {
-		return nil, cli.Usagef("--descending goes with --by-id (newest first is the default, --oldest turns it round)")
+		return nil, cli.Usagef("--descending requires --by-id; to reverse the time order, use --oldest")
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
@@ -109,8 +108,8 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// listEdges prints up to limit edges (all for -1), page after page: the server also cuts
-// pages by bytes, so even a small limit may take several.
+// listEdges prints up to limit edges, or all of them if limit is -1. The server also limits pages
+// by size, so even a small limit can take several requests.
 func listEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
 	pages := &edgePagePrinter{Printer: env.Out}
 	for {
@@ -128,7 +127,7 @@ func listEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, re
 		next := resp.GetNextPageToken()
 		if next == "" || int64(pages.printed) == limit {
 			if next != "" && !env.Out.JSON {
-				fmt.Fprintf(env.Stderr, "there are more: --page-token %s\n", next)
+				fmt.Fprintf(env.Stderr, "more edges are available; continue with --page-token %s\n", next)
 			}
 			return pages.end(next, resp.GetToken())
 		}
@@ -136,8 +135,8 @@ func listEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, re
 	}
 }
 
-// edgePagePrinter prints the pages of one listing as they arrive, so that a listing of
-// any length is printed in bounded memory: as one table, or as one ListEdgesResponse.
+// edgePagePrinter prints pages as they arrive, in bounded memory. Together they form one table, or
+// one ListEdgesResponse in JSON.
 type edgePagePrinter struct {
 	cli.Printer
 	printed int
@@ -175,7 +174,7 @@ func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
 	return nil
 }
 
-// end completes the document.
+// end completes the JSON document.
 func (p *edgePagePrinter) end(nextPageToken, token string) error {
 	if !p.JSON {
 		return nil

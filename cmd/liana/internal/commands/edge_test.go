@@ -13,8 +13,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// runJSON runs a command line with -o json and reads its output into m: it must be
-// one document, and of the message's form.
+// runJSON runs a command with -o json and decodes the output into m. The output must be a single
+// document that contains every field of the message.
 func runJSON[M proto.Message](t *testing.T, m M, args ...string) M {
 	t.Helper()
 	out := mustRun(t, append([]string{"-o", "json"}, args...)...)
@@ -28,7 +28,7 @@ func runJSON[M proto.Message](t *testing.T, m M, args ...string) M {
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if field := fields.Get(i); field.ContainingOneof() == nil {
-			if _, there := document[string(field.Name())]; !there {
+			if _, exists := document[string(field.Name())]; !exists {
 				t.Errorf("%v: the document lacks %s:\n%s", args, field.Name(), out)
 			}
 		}
@@ -98,7 +98,7 @@ func TestEdgeTables(t *testing.T) {
 	}
 }
 
-// addLikes adds n likes of user 1 on the notes 1 to n, at the times 1 s to n s.
+// addLikes adds likes from user 1 to notes 1 through n. Note i gets the time i seconds.
 func addLikes(f *fakeServer, n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -119,7 +119,7 @@ func dstIDs(edges []*lianav1.Edge) string {
 func TestEdgeListOrdersWindowsAndPages(t *testing.T) {
 	f, addr := startFake(t)
 	addLikes(f, 10)
-	f.pageCap = 3 // pages are also cut by the server
+	f.pageCap = 3 // The server returns short pages.
 	for flags, want := range map[string]string{
 		"":                                     "10 9 8 7 6 5 4 3 2 1",
 		"--limit 4":                            "10 9 8 7",

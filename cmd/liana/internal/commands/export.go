@@ -11,13 +11,12 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 )
 
-// exportFlags are the flags of all exports.
 type exportFlags struct {
 	format, file string
 }
 
 func (f *exportFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.format, "format", "csv", "csv, jsonl or parquet")
+	cmd.Flags().StringVar(&f.format, "format", "csv", "file format: csv, jsonl or parquet")
 	cmd.Flags().StringVar(&f.file, "output", "", "write to this file (default: standard output)")
 }
 
@@ -28,30 +27,29 @@ func (f *exportFlags) check() error {
 	return nil
 }
 
-// exportHelp is what holds of all exports.
 const exportHelp = `
-An export is of the whole cluster at one moment after the command began: it has all
-that was acknowledged before, and nothing without what went before it. Any node may be
-asked. The state is kept for the export while it lasts, so writes go on.
+An export is a consistent snapshot of the whole cluster. It contains every write that was
+acknowledged before it started. You can connect to any node, and writes continue meanwhile.
 
-With --output the data goes to a temporary file that gets its name when it is
-complete; otherwise to the standard output.`
+With --output, the file is created or replaced only when the export is complete.`
 
 func newExportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("export", "Write edges or counters to a file", newExportEdgesCommand(env), newExportCountersCommand(env))
+	return newGroup("export", "Export edges or counters", newExportEdgesCommand(env), newExportCountersCommand(env))
 }
 
 func newExportEdgesCommand(env *cli.Env) *cobra.Command {
 	flags, edgeType := new(exportFlags), ""
 	cmd := &cobra.Command{
 		Use:   "edges",
-		Short: "Write all visible edges as CSV, JSON lines or Parquet",
-		Long: `Write all edges, by source vertex. CSV has the columns src,type,dst,time,properties:
-vertices as type:id, time in microseconds since 1970, properties as a JSON object.
-JSON lines hold one edge each, as the API's Edge. Parquet has the columns src_type,
-src_id, type, dst_type, dst_id, time and properties.
+		Short: "Export edges as CSV, JSON Lines or Parquet",
+		Long: `Export edges, grouped by source vertex. The formats are:
 
-An edge of a symmetric type appears once, with the smaller id as its source. The edges of
+  csv      src,type,dst,time,properties. Vertices are type:id, times are microseconds
+           since 1970, and properties are a JSON object.
+  jsonl    One Edge message per line.
+  parquet  src_type, src_id, type, dst_type, dst_id, time, properties.
+
+An edge of a symmetric type appears once, with the smaller ID as its source. The edges of
 hidden vertices are not exported; only a backup keeps them.
 ` + exportHelp,
 		Example: `  liana export edges --output edges.csv
@@ -78,15 +76,16 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
 	flags := new(exportFlags)
 	cmd := &cobra.Command{
 		Use:   "counters",
-		Short: "Write all counters as CSV, JSON lines or Parquet",
-		Long: `Write all counters: metrics of vertices, and keys. CSV has the columns
-vertex,metric,key,value,expire_at: a vertex as type:id, or a key; expire_at in
-microseconds since 1970, empty where the counter does not expire. JSON lines hold one
-counter each, as the API's ExportedCounter. Parquet has the columns vertex_type,
-vertex_id, metric, key, binary_key (a key that is no text), value and expire_at.
+		Short: "Export counters as CSV, JSON Lines or Parquet",
+		Long: `Export all vertex metrics and free-form counters. The formats are:
 
-Derived counters are among them. They follow the edges that they count within a second:
-those of the very last moment may not be in them.
+  csv      vertex,metric,key,value,expire_at. A row has either a vertex and metric, or a
+           key. expire_at is microseconds since 1970, or empty if there is no expiration.
+  jsonl    One ExportedCounter message per line.
+  parquet  vertex_type, vertex_id, metric, key, binary_key (for keys that are not UTF-8),
+           value, expire_at.
+
+Derived counters are included. They can lag behind their edges by up to a second.
 ` + exportHelp,
 		Example: `  liana export counters --output counters.csv
   liana export counters --format parquet --output counters.parquet`,
@@ -110,8 +109,7 @@ func exportReader(env *cli.Env) export.Reader {
 	return export.Reader{Admin: env.Admin(), StallTimeout: env.StallTimeout, Console: env.Console}
 }
 
-// runExport has write fill the file that the flags name, or the standard output, and tells how
-// many rows there were.
+// runExport calls write with the output file or stdout, and prints the number of rows written.
 func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
 	if err := flags.check(); err != nil {
 		return err

@@ -104,10 +104,10 @@ func (f *fakeServer) Set(_ context.Context, r *lianav1.SetCounterRequest) (*lian
 func (f *fakeServer) Delete(_ context.Context, r *lianav1.DeleteCounterRequest) (*lianav1.DeleteCounterResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	there := f.counter(r.GetCounter()).Exists
+	exists := f.counter(r.GetCounter()).Exists
 	delete(f.counters, cli.FormatCounter(r.GetCounter()))
 	f.writes++
-	return &lianav1.DeleteCounterResponse{Changed: there, Token: f.token()}, nil
+	return &lianav1.DeleteCounterResponse{Changed: exists, Token: f.token()}, nil
 }
 
 func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lianav1.GetSchemaResponse, error) {

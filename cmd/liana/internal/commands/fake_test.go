@@ -20,8 +20,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fakeServer is a small honest model of the API over maps, with switches for faults.
-// Only user -like-> note and user -follow-> user exist.
+// fakeServer is an in-memory implementation of the API with fault injection. Its only edge types
+// are like and follow.
 type fakeServer struct {
 	keys fakeAuthServer
 
@@ -35,27 +35,28 @@ type fakeServer struct {
 	mu                  sync.Mutex
 	edges               map[edgeKey]*lianav1.Edge
 	counters            map[string]*lianav1.Counter
-	writes              uint64 // the token
-	restored            uint64 // tokens below it are of before a restore
-	failingCounterReads int    // reads of counters that fail yet
-	received            int    // mutations that came in
-	pageCap             int    // edges in a page at most, as if cut by bytes
+	writes              uint64 // also serves as the consistency token
+	restored            uint64 // lower tokens predate a restore
+	failingCounterReads int
+	received            int // number of mutations received
+	pageCap             int // maximum edges per page
 	cluster             string
-	// states holds the vertices that are not plain, by type:id.
+	// states holds the inactive vertices, by type:id.
 	states map[string]lianav1.VertexState
 	check  []*lianav1.CheckResponse
-	// wholeCluster is what the last check asked for.
+	// wholeCluster is the cluster field of the last Check request.
 	wholeCluster bool
-	last         map[string]any        // the newest request of some calls
-	changes      lianav1.ChangesServer // nil: not served
+	last         map[string]any        // latest request by method
+	changes      lianav1.ChangesServer // optional
 
-	// Refusals of a batch do not name the row.
+	// omitRowIndex leaves the index of the invalid mutation out of errors.
 	omitRowIndex bool
-	// Streams answer a refused batch by failed outcomes instead of ending.
+	// failWithOutcomes makes a stream report an invalid batch as FAILED outcomes instead of
+	// closing.
 	failWithOutcomes bool
-	// Called for each streamed batch; an error ends the stream before it is applied.
+	// onBatch is called before each streamed batch is applied. An error closes the stream.
 	onBatch func(n int) error
-	// Called for each mutation; a non-zero outcome is answered instead of applying it.
+	// onMutation is called for each mutation. A nonzero outcome is returned instead of applying it.
 	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError)
 	batches    int
 }
@@ -97,7 +98,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// invalidArgument is an INVALID_ARGUMENT in the form of the real server.
+// invalidArgument returns an error with the same details as the real server's.
 func invalidArgument(reason, field, limit, message string) error {
 	st, err := status.New(codes.InvalidArgument, message).WithDetails(&errdetails.ErrorInfo{
 		Reason: reason, Domain: cli.ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
@@ -107,27 +108,27 @@ func invalidArgument(reason, field, limit, message string) error {
 	return st.Err()
 }
 
-// counts returns how many edges there are and how many mutations came in.
+// counts returns the number of stored edges and of received mutations.
 func (f *fakeServer) counts() (edges, received int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.edges), f.received
 }
 
-// size returns how many edges there are.
+// size returns the number of stored edges.
 func (f *fakeServer) size() int {
 	edges, _ := f.counts()
 	return edges
 }
 
-// setBatchHook sets what happens to each batch from now on.
+// setBatchHook sets onBatch and resets the batch count.
 func (f *fakeServer) setBatchHook(onBatch func(n int) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onBatch, f.batches = onBatch, 0
 }
 
-// clearBatchHook takes the fault away and counts what comes in from now on.
+// clearBatchHook removes onBatch and resets the count of received mutations.
 func (f *fakeServer) clearBatchHook() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -171,7 +172,7 @@ func (f *fakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lia
 		return nil, err
 	}
 	if e.Time > time.Now().Add(5*time.Minute).UnixMicro() {
-		return nil, invalidArgument("TIME_IN_FUTURE", "edge.time", "5m", "the time lies more than 5 minutes ahead")
+		return nil, invalidArgument("TIME_IN_FUTURE", "edge.time", "5m", "the time is more than 5 minutes ahead")
 	}
 	changed := f.put(e.Type, e.Src.Id, e.Dst.Id, e.Time, e.Properties)
 	return &lianav1.AddEdgeResponse{Changed: changed, Token: f.token()}, nil
@@ -195,10 +196,10 @@ func (f *fakeServer) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest)
 	defer f.mu.Unlock()
 	f.last["delete"] = r
 	key := edgeKey{r.GetType(), r.GetSrc().GetId(), r.GetDst().GetId()}
-	_, there := f.edges[key]
+	_, exists := f.edges[key]
 	delete(f.edges, key)
 	f.writes++
-	return &lianav1.DeleteEdgeResponse{Changed: there, Token: f.token()}, nil
+	return &lianav1.DeleteEdgeResponse{Changed: exists, Token: f.token()}, nil
 }
 
 func (f *fakeServer) GetEdge(_ context.Context, r *lianav1.GetEdgeRequest) (*lianav1.GetEdgeResponse, error) {
@@ -280,12 +281,12 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	}
 	from := int(r.GetSkip())
 	if r.GetPageToken() != "" && r.GetSkip() > 0 {
-		return nil, invalidArgument("INVALID_FIELD", "skip", "not with page_token", "skip and page_token exclude each other")
+		return nil, invalidArgument("INVALID_FIELD", "skip", "not with page_token", "skip and page_token cannot be used together")
 	}
 	if r.GetPageToken() != "" {
 		var err error
 		if from, err = strconv.Atoi(r.GetPageToken()); err != nil {
-			return nil, invalidArgument("BAD_PAGE_TOKEN", "page_token", "", "the page token is damaged")
+			return nil, invalidArgument("BAD_PAGE_TOKEN", "page_token", "", "the page token is invalid")
 		}
 	}
 	from = min(from, len(all))
@@ -297,7 +298,7 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	return resp, nil
 }
 
-// mutate checks a batch as a whole and applies it.
+// mutate validates a whole batch and then applies it.
 func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*lianav1.MutationError, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -308,7 +309,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			if f.omitRowIndex {
 				field = ""
 			}
-			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m", field+": the time lies more than 5 minutes ahead")
+			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m", field+": the time is more than 5 minutes ahead")
 		}
 	}
 	outcomes := make([]lianav1.Outcome, len(batch))
@@ -334,7 +335,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			continue
 		}
 		if m.Op == lianav1.MutationOp_UPDATE && f.edges[key] != nil {
-			delete(f.edges, key) // put again below
+			delete(f.edges, key) // The edge is added again below.
 		}
 		if f.put(m.Type, m.SrcId, m.DstId, m.Time, m.Properties) {
 			outcomes[i] = lianav1.Outcome_CHANGED

@@ -9,21 +9,21 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// readFlags are the flags of commands that read.
+// readFlags select the consistency level of a read.
 type readFlags struct {
 	token        string
 	linearizable bool
 }
 
 func (f *readFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.token, "token", "", "read at least as fresh as this token of an earlier answer")
-	cmd.Flags().BoolVar(&f.linearizable, "linearizable", false, "see everything acknowledged before the read began")
+	cmd.Flags().StringVar(&f.token, "token", "", "read data at least as fresh as this consistency token from an earlier response")
+	cmd.Flags().BoolVar(&f.linearizable, "linearizable", false, "see every write that was acknowledged before the read started")
 }
 
 func (f *readFlags) consistency() (*lianav1.Consistency, error) {
 	switch {
 	case f.token != "" && f.linearizable:
-		return nil, cli.Usagef("--token and --linearizable exclude each other")
+		return nil, cli.Usagef("--token and --linearizable cannot be used together")
 	case f.token != "":
 		return &lianav1.Consistency{Level: lianav1.ReadLevel_AT_LEAST_AS_FRESH, Token: f.token}, nil
 	case f.linearizable:
@@ -37,7 +37,7 @@ func (f *readFlags) consistency() (*lianav1.Consistency, error) {
 type waitFlag struct{ text string }
 
 func (f *waitFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "wait", "both", "wait until durable: both (the edge and its inverse) or forward (the edge)")
+	cmd.Flags().StringVar(&f.text, "wait", "both", "what must be durable before a write returns: both (the edge and its inverse) or forward")
 }
 
 func (f *waitFlag) wait() (lianav1.Wait, error) {
@@ -52,7 +52,7 @@ func (f *waitFlag) wait() (lianav1.Wait, error) {
 }
 
 func addDirectionFlag(cmd *cobra.Command, in *bool) {
-	cmd.Flags().BoolVar(in, "in", false, "the edges that reach the vertex (default: those that leave it)")
+	cmd.Flags().BoolVar(in, "in", false, "use incoming edges (default: outgoing)")
 }
 
 func addWindowFlags(cmd *cobra.Command, since, until *string) {
@@ -61,14 +61,14 @@ func addWindowFlags(cmd *cobra.Command, since, until *string) {
 }
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
-	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges in one request (1 to 10000)")
-	cmd.Flags().IntVar(&f.InFlight, "in-flight", 8, "requests on the way at once (1 to 256)")
+	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges per request, 1 to 10000")
+	cmd.Flags().IntVar(&f.InFlight, "in-flight", 8, "maximum number of unacknowledged requests, 1 to 256")
 }
 
 func addTLSFlags(f *cli.TLSOptions, flags *pflag.FlagSet) {
-	flags.BoolVar(&f.Enabled, "tls", false, "speak TLS, with a server that an authority of this system certified")
-	flags.StringVar(&f.CAFile, "ca", "", "speak TLS, with a server that the authority in this PEM file certified (default: $LIANA_CA)")
-	flags.StringVar(&f.CertFile, "cert", "", "PEM file of a client's certificate, where the server asks for one (default: $LIANA_CERT)")
-	flags.StringVar(&f.KeyFile, "cert-key", "", "PEM file of its key (default: $LIANA_CERT_KEY)")
-	flags.BoolVar(&f.Insecure, "insecure", false, "send an API key to another machine without TLS, for all on the way to read")
+	flags.BoolVar(&f.Enabled, "tls", false, "use TLS, and verify the server with the system's CA certificates")
+	flags.StringVar(&f.CAFile, "ca", "", "use TLS, and verify the server with the CA in this PEM file (default: $LIANA_CA)")
+	flags.StringVar(&f.CertFile, "cert", "", "PEM file with a client certificate for mutual TLS (default: $LIANA_CERT)")
+	flags.StringVar(&f.KeyFile, "cert-key", "", "PEM file with the private key for --cert (default: $LIANA_CERT_KEY)")
+	flags.BoolVar(&f.Insecure, "insecure", false, "allow sending the API key to a remote host without TLS")
 }

@@ -20,13 +20,13 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 	wait.register(cmd)
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.Policy, "policy", "stop", "at a bad row: stop, or skip it and go on")
-	flags.StringVar(&f.Duplicates, "duplicates", "first", "of several rows of one edge, and of an edge that is there, the time and properties that stay: first, or last")
-	flags.StringVar(&f.RejectsFile, "rejects", "", "write bad rows to this CSV file (default: the standard error)")
-	flags.StringVar(&f.ProgressFile, "progress-file", "", "where progress is kept (default: "+source+".liana-progress)")
-	flags.IntVar(&f.Rate, "rate", 0, "rows a second at most (0: as fast as it goes)")
-	resume := flags.Bool("resume", true, "go on where an earlier import of the same source ended")
-	flags.BoolVar(&f.NoResume, "no-resume", false, "start from the beginning")
+	flags.StringVar(&f.Policy, "policy", "stop", "what to do with an invalid row: stop or skip")
+	flags.StringVar(&f.Duplicates, "duplicates", "first", "whose time and properties win if an edge repeats or already exists: first or last")
+	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
+	flags.StringVar(&f.ProgressFile, "progress-file", "", "checkpoint file for resuming (default: "+source+".liana-progress)")
+	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")
+	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
+	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 	cmd.MarkFlagsMutuallyExclusive("resume", "no-resume")
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -53,7 +53,7 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 		return err
 	}
 	printErr := env.Out.Value(s, func(w io.Writer) {
-		fmt.Fprintf(w, "read %d = created %d + already there %d + rejected %d\n", s.Read, s.Created, s.Existing, s.Rejected)
+		fmt.Fprintf(w, "read %d = created %d + existing %d + rejected %d\n", s.Read, s.Created, s.Existing, s.Rejected)
 	})
 	if err = cmp.Or(err, printErr); err == nil && s.Rejected > 0 {
 		return &cli.ExitError{Code: exitPartial}
@@ -66,6 +66,6 @@ func migrationTarget(env *cli.Env) migrate.Target {
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("import", "Add edges from a file, a database or a Redis",
+	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
 		newImportFileCommand(env), newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env))
 }

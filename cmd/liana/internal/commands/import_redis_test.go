@@ -18,7 +18,7 @@ func redisArgs(t *testing.T, command string, s *redisServer, addr string, more .
 	return append(args, more...)
 }
 
-// Every kind of value, into a real server.
+// Every supported Redis type is imported into a real server.
 func TestImportRedisKinds(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -31,9 +31,9 @@ func TestImportRedisKinds(t *testing.T) {
 		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
 		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
 	r := liana(args...)
-	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is no integer of 64 bits`,
-		"warning: 1 rows: their key expires", "they have no time of their own")
-	if r.stdout != "read 20 = created 17 + already there 0 + rejected 3\n" || strings.Contains(r.stderr, sourcePassword) {
+	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
+		"warning: 1 rows: the key has a TTL", "the source has no timestamp")
+	if r.stdout != "read 20 = created 17 + existing 0 + rejected 3\n" || strings.Contains(r.stderr, sourcePassword) {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
 	for line, want := range map[string]string{
@@ -51,11 +51,11 @@ func TestImportRedisKinds(t *testing.T) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)
 		}
 	}
-	// Counters follow the source; increments on both sides are no difference.
+	// A second import changes nothing if both sides were incremented equally.
 	s.run("INCRBY views:7 5", "DEL views:9", "DEL likes:3", "SREM likes:2 x")
 	node.run("counter incr note:7 views 5")
-	if out := mustRun(t, args...); out != "read 17 = created 0 + already there 17 + rejected 0\n" {
-		t.Errorf("again: %s", out)
+	if out := mustRun(t, args...); out != "read 17 = created 0 + existing 17 + rejected 0\n" {
+		t.Errorf("the second import printed %s", out)
 	}
 	node.run("counter incr note:7 views 40")
 	mustRun(t, args...)
@@ -64,8 +64,8 @@ func TestImportRedisKinds(t *testing.T) {
 	}
 }
 
-// Keys that are there from the beginning to the end all come, while the source grows by
-// many times, keys expire, and it restarts with another order of its keys.
+// Every key that exists for the whole import is imported, even though Redis grows, expires keys,
+// and restarts with a different scan order.
 func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
 	n := scale(1_000_000)
@@ -110,7 +110,7 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 		}
 	}
 	if slow := s.slowCommands(); slow != nil {
-		t.Errorf("the Redis was held up: %v", slow)
+		t.Errorf("slow commands blocked Redis: %v", slow)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 	if _, err := pipe.Exec(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// The first slots of each node go to the one before it, which has been read by then.
+	// Move some slots from each node to the previous node, which has already been scanned.
 	f.setBatchHook(func(batch int) error {
 		if batch == 25 || batch == 45 {
 			from := batch / 20
@@ -144,13 +144,13 @@ func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 		return nil
 	})
 	r := liana(args...)
-	r.expect(t, 0, "slots of the cluster have moved")
+	r.expect(t, 0, "cluster slots have moved")
 	if f.size() != n {
 		t.Errorf("%d of %d edges\n%s%s", f.size(), n, r.stdout, r.stderr)
 	}
 }
 
-// An import that ends within a step of a long value takes up the rest of that step.
+// An import that stops within a chunk of a large set must not skip the rest of the chunk.
 func TestImportRedisResumesWithinChunk(t *testing.T) {
 	s := startRedis(t)
 	const n = 3000
@@ -162,13 +162,13 @@ func TestImportRedisResumesWithinChunk(t *testing.T) {
 		liana(args...).expect(t, exitFailed)
 	}
 	f.clearBatchHook()
-	liana(args...).expect(t, 0, "going on behind member")
+	liana(args...).expect(t, 0, "resuming after member")
 	if edges, received := f.counts(); edges != n || received >= n {
-		t.Errorf("%d of %d edges, %d of them sent at last", edges, n, received)
+		t.Errorf("got %d edges, want %d; the last run sent %d, want fewer than all", edges, n, received)
 	}
 }
 
-// A Redis that restarts while the values of its last keys are read has another order in them.
+// A restart changes the member order, so it must be detected even after the last SCAN page.
 func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
 	const n = 20_000

@@ -18,11 +18,11 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// failAt lets a stream fail for good at its n-th batch.
+// failAt returns a batch hook that fails permanently from batch n on.
 func failAt(n int) func(int) error {
 	return func(batch int) error {
 		if batch >= n {
-			return status.Error(codes.PermissionDenied, "switched off")
+			return status.Error(codes.PermissionDenied, "injected failure")
 		}
 		return nil
 	}
@@ -48,8 +48,8 @@ func TestImportResumes(t *testing.T) {
 			}
 			f.clearBatchHook()
 			r := liana(args...)
-			r.expect(t, exitPartial, "going on behind line 3002 (3002 rows read before)")
-			if want := fmt.Sprintf("read %d = created %d + already there 0 + rejected 2\n", n, n-2); r.stdout != want {
+			r.expect(t, exitPartial, "resuming after line 3002 (3002 rows already read)")
+			if want := fmt.Sprintf("read %d = created %d + existing 0 + rejected 2\n", n, n-2); r.stdout != want {
 				t.Errorf("got %q, want %q", r.stdout, want)
 			}
 			if edges, received := f.counts(); received != n-3002 || edges != n-2 {
@@ -59,7 +59,7 @@ func TestImportResumes(t *testing.T) {
 				t.Errorf("rejects:\n%s", text)
 			}
 			if _, err := os.Stat(name + ".liana-progress"); err == nil {
-				t.Error("the progress file is still there")
+				t.Error("the progress file was not removed")
 			}
 		})
 	}
@@ -82,9 +82,9 @@ func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	liana(base...).expect(t, exitFailed, "going on behind line 200")
+	liana(base...).expect(t, exitFailed, "resuming after line 200")
 	restore()
-	liana(append(base, "--columns", "dst,src")...).expect(t, exitFailed, "the mapping of the columns is another one")
+	liana(append(base, "--columns", "dst,src")...).expect(t, exitFailed, "the column mapping has changed")
 	restore()
 	f.cluster = "c2"
 	liana(base...).expect(t, exitFailed, "it belongs to another cluster")
@@ -98,13 +98,13 @@ func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.clearBatchHook()
-	liana(base...).expect(t, 0, "it cannot be read", "starting from the beginning")
+	liana(base...).expect(t, 0, "invalid JSON", "starting from the beginning")
 	if f.size() != 300 {
-		t.Errorf("%d edges", f.size())
+		t.Errorf("unexpected edge count %d", f.size())
 	}
 }
 
-// The cluster is restored from a backup while an import runs: what was written before may be gone.
+// A restore during an import may discard imported rows, so the import must fail.
 func TestImportDetectsConcurrentRestore(t *testing.T) {
 	f, addr := startFake(t)
 	args := importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--in-flight", "1")
@@ -118,11 +118,11 @@ func TestImportDetectsConcurrentRestore(t *testing.T) {
 		}
 		return nil
 	})
-	liana(args...).expect(t, exitFailed, "restored from a backup meanwhile")
+	liana(args...).expect(t, exitFailed, "restored from a backup during the import")
 	f.clearBatchHook()
 	liana(args...).expect(t, 0, "starting from the beginning")
 	if f.size() != 300 {
-		t.Errorf("%d edges", f.size())
+		t.Errorf("unexpected edge count %d", f.size())
 	}
 }
 
@@ -150,9 +150,9 @@ func TestImportResumesAfterKill(t *testing.T) {
 	progress := name + ".liana-progress"
 	killed := make(chan struct{})
 	f.setBatchHook(func(n int) error {
-		if n > 300 { // it cannot be done before it is killed
+		if n > 300 { // Keep the import from finishing before it is killed.
 			<-killed
-			return errors.New("its client is gone")
+			return errors.New("the client has exited")
 		}
 		time.Sleep(10 * time.Millisecond)
 		return nil
@@ -166,7 +166,7 @@ func TestImportResumesAfterKill(t *testing.T) {
 	var saved savedProgress
 	for deadline := time.Now().Add(time.Minute); saved.LastRow < 1000; time.Sleep(20 * time.Millisecond) {
 		if text, err := os.ReadFile(progress); err == nil {
-			_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
+			_ = json.Unmarshal(text, &saved) // The file is replaced atomically.
 		}
 		if time.Now().After(deadline) {
 			t.Fatal("no progress was saved")
@@ -176,7 +176,7 @@ func TestImportResumesAfterKill(t *testing.T) {
 	if err := command.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_ = command.Wait() // it was killed
+	_ = command.Wait()
 	f.clearBatchHook()
 	close(killed)
 	got := importJSON(t, 0, args...)
@@ -193,9 +193,9 @@ func TestImportInterrupted(t *testing.T) {
 	name := writeTempFile(t, bigFile(5000))
 	ended := make(chan struct{})
 	f.setBatchHook(func(n int) error {
-		if n > 10 { // it cannot be done before it is interrupted
+		if n > 10 { // Keep the import from finishing before it is interrupted.
 			<-ended
-			return errors.New("its client is gone")
+			return errors.New("the client has exited")
 		}
 		return nil
 	})
@@ -229,7 +229,7 @@ func TestImportInterrupted(t *testing.T) {
 	}
 }
 
-// All rows are in when the last question is asked: a moment without a leader makes no failure of it.
+// A leader election during the final restore check must not fail a complete import.
 func TestImportRetriesFinalRestoreCheck(t *testing.T) {
 	f, addr := startFake(t)
 	f.setBatchHook(func(batch int) error {
@@ -244,12 +244,12 @@ func TestImportRetriesFinalRestoreCheck(t *testing.T) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.failingCounterReads > 0 {
-		t.Error("nothing was asked in the end")
+		t.Error("the final restore check was not retried")
 	}
 }
 
 // savedProgress is the part of a progress file that tests read.
 type savedProgress struct {
-	LastRow uint64         `json:"last"`
+	LastRow uint64         `json:"last_row"`
 	Counts  migrate.Counts `json:"counts"`
 }

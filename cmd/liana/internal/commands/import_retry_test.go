@@ -13,7 +13,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// futureRows is a file whose given rows only the server can refuse.
+// futureRows returns n CSV rows. The given lines have future times that only the server rejects.
 func futureRows(n int, bad ...int) string {
 	future := time.Now().Add(time.Hour).Unix()
 	var text string
@@ -29,10 +29,10 @@ func futureRows(n int, bad ...int) string {
 
 func TestImportIsolatesRejectedRows(t *testing.T) {
 	for name, set := range map[string]func(*fakeServer){
-		"by the field's name":           func(*fakeServer) {},
-		"by halving":                    func(f *fakeServer) { f.omitRowIndex = true },
-		"with the batch failed":         func(f *fakeServer) { f.failWithOutcomes = true },
-		"with the batch failed, halved": func(f *fakeServer) { f.failWithOutcomes, f.omitRowIndex = true, true },
+		"error names the row":           func(*fakeServer) {},
+		"bisection":                     func(f *fakeServer) { f.omitRowIndex = true },
+		"failed outcomes":               func(f *fakeServer) { f.failWithOutcomes = true },
+		"failed outcomes and bisection": func(f *fakeServer) { f.failWithOutcomes, f.omitRowIndex = true, true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, addr := startFake(t)
@@ -41,12 +41,12 @@ func TestImportIsolatesRejectedRows(t *testing.T) {
 			r := liana(args...)
 			r.expect(t, exitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 			if strings.Contains(r.stderr, "mutations[") {
-				t.Errorf("a path inside a request is told:\n%s", r.stderr)
+				t.Errorf("the output contains a request field path:\n%s", r.stderr)
 			}
 			if f.size() != 495 {
-				t.Errorf("%d edges", f.size())
+				t.Errorf("unexpected edge count %d", f.size())
 			}
-			if f.failWithOutcomes && r.stdout != "read 500 = created 495 + already there 0 + rejected 5\n" {
+			if f.failWithOutcomes && r.stdout != "read 500 = created 495 + existing 0 + rejected 5\n" {
 				t.Errorf("got %q", r.stdout)
 			}
 		})
@@ -92,7 +92,7 @@ func TestImportDetectsStalledStream(t *testing.T) {
 			select {
 			case <-done:
 			case <-time.After(time.Minute):
-				t.Error("the silence is not noticed")
+				t.Error("the client did not detect the stalled stream")
 			}
 		}
 		return nil
@@ -122,8 +122,8 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 		return 0, nil
 	}
 	r := liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--policy", "skip")...)
-	r.expect(t, exitPartial, "line 99: never", "the inverse of 1 follows later")
-	if r.stdout != "read 300 = created 299 + already there 0 + rejected 1\n" || f.size() != 298 {
+	r.expect(t, exitPartial, "line 99: never", "the inverses of 1 created edges are pending")
+	if r.stdout != "read 300 = created 299 + existing 0 + rejected 1\n" || f.size() != 298 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
 	}
 }

@@ -10,22 +10,21 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// databases starts each kind of server, or passes over it where it is not installed.
+// databases maps URL schemes to functions that start a server, or skip if it is not installed.
 var databases = map[string]func(*testing.T) *databaseServer{"mysql": startMariaDB, "postgres": startPostgres}
 
-// account is whom an import reads as.
+// account returns the database user for imports.
 func (s *databaseServer) account() string {
 	return map[string]string{"mysql": "app", "postgres": "root"}[s.scheme]
 }
 
-// tableArgs is the command line that reads the table likes.
+// tableArgs returns the arguments that import or verify the table "likes".
 func tableArgs(s *databaseServer, command, liana string, more ...string) []string {
 	return append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
 		"--type", "like", "--from", "user", "--to", "note"}, more...)
 }
 
-// A table with everything that is known to go wrong: unsigned ids, zero dates, NULL,
-// moments under a server's time zone, character sets, duplicates.
+// The table covers unsigned IDs, zero dates, NULL, time zones, character sets and duplicates.
 func TestImportTableCornerCases(t *testing.T) {
 	t.Parallel()
 	for scheme, start := range databases {
@@ -39,14 +38,14 @@ func TestImportTableCornerCases(t *testing.T) {
 			r := liana(args...)
 			r.expect(t, exitPartial,
 				"row 1: src: id 18446744073709551615 is outside 1 to 18446744073709551614",
-				"created_at has no time zone: its times are taken as",
-				"row 10: dst: it is NULL", "row 11: src: id 0 is outside",
-				"created_at is NULL, zero or impossible: the edge has the time 1970-01-02T00:00:00Z")
-			if r.stdout != "read 12 = created 8 + already there 1 + rejected 3\n" {
+				"created_at has no time zone; assuming",
+				"row 10: dst: must not be NULL", "row 11: src: id 0 is outside",
+				"created_at is NULL, zero or invalid; using 1970-01-02T00:00:00Z")
+			if r.stdout != "read 12 = created 8 + existing 1 + rejected 3\n" {
 				t.Errorf("got %s%s", r.stdout, r.stderr)
 			}
 			if strings.Contains(r.stderr+r.stdout, sourcePassword) {
-				t.Error("the password is told")
+				t.Error("the output contains the password")
 			}
 			check := func(src, dst uint64, at, name string) {
 				t.Helper()
@@ -61,22 +60,22 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(3, 1, "1970-01-02T00:00:00Z", "")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			check(6, 1, "2020-01-01T00:00:00Z", "first")
-			// The last row of a pair gives the time where it is told to.
+			// With --duplicates last, the last row of an edge wins.
 			liana(append(args, "--duplicates", "last")...).expect(t, exitPartial)
 			check(6, 1, "2021-01-01T00:00:00Z", "last")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
-			// Another time zone, and rejected times.
+			// Override the time zone, and reject rows without a time.
 			r = liana(append(args, "--duplicates", "last", "--time-zone", "+00:00", "--no-time", "reject")...)
-			r.expect(t, exitPartial, "time: it is NULL")
+			r.expect(t, exitPartial, "time: must not be NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
-			// A moment that knows its time zone is exact under any.
+			// A column that has a time zone ignores --time-zone.
 			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone", "+09:00", "--progress-file", progress)...)
 			check(4, 4, "2020-06-30T18:30:00Z", "")
 		})
 	}
 }
 
-// Both servers have +05:30 as their own time zone.
+// cornerCases holds the setup statements for each server. Both run in the time zone +05:30.
 var cornerCases = map[string][]string{
 	"mysql": {
 		`CREATE TABLE likes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, user_id BIGINT UNSIGNED, post_id BIGINT UNSIGNED,
@@ -100,7 +99,7 @@ var cornerCases = map[string][]string{
 	},
 }
 
-// fill makes n likes: every user likes some notes, one second after the other.
+// fill creates the table "likes" with n rows whose times are one second apart.
 func (s *databaseServer) fill(n int) {
 	s.t.Helper()
 	table := map[string]string{
@@ -111,7 +110,7 @@ func (s *databaseServer) fill(n int) {
 	timestamp := map[string]string{"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)"}[s.scheme]
 	s.exec("root", "shop", table,
 		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+numbers, timestamp, n),
-		"CREATE INDEX pairs ON likes (user_id, post_id)") // at last: millions of rows go in many times faster
+		"CREATE INDEX pairs ON likes (user_id, post_id)") // Indexing after the insert is much faster.
 }
 
 func TestImportTableUnderWritesAndRestarts(t *testing.T) {
@@ -126,7 +125,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 			progress := filepath.Join(t.TempDir(), "progress")
 			writes := 0
 			f.setBatchHook(func(batch int) error {
-				if batch%20 == 5 { // a row more, while rows are read
+				if batch%20 == 5 { // Insert rows during the import.
 					writes++
 					s.exec("root", "shop", fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) VALUES (%d, 9999999, '2020-01-01')", writes))
 				}
@@ -145,7 +144,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 				t.Errorf("got %v", e)
 			}
 			if _, err := os.Stat(progress); err == nil {
-				t.Error("the progress file is still there")
+				t.Error("the progress file was not removed")
 			}
 		})
 	}

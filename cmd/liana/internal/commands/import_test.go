@@ -16,7 +16,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// writeTempFile makes a file of the given text.
 func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "edges.csv")
@@ -26,7 +25,7 @@ func writeTempFile(t *testing.T, text string) string {
 	return name
 }
 
-// importArgs is the command line of an import of user -like-> note.
+// importArgs returns the arguments that import likes from a file.
 func importArgs(addr, file string, more ...string) []string {
 	return append([]string{"import", "edges", file, "--addr", addr, "--type", "like", "--from", "user", "--to", "note"}, more...)
 }
@@ -49,17 +48,17 @@ func TestImportRatings(t *testing.T) {
 	f, addr := startFake(t)
 	name := writeTempFile(t, "1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
 	args := importArgs(addr, name, "--columns", "src,dst,-,time_s", "--delimiter", "::")
-	if out := mustRun(t, args...); out != "read 3 = created 2 + already there 1 + rejected 0\n" {
+	if out := mustRun(t, args...); out != "read 3 = created 2 + existing 1 + rejected 0\n" {
 		t.Errorf("got %q", out)
 	}
 	if e := f.edges[edgeKey{"like", 2, 104257}]; e == nil || e.Time != 1364690142e6 {
 		t.Errorf("got %v", e)
 	}
 	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 3, Existing: 3}) {
-		t.Errorf("again: %+v", got)
+		t.Errorf("second import: got %+v", got)
 	}
 	if files, _ := filepath.Glob(name + ".*"); len(files) != 0 {
-		t.Errorf("left over: %v", files)
+		t.Errorf("unexpected leftover files: %v", files)
 	}
 }
 
@@ -70,27 +69,27 @@ func TestImportFileFormats(t *testing.T) {
 		flags         []string
 		want          migrate.Counts
 	}{
-		"plain":                   {text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"no newline at the end":   {text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"CRLF":                    {text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"byte order mark":         {text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"mark before a quote":     {text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"blank lines":             {text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"empty file":              {text: "", want: migrate.Counts{}},
-		"only a header":           {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
-		"header":                  {text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"quoted":                  {text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"quoted newline, quote":   {text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"quoted delimiter":        {text: "1,\"a,b\",2\n", columns: "src,-,dst", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"other column order":      {text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"tab":                     {text: "1\t2\n", flags: []string{"--delimiter", `\t`}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"semicolon":               {text: "1;\"2\"\n", flags: []string{"--delimiter", ";"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"long delimiter":          {text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"}, want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"repeated pairs":          {text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0}},
-		"leading zeros":           {text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"largest id":              {text: "18446744073709551614,9223372036854775808\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"ids as an export writes": {text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"one a batch":             {text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"}, want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0}},
+		"plain":                          {text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"no newline at the end":          {text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"CRLF":                           {text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"byte order mark":                {text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"byte order mark before a quote": {text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"blank lines":                    {text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"empty file":                     {text: "", want: migrate.Counts{}},
+		"only a header":                  {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
+		"header":                         {text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"quoted":                         {text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"quoted newline, quote":          {text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"quoted delimiter":               {text: "1,\"a,b\",2\n", columns: "src,-,dst", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"other column order":             {text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"tab":                            {text: "1\t2\n", flags: []string{"--delimiter", `\t`}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"semicolon":                      {text: "1;\"2\"\n", flags: []string{"--delimiter", ";"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"long delimiter":                 {text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"}, want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
+		"repeated pairs":                 {text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0}},
+		"leading zeros":                  {text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"largest id":                     {text: "18446744073709551614,9223372036854775808\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"IDs in export format":           {text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
+		"one row per batch":              {text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"}, want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, addr := startFake(t)
@@ -107,10 +106,10 @@ func TestImportFileFormats(t *testing.T) {
 
 func TestImportRejectsBadRows(t *testing.T) {
 	_, addr := startFake(t)
-	future := time.Now().Add(time.Hour).UnixMicro() // within a day: only the server refuses it
+	future := time.Now().Add(time.Hour).UnixMicro() // The client accepts this time; the server does not.
 	rows := []struct{ row, reason string }{
 		{"1,1,5,", ""},
-		{"1,2", "2 fields where 4 columns are expected"},
+		{"1,2", "the row has 2 fields, want 4"},
 		{"1,3,5,,6", "5 fields"},
 		{"0,4,5,", "src: id 0 is outside 1 to 18446744073709551614"},
 		{"1,18446744073709551615,5,", "dst: id 18446744073709551615 is outside"},
@@ -121,10 +120,10 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"note:1,1,5,", "not an unsigned decimal number"},
 		{"1,2,0,", "not after 1970"},
 		{"1,2,-5,", "not after 1970"},
-		{"1,2,,", `"" is not an integer`},
-		{"1,2,1.5,", "not an integer"},
+		{"1,2,,", `"" is not a 64-bit integer`},
+		{"1,2,1.5,", "not a 64-bit integer"},
 		{"1,2,9223372036854775807,", "out of range"},
-		{"1,2,9000000000,", "lies in the future"},
+		{"1,2,9000000000,", "is in the future"},
 		{fmt.Sprintf("1,2,%d,", future/1e6), "more than 5 minutes ahead"},
 		{"1,2,5," + strings.Repeat("p", 1020), "the properties are 1026 bytes long"},
 		{"1,2,5,\xff", "not valid UTF-8"},
@@ -139,7 +138,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--policy", "skip")
 	r := liana(args...)
 	r.expect(t, exitPartial)
-	if want := fmt.Sprintf("read %d = created 2 + already there 0 + rejected %d\n", len(rows), len(rows)-2); r.stdout != want {
+	if want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2); r.stdout != want {
 		t.Errorf("got %q, want %q", r.stdout, want)
 	}
 	output := strings.Split(strings.TrimSpace(r.stderr), "\n")
@@ -156,14 +155,14 @@ func TestImportRejectsBadRows(t *testing.T) {
 
 func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	_, addr := startFake(t)
-	// The quote of line 2 would close on line 4, before more text: only line 2 is at fault.
+	// The stray quote on line 2 pairs with one on line 4. Only line 2 must be rejected.
 	text := "1,1,a\n1,2,\"b\n1,3,c\n1,4,\"d\"\n1,5,e\n"
 	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: ")
-	if r.stdout != "read 5 = created 4 + already there 0 + rejected 1\n" {
+	if r.stdout != "read 5 = created 4 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q\n%s", r.stdout, r.stderr)
 	}
-	// Nothing closes it within the longest record.
+	// This quote is not closed within MaxRecordBytes.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
 	text = "1,1,\"a\n" + strings.Repeat(filler, migrate.MaxRecordBytes/1000) + "1,3,c\"\n"
 	r = liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
@@ -178,7 +177,7 @@ func TestImportOverlongLine(t *testing.T) {
 	text := "1,1\n1," + strings.Repeat("2", 3*migrate.MaxRecordBytes) + "\n1,3\n"
 	r := liana(importArgs(addr, writeTempFile(t, text), "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: the line is longer than")
-	if r.stdout != "read 3 = created 2 + already there 0 + rejected 1\n" {
+	if r.stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q", r.stdout)
 	}
 }
@@ -188,14 +187,14 @@ func TestImportPolicyStop(t *testing.T) {
 	name := writeTempFile(t, "1,1\n1,2\n\n1,x\n1,4\n")
 	r := liana(importArgs(addr, name)...)
 	r.expect(t, exitFailed, "stopped at a bad row", "line 4: dst: ")
-	if r.stdout != "read 3 = created 2 + already there 0 + rejected 1\n" {
+	if r.stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q", r.stdout)
 	}
-	// The same again stops at the same row; policy skip goes on from there.
-	liana(importArgs(addr, name)...).expect(t, exitFailed, "line 4: dst: ", "going on behind line 2")
+	// A second run stops at the same row. With --policy skip, the import continues past it.
+	liana(importArgs(addr, name)...).expect(t, exitFailed, "line 4: dst: ", "resuming after line 2")
 	r = liana(importArgs(addr, name, "--policy", "skip")...)
-	r.expect(t, exitPartial, "going on behind line 2", "line 4: ")
-	if r.stdout != "read 4 = created 3 + already there 0 + rejected 1\n" || f.size() != 3 {
+	r.expect(t, exitPartial, "resuming after line 2", "line 4: ")
+	if r.stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.size() != 3 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
 	}
 }
@@ -218,12 +217,12 @@ func TestImportPolicyStopOnServerRejection(t *testing.T) {
 	text := fmt.Sprintf("1,1,5\n1,2,5\n1,3,%d\n1,4,5\n", time.Now().Add(time.Hour).Unix())
 	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,time_s")...)
 	r.expect(t, exitFailed, "stopped at a bad row", "line 3: ")
-	if r.stdout != "read 4 = created 3 + already there 0 + rejected 1\n" || f.size() != 3 {
+	if r.stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.size() != 3 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
 	}
 }
 
-// bigFile has n rows with bad ones at the given lines.
+// bigFile returns n CSV rows, with invalid rows at the given line numbers.
 func bigFile(n int, bad ...int) string {
 	var text bytes.Buffer
 	for i := 1; i <= n; i++ {
@@ -237,7 +236,7 @@ func bigFile(n int, bad ...int) string {
 	return text.String()
 }
 
-// scale is 1 in a long run, otherwise a small part.
+// scale returns n if LIANA_LONG=1, and n/50 otherwise.
 func scale(n int) int {
 	if os.Getenv("LIANA_LONG") == "1" {
 		return n
@@ -281,7 +280,7 @@ func gzipText(t *testing.T, text string) string {
 func TestImportGzip(t *testing.T) {
 	f, addr := startFake(t)
 	whole := gzipText(t, bigFile(6_000))
-	for _, flag := range []string{"--gzip", "--gzip=false"} { // known by itself, too
+	for _, flag := range []string{"--gzip", "--gzip=false"} { // Compression is also detected without the flag.
 		f.edges = map[edgeKey]*lianav1.Edge{}
 		if got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...); got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
@@ -290,11 +289,11 @@ func TestImportGzip(t *testing.T) {
 	f.edges = map[edgeKey]*lianav1.Edge{}
 	got := importJSON(t, exitFailed, importArgs(addr, writeTempFile(t, whole[:len(whole)/2]))...)
 	if got.Created == 0 || got.Created >= 6_000 || got.Created != uint64(f.size()) || !got.Balanced() {
-		t.Errorf("cut: %+v with %d edges", got, f.size())
+		t.Errorf("truncated file: got %+v with %d edges", got, f.size())
 	}
 	r := liana(importArgs(addr, writeTempFile(t, whole[:len(whole)/2]), "--policy", "skip")...)
-	r.expect(t, exitFailed, "the gzip data is cut short")
-	liana(importArgs(addr, writeTempFile(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "cut short")
+	r.expect(t, exitFailed, "the gzip data is truncated")
+	liana(importArgs(addr, writeTempFile(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "truncated")
 	corrupt := []byte(whole)
 	corrupt[len(corrupt)-6] ^= 1 // the checksum
 	liana(importArgs(addr, writeTempFile(t, string(corrupt)))...).expect(t, exitFailed, "invalid checksum")
@@ -306,7 +305,7 @@ func TestImportTruncatedQuotedField(t *testing.T) {
 		_, addr := startFake(t)
 		r := liana(importArgs(addr, writeTempFile(t, "1,1\n1,2\n1,\"3\n\n"), "--policy", policy)...)
 		r.expect(t, exitFailed, "line 3: a quoted field is not closed before the end of the file")
-		if r.stdout != "read 2 = created 2 + already there 0 + rejected 0\n" {
+		if r.stdout != "read 2 = created 2 + existing 0 + rejected 0\n" {
 			t.Errorf("%s: got %q", policy, r.stdout)
 		}
 	}
@@ -317,7 +316,7 @@ func TestImportStandardInput(t *testing.T) {
 	s := Config{Stdin: strings.NewReader("1,2\n3,4\n")}
 	lianaWith(s, importArgs(addr, "-")...).expect(t, 0)
 	if f.size() != 2 {
-		t.Errorf("%d edges", f.size())
+		t.Errorf("unexpected edge count %d", f.size())
 	}
 }
 
@@ -362,7 +361,7 @@ func TestImportDoesNotOverwriteInput(t *testing.T) {
 		{"--rejects", link},
 		{"--rejects", filepath.Join(filepath.Dir(name), "x", "..", "edges.tmp")},
 		{"--progress-file", name},
-		{"--progress-file", strings.TrimSuffix(name, ".tmp")}, // whose temporary file is the one
+		{"--progress-file", strings.TrimSuffix(name, ".tmp")}, // Its temporary file would be the input.
 		{"--progress-file", name + ".p", "--rejects", name + ".p"},
 	} {
 		liana(importArgs(addr, name, append(more, "--policy", "skip")...)...).expect(t, exitUsage, "file")

@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// runAsCommandEnv makes the test binary behave as the command itself, so that tests can kill it.
+// runAsCommandEnv makes the test binary act as the liana command, so that tests can kill it.
 const runAsCommandEnv = "LIANA_TEST_AS_COMMAND"
 
 func TestMain(m *testing.M) {
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 		stop()
 		os.Exit(code)
 	}
-	// For all tests, since those that set variables themselves cannot run beside each other.
+	// Set the password here, because parallel tests cannot call t.Setenv.
 	if err := os.Setenv(migrate.PasswordEnv, sourcePassword); err != nil {
 		panic(err)
 	}
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// result is what one command line did.
+// result is the outcome of a command.
 type result struct {
 	code           int
 	stdout, stderr string

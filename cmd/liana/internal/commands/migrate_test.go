@@ -32,10 +32,10 @@ var buildClient = sync.OnceValues(func() (binary string, err error) {
 	return testenv.BuildCommand(serverDir, "liana")
 })
 
-// maxImportMemory is the promise about imports of any size.
+// maxImportMemory is the memory limit for an import of any size.
 const maxImportMemory = 300 << 20
 
-// migrationRows is how many rows a migration has: LIANA_ROWS, or a size that suits the run.
+// migrationRows returns the number of rows to migrate. LIANA_ROWS overrides the default.
 func migrationRows(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv("LIANA_ROWS")
@@ -49,7 +49,7 @@ func migrationRows(t *testing.T) int {
 	return n
 }
 
-// importWithKills runs an import that is killed twice on its way.
+// importWithKills runs an import, killing and resuming it twice.
 func importWithKills(t *testing.T, n int, args []string) {
 	t.Helper()
 	binary, err := buildClient()
@@ -60,7 +60,7 @@ func importWithKills(t *testing.T, n int, args []string) {
 	start := time.Now()
 	for _, until := range []int{n / 6, n / 3, -1} {
 		all := append(slices.Clone(args), "--progress-file", progress)
-		if until >= 0 { // slow enough to be met on its way, also where there are few rows
+		if until >= 0 { // Slow the import so that it can be killed before it finishes.
 			all = append(all, "--rate", strconv.Itoa(n/5))
 		}
 		command := exec.Command(binary, all...)
@@ -74,12 +74,12 @@ func importWithKills(t *testing.T, n int, args []string) {
 		for ended := false; until >= 0 && !ended; {
 			select {
 			case err := <-done:
-				t.Fatalf("it ended before it could be killed: %v\n%s", err, &out)
+				t.Fatalf("the import exited before it could be killed: %v\n%s", err, &out)
 			case <-time.After(10 * time.Millisecond):
 			}
 			var saved savedProgress
 			if text, err := os.ReadFile(progress); err == nil {
-				_ = json.Unmarshal(text, &saved) // renamed into place, so it is whole
+				_ = json.Unmarshal(text, &saved) // The file is replaced atomically.
 			}
 			if ended = int(saved.Counts.Read) >= until; ended {
 				_ = command.Process.Kill()
@@ -89,15 +89,15 @@ func importWithKills(t *testing.T, n int, args []string) {
 			t.Fatalf("%v\n%s", err, &out)
 		}
 		memory := command.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10
-		t.Logf("%d MB of memory at most: %s", memory>>20, &out)
+		t.Logf("peak memory %d MB: %s", memory>>20, &out)
 		if memory > maxImportMemory {
-			t.Errorf("%d MB of memory", memory>>20)
+			t.Errorf("the import used %d MB, more than maxImportMemory", memory>>20)
 		}
 	}
-	t.Logf("%.0f rows a second over all", float64(n)/time.Since(start).Seconds())
+	t.Logf("%.0f rows per second overall", float64(n)/time.Since(start).Seconds())
 }
 
-// startDualWriter writes likes to a source and to Liana, and takes some back, until it is stopped.
+// startDualWriter adds and deletes likes in both the source and Liana until stop is called.
 func startDualWriter(t *testing.T, addr string, source func(add bool, user, note int) error) (stop func()) {
 	t.Helper()
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -110,7 +110,7 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 	go func() {
 		defer close(done)
 		for i := 1; ctx.Err() == nil; i++ {
-			// Every third like is one of those in the source, which is taken back.
+			// Every third write deletes a like from the initial data.
 			user, note, add := i%5003+1, 1_000_000+i, i%3 != 0
 			if !add {
 				note = i%3 + 1
@@ -134,14 +134,14 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 	return func() { cancel(); <-done; _ = conn.Close() }
 }
 
-// runMigration goes the way of docs/migration.md: write to both, import, verify.
+// runMigration follows the documented procedure: write to both sides, import, then verify.
 func runMigration(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
 	t.Helper()
 	stop := startDualWriter(t, addr, write)
 	importWithKills(t, n, imports)
 	start := time.Now()
-	// While both sides are written: likes taken back in the moment of their import are
-	// there again; those are repaired.
+	// The import can resurrect a like that was deleted after it was read. The repair removes these
+	// while writes continue.
 	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()
@@ -150,7 +150,7 @@ func runMigration(t *testing.T, n int, write func(add bool, user, note int) erro
 	}
 }
 
-// (CASES 42) A table moves while it is written, with ids, duplicates and times as they come.
+// A table is migrated under concurrent writes.
 func TestMigrateMariaDB(t *testing.T) {
 	t.Parallel()
 	s := startMariaDB(t)
@@ -194,7 +194,7 @@ func TestMigrateRedis(t *testing.T) {
 	s.migrate(n, write, "--set", "likes:{user}=user:like:note")
 }
 
-// (CASES 43) All likes of a note are in one set, or in one sorted set, however many there are.
+// A single very large set or sorted set is migrated in bounded memory, without blocking Redis.
 func TestMigrateLargeRedisValues(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -229,13 +229,13 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 	s.migrate(n, write, "--set", "likers:{note}=user:like:note", "--zset", "ranked:{note}=user:like:note")
 }
 
-// migrate moves n likes to a new server. Nobody else who asks the Redis is to notice.
+// migrate moves n likes to a new server, and checks that no command blocked Redis.
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
 	s.t.Helper()
 	node := startLianad(s.t)
 	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.addr}
 	runMigration(s.t, n, write, node.addr, append(args, keys...), redisArgs(s.t, "verify", s, node.addr, keys...))
 	if slow := s.slowCommands(); slow != nil {
-		s.t.Errorf("the Redis was held up: %v", slow)
+		s.t.Errorf("slow commands blocked Redis: %v", slow)
 	}
 }

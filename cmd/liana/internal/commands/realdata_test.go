@@ -29,13 +29,12 @@ import (
 // it is not set. Each line is user::item::rating::unix seconds.
 func ratingsFile() string { return os.Getenv("LIANA_RATINGS") }
 
-// TestImportedRatingsMatchFile imports the real stream and compares every count, list
-// and order, of every vertex and in both directions, with what the file says.
+// After an import of MovieTweetings, every count and list must match the file in both directions.
 func TestImportedRatingsMatchFile(t *testing.T) {
 	testenv.Integration(t)
 	file := ratingsFile()
 	if file == "" {
-		t.Skip("no ratings.dat: set LIANA_RATINGS to the file of MovieTweetings 100k. TestGeneratedStreamAgreesWithItsFile does the same with a stream of that shape.")
+		t.Skip("set LIANA_RATINGS to the ratings.dat file of MovieTweetings 100k")
 	}
 	vertices := importAndCompare(t, file)
 	if vertices != 27_060 {
@@ -43,13 +42,12 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 	}
 }
 
-// TestGeneratedRatingsMatchFile is the same with the demo's stream, which has the
-// shape of the real one.
+// This is TestImportedRatingsMatchFile with generated data.
 func TestGeneratedRatingsMatchFile(t *testing.T) {
 	importAndCompare(t, generatedRatings(t))
 }
 
-// generatedRatings writes the demo's stream in the format of ratingsFile and returns the path.
+// generatedRatings writes the demo data in the format of ratingsFile and returns the path.
 func generatedRatings(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
@@ -63,13 +61,13 @@ func generatedRatings(t *testing.T) string {
 	return file
 }
 
-// entry is one edge of a list as the file has it.
+// entry is an expected list entry.
 type entry struct {
 	peer uint64
 	time int64
 }
 
-// lists are the lists of all vertices of one type, newest first.
+// lists maps vertex IDs to their expected entries, newest first.
 type lists map[uint64][]entry
 
 // readRatings computes all lists from the file alone.
@@ -101,7 +99,7 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 	return out, in
 }
 
-// importAndCompare imports a file into a new server, by the command line, and compares all of it.
+// importAndCompare imports a file into a new server and compares all lists with the file.
 func importAndCompare(t *testing.T, file string) (vertices int) {
 	t.Helper()
 	s := startLianad(t)
@@ -125,7 +123,7 @@ func importAndCompare(t *testing.T, file string) (vertices int) {
 	compareLists(t, g, "user", lianav1.Direction_OUT, out)
 	compareLists(t, g, "note", lianav1.Direction_IN, in)
 	if text := s.run("check"); !strings.Contains(text, "clean") {
-		t.Errorf("check: %s", text)
+		t.Errorf("check printed %s, want a clean result", text)
 	}
 	return len(out) + len(in)
 }
@@ -138,7 +136,7 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 	workers.SetLimit(8)
 	ids := slices.Sorted(maps.Keys(want))
 	for part := range slices.Chunk(ids, 1000) {
-		// Counts of all time, and of the time before some like of the part.
+		// Compare the total counts, and the counts before an arbitrary like.
 		middle := want[part[len(part)/2]][0].time
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, math.MaxInt64) })
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
@@ -198,7 +196,7 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 				peer = e.Src
 			}
 			if at >= len(want) || peer.Id != want[at].peer || e.Time != want[at].time {
-				return fmt.Errorf("%v: place %d is %d at %d, which is not what the file has", v, at, peer.Id, e.Time)
+				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, peer.Id, e.Time)
 			}
 			at++
 		}
@@ -212,8 +210,7 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 	return nil
 }
 
-// The directory of a server is checked offline once the server is gone, and damage is told
-// from an absent directory.
+// An offline check fails for a locked or missing directory, and leaves a crashed one usable.
 func TestCheckOfflineAfterCrash(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")

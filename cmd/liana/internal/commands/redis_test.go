@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// redisServer is a redis-server of a test.
+// redisServer is a redis-server process with a client.
 type redisServer struct {
 	*redis.Client
 	t       *testing.T
@@ -45,25 +45,25 @@ func (s *redisServer) start() {
 	if err := s.running.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	eventually(s.t, "redis-server answers", func() bool { return s.Ping(context.Background()).Err() == nil })
+	eventually(s.t, "redis-server responds", func() bool { return s.Ping(context.Background()).Err() == nil })
 }
 
 func (s *redisServer) kill() {
 	_ = s.running.Process.Kill()
-	_ = s.running.Wait() // it was killed
+	_ = s.running.Wait()
 }
 
-// eventually waits until something holds.
+// eventually waits up to a minute for a condition.
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
 
-// run sends many commands, each a line.
+// run sends commands in one pipeline.
 func (s *redisServer) run(lines ...string) {
 	s.t.Helper()
 	pipe := s.Pipeline()
@@ -91,11 +91,11 @@ func (s *redisServer) addMembers(key string, n int) {
 	}
 }
 
-// testClient is the name under which a test fills a Redis.
+// testClient is the Redis client name of the test's own connections.
 const testClient = "test"
 
-// slowCommands returns the commands of others than the test that take the server more than 50 ms. One that
-// does so once only has met a machine with other work.
+// slowCommands returns the commands from other clients that take more than 50 ms. It repeats each
+// slow log entry, because a busy machine can delay any command once.
 func (s *redisServer) slowCommands() (commands []string) {
 	s.t.Helper()
 	for _, entry := range s.SlowLogGet(s.t.Context(), -1).Val() {
@@ -106,7 +106,7 @@ func (s *redisServer) slowCommands() (commands []string) {
 		again := entry.ClientName != testClient
 		for try := 0; again && try < 5; try++ {
 			start := time.Now()
-			_ = s.Do(s.t.Context(), args...).Err() // also what fails takes its time
+			_ = s.Do(s.t.Context(), args...).Err() // Only the duration matters.
 			again = time.Since(start) > 50*time.Millisecond
 		}
 		if again {
@@ -121,7 +121,7 @@ func startRedisCluster(t *testing.T) []*redisServer {
 	t.Helper()
 	var nodes []*redisServer
 	for range 3 {
-		// The port of the cluster's own protocol is 10,000 above by default, maybe beyond 65,535.
+		// The default cluster bus port is the client port plus 10,000, which could exceed 65,535.
 		bus := strconv.Itoa(freeport.Port())
 		nodes = append(nodes, startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "5000"))
 	}
@@ -134,14 +134,14 @@ func startRedisCluster(t *testing.T) []*redisServer {
 		node.run(fmt.Sprintf("CLUSTER MEET 127.0.0.1 %s %s", port, strings.Fields(bus)[0]))
 	}
 	for _, node := range nodes {
-		eventually(t, "the cluster is whole", func() bool {
+		eventually(t, "the Redis cluster is ready", func() bool {
 			return strings.Contains(node.ClusterInfo(t.Context()).Val(), "cluster_state:ok") && len(node.ClusterShards(t.Context()).Val()) == 3
 		})
 	}
 	return nodes
 }
 
-// moveSlot gives a slot with all its keys to another node, as redis-cli does.
+// moveSlot migrates a slot and its keys to another node, as redis-cli does.
 func moveSlot(t *testing.T, slot int, from, to *redisServer) {
 	t.Helper()
 	source, target := from.ClusterMyID(t.Context()).Val(), to.ClusterMyID(t.Context()).Val()

@@ -23,26 +23,25 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 	var yes, skipSpaceCheck bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR [BACKUP]",
-		Short: "Put the state of a backup in the place of what a cluster has",
-		Long: `Put the state of a backup in the place of what the cluster at --addr has: the newest of
-a directory, or the one that is named. Nodes, shards and their number stay as they are; the
-backup may be of a cluster with other ones.
+		Short: "Replace the cluster's data with a backup",
+		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup in
+DIR. It may come from a cluster with a different number of nodes or shards.
 
-First the backup is proved, as by 'liana backup verify'. Then its rows are brought to all
-shards, which go on serving what they have. At last all shards change over together: while
-they do, calls wait or are answered with UNAVAILABLE. A restore that is broken off before
-that changes nothing; from there on the cluster ends it by itself.
+The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
+serves its current data. Finally, all shards switch over together; during the switch, requests
+wait or fail with UNAVAILABLE. Interrupting the command before the switch changes nothing. Once
+the switch has started, the cluster completes it on its own.
 
 The restore is rejected if a node with a replica does not have enough free disk space, or does
 not respond. The error says how much space each node needs.
 
-What the cluster has is lost, unless it was backed up: --yes says that this is meant.`,
+The current data is lost unless you have backed it up. Use --yes to confirm.`,
 		Example: `  liana restore /backup/liana --yes
   liana restore /backup/liana 2026-12-17T06-01-02.345Z --yes --addr 127.0.0.1:7400`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return cli.Usagef("a restore replaces all edges and counters of the cluster at %s: say --yes if that is meant", env.Conn.Addr)
+				return cli.Usagef("a restore replaces all edges and counters in the cluster at %s; add --yes to confirm", env.Conn.Addr)
 			}
 			dir, m, err := openBackup(args)
 			if err != nil {
@@ -65,22 +64,21 @@ What the cluster has is lost, unless it was backed up: --yes says that this is m
 		},
 	}
 	addScratchFlag(cmd, &scratch)
-	cmd.Flags().BoolVar(&yes, "yes", false, "replace what the cluster has")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false, "do not check free disk space; a node that runs out cannot start until its disk is enlarged")
 	return cmd
 }
 
 const (
-	// stageBytes is about the size of a part that is sent, far below what a server takes.
-	stageBytes = 1 << 20
-	// restorePollInterval is the pause between looks at a restore that is being ended.
+	// stageBytes is the approximate size of each upload, well below the server's message limit.
+	stageBytes          = 1 << 20
 	restorePollInterval = 200 * time.Millisecond
-	// restoreKeepAliveInterval is how often shards that wait for others are told that the restore goes on:
-	// one that hears nothing for ten minutes may give it up.
+	// restoreKeepAliveInterval is the time between keepalives for the shards that are not receiving
+	// data. A shard may abort the restore after ten minutes without a call.
 	restoreKeepAliveInterval = time.Minute
 )
 
-// runRestore brings what is in the archive to the cluster, and has that change over.
+// runRestore uploads a backup, commits the restore and waits for the cluster to switch over.
 func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
 	client := env.Backup()
 	schema, position, err := a.Schema()
@@ -107,14 +105,14 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 		}
 	}
 	if err != nil {
-		// Should it not come through, the next restore takes its place.
+		// If this call fails, the next restore replaces the staged data.
 		_, _ = client.DropRestore(context.WithoutCancel(ctx), &lianav1.DropRestoreRequest{Restore: id})
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	if _, err := client.CommitRestore(ctx, &lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
-		return err // it says that nothing was changed
+		return err // The message already says that nothing was changed.
 	} else if err != nil {
-		return fmt.Errorf("whether the cluster changes over is not known: look at it in a minute: %w", err)
+		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w", err)
 	}
 	bar.Clear()
 	for {
@@ -123,15 +121,15 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 		case err == nil && state.GetDone():
 			return nil
 		case err == nil && restoreAborted(state):
-			return errors.New("the restore was given up, nothing was changed: a shard was split meanwhile, or another restore was begun")
+			return errors.New("the restore was aborted by a shard split or another restore; nothing was changed")
 		case ctx.Err() != nil:
-			return errors.New("the cluster changes over by itself; this command does not wait for it any more")
+			return errors.New("stopped waiting; the cluster will complete the restore on its own")
 		}
 		_ = retry.Sleep(ctx, restorePollInterval) // The next iteration handles cancellation.
 	}
 }
 
-// restoreAborted reports whether no shard knows the restore any more.
+// restoreAborted reports whether every shard has discarded the restore.
 func restoreAborted(state *lianav1.GetRestoreResponse) bool {
 	for _, s := range state.GetShards() {
 		if s.GetPhase() != graph.RestoreNone.String() {
@@ -141,7 +139,7 @@ func restoreAborted(state *lianav1.GetRestoreResponse) bool {
 	return true
 }
 
-// restoreUploader brings rows to shards.
+// restoreUploader sends the rows of a backup to the shards.
 type restoreUploader struct {
 	client        lianav1.BackupClient
 	id            uint64
@@ -161,7 +159,7 @@ func (s *restoreUploader) uploadShard(ctx context.Context, a *unpackedBackup, sh
 		})
 		if time.Since(s.lastKeepAlive) > restoreKeepAliveInterval {
 			s.lastKeepAlive = time.Now()
-			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // again in a minute
+			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // A failed keepalive is harmless.
 		}
 		s.sent += len(b.Content)
 		s.bar.Update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)

@@ -1,3 +1,8 @@
+// Package commands defines the commands, flags and help text of the liana client.
+//
+// Commands use only the public gRPC API, except for "check --data-dir", "backup verify" and
+// "restore", which also open local stores. They validate argument syntax and leave all other
+// validation to the server. Results go to stdout, and everything else goes to stderr.
 package commands
 
 import (
@@ -16,11 +21,11 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// Exit codes, beside 0 for success. `liana check` has its own (see check.go).
+// Exit codes. The check, verify and status commands define their own.
 const (
-	exitFailed  = 1 // the server refused or failed, or a file could not be read
-	exitUsage   = 2 // the command line is wrong
-	exitPartial = 3 // an import under policy skip rejected rows
+	exitFailed  = 1 // a request or file operation failed
+	exitUsage   = 2 // the command line is invalid
+	exitPartial = 3 // an import with --policy skip rejected rows
 )
 
 const defaultTimeout = 10 * time.Second
@@ -36,7 +41,7 @@ type Config struct {
 	checkOffline offlineChecker
 }
 
-// run executes one command line (without the program's name) and returns the exit code.
+// Run executes a command line, excluding the executable's name, and returns the exit code.
 func Run(ctx context.Context, args []string, cfg Config) int {
 	env := &cli.Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: cli.Console{Stderr: cfg.Stderr}}
 	defer env.Conn.Close()
@@ -60,16 +65,17 @@ func newRootCommand(env *cli.Env, cfg Config, onStart func()) *cobra.Command {
 	root := &cobra.Command{
 		Use:     "liana",
 		Version: cfg.Version,
-		Short:   "Command-line client of Liana, a store for likes, favourites and follows",
-		Long: `Command-line client of Liana, a store for likes, favourites and follows.
+		Short:   "Command-line client for Liana, a store for likes, favorites and follows",
+		Long: `Command-line client for Liana, a store for likes, favorites and follows.
 
-Vertices are written type:id, for example user:42. Times are RFC 3339
-("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, an integer
-(microseconds since 1970), an integer with a unit (1378036800s, 1378036800000ms,
-…us), "now", or relative to now ("-1h", "-30d", "+1d").
+Write vertices as type:id, such as user:42. Times can have these formats:
 
-Exit codes: 0 ok, 1 the server refused or failed, 2 wrong usage, 3 an import
-skipped rows.`,
+  RFC 3339 or a date  2013-09-01T12:00:00Z, 2013-09-01, 2013-09, 2013
+  Unix time           1378036800s, 1378036800000ms, 1378036800000000 (microseconds)
+  Relative            now, -1h, -30d, +1d
+
+Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import skipped rows.
+The check, verify and status commands list their own exit codes.`,
 		Example: `  liana demo
   liana edge add user:42 like note:7
   liana edge count note:7 like --in
@@ -90,7 +96,7 @@ skipped rows.`,
 		},
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		// Its text shows all that stands behind the dash: a password, where clients of MySQL take -pPASSWORD.
+		// pflag would echo the whole argument, which could be a MySQL-style -pPASSWORD.
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "" {
 			return cli.Usagef("unknown flag: -%s", unknown.GetSpecifiedName())
@@ -98,11 +104,11 @@ skipped rows.`,
 		return err
 	})
 	flags := root.PersistentFlags()
-	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr), "address of lianad (host:port; default from $LIANA_ADDR)")
+	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr), "gRPC address of any node, as host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
-	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "longest wait for one call")
-	flags.StringVar(&env.Conn.KeyFile, "key-file", "", "file with the API key (default: $LIANA_KEY_FILE, or the key in $LIANA_KEY)")
-	flags.StringVarP(&format, "output-format", "o", "table", "table or json (one JSON document)")
+	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "timeout for each request")
+	flags.StringVar(&env.Conn.KeyFile, "key-file", "", "file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
+	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
 	root.AddCommand(
 		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newWatchCommand(env),
 		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
@@ -126,8 +132,8 @@ func checkRootFlags(env *cli.Env, format string) error {
 	return nil
 }
 
-// newGroup makes a command that only holds others. Cobra would answer a wrong name
-// below it with the help text and success.
+// newGroup returns a command that only contains subcommands. It fails for an unknown subcommand,
+// whereas cobra's default is to print help and succeed.
 func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   use,
@@ -137,7 +143,7 @@ func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 			if len(args) > 0 {
 				return cli.Usagef("unknown command %q for %q", args[0], cmd.CommandPath())
 			}
-			return cli.Usagef("%q needs one of its commands", cmd.CommandPath())
+			return cli.Usagef("%q requires a subcommand", cmd.CommandPath())
 		},
 	}
 	cmd.AddCommand(children...)
@@ -149,9 +155,8 @@ const takesNegatives = "liana.takes-negatives"
 
 var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 
-// escapeNegativeArgs moves a negative number behind "--" where it is the argument of
-// a command so marked: otherwise -3 would be read as a flag. The number is the last
-// argument of those commands, so the order of the arguments stays.
+// escapeNegativeArgs moves negative numbers after "--" for commands marked with takesNegatives, so
+// that -3 is not parsed as a flag. The number is their last argument, so the order is preserved.
 func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || cmd.Annotations[takesNegatives] == "" {
@@ -175,7 +180,7 @@ func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	return append(append(append(kept, "--"), moved...), tail...)
 }
 
-// wantsValue says whether arg is a flag whose value is the next argument.
+// wantsValue reports whether arg is a flag whose value is the next argument.
 func wantsValue(cmd *cobra.Command, arg string) bool {
 	name, long := strings.CutPrefix(arg, "--")
 	if !long || strings.Contains(name, "=") {

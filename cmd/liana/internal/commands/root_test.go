@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// leafCommands returns all commands that do something.
+// leafCommands returns the commands that have no subcommands.
 func leafCommands(cmd *cobra.Command) []*cobra.Command {
 	var out []*cobra.Command
 	for _, child := range cmd.Commands() {
@@ -52,7 +52,7 @@ func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
 func TestUsageErrors(t *testing.T) {
 	for line, text := range map[string]string{
 		"nonsense":                    "unknown command",
-		"edge":                        "needs one of its commands",
+		"edge":                        "requires a subcommand",
 		"edge nonsense":               "unknown command",
 		"edge add user:1 like":        "accepts 3 arg(s)",
 		"edge add user:1 like note:x": `DST: want type:id, such as user:42, got "note:x"`,
@@ -64,7 +64,7 @@ func TestUsageErrors(t *testing.T) {
 		"edge add user:1 like note:1 --prop x":                 "--prop: want name=value",
 		"edge add user:1 like note:1 --nonsense":               "unknown flag",
 		"edge has user:1 like note:1 user:2":                   "vertices of one type",
-		"edge get user:1 like note:1 --token a --linearizable": "exclude each other",
+		"edge get user:1 like note:1 --token a --linearizable": "cannot be used together",
 		"edge list user:1 like --limit 0":                      "--limit: want 1 or more",
 		"edge list user:1 like --limit -1":                     "--limit: want 1 or more",
 		"edge list user:1 like --limit 5 --all":                "[all limit]",
@@ -78,17 +78,17 @@ func TestUsageErrors(t *testing.T) {
 		"counter incr note:1 views 1 --max x":                  "invalid argument",
 		"counter incr --key k 1 2":                             "DELTA: want one number",
 		"counter get":                                          "want VERTEX METRIC",
-		"counter get --key k note:1":                           "--key goes without",
+		"counter get --key k note:1":                           "--key cannot be used with",
 		"counter set note:1 views":                             "VALUE: want one number",
-		"counter delete --key k more":                          "alone",
+		"counter delete --key k more":                          "unexpected arguments",
 		"-o xml version":                                       "-o: want table or json",
 		"--timeout 0s version":                                 "--timeout: want",
 		"--timeout soon version":                               "invalid argument",
 		"--addr nowhere status":                                "--addr: want host:port",
-		"check --data-dir d --addr 127.0.0.1:1":                "exclude each other",
+		"check --data-dir d --addr 127.0.0.1:1":                "cannot be used together",
 		"export edges --format xml":                            "--format: want csv, jsonl or parquet",
 		"demo --likes 0":                                       "--likes: want",
-		"import edges f":                                       "is needed",
+		"import edges f":                                       "is required",
 	} {
 		r := liana(strings.Fields(line)...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, text) || !strings.Contains(r.stderr, "--help' for usage") {
@@ -118,7 +118,7 @@ func TestInvalidUTF8IsUsageError(t *testing.T) {
 }
 
 func TestEmptyDataDirIsAUsageError(t *testing.T) {
-	liana("check", "--data-dir", "").expect(t, exitUsage, "--data-dir: is empty")
+	liana("check", "--data-dir", "").expect(t, exitUsage, "--data-dir: must not be empty")
 }
 
 func TestNegativeNumbersAreNotFlags(t *testing.T) {
@@ -145,12 +145,12 @@ func TestNegativeNumbersAreNotFlags(t *testing.T) {
 func TestUnreachableServerHint(t *testing.T) {
 	for _, line := range []string{"edge add user:1 like note:1", "edge list user:1 like", "status", "schema show", "export edges", "demo"} {
 		r := liana(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
-		r.expect(t, exitFailed, "error: ", "hint: no server answers at 127.0.0.1:1", "lianad start")
+		r.expect(t, exitFailed, "error: ", "hint: cannot reach a server at 127.0.0.1:1", "lianad start")
 		if strings.Contains(r.stderr, "rpc error") {
 			t.Errorf("%s: %s", line, r.stderr)
 		}
 	}
-	liana("check", "--addr", "127.0.0.1:1").expect(t, exitNotChecked, "hint: no server answers")
+	liana("check", "--addr", "127.0.0.1:1").expect(t, exitNotChecked, "hint: cannot reach a server")
 }
 
 func TestWrongPortHint(t *testing.T) {
@@ -160,7 +160,7 @@ func TestWrongPortHint(t *testing.T) {
 	}
 	server, done := grpc.NewServer(), make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
-	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed, "hint: "+listener.Addr().String()+" is a node's port for other nodes")
+	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed, "hint: "+listener.Addr().String()+" is a peer port")
 	server.Stop()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -170,7 +170,7 @@ func TestWrongPortHint(t *testing.T) {
 func TestServerErrorsShowReasonFieldAndLimit(t *testing.T) {
 	_, addr := startFake(t)
 	r := liana("edge", "add", "user:1", "like", "note:1", "--time", "+1h", "--addr", addr)
-	r.expect(t, exitFailed, "error: the time lies more than 5 minutes ahead", "reason: TIME_IN_FUTURE", "field: edge.time", "limit: 5m")
+	r.expect(t, exitFailed, "error: the time is more than 5 minutes ahead", "reason: TIME_IN_FUTURE", "field: edge.time", "limit: 5m")
 	r = liana("edge", "get", "user:1", "like", "note:1", "--addr", addr)
 	r.expect(t, exitFailed, "error: no such edge", "code: NotFound")
 }

@@ -61,17 +61,17 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
-			wantOutput(t, exitPartial, "created 5 + already there 1 + rejected 1", args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
+			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1", args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
 			wantOutput(t, 0, "created 7", args("import", "follow", "--progress-file", progress)...)
 			before := s.sortedEdges()
 			verifyAll := func(want string) {
 				t.Helper()
 				for _, kind := range []string{"friend", "follow"} {
-					wantOutput(t, 0, "no difference", args("verify", kind)...)
+					wantOutput(t, 0, "no differences", args("verify", kind)...)
 					wantOutput(t, 0, want, args("verify", kind, "--full", "--repair", "--save-dir", t.TempDir())...)
 				}
 			}
-			verifyAll("no difference")
+			verifyAll("no differences")
 			s.run("vertex hide user:2 --wait")
 			verifyAll("not compared: 2 edges")
 			s.run("vertex restore user:2 --wait")
@@ -173,7 +173,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
 		name := writeTempFile(t, s.run("export edges --type "+kind))
-		wantOutput(t, 0, "already there 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
+		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
 			"--type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
 	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {

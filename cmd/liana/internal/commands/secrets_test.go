@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// Whoever puts a secret where something else belongs does not find it in the logs of a script.
+// A secret that is passed in the wrong argument must not appear in the output.
 func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 	const password = "hunter2x"
 	_, key := auth.GenerateKey(auth.Key{})

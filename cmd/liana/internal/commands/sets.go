@@ -26,15 +26,15 @@ type setFlags struct {
 func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	f.readFlags.register(cmd)
 	cmd.Flags().Int32Var(&f.limit, "limit", 0, limit)
-	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "edges to look at, at most 1000000 (default 100000)")
-	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "go on where an earlier page ended (its next_page_token)")
+	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
+	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	if window {
-		cmd.Flags().StringVar(&f.since, "since", "", "only edges of LIST B at this time or later")
-		cmd.Flags().StringVar(&f.until, "until", "", "only edges of LIST B before this time")
+		cmd.Flags().StringVar(&f.since, "since", "", "in the second list, only edges at this time or later")
+		cmd.Flags().StringVar(&f.until, "until", "", "in the second list, only edges before this time")
 	}
 }
 
-// setPage is what the answers to all set queries have.
+// setPage is the response to an intersect, difference or union request.
 type setPage interface {
 	proto.Message
 	GetMembers() []*lianav1.SetMember
@@ -42,16 +42,17 @@ type setPage interface {
 	GetNextPageToken() string
 }
 
-const edgeListHelp = `A list is VERTEX TYPE[:in]: the edges that leave the vertex, or with ":in" those that
-reach it. What is combined are the vertices at their other ends.`
+const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.
+Its members are the vertices at the other end of those edges.`
 
 func newIntersectCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:   "intersect VERTEX TYPE VERTEX [VERTEX...] TYPE",
-		Short: "Vertices that two edge lists share: who of those I follow liked this",
-		Long: `Vertices that two edge lists share, newest first by the shorter of the lists. With more
-than one vertex for the second list: those that each of these lists shares with the first.
+		Short: "List the vertices that are in both of two edge lists",
+		Long: `List the vertices that are in both of two edge lists, such as the users you follow who liked a
+note. Results are ordered by their time in the shorter list, newest first. If you give several
+vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
 		Example: `  liana intersect user:42 follow note:7 like:in
@@ -74,7 +75,7 @@ than one vertex for the second list: those that each of these lists shares with 
 			})
 		},
 	}
-	flags.register(cmd, "vertices of a page, at most 10000 (default 100); of each list where there are many, at most 1000 (default 3)", true)
+	flags.register(cmd, "page size, up to 10000 (default 100); with several lists, results per list, up to 1000 (default 3)", true)
 	return cmd
 }
 
@@ -82,8 +83,8 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "difference VERTEX TYPE VERTEX TYPE",
-		Short:   "Vertices of an edge list that another lacks: whom I follow who does not follow me",
-		Long:    "Vertices of the first edge list that the second does not have, newest first.\n\n" + edgeListHelp,
+		Short:   "List the vertices that are in one edge list but not in another",
+		Long:    "List the vertices that are in the first edge list but not in the second, newest first.\nFor example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
 		Example: "  liana difference user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -100,7 +101,7 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	flags.register(cmd, "vertices of a page, at most 10000 (default 100)", true)
+	flags.register(cmd, "page size, up to 10000 (default 100)", true)
 	return cmd
 }
 
@@ -108,8 +109,8 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
 		Use:     "union VERTEX TYPE VERTEX TYPE",
-		Short:   "Vertices of either of two edge lists",
-		Long:    "Vertices that one or both of two edge lists have, by id.\n\n" + edgeListHelp,
+		Short:   "List the vertices that are in either of two edge lists",
+		Long:    "List the vertices that are in either of two edge lists, ordered by ID.\n\n" + edgeListHelp,
 		Example: "  liana union user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -126,11 +127,11 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	flags.register(cmd, "vertices of a page, at most 10000 (default 100)", false)
+	flags.register(cmd, "page size, up to 10000 (default 100)", false)
 	return cmd
 }
 
-// parseListKind reads TYPE[:in|:out].
+// parseListKind parses TYPE[:in|:out].
 func parseListKind(text string) (typeName string, dir lianav1.Direction, err error) {
 	typeName, suffix, found := strings.Cut(text, ":")
 	if typeName == "" || found && suffix != "in" && suffix != "out" {
@@ -149,7 +150,7 @@ func parseEdgeList(vertex, typeName string) (*lianav1.EdgeList, error) {
 	return l, err
 }
 
-// parseLists reads the two lists of a command line.
+// parseLists parses the arguments VERTEX TYPE VERTEX TYPE.
 func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error) {
 	if a, err = parseEdgeList(args[0], args[1]); err != nil {
 		return nil, nil, err
@@ -161,7 +162,7 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error)
 	return a, b, err
 }
 
-// printSetPage asks for a page and prints it.
+// printSetPage requests one page and prints it.
 func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli.Env,
 	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
 	page, err := method(ctx, req)
@@ -175,7 +176,7 @@ func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli
 		}
 	})
 	if next := page.GetNextPageToken(); err == nil && next != "" && !env.Out.JSON {
-		fmt.Fprintf(env.Stderr, "there may be more: --page-token %s\n", next)
+		fmt.Fprintf(env.Stderr, "more results may be available; continue with --page-token %s\n", next)
 	}
 	return err
 }
@@ -192,7 +193,7 @@ func formatMemberRow(typeName string, m *lianav1.SetMember) string {
 
 func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []string) error {
 	if flags.pageToken != "" {
-		return cli.Usagef("--page-token: of one list only")
+		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
 	last := len(args) - 1
 	req := &lianav1.IntersectManyRequest{Limit: flags.limit, MaxEdges: flags.maxEdges}
@@ -221,7 +222,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		return err
 	}
 	if len(resp.GetResults()) != len(req.Vertices) {
-		return fmt.Errorf("the server answered %d of %d questions", len(resp.GetResults()), len(req.Vertices))
+		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), len(req.Vertices))
 	}
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")

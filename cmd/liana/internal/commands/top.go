@@ -26,10 +26,10 @@ func newTopCommand(env *cli.Env) *cobra.Command {
 	once, interval := false, 5*time.Second
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show what the cluster is busy with: rates, times, hot vertices, jobs",
-		Long: `Show what the cluster is busy with, and look again every few seconds until Ctrl-C. Rates and
-times are those of the last 10 s, of methods those of the last minute. With --once, with -o json,
-and where the output is no terminal, it looks once.`,
+		Short: "Show live request rates, latency, hot vertices and jobs",
+		Long: `Show cluster activity, and refresh it until you press Ctrl-C. Node statistics cover the last
+10 seconds, and method statistics cover the last minute. The command prints once and exits
+with --once, with -o json, or if the output is not a terminal.`,
 		Example: "  liana top\n  liana top --once\n  liana top -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -47,27 +47,27 @@ and where the output is no terminal, it looks once.`,
 			return refreshTop(cmd.Context(), env, screen, interval)
 		},
 	}
-	cmd.Flags().BoolVar(&once, "once", false, "look once")
-	cmd.Flags().DurationVar(&interval, "every", interval, "time between two looks")
+	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
+	cmd.Flags().DurationVar(&interval, "every", interval, "refresh interval")
 	return cmd
 }
 
-// topSnapshot is what one look has seen.
+// topSnapshot is the data for one screen of "liana top".
 type topSnapshot struct {
 	Activity protoJSON[*lianav1.GetActivityResponse] `json:"activity"`
-	Hot      protoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty without caches
+	Hot      protoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty if caching is disabled
 	Longest  protoJSON[*lianav1.ListLongestResponse] `json:"longest"`
 	Jobs     protoJSON[*lianav1.ListJobsResponse]    `json:"jobs"`
 	noCache  bool
 }
 
-// protoJSON is a message whose JSON is that of the API.
+// protoJSON makes encoding/json encode a message in the API's JSON format.
 type protoJSON[M proto.Message] struct{ m M }
 
 // MarshalJSON implements json.Marshaler.
 func (a protoJSON[M]) MarshalJSON() ([]byte, error) { return cli.MarshalJSON(a.m) }
 
-// topRows is how many lines each table has at most.
+// topRows is the maximum number of rows per table.
 const topRows = 10
 
 func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err error) {
@@ -110,7 +110,7 @@ func (t topSnapshot) print(w io.Writer) {
 	t.printJobs(w)
 }
 
-// printMethods shows the methods that are called most, over all nodes.
+// printMethods prints the most frequently called methods across all nodes.
 func (t topSnapshot) printMethods(w io.Writer) {
 	all := map[string]*lianav1.CallActivity{}
 	for _, n := range t.Activity.m.GetNodes() {
@@ -142,17 +142,17 @@ func (t topSnapshot) printJobs(w io.Writer) {
 	if len(t.Jobs.m.GetVertices())+len(t.Jobs.m.GetBackfills()) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nJOB\tOF\tDONE")
+	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
 	for _, j := range t.Jobs.m.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
 	}
 	for _, b := range t.Jobs.m.GetBackfills() {
-		fmt.Fprintf(w, "counting\t%s %s\t%.0f %%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
+		fmt.Fprintf(w, "backfilling\t%s %s\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}
 }
 
-// formatLatency is a time for people; 0 is none.
+// formatLatency formats a duration given in seconds. Zero means that there is no data.
 func formatLatency(s float64) string {
 	if s == 0 {
 		return "-"
@@ -160,14 +160,14 @@ func formatLatency(s float64) string {
 	return time.Duration(s * float64(time.Second)).Round(10 * time.Microsecond).String()
 }
 
-// What a terminal is told: to another screen and back, and to the upper left corner of an empty one.
+// These ANSI escape sequences enter, leave and clear the terminal's alternate screen.
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l"
 	leaveScreen = "\x1b[?25h\x1b[?1049l"
 	clearScreen = "\x1b[H\x1b[2J"
 )
 
-// refreshTop looks again and again until ctx ends. A look that fails is told, and the next one made.
+// refreshTop redraws the screen until ctx is canceled. It displays errors and keeps refreshing.
 func refreshTop(ctx context.Context, env *cli.Env, screen *os.File, interval time.Duration) error {
 	fmt.Fprint(screen, enterScreen)
 	defer fmt.Fprint(screen, leaveScreen)
@@ -179,14 +179,14 @@ func refreshTop(ctx context.Context, env *cli.Env, screen *os.File, interval tim
 		} else if err := (cli.Printer{W: &text}).Table(snapshot.print); err != nil {
 			return err
 		}
-		fmt.Fprint(screen, clearScreen+clipToScreen(screen, time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C ends)\n\n"+text.String()))
+		fmt.Fprint(screen, clearScreen+clipToScreen(screen, time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C to quit)\n\n"+text.String()))
 		if retry.Sleep(ctx, interval) != nil {
 			return nil
 		}
 	}
 }
 
-// clipToScreen cuts what the terminal has no room for.
+// clipToScreen truncates text to the terminal's width and height.
 func clipToScreen(screen *os.File, text string) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	size, err := unix.IoctlGetWinsize(int(screen.Fd()), unix.TIOCGWINSZ)

@@ -30,7 +30,7 @@ func TestTop(t *testing.T) {
 	_, addr := startFake(t)
 	out := mustRun(t, "top", "--once", "--addr", addr)
 	for _, text := range []string{
-		"aaaa ", "1234", "2.1ms", "node cccc-3 did not answer", "Graph/HasEdge", "1400.0", "98765", "like in", "10 of 1000 edges", "user likes_received  25 %",
+		"aaaa ", "1234", "2.1ms", "node cccc-3 is unreachable", "Graph/HasEdge", "1400.0", "98765", "like in", "10 of 1000 edges", "user likes_received  25%",
 	} {
 		if !strings.Contains(out, text) {
 			t.Errorf("top lacks %q:\n%s", text, out)

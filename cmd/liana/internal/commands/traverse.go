@@ -14,7 +14,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// traverseFlags are the flags of `traverse`.
 type traverseFlags struct {
 	readFlags
 	oldest                 bool
@@ -26,12 +25,12 @@ func newTraverseCommand(env *cli.Env) *cobra.Command {
 	flags := new(traverseFlags)
 	cmd := &cobra.Command{
 		Use:   "traverse VERTEX STEP [STEP...]",
-		Short: "Walk along edges: who is reached in how many steps",
-		Long: `Walk along edges from a vertex, breadth first: each vertex is shown once, with its
-least depth and a vertex one step before it.
+		Short: "List the vertices that are reachable from a vertex",
+		Long: `Traverse the graph breadth first from a vertex. Each vertex is listed once, with its minimum
+depth and the vertex from which it was reached.
 
-A step is TYPE[:in|:out][:LIMIT]: the edges that it follows, out of a vertex unless "in"
-is said, and how many of each vertex (1000). The last step is repeated up to --depth.`,
+A STEP is TYPE[:in|:out][:LIMIT]. It gives the edge type, the direction (default out) and the
+maximum number of edges to follow per vertex (default 1000). The last step repeats up to --depth.`,
 		Example: `  liana traverse user:42 follow --depth 2
   liana traverse user:42 follow like:50 --limit 500
   liana traverse user:42 like like:in --since -7d -o json`,
@@ -46,10 +45,10 @@ is said, and how many of each vertex (1000). The last step is repeated up to --d
 	}
 	flags.register(cmd)
 	addWindowFlags(cmd, &flags.since, &flags.until)
-	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "oldest edges of a vertex first (default: newest first)")
-	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "steps, at most 16 (default: as many as are given)")
-	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "vertices to reach, at most 100000 (default 10000)")
-	cmd.Flags().Int32Var(&flags.maxEdges, "max-edges", 0, "edges to read, at most 10000000 (default 1000000)")
+	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
+	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "maximum depth, up to 16 (default: the number of steps)")
+	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "maximum number of vertices, up to 100000 (default 10000)")
+	cmd.Flags().Int32Var(&flags.maxEdges, "max-edges", 0, "maximum number of edges to read, up to 10000000 (default 1000000)")
 	return cmd
 }
 
@@ -78,7 +77,7 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 	return r, err
 }
 
-// parseStep reads TYPE[:in|:out][:LIMIT].
+// parseStep parses TYPE[:in|:out][:LIMIT].
 func parseStep(text string) (*lianav1.Step, error) {
 	parts := strings.Split(text, ":")
 	edgeType, dir := parts[0], lianav1.Direction_OUT
@@ -102,7 +101,7 @@ func parseStep(text string) (*lianav1.Step, error) {
 	return step, nil
 }
 
-// runTraverse prints what is reached once the walk has ended: a table needs its widths.
+// runTraverse collects all results before printing them, so that the columns can be aligned.
 func runTraverse(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
 	result := new(lianav1.TraverseResponse)
 	err := cli.Receive(ctx, env.Conn.Timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
@@ -140,9 +139,9 @@ func formatTruncation(truncation *lianav1.TraverseTruncation, end *lianav1.Trave
 		if n := len(limits); n > 0 {
 			limit = limits[min(int(truncation.GetDepth()), n)-1]
 		}
-		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; the rest was left out", truncation.GetDepth(), truncation.GetVertices(), limit)
+		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; their remaining edges were not followed", truncation.GetDepth(), truncation.GetVertices(), limit)
 	case lianav1.TraverseTruncation_VERTICES:
-		return fmt.Sprintf("depth %d: ended at %d vertices; there may be more (--limit)", truncation.GetDepth(), end.GetLimit())
+		return fmt.Sprintf("depth %d: stopped at %d vertices; raise --limit to see more", truncation.GetDepth(), end.GetLimit())
 	}
-	return fmt.Sprintf("depth %d: ended after %d edges; there may be more (--max-edges)", truncation.GetDepth(), end.GetEdgesRead())
+	return fmt.Sprintf("depth %d: stopped after reading %d edges; raise --max-edges to see more", truncation.GetDepth(), end.GetEdgesRead())
 }

@@ -12,16 +12,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The fake answers walks and sets with what says that the request came whole.
-
-func (f *fakeServer) keep(name string, request any) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last[name] = request
-}
+// These fake methods record their requests and return fixed responses.
 
 func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse]) error {
-	f.keep("traverse", r)
+	f.record("traverse", r)
 	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: 8}, Depth: 1, From: r.Start}
 	if err := stream.Send(&lianav1.TraverseResponse{Vertices: []*lianav1.ReachedVertex{reached}}); err != nil {
 		return err
@@ -33,22 +27,22 @@ func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStre
 }
 
 func (f *fakeServer) Intersect(_ context.Context, r *lianav1.IntersectRequest) (*lianav1.IntersectResponse, error) {
-	f.keep("intersect", r)
+	f.record("intersect", r)
 	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Id: 8, ATime: proto.Int64(1e6)}}, Type: "user", NextPageToken: "n", Token: "t"}, nil
 }
 
 func (f *fakeServer) IntersectMany(_ context.Context, r *lianav1.IntersectManyRequest) (*lianav1.IntersectManyResponse, error) {
-	f.keep("intersect", r)
+	f.record("intersect", r)
 	return &lianav1.IntersectManyResponse{Type: "user", Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Id: 8}}, More: true}}}, nil
 }
 
 func (f *fakeServer) Difference(_ context.Context, r *lianav1.DifferenceRequest) (*lianav1.DifferenceResponse, error) {
-	f.keep("difference", r)
+	f.record("difference", r)
 	return &lianav1.DifferenceResponse{Type: "user"}, nil
 }
 
 func (f *fakeServer) Union(_ context.Context, r *lianav1.UnionRequest) (*lianav1.UnionResponse, error) {
-	f.keep("union", r)
+	f.record("union", r)
 	return &lianav1.UnionResponse{Type: "user"}, nil
 }
 
@@ -74,7 +68,7 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 		got := strings.Join(strings.Fields(fmt.Sprint(f.last[c.name])), " ")
 		f.mu.Unlock()
 		if got != c.want {
-			t.Errorf("%s asks\n%s, want\n%s", c.line, got, c.want)
+			t.Errorf("%s sent\n%s, want\n%s", c.line, got, c.want)
 		}
 		if !strings.Contains(out, c.shown) {
 			t.Errorf("%s shows\n%s", c.line, out)

@@ -14,43 +14,41 @@ import (
 
 func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&f.Full, "full", false, "compare every edge, both ways, instead of samples")
-	flags.BoolVar(&f.Repair, "repair", false, "change the edges of Liana that still differ to what the source has")
-	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair: show what would change, and change nothing")
-	flags.StringVar(&f.SaveDir, "save-dir", "", "with --repair: directory in which edges are saved before they are deleted or overwritten (default: the current one)")
-	flags.IntVar(&f.Samples, "samples", 1000, "how many edges are drawn without --full")
-	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "by how much times may differ")
-	flags.StringVar(&f.Duplicates, "duplicates", "first", "of several rows of one edge, the one that counts: first, or last")
-	flags.IntVar(&f.MaxListed, "limit", 100, "differences to show; all are counted")
+	flags.BoolVar(&f.Full, "full", false, "compare all data in both directions instead of a sample")
+	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
+	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
+	flags.StringVar(&f.SaveDir, "save-dir", "", "with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
+	flags.IntVar(&f.Samples, "samples", 1000, "number of edges to sample without --full")
+	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between edge times")
+	flags.StringVar(&f.Duplicates, "duplicates", "first", "which row to compare if the source repeats an edge: first or last")
+	flags.IntVar(&f.MaxListed, "limit", 100, "maximum number of differences to list; all are counted")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
-const verifyHelp = `Without --full, edges at random places are looked up in Liana, and for some of their
-vertices the numbers of edges are compared, which also shows edges that only Liana has.
+const verifyHelp = `By default, random source edges are looked up in Liana. The edge counts of some of their
+vertices are also compared, which can reveal edges that only Liana has.
 
-With --full everything is read from both sides, sorted in files of a temporary directory
-(48 bytes an edge and side), and merged: edges that only one side has, and times that
-differ by more than --tolerance. Times that the source does not know are not compared,
-nor are properties unless --columns names some.
+--full compares every edge. It needs 48 bytes of temporary disk space per edge on each side.
+Times are compared if the source has them, and properties if --columns maps them.
 
-Both sides may be written meanwhile: what differs is looked at again, three times, and
-only what still differs is told. With --repair Liana is then made to agree: edges that only
-it has are deleted, missing ones are added, others get the time of the source. Edges that
-the source had and that are not found there again are told, and stay: their rows were just
-deleted, or have ids with leading zeros (007), which cannot be looked up. The source speaks
-for all edges of the type: do not repair where some came from elsewhere. Where more than
-10,000 differ, nothing is repaired.
+Both sides may be written during the comparison. Each difference is rechecked three times, and
+is reported only if it persists.
+
+--repair adds, updates and deletes edges in Liana to match the source. Do not use it if edges
+of the same type also come from another source. Nothing is repaired if more than 10,000 edges
+differ. An edge that is "not found on recheck" is kept: its row was just deleted, or has an ID
+with leading zeros (007), which cannot be looked up.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
-For a symmetric type, a row in either direction stands for the edge. Edges of vertices that
+For a symmetric type, a row in either direction matches the edge. Edges of vertices that
 are hidden, or are being hidden, restored or deleted, are neither compared nor repaired.
 
-Exit codes: 0 no difference, 1 differences found, 2 could not compare.`
+Exit codes: 0 no differences, 1 differences found, 2 the comparison failed.`
 
 func newVerifyCommand(env *cli.Env) *cobra.Command {
-	return newGroup("verify", "Compare a database or a Redis with Liana",
+	return newGroup("verify", "Compare Liana's data with MySQL, PostgreSQL or Redis",
 		newVerifyTableCommand(env, "mysql"), newVerifyTableCommand(env, "postgres"), newVerifyRedisCommand(env))
 }
 
@@ -61,9 +59,9 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
-		Short: "Compare a table with the edges of Liana",
-		Long: "Compare a table with the edges of Liana. The table is told as in \"import " + scheme + "\".\n\n" + verifyHelp +
-			"\n\nLooking again asks the table for single edges: an index that begins with the column of src\nor dst makes that quick.",
+		Short: "Compare Liana's edges with a table",
+		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" + verifyHelp +
+			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column.",
 		Example: fmt.Sprintf(`  liana verify %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana verify %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id --type like --from user --to note --full -o json`,
 			scheme, scheme, scheme, scheme),
@@ -95,8 +93,8 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   "redis URL",
-		Short: "Compare keys of a Redis with the edges and counters of Liana",
-		Long: "Compare keys of a Redis with the edges and counters of Liana. The keys are told as in\n\"import redis\". Counters are all compared, with --full.\n\n" +
+		Short: "Compare Liana's edges and counters with Redis",
+		Long: "Compare Liana's edges and counters with Redis. Specify the keys as for \"liana import redis\".\nCounters are compared only with --full.\n\n" +
 			verifyHelp,
 		Example: `  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
   liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' --counter 'views:{note}=note:views' --full
@@ -144,36 +142,36 @@ func runVerify(ctx context.Context, env *cli.Env, source migrate.LiveSource, opt
 
 func printVerifyReport(w io.Writer, v migrate.Report) {
 	if len(v.Differences) > 0 {
-		fmt.Fprintln(w, "DIFFERENCE\tWHAT\tSOURCE\tLIANA")
+		fmt.Fprintln(w, "DIFFERENCE\tITEM\tSOURCE\tLIANA")
 		for _, d := range v.Differences {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", d.Kind, d.Item, d.Source, d.Liana)
 		}
 	}
-	how := "edges drawn from the source"
+	how := "sampled source edges"
 	if v.Full {
-		how = fmt.Sprintf("edges of the source with %d of Liana", v.LianaEdges)
+		how = fmt.Sprintf("source edges with %d Liana edges", v.LianaEdges)
 	}
 	fmt.Fprintf(w, "compared %d %s", v.SourceEdges, how)
 	if v.Counts > 0 {
-		fmt.Fprintf(w, ", %d counts", v.Counts)
+		fmt.Fprintf(w, ", %d edge counts", v.Counts)
 	}
 	if v.Counters > 0 {
 		fmt.Fprintf(w, ", %d counters", v.Counters)
 	}
 	fmt.Fprint(w, ": ")
 	if v.DifferenceCount == 0 {
-		fmt.Fprint(w, "no difference")
+		fmt.Fprint(w, "no differences")
 	} else {
 		fmt.Fprintf(w, "%d differences", v.DifferenceCount)
 	}
 	if v.Resolved > 0 {
-		fmt.Fprintf(w, " (%d more were gone when looked at again)", v.Resolved)
+		fmt.Fprintf(w, " (%d resolved on recheck)", v.Resolved)
 	}
 	if v.Repaired > 0 {
 		fmt.Fprintf(w, ", %d repaired", v.Repaired)
 	}
 	if v.Rejected > 0 {
-		fmt.Fprintf(w, "; %d rows of the source are no edges", v.Rejected)
+		fmt.Fprintf(w, "; %d source rows are invalid", v.Rejected)
 	}
 	fmt.Fprintln(w)
 	if v.Skipped > 0 {

@@ -24,32 +24,32 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 	if e := edge(5, 1); e.GetTime() != 100e6 || e.GetProperties()["device"] != "phone" {
-		t.Errorf("after another time: %v", e)
+		t.Errorf("got %v, want the source's time and Liana's properties", e)
 	}
 	if e := edge(6, 2); cli.FormatTime(e.GetTime()) != "1970-01-02T00:00:00Z" {
-		t.Errorf("missing, from a set: %v", e)
+		t.Errorf("edge restored from a set: got %v, want the default time", e)
 	}
 	if edge(8, 1) != nil {
-		t.Error("an edge that the source never had is still there")
+		t.Error("an edge that is not in the source was not deleted")
 	}
 
 	// Members of likes:007 were read, but are not found under the key likes:7.
 	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
 	v := verifyJSON(t, exitFaults, samples...)
-	if edge(7, 1) == nil || edge(7, 2) == nil || v.Differences[0].Source != "not found again" {
+	if edge(7, 1) == nil || edge(7, 2) == nil || v.Differences[0].Source != "not found on recheck" {
 		t.Errorf("edges of an id with leading zeros: %v %v, %+v", edge(7, 1), edge(7, 2), v)
 	}
 
-	// What the Redis does not answer is not gone.
+	// A Redis error must not be treated as a missing member.
 	s.run("DEL likes:6", "SET likes:6 x")
 	r := liana(repair...)
 	r.expect(t, exitNotChecked, "likes:6", "WRONGTYPE")
 	if edge(6, 1) == nil || edge(6, 2) == nil {
-		t.Error("edges were deleted since their key could not be read")
+		t.Error("edges were deleted because their key could not be read")
 	}
 }
 
-// A source that knows next to nothing of what Liana has is the wrong one.
+// If the source lacks nearly all of Liana's edges, it is probably the wrong source.
 func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -59,13 +59,13 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
 	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
-	r.expect(t, exitFaults, "nothing is repaired")
+	r.expect(t, exitFaults, "nothing was repaired")
 	if got := f.size(); got != migrate.MaxSuspects+1 {
-		t.Errorf("%d edges are left of %d", got, migrate.MaxSuspects+1)
+		t.Errorf("got %d edges, want %d", got, migrate.MaxSuspects+1)
 	}
 }
 
-// A row that an import rejects is no reason to delete the edge that the application has added.
+// A repair must not delete an edge just because its source row is invalid.
 func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -78,11 +78,11 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	v := verifyJSON(t, exitFaults, redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
 	for user := uint64(5); user <= 7; user++ {
 		if f.edges[edgeKey{"like", user, 1}] == nil {
-			t.Errorf("the like of user %d, which the Redis has, was deleted: %+v", user, v)
+			t.Errorf("the like of user %d exists in Redis but was deleted: %+v", user, v)
 		}
 	}
 	if f.edges[edgeKey{"like", 8, 1}] != nil {
-		t.Error("an edge that the source never had is still there")
+		t.Error("an edge that is not in the source was not deleted")
 	}
 }
 

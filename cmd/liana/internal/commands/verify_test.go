@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// verifyJSON runs a comparison, checks its exit code and returns its verdict.
+// verifyJSON runs a verify command, checks its exit code and returns its report.
 func verifyJSON(t *testing.T, code int, args ...string) migrate.Report {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
@@ -35,9 +35,9 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			node := startLianad(t)
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
 			verify := tableArgs(s, "verify", node.addr, columns...)
-			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // nothing is there
+			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
 			mustRun(t, tableArgs(s, "import", node.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
-			if out := mustRun(t, verify...); !strings.Contains(out, "no difference") || !strings.Contains(out, " 100 counts") {
+			if out := mustRun(t, verify...); !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
 				t.Errorf("got %s", out)
 			}
 			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.DifferenceCount != 0 {
@@ -53,7 +53,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 				{"time", "user:4 like note:1", "2017-07-14T02:40:03Z", "2013-01-01T00:00:00Z"},
 			}
 			if len(v.Differences) == 3 {
-				want[1].Liana = v.Differences[1].Liana // now
+				want[1].Liana = v.Differences[1].Liana // The server chose this time.
 			}
 			if v.DifferenceCount != 3 || !slices.Equal(v.Differences, want) {
 				t.Errorf("got %+v", v)
@@ -103,7 +103,7 @@ func TestVerifyRedis(t *testing.T) {
 	node.run("edge add user:3 like note:777")
 	node.run("counter incr note:9 views")
 	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-	if got := fmt.Sprint(v.Differences); v.DifferenceCount != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 there -} {extra user:3 like note:777 - ") {
+	if got := fmt.Sprint(v.Differences); v.DifferenceCount != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 present -} {extra user:3 like note:777 - ") {
 		t.Errorf("got %+v", v)
 	}
 	r := liana(append(verify, "--full")...)

@@ -15,10 +15,9 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexCall begins a job on a vertex.
+// vertexCall starts or reads a vertex job.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
-// jobPollInterval is the pause between looks at a job that is waited for.
 const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
@@ -32,19 +31,19 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 				return runVertexCall(cmd.Context(), env, args[0], wait, call)
 			},
 		}
-		cmd.Flags().BoolVar(&wait, "wait", false, "wait until the job has ended, and show how far it is")
+		cmd.Flags().BoolVar(&wait, "wait", false, "wait for the job to finish")
 		return cmd
 	}
 	show := &cobra.Command{
-		Use: "show VERTEX", Short: "Show the state of a vertex, and of the job on it",
+		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its job",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runVertexCall(cmd.Context(), env, args[0], false, getVertexJob)
 		},
 	}
 	jobs := &cobra.Command{
-		Use: "jobs", Short: "List the jobs at work in the background",
-		Long:    "List the jobs at work in the background: vertices that are being deleted, hidden\nor restored, and derived counters that are being counted.",
+		Use: "jobs", Short: "List running background jobs",
+		Long:    "List running background jobs: vertices that are being deleted, hidden or restored, and\nderived counters that are being backfilled.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
@@ -55,18 +54,18 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	return newGroup("vertex", "Delete, hide and restore vertices",
-		begin("delete", "Delete a vertex: its edges in both directions, and its counters",
-			"Delete a vertex: its edges in both directions, and its counters. This begins a job and\nreturns. Until it has ended, edges to and from the vertex are refused.",
+		begin("delete", "Delete all edges and counters of a vertex",
+			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\nNew edges to or from the vertex are rejected until the job finishes.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 			}),
-		begin("hide", "Take the edges of a vertex out of every list and count",
-			"Take the edges of a vertex out of every list and count, until it is restored. This begins\na job and returns. New edges to and from the vertex are refused.",
+		begin("hide", "Hide a vertex's edges from all lists and counts",
+			"Start a background job that hides a vertex's edges from all lists and counts.\nNew edges to or from the vertex are rejected until it is restored.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
-		begin("restore", "Bring the edges of a hidden vertex back as they were",
-			"Bring the edges of a hidden vertex back as they were, but for those whose other end is\nhidden too. This begins a job and returns.",
+		begin("restore", "Restore the edges of a hidden vertex",
+			"Start a background job that restores the edges of a hidden vertex.\nEdges to or from other hidden vertices stay hidden.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
 			}),
@@ -93,7 +92,7 @@ func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, be
 		return err
 	}
 	return env.Out.Message(job, func(w io.Writer) {
-		fmt.Fprintln(w, "VERTEX\tSTATE\tEDGES TO DO\tDONE")
+		fmt.Fprintln(w, "VERTEX\tSTATE\tTOTAL EDGES\tDONE")
 		printVertexJob(w, job)
 	})
 }
@@ -104,7 +103,7 @@ func isJobRunning(s lianav1.VertexState) bool {
 
 func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-	total, done := "-", "-" // a plain vertex has no job
+	total, done := "-", "-" // An active vertex has no job.
 	if j.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
 		total, done = strconv.FormatUint(j.GetTotal(), 10), strconv.FormatUint(j.GetDone(), 10)
 	}
@@ -112,11 +111,11 @@ func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 }
 
 func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
-	fmt.Fprintln(w, "VERTEX\tSTATE\tEDGES TO DO\tDONE")
+	fmt.Fprintln(w, "VERTEX\tSTATE\tTOTAL EDGES\tDONE")
 	for _, j := range resp.GetVertices() {
 		printVertexJob(w, j)
 	}
 	for _, b := range resp.GetBackfills() {
-		fmt.Fprintf(w, "%s %s\tcounting\t\t%.0f %%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
+		fmt.Fprintf(w, "%s %s\tbackfilling\t\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}
 }

@@ -11,15 +11,15 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The fake deletes at once, and hides at the second look.
+// In the fake, a hide job has finished by the first GetVertexJob call.
 
 func (f *fakeServer) DeleteVertex(_ context.Context, r *lianav1.DeleteVertexRequest) (*lianav1.VertexJob, error) {
-	f.keep("delete vertex", r)
+	f.record("delete vertex", r)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_DELETING, Total: 7}, nil
 }
 
 func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest) (*lianav1.VertexJob, error) {
-	f.keep("hide vertex", r)
+	f.record("hide vertex", r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.states[cli.FormatVertex(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
@@ -27,12 +27,12 @@ func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest)
 }
 
 func (f *fakeServer) RestoreVertex(_ context.Context, r *lianav1.RestoreVertexRequest) (*lianav1.VertexJob, error) {
-	f.keep("restore vertex", r)
+	f.record("restore vertex", r)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE}, nil
 }
 
 func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequest) (*lianav1.VertexJob, error) {
-	f.keep("vertex job", r)
+	f.record("vertex job", r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	state := cmp.Or(f.states[cli.FormatVertex(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
@@ -53,7 +53,7 @@ func TestVertexCommands(t *testing.T) {
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
 		{"vertex restore user:42", "restore vertex", "active"},
 		{"vertex show user:42", "vertex job", "hidden"},
-		{"vertex jobs", "", "25 %"},
+		{"vertex jobs", "", "25%"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		if !strings.Contains(out, c.shown) {
@@ -66,7 +66,7 @@ func TestVertexCommands(t *testing.T) {
 		request := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
 		f.mu.Unlock()
 		if request != `vertex:{type:"user" id:42}` {
-			t.Errorf("%s asks %s", c.line, request)
+			t.Errorf("%s sent request %s", c.line, request)
 		}
 	}
 	liana("vertex", "delete", "nobody", "--addr", addr).expect(t, exitUsage, "VERTEX")

@@ -21,7 +21,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// watchFlags are the flags of `watch`.
 type watchFlags struct {
 	token, resumeFile             string
 	oldest, snapshot, untilIdle   bool
@@ -34,19 +33,19 @@ func newWatchCommand(env *cli.Env) *cobra.Command {
 	flags := new(watchFlags)
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Print changes of edges and counters as they happen",
-		Long: `Print changes of edges and counters as they happen, until it is interrupted: with -o json
-one change a line. It goes on by itself when a server stops or a connection is lost.
+		Short: "Stream changes to edges and counters",
+		Long: `Print changes to edges and counters, one per line, until interrupted. The command reconnects
+automatically if the server restarts or the connection is lost.
 
-With --resume-file it goes on where an earlier run ended: the file holds the token up to which
-all was printed. It may print some changes again, never leave one out; their slot and position
-tell. With --snapshot it prints all edges first, as changes of the kind EDGE_ADDED without a
-position, then what has changed since it began: put or remove what each line says, in their
-order, and the copy becomes exact.
+--resume-file saves the position in a file, so that the next run continues from there. Changes
+may be repeated but are never skipped. Use the slot and position to detect duplicates.
 
-What was printed may still lie in a pipe when its reader dies. A reader that must not miss a
-line asks for --tokens: a line {"resume_token": …} behind all that it stands for. It keeps the
-last one with its data and begins again with --token; without any, with an empty copy.`,
+--snapshot first prints all existing edges as EDGE_ADDED changes without a position, and then
+all changes since it started. Applying the lines in order produces an exact copy.
+
+If a consumer crashes, lines that are still in its pipe are lost. To handle this, use --tokens.
+Each {"resume_token": ...} line covers all lines before it. Store the latest token with your
+data, and restart with --token. If you have no token yet, start again with an empty copy.`,
 		Example: `  liana watch
   liana watch --edge-type like --vertex note:7
   liana watch --snapshot --resume-file likes.token --edge-type like -o json > likes.jsonl
@@ -59,22 +58,22 @@ last one with its data and begins again with --token; without any, with an empty
 				return err
 			}
 			if flags.printTokens && !env.Out.JSON {
-				return cli.Usagef("--tokens: they are lines of JSON; add -o json")
+				return cli.Usagef("--tokens requires -o json")
 			}
 			return runWatch(cmd.Context(), env, flags, request)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&flags.token, "token", "", "go on behind this resume_token of an earlier watch")
-	f.StringVar(&flags.resumeFile, "resume-file", "", "file that keeps the token; where it exists the watch goes on behind it")
-	f.BoolVar(&flags.oldest, "oldest", false, "begin with the oldest changes that are kept (default: with what comes now)")
-	f.BoolVar(&flags.snapshot, "snapshot", false, "print all edges first")
-	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print the token behind all that it stands for")
-	f.BoolVar(&flags.untilIdle, "until-idle", false, "end when everything up to now is printed")
-	f.StringSliceVar(&flags.kinds, "kind", nil, "only these changes: added, deleted, updated, counter")
+	f.StringVar(&flags.token, "token", "", "resume after this resume_token from an earlier watch")
+	f.StringVar(&flags.resumeFile, "resume-file", "", "save the resume token in this file, and resume from it if it exists")
+	f.BoolVar(&flags.oldest, "oldest", false, "start at the oldest retained change (default: new changes only)")
+	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges first")
+	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print a resume token after each group of changes")
+	f.BoolVar(&flags.untilIdle, "until-idle", false, "exit after catching up with the latest change")
+	f.StringSliceVar(&flags.kinds, "kind", nil, "only these kinds of change: added, deleted, updated, counter")
 	f.StringSliceVar(&flags.edgeTypes, "edge-type", nil, "only edges of these types")
-	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "only with a vertex of one of these types")
-	f.StringVar(&flags.vertex, "vertex", "", "only with this vertex")
+	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "only changes that involve these vertex types")
+	f.StringVar(&flags.vertex, "vertex", "", "only changes that involve this vertex")
 	cmd.MarkFlagsMutuallyExclusive("token", "oldest", "snapshot")
 	cmd.MarkFlagsMutuallyExclusive("token", "resume-file")
 	return cmd
@@ -112,20 +111,19 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	}
 	if fields := strings.Fields(string(text)); len(fields) > 0 {
 		r.ResumeToken = fields[0]
-		f.snapshot = len(fields) > 1 // else it was printed by the run that wrote the file
+		f.snapshot = len(fields) > 1 // Repeat the snapshot only if it was interrupted.
 	}
 	return r, nil
 }
 
-// snapshotPending stands behind the token of a file whose run was printing all edges. They are
-// printed again then, and the changes from that token on: of edges that were printed and are
-// gone since nothing else tells.
+// snapshotPending follows the token in the resume file until the snapshot is complete. After an
+// interruption, the next run repeats the snapshot but keeps the original token. Otherwise it would
+// miss the deletions of edges that the first run printed.
 const snapshotPending = "snapshot"
 
-// errIdle: everything up to now is printed.
+// errIdle ends a watch with --until-idle once it has caught up.
 var errIdle = errors.New("idle")
 
-// watchRetryDelay is the time between attempts to go on.
 const watchRetryDelay = 200 * time.Millisecond
 
 func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
@@ -134,7 +132,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	}
 	client := env.Changes()
 	if !env.Out.JSON {
-		fmt.Fprintln(env.Stdout, "CHANGE\tWHAT\tTIME OR VALUE\tSLOT\tPOSITION")
+		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
 	for lastReason := ""; ; {
 		err := watchOnce(ctx, env, client, flags, request)
@@ -144,9 +142,9 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 		case !canResumeWatch(err):
 			return err
 		}
-		if reason := status.Convert(err).Message(); reason != lastReason { // not at each attempt
+		if reason := status.Convert(err).Message(); reason != lastReason {
 			lastReason = reason
-			fmt.Fprintf(env.Stderr, "watch: %s; going on\n", reason)
+			fmt.Fprintf(env.Stderr, "watch: %s; retrying\n", reason)
 		}
 		if retry.Sleep(ctx, watchRetryDelay) != nil {
 			return nil
@@ -154,12 +152,12 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	}
 }
 
-// canResumeWatch reports whether a watch that ended so can go on with its token.
+// canResumeWatch reports whether a watch that failed with err can resume from its token.
 func canResumeWatch(err error) bool {
 	return status.Code(err) == codes.Unavailable || cli.ErrorInfo(err).GetReason() == "SLOW_WATCHER"
 }
 
-// watchOnce is one stream; the token of the request moves with what is printed.
+// watchOnce prints the changes of one stream, and advances request.ResumeToken as it does so.
 func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
@@ -173,7 +171,7 @@ func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClien
 			return err
 		}
 		if first && flags.snapshot {
-			// The watch is open: what changes from now on comes behind the edges.
+			// This token predates the snapshot, so resuming from it misses no changes.
 			request.ResumeToken = m.GetResumeToken()
 			if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
 				return err
@@ -185,7 +183,7 @@ func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClien
 			if err := commitToken(env, flags, request.ResumeToken); err != nil {
 				return err
 			}
-			cancel() // nobody reads this one any more
+			cancel() // The stream was not read during the snapshot, so open a new one.
 			return watchOnce(parent, env, client, flags, request)
 		}
 		for _, change := range m.GetChanges() {
@@ -206,7 +204,7 @@ func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClien
 	}
 }
 
-// commitToken takes note that all is printed up to a token.
+// commitToken records that all changes up to token have been printed.
 func commitToken(env *cli.Env, flags *watchFlags, token string) error {
 	if flags.printTokens {
 		if _, err := fmt.Fprintf(env.Stdout, "{\"resume_token\":%q}\n", token); err != nil {
@@ -216,7 +214,7 @@ func commitToken(env *cli.Env, flags *watchFlags, token string) error {
 	return flags.save(token)
 }
 
-// save writes the file, where there is to be one.
+// save writes the resume file, if there is one.
 func (f *watchFlags) save(words ...string) error {
 	if f.resumeFile == "" {
 		return nil
@@ -227,7 +225,7 @@ func (f *watchFlags) save(words ...string) error {
 	})
 }
 
-// printSnapshot prints all edges that the filters take.
+// printSnapshot prints all existing edges that match the filters.
 func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
 	reader := exportReader(env)
 	reader.Console.HideProgress = true
@@ -249,7 +247,7 @@ func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
 	return nil
 }
 
-// matches applies the filters that an export does not have.
+// matches applies the vertex filters, which ExportEdges does not support.
 func (f *watchFlags) matches(e *lianav1.Edge) bool {
 	ends := []*lianav1.Vertex{e.GetSrc(), e.GetDst()}
 	if f.vertex != "" && cli.FormatVertex(ends[0]) != f.vertex && cli.FormatVertex(ends[1]) != f.vertex {
@@ -282,7 +280,8 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 	return err
 }
 
-// quoteKey is a key in one cell. Whoever counts chooses it, and a terminal would obey what it is told.
+// quoteKey escapes unprintable characters. Counter keys are untrusted and could otherwise inject
+// terminal escape sequences.
 func quoteKey(key string) string {
 	if strings.ContainsFunc(key, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(key)

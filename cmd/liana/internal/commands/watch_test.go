@@ -24,7 +24,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fakeChangesServer tells three changes, one by one, cut after the first as by a server that stops.
+// fakeChangesServer sends three changes, and simulates a shutdown after the first.
 type fakeChangesServer struct {
 	lianav1.UnimplementedChangesServer
 	requests []*lianav1.WatchRequest
@@ -32,7 +32,7 @@ type fakeChangesServer struct {
 
 func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
 	f.requests = append(f.requests, r)
-	at := len(r.ResumeToken) // one more letter a change
+	at := len(r.ResumeToken) // The token grows by one letter per change.
 	if err := s.Send(&lianav1.WatchResponse{ResumeToken: r.ResumeToken + strings.Repeat("x", 1-min(at, 1))}); err != nil {
 		return err
 	}
@@ -78,13 +78,13 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
 	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
-		t.Errorf("printed again: %s", out)
+		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
 	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
 	liana("watch", "--vertex", "7").expect(t, exitUsage, "--help")
 }
 
-// startingChangesServer is away at first, and left tells for how many calls.
+// startingChangesServer is unavailable for its first failuresLeft calls.
 type startingChangesServer struct {
 	lianav1.UnimplementedChangesServer
 	failuresLeft int
@@ -100,8 +100,8 @@ func (f *startingChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStre
 func TestWatchReportsRetryReasonOnce(t *testing.T) {
 	fake := &fakeServer{changes: &startingChangesServer{failuresLeft: 3}}
 	r := liana("watch", "--until-idle", "--addr", fake.serve(t))
-	if n := strings.Count(r.stderr, "the server is starting; going on"); r.code != 0 || n != 1 {
-		t.Errorf("exit code %d, told %d times:\n%s", r.code, n, r.stderr)
+	if n := strings.Count(r.stderr, "the server is starting; retrying"); r.code != 0 || n != 1 {
+		t.Errorf("got exit code %d and %d retry messages, want 0 and 1:\n%s", r.code, n, r.stderr)
 	}
 }
 
@@ -119,14 +119,14 @@ func TestWatchEscapesControlCharacters(t *testing.T) {
 	}
 }
 
-// indexer reads what a watch prints, and keeps it with the token behind it, as one transaction.
-// It dies after some lines, and what it was given since is lost.
+// indexer consumes the output of a watch, and commits its state at each resume token. It crashes
+// after a number of lines and loses its uncommitted state.
 type indexer struct {
 	t         *testing.T
 	committed map[string]bool
 	token     string
 
-	linesLeft int // that it lives for
+	linesLeft int // until the next crash
 	unread    []byte
 	pending   map[string]bool
 }
@@ -169,7 +169,7 @@ func (x *indexer) applyLine(line []byte) error {
 	return nil
 }
 
-// follow has a watch go on with what is kept, for some lines.
+// follow resumes from the committed state and crashes after the given number of lines.
 func (x *indexer) follow(addr string, lines int, more ...string) {
 	x.linesLeft, x.unread, x.pending = lines, nil, maps.Clone(x.committed)
 	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--tokens", "-o", "json"}, more...)
@@ -182,8 +182,7 @@ func (x *indexer) follow(addr string, lines int, more ...string) {
 	Run(x.t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
 }
 
-// A search index is built from zero, and followed, while likes come and go and its reader
-// dies again and again: at the end it has exactly what there is.
+// A consumer that crashes repeatedly under concurrent writes still ends up with an exact copy.
 func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 	s := startLianad(t)
 	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -225,7 +224,7 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		}
 	})
 	x := &indexer{t: t}
-	for n := range 15 { // the first of them die while they are told all edges
+	for n := range 15 { // The first runs crash during the snapshot.
 		lines := 50 + 20*n
 		if n > 5 && x.token == "" {
 			lines = 3000
@@ -236,12 +235,11 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 	writing.Wait()
 	x.follow(s.addr, 1<<30, "--until-idle")
 	if !maps.Equal(x.committed, want) {
-		t.Errorf("the index has %d likes, there are %d", len(x.committed), len(want))
+		t.Errorf("the index (%d likes) differs from the model (%d likes)", len(x.committed), len(want))
 	}
 }
 
-// A run that dies while it prints all edges leaves a file with which the next one prints them
-// again, and tells of those that are gone since.
+// After an interrupted snapshot, the next run repeats it and reports the edges deleted since.
 func TestInterruptedSnapshotRestarts(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:7")
@@ -262,6 +260,6 @@ func TestInterruptedSnapshotRestarts(t *testing.T) {
 		t.Errorf("the copy has %v", x.pending)
 	}
 	if out := mustRun(t, args...); out != "" {
-		t.Errorf("printed again: %s", out)
+		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
 }

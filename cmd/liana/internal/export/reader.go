@@ -1,3 +1,5 @@
+// Package export streams all edges or counters from a cluster, and writes them as CSV, JSON Lines
+// or Parquet.
 package export
 
 import (

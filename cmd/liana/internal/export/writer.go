@@ -17,14 +17,14 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// layout says how the rows of an export look: as text, and as those of a Parquet file.
+// layout defines the CSV and Parquet representations of a row type.
 type layout[Row proto.Message, Columns any] struct {
 	header  []string
 	record  func(Row) []string
 	columns func(Row) Columns
 }
 
-// ParquetEdge is an edge in a Parquet file.
+// ParquetEdge is the Parquet schema of an edge.
 type ParquetEdge struct {
 	SrcType    string `parquet:"src_type,dict"`
 	SrcID      uint64 `parquet:"src_id"`
@@ -52,7 +52,8 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	},
 }
 
-// ParquetCounter is a counter in a Parquet file: of a vertex, or a key.
+// ParquetCounter is the Parquet schema of a counter. A row has either a vertex and metric, or a
+// key.
 type ParquetCounter struct {
 	VertexType string     `parquet:"vertex_type,optional,dict"`
 	VertexID   uint64     `parquet:"vertex_id,optional"`
@@ -88,7 +89,7 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	},
 }
 
-// Writer writes the rows of an export. An error of write may show as late as in flush.
+// Writer writes rows to a buffer. Call Flush once at the end; some errors appear only then.
 type Writer[Row any] struct {
 	Write func(Row) error
 	Flush func() error
@@ -104,7 +105,7 @@ func NewCounterWriter(format string, w io.Writer) Writer[*lianav1.ExportedCounte
 	return newRowWriter(format, w, counterLayout)
 }
 
-// rowGroupSize is how many rows are gathered in memory before they are written.
+// rowGroupSize is the number of rows per Parquet row group. It bounds memory use.
 const rowGroupSize = 100_000
 
 func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) Writer[Row] {
@@ -126,7 +127,7 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 		}}
 	}
 	table := csv.NewWriter(buffered)
-	_ = table.Write(l.header) // buffered; flush tells
+	_ = table.Write(l.header) // Flush reports any error.
 	return Writer[Row]{Write: func(r Row) error { return table.Write(l.record(r)) }, Flush: func() error {
 		table.Flush()
 		return errors.Join(table.Error(), buffered.Flush())

@@ -8,7 +8,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// AddWarning counts what had to be decided about rows.
+// AddWarning records that a warning applies to a number of rows. An empty text is ignored.
 func (b *Batch) AddWarning(text string, times uint64) {
 	if text == "" || times == 0 {
 		return
@@ -19,59 +19,60 @@ func (b *Batch) AddWarning(text string, times uint64) {
 	b.Warnings[text] += times
 }
 
-// Batch is a piece of a load: consecutive rows of the source.
+// Batch holds consecutive rows of a source.
 type Batch struct {
 	Mutations []*lianav1.Mutation
-	// The number of each mutation's row (the line of a file), and its text; nil where
-	// the source does not tell them.
+	// RowNumbers and RowTexts, if non-nil, identify the source row of each mutation.
 	RowNumbers []uint64
 	RowTexts   [][]byte
-	// Rows that are counters.
-	Counters []*CounterRow
-	// Rows rejected before sending.
+	Counters   []*CounterRow
+	// Rejected holds the rows that the source found invalid.
 	Rejected []RejectedRow
-	// Rows that vanished from the source before they were read.
+	// Vanished holds the rows that were deleted from the source before they could be read.
 	Vanished []RejectedRow
-	// Rows of the source in this batch: counted by the source, not derived from the above.
+	// Rows is counted by the source independently of the slices above, so that lost rows are
+	// detected.
 	Rows uint64
-	// The number of the last of them.
+	// LastRow is the number of the last row.
 	LastRow uint64
-	// What the source had to decide about rows, and how often.
+	// Warnings maps each warning to the number of rows that it applies to.
 	Warnings map[string]uint64
-	// Where the source goes on after the batch, and how far into the whole that is (-1: unknown).
+	// Position is where to resume after this batch. Fraction is the share of the source that has
+	// been read, or -1 if that is unknown.
 	Position json.RawMessage
 	Fraction float64
 }
 
-// RejectedRow is a row that was not taken.
+// RejectedRow is a row that was not imported.
 type RejectedRow struct {
 	Number uint64
 	Reason string
 	Text   []byte
 }
 
-// Result is what became of a batch.
+// Result counts the outcomes of a batch.
 type Result struct {
 	Created, Existing uint64
-	// Of created: the inverse follows later.
+	// InversePending counts the created edges whose inverse has not been written yet.
 	InversePending uint64
-	// Rows refused by the server.
+	// Rejected holds the rows that the server rejected, and invalid counters.
 	Rejected []RejectedRow
-	// Counters that vanished from the source.
+	// Vanished holds the counters that were deleted from the source.
 	Vanished []RejectedRow
 }
 
-// BatchSource yields batches until io.EOF. Another error ends the load after the
-// batches before it are settled.
+// BatchSource returns batches until io.EOF. Any other error stops the load once the earlier batches
+// have completed.
 type BatchSource interface {
 	Next(ctx context.Context) (*Batch, error)
 }
 
-// BatchOptions are the flags of commands that send many edges.
+// BatchOptions holds the values of --batch and --in-flight.
 type BatchOptions struct {
 	BatchSize, InFlight int
 }
 
+// Validate returns a usage error for invalid options.
 func (o *BatchOptions) Validate() error {
 	if o.BatchSize < 1 || o.BatchSize > MaxBatchSize {
 		return cli.Usagef("--batch: want 1 to %d, got %d", MaxBatchSize, o.BatchSize)

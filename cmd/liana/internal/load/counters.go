@@ -14,34 +14,33 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// CounterRow is a counter of a source.
+// CounterRow is a counter in the source.
 type CounterRow struct {
 	Ref *lianav1.CounterRef
-	// Where the source has it.
+	// Key and Field locate the counter in the source.
 	Key, Field string
-	Number     uint64 // of its row
-	// As the source had it when it was last asked.
+	Number     uint64 // row number
+	// The remaining fields are set by CounterSync.ReadSource.
 	Value, ExpireAt int64
 	Vanished        bool
-	Err             error // the source's value is no number
+	Err             error // non-nil if the value is not an integer
 }
 
-// CounterSync brings counters to the value of a source that still counts.
+// CounterSync copies counters from a source while the application increments both copies.
 //
-// It adds the difference instead of writing the value: what the application counts on
-// both sides meanwhile is not lost. The difference is right when the source says the same
-// before and after Liana was asked; one that does not is asked again.
+// Setting a value would lose concurrent increments, so CounterSync adds the difference instead. It
+// reads the source before and after reading Liana, and retries if the source changed.
 type CounterSync struct {
 	Client lianav1.CountersClient
-	// Reads the values of the source as they are now.
+	// ReadSource updates the rows with their current values in the source.
 	ReadSource func(context.Context, []*CounterRow) error
 }
 
-// maxStableReadAttempts is how often a counter that does not stand still is asked again before
-// its difference is taken as it is.
+// maxStableReadAttempts limits the reads of a counter that keeps changing. After that, the latest
+// difference is applied.
 const maxStableReadAttempts = 5
 
-// apply settles the counters of a batch.
+// apply writes the counters of a batch.
 func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 	if c == nil {
 		return nil
@@ -63,7 +62,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			case row.Vanished:
 				t.Vanished = append(t.Vanished, RejectedRow{Number: row.Number, Reason: ReasonVanished, Text: []byte(row.Key)})
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
-				changing[cli.FormatCounter(row.Ref)]: // told twice: its difference is another one after the first
+				changing[cli.FormatCounter(row.Ref)]: // A duplicate must be reread after the first increment.
 				unstable = append(unstable, row)
 			case current.GetExists() && current.GetValue() == row.Value && (current.GetExpireAt() != 0) == (row.ExpireAt != 0):
 				t.Existing++
@@ -81,11 +80,11 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 	return nil
 }
 
-// ReasonVanished is said of keys that SCAN told and that were not there any more.
-const ReasonVanished = "the key is gone: it has expired or was deleted"
+// ReasonVanished describes a key that Redis SCAN returned but that no longer exists.
+const ReasonVanished = "the key expired or was deleted before it was read"
 
-// ReadBoth reads the source, Liana, and the source again, and returns the source's first
-// values and Liana's counters.
+// ReadBoth reads the source, then Liana, then the source again. It returns the first source values
+// and Liana's counters, and leaves the second source values in rows.
 func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before []int64, stored []*lianav1.Counter, err error) {
 	request := &lianav1.BatchGetCountersRequest{Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 	if err := c.ReadSource(ctx, rows); err != nil {
@@ -100,12 +99,12 @@ func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before 
 		return nil, nil, err
 	}
 	if len(resp.GetCounters()) != len(rows) {
-		return nil, nil, fmt.Errorf("the server answered %d of %d counters", len(resp.GetCounters()), len(rows))
+		return nil, nil, fmt.Errorf("the server returned %d results for %d counters", len(resp.GetCounters()), len(rows))
 	}
 	return before, resp.GetCounters(), c.ReadSource(ctx, rows)
 }
 
-// increment applies increments once: a repeated request has the same id.
+// increment applies the increments exactly once, by using the same request ID for all retries.
 func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*CounterRow, increments []*lianav1.Increment) error {
 	if len(increments) == 0 {
 		return nil
@@ -127,7 +126,7 @@ func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*Coun
 		case result.GetErrorReason() != "":
 			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: result.GetErrorMessage(), Text: []byte(rows[i].Key)})
 		case !result.GetChanged():
-			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: "the value lies outside the bounds of the metric", Text: []byte(rows[i].Key)})
+			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max", Text: []byte(rows[i].Key)})
 		default:
 			t.Created++
 		}
@@ -135,7 +134,6 @@ func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*Coun
 	return nil
 }
 
-// failedTemporarily says whether an increment failed for a reason that passes.
 func failedTemporarily(r *lianav1.IncrementResult) bool {
 	switch r.GetErrorReason() {
 	case "", "OVERFLOW", "INVALID_FIELD", "DERIVED_METRIC", "VERTEX_DELETING":

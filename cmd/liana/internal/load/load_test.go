@@ -65,7 +65,7 @@ func TestRunGivesUpWithServerError(t *testing.T) {
 		Client: lianav1.NewGraphClient(conn), Source: endlessSource{}, InFlight: 2, RetryTimeout: 200 * time.Millisecond,
 		OnBatch: func(*Batch, Result) error { t.Error("OnBatch was called for a failed batch"); return nil },
 	})
-	const want = "given up after 200ms of attempts: the server could not apply 10 mutations: BUSY overloaded"
+	const want = "gave up after retrying for 200ms: the server could not apply 10 mutations: BUSY overloaded"
 	if got := status.Convert(err).Message(); got != want {
 		t.Errorf("got error %q, want %q", got, want)
 	}

@@ -1,3 +1,9 @@
+// Package load writes a sequence of batches to Liana over one StreamMutations call.
+//
+// Batches complete strictly in order, so a single source position describes the progress. Edge
+// writes are idempotent, so unacknowledged batches are resent after a failure. A row that was
+// applied but not acknowledged then counts as existing. If the server rejects a batch, the loader
+// isolates the invalid rows with unary calls and continues on a new stream.
 package load
 
 import (
@@ -17,13 +23,12 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Limits of a load.
+// Limits and defaults.
 const (
-	MaxBatchSize        = 10_000  // mutations in one request, the API's limit
+	MaxBatchSize        = 10_000  // the API's limit on mutations per request
 	MaxBatchBytes       = 1 << 20 // keeps a request well below gRPC's default limit of 4 MiB
 	MaxInFlight         = 256
 	DefaultRetryTimeout = time.Minute
-	// How long the server may leave a batch unanswered.
 	defaultStallTimeout = time.Minute
 )
 
@@ -53,17 +58,17 @@ type Options struct {
 type loader struct {
 	opts Options
 
-	pending []*Batch // sent or to be sent, oldest first; at most inFlight
-	// The sequence of pending[0].
+	pending []*Batch // unacknowledged batches, oldest first; at most InFlight
+	// sequence is the sequence number of pending[0].
 	sequence uint64
-	// The source is done, by sourceErr where not nil.
+	// sourceErr is the error that ended the source, or nil for io.EOF.
 	sourceDone bool
 	sourceErr  error
-	// When a batch last got through.
+	// lastProgress is when the server last accepted a batch or part of one.
 	lastProgress time.Time
 }
 
-// run loads everything and returns the first error, after settling what it can.
+// Run writes all batches of opts.Source. It returns the first error that it cannot retry.
 func Run(ctx context.Context, opts Options) error {
 	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
@@ -97,10 +102,10 @@ func Run(ctx context.Context, opts Options) error {
 	}
 }
 
-// backOff waits before the next attempt, or gives up with cause.
+// backOff sleeps before a retry. It returns cause if there has been no progress for RetryTimeout.
 func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) error {
 	if time.Since(l.lastProgress) > l.opts.RetryTimeout {
-		return cli.Annotate(cause, fmt.Sprintf("given up after %s of attempts", l.opts.RetryTimeout))
+		return cli.Annotate(cause, fmt.Sprintf("gave up after retrying for %s", l.opts.RetryTimeout))
 	}
 	if l.opts.OnRetry != nil {
 		l.opts.OnRetry(cause)
@@ -108,10 +113,10 @@ func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) 
 	return retry.Sleep(ctx, delay)
 }
 
-// fatalError ends the load: it is not the server's.
+// fatalError marks an error that must not be retried, whatever its gRPC code.
 type fatalError struct{ error }
 
-// runStream runs one stream until all is settled (nil) or it breaks.
+// runStream sends batches on one stream. It returns nil once all batches have completed.
 func (l *loader) runStream(loadCtx context.Context) error {
 	ctx, watchdog, cancel := cli.NewWatchdog(loadCtx, l.opts.StallTimeout)
 	s := &mutationStream{acks: make(chan ack, l.opts.InFlight+1)}
@@ -126,7 +131,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 		s.send(l.sequence+uint64(i), b, l.opts.Wait)
 	}
 	for {
-		watchdog.Pause() // the source may take its time
+		watchdog.Pause() // A slow source is not a server stall.
 		l.fillWindow(loadCtx, s)
 		watchdog.Reset()
 		if len(l.pending) == 0 {
@@ -148,7 +153,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 	}
 }
 
-// fillWindow takes batches from the source until the window is full.
+// fillWindow reads and sends batches until InFlight of them are pending.
 func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 	for !l.sourceDone && !s.broken && len(l.pending) < l.opts.InFlight {
 		b, err := l.opts.Source.Next(ctx)
@@ -164,7 +169,7 @@ func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 	}
 }
 
-// reportBatch hands over a settled batch, which is pending[0].
+// reportBatch removes b, the oldest pending batch, and passes its result to OnBatch.
 func (l *loader) reportBatch(b *Batch, s Result) error {
 	l.pending[0] = nil
 	l.pending = l.pending[1:]
@@ -176,12 +181,12 @@ func (l *loader) reportBatch(b *Batch, s Result) error {
 	return nil
 }
 
-// mutationStream is one open stream.
+// mutationStream is one StreamMutations call.
 type mutationStream struct {
 	stream grpc.BidiStreamingClient[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse]
-	// Holds as many answers as there can be, so that receive never waits for its reader.
+	// acks has room for every outstanding response, so receive never blocks.
 	acks chan ack
-	// Sending failed; the reason comes through acks, after the answers before it.
+	// broken is set if a send failed. The cause arrives on acks after the earlier responses.
 	broken bool
 }
 
@@ -201,8 +206,7 @@ func (s *mutationStream) receive() {
 	}
 }
 
-// finish lets the server end a stream on which all is answered. How it does so
-// changes nothing any more.
+// finish closes a stream gracefully. Every batch is acknowledged, so errors no longer matter.
 func (s *mutationStream) finish() {
 	_ = s.stream.CloseSend()
 	<-s.acks
@@ -223,18 +227,18 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
 	s.broken = err != nil
 }
 
-// next returns the answer of the batch with the given sequence.
+// next waits for the next response, which must have the given sequence number.
 func (s *mutationStream) next(ctx context.Context, sequence uint64) (*lianav1.StreamMutationsResponse, error) {
 	a := <-s.acks
 	switch {
 	case errors.Is(a.err, io.EOF):
-		return nil, status.Error(codes.Unavailable, "the server ended the stream before all was answered")
+		return nil, status.Error(codes.Unavailable, "the server closed the stream before acknowledging all batches")
 	case a.err != nil && errors.Is(context.Cause(ctx), cli.ErrStalled):
 		return nil, status.Error(codes.Unavailable, context.Cause(ctx).Error())
 	case a.err != nil:
 		return nil, a.err
 	case a.answer.GetSequence() != sequence:
-		return nil, &fatalError{fmt.Errorf("the server answered batch %d where %d was due", a.answer.GetSequence(), sequence)}
+		return nil, &fatalError{fmt.Errorf("the server acknowledged batch %d, want batch %d", a.answer.GetSequence(), sequence)}
 	}
 	return a.answer, nil
 }

@@ -16,7 +16,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// IsRejected says that the server will not take the request as it is.
+// IsRejected reports whether err means that the request itself is invalid.
 func IsRejected(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.OutOfRange, codes.FailedPrecondition, codes.NotFound:
@@ -28,7 +28,7 @@ func IsRejected(err error) bool {
 	}
 }
 
-// IsRetryable says that the same request may succeed later.
+// IsRetryable reports whether the same request may succeed later.
 func IsRetryable(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.Unknown, codes.ResourceExhausted, codes.Canceled:
@@ -38,18 +38,18 @@ func IsRetryable(err error) bool {
 	}
 }
 
-// batchTally collects what became of the mutations of one batch.
+// batchTally accumulates the result of one batch over several requests.
 type batchTally struct {
 	batch *Batch
 	Result
-	// Mutations whose edge was there already.
+	// existingIndexes lists the mutations whose edge already existed.
 	existingIndexes []int
-	// Why a mutation has to be sent again, as the server last put it.
+	// lastFailure is the server's most recent reason for a retryable failure.
 	lastFailure string
 }
 
-// reject notes a refusal. Where the row stood in its request says nothing to the
-// reader of the reason, who gets its line.
+// reject records that mutation i was rejected. It removes the request index from the reason,
+// because the user sees the row number instead.
 func (t *batchTally) reject(i int, reason string) {
 	r := RejectedRow{Reason: mutationIndex.ReplaceAllString(reason, "")}
 	if i < len(t.batch.RowNumbers) {
@@ -58,11 +58,10 @@ func (t *batchTally) reject(i int, reason string) {
 	t.Rejected = append(t.Rejected, r)
 }
 
-// record counts the outcomes of the mutations with the given indexes, and returns the
-// indexes of those that have to be sent again.
+// record counts the outcomes of the mutations at indexes, and returns the indexes to resend.
 func (t *batchTally) record(indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.MutationError) ([]int, error) {
 	if len(outcomes) != len(indexes) {
-		return nil, &fatalError{fmt.Errorf("the server answered %d of %d mutations", len(outcomes), len(indexes))}
+		return nil, &fatalError{fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes))}
 	}
 	byIndex := make(map[int]*lianav1.MutationError, len(failures))
 	for _, failure := range failures {
@@ -88,14 +87,13 @@ func (t *batchTally) record(indexes []int, outcomes []lianav1.Outcome, failures 
 			resend = append(resend, indexes[i])
 			t.lastFailure = failure.GetReason() + " " + failure.GetMessage()
 		default:
-			return nil, &fatalError{fmt.Errorf("the server answered with outcome %v, which this client does not know", outcome)}
+			return nil, &fatalError{fmt.Errorf("the server returned unknown outcome %v; upgrade this client", outcome)}
 		}
 	}
 	return resend, nil
 }
 
-// handleResponse counts the answer of the oldest batch and sees to it that each of its
-// mutations is either in or rejected.
+// handleResponse records the stream's response to the oldest batch, and completes the batch.
 func (l *loader) handleResponse(ctx context.Context, b *Batch, outcomes []lianav1.Outcome, failures []*lianav1.MutationError) error {
 	t := &batchTally{batch: b}
 	resend, err := t.record(allIndexes(len(b.Mutations)), outcomes, failures)
@@ -120,9 +118,8 @@ func (l *loader) completeBatch(ctx context.Context, t *batchTally, remaining []i
 	return l.reportBatch(t.batch, t.Result)
 }
 
-// overwriteExisting gives edges that were there already the time and the properties of their
-// rows, where the load is to do so. Batches are settled in order, so that of several rows
-// of an edge the last one stays.
+// overwriteExisting resends existing edges as updates if Overwrite is set. Batches complete in
+// order, so the last row of an edge wins.
 func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	if !l.opts.Overwrite {
 		return nil
@@ -137,8 +134,8 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	return err
 }
 
-// resendOldest settles the oldest batch by unary calls: the stream was refused, and only the
-// row at fault shall be rejected.
+// resendOldest sends the oldest batch with unary calls after the stream rejected it, so that only
+// its invalid rows are dropped.
 func (l *loader) resendOldest(ctx context.Context) error {
 	if len(l.pending) == 0 {
 		return nil
@@ -155,8 +152,7 @@ func allIndexes(n int) []int {
 	return indexes
 }
 
-// sendUnary sends the given mutations of a batch by MutateEdges until each has an outcome:
-// again where the server could not, without the row at fault where it would not.
+// sendUnary calls MutateEdges until each mutation at indexes is applied or rejected.
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := retry.NewBackOff(); len(indexes) > 0; {
 		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait}
@@ -190,12 +186,11 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 	return nil
 }
 
-// mutationIndex finds the path of a mutation in an error of its request.
+// mutationIndex matches the field path of a mutation in a server error.
 var mutationIndex = regexp.MustCompile(`mutations\[(\d+)\]\.?`)
 
-// dropRejected takes the row at fault out of a request that was refused with err and returns
-// the indexes that are left. Where the server does not name the row, it halves the
-// request and settles the halves one after the other.
+// dropRejected removes the invalid row from a request that failed with err, and returns the indexes
+// that remain to be sent. If the error does not identify the row, it bisects the request.
 func (l *loader) dropRejected(ctx context.Context, t *batchTally, indexes []int, err error) ([]int, error) {
 	if len(indexes) == 1 {
 		t.reject(indexes[0], status.Convert(err).Message())

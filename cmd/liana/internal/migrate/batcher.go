@@ -11,37 +11,36 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// row is one row of a file or a table, or one member of a value of Redis.
+// row is a row of a file or table, or a member of a Redis collection.
 type row struct {
-	// Of its line, or counted from 1.
+	// number is the line number or row number, starting at 1.
 	number uint64
-	// As the mapping has its columns; nil is NULL.
+	// fields are in the column order of mapping. A nil field is SQL NULL.
 	fields  [][]byte
 	mapping *Mapping
-	// Set where the row is no edge but a counter.
+	// counter is set if the row is a counter instead of an edge.
 	counter *load.CounterRow
-	// It was gone when its turn came: neither taken nor rejected.
+	// vanished is set if the row was deleted before it could be read.
 	vanished bool
-	// What the rejects file shows of it.
+	// text identifies the row in the rejects file.
 	text []byte
-	// What had to be decided about it; empty: nothing.
+	// warning, if not empty, describes an adjustment that was made to the row.
 	warning string
-	// Where the next row begins: anything that becomes JSON.
+	// after is the position of the next row. It must be encodable as JSON.
 	after any
 }
 
-// rowReader reads rows until io.EOF. With a *rowError the row (its number, text and
-// end) is still told, and reading can go on. A row is valid until the following call.
+// rowReader returns rows until io.EOF. A row is valid until the next call. With a *rowError, its
+// number, text and position are still set.
 type rowReader interface {
 	next(ctx context.Context) (row, error)
-	// fraction is how far reading is, 0 to 1, or -1.
+	// fraction returns the share of the source that has been read, or -1 if it is unknown.
 	fraction() float64
 }
 
-// batcher reads rows into batches.
+// batcher groups rows into batches. It implements load.BatchSource.
 type batcher struct {
-	rows rowReader
-	// End at the first bad row (policy stop) instead of rejecting it and going on.
+	rows         rowReader
 	stopAtBadRow bool
 	batchRows    int
 	throttle     load.Throttle
@@ -49,16 +48,16 @@ type batcher struct {
 	// lastRows is the size of the previous batch. The throttle delay for it comes before the next
 	// read, so that rows are sent as soon as they have been read.
 	lastRows int
-	pos      any   // behind the last row of the batches so far
-	err      error // returned once the batch before it is out
+	pos      any   // position after the last batched row
+	err      error // returned after the batch that precedes it
 }
 
-// badRowError is the error with which a load ends under policy stop.
+// badRowError stops an import that uses --policy stop.
 type badRowError struct{ load.RejectedRow }
 
 func (e *badRowError) Error() string { return fmt.Sprintf("%d: %s", e.Number, e.Reason) }
 
-// Next reads a batch. Before an error or the end, what was read is returned first.
+// Next returns the next batch. If reading fails, it first returns the rows read so far.
 func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	if s.err != nil {
 		return nil, s.err
@@ -105,7 +104,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	return s.finish(b)
 }
 
-// finish hands a batch out with the place behind it, or the error where it is empty.
+// finish sets the position of a batch and returns it. For an empty batch, it returns s.err.
 func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	if b.Rows == 0 {
 		return nil, s.err
@@ -114,12 +113,12 @@ func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	b.Fraction = s.rows.fraction()
 	var err error
 	if b.Position, err = json.Marshal(s.pos); err != nil {
-		return nil, fmt.Errorf("noting the place behind row %d: %w", b.Rows, err)
+		return nil, fmt.Errorf("encoding the position after %d rows: %w", b.Rows, err)
 	}
 	return b, nil
 }
 
-// reject notes a bad row, or under policy stop ends the source before it (false).
+// reject records a bad row and reports whether reading should continue.
 func (s *batcher) reject(b *load.Batch, r row, reason error) bool {
 	bad := load.RejectedRow{Number: r.number, Reason: reason.Error(), Text: truncateRow(r.text)}
 	if s.stopAtBadRow {
@@ -130,7 +129,7 @@ func (s *batcher) reject(b *load.Batch, r row, reason error) bool {
 	return true
 }
 
-// truncateRow copies the beginning of a row, for the list of rejects.
+// truncateRow returns a copy of the start of a row, for error reports.
 func truncateRow(text []byte) []byte {
 	const maxBytes = 200
 	return bytes.Clone(text[:min(len(text), maxBytes)])

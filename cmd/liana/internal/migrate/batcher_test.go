@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// newTestBatcher reads a file of src,dst,time_s in batches.
+// newTestBatcher returns a batcher for a file with the columns src,dst,-,time_s.
 func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
 	t.Helper()
 	m := &Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
@@ -20,7 +20,7 @@ func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows in
 	return &batcher{rows: rows, batchRows: batchRows}
 }
 
-// repeatReader is a file of n copies of a row, which lies nowhere whole.
+// repeatReader generates n copies of a row without holding them in memory.
 type repeatReader struct {
 	row  string
 	n    int

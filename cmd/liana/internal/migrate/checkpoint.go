@@ -9,51 +9,50 @@ import (
 	"time"
 )
 
-// Counts are the rows of an import. Read is counted where rows are read, the others
-// where they are settled; they must add up.
+// Counts holds the row counts of an import.
 type Counts struct {
 	Read     uint64 `json:"read"`
 	Created  uint64 `json:"created"`
-	Existing uint64 `json:"already_there"`
+	Existing uint64 `json:"existing"`
 	Rejected uint64 `json:"rejected"`
 }
 
+// Balanced reports whether every row that was read has exactly one outcome.
 func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
 
-// checkpoint is the progress of an import: all rows before At are settled. It is kept
-// in a file.
+// checkpoint is the content of a progress file. All rows before Position have completed.
 type checkpoint struct {
 	Source  string `json:"source"`
 	Mapping string `json:"mapping"`
-	// The cluster that holds the edges: another one must get all rows.
+	// Cluster is the ID of the target cluster. A different cluster needs all rows.
 	Cluster string `json:"cluster"`
-	// A token of the cluster from when the import began: one that was restored from a backup
-	// since refuses it.
+	// Token is a consistency token from the start of the import. A cluster that has since been
+	// restored from a backup rejects it.
 	Token string `json:"token,omitempty"`
-	// As the source tells it; absent: the beginning.
-	Position json.RawMessage `json:"at,omitempty"`
+	// Position is specific to the source. Nil means the start.
+	Position json.RawMessage `json:"position,omitempty"`
 	Counts   Counts          `json:"counts"`
-	// The number of the last row before At.
-	LastRow  uint64            `json:"last"`
-	Warnings map[string]uint64 `json:"remarks,omitempty"`
-	// Size of the rejects file: what stands behind belongs to rows that come again.
+	// LastRow is the number of the last row before Position.
+	LastRow  uint64            `json:"last_row"`
+	Warnings map[string]uint64 `json:"warnings,omitempty"`
+	// RejectsSize is the size of the rejects file at Position.
 	RejectsSize int64 `json:"rejects_size"`
 }
 
-// mismatch says whether an import that begins as `now` can go on from c. If not, it says why.
+// mismatch returns the reason why the import described by now cannot resume from c, or "".
 func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	switch {
 	case c.Source != now.Source:
 		return "the " + noun + " has changed"
 	case c.Mapping != now.Mapping:
-		return "the mapping of the columns is another one"
+		return "the column mapping has changed"
 	case c.Cluster != now.Cluster:
 		return "it belongs to another cluster"
 	}
 	return ""
 }
 
-// loadCheckpoint reads a progress file; nil where there is none.
+// loadCheckpoint reads a progress file. It returns nil if the file does not exist.
 func loadCheckpoint(name string) (*checkpoint, error) {
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,7 +63,7 @@ func loadCheckpoint(name string) (*checkpoint, error) {
 	}
 	c := new(checkpoint)
 	if err := json.Unmarshal(text, c); err != nil {
-		return nil, fmt.Errorf("it cannot be read: %w", err)
+		return nil, fmt.Errorf("invalid JSON: %w", err)
 	}
 	return c, nil
 }
@@ -80,18 +79,16 @@ func decodePosition[T any](encoded json.RawMessage) (pos T, err error) {
 	return pos, nil
 }
 
-// saveInterval is how often the progress is written. What was settled since then is
-// sent again after a crash, and counts as already there.
+// saveInterval is the time between checkpoints. After a crash, the rows since the last checkpoint
+// are resent and counted as existing.
 const saveInterval = time.Second
 
-// progressFile keeps the newest checkpoint on disk. With an empty name it keeps nothing.
+// progressFile stores the latest checkpoint. It does nothing if name is empty.
 type progressFile struct {
 	name      string
 	lastSaved time.Time
 }
 
-// tempName is where the file is written, before it is renamed; empty where nothing
-// is kept.
 func (f *progressFile) tempName() string {
 	if f.name == "" {
 		return ""
@@ -108,7 +105,7 @@ func (f *progressFile) save(c *checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", f.name, err)
 	}
-	// Renamed into place, so that a crash leaves this one or the one before.
+	// The rename ensures that a killed process leaves a complete checkpoint.
 	if err := os.WriteFile(f.tempName(), append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("writing the progress file: %w", err)
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// PasswordEnv is the environment variable with the password of a source.
+// PasswordEnv is the environment variable that holds the password of a source.
 const PasswordEnv = "LIANA_SOURCE_PASSWORD"
 
-// Credentials say how another system is reached.
+// Credentials locates the password of a source. If PasswordFile is empty, PasswordEnv is used.
 type Credentials struct {
 	PasswordFile string
 }
@@ -21,22 +21,22 @@ type Credentials struct {
 // passwordParameter matches a password among the parameters of a URL, whatever separates them.
 var passwordParameter = regexp.MustCompile(`(?i)(password|passwd|pwd)=`)
 
-// parseURL reads the URL of a source and finds its password. One inside of the URL is
-// refused: others on the machine can read command lines.
+// parseURL parses a source URL and loads the password. It rejects a URL that contains a password,
+// because other users of the machine can read command lines.
 func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string, err error) {
 	u, err = url.Parse(text)
 	if err != nil || u.Opaque != "" || u.Host == "" && u.RawQuery == "" || !strings.HasPrefix(u.Scheme, scheme) {
-		// The text may hold a password: it is not shown.
-		return nil, "", cli.Usagef("URL: want %s://user@host:port/…", scheme)
+		// Do not echo the URL, which may contain a password.
+		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}
 	if _, has := u.User.Password(); has || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
-		return nil, "", cli.Usagef("URL: a password on the command line can be read by others: give it in %s or --password-file", PasswordEnv)
+		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file", PasswordEnv)
 	}
 	// A "/", "?" or "#" in a password ends the authority early. The parser then finds no password,
 	// and the drivers would quote its parts as the port, the database or a parameter.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
-		return nil, "", cli.Usagef("URL: it seems to contain a password: give that in %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)
+		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)
 	}
 	if c.PasswordFile == "" {
 		return u, os.Getenv(PasswordEnv), nil

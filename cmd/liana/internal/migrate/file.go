@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// FileOptions are the flags of `import edges`.
+// FileOptions configure OpenFile. Compression is always detected; Gzip makes it required.
 type FileOptions struct {
 	Mapping Mapping
 	Gzip    bool
@@ -27,7 +27,6 @@ func OpenFile(name string, stdin io.Reader, opts FileOptions) (Source, error) {
 	return &fileSource{file, &opts.Mapping}, nil
 }
 
-// fileSource is a file with what its columns hold.
 type fileSource struct {
 	file    *inputFile
 	mapping *Mapping
@@ -65,7 +64,7 @@ func (s *fileSource) rows(_ context.Context, after json.RawMessage, _ int) (rowR
 	return fileRows{records, s.mapping, s.file}, nil
 }
 
-// fileRows are the records of a file as rows.
+// fileRows adapts a recordReader to rowReader.
 type fileRows struct {
 	records *recordReader
 	mapping *Mapping

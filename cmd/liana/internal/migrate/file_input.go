@@ -15,17 +15,17 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// fingerprintBytes is how much of a file's beginning its identity covers.
+// fingerprintBytes is the length of the file prefix that is hashed to detect a changed file.
 const fingerprintBytes = 64 << 10
 
-// inputFile is an open file to import, unpacked where it is gzip.
+// inputFile is an open input file. Reads from data are decompressed if necessary.
 type inputFile struct {
 	name       string
-	file       *os.File // nil for the standard input
-	size       int64    // on disk
-	identity   string   // tells whether it is the file an earlier import began with
+	file       *os.File // nil for standard input
+	size       int64    // bytes on disk
+	identity   string   // size, modification time and prefix hash
 	compressed bool
-	raw        *countingReader // the bytes as they lie on disk
+	raw        *countingReader // counts bytes before decompression
 	data       io.Reader
 }
 
@@ -40,8 +40,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openInput opens a file, or the standard input for "-". gzip is recognised by its
-// first bytes; packed demands it.
+// openInput opens a file, or stdin for "-". If compressed is set, the data must be gzip.
 func openInput(name string, stdin io.Reader, compressed bool) (*inputFile, error) {
 	f := &inputFile{name: name, compressed: compressed}
 	if name == "-" {
@@ -77,16 +76,16 @@ func (f *inputFile) fingerprint(r *bufio.Reader) error {
 	}
 	sum := sha256.Sum256(head)
 	f.size = info.Size()
-	f.identity = fmt.Sprintf("%d bytes, changed at %d ns, beginning with SHA-256 %s",
+	f.identity = fmt.Sprintf("size=%d mtime=%d prefix_sha256=%s",
 		f.size, info.ModTime().UnixNano(), hex.EncodeToString(sum[:]))
 	return nil
 }
 
 func (f *inputFile) detectGzip(r *bufio.Reader) error {
-	magic, _ := r.Peek(2) // a file shorter than that is no gzip
+	magic, _ := r.Peek(2) // A shorter file cannot be gzip.
 	if !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
 		if f.compressed {
-			return fmt.Errorf("%s is not gzip, although --gzip says so", f.name)
+			return fmt.Errorf("--gzip is set, but %s is not gzip data", f.name)
 		}
 		f.data = r
 		return nil
@@ -100,7 +99,7 @@ func (f *inputFile) detectGzip(r *bufio.Reader) error {
 	return nil
 }
 
-// gzipErrorReader says what the bare error of a cut gzip file means.
+// gzipErrorReader adds the file name and an explanation to decompression errors.
 type gzipErrorReader struct {
 	r    io.Reader
 	name string
@@ -110,14 +109,14 @@ func (c gzipErrorReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		err = fmt.Errorf("reading %s: the gzip data is cut short: %w", c.name, err)
+		err = fmt.Errorf("reading %s: the gzip data is truncated: %w", c.name, err)
 	case err != nil && !errors.Is(err, io.EOF):
 		err = fmt.Errorf("reading %s: %w", c.name, err)
 	}
 	return n, err
 }
 
-// skip passes over the first bytes of the unpacked data.
+// skip advances to an offset in the decompressed data.
 func (f *inputFile) skip(offset int64) error {
 	if f.file != nil && !f.compressed {
 		if _, err := f.file.Seek(offset, io.SeekStart); err != nil {
@@ -146,7 +145,7 @@ func checkOutputPaths(input, rejects string, progress progressFile) error {
 	return nil
 }
 
-// sameFile reports whether two names are of one file, whether it is there or not.
+// sameFile reports whether two paths refer to the same file, which need not exist.
 func sameFile(a, b string) bool {
 	if a == "" || b == "" {
 		return false
@@ -159,7 +158,7 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// fraction is how much of the file has been read, or -1.
+// fraction returns the share of the file that has been read, or -1 if it is unknown.
 func (f *inputFile) fraction() float64 {
 	if f.file == nil || f.size == 0 {
 		return -1

@@ -7,34 +7,33 @@ import (
 	"io"
 )
 
-// MaxRecordBytes is the longest record of an import file, in bytes. Longer ones are
-// rejected: memory stays bounded whatever the file holds.
+// MaxRecordBytes is the maximum size of a record in an input file. It bounds memory use.
 const MaxRecordBytes = 1 << 20
 
-// filePosition is a place between two lines of the (unpacked) file.
+// filePosition is a line boundary in the decompressed file.
 type filePosition struct {
-	// Bytes before it, and lines before it.
+	// Offset and Line count the bytes and lines before the position.
 	Offset int64  `json:"offset"`
 	Line   uint64 `json:"line"`
 }
 
-// line is one line of the file, without its line end.
+// line is one line of the file. Its text excludes the terminator.
 type line struct {
 	text []byte
-	// The line end as read: "\n", "\r\n", or empty at the end of the file.
+	// ending is "\n", "\r\n", or empty at the end of the file.
 	ending string
 	number uint64
-	// Where the next line begins.
+	// after is the start of the next line.
 	after filePosition
-	// The line is longer than MaxRecordBytes; text holds its beginning.
+	// tooLong is set if the line exceeds MaxRecordBytes. The text is then incomplete.
 	tooLong bool
 }
 
-// lineReader reads lines and can take some back.
+// lineReader reads lines and tracks their positions.
 type lineReader struct {
 	r          *bufio.Reader
 	pos        filePosition
-	pushedBack []line // lines taken back; the next to be read is the last
+	pushedBack []line // stack of lines passed to unread
 	buf        []byte
 }
 
@@ -68,8 +67,7 @@ func (l *lineReader) next() (line, error) {
 	return out, nil
 }
 
-// read reads up to and including the next '\n' and moves the offset. Of an overlong
-// line it returns the beginning and passes over the rest.
+// read consumes input through the next '\n'. It discards data beyond MaxRecordBytes.
 func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 	text, err = l.r.ReadSlice('\n')
 	l.pos.Offset += int64(len(text))
@@ -89,8 +87,7 @@ func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 	return l.buf, tooLong, err
 }
 
-// unread takes lines back; the first of them is read next. Their texts must not be
-// shared with the reader's buffer.
+// unread pushes lines back, to be read again in order. They must have been cloned.
 func (l *lineReader) unread(lines []line) {
 	for i := len(lines) - 1; i >= 0; i-- {
 		l.pushedBack = append(l.pushedBack, lines[i])

@@ -10,16 +10,16 @@ import (
 
 // record is one row of the file, split into fields.
 type record struct {
-	// The line on which it begins.
+	// line is the number of the record's first line.
 	line   uint64
 	fields [][]byte
-	// Where the next record begins.
+	// after is the start of the next record.
 	after filePosition
-	// What the rejects file shows of it.
+	// text identifies the row in the rejects file.
 	text []byte
 }
 
-// rowError rejects one row. Its text is the reason.
+// rowError reports an invalid row. Reading can continue after it.
 type rowError struct{ reason string }
 
 func (e *rowError) Error() string { return e.reason }
@@ -28,15 +28,15 @@ func rejectf(format string, args ...any) error {
 	return &rowError{fmt.Sprintf(format, args...)}
 }
 
-// recordReader reads records. A delimiter of one character means CSV (RFC 4180:
-// quoted fields may hold delimiters, doubled quotes and line ends); a longer one is
-// a plain separator without quoting. Blank lines are passed over.
+// recordReader splits lines into records and skips blank lines. A one-character delimiter selects
+// CSV quoting (RFC 4180); a longer one disables quoting. Unlike encoding/csv, it bounds the record
+// size and recovers from a stray quote at the next line.
 type recordReader struct {
 	lines     *lineReader
 	delimiter []byte
 	quoting   bool
 	fields    [][]byte
-	// Quoted fields without their quotes; the open one begins at start.
+	// scratch holds unescaped quoted fields. The current one is scratch[start:].
 	scratch []byte
 	start   int
 }
@@ -45,9 +45,8 @@ func newRecordReader(lines *lineReader, delimiter string) *recordReader {
 	return &recordReader{lines: lines, delimiter: []byte(delimiter), quoting: utf8.RuneCountInString(delimiter) == 1}
 }
 
-// next returns the next record, or io.EOF. With a *rowError the record (its line,
-// text and end) is still told, and reading can go on. The record is valid until the
-// following call.
+// next returns the next record, or io.EOF. The record is valid until the next call. With a
+// *rowError, everything but its fields is still set.
 func (r *recordReader) next() (record, error) {
 	for {
 		first, err := r.lines.next()
@@ -68,7 +67,7 @@ func (r *recordReader) next() (record, error) {
 	}
 }
 
-// split cuts text at the delimiters; there is no quote in it, or none counts.
+// split splits text at the delimiters, ignoring quotes.
 func (r *recordReader) split(text []byte) [][]byte {
 	r.fields = r.fields[:0]
 	for {
@@ -81,10 +80,8 @@ func (r *recordReader) split(text []byte) [][]byte {
 	}
 }
 
-// readQuoted reads a record with quotes that begins with the given line, and joins
-// further lines while a quoted field is open. Where the quotes do not come out, only
-// the first line is rejected and reading goes on with the one after it: a stray quote
-// must not swallow the rows that follow.
+// readQuoted reads a record that contains quotes and may span lines. If the quoting is invalid, it
+// rejects only the first line, so that a stray quote does not swallow the following rows.
 func (r *recordReader) readQuoted(first line) (record, error) {
 	first = first.clone()
 	out := record{line: first.number, after: first.after, text: first.text}
@@ -94,7 +91,7 @@ func (r *recordReader) readQuoted(first line) (record, error) {
 	for ending := first.ending; open && err == nil; {
 		next, readErr := r.lines.next()
 		if errors.Is(readErr, io.EOF) {
-			return out, fmt.Errorf("line %d: a quoted field is not closed before the end of the file: the file is cut", first.number)
+			return out, fmt.Errorf("line %d: a quoted field is not closed before the end of the file; the file may be truncated", first.number)
 		}
 		if readErr != nil {
 			return out, readErr
@@ -120,8 +117,8 @@ func (r *recordReader) readQuoted(first line) (record, error) {
 	return out, nil
 }
 
-// scan splits a line of a record into r.fields. open says, before and after, that
-// the line's beginning or end lies inside a quoted field.
+// scan appends the fields of one line to r.fields. open indicates that the line starts inside a
+// quoted field, and the result indicates that it ends inside one.
 func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 	for {
 		if !open && (len(text) == 0 || text[0] != '"') {

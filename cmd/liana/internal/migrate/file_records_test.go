@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// readAll reads a file from a position to its end: each record as text, with its end.
-// A cut file ends with its error.
+// readAll returns a description and the end position of each record, starting from at. If the file
+// is truncated, the last description is the error.
 func readAll(file string, at filePosition, delimiter string) (texts []string, ends []filePosition) {
 	r := newRecordReader(newLineReader(strings.NewReader(file[at.Offset:]), at), delimiter)
 	for {
@@ -32,7 +32,7 @@ func readAll(file string, at filePosition, delimiter string) (texts []string, en
 	}
 }
 
-// checkResume proves that reading can go on behind any record, as a resumed import does.
+// checkResume verifies that reading can resume after any record with the same results.
 func checkResume(t *testing.T, file, delimiter string) {
 	t.Helper()
 	texts, ends := readAll(file, filePosition{}, delimiter)
@@ -41,12 +41,12 @@ func checkResume(t *testing.T, file, delimiter string) {
 			continue
 		}
 		if rest, _ := readAll(file, end, delimiter); fmt.Sprint(rest) != fmt.Sprint(texts[i+1:]) {
-			t.Fatalf("file %q behind record %d (%+v):\n%s\nwant\n%s", file, i, end, rest, texts[i+1:])
+			t.Fatalf("file %q after record %d (%+v): got\n%s\nwant\n%s", file, i, end, rest, texts[i+1:])
 		}
 	}
 }
 
-// randomFile is made of the characters that matter.
+// randomFile returns random text that is dense in quotes, delimiters and line breaks.
 func randomFile(rng *rand.Rand, n int) string {
 	pieces := []string{",", "\"", "\"\"", "\n", "\r\n", "\r", "a", "12", "\ufeff", "::", "\n\n", ",\"x\",", "\"a\nb\""}
 	var file strings.Builder
@@ -68,7 +68,7 @@ func TestResumeAfterAnyRecord(t *testing.T) {
 }
 
 func TestResumeAfterLongLines(t *testing.T) {
-	long := strings.Repeat("x", 100_000) // beyond the reader's buffer
+	long := strings.Repeat("x", 100_000) // larger than the reader's buffer
 	checkResume(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
 }
 

@@ -16,7 +16,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// ImportOptions are the flags that all imports have.
+// ImportOptions configure Import. The fields correspond to the flags of "liana import".
 type ImportOptions struct {
 	load.BatchOptions
 	Wait         lianav1.Wait
@@ -37,7 +37,7 @@ func (o *ImportOptions) Validate() error {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
 	}
 	if o.Rate < 0 {
-		return cli.Usagef("--rate: want rows a second, or 0 for no limit, got %d", o.Rate)
+		return cli.Usagef("--rate: want rows per second, or 0 for no limit, got %d", o.Rate)
 	}
 	return o.BatchOptions.Validate()
 }
@@ -174,8 +174,8 @@ func tokenRequest(token string) *lianav1.GetCounterRequest {
 	}
 }
 
-// CheckSchema asks the server whether the types fit its schema before the first row is sent:
-// rows carry ids only.
+// CheckSchema verifies that the edge type of m connects its vertex types. Mutations contain only
+// IDs, so the server could not detect wrong vertex types later.
 func CheckSchema(ctx context.Context, client lianav1.GraphClient, m *Mapping) error {
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.From, Id: 1}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: 1}})

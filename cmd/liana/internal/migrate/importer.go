@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 )
 
-// importer is the state of one import.
+// importer tracks the counts, checkpoints and rejected rows of one import.
 type importer struct {
 	target       Target
 	source       sourceInfo
@@ -25,19 +25,19 @@ type importer struct {
 	stopAtBadRow bool
 	bar          *cli.Progress
 	progress     progressFile
-	// What is settled so far; the newest of it is on disk.
+	// checkpoint is the latest resumable state. It is saved periodically.
 	checkpoint checkpoint
 	counts     Counts
-	// Under policy stop, the checkpoint stays before the first bad row.
+	// stopped is set when a bad row stops the import. The checkpoint then stays before that row.
 	stopped        bool
 	inversePending uint64
-	earliest       int64 // the earliest time sent that came from a row, or 0
+	earliest       int64 // earliest time found in a row, or 0
 
 	rejectsFile *os.File
-	rejects     *csv.Writer // nil: standard error
+	rejects     *csv.Writer // if nil, rejected rows go to stderr
 }
 
-// resume takes over the checkpoint of an earlier run where it fits.
+// resume loads the checkpoint of an earlier run, if it matches this import.
 func (r *importer) resume(ctx context.Context) error {
 	if r.progress.name == "" {
 		return nil
@@ -55,19 +55,19 @@ func (r *importer) resume(ctx context.Context) error {
 			return err
 		}
 		if restored {
-			reason = "the cluster was restored from a backup since"
+			reason = "the cluster has been restored from a backup"
 		}
 	}
 	if reason != "" {
-		r.logf("%s is not used: %s; starting from the beginning", r.progress.name, reason)
+		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
 		return nil
 	}
 	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
-	r.logf("going on behind %s %d (%d rows read before)", r.source.rowNoun, r.checkpoint.LastRow, r.counts.Read)
+	r.logf("resuming after %s %d (%d rows already read)", r.source.rowNoun, r.checkpoint.LastRow, r.counts.Read)
 	return nil
 }
 
-// restoredSince reports whether the cluster was restored from a backup since it gave a token.
+// restoredSince reports whether the cluster was restored from a backup after it issued token.
 func (r *importer) restoredSince(ctx context.Context, token string) (bool, error) {
 	_, err := load.CallWithRetry(ctx, r.target.Counters.Get, tokenRequest(token))
 	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
@@ -76,24 +76,23 @@ func (r *importer) restoredSince(ctx context.Context, token string) (bool, error
 	return false, err
 }
 
-// checkNotRestored fails where what the import has written may be gone. Its progress then does not fit
-// the cluster any more, so that the next run begins anew.
+// checkNotRestored fails if a restore may have discarded imported rows. The next run detects the
+// same restore and starts from the beginning.
 func (r *importer) checkNotRestored(ctx context.Context) error {
 	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
-		return errors.New("the cluster was restored from a backup meanwhile, and rows written before may be gone: run the same command again, which begins anew")
+		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; run the same command again")
 	}
 	return err
 }
 
-// logf tells something beside the result.
 func (r *importer) logf(format string, args ...any) {
 	r.bar.Clear()
 	fmt.Fprintf(r.stderr, format+"\n", args...)
 }
 
-// openRejects opens the rejects file and takes away what an interrupted run wrote to
-// it behind its last checkpoint.
+// openRejects opens the rejects file and truncates it to the checkpoint, because later rows will be
+// read again.
 func (r *importer) openRejects(name string) error {
 	if name == "" {
 		return nil
@@ -105,7 +104,7 @@ func (r *importer) openRejects(name string) error {
 	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
 	size := r.checkpoint.RejectsSize
 	if info, err := f.Stat(); err != nil || info.Size() < size {
-		return errors.Join(fmt.Errorf("%s is not the rejects file of the interrupted import: use --no-resume", name), err, f.Close())
+		return errors.Join(fmt.Errorf("%s does not match the rejects file of the interrupted import; use --no-resume to start over", name), err, f.Close())
 	}
 	if err := f.Truncate(size); err != nil {
 		return err
@@ -119,7 +118,7 @@ func (r *importer) openRejects(name string) error {
 	return nil
 }
 
-// recordBatch accounts for a batch and now and then writes the checkpoint.
+// recordBatch counts a completed batch and advances the checkpoint.
 func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	gone := slices.Concat(b.Vanished, s.Vanished)
 	r.counts.Read += b.Rows - uint64(len(gone))
@@ -154,7 +153,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	}
 	r.checkpoint.Position, r.checkpoint.Counts = b.Position, r.counts
 	r.checkpoint.LastRow = b.LastRow
-	for text, times := range b.Warnings { // any order: sums
+	for text, times := range b.Warnings { // any order: addition is commutative
 		if r.checkpoint.Warnings == nil {
 			r.checkpoint.Warnings = make(map[string]uint64)
 		}
@@ -166,12 +165,12 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	return nil
 }
 
-// reportRejected counts a rejected row and writes it to the rejects file or the standard error.
+// reportRejected counts a rejected row and writes it to the rejects file or stderr.
 func (r *importer) reportRejected(bad load.RejectedRow) error {
 	r.counts.Rejected++
 	switch {
 	case r.rejects == nil && r.stopAtBadRow:
-		return nil // the error with which the import ends says it
+		return nil // The final error describes the row.
 	case r.rejects == nil:
 		r.logf("%s %d: %s: %q", r.source.rowNoun, bad.Number, bad.Reason, bad.Text)
 		return nil
@@ -203,13 +202,12 @@ func (r *importer) save() error {
 	return r.progress.save(&r.checkpoint)
 }
 
-// finish closes the import: it writes or removes the progress, prints the summary and
-// turns err into the exit code.
+// finish closes the import's files, prints warnings, and returns the error to show to the user.
 func (r *importer) finish(err error) error {
 	r.bar.Clear()
 	var bad *badRowError
 	if errors.As(err, &bad) && !r.stopped {
-		// The source stopped at this row: it was read, and rejected, but comes again.
+		// The batcher stopped before this row, so no batch has counted it.
 		r.stopped = true
 		r.counts.Read++
 		if reportErr := r.reportRejected(bad.RejectedRow); reportErr != nil {
@@ -220,17 +218,17 @@ func (r *importer) finish(err error) error {
 	r.printWarnings()
 	switch {
 	case !r.counts.Balanced():
-		return fmt.Errorf("bug: the rows do not add up: %+v", r.counts)
+		return fmt.Errorf("internal error: the row counts do not add up: %+v", r.counts)
 	case bad != nil:
-		return fmt.Errorf("stopped at a bad row (those before it are in): %s %w", r.source.rowNoun, err)
+		return fmt.Errorf("stopped at a bad row (all earlier rows were imported): %s %w", r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("interrupted behind %s %d: run the same command again to go on", r.source.rowNoun, r.checkpoint.LastRow)
+		return fmt.Errorf("interrupted after %s %d; run the same command again to resume", r.source.rowNoun, r.checkpoint.LastRow)
 	}
 	return cmp.Or(err, closeErr)
 }
 
-// closeFiles removes the progress of a complete import, or else saves it, and closes the
-// rejects file.
+// closeFiles removes the progress file if the import is complete, and saves it otherwise. It also
+// closes the rejects file.
 func (r *importer) closeFiles(complete bool) error {
 	var err error
 	if complete {
@@ -245,15 +243,15 @@ func (r *importer) closeFiles(complete bool) error {
 	return errors.Join(err, r.rejects.Error(), r.rejectsFile.Close())
 }
 
-// minPlausibleTime is a time before which likes hardly were: an unit mistaken shows by it.
+// minPlausibleTime is about the year 1980. An earlier time suggests that the unit is wrong.
 const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
 func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
-		r.logf("of the rows created, the inverse of %d follows later by itself", r.inversePending)
+		r.logf("the inverses of %d created edges are pending and will be written automatically", r.inversePending)
 	}
 	if r.earliest != 0 && r.earliest < minPlausibleTime {
-		r.logf("warning: the earliest time is %s; is the unit right (time_s, time_ms, time_us)?", cli.FormatTime(r.earliest))
+		r.logf("warning: the earliest time is %s; check the time unit (time_s, time_ms or time_us)", cli.FormatTime(r.earliest))
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %d rows: %s", r.checkpoint.Warnings[text], text)

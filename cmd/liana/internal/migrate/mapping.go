@@ -14,20 +14,18 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxPropertyBytes is the API's limit for the names and values of an edge's properties.
+// maxPropertyBytes is the API's limit on the total size of an edge's property names and values.
 const maxPropertyBytes = 1024
 
-// maxFutureTime is how far ahead of this machine's clock a time may lie before the row is
-// rejected here. The server's rule (5 minutes ahead of its own clock) is stricter;
-// a day leaves room for a wrong clock on this side.
+// maxFutureTime is how far a row's time may be ahead of the local clock. The server allows only
+// five minutes; the larger limit tolerates a wrong local clock.
 const maxFutureTime = 24 * time.Hour
 
-// columnParser says what one field of a row means: it puts the field into m, or gives the
-// reason for which the row is rejected.
+// columnParser stores one field of a row in m, or returns a *rowError.
 type columnParser func(m *lianav1.Mutation, field []byte) error
 
-// Mapping turns rows into mutations. Its exported fields describe it completely and
-// are kept with the progress of an import: a changed mapping starts from the beginning.
+// Mapping converts rows to mutations. Its exported fields are saved in checkpoints, so that an
+// import restarts from the beginning if they change.
 type Mapping struct {
 	Type      string `json:"type"`
 	From      string `json:"from"`
@@ -37,23 +35,24 @@ type Mapping struct {
 	Header    bool   `json:"header"`
 
 	columns []columnParser
-	maxTime int64 // the latest time accepted here, in microseconds
+	maxTime int64 // latest accepted time, in microseconds
 }
 
+// FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
 const FileColumnRoles = "src, dst, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
 
-// compile checks the mapping and prepares it for use.
+// compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
 	for flag, value := range map[string]string{"--type": m.Type, "--from": m.From, "--to": m.To} {
 		if value == "" {
-			return cli.Usagef("%s is needed: the edge type is --type, its ends are --from and --to", flag)
+			return cli.Usagef("%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag)
 		}
 	}
 	if unescaped, ok := strings.CutSuffix(m.Delimiter, `\t`); ok {
 		m.Delimiter = unescaped + "\t"
 	}
 	if m.Delimiter == "" || strings.ContainsAny(m.Delimiter, "\"\r\n") || !utf8.ValidString(m.Delimiter) {
-		return cli.Usagef("--delimiter: want one or more characters other than quotes and line ends, got %q", m.Delimiter)
+		return cli.Usagef("--delimiter: want one or more characters other than quotes and line breaks, got %q", m.Delimiter)
 	}
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
 	names := strings.Split(m.Columns, ",")
@@ -80,7 +79,7 @@ func (m *Mapping) compile(now time.Time) error {
 	return nil
 }
 
-// parserFor returns the meaning of a column's name, or nil.
+// parserFor returns the parser for a column role, or nil if the role is unknown.
 func (m *Mapping) parserFor(name string) columnParser {
 	switch name {
 	case "-":
@@ -108,20 +107,20 @@ func (m *Mapping) parserFor(name string) columnParser {
 	return nil
 }
 
-// rejectNull refuses NULL, which only tables have.
+// rejectNull wraps c so that it rejects SQL NULL values.
 func rejectNull(name string, c columnParser) columnParser {
 	if c == nil {
 		return nil
 	}
 	return func(m *lianav1.Mutation, field []byte) error {
 		if field == nil {
-			return rejectf("%s: it is NULL", name)
+			return rejectf("%s: must not be NULL", name)
 		}
 		return c(m, field)
 	}
 }
 
-// idColumn reads an id: a number, or type:number as an export writes it.
+// idColumn parses a vertex ID, either as a number or in the type:id format of exports.
 func idColumn(name, vertexType string, set func(*lianav1.Mutation, uint64)) columnParser {
 	prefix := vertexType + ":"
 	return func(m *lianav1.Mutation, field []byte) error {
@@ -137,12 +136,12 @@ func idColumn(name, vertexType string, set func(*lianav1.Mutation, uint64)) colu
 	}
 }
 
-// timeColumn reads an integer that counts the given number of microseconds.
+// timeColumn parses an integer timestamp whose unit is scale microseconds.
 func (m *Mapping) timeColumn(name string, scale int64) columnParser {
 	return func(mutation *lianav1.Mutation, field []byte) error {
 		n, err := strconv.ParseInt(string(field), 10, 64)
 		if err != nil {
-			return rejectf("%s: %q is not an integer of 64 bits", name, field)
+			return rejectf("%s: %q is not a 64-bit integer", name, field)
 		}
 		if n > math.MaxInt64/scale {
 			return rejectf("%s: %d is out of range", name, n)
@@ -151,7 +150,7 @@ func (m *Mapping) timeColumn(name string, scale int64) columnParser {
 	}
 }
 
-// anyTimeColumn reads RFC 3339, or microseconds.
+// anyTimeColumn parses RFC 3339 or microseconds since 1970.
 func (m *Mapping) anyTimeColumn() columnParser {
 	micros := m.timeColumn("time", 1)
 	return func(mutation *lianav1.Mutation, field []byte) error {
@@ -165,13 +164,14 @@ func (m *Mapping) anyTimeColumn() columnParser {
 	}
 }
 
-// setTime refuses 0 too: to the server it means now.
+// setTime validates and stores a time. It rejects 0, which the server would read as the current
+// time.
 func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64) error {
 	if micros <= 0 {
 		return rejectf("%s: the time is not after 1970-01-01T00:00:00Z", name)
 	}
 	if micros > m.maxTime {
-		return rejectf("%s: the time %s lies in the future", name, cli.FormatTime(micros))
+		return rejectf("%s: the time %s is in the future", name, cli.FormatTime(micros))
 	}
 	mutation.Time = micros
 	return nil
@@ -186,7 +186,7 @@ func (m *Mapping) typeColumn() columnParser {
 	}
 }
 
-// propertiesColumn reads a JSON object of strings; empty is none.
+// propertiesColumn parses a JSON object of strings. An empty field sets no properties.
 func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 	if len(field) == 0 {
 		return nil
@@ -206,7 +206,7 @@ func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 	return nil
 }
 
-// propertyColumn reads one property; an empty field means that there is none.
+// propertyColumn parses one property. An empty field leaves it unset.
 func propertyColumn(name string) columnParser {
 	return func(m *lianav1.Mutation, field []byte) error {
 		if len(field) == 0 {
@@ -227,11 +227,11 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 	return nil
 }
 
-// apply fills m from the fields of one row. Of a row that is rejected src and dst are told
-// all the same, as far as they can be read.
+// apply fills mutation from the fields of a row. It sets all valid fields even if it rejects the
+// row, because Verify needs the vertex IDs.
 func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
-		return rejectf("%d fields where %d columns are expected", len(fields), len(m.columns))
+		return rejectf("the row has %d fields, want %d", len(fields), len(m.columns))
 	}
 	mutation.Op, mutation.Type = lianav1.MutationOp_ADD, m.Type
 	var bad error
@@ -248,7 +248,7 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 		size += len(name) + len(value)
 	}
 	if size > maxPropertyBytes {
-		return rejectf("the properties are %d bytes long, above %d", size, maxPropertyBytes)
+		return rejectf("the properties are %d bytes long; the limit is %d", size, maxPropertyBytes)
 	}
 	return nil
 }

@@ -15,16 +15,17 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// RedisOptions say which keys of a Redis are read, and what they hold.
+// RedisOptions select Redis keys and map them to edges and counters. The fields correspond to the
+// flags of "liana import redis".
 type RedisOptions struct {
 	Credentials
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
 	ScoreUnit, NoTime, Expiring                 string
 
-	// Read from the above.
+	// Set by Compile.
 	keys        []*keyMapping
 	defaultTime int64
-	scoreMicros float64 // microseconds of a score's unit; 0: scores are no times
+	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 }
 
 // HasEdges reports whether any compiled pattern holds edges.
@@ -60,7 +61,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		}
 	}
 	if len(o.keys) == 0 {
-		return cli.Usagef("one of --set, --zset, --hash, --bitmap and --counter is needed: they say which keys are read")
+		return cli.Usagef("select the keys to read with at least one of --set, --zset, --hash, --bitmap and --counter")
 	}
 	if o.Expiring != "keep" && o.Expiring != "skip" {
 		return cli.Usagef("--expiring: want keep or skip, got %q", o.Expiring)
@@ -77,7 +78,6 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	return err
 }
 
-// redisSource is a Redis in use.
 type redisSource struct {
 	client  *rediskeys.Client
 	opts    *RedisOptions
@@ -115,10 +115,10 @@ func (s *redisSource) info() sourceInfo {
 	return info
 }
 
-// redisPosition is behind a member, and how many there were up to it.
+// redisPosition is a scan position and the number of members read before it.
 type redisPosition struct {
 	Members  uint64              `json:"members"`
-	Position *rediskeys.Position `json:"place"`
+	Position *rediskeys.Position `json:"position"`
 }
 
 func (s *redisSource) patterns() []rediskeys.Pattern {
@@ -137,7 +137,7 @@ func (s *redisSource) rows(_ context.Context, after json.RawMessage, _ int) (row
 	return &redisRows{opts: s.opts, members: at.Members, reader: s.client.Read(s.patterns(), at.Position)}, nil
 }
 
-// redisRows are the members of all values as rows.
+// redisRows returns one row per collection member or counter.
 type redisRows struct {
 	reader interface {
 		Next(ctx context.Context) (*rediskeys.Item, error)
@@ -146,7 +146,7 @@ type redisRows struct {
 	members uint64
 }
 
-func (r *redisRows) fraction() float64 { return -1 } // nobody knows how many members there are
+func (r *redisRows) fraction() float64 { return -1 } // The total is unknown.
 
 func (r *redisRows) next(ctx context.Context) (row, error) {
 	for {
@@ -156,7 +156,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 		}
 		key := r.opts.keys[item.Pattern]
 		if key.edges == nil && key.Kind == rediskeys.Hash && !slices.Contains(key.metrics, item.Member) && !item.Vanished && item.Err == nil {
-			continue // a field that is no metric
+			continue // This hash field is not a selected metric.
 		}
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
 			continue
@@ -177,7 +177,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 	}
 }
 
-// fillEdge fills in what the mapping reads: source, destination and time.
+// fillEdge sets the row's src, dst and time fields.
 func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 	src, dst := []byte(item.ID), []byte(item.Member)
 	if key.inbound {
@@ -189,15 +189,15 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 	}
 	if item.Value == "" || r.opts.scoreMicros == 0 {
 		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
-		out.warning = "they have no time of their own: the edge has the time " + cli.FormatTime(r.opts.defaultTime)
+		out.warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
 	}
 	if item.ExpireAt != 0 {
-		out.warning = "their key expires, which edges do not: they stay (--expiring skip leaves them out)"
+		out.warning = "the key has a TTL, but edges do not expire (use --expiring skip to omit them)"
 	}
 	out.mapping, out.fields = key.edges, [][]byte{src, dst, timestamp}
 }
 
-// counter is a number of Redis as a counter. Its value is read when its turn comes.
+// counter returns the counter that an item maps to. Its value is read later, by readCounters.
 func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	out := &load.CounterRow{Key: item.Key, Ref: &lianav1.CounterRef{Key: item.Key}}
 	if k.Kind == rediskeys.Hash {
@@ -217,7 +217,7 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	return out, nil
 }
 
-// readCounters asks the Redis for the values of counters as they are now.
+// readCounters updates rows with their current values in Redis.
 func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow) error {
 	keys, fields := make([]string, len(rows)), make([]string, len(rows))
 	for i, row := range rows {
@@ -233,7 +233,7 @@ func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow)
 			continue
 		}
 		if row.Value, err = strconv.ParseInt(readings[i].Value, 10, 64); err != nil {
-			row.Err = fmt.Errorf("%q is no integer of 64 bits", readings[i].Value)
+			row.Err = fmt.Errorf("%q is not a 64-bit integer", readings[i].Value)
 		}
 	}
 	return nil

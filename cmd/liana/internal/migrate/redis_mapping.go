@@ -9,16 +9,16 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
 )
 
-// keyMapping says what the keys of one pattern are.
+// keyMapping maps the Redis keys that match a pattern to edges or counters.
 type keyMapping struct {
 	rediskeys.Pattern
-	// Edges: the other ends are the members. Nil for counters.
+	// edges is nil if the keys hold counters.
 	edges *Mapping
-	// The key's id is that of the destination.
+	// inbound is set if the ID in the key is the destination and the members are sources.
 	inbound bool
-	// Counters: the type of the vertex, and the metric; a free-form one has neither.
+	// vertex is the vertex type of a metric. It is empty for free-form counters.
 	vertex string
-	// Of a hash the fields that are metrics of the vertex; of a string the one.
+	// metrics lists the hash fields to import, or the one metric of a string key.
 	metrics []string
 }
 
@@ -27,11 +27,10 @@ const (
 	counterPatternUsage = "want PATTERN=VERTEX:METRIC, such as 'views:{note}=note:views', or a prefix such as 'quota:*'"
 )
 
-// placeholder is where the id stands in a key. Further braces are the key's own.
+// placeholder matches the position of the ID in a key pattern. Any other braces are literal.
 var placeholder = regexp.MustCompile(`\{(\w+)\}`)
 
-// parseEdgeKeys reads the mapping of keys whose members are ends of edges. A hash may have
-// metrics instead: 'stats:{note}=note:views,shares'.
+// parseEdgeKeys parses PATTERN=FROM:TYPE:TO. For hashes it also accepts PATTERN=VERTEX:METRICS.
 func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time) (*keyMapping, error) {
 	pattern, role, _ := strings.Cut(text, "=")
 	parts := strings.Split(role, ":")
@@ -49,7 +48,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 	case id == "dst", id == parts[2] && parts[0] != parts[2]:
 		out.inbound = true
 	default:
-		return nil, cli.Usagef("%s: the {%s} of %q is not one end of the edge: want {src} or {dst}", flag, id, text)
+		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}", flag, id, text)
 	}
 	return out, out.edges.compile(now)
 }

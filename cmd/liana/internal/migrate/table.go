@@ -16,7 +16,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 )
 
-// TableOptions say which table is read, and how its rows become edges.
+// TableOptions select a table and map its rows to edges. The fields correspond to the flags of
+// "liana import mysql".
 type TableOptions struct {
 	Credentials
 	Mapping  Mapping
@@ -25,35 +26,36 @@ type TableOptions struct {
 	TimeZone string
 	NoTime   string
 
-	// Read from columns: the table's columns in the order of mapping.Columns.
+	// sqlColumns is set by Compile, in the order of Mapping.Columns.
 	sqlColumns []sqltable.Column
-	// In microseconds; 0: rows without a time are rejected.
+	// defaultTime is NoTime in microseconds, or 0 if rows without a time are rejected.
 	defaultTime int64
 }
 
-// timeColumn is the place of the column that is a date, or -1.
+// timeColumn returns the index of the column with the "time" role, or -1.
 func (o *TableOptions) timeColumn() int {
 	return slices.IndexFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime })
 }
 
+// TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
 const TableColumnRoles = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
 
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *TableOptions) Compile(now time.Time) error {
 	if o.Table == "" || len(o.Columns) == 0 {
-		return cli.Usagef("--table and --columns are needed: --table likes --columns src=user_id,dst=note_id,time=created_at")
+		return cli.Usagef("--table and --columns are required, for example: --table likes --columns src=user_id,dst=note_id,time=created_at")
 	}
 	var roles []string
 	for _, pair := range o.Columns {
 		role, name, found := strings.Cut(pair, "=")
 		if !found || name == "" {
-			return cli.Usagef("--columns: want MEANING=COLUMN, such as src=user_id, got %q", pair)
+			return cli.Usagef("--columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
 		}
 		roles = append(roles, role)
 		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time"})
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
-		return cli.Usagef("--columns: meanings are %s", TableColumnRoles)
+		return cli.Usagef("--columns: valid roles are %s", TableColumnRoles)
 	}
 	o.Mapping.Columns, o.Mapping.Delimiter = strings.Join(roles, ","), ","
 	if o.NoTime != "reject" {
@@ -65,7 +67,6 @@ func (o *TableOptions) Compile(now time.Time) error {
 	return o.Mapping.compile(now)
 }
 
-// tableSource is a table of a database in use.
 type tableSource struct {
 	*sqltable.Table
 	database *sqltable.Database
@@ -93,7 +94,7 @@ func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, 
 		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
-		logf("%s has no time zone: its times are taken as %s", strings.Join(s.Zoneless, ", "), zone)
+		logf("%s has no time zone; assuming %s", strings.Join(s.Zoneless, ", "), zone)
 	}
 	return s, nil
 }
@@ -109,7 +110,7 @@ func (s *tableSource) info() sourceInfo {
 	}
 }
 
-// tablePosition is behind a row: its key, and how many rows there were up to it.
+// tablePosition is the key of the last row read, and the number of rows read.
 type tablePosition struct {
 	Rows uint64       `json:"rows"`
 	Key  sqltable.Key `json:"key"`
@@ -125,18 +126,17 @@ func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows 
 	return r, err
 }
 
-// tableRows are the rows of a table, read a page at a time.
+// tableRows reads a table one page at a time.
 type tableRows struct {
 	table    *sqltable.Table
 	opts     *TableOptions
 	pageRows int
 	estimate uint64
-	// Which column is a date, or -1.
+	// timeColumn is the index of the column with the "time" role, or -1.
 	timeColumn int
 
-	pos  tablePosition
-	page []sqltable.Row
-	// The table ended with the page.
+	pos      tablePosition
+	page     []sqltable.Row
 	lastPage bool
 	text     bytes.Buffer
 }
@@ -161,18 +161,18 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	out := row{number: r.pos.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.pos}
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
-		out.warning = fmt.Sprintf("%s is NULL, zero or impossible: the edge has the time %s", r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
+		out.warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s", r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
 	}
 	out.text = r.describe(read)
 	return out, nil
 }
 
-// isInvalidTime says whether a time, in microseconds, is none.
+// isInvalidTime reports whether a decimal timestamp is NULL, zero or negative.
 func isInvalidTime(micros []byte) bool {
 	return len(micros) == 0 || string(micros) == "0" || micros[0] == '-'
 }
 
-// describe is a row as the rejects show it.
+// describe formats a row for the rejects file.
 func (r *tableRows) describe(read sqltable.Row) []byte {
 	r.text.Reset()
 	r.text.WriteString(r.table.Describe(read.Key))

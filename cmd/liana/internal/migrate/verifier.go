@@ -22,7 +22,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// verifier is one comparison.
+// verifier is the state of one Verify call.
 type verifier struct {
 	opts    VerifyOptions
 	source  LiveSource
@@ -32,23 +32,23 @@ type verifier struct {
 	defaultTime int64
 	counters    *load.CounterSync
 	inactive    *inactiveVertices
-	// The edge types that are compared, each once.
+	// types lists the distinct edge types to compare.
 	types  []comparedType
 	report Report
-	// What differed so far, to be looked at again; at most MaxSuspects.
+	// suspects holds the edges that differed and must be rechecked.
 	suspects []edgeID
-	// Suspects beyond those.
+	// overflow counts the differences beyond MaxSuspects. They are not rechecked.
 	overflow uint64
-	// Suspects that were read from the source.
+	// seenInSource has an entry for each suspect, which is true if the source contained the edge.
 	seenInSource map[edgeID]bool
 }
 
 const (
-	// MaxSuspects bounds what is looked at again: who has more differences has not
-	// imported, or imported something else.
+	// MaxSuspects limits the number of differences that are rechecked or repaired. More than that
+	// suggests a missing import or the wrong source.
 	MaxSuspects = 10_000
-	// maxRechecks is how often a difference is looked at again, and recheckDelay the time in which
-	// a write to both sides is surely over.
+	// A difference is rechecked up to maxRechecks times. recheckDelay gives the application time to
+	// finish a write to both sides.
 	maxRechecks  = 3
 	recheckDelay = 500 * time.Millisecond
 )
@@ -59,7 +59,8 @@ type comparedType struct {
 	symmetric bool
 }
 
-// canonicalID names an edge as an export does: a symmetric edge has the smaller id as its source.
+// canonicalID identifies an edge as an export does: a symmetric edge has the smaller ID as its
+// source.
 func (v *verifier) canonicalID(typeIndex, src, dst uint64) edgeID {
 	if v.types[typeIndex].symmetric && src > dst {
 		src, dst = dst, src
@@ -76,7 +77,7 @@ func (v *verifier) typeIndex(m *Mapping) int {
 	return slices.IndexFunc(v.types, func(k comparedType) bool { return k.Type == m.Type })
 }
 
-// readSource hands the facts of rows to each. Counters are compared on the way.
+// readSource calls each for every valid edge in rows. It compares counters as it finds them.
 func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error) error {
 	bar := v.console.NewProgress("rows")
 	defer bar.Clear()
@@ -106,10 +107,10 @@ func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edg
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
 		id := v.canonicalID(uint64(v.typeIndex(row.mapping)), m.SrcId, m.DstId)
-		if err != nil || v.types[id.typeIndex].symmetric && id.src == id.dst { // a symmetric type has no loops
+		if err != nil || v.types[id.typeIndex].symmetric && id.src == id.dst { // Symmetric types forbid self-loops.
 			v.report.Rejected++
 			if _, suspect := v.seenInSource[id]; suspect {
-				v.seenInSource[id] = true // the source has it, whatever an import makes of its time
+				v.seenInSource[id] = true // The row is invalid, but a repair must not delete its edge.
 			}
 			continue
 		}
@@ -128,7 +129,7 @@ func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edg
 }
 
 func propertiesHash(properties map[string]string) uint64 {
-	return xxhash.Sum64String(cli.FormatProperties(properties)) | 1 // never 0, which says: not compared
+	return xxhash.Sum64String(cli.FormatProperties(properties)) | 1 // 0 is reserved for "not compared".
 }
 
 // compareAll sorts both sides and merges them.
@@ -173,7 +174,7 @@ func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
 	return edgeRecord{edgeID: edgeID{typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(), properties: propertiesHash(e.GetProperties())}
 }
 
-// merge walks through both sides in the order of edges.
+// merge joins the two sorted sides and records their differences as suspects.
 func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 	var missing []edgeID
 	a, errA := source.next()
@@ -234,7 +235,6 @@ func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	return nil
 }
 
-// addSuspect notes an edge to be looked at again, and whether the source had it.
 func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
 	if len(v.suspects) >= MaxSuspects {
 		v.overflow++
@@ -243,7 +243,8 @@ func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
 	v.suspects, v.seenInSource[id] = append(v.suspects, id), seenInSource
 }
 
-// differenceKind says in what two facts of an edge differ; empty: in nothing.
+// differenceKind returns "time" or "properties" if two versions of an edge differ, and otherwise
+// "".
 func (v *verifier) differenceKind(source, stored edgeRecord) string {
 	delta := source.time - stored.time
 	switch {
@@ -255,8 +256,7 @@ func (v *verifier) differenceKind(source, stored edgeRecord) string {
 	return ""
 }
 
-// mismatch is an edge on which the sides do not agree, and what would bring Liana to the
-// source's side; nil where that is not sure.
+// mismatch is an edge that differs. Its repair is nil if there is no safe way to fix it.
 type mismatch struct {
 	Difference
 	id     edgeID
@@ -264,13 +264,12 @@ type mismatch struct {
 	repair *lianav1.Mutation
 }
 
-// resolveSuspects asks both sides for the edges that differed, as they are now, and tells what
-// still differs. With --repair Liana is changed until nothing does, unless so much differs that
-// this is hardly what was meant: with the wrong source all edges would be deleted.
+// resolveSuspects rechecks the suspects, repairs them if requested, and reports those that still
+// differ. It repairs nothing above MaxSuspects, because the wrong source would delete every edge.
 func (v *verifier) resolveSuspects(ctx context.Context) error {
 	repair := v.opts.Repair && v.overflow == 0
 	if v.opts.Repair && !repair {
-		v.console.Logf("nothing is repaired, since more than %d edges differ: import first, or see whether edges of this type came from elsewhere too", MaxSuspects)
+		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, or check whether this edge type has other sources", MaxSuspects)
 	}
 	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved
@@ -294,8 +293,8 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 	return nil
 }
 
-// recheck looks at the suspects until both sides agree or they have been looked at often
-// enough. It returns those that still differ, and the number on which the sides now agree.
+// recheck compares the suspects up to maxRechecks times. It returns those that still differ, and
+// the number that now match.
 func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, agreed uint64, err error) {
 	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
 		if attempt > 1 {
@@ -335,7 +334,7 @@ func (v *verifier) addDifference(d Difference) {
 	}
 }
 
-// compareEdges reads edges from both sides and returns those on which they do not agree.
+// compareEdges reads the given edges from both sides and returns those that differ.
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
 	stored := make([]*lianav1.Edge, len(ids))
 	workers, groupCtx := errgroup.WithContext(ctx)
@@ -398,19 +397,19 @@ func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEd
 	return rows[0]
 }
 
-// sourceEdge is an edge as the source has it, and as an import would send it.
+// sourceEdge is an edge in the source, with the mutation that would import it.
 type sourceEdge struct {
 	edgeRecord
 	row *lianav1.Mutation
 }
 
-// repairMutation makes Liana have an edge as the source has it. What the source does not know of it
-// stays as Liana has it.
+// repairMutation returns the mutation that makes Liana match the source, or nil. It preserves
+// Liana's time and properties if the source has none.
 func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1.Edge) *lianav1.Mutation {
 	switch {
 	case source == nil && v.seenInSource[id]:
-		// It was read a moment ago. Maybe its row was deleted, maybe it has an id that is found
-		// under its own spelling only, such as 007.
+		// The scan saw this edge but the lookup did not. The row may have just been deleted, or its
+		// ID may have leading zeros, such as 007, so deleting the edge is not safe.
 		return nil
 	case source == nil:
 		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.types[id.typeIndex].Type, SrcId: id.src, DstId: id.dst}
@@ -427,7 +426,7 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 	return source.row
 }
 
-// getEdge asks Liana for one edge; nil: there is none.
+// getEdge reads an edge from Liana. It returns nil if the edge does not exist.
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
 	resp, err := load.CallWithRetry(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
@@ -442,13 +441,13 @@ func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error
 	return resp.GetEdge(), nil
 }
 
-// describeDifference returns how the sides differ on an edge, or nil.
+// describeDifference returns nil if both sides agree on the edge.
 func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lianav1.Edge) *Difference {
 	d := &Difference{Item: v.formatEdge(id), Source: "-", Liana: "-"}
 	if source != nil {
 		d.Source = formatEdgeTime(source.time)
 	} else if v.seenInSource[id] {
-		d.Source = "not found again"
+		d.Source = "not found on recheck"
 	}
 	if stored != nil {
 		d.Liana = formatEdgeTime(stored.GetTime())
@@ -471,7 +470,7 @@ func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lia
 
 func formatEdgeTime(micros int64) string {
 	if micros == 0 {
-		return "there"
+		return "present"
 	}
 	return cli.FormatTime(micros)
 }

@@ -11,7 +11,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// VerifyOptions are the flags of all comparisons.
+// VerifyOptions configure Verify. The fields correspond to the flags of "liana verify".
 type VerifyOptions struct {
 	Full       bool
 	Repair     bool
@@ -32,44 +32,44 @@ func (o *VerifyOptions) Validate() error {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
 	}
 	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
-		return cli.Usagef("--samples: want 1 or more; --tolerance and --limit: 0 or more")
+		return cli.Usagef("--samples must be at least 1, and --tolerance and --limit must not be negative")
 	}
 	return nil
 }
 
-// Difference is one thing on which the sides do not agree.
+// Difference describes an edge, edge count or counter that differs between the source and Liana.
 type Difference struct {
-	// missing (Liana has it not), extra (only Liana has it), time, properties, count or
+	// Kind is missing (only in the source), extra (only in Liana), time, properties, count or
 	// counter.
 	Kind string `json:"kind"`
-	Item string `json:"what"`
-	// What each side says.
+	Item string `json:"item"`
+	// Source and Liana are the values on each side.
 	Source string `json:"source"`
 	Liana  string `json:"liana"`
 }
 
-// Report is the result of a comparison.
+// Report is the result of Verify.
 type Report struct {
 	Full bool `json:"full"`
-	// Edges that the source and Liana were found to have; without --full those drawn.
+	// These fields count the items that were compared. LianaEdges is set only in a full comparison.
 	SourceEdges uint64 `json:"source_edges"`
 	LianaEdges  uint64 `json:"liana_edges"`
 	Counts      uint64 `json:"counts"`
 	Counters    uint64 `json:"counters"`
-	// Rows of the source that are no edges.
+	// Rejected counts the source rows that are not valid edges.
 	Rejected uint64 `json:"rejected_rows"`
-	// Found at first, and settled when looked at again.
-	Resolved        uint64       `json:"settled"`
+	// Resolved counts the differences that disappeared when they were rechecked.
+	Resolved        uint64       `json:"resolved"`
 	Repaired        uint64       `json:"repaired"`
-	DifferenceCount uint64       `json:"different"`
+	DifferenceCount uint64       `json:"difference_count"`
 	Differences     []Difference `json:"differences"`
-	// Edges of the source that were not compared because one of their vertices is inactive.
+	// Skipped counts the edges that were not compared because a vertex is inactive.
 	Skipped uint64 `json:"skipped_edges"`
-	// Counts that were not compared because their lists are longer than MaxNeighbors.
+	// SkippedCounts counts the lists that were too long (see MaxNeighbors) to compare.
 	SkippedCounts uint64 `json:"skipped_counts"`
-	// What a repair would change; set only by --dry-run.
+	// Plan describes what a repair would change. It is set only in a dry run.
 	Plan *RepairPlan `json:"plan,omitempty"`
-	// Files with the edges that the repair deleted or overwrote.
+	// Saved lists the files that hold the edges that the repair deleted or overwrote.
 	Saved []string `json:"saved_files,omitempty"`
 }
 
@@ -121,16 +121,16 @@ func (v *verifier) addTypes(ctx context.Context, mappings []*Mapping) error {
 	return nil
 }
 
-// LiveSource is what Liana is compared with.
+// LiveSource is a Source that supports point lookups, so that it can be verified while it changes.
 type LiveSource interface {
 	Source
-	// sample reads about n rows at random places.
+	// sample reads about n random rows.
 	sample(ctx context.Context, n int) (rowReader, error)
-	// lookup reads the rows of some edges as they are now; there may be none.
+	// lookup reads the current rows, if any, of the given edges.
 	lookup(ctx context.Context, m *Mapping, edges []edgeID) (rowReader, error)
-	// count is how many edges a vertex has now, or false where that is not cheap to say.
+	// count returns the number of edges of a vertex. known is false if counting would be expensive.
 	count(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64) (n uint64, known bool, err error)
-	// neighbors returns the ids at the other ends of a list whose count is known. It may stop
-	// after limit ids, and may repeat some.
+	// neighbors returns the neighbor IDs in a list whose count is known. It may stop after limit
+	// IDs, and may return duplicates.
 	neighbors(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
 }

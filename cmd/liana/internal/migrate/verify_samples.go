@@ -12,14 +12,14 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxCountedLists is of how many vertices the edges are counted.
+// maxCountedLists limits the number of lists whose lengths a sampled verification compares.
 const maxCountedLists = 100
 
 // MaxNeighbors bounds the list that is read from the source to explain a count that differs.
 const MaxNeighbors = 100_000
 
-// compareSamples looks edges of the source up in Liana, and compares how many edges some
-// of their vertices have.
+// compareSamples checks random source edges against Liana. It also compares the edge counts of some
+// of their vertices, which reveals edges that only Liana has.
 func (v *verifier) compareSamples(ctx context.Context) error {
 	rows, err := v.source.sample(ctx, v.opts.Samples)
 	if err != nil {
@@ -29,7 +29,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
 		if !sampled[f.edgeID] {
 			sampled[f.edgeID] = true
-			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true // all are looked at
+			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true
 		}
 		return nil
 	})
@@ -41,11 +41,11 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	if err := v.resolveSuspects(ctx); err != nil {
 		return err
 	}
-	v.report.Resolved = 0 // they were not known to differ
+	v.report.Resolved = 0 // The samples were never known to differ.
 	return v.compareCounts(ctx, ids)
 }
 
-// countedList is an edge list whose length both sides can tell.
+// countedList identifies an edge list whose length is compared.
 type countedList struct {
 	typeIndex uint64
 	direction lianav1.Direction
@@ -60,7 +60,7 @@ func (v *verifier) owner(l countedList) vertexID {
 	return vertexID{v.types[l.typeIndex].From, l.id}
 }
 
-// compareCounts compares how many edges vertices have, again where that differs.
+// compareCounts compares the edge counts of the edges' vertices, and rechecks differences.
 func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	var lists []countedList
 	for _, id := range ids {
@@ -205,7 +205,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	return uint64(count), nil
 }
 
-// compareCounters compares counters, again those that differ.
+// compareCounters compares counter values, and rechecks differences.
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
 	for attempt := 1; len(rows) > 0; attempt++ {

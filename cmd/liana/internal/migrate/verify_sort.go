@@ -10,18 +10,18 @@ import (
 	"slices"
 )
 
-// edgeRecord is one edge as one side has it.
+// edgeRecord is the fixed-size form in which edges are sorted and compared.
 type edgeRecord struct {
 	edgeID
-	// In microseconds; 0: the side does not know it.
+	// time is in microseconds, or 0 if it is unknown.
 	time int64
-	// A hash of the properties; 0 where they are not compared.
+	// properties is a hash of the properties, or 0 if they are not compared.
 	properties uint64
-	// The order in which the side told it.
+	// order is the input sequence number. It breaks ties between duplicates.
 	order uint64
 }
 
-// edgeID names an edge; kind is the place of its type among those compared.
+// edgeID identifies an edge. typeIndex is an index into verifier.types.
 type edgeID struct{ typeIndex, src, dst uint64 }
 
 func (a edgeID) compare(b edgeID) int {
@@ -34,12 +34,11 @@ func compareRecords(a, b edgeRecord) int {
 
 const (
 	edgeRecordBytes = 48
-	// recordsPerRun is how many facts are sorted in memory at once: 24 MB.
+	// recordsPerRun is the number of records that are sorted in memory at once (24 MB).
 	recordsPerRun = 500_000
 )
 
-// edgeSorter sorts any number of facts in bounded memory: sorted runs go to files in a
-// directory of their own and are merged when they are read.
+// edgeSorter is an external merge sort. It writes sorted runs to files in dir.
 type edgeSorter struct {
 	dir     string
 	records []edgeRecord
@@ -57,7 +56,7 @@ func (s *edgeSorter) add(f edgeRecord) error {
 	return s.spill()
 }
 
-// spill writes what is in memory as a sorted run.
+// spill writes the buffered records to a file as a sorted run.
 func (s *edgeSorter) spill() error {
 	slices.SortFunc(s.records, compareRecords)
 	file, err := os.CreateTemp(s.dir, "run")
@@ -85,15 +84,15 @@ func (s *edgeSorter) spill() error {
 // close removes the files.
 func (s *edgeSorter) close() {
 	for _, file := range s.files {
-		_ = file.Close() // nobody needs it any more
+		_ = file.Close()
 		_ = os.Remove(file.Name())
 	}
 }
 
-// runMerger reads all facts of a sorter in their order, one an edge.
+// runMerger merges sorted runs and returns one record per edge.
 type runMerger struct {
 	runs []sortedRun
-	// Of several facts of one edge the last one counts, not the first.
+	// keepLast selects the last duplicate of an edge instead of the first.
 	keepLast bool
 }
 
@@ -102,7 +101,7 @@ type sortedRun struct {
 	next edgeRecord
 }
 
-// sorted ends the adding and returns the facts in order.
+// sorted returns the records in order. No more records may be added.
 func (s *edgeSorter) sorted(last bool) (*runMerger, error) {
 	if err := s.spill(); err != nil {
 		return nil, err
@@ -135,7 +134,7 @@ func (r *sortedRun) read() error {
 	return nil
 }
 
-// next returns the fact of the next edge, or io.EOF.
+// next returns the record of the next edge, or io.EOF.
 func (m *runMerger) next() (edgeRecord, error) {
 	out, err := m.pop()
 	for err == nil && len(m.runs) > 0 && m.minRun().next.edgeID == out.edgeID {

@@ -10,12 +10,12 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// readerFor are given rows of the table.
+// readerFor returns a rowReader over rows that have already been fetched.
 func (s *tableSource) readerFor(rows []sqltable.Row) rowReader {
 	return &tableRows{table: s.Table, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
 }
 
-// columnIndex is the place of the column with a meaning.
+// columnIndex returns the index of the column with the role "src" or "dst".
 func (s *tableSource) columnIndex(role string) int {
 	return slices.IndexFunc(s.opts.Columns, func(c string) bool { return len(c) > 3 && c[:4] == role+"=" })
 }
@@ -66,7 +66,7 @@ func (s *redisSource) sample(ctx context.Context, n int) (rowReader, error) {
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// key is the name of the key that has an edge, and the edge's member in it.
+// key returns the Redis key and member that represent an edge.
 func (k *keyMapping) key(e edgeID) (key, member string) {
 	id, other := e.src, e.dst
 	if k.inbound {

@@ -15,20 +15,20 @@ func TestRepairMutation(t *testing.T) {
 	}
 	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
 	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
-		t.Errorf("other properties, no time in the source: %v", m)
+		t.Errorf("got %v, want an update with the source's properties and Liana's time", m)
 	}
 	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
-		t.Errorf("missing: %v", m)
+		t.Errorf("missing edge: got %v, want an add", m)
 	}
 	if m := v.repairMutation(id, nil, stored); m.Op != lianav1.MutationOp_DELETE {
-		t.Errorf("extra: %v", m)
+		t.Errorf("extra edge: got %v, want a delete", m)
 	}
 	if v.seenInSource[id] = true; v.repairMutation(id, nil, stored) != nil {
-		t.Error("an edge that the source had is deleted")
+		t.Error("got a repair for an edge that was seen in the source, want none")
 	}
 }
 
-// Facts come back sorted, one an edge, whatever fits into memory at once.
+// The sorter returns one record per edge, in order, however the input is split into runs.
 func TestEdgeSorter(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for _, last := range []bool{false, true} {

@@ -1,5 +1,9 @@
-// Package rediskeys reads the values of a Redis that is in use, standalone or a cluster: all
-// keys of some patterns by SCAN, each value in small steps.
+// Package rediskeys scans a live Redis server or cluster for keys that match patterns. It uses only
+// incremental commands (the SCAN family and GETRANGE), so it does not block other clients.
+//
+// A key that exists for the whole scan is returned at least once. SCAN guarantees this only within
+// one server process, so a node is rescanned if its run_id changes. In a cluster, slots that move
+// during a pass are scanned again. Callers must tolerate duplicates.
 package rediskeys
 
 import (
@@ -19,7 +23,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
-// retryTimeout is how long a Redis may be away before reading is given up.
+// retryTimeout limits how long an unavailable server is retried.
 const retryTimeout = 2 * time.Minute
 
 // maxReplyBytes limits the replies of one round trip. It allows about 2 KiB for each member when
@@ -29,17 +33,16 @@ const maxReplyBytes = 256 << 20
 // dialTimeout applies if the URL has no dial_timeout.
 const dialTimeout = 5 * time.Second
 
-// Client is a Redis.
+// Client is a connection to a Redis server or cluster.
 type Client struct {
-	// client reaches any key; cluster is the same where it is a cluster, else nil.
+	// client can reach every key. cluster is the same client, or nil for a standalone server.
 	client  redis.UniversalClient
 	cluster *redis.ClusterClient
-	// Says what happens to the connection, for people.
+	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
 
-// Open connects to redis://host:port/db or rediss://… (TLS). A node of a cluster stands
-// for all of it.
+// Open connects to a redis:// or rediss:// (TLS) URL. For a cluster, the URL may name any node.
 func Open(ctx context.Context, address *url.URL, password string, logf func(string, ...any)) (*Client, error) {
 	options, err := redis.ParseURL(address.String())
 	if err != nil {
@@ -63,10 +66,10 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 	return &Client{client: cluster, cluster: cluster, logf: logf}, single.Close()
 }
 
-// Close ends all connections.
+// Close closes all connections.
 func (c *Client) Close() error { return c.client.Close() }
 
-// withRetry repeats what fails since a server is away or just changes its role.
+// withRetry calls do again while a server is unavailable or failing over.
 func (c *Client) withRetry(ctx context.Context, do func() error) error {
 	policy := retry.Policy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
@@ -87,8 +90,8 @@ func isTransient(err error) bool {
 	return false
 }
 
-// pipeline sends commands at once and returns when all have an answer. An error that is
-// the answer to one command is left to who reads that answer.
+// pipeline runs the commands that fill queues, with retries. The caller must check each command for
+// an error reply.
 func (c *Client) pipeline(ctx context.Context, client redis.UniversalClient, fill func(redis.Pipeliner)) error {
 	return c.withRetry(ctx, func() error {
 		pipe := client.Pipeline()

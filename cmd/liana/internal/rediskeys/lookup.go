@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Items are items at hand, read as from a Reader.
+// Items is a list of items with the same Next method as Reader.
 type Items []Item
 
 // Next returns the next item, or io.EOF.
@@ -24,8 +24,7 @@ func (i *Items) Next(context.Context) (*Item, error) {
 	return item, nil
 }
 
-// Lookup finds which of some members there are, by their keys and patterns, and returns
-// those with their values.
+// Lookup returns the queries whose Member exists in their Key, with Value and ID filled in.
 func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item) (Items, error) {
 	replies := make([]redis.Cmder, len(queries))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
@@ -49,8 +48,8 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 	var out Items
 	for i, q := range queries {
 		err := replies[i].Err()
-		if err != nil && !errors.Is(err, redis.Nil) { // it may be there
-			return nil, fmt.Errorf("looking for %s in %s: %w", q.Member, q.Key, err)
+		if err != nil && !errors.Is(err, redis.Nil) { // Only redis.Nil means that the member is absent.
+			return nil, fmt.Errorf("looking up %s in %s: %w", q.Member, q.Key, err)
 		}
 		exists := err == nil
 		switch a := replies[i].(type) {
@@ -71,10 +70,10 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 	return out, nil
 }
 
-// maxBit is the place of the last bit that a string can have.
+// maxBit is the largest bit offset in a Redis string.
 const maxBit = 1<<32 - 1
 
-// Size is how many members a value has.
+// Size returns the number of members of a set, sorted set or hash.
 func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error) {
 	var n *redis.IntCmd
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
@@ -114,9 +113,9 @@ func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) ([]
 	}
 }
 
-// Sample returns about n members of random keys. Where few keys fit a pattern, it finds fewer.
+// Sample returns up to n members of random keys. It returns fewer if few keys match the patterns.
 func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, error) {
-	const maxPerKey = 3 // members of one key at most
+	const maxPerKey = 3
 	nodes, err := c.nodes(ctx)
 	if err != nil {
 		return nil, err

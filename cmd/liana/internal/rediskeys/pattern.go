@@ -2,7 +2,7 @@ package rediskeys
 
 import "strings"
 
-// Kind is a type of values of Redis, or how a string is read.
+// Kind specifies how the value of a key is read.
 type Kind int
 
 const (
@@ -10,19 +10,18 @@ const (
 	SortedSet
 	Hash
 	Bitmap  // a string whose set bits are the members
-	Counter // a string that is a number
+	Counter // a string that holds an integer
 )
 
-// Pattern says which keys are read, and how.
+// Pattern matches keys that consist of Prefix, an ID and Suffix.
 type Pattern struct {
-	Kind Kind
-	// What stands in a key before and behind its id.
+	Kind           Kind
 	Prefix, Suffix string
-	// The id may be any text, not only digits.
+	// AnyText allows IDs that are not decimal numbers.
 	AnyText bool
 }
 
-// id returns what stands in the place of a key's id.
+// id returns the ID in key, and whether the key matches the pattern.
 func (p *Pattern) id(key string) (string, bool) {
 	if len(key) <= len(p.Prefix)+len(p.Suffix) || !strings.HasPrefix(key, p.Prefix) || !strings.HasSuffix(key, p.Suffix) {
 		return "", false
@@ -31,7 +30,7 @@ func (p *Pattern) id(key string) (string, bool) {
 	return id, p.AnyText || strings.Trim(id, "0123456789") == ""
 }
 
-// glob is the filter that the server applies.
+// glob returns the pattern as a SCAN MATCH argument.
 func (p *Pattern) glob() string {
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`, `^`, `\^`)
 	return literal.Replace(p.Prefix) + "*" + literal.Replace(p.Suffix)

@@ -12,43 +12,43 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 )
 
-// Item is a member of a value, or a number.
+// Item is a member of a collection, or a counter.
 type Item struct {
 	Key string
-	// The place of the key's pattern, and what the key has for its id.
+	// Pattern is the index of the matching pattern, and ID is the variable part of the key.
 	Pattern int
 	ID      string
-	// A member, and its score or value. Of a number only the value.
+	// Value is the member's score or hash value. A counter has a Value but no Member.
 	Member, Value string
-	// When the key expires, in µs since 1970; 0: never.
+	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
 	ExpireAt int64
-	// The key was gone when its turn came.
+	// Vanished is set if the key expired or was deleted after SCAN returned it.
 	Vanished bool
-	// The key cannot be read so, such as a list where a set was expected.
+	// Err is set if the key could not be read, for example because it has the wrong type.
 	Err error
-	// Where reading goes on so that nothing is left out. Some items before may come again.
+	// After is the position from which to resume after this item. Resuming may repeat earlier
+	// items.
 	After *Position
 }
 
-// Position is how far reading has come. Its cursors belong to a process of a Redis: after a
-// restart of that the same keys have another order.
+// Position is the progress of a Reader. Its cursors are valid for only one Redis process.
 type Position struct {
-	// The slots that are still to be read, after the first time through; nil: all.
+	// Only restricts a repeated round to the slots that moved. Nil means all slots.
 	Only slotMap `json:"only,omitempty"`
-	// Who had which slot when this time through began.
+	// Slots is the slot ownership at the start of this round.
 	Slots slotMap `json:"slots,omitempty"`
 	Round int     `json:"round"`
-	// Processes that are through, and the one at work with its cursor.
+	// Done lists the run IDs of the finished nodes. RunID and Cursor belong to the current node.
 	Done   []string `json:"done,omitempty"`
-	RunID  string   `json:"run,omitempty"`
+	RunID  string   `json:"run_id,omitempty"`
 	Cursor uint64   `json:"cursor"`
-	// A value in the middle, and the cursor in it.
+	// Key and MemberCursor identify a partially read collection.
 	Key          string `json:"key,omitempty"`
-	MemberCursor uint64 `json:"inner,omitempty"`
+	MemberCursor uint64 `json:"member_cursor,omitempty"`
 }
 
-// Reader reads all keys of some patterns. Every key that is there from the beginning to
-// the end is read, whatever happens to others; SCAN may give some of them twice.
+// Reader reads all keys that match a set of patterns. A key that exists for the whole scan is
+// returned at least once.
 type Reader struct {
 	client   *Client
 	patterns []Pattern
@@ -56,16 +56,15 @@ type Reader struct {
 	started  bool
 	nodes    []*redis.Client
 
-	// Values of the page at work; the last is the next.
-	page []*keyScan
-	// Where the page began, and where the one after it does.
+	// page holds the unfinished keys of the current SCAN page. They are processed from the end.
+	page                []*keyScan
 	pageStart, nextPage Position
-	// The page is the last one of its node.
+	// lastPage is set if the current node has no more pages.
 	lastPage bool
 	items    []Item
 }
 
-// Read reads from a place on; nil is the beginning.
+// Read returns a Reader that starts at from, or at the beginning if from is nil.
 func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
 	r := &Reader{client: c, patterns: patterns}
 	if from != nil {
@@ -86,7 +85,7 @@ func (r *Reader) Next(ctx context.Context) (*Item, error) {
 	return item, nil
 }
 
-// fill does one step: more of a long value, the next value, or the next page of keys.
+// fill emits the next chunk of members, or reads the next page of keys.
 func (r *Reader) fill(ctx context.Context) error {
 	if n := len(r.page); n > 0 {
 		v := r.page[n-1]
@@ -108,8 +107,8 @@ func (r *Reader) fill(ctx context.Context) error {
 	return r.readPage(ctx)
 }
 
-// emit makes items of the members that were read of a value in one step. Who goes on behind
-// one of them needs the others: the last alone has the place behind the step.
+// emit turns the current chunk of v into items. Only the last item gets the position after the
+// chunk, because resuming from an earlier item must reread the chunk.
 func (r *Reader) emit(v *keyScan, before, after *Position) {
 	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after}
 	if v.vanished || v.err != nil {
@@ -126,7 +125,7 @@ func (r *Reader) emit(v *keyScan, before, after *Position) {
 	}
 }
 
-// readPage reads the next page of keys, and the first step of all their values.
+// readPage reads the next page of keys, and the first chunk of each.
 func (r *Reader) readPage(ctx context.Context) error {
 	if !r.started {
 		if err := r.startRound(ctx, nil); err != nil {
@@ -154,7 +153,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 		return nil
 	}
 	if r.pos.RunID != run {
-		stale := r.pos.Cursor != 0 // so are the keys
+		stale := r.pos.Cursor != 0 // The keys came from another process's cursor.
 		r.restartNode(run)
 		if stale {
 			return nil
@@ -177,16 +176,16 @@ func (r *Reader) readPage(ctx context.Context) error {
 	return r.client.readChunks(ctx, r.patterns, r.page)
 }
 
-// restartNode begins the node at work anew, with the process that answers now.
+// restartNode scans the current node from the beginning, under a new run ID.
 func (r *Reader) restartNode(run string) {
 	if r.pos.RunID != "" {
-		r.client.logf("the Redis at %s has restarted, or is another one: its keys are read from the beginning", r.nodes[0].Options().Addr)
+		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
 	}
 	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = run, 0, "", 0, false
 }
 
-// finishNode ends a node whose values are all read, if they came from one process: after a
-// restart the cursors of long values have led through another order.
+// finishNode marks the current node as done. If the node has restarted, its member cursors were
+// invalid, so it is scanned again instead.
 func (r *Reader) finishNode(ctx context.Context) error {
 	var info *redis.StringCmd
 	err := r.client.pipeline(ctx, r.nodes[0], func(pipe redis.Pipeliner) { info = pipe.Info(ctx, "server") })
@@ -206,7 +205,7 @@ func (r *Reader) finishNode(ctx context.Context) error {
 	return nil
 }
 
-// runID names the process that answered INFO.
+// runID extracts run_id, which changes at every restart, from an INFO reply.
 func runID(info *redis.StringCmd) string {
 	for line := range strings.Lines(info.Val()) {
 		if id, found := strings.CutPrefix(line, "run_id:"); found {
@@ -216,7 +215,7 @@ func runID(info *redis.StringCmd) string {
 	return ""
 }
 
-// match is a key as a value to read, or nil.
+// match returns the scan state for key, or nil if the key should be skipped.
 func (r *Reader) match(key string) *keyScan {
 	if r.pos.Only != nil && !r.pos.Only.has(slotOf(key)) {
 		return nil
@@ -233,7 +232,7 @@ func (r *Reader) match(key string) *keyScan {
 	return nil
 }
 
-// scan reads a page of keys, and from the same connection which process answers.
+// scan reads a page of keys and the node's run ID in one pipeline, so that they belong together.
 func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, run string, cursor uint64, err error) {
 	var scan *redis.ScanCmd
 	var info *redis.StringCmd
@@ -251,16 +250,17 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	return keys, runID(info), cursor, err
 }
 
-// handleNodeError begins anew where a node of a cluster does not come back: another one has its keys.
+// handleNodeError starts a new round if a cluster node stays down, because a replica may have taken
+// over its keys.
 func (r *Reader) handleNodeError(ctx context.Context, err error) error {
 	if r.client.cluster == nil || ctx.Err() != nil || !isTransient(err) || r.pos.Round >= maxRounds {
 		return err
 	}
-	r.client.logf("%s does not answer (%v): the cluster is read again", r.nodes[0].Options().Addr, err)
+	r.client.logf("%s is unreachable (%v); rescanning the Redis cluster", r.nodes[0].Options().Addr, err)
 	return r.startRound(ctx, r.pos.Only)
 }
 
-// startRound starts a time through all nodes, for some slots or (nil) all keys.
+// startRound starts a pass over all nodes. If only is non-nil, it reads only those slots.
 func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 	slots, err := r.client.slots(ctx)
 	if err != nil {
@@ -274,8 +274,8 @@ func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 // maxRounds bounds how often moved slots are read again.
 const maxRounds = 50
 
-// finishRound ends a time through all nodes. Keys that moved from a node not yet read to one
-// that was are read in a further time, which is for their slots alone.
+// finishRound returns io.EOF if no slots moved during the round. Otherwise it starts a round for
+// the moved slots, whose keys may have moved to a node that was already scanned.
 func (r *Reader) finishRound(ctx context.Context) error {
 	now, err := r.client.slots(ctx)
 	if err != nil {
@@ -291,6 +291,6 @@ func (r *Reader) finishRound(ctx context.Context) error {
 	if err := retry.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
 		return err
 	}
-	r.client.logf("slots of the cluster have moved: their keys are read again")
+	r.client.logf("Redis cluster slots have moved; rescanning their keys")
 	return r.startRound(ctx, moved)
 }

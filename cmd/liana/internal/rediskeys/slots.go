@@ -11,21 +11,20 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// slotCount is how many slots a Redis Cluster has.
+// slotCount is the number of hash slots in a Redis Cluster.
 const slotCount = 16384
 
-// slotRange is a run of slots with one owner.
+// slotRange is an inclusive range of slots with one owner.
 type slotRange struct {
 	First int    `json:"first"`
 	Last  int    `json:"last"`
 	Owner string `json:"owner"`
 }
 
-// slotMap tells who has which slot. Slots whose keys are on their way have a mark at
-// their owner, so that a map with such a slot is equal to none.
+// slotMap maps slots to their owners. It is sorted by slot.
 type slotMap []slotRange
 
-// nodes returns a client for each server that has keys of its own.
+// nodes returns a client for each primary, sorted by address.
 func (c *Client) nodes(ctx context.Context) ([]*redis.Client, error) {
 	if single, ok := c.client.(*redis.Client); ok {
 		return []*redis.Client{single}, nil
@@ -46,7 +45,7 @@ func (c *Client) nodes(ctx context.Context) ([]*redis.Client, error) {
 	return out, err
 }
 
-// slots reads the map; nil where there is no cluster.
+// slots reads the current slot ownership. It returns nil for a standalone server.
 func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	if c.cluster == nil {
 		return nil, nil
@@ -60,7 +59,7 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	for _, node := range nodes {
 		var text string
 		if err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err }); err != nil {
-			return nil, fmt.Errorf("reading the map of the cluster: %w", err)
+			return nil, fmt.Errorf("reading the Redis cluster's slot map: %w", err)
 		}
 		migrating = append(migrating, parseOwnSlots(text, &owners)...)
 	}
@@ -70,12 +69,11 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	return newSlotMap(&owners), nil
 }
 
-// migratingMark marks a slot whose keys are on their way.
+// migratingMark is appended to the owner of a migrating slot, which always counts as changed.
 const migratingMark = "*"
 
-// parseOwnSlots takes what CLUSTER NODES says of the node that was asked, which knows itself
-// best: the slots that it has, and those that it gives away or takes, [SLOT->-NODE] and
-// [SLOT-<-NODE], which are returned.
+// parseOwnSlots parses the "myself" line of a CLUSTER NODES reply, which is authoritative. It
+// records the node's slots in owners, and returns those that are migrating in or out.
 func parseOwnSlots(clusterNodes string, owners *[slotCount]string) (migrating []int) {
 	for line := range strings.Lines(clusterNodes) {
 		f := strings.Fields(line)
@@ -145,7 +143,7 @@ func (m slotMap) has(slot int) bool {
 	return slices.ContainsFunc(m, func(r slotRange) bool { return r.First <= slot && slot <= r.Last })
 }
 
-// slotOf is the slot of a key: CRC-16/XMODEM of its hash tag, or of all of it.
+// slotOf returns the hash slot of a key, from the CRC-16/XMODEM of its hash tag or the whole key.
 func slotOf(key string) int {
 	if _, rest, open := strings.Cut(key, "{"); open {
 		if tag, _, closed := strings.Cut(rest, "}"); closed && tag != "" {
@@ -165,4 +163,4 @@ func slotOf(key string) int {
 	return int(crc) % slotCount
 }
 
-var errStillResharding = errors.New("slots of the Redis Cluster keep moving: run the same command again when its resharding is over")
+var errStillResharding = errors.New("Redis cluster slots keep moving; run the same command again after resharding has finished")

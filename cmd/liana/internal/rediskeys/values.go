@@ -10,31 +10,30 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Sizes of one step: each is a command that takes Redis about a millisecond, whatever the length
-// of the value.
+// These chunk sizes keep each command at about a millisecond, however large the value is.
 const (
 	keysPerScan    = 250
 	membersPerScan = 500
-	bytesPerRead   = 16 << 10 // of a bitmap
+	bytesPerRead   = 16 << 10 // for bitmaps
 )
 
-// member is one of a value: of a sorted set with its score, of a hash with the field's value.
+// member is an element of a collection. Its value is the score or hash value, if any.
 type member struct{ name, value string }
 
-// keyScan is one key with the members read so far.
+// keyScan is the scan state of one key. members holds the most recent chunk.
 type keyScan struct {
 	key, id string
 	pattern int
-	// When the key expires, in µs since 1970; 0: never.
+	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
 	expireAt int64
 	members  []member
-	// Where the step with these members began, and where the next one does; 0: all is read.
+	// chunkStart and cursor are the cursors of this chunk and the next. cursor is 0 at the end.
 	chunkStart, cursor uint64
 	vanished           bool
-	err                error // of this key alone, such as another type
+	err                error // an error for this key only, such as WRONGTYPE
 }
 
-// readChunks does the next step of each value, all in one round trip.
+// readChunks reads the next chunk of each key in one round trip.
 func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*keyScan) error {
 	ttls := make([]*redis.DurationCmd, len(values))
 	replies := make([]redis.Cmder, len(values))
@@ -73,8 +72,8 @@ func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind
 	}
 }
 
-// parseReply reads the answer to a step. No value of Redis is empty but strings, and neither
-// bitmaps nor counters are: what has nothing at its beginning is gone.
+// parseReply stores a chunk. Collections and bitmaps are never empty, so an empty first and final
+// chunk means that the key no longer exists.
 func (v *keyScan) parseReply(reply redis.Cmder) {
 	v.members = nil
 	v.chunkStart, v.cursor = v.cursor, 0
@@ -106,7 +105,7 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 	}
 }
 
-// parseMembers pairs what HSCAN and ZSCAN answer.
+// parseMembers converts a scan reply. For HSCAN and ZSCAN, it consists of name and value pairs.
 func parseMembers(names []string, pairs bool) []member {
 	var out []member
 	if !pairs {
@@ -121,7 +120,7 @@ func parseMembers(names []string, pairs bool) []member {
 	return out
 }
 
-// setBits names the bits that are set; the first of a byte is its highest.
+// setBits returns the offsets of the set bits. Redis numbers the most significant bit first.
 func setBits(text string, from uint64) []member {
 	var out []member
 	for i := range len(text) {
@@ -134,15 +133,15 @@ func setBits(text string, from uint64) []member {
 	return out
 }
 
-// CounterValue is what a key that is a number holds now.
+// CounterValue is the current value of a counter.
 type CounterValue struct {
 	Value    string
-	ExpireAt int64 // µs since 1970; 0: never
+	ExpireAt int64 // microseconds since 1970, or 0 if the key has no TTL
 	Vanished bool
-	Err      error // of this key alone, such as another type
+	Err      error // an error for this key only, such as WRONGTYPE
 }
 
-// ReadCounters reads strings, or fields of hashes where fields has a name, in one round trip.
+// ReadCounters reads keys in one round trip. If fields[i] is not empty, it reads that hash field.
 func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]CounterValue, error) {
 	ttls, gets := make([]*redis.DurationCmd, len(keys)), make([]*redis.StringCmd, len(keys))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {

@@ -1,5 +1,9 @@
-// Package sqltable reads tables of MySQL, MariaDB and PostgreSQL servers that are in use:
-// page by page in the order of a unique key, each page a short query of its own.
+// Package sqltable reads tables from live MySQL, MariaDB and PostgreSQL servers.
+//
+// It uses keyset pagination on the primary key or another unique NOT NULL key. Each page is a
+// separate query, so no locks or transactions are held, and a server restart repeats only one page.
+// Rows that are committed before the current position are missed; "liana verify" finds them. The
+// server converts dates to timestamps, because it knows the time zone rules.
 package sqltable
 
 import (
@@ -14,48 +18,48 @@ import (
 )
 
 const (
-	// How long a page may take: a query that takes longer hurts the server.
+	// queryTimeout stops a query that would put too much load on the server.
 	queryTimeout = time.Minute
-	// How long a server may be away before reading is given up.
+	// retryTimeout limits how long an unavailable server is retried.
 	retryTimeout = 2 * time.Minute
 )
 
-// Database is a connection to a database of a server. It survives restarts of the server.
+// Database is a connection pool that retries queries across server restarts.
 type Database struct {
 	db *sql.DB
 	dialect
-	// Says what happens to the connection, for people.
+	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
 
-// dialect is in what the servers differ.
+// dialect hides the differences between MySQL and PostgreSQL.
 type dialect interface {
-	// quote makes a name of a part of a statement.
+	// quote quotes an identifier.
 	quote(name string) string
-	// placeholder is the place of the n-th argument, from 1.
+	// placeholder returns the placeholder for argument n, starting at 1.
 	placeholder(n int) string
-	// keyAfter is the condition that the key lies above the values, and its arguments.
+	// keyAfter returns the condition "key > values" and its arguments.
 	keyAfter(key []string, values []any) (condition string, args []any)
-	// toMicros turns a column of dates into microseconds since 1970 in UTC; NULL or 0 is
-	// a time that cannot be told. zoneless says that the column does not know its time
-	// zone. Other columns stay as they are.
+	// toMicros returns an expression that converts a date column to microseconds since 1970, or to
+	// NULL or 0 for invalid dates. Other columns are unchanged. zoneless reports that the column
+	// type has no time zone.
 	toMicros(column, sqlType string) (expression string, zoneless bool)
-	// argument is a value of a key column, as it was read, in a form that compares exactly.
+	// argument converts a column's text value to a query argument that compares exactly.
 	argument(sqlType string, value []byte) (any, error)
-	// uniqueKeysQuery yields rows of index, column, type and whether the column may be NULL, of
-	// all unique indexes of a table, the primary key first.
+	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
+	// starting with the primary key.
 	uniqueKeysQuery() string
-	// rowEstimateQuery yields about how many rows a table has.
+	// rowEstimateQuery selects the approximate number of rows in a table.
 	rowEstimateQuery() string
-	// isTransient says whether an error passes by itself.
+	// isTransient reports whether a failed query should be retried.
 	isTransient(err error) bool
-	// timeZoneQuery yields the time zone of the session in words.
+	// timeZoneQuery selects a description of the session's time zone.
 	timeZoneQuery() string
 }
 
-// Open opens the database that a URL names, such as mysql://app@db.example:3306/shop or
-// postgres://app@db.example/shop?sslmode=verify-full. The password is apart, so that no
-// URL on a command line has one. timeZone is that of columns without one; empty: the server's.
+// Open connects to a URL such as mysql://app@db.example:3306/shop or
+// postgres://app@db.example/shop?sslmode=verify-full. timeZone applies to columns without a time
+// zone; if it is empty, the server's zone is used.
 func Open(ctx context.Context, address *url.URL, password, timeZone string, logf func(string, ...any)) (*Database, error) {
 	d := &Database{logf: logf}
 	var err error
@@ -81,24 +85,23 @@ func Open(ctx context.Context, address *url.URL, password, timeZone string, logf
 	return d, nil
 }
 
-// Zone tells the time zone in which dates without one are read.
+// Zone returns the time zone that is assumed for columns without one.
 func (d *Database) Zone(ctx context.Context) (string, error) {
 	return d.queryValue(ctx, d.timeZoneQuery())
 }
 
-// queryValue is the answer of a statement with one row of one column.
+// queryValue runs a statement that returns a single value.
 func (d *Database) queryValue(ctx context.Context, statement string, args ...any) (text string, err error) {
 	each := func(values []sql.RawBytes) error { text = string(values[0]); return nil }
 	err = d.query(ctx, func() { text = "" }, each, statement, args...)
 	return text, err
 }
 
-// Close ends all connections.
+// Close closes all connections.
 func (d *Database) Close() error { return d.db.Close() }
 
-// query runs a statement and hands each row to each, whose values are valid until it
-// returns. While the server is away it tries again, from the first row on: begin is
-// called before each attempt.
+// query runs a statement and calls each for every row. The values are valid only during that call.
+// A retry starts again at the first row, so reset is called before each attempt.
 func (d *Database) query(ctx context.Context, reset func(), each func([]sql.RawBytes) error, statement string, args ...any) error {
 	policy := retry.Policy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)

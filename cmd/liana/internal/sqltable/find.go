@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// Find returns the rows in which the given columns (by their places) have one of the given
-// combinations of values.
+// Find returns the rows in which the columns at the given indexes equal one of the tuples in
+// values.
 func (t *Table) Find(ctx context.Context, columns []int, values [][]uint64) ([]Row, error) {
 	var alternatives []string
 	var args []any
@@ -40,8 +40,8 @@ func (t *Table) Find(ctx context.Context, columns []int, values [][]uint64) ([]R
 	return t.read(ctx, " WHERE "+strings.Join(alternatives, " OR ")+" ORDER BY "+strings.Join(t.key, ", "), args)
 }
 
-// Count returns how many different values a column has in the rows where another one has a
-// value.
+// Count returns the number of distinct values of distinctColumn in the rows whose column at index
+// where equals value.
 func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint64) (uint64, error) {
 	arg, inRange, err := t.integerArgument(where, value)
 	if err != nil || !inRange {
@@ -50,7 +50,7 @@ func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint
 	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s) FROM %s WHERE %s = %s",
 		t.names[distinctColumn], t.qualifiedName(), t.names[where], t.db.placeholder(1)), arg)
 	if err != nil {
-		return 0, fmt.Errorf("counting in table %s: %w", t.name, err)
+		return 0, fmt.Errorf("counting rows in table %s: %w", t.name, err)
 	}
 	return strconv.ParseUint(text, 10, 64)
 }
@@ -71,9 +71,9 @@ func (t *Table) Distinct(ctx context.Context, distinctColumn, where int, value u
 	return values, nil
 }
 
-// integerArgument is an argument to compare a column with, or false where the column cannot hold the
-// value. A column whose type does not compare exactly is an error: rows that cannot be asked
-// for may be there.
+// integerArgument converts value for comparison with a column. inRange is false if the column
+// cannot hold it. An inexact column type is an error, because a lookup could miss existing rows and
+// a repair would then delete their edges.
 func (t *Table) integerArgument(column int, value uint64) (arg any, inRange bool, err error) {
 	arg, err = t.db.argument(t.types[column], strconv.AppendUint(nil, value, 10))
 	if errors.Is(err, errInexactType) {
@@ -82,7 +82,7 @@ func (t *Table) integerArgument(column int, value uint64) (arg any, inRange bool
 	return arg, err == nil, nil
 }
 
-// Sample returns some rows that follow each other, from a random place on.
+// Sample returns up to limit consecutive rows, starting at a random key.
 func (t *Table) Sample(ctx context.Context, limit int) ([]Row, error) {
 	start, err := t.randomStart(ctx)
 	if err != nil || start == nil {
@@ -92,8 +92,8 @@ func (t *Table) Sample(ctx context.Context, limit int) ([]Row, error) {
 		t.key[0], t.db.placeholder(1), strings.Join(t.key, ", "), limit), []any{start})
 }
 
-// randomStart draws a value of the first column of the key: a number between the least and
-// the greatest, or a UUID, which is a place among texts too. nil: the type has none.
+// randomStart returns a random value for the first key column: a number between its minimum and
+// maximum, or a UUID for text types. It returns nil for other types.
 func (t *Table) randomStart(ctx context.Context) (any, error) {
 	sqlType := strings.ToLower(t.keyTypes[0])
 	switch {
@@ -110,7 +110,7 @@ func (t *Table) randomStart(ctx context.Context) (any, error) {
 			return nil, err
 		}
 		if bounds[i], err = strconv.ParseFloat(text, 64); err != nil {
-			return nil, nil // an empty table
+			return nil, nil // The table is empty.
 		}
 	}
 	return t.db.argument(t.keyTypes[0], strconv.AppendFloat(nil, math.Floor(bounds[0]+rand.Float64()*(bounds[1]-bounds[0])), 'f', 0, 64))

@@ -14,7 +14,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// mysqlDialect is that of MySQL and MariaDB.
+// mysqlDialect supports MySQL and MariaDB.
 type mysqlDialect struct{}
 
 func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
@@ -26,7 +26,7 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 	}
 	config.DBName = strings.TrimPrefix(address.Path, "/")
 	config.Timeout = 10 * time.Second
-	config.Logger = &mysql.NopLogger{} // what goes wrong comes back as an error
+	config.Logger = &mysql.NopLogger{} // Failures are also returned as errors.
 	config.TLSConfig = "preferred"
 	for name, values := range address.Query() {
 		switch name {
@@ -35,11 +35,11 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 		case "socket":
 			config.Net, config.Addr = "unix", values[0]
 		default:
-			return nil, fmt.Errorf("unknown parameter %q in the URL: tls and socket are known", name)
+			return nil, fmt.Errorf("unknown URL parameter %q (allowed: tls, socket)", name)
 		}
 	}
 	if config.DBName == "" {
-		return nil, errors.New("the URL names no database: mysql://user@host:3306/DATABASE")
+		return nil, errors.New("the URL must include a database: mysql://user@host:3306/DATABASE")
 	}
 	if timeZone != "" {
 		config.Params = map[string]string{"time_zone": "'" + strings.ReplaceAll(timeZone, "'", "''") + "'"}
@@ -55,8 +55,7 @@ func (mysqlDialect) quote(name string) string { return "`" + strings.ReplaceAll(
 
 func (mysqlDialect) placeholder(int) string { return "?" }
 
-// keyAfter is written out column by column: MySQL compares rows, (a, b) > (?, ?), without
-// the index.
+// keyAfter expands the comparison, because MySQL does not use an index for (a, b) > (?, ?).
 func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
 	var alternatives []string
 	var args []any
@@ -71,8 +70,7 @@ func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
 	return strings.Join(alternatives, " OR "), args
 }
 
-// toMicros lets the server do it: UNIX_TIMESTAMP takes a TIMESTAMP as the moment that it is,
-// and a DATETIME in the time zone of the session. A zero date comes out as 0 or NULL.
+// toMicros uses UNIX_TIMESTAMP, which interprets DATETIME values in the session's time zone.
 func (mysqlDialect) toMicros(column, sqlType string) (string, bool) {
 	switch sqlType {
 	case "DATETIME", "TIMESTAMP", "DATE":
@@ -81,8 +79,8 @@ func (mysqlDialect) toMicros(column, sqlType string) (string, bool) {
 	return column, false
 }
 
-// argument makes numbers of integers: as text they would be compared as floating-point
-// numbers, which are exact up to 2^53 only.
+// argument passes integers as numbers. MySQL would compare text with an integer column as floating
+// point, which is exact only up to 2^53.
 func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 	sqlType = strings.ToUpper(sqlType)
 	switch {
@@ -113,10 +111,10 @@ func (mysqlDialect) rowEstimateQuery() string {
 }
 
 func (mysqlDialect) timeZoneQuery() string {
-	return `SELECT IF(@@session.time_zone = 'SYSTEM', CONCAT('that of the server''s system, ', @@system_time_zone), @@session.time_zone)`
+	return `SELECT IF(@@session.time_zone = 'SYSTEM', CONCAT('the server''s system time zone, ', @@system_time_zone), @@session.time_zone)`
 }
 
-// isTransient: the server stops, starts, is full of connections, or ended this one.
+// isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (mysqlDialect) isTransient(err error) bool {
 	var serverErr *mysql.MySQLError
 	if errors.As(err, &serverErr) {

@@ -43,8 +43,7 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 	return "(" + strings.Join(key, ", ") + ") > (" + strings.Join(placeholders, ", ") + ")", values
 }
 
-// toMicros takes a timestamp without time zone in that of the session. Infinite ones
-// cannot be told.
+// toMicros uses the session's time zone for types without one, and maps infinity to NULL.
 func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
@@ -53,7 +52,7 @@ func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	return column, false
 }
 
-// argument refuses numbers that the column cannot hold: the server would refuse the query.
+// argument rejects numbers that overflow the column, because the server would reject the query.
 func (postgresDialect) argument(sqlType string, value []byte) (any, error) {
 	switch strings.ToLower(sqlType) {
 	case "bigint", "int8":
@@ -86,7 +85,7 @@ func (postgresDialect) rowEstimateQuery() string {
 
 func (postgresDialect) timeZoneQuery() string { return `SELECT current_setting('TimeZone')` }
 
-// isTransient: the server stops, starts, is full of connections, or ended this one.
+// isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (postgresDialect) isTransient(err error) bool {
 	var serverErr *pgconn.PgError
 	if errors.As(err, &serverErr) {
@@ -99,7 +98,6 @@ func (postgresDialect) isTransient(err error) bool {
 	return isConnectionError(err)
 }
 
-// isConnectionError says whether the way to the server failed, not the server.
 func isConnectionError(err error) bool {
 	var network *net.OpError
 	var connect *pgconn.ConnectError

@@ -10,25 +10,24 @@ import (
 	"strings"
 )
 
-// errInexactType is the answer for columns whose values do not compare exactly when
-// they are sent back.
-var errInexactType = errors.New("not a type to read in the order of")
+// errInexactType is returned for column types whose values do not survive a round trip as text.
+var errInexactType = errors.New("the column type cannot be compared exactly")
 
 // Column is a column to read.
 type Column struct {
 	Name string
-	// A moment: dates come out as microseconds since 1970 in UTC, 0 or NULL where they
-	// cannot be told ('0000-00-00', infinity, before 1970).
+	// IsTime converts dates to microseconds since 1970. Invalid dates, such as '0000-00-00' and
+	// infinity, become 0 or NULL.
 	IsTime bool
 }
 
-// Row is a row of a table. Its values are text as the server writes it; nil is NULL.
+// Row is a table row. Values are in the server's text format, and nil is NULL.
 type Row struct {
 	Key    Key
 	Values [][]byte
 }
 
-// Key is the place of a row: the values of a unique key.
+// Key holds the values of a row's unique key.
 type Key [][]byte
 
 // Table reads the columns of a table in the order of its primary key, or of the first
@@ -37,15 +36,15 @@ type Table struct {
 	db     *Database
 	schema sql.NullString
 	name   string
-	// Of the key: quoted columns, their names and their types.
+	// These are the quoted names, plain names and types of the key columns.
 	key, keyNames, keyTypes []string
-	// Of the columns to read: quoted, their types, and how they are asked for.
+	// These are the quoted names, types and SELECT expressions of the requested columns.
 	names, types, expressions []string
-	// Zoneless are the moments whose columns do not know their time zone.
+	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }
 
-// Table finds a table, "name" or "schema.name", and its key.
+// Table opens the table "name" or "schema.name" for reading the given columns.
 func (d *Database) Table(ctx context.Context, name string, columns []Column) (*Table, error) {
 	t := &Table{db: d, name: name}
 	if schema, rest, found := strings.Cut(name, "."); found {
@@ -60,7 +59,6 @@ func (d *Database) Table(ctx context.Context, name string, columns []Column) (*T
 	return t, nil
 }
 
-// qualifiedName is the table in a statement.
 func (t *Table) qualifiedName() string {
 	if t.schema.Valid {
 		return t.db.quote(t.schema.String) + "." + t.db.quote(t.name)
@@ -68,7 +66,7 @@ func (t *Table) qualifiedName() string {
 	return t.db.quote(t.name)
 }
 
-// findColumns asks for the types of the columns, and so whether they are there.
+// findColumns checks that the columns exist and records their types.
 func (t *Table) findColumns(ctx context.Context, columns []Column) error {
 	quoted := make([]string, len(columns))
 	for i, column := range columns {
@@ -98,8 +96,8 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) error {
 	return rows.Close()
 }
 
-// findKey takes the first unique key that has every row: without NULL, and of types that
-// compare exactly.
+// findKey selects the first unique key whose columns are NOT NULL and compare exactly. With any
+// other key, rows could be lost between pages.
 func (t *Table) findKey(ctx context.Context) error {
 	type part struct{ name, kind string }
 	keys := make(map[string][]part)
@@ -132,11 +130,11 @@ func (t *Table) findKey(ctx context.Context) error {
 		}
 		return nil
 	}
-	return errors.New("it has no primary key, and no unique key whose columns are all NOT NULL: rows cannot be read in pages without one")
+	return errors.New("a primary key, or a unique key whose columns are all NOT NULL, is required for pagination")
 }
 
-// Page returns up to limit rows behind a key; nil is the beginning. Fewer rows are the
-// last ones for now.
+// Page returns up to limit rows after a key, or from the start if after is nil. A short page marks
+// the end of the table.
 func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 	where, args := "", []any(nil)
 	if after != nil {
@@ -150,7 +148,7 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 	return t.read(ctx, where+" ORDER BY "+strings.Join(t.key, ", ")+fmt.Sprintf(" LIMIT %d", limit), args)
 }
 
-// read selects the key and the columns of rows.
+// read selects the key and the requested columns. tail is the SQL that follows the FROM clause.
 func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error) {
 	columns := strings.Join(append(t.key[:len(t.key):len(t.key)], t.expressions...), ", ")
 	var rows []Row
@@ -172,7 +170,7 @@ func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error
 
 func (t *Table) arguments(key Key) ([]any, error) {
 	if len(key) != len(t.key) {
-		return nil, fmt.Errorf("table %s: the place has %d values, its key %d columns", t.name, len(key), len(t.key))
+		return nil, fmt.Errorf("table %s: the saved position has %d values, but the key has %d columns", t.name, len(key), len(t.key))
 	}
 	out := make([]any, len(key))
 	for i, value := range key {
@@ -184,17 +182,17 @@ func (t *Table) arguments(key Key) ([]any, error) {
 	return out, nil
 }
 
-// Estimate is about how many rows there are, or 0 where the server does not know.
+// Estimate returns the approximate number of rows, or 0 if it is unknown.
 func (t *Table) Estimate(ctx context.Context) (uint64, error) {
 	text, err := t.db.queryValue(ctx, t.db.rowEstimateQuery(), t.schema, t.name)
 	if err != nil {
 		return 0, fmt.Errorf("table %s: %w", t.name, err)
 	}
-	rows, _ := strconv.ParseUint(text, 10, 64) // -1 or nothing where it was never counted
+	rows, _ := strconv.ParseUint(text, 10, 64) // A table without statistics reports -1 or NULL.
 	return rows, nil
 }
 
-// Describe is a key for people: id=5.
+// Describe formats a key for messages, such as "id=5".
 func (t *Table) Describe(key Key) string {
 	var parts []string
 	for i, value := range key {

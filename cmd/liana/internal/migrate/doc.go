@@ -1,0 +1,13 @@
+// Package migrate imports edges and counters from files, SQL tables and Redis, and verifies them
+// against the source. Memory use does not depend on the size of the source.
+//
+// [Import] converts the rows of a [Source] to mutations and writes them with package load. About
+// once per second it saves a checkpoint. A later run resumes from it only if the source, the
+// mapping and the cluster are the same, and the cluster has not been restored from a backup.
+//
+// [Verify] compares either a sample or everything. The source and Liana list edges in different
+// orders, so a full comparison sorts both on local disk and merges them. Both sides may change
+// meanwhile, so each difference is rechecked with point lookups before it is reported or repaired.
+// Repair is needed because an import resurrects an edge that the application deletes between the
+// import's read and its write.
+package migrate
