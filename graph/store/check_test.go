@@ -136,8 +136,8 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 		"counter row": func(d *damaged) {
 			d.write(func(b kv.Batch) { must(d.t, b.Set(d.counterKey(), []byte("no row"))) })
 		},
-		"slot 4095: 0 answers, counted as 07": func(d *damaged) { d.answersIn(graph.NumSlots - 1) }, // no other data is there
-		"slot 0: 0 answers, counted as 07":    func(d *damaged) { d.answersIn(0) },
+		"slot 4095: found 0 dedupe records, but the stored count is 07": func(d *damaged) { d.answersIn(graph.NumSlots - 1) }, // no other data is there
+		"slot 0: found 0 dedupe records, but the stored count is 07":    func(d *damaged) { d.answersIn(0) },
 		"is missing": func(d *damaged) {
 			rows := d.rows(d.store, d.like.InverseList(1))
 			if len(rows) < 4 {
@@ -145,7 +145,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			}
 			d.write(func(b kv.Batch) { must(d.t, b.Delete(rows[1][0])) })
 		},
-		"belongs to no tree": func(d *damaged) {
+		"is orphaned": func(d *damaged) {
 			key := codec.AppendPageKey(nil, d.like.InverseList(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
 			rows := d.rows(d.store, d.like.InverseList(1))
 			d.write(func(b kv.Batch) { must(d.t, b.Set(key, rows[len(rows)-1][1])) })
