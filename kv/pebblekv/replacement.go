@@ -199,7 +199,7 @@ func (r *replacement) addRows(rows []kv.Row) error {
 		if err := r.startTable(-1); err != nil {
 			return err
 		}
-		if err := r.table.Set(row.Key, row.Value); err != nil {
+		if err := r.table.Set(row.Key, escape(row.Value)); err != nil {
 			return r.wrapError(err)
 		}
 	}

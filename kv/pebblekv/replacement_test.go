@@ -316,3 +316,15 @@ func flipBit(t *testing.T, dir string, pattern []byte) {
 	}
 	t.Fatalf("pattern not found in %d tables", len(tables))
 }
+
+func TestReplacementEscapesMagicPrefix(t *testing.T) {
+	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
+	defer s.Close()
+	r, err := s.Replace(testSpans)
+	noError(t, err)
+	value := []byte(escapeMagic + "x")
+	noError(t, errors.Join(r.Set([]byte("k1"), value), r.Commit([]kv.Row{{Key: []byte("k0"), Value: value}}), r.Close()))
+	if got := readContent(t, s); got["k0"] != string(value) || got["k1"] != string(value) {
+		t.Errorf("got %q, want %q for both keys", got, value)
+	}
+}
