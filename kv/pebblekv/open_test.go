@@ -163,6 +163,7 @@ func TestCloseReportsALeakedIterator(t *testing.T) {
 	if it.First() || !errors.Is(it.Error(), kv.ErrClosed) {
 		t.Errorf("iterator of a closing store: %v", it.Error())
 	}
+	s.closeWait = closeTimeout
 	if err := errors.Join(it.Close(), s.Close()); err != nil {
 		t.Errorf("Close after closing the iterator: %v", err)
 	}
