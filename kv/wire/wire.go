@@ -1,3 +1,6 @@
+// Package wire encodes and decodes the fields of Liana's binary formats, such as log commands and
+// stored rows. Varints are those of encoding/binary, and a byte string is prefixed with its length
+// as an unsigned varint. Decoding never panics on malformed input.
 package wire
 
 import (
@@ -6,10 +9,13 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// AppendBytes appends s to b as a length-prefixed byte string.
 func AppendBytes[T ~string | ~[]byte](b []byte, s T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
+// CutBytes splits a length-prefixed byte string off the front of b, or returns false if it is
+// malformed. Both results alias b, but appending to s does not overwrite rest.
 func CutBytes(b []byte) (s, rest []byte, ok bool) {
 	n, w := binary.Uvarint(b)
 	if w <= 0 || n > uint64(len(b)-w) {
@@ -18,13 +24,14 @@ func CutBytes(b []byte) (s, rest []byte, ok bool) {
 	return b[w : w+int(n) : w+int(n)], b[w+int(n):], true
 }
 
-// Decoder reads the parts of a stored or proposed message. After the first
-// fault it returns zeros, and err says what it was.
+// Decoder reads consecutive fields. A failed read and all later reads return zero values, so
+// callers need to check only the result of Finish.
 type Decoder struct {
-	Rest []byte
-	Err  error
+	Rest []byte // unread input
+	Err  error  // first error; wraps kv.ErrCorruption
 }
 
+// Failf records a corruption error, unless there already is an error, and discards the input.
 func (d *Decoder) Failf(format string, args ...any) {
 	if d.Err == nil {
 		d.Err = kv.Corruptionf(format, args...)
@@ -32,9 +39,10 @@ func (d *Decoder) Failf(format string, args ...any) {
 	d.Rest = nil
 }
 
+// Byte reads one byte.
 func (d *Decoder) Byte() byte {
 	if len(d.Rest) == 0 {
-		d.Failf("message: cut short")
+		d.Failf("unexpected end of data")
 		return 0
 	}
 	c := d.Rest[0]
@@ -42,66 +50,74 @@ func (d *Decoder) Byte() byte {
 	return c
 }
 
+// Uvarint reads an unsigned varint.
 func (d *Decoder) Uvarint() uint64 {
 	v, n := binary.Uvarint(d.Rest)
 	if n <= 0 {
-		d.Failf("message: cut short or number too long")
+		d.Failf("varint is truncated or overflows 64 bits")
 		return 0
 	}
 	d.Rest = d.Rest[n:]
 	return v
 }
 
+// Varint reads a zigzag-encoded signed varint.
 func (d *Decoder) Varint() int64 {
 	v, n := binary.Varint(d.Rest)
 	if n <= 0 {
-		d.Failf("message: cut short or number too long")
+		d.Failf("varint is truncated or overflows 64 bits")
 		return 0
 	}
 	d.Rest = d.Rest[n:]
 	return v
 }
 
+// Uint16 reads an unsigned varint that must fit in 16 bits.
 func (d *Decoder) Uint16() uint16 {
 	v := d.Uvarint()
 	if v > 0xffff {
-		d.Failf("message: %d does not fit 16 bits", v)
+		d.Failf("value %d overflows 16 bits", v)
+		return 0
 	}
 	return uint16(v)
 }
 
+// Uint32 reads an unsigned varint that must fit in 32 bits.
 func (d *Decoder) Uint32() uint32 {
 	v := d.Uvarint()
 	if v > 0xffffffff {
-		d.Failf("message: %d does not fit 32 bits", v)
+		d.Failf("value %d overflows 32 bits", v)
+		return 0
 	}
 	return uint32(v)
 }
 
+// Bytes reads a length-prefixed byte string. The result aliases the input.
 func (d *Decoder) Bytes() []byte {
 	s, rest, ok := CutBytes(d.Rest)
 	if !ok {
-		d.Failf("message: cut short")
+		d.Failf("unexpected end of data")
 		return nil
 	}
 	d.Rest = rest
 	return s
 }
 
-// Count reads the number of items to come, each of at least one byte.
+// Count reads the length of a list whose items take at least one byte each. The result cannot
+// exceed the remaining input, which bounds allocations based on it.
 func (d *Decoder) Count() int {
 	n := d.Uvarint()
 	if n > uint64(len(d.Rest)) {
-		d.Failf("message: %d items announced, %d bytes left", n, len(d.Rest))
+		d.Failf("item count %d exceeds the %d remaining bytes", n, len(d.Rest))
 		return 0
 	}
 	return int(n)
 }
 
-// Finish reports the first fault, or bytes left over.
+// Finish returns the first error, or an error if unread input remains.
 func (d *Decoder) Finish() error {
 	if d.Err == nil && len(d.Rest) > 0 {
-		d.Failf("message: %d bytes left over", len(d.Rest))
+		d.Failf("%d unexpected trailing bytes", len(d.Rest))
 	}
 	return d.Err
 }
