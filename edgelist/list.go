@@ -14,27 +14,24 @@ type List struct {
 
 // Open reads the head of a list. If the head is absent, the list is empty.
 func Open(src Source) (*List, error) {
-	l := new(List)
-	if err := l.open(src, src); err != nil {
+	head, _, err := readHead(src)
+	if err != nil {
 		return nil, err
 	}
-	return l, nil
+	return &List{src: src, head: head}, nil
 }
 
-// open reads the head from headSrc; src serves all later pages.
-func (l *List) open(src, headSrc Source) error {
-	head, err := headSrc.Page(PageID{})
-	if err != nil {
-		return fmt.Errorf("edgelist: head page: %w", err)
+// readHead returns the head page, or an empty packed page if the head is not stored.
+func readHead(src Source) (head *Page, stored bool, err error) {
+	switch head, err = src.Page(PageID{}); {
+	case err != nil:
+		return nil, false, fmt.Errorf("edgelist: head page: %w", err)
+	case head == nil:
+		return &Page{kind: kindPacked}, false, nil
+	case head.kind != kindPacked && head.kind != kindTree:
+		return nil, false, corruptf("head page has invalid kind %d", head.kind)
 	}
-	if head == nil {
-		head = &Page{kind: kindPacked}
-	}
-	if head.kind != kindPacked && head.kind != kindTree {
-		return corruptf("head page has invalid kind %d", head.kind)
-	}
-	l.src, l.head = src, head
-	return nil
+	return head, true, nil
 }
 
 // Count returns the number of edges.

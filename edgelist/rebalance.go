@@ -82,13 +82,12 @@ func (w *Writer) mutablePathPage(o Order, depth int) *Page {
 // its parent.
 func (w *Writer) rebalance(o Order, depth, added int, bias splitBias, shrunk bool) error {
 	s := &w.path[depth]
-	level := uint8(len(w.path) - 1 - depth)
 	switch {
 	case w.isOverfull(s.page):
 		parts := w.partition(w.loadRows(s.page), bias)
-		return w.replaceChildren(o, depth, s.sep, level, []uint32{s.num}, parts)
+		return w.replaceChildren(o, depth, s.sep, []uint32{s.num}, parts)
 	case shrunk && w.isUnderfull(s.page):
-		return w.mergeWithSibling(o, depth, level)
+		return w.mergeWithSibling(o, depth, uint8(len(w.path)-1-depth))
 	case added == 0:
 		return nil
 	}
@@ -109,7 +108,7 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 	r := &w.mutableHead().tree.roots[o]
 	if w.isOverfull(s.page) {
 		parts := w.partition(w.loadRows(s.page), bias)
-		top, err := w.writePages(o, r.height, minKey(), []uint32{s.num}, parts)
+		top, err := w.writePages(o, minKey(), []uint32{s.num}, parts)
 		if err != nil {
 			return err
 		}
@@ -165,18 +164,15 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	rp.appendRows(w.loadRows(lp))
 	sep := right.key(o)
 	parent.drop(parent.find(sep), sep)
-	parts := []table{w.rows}
-	if !w.fits(&w.rows, 3, 4) {
-		parts = w.partition(&w.rows, splitEven)
-	}
-	return w.replaceChildren(o, depth, left.key(o), level, []uint32{left.child, right.child}, parts)
+	parts := w.partition(&w.rows, splitEven)
+	return w.replaceChildren(o, depth, left.key(o), []uint32{left.child, right.child}, parts)
 }
 
 // replaceChildren writes parts in place of the pages nums and adds them to the parent of
 // w.path[depth]. The first part keeps the separator sep. The caller must already have removed the
 // parent's entries for the other pages.
-func (w *Writer) replaceChildren(o Order, depth int, sep Key, level uint8, nums []uint32, parts []table) error {
-	children, err := w.writePages(o, level, sep, nums, parts)
+func (w *Writer) replaceChildren(o Order, depth int, sep Key, nums []uint32, parts []table) error {
+	children, err := w.writePages(o, sep, nums, parts)
 	if err != nil {
 		return err
 	}
@@ -189,7 +185,7 @@ func (w *Writer) replaceChildren(o Order, depth int, sep Key, level uint8, nums 
 
 // writePages writes each part as a page and returns the branch entries that point to them. It
 // reuses the page numbers nums first, and removes those that are left over.
-func (w *Writer) writePages(o Order, level uint8, sep Key, nums []uint32, parts []table) ([]row, error) {
+func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]row, error) {
 	children := make([]row, 0, len(parts))
 	for i := range parts {
 		part := &parts[i]
@@ -228,24 +224,18 @@ func (w *Writer) pageNumber(o Order, nums []uint32, i int) (uint32, error) {
 	return num, nil
 }
 
-// fits reports whether rows fit in the given fraction of a page.
-func (w *Writer) fits(rows *table, numerator, denominator int) bool {
-	if rows.kind.isBranch() {
-		return rows.n*denominator <= w.opt.MaxChildren*numerator
-	}
-	size := sizeBound(rows.kind, rows.n, rows.propsLen())
-	return rows.n*denominator <= w.opt.SplitEntries*numerator && size*denominator <= w.opt.MaxPageBytes*numerator
-}
+// fits reports whether rows fit in one page.
+func (w *Writer) fits(rows *table) bool { return !w.exceedsLimits(rows.kind, rows.n, rows.propsLen()) }
 
 // partition splits rows into parts that each fit in a page. The bias applies only if two parts are
 // enough.
 func (w *Writer) partition(rows *table, bias splitBias) []table {
-	if w.fits(rows, 1, 1) {
+	if w.fits(rows) {
 		return []table{*rows}
 	}
 	i := w.splitIndex(rows, bias)
 	left, right := rows.slice(0, i), rows.slice(i, rows.n)
-	if w.fits(&left, 1, 1) && w.fits(&right, 1, 1) {
+	if w.fits(&left) && w.fits(&right) {
 		return []table{left, right}
 	}
 	var parts []table

@@ -142,7 +142,7 @@ func (w *Writer) promote() error {
 func (w *Writer) buildTree(o Order, rows *table) error {
 	w.head.tree.roots[o] = root{}
 	parts := w.partition(rows, splitEven)
-	children, err := w.writePages(o, 0, minKey(), nil, parts)
+	children, err := w.writePages(o, minKey(), nil, parts)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 			w.rows.append(&top[i])
 		}
 		parts := w.partition(&w.rows, splitEven)
-		above, err := w.writePages(o, r.height+1, minKey(), nil, parts)
+		above, err := w.writePages(o, minKey(), nil, parts)
 		if err != nil {
 			return err
 		}

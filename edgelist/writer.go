@@ -57,22 +57,14 @@ func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	} else {
 		w.opt = DefaultOptions()
 	}
-	head, err := src.Page(PageID{})
-	if err != nil {
-		return nil, fmt.Errorf("edgelist: head page: %w", err)
-	}
-	w.headStored = head != nil
-	if err := w.open(w, headSource{head}); err != nil {
+	var err error
+	if w.head, w.headStored, err = readHead(src); err != nil {
 		return nil, err
 	}
+	w.src = w
 	w.headState = pageState{page: w.head, mutable: !w.headStored, needsPut: !w.headStored}
 	return w, nil
 }
-
-// headSource is a Source for a head that has already been read.
-type headSource struct{ head *Page }
-
-func (h headSource) Page(PageID) (*Page, error) { return h.head, nil }
 
 // Page implements Source. The result includes the writer's changes.
 func (w *Writer) Page(id PageID) (*Page, error) {

@@ -39,8 +39,7 @@ var _ Store = (*Mem)(nil)
 // memRow holds the data of one key. Rows are immutable, so clones of a tree can share them.
 type memRow struct {
 	key      []byte
-	base     []byte // nil if the key has only operands
-	hasBase  bool
+	base     []byte   // nil if the key has only operands
 	operands [][]byte // oldest first, on top of base
 }
 
@@ -171,7 +170,7 @@ func (m *Mem) Compact(span Span) error {
 	ascendSpan(m.live, span, func(row memRow) bool {
 		// A row that cannot be folded is kept, so that reading it returns the error.
 		if v, err := m.value(row); err == nil && len(row.operands) > 0 {
-			folded = append(folded, memRow{key: row.key, base: v, hasBase: true})
+			folded = append(folded, memRow{key: row.key, base: v})
 		}
 		return true
 	})

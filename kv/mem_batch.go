@@ -112,7 +112,7 @@ func (b *memBatch) Close() error {
 func (m *Mem) apply(op memOp) {
 	switch op.kind {
 	case opSet:
-		m.live.ReplaceOrInsert(memRow{key: op.key, base: op.value, hasBase: true})
+		m.live.ReplaceOrInsert(memRow{key: op.key, base: op.value})
 	case opMerge:
 		row, _ := m.live.Get(memRow{key: op.key})
 		m.live.ReplaceOrInsert(m.push(row, op))
@@ -132,7 +132,7 @@ func (m *Mem) push(row memRow, op memOp) memRow {
 			operands = [][]byte{combined}
 		}
 	}
-	return memRow{key: op.key, base: row.base, hasBase: row.hasBase, operands: operands}
+	return memRow{key: op.key, base: row.base, operands: operands}
 }
 
 func deleteSpan(tree *btree.BTreeG[memRow], span Span) {

@@ -70,16 +70,11 @@ func Open(path string, mode Mode) (*Dir, error) {
 		return nil, fmt.Errorf("cannot lock %s; another backup, restore or prune may be running: %w", path, err)
 	}
 	if mode == ReadWrite {
-		err = d.removePartialFiles()
+		if err := d.removePartialFiles(); err != nil {
+			return nil, errors.Join(err, d.Close())
+		}
 	}
-	return d, errors.Join(err, d.closeIf(err))
-}
-
-func (d *Dir) closeIf(err error) error {
-	if err == nil {
-		return nil
-	}
-	return d.Close()
+	return d, nil
 }
 
 // prepare creates a backup directory at path unless path contains unrelated files.

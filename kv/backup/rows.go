@@ -1,11 +1,10 @@
 package backup
 
 import (
-	"encoding/binary"
-
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Uncompressed block sizes. Smaller blocks are reused more often, but need more files and requests.
@@ -40,8 +39,7 @@ func (b *Builder) EndsBefore(next []byte) bool {
 
 // Add appends a row. Keys must be added in ascending order.
 func (b *Builder) Add(key, value []byte) {
-	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(key))), key...)
-	b.Content = append(binary.AppendUvarint(b.Content, uint64(len(value))), value...)
+	b.Content = wire.AppendBytes(wire.AppendBytes(b.Content, key), value)
 	b.LastKey = append(b.LastKey[:0], key...)
 	b.Rows++
 }
@@ -51,8 +49,8 @@ func EachRow(content []byte, fn func(key, value []byte) error) error {
 	for rest := content; len(rest) > 0; {
 		var key, value []byte
 		var ok bool
-		if key, rest, ok = cutBytes(rest); ok {
-			value, rest, ok = cutBytes(rest)
+		if key, rest, ok = wire.CutBytes(rest); ok {
+			value, rest, ok = wire.CutBytes(rest)
 		}
 		if !ok || len(key) == 0 || len(key) > kv.MaxKeySize {
 			return kv.Corruptionf("backup: block has a truncated row or an invalid key length (%d)", len(key))
@@ -62,12 +60,4 @@ func EachRow(content []byte, fn func(key, value []byte) error) error {
 		}
 	}
 	return nil
-}
-
-func cutBytes(b []byte) (part, rest []byte, ok bool) {
-	n, head := binary.Uvarint(b)
-	if head <= 0 || n > uint64(len(b)-head) {
-		return nil, nil, false
-	}
-	return b[head : head+int(n)], b[head+int(n):], true
 }

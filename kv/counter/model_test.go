@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -91,21 +92,11 @@ func (m *model) incr(in Increment, clk Clock) Result {
 		slices.SortStableFunc(list, func(a, b modelRecord) int {
 			ka := fmt.Sprintf("%020d %03d %s %010d", a.elapsed, len(a.id), a.id, a.ordinal)
 			kb := fmt.Sprintf("%020d %03d %s %010d", b.elapsed, len(b.id), b.id, b.ordinal)
-			return compareStrings(ka, kb)
+			return strings.Compare(ka, kb)
 		})
 		m.records[in.Slot] = list
 	}
 	return res
-}
-
-func compareStrings(a, b string) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
 }
 
 func (m *model) add(in Increment, now int64) Result {

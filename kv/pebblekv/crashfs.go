@@ -45,7 +45,3 @@ func (c *CrashFS) PowerLoss(seed uint64, keepPercent int) *CrashFS {
 		RNG:                 rand.New(rand.NewPCG(seed, 0)),
 	})}
 }
-
-// Kill returns a copy of c as the end of the process at this moment would leave
-// it: all that was written, synced or not.
-func (c *CrashFS) Kill() *CrashFS { return c.PowerLoss(0, 100) }

@@ -1,7 +1,6 @@
 package pebblekv
 
 import (
-	"encoding/binary"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // chainMagic is the prefix of an unfolded merge chain; see the package comment.
@@ -51,23 +51,18 @@ func hasPrefix(b []byte, magic string) bool {
 func appendChain(dst []byte, entries [][]byte) []byte {
 	dst = append(dst, chainMagic...)
 	for _, e := range entries {
-		dst = binary.AppendUvarint(dst, uint64(len(e)))
-		dst = append(dst, e...)
+		dst = wire.AppendBytes(dst, e)
 	}
 	return dst
 }
 
 // chainEntries appends the entries of the unfolded chain b to dst. They alias b.
 func chainEntries(dst [][]byte, b []byte) ([][]byte, error) {
-	for b = b[len(chainMagic):]; len(b) > 0; {
-		n, w := binary.Uvarint(b)
-		if w <= 0 || n > uint64(len(b)-w) {
-			return nil, kv.Corruptionf("merge chain is truncated: entry has length %d, but %d bytes remain", n, len(b))
-		}
-		dst = append(dst, b[w:w+int(n)])
-		b = b[w+int(n):]
+	d := wire.Decoder{Rest: b[len(chainMagic):]}
+	for len(d.Rest) > 0 {
+		dst = append(dst, d.Bytes())
 	}
-	return dst, nil
+	return dst, d.Err
 }
 
 // mergeAdapter adapts a kv.Merger to Pebble, which does not distinguish values from operands.
