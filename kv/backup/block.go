@@ -74,7 +74,7 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 		return nil, kv.Corruptionf("checksum mismatch")
 	}
 	if f := file[len(blockMagic)]; f != blockFormat {
-		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
+		return nil, formatError(f, blockFormat)
 	}
 	n := binary.BigEndian.Uint32(file[blockHeaderSize-4:])
 	if n > maxContent {

@@ -2,10 +2,14 @@ package backup
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // These values match the files in testdata. The golden block is only decoded, because compressed
@@ -30,10 +34,10 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	if want := golden(t, "manifest.v1"); !bytes.Equal(file, want) {
+	if want := golden(t, "manifest.v2"); !bytes.Equal(file, want) {
 		t.Errorf("encoded manifest:\n%q, want\n%q", file, want)
 	}
-	m, err := decodeManifest(golden(t, "manifest.v1"))
+	m, err := decodeManifest(golden(t, "manifest.v2"))
 	if err != nil || m.Shards[0].Blocks[0].Digest != DigestOf(goldenContent) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
@@ -81,4 +85,20 @@ func FuzzManifest(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestOlderFormatIsRejected(t *testing.T) {
+	d, err := Create(t.TempDir())
+	must(t, err)
+	defer d.Close()
+	_, _, err = d.Put(goldenContent)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(d.path, goldenManifest.Name), golden(t, "manifest.v1"), 0o600))
+	_, err = d.Load(goldenManifest.Name)
+	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 1, written by an older") {
+		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
+	}
+	if p, err := d.Prune(1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {
+		t.Errorf("Prune = %+v, %v; want ErrFormat and no blocks removed", p, err)
+	}
 }

@@ -18,11 +18,11 @@ type Manifest struct {
 	Name string `json:"name"`
 	// StartTime is when the backup was requested, by the client's clock. The backup contains every
 	// write that was acknowledged before then.
-	StartTime time.Time `json:"began"`
+	StartTime time.Time `json:"start_time"`
 	ClusterID string    `json:"cluster_id"`
 	// FeatureLevel is the cluster's feature level. A binary with a lower level cannot read the
 	// rows.
-	FeatureLevel uint32  `json:"level"`
+	FeatureLevel uint32  `json:"feature_level"`
 	Shards       []Shard `json:"shards"`
 }
 
@@ -42,18 +42,30 @@ type Shard struct {
 type Block struct {
 	Digest      Digest `json:"digest"`
 	Rows        int    `json:"rows"`
-	Bytes       int    `json:"bytes"`  // uncompressed size
-	StoredBytes int64  `json:"stored"` // file size
-	LastKey     []byte `json:"last"`
+	Bytes       int    `json:"bytes"`        // uncompressed size
+	StoredBytes int64  `json:"stored_bytes"` // file size
+	LastKey     []byte `json:"last_key"`
 }
 
 const (
 	manifestMagic      = "LIANABAK"
-	manifestFormat     = 1
+	manifestFormat     = 2 // also covers the encoding of the rows in the blocks
 	manifestHeaderSize = len(manifestMagic) + 1
 	// maxManifest limits the size of a manifest. It allows about a million blocks.
 	maxManifest = 256 << 20
 )
+
+// ErrFormat means that an incompatible version of Liana wrote the backup.
+var ErrFormat = errors.New("unsupported backup format")
+
+func formatError(got, want byte) error {
+	age := "an older"
+	if got > want {
+		age = "a newer"
+	}
+	return fmt.Errorf("%w %d, written by %s version of Liana (this version requires format %d); "+
+		"use the version that created the backup", ErrFormat, got, age, want)
+}
 
 func (m *Manifest) encode() ([]byte, error) {
 	text, err := json.Marshal(m)
@@ -74,7 +86,7 @@ func decodeManifest(file []byte) (*Manifest, error) {
 		return nil, kv.Corruptionf("checksum mismatch")
 	}
 	if f := file[len(manifestMagic)]; f != manifestFormat {
-		return nil, fmt.Errorf("format %d is unknown to this program: a newer one wrote it", f)
+		return nil, formatError(f, manifestFormat)
 	}
 	d := json.NewDecoder(bytes.NewReader(body[manifestHeaderSize:]))
 	d.DisallowUnknownFields()
