@@ -76,113 +76,74 @@ func Open(path string, opts Options) (*Dir, error) {
 }
 
 func open(path string, opts Options) (*Dir, error) {
-	if err := opts.validate(); err != nil {
-		return nil, err
+	if opts.Shards < 0 || opts.Shards > MaxShards {
+		return nil, fmt.Errorf("shards is %d, must be 1 to %d", opts.Shards, MaxShards)
 	}
-	found, err := look(path)
+	// Validate before locking, because Acquire creates and writes the lock file.
+	_, err := readIdentity(path, opts.Shards)
+	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
+		err = makeDir(path)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if opts.ReadOnly && found != ours {
-		return nil, ErrNotExist
-	}
-	if found == missing {
-		if err := makeDir(path); err != nil {
-			return nil, err
-		}
-	}
-	l, err := Acquire(filepath.Join(path, lockFile), opts.ReadOnly)
+	lock, err := Acquire(filepath.Join(path, lockFile), opts.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
-	// What was found before the lock was held may have changed since.
-	id, err := loadOrCreateIdentity(path, opts)
-	if err != nil {
-		return nil, errors.Join(err, l.Release())
+	// Another process may have initialized the directory in the meantime.
+	id, err := readIdentity(path, opts.Shards)
+	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
+		id, err = create(path, opts)
 	}
-	return &Dir{path: path, id: id, lock: l}, nil
+	if err != nil {
+		return nil, errors.Join(err, lock.Release())
+	}
+	return &Dir{path: path, id: id, lock: lock}, nil
 }
 
-// Peek returns the identity of the data at path, and whether there is any yet. It
-// locks and changes nothing.
-func Peek(path string) (Identity, bool, error) {
-	found, err := look(path)
-	if err != nil || found != ours {
-		return Identity{}, false, wrapError(path, err)
-	}
-	b, err := os.ReadFile(filepath.Join(path, identityFile))
-	if err != nil {
-		return Identity{}, false, wrapError(path, err)
-	}
-	id, err := decodeIdentity(b)
-	return id, err == nil, wrapError(path, err)
+// Validate returns an error unless path is an initialized data directory in the supported format.
+// It does not lock or modify the directory.
+func Validate(path string) error {
+	_, err := readIdentity(path, 0)
+	return wrapError(path, err)
 }
 
-func (o Options) validate() error {
-	if o.Shards < 0 || o.Shards > MaxShards {
-		return fmt.Errorf("shards is %d, must be 1 to %d", o.Shards, MaxShards)
-	}
-	return nil
-}
-
-func loadOrCreateIdentity(path string, opts Options) (Identity, error) {
-	found, err := look(path)
-	if err != nil {
+// readIdentity reads the identity file in path and checks its shard count, unless shards is 0.
+// It returns ErrNotExist if the directory may be initialized.
+func readIdentity(path string, shards int) (Identity, error) {
+	if err := findIdentityFile(path); err != nil {
 		return Identity{}, err
-	}
-	if found != ours {
-		if opts.ReadOnly {
-			return Identity{}, ErrNotExist
-		}
-		return create(path, opts)
 	}
 	b, err := os.ReadFile(filepath.Join(path, identityFile))
 	if err != nil {
 		return Identity{}, err
 	}
 	id, err := decodeIdentity(b)
-	if err != nil {
-		return Identity{}, err
+	if err == nil && shards != 0 && shards != id.Shards {
+		return Identity{}, fmt.Errorf("%w: it has %d, but %d were requested", ErrShardCount, id.Shards, shards)
 	}
-	if opts.Shards != 0 && opts.Shards != id.Shards {
-		return Identity{}, fmt.Errorf("%w: it has %d, but %d were requested", ErrShardCount, id.Shards, opts.Shards)
-	}
-	return id, nil
+	return id, err
 }
 
-// finding is what lies at a path.
-type finding int
-
-const (
-	missing finding = iota // nothing
-	empty                  // a directory without data
-	ours                   // a directory with a LIANA
-)
-
-// look fails for what is no directory of ours and must not become one.
-func look(path string) (finding, error) {
+// findIdentityFile returns ErrNotExist or ErrNotDataDir if path has no identity file.
+func findIdentityFile(path string) error {
 	entries, err := os.ReadDir(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return missing, nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	if err != nil {
-		return missing, err
-	}
-	other := ""
+	err = ErrNotExist
 	for _, e := range entries {
 		switch e.Name() {
 		case identityFile:
-			return ours, nil
+			return nil
 		case tempIdentityFile, pendingNodeIDFile, lockFile, "lost+found":
-			// These are left by an interrupted initialization or created by the file system.
+		// These are left by an interrupted initialization or created by the file system.
 		default:
-			other = e.Name()
+			err = fmt.Errorf("%w: it contains %q but no %s file", ErrNotDataDir, e.Name(), identityFile)
 		}
 	}
-	if other != "" {
-		return missing, fmt.Errorf("%w: it contains %q but no %s file", ErrNotDataDir, other, identityFile)
-	}
-	return empty, nil
+	return err
 }
 
 // create writes a new identity file atomically and durably.
@@ -241,11 +202,12 @@ func writeSynced(path string, b []byte) error {
 
 // makeDir is like os.MkdirAll, but syncs the parent of each new directory.
 func makeDir(path string) error {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	parent := filepath.Dir(path)
-	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
-		if err := makeDir(parent); err != nil {
-			return err
-		}
+	if err := makeDir(parent); err != nil {
+		return err
 	}
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

@@ -134,14 +134,14 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"newer format", edit(`"format": 1`, `"format": 2`), Options{}, ErrFormat, "format 2"},
+		{"newer format", edit(`"format": 2`, `"format": 3`), Options{}, ErrFormat, "format 3, written by a newer"},
 		{"newer format with unknown fields", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
 		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
 		{"unrelated directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
-		{"truncated identity", content(identityFile, `{"format": 1, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
+		{"truncated identity", content(identityFile, `{"format": 2, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
 		{"bad cluster id", edit(`"cluster_id": "`, `"cluster_id": "x`), Options{}, kv.ErrCorruption, "cluster_id"},
 		{"bad timeline", edit(`"timeline": "`, `"timeline": "x`), Options{}, kv.ErrCorruption, "timeline"},
@@ -169,8 +169,6 @@ func TestOpenErrors(t *testing.T) {
 				t.Errorf("error %q does not contain %q and %q", err, c.wantText, path)
 			}
 			after := readFiles(t, path)
-			delete(after, lockFile) // a lock taken and given back may stay
-			delete(before, lockFile)
 			if !reflect.DeepEqual(before, after) {
 				t.Errorf("before: %v\nafter: %v", before, after)
 			}
@@ -215,7 +213,7 @@ func TestOpenRejectsRegularFile(t *testing.T) {
 func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
 	writeFile(t, filepath.Join(path, lockFile), "")
-	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 1, "clus`)
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 2, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{ReadOnly: true}))
 }
@@ -283,7 +281,7 @@ func FuzzDecodeIdentity(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(b)
-	f.Add([]byte(`{"format":2}`))
+	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		id, err := decodeIdentity(b)
 		if err != nil {

@@ -22,8 +22,8 @@ func remedy(err error) string {
 	case errors.Is(err, kv.ErrLocked):
 		return "; stop that process, or choose another directory"
 	case errors.Is(err, ErrFormat):
-		return "; nothing was changed: use the version of Liana that created it, or run `liana export` " +
-			"with that version and `liana import` into a node with a new data directory"
+		return "; nothing was changed: use the version of Liana that created it, or migrate to a new directory " +
+			"with `liana export` and `liana import`"
 	case errors.Is(err, ErrNotDataDir):
 		return "; choose a new or empty directory"
 	case errors.Is(err, ErrNotExist):

@@ -2,9 +2,12 @@ package datadir
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 )
@@ -22,7 +25,7 @@ func TestGoldenIdentity(t *testing.T) {
 		Shards:    4,
 		Created:   identityTime,
 	}
-	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v1"))
+	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v2"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,4 +76,37 @@ func readFiles(t *testing.T, path string) map[string]string {
 		files[e.Name()] = string(b)
 	}
 	return files
+}
+
+func TestOlderFormatIsRejectedUntouched(t *testing.T) {
+	old, err := os.ReadFile(filepath.Join("testdata", "LIANA.v1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	join := func(string) (Identity, error) { return Identity{}, errors.New("unexpected call to Join") }
+	for _, hasLock := range []bool{false, true} {
+		path := t.TempDir()
+		writeFile(t, filepath.Join(path, identityFile), string(old))
+		writeFile(t, filepath.Join(path, stableFile), "votes")
+		if hasLock {
+			writeFile(t, filepath.Join(path, lockFile), "12345\n")
+		}
+		before := readFiles(t, path)
+		check := func(call string, err error) {
+			t.Helper()
+			for _, want := range []string{path, "format 1, written by an older version", "liana export"} {
+				if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: got %v, want ErrFormat containing %q", call, err, want)
+				}
+			}
+			if after := readFiles(t, path); !reflect.DeepEqual(after, before) {
+				t.Errorf("%s changed the files to %q, want %q", call, after, before)
+			}
+		}
+		check("Validate", Validate(path))
+		for _, opts := range []Options{{}, {ReadOnly: true}, {Shards: 2}, {Join: join}} {
+			_, err := Open(path, opts)
+			check(fmt.Sprintf("Open(%+v)", opts), err)
+		}
+	}
 }

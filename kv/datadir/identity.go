@@ -17,7 +17,7 @@ import (
 
 // Format is the only data directory version that this binary can open. It covers the layout of the
 // directory and the encoding of the rows and log entries in it.
-const Format = 1
+const Format = 2
 
 // MaxShards is the maximum number of shards. Each shard owns at least one of the 4,096 slots.
 const MaxShards = 4096
@@ -101,8 +101,12 @@ func decodeIdentity(b []byte) (Identity, error) {
 		return Identity{}, kv.Corruptionf("identity file has no format field")
 	}
 	if *version.Format != Format {
-		return Identity{}, fmt.Errorf("%w: it has format %d, this program reads format %d",
-			ErrFormat, *version.Format, Format)
+		age := "an older"
+		if *version.Format > Format {
+			age = "a newer"
+		}
+		return Identity{}, fmt.Errorf("%w %d, written by %s version of Liana (this version requires format %d)",
+			ErrFormat, *version.Format, age, Format)
 	}
 	var r identityJSON
 	dec := json.NewDecoder(bytes.NewReader(b))

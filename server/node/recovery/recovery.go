@@ -9,7 +9,6 @@ package recovery
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 
@@ -32,8 +31,8 @@ type Dir struct {
 
 // Open locks cfg.DataDir. It fails if the node is running. Messages for the operator go to out.
 func Open(cfg node.Config, out io.Writer) (*Dir, error) {
-	if _, exists, err := datadir.Peek(cfg.DataDir); err != nil || !exists {
-		return nil, errors.Join(err, fmt.Errorf("%s is not a Liana data directory", cfg.DataDir))
+	if err := datadir.Validate(cfg.DataDir); err != nil {
+		return nil, err
 	}
 	dir, err := datadir.Open(cfg.DataDir, datadir.Options{})
 	if err != nil {
