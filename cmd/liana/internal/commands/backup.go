@@ -269,7 +269,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE")
 				for _, i := range infos {
 					if i.Error != "" {
-						fmt.Fprintf(w, "%s\tCORRUPT: %s\n", i.Name, i.Error)
+						fmt.Fprintf(w, "%s\tUNREADABLE: %s\n", i.Name, i.Error)
 						continue
 					}
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
