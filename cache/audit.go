@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // Auditor compares a sample of cached entries with storage. It detects what the cache protocol
@@ -138,8 +140,8 @@ func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	return got[0], ok && after == before && got[0].At.Timeline == before.Timeline
 }
 
-func (a *Auditor) lastChange(ctx context.Context, s Slot) (Position, bool) {
-	at, err := Positions(ctx, a.storage, []Slot{s})
+func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Position, bool) {
+	at, err := Positions(ctx, a.storage, []graph.Slot{s})
 	p, ok := at[s]
 	return p, ok && err == nil
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // auditStorage is a fake storage whose entry and position are set by the test.
@@ -26,7 +28,7 @@ func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) erro
 	return nil
 }
 
-func (s *auditStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
+func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
 	for _, slot := range slots {
 		emit(slot, Position{1, s.last.Load()})
 	}
@@ -123,7 +125,7 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, 5}}}, make([]Entry, 1)); err != nil {
+			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Position{1, 5}}}, make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)

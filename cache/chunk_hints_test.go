@@ -1,6 +1,10 @@
 package cache
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+)
 
 // The table must hold a realistic working set, because each lost hint costs a window read.
 func TestChunkHintsRarelyCollide(t *testing.T) {
@@ -9,7 +13,7 @@ func TestChunkHintsRarelyCollide(t *testing.T) {
 	long := Entry{Window: &Window{Edges: make([]Edge, WindowEdges), Total: WindowEdges + 1}}
 	for round := range 11 {
 		for user := range uint64(lists) {
-			k := ChunkKey(0, List{Vertex: Vertex{1, user}}, 0)
+			k := ChunkKey(0, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: user}}, 0)
 			if round > 0 && !l.preferChunk(k.hash()) {
 				forgotten++
 			}

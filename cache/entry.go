@@ -1,25 +1,10 @@
 package cache
 
-import "fmt"
+import (
+	"fmt"
 
-// NumSlots is the number of slots that vertices are hashed to.
-const NumSlots = 4096
-
-// Slot is the slot of a vertex. All that is cached of a slot lies together.
-type Slot uint16
-
-// Vertex names a vertex by the numbers that the schema gives its type.
-type Vertex struct {
-	Type uint16
-	ID   uint64
-}
-
-// List names an edge list.
-type List struct {
-	Vertex Vertex
-	Edge   uint16 // the edge type
-	In     bool   // the edges that reach the vertex
-}
+	"github.com/lianadb/liana/graph"
+)
 
 // Edge is a cached edge. Properties are not cached.
 type Edge struct {
@@ -70,46 +55,38 @@ const (
 
 // Key identifies an entry.
 type Key struct {
-	Slot   Slot
+	Slot   graph.Slot
 	Kind   Kind
-	Vertex Vertex
-	Edge   uint16 // windows and chunks
-	In     bool   // windows and chunks
-	Chunk  uint64 // chunks: peer / ChunkPeers
+	Vertex graph.Vertex
+	Type   graph.EdgeType  // windows and chunks
+	Dir    graph.Direction // windows and chunks
+	Chunk  uint64          // chunks: peer / ChunkPeers
 }
 
 // RowKey returns the key of a vertex's row.
-func RowKey(s Slot, v Vertex) Key { return Key{Slot: s, Kind: KindRow, Vertex: v} }
+func RowKey(s graph.Slot, v graph.Vertex) Key { return Key{Slot: s, Kind: KindRow, Vertex: v} }
 
 // WindowKey returns the key of a list's window.
-func WindowKey(s Slot, l List) Key {
-	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Edge: l.Edge, In: l.In}
+func WindowKey(s graph.Slot, l graph.ListKey) Key {
+	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
 }
 
 // ChunkKey returns the key of the list's chunk that covers peer.
-func ChunkKey(s Slot, l List, peer uint64) Key {
-	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Edge: l.Edge, In: l.In, Chunk: peer / ChunkPeers}
+func ChunkKey(s graph.Slot, l graph.ListKey, peer uint64) Key {
+	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: peer / ChunkPeers}
 }
 
 // List returns the list that a window or chunk belongs to.
-func (k Key) List() List { return List{Vertex: k.Vertex, Edge: k.Edge, In: k.In} }
+func (k Key) List() graph.ListKey { return graph.ListKey{Vertex: k.Vertex, Type: k.Type, Dir: k.Dir} }
 
 func (k Key) String() string {
 	switch k.Kind {
 	case KindRow:
-		return fmt.Sprintf("row %d:%d", k.Vertex.Type, k.Vertex.ID)
+		return fmt.Sprintf("row %v", k.Vertex)
 	case KindChunk:
 		return fmt.Sprintf("chunk %d of %v", k.Chunk, k.List())
 	}
 	return fmt.Sprintf("window of %v", k.List())
-}
-
-func (l List) String() string {
-	dir := "out"
-	if l.In {
-		dir = "in"
-	}
-	return fmt.Sprintf("%d:%d %d %s", l.Vertex.Type, l.Vertex.ID, l.Edge, dir)
 }
 
 // Entry is an immutable row, window or chunk as of position At. Exactly one pointer is set, except

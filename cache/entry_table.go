@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // entryTable is a lock-free, set-associative cache of entries with CLOCK eviction. A read writes to
@@ -101,7 +103,7 @@ func (c *entryTable) evict() {
 	}
 }
 
-func (c *entryTable) deleteVertex(v Vertex) {
+func (c *entryTable) deleteVertex(v graph.Vertex) {
 	for i := range c.cells {
 		if item := c.cells[i].Load(); item != nil && item.key.Vertex == v {
 			c.swap(&c.cells[i], item, nil)

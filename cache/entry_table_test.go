@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // recountBytes sums the item sizes, to check the table's running total.
@@ -21,7 +23,7 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 	r, now := rand.New(rand.NewPCG(1, 1)), time.Now()
 	c, last, found := newEntryTable(30_000), map[Key]uint64{}, 0
 	for n := range uint64(20_000) {
-		k := RowKey(Slot(r.IntN(4)), Vertex{1, r.Uint64N(400)})
+		k := RowKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
 		switch item := c.get(&k); {
 		case item != nil && item.entry.At.Number != last[k]:
 			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Number, last[k])
@@ -39,7 +41,7 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 		t.Errorf("got %d hits, want at least 1000", found)
 	}
 	for id := range uint64(400) {
-		c.deleteVertex(Vertex{1, id})
+		c.deleteVertex(graph.Vertex{Type: 1, ID: id})
 	}
 	if c.recountBytes() != 0 || c.bytes.Load() != 0 {
 		t.Errorf("size = %d after deleting everything, want 0", c.bytes.Load())
@@ -53,7 +55,7 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 		callers.Go(func() {
 			r := rand.New(rand.NewPCG(seed, 1))
 			for range 5000 {
-				k := RowKey(1, Vertex{1, r.Uint64N(100)})
+				k := RowKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100)})
 				if item := c.get(&k); item != nil && (item.key != k || item.entry.Row.field(0) != Field(k.Vertex.ID)) {
 					t.Errorf("got entry of %v, want %v", item.key, k)
 				}
@@ -72,14 +74,14 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 
 func TestReadCounterSurvivesCollisions(t *testing.T) {
 	r := new(readCounter)
-	hot := RowKey(1, Vertex{1, 1})
+	hot := RowKey(1, graph.Vertex{Type: 1, ID: 1})
 	for n := range uint64(300) {
 		if got, want := r.add(&hot), min(n+1, 255); got != want {
 			t.Fatalf("%d reads, want %d", got, want)
 		}
 	}
 	for id := range uint64(len(r)) {
-		k := RowKey(2, Vertex{2, id})
+		k := RowKey(2, graph.Vertex{Type: 2, ID: id})
 		r.add(&k)
 	}
 	if got := r.add(&hot); got < 200 {

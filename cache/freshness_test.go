@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // blockingSource returns entries at a preset position, optionally after blocking.
@@ -50,7 +52,7 @@ func (g *blockingSource) count() int {
 }
 
 func requestAt(number uint64) []Request {
-	return []Request{{Key: RowKey(3, Vertex{1, 1}), Min: Position{1, number}}}
+	return []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Position{1, number}}}
 }
 
 // A reader that requires position 11 must not use a load in progress that started at position 10.
@@ -165,7 +167,7 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 }
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
-func requiredPosition(p *Poller, slot Slot) (Position, bool) {
+func requiredPosition(p *Poller, slot graph.Slot) (Position, bool) {
 	a := make([]queryState, 1)
 	p.setMinPositions([]Query{{Slot: slot}}, a)
 	return a[0].min, !a[0].bypass
@@ -222,7 +224,7 @@ type countingLeaders struct {
 	poller atomic.Int64
 }
 
-func (l *countingLeaders) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
+func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
 	n := l.poller.Add(1)
 	for _, s := range slots {
 		emit(s, Position{1, uint64(n)})
@@ -266,9 +268,9 @@ func TestTopKFindsHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, r := NewTopK(100, 50), rand.New(rand.NewPCG(1, 1))
 		for i := range 40_000 {
-			k := RowKey(1, Vertex{1, r.Uint64N(100_000) + 100})
+			k := RowKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100_000) + 100})
 			if i%4 == 0 {
-				k = RowKey(1, Vertex{1, uint64(i / 4 % 10)})
+				k = RowKey(1, graph.Vertex{Type: 1, ID: uint64(i / 4 % 10)})
 			}
 			top.Touch(k)
 		}
@@ -285,7 +287,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 			}
 		}
 		time.Sleep(20 * time.Second)
-		if top.IsHot(RowKey(1, Vertex{1, 1})) {
+		if top.IsHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) {
 			t.Error("key is still hot after 20s without reads")
 		}
 	})
@@ -294,7 +296,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 func TestRebuildsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := DefaultRebuildLimits()
-		r, k, start := NewRebuildLimiter(limits), RowKey(1, Vertex{1, 1}), time.Now()
+		r, k, start := NewRebuildLimiter(limits), RowKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
 		var at []time.Duration
 		for time.Since(start) < 5*time.Minute {
 			if r.Allow(k) {
@@ -316,15 +318,15 @@ func TestRebuildsAreLimited(t *testing.T) {
 				t.Errorf("rebuild %d was rejected after an idle minute", i)
 			}
 		}
-		r.Postpone(RowKey(1, Vertex{1, 2}))
-		if time.Sleep(limits.MaxBackoff - time.Nanosecond); r.Allow(RowKey(1, Vertex{1, 2})) {
+		r.Postpone(RowKey(1, graph.Vertex{Type: 1, ID: 2}))
+		if time.Sleep(limits.MaxBackoff - time.Nanosecond); r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was allowed before MaxBackoff")
 		}
-		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, Vertex{1, 2})) {
+		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was rejected after MaxBackoff")
 		}
 		for i := range uint64(3 * maxRebuildKeys) {
-			r.Allow(RowKey(1, Vertex{2, i}))
+			r.Allow(RowKey(1, graph.Vertex{Type: 2, ID: i}))
 		}
 		if len(r.byKey) > maxRebuildKeys {
 			t.Errorf("tracking %d keys, want at most maxRebuildKeys", len(r.byKey))
@@ -333,19 +335,19 @@ func TestRebuildsAreLimited(t *testing.T) {
 }
 
 func TestTokenMinPosition(t *testing.T) {
-	var tok Token
-	for i := range Slot(40) {
-		tok.See(i, Position{7, uint64(i) + 1})
+	var tok graph.Token
+	for i := range graph.Slot(graph.MaxTokenSlots) {
+		Observe(&tok, i, Position{7, uint64(i) + 1})
 	}
-	tok.See(3, Position{7, 1}) // older than the recorded position
-	tok.See(4, Position{8, 99})
-	tok.Pending = append(tok.Pending, Pending{Src: 1, Number: 5, Dst: 9})
+	Observe(&tok, 3, Position{7, 1}) // older than the recorded position
+	Observe(&tok, 4, Position{8, 99})
+	tok.Pending = append(tok.Pending, graph.PendingInverse{Src: 1, Pos: 5, Dst: 9})
 	for _, c := range []struct {
-		slot  Slot
+		slot  graph.Slot
 		want  uint64
 		known bool
-	}{{3, 4, true}, {4, 5, true}, {31, 32, true}, {32, 0, false}, {2000, 0, false}, {9, 0, false}} {
-		if n, known := tok.need(c.slot); n != c.want || known != c.known {
+	}{{3, 4, true}, {4, 5, true}, {31, 32, true}, {2000, 0, true}, {9, 0, false}} {
+		if n, known := tokenMinPosition(&tok, c.slot); n != c.want || known != c.known {
 			t.Errorf("slot %d: got %d, %v; want %d, %v", c.slot, n, known, c.want, c.known)
 		}
 	}
@@ -354,7 +356,7 @@ func TestTokenMinPosition(t *testing.T) {
 // partialLeaders responds for slot 1 and hangs for all other slots.
 type partialLeaders struct{ calls atomic.Int64 }
 
-func (l *partialLeaders) Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error {
+func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
 	l.calls.Add(1)
 	emit(1, Position{1, uint64(time.Now().UnixMilli())})
 	<-ctx.Done()

@@ -49,10 +49,7 @@ func (s *peerSet) has(peer uint64) bool {
 }
 
 func (k *Key) hash() uint64 {
-	n := uint64(k.Slot) | uint64(k.Kind)<<16 | uint64(k.Vertex.Type)<<24 | uint64(k.Edge)<<40
-	if k.In {
-		n |= 1 << 56
-	}
+	n := uint64(k.Slot) | uint64(k.Kind)<<16 | uint64(k.Vertex.Type)<<24 | uint64(k.Type)<<40 | uint64(k.Dir)<<56
 	return mix(mix(mix(k.Vertex.ID)^k.Chunk) ^ n)
 }
 

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // MemoryTier caches frequently read entries in process memory. Its entries pass the same position
@@ -136,7 +138,7 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
 }
 
 // Invalidate removes all entries of a vertex.
-func (m *MemoryTier) Invalidate(v Vertex) {
+func (m *MemoryTier) Invalidate(v graph.Vertex) {
 	if m.table != nil {
 		m.invalidations.Add(1)
 		m.table.deleteVertex(v)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // maxPollHistory is the number of polls kept per slot. It exceeds pollsPerBound so that polls
@@ -32,8 +34,8 @@ type Poller struct {
 	start time.Time
 
 	mu    sync.Mutex
-	slots [NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
-	wake  chan struct{}                                       // signaled when an inactive slot is read
+	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	wake  chan struct{}                                             // signaled when an inactive slot is read
 }
 
 const slotsPerBlock = 64
@@ -52,7 +54,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot Slot, sentAt time.Time, at Position) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Position) {
 	sent := p.toMono(sentAt)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,7 +81,7 @@ func (p *Poller) record(slot Slot, sentAt time.Time, at Position) {
 	s.n++
 }
 
-func (p *Poller) slot(slot Slot) *slotPolls {
+func (p *Poller) slot(slot graph.Slot) *slotPolls {
 	block := &p.slots[slot/slotsPerBlock]
 	if *block == nil {
 		*block = new([slotsPerBlock]slotPolls)
@@ -132,7 +134,7 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 
 // maxStaleness returns an upper bound on the staleness of an entry at the given position. This is
 // the age of the newest poll that the position covers.
-func (p *Poller) maxStaleness(slot Slot, at Position) time.Duration {
+func (p *Poller) maxStaleness(slot graph.Slot, at Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, now := p.slot(slot), p.now()
@@ -158,15 +160,15 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-func (p *Poller) activeSlots() []Slot {
+func (p *Poller) activeSlots() []graph.Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var slots []Slot
+	var slots []graph.Slot
 	now := p.now()
 	for i, block := range p.slots {
 		for j := 0; block != nil && j < slotsPerBlock; j++ {
 			if p.isActive(&block[j], now) {
-				slots = append(slots, Slot(i*slotsPerBlock+j))
+				slots = append(slots, graph.Slot(i*slotsPerBlock+j))
 			}
 		}
 	}
@@ -182,7 +184,7 @@ func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s Slot, at Position) { p.record(s, sent, at) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at Position) { p.record(s, sent, at) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

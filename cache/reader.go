@@ -3,6 +3,8 @@ package cache
 import (
 	"context"
 	"sync"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // Reader serves queries from cached entries if possible, and from storage otherwise.
@@ -25,16 +27,12 @@ func (r *Reader) Stats() *Stats { return &r.stats }
 
 // Read executes qs and stores the result of qs[i] in results[i]. It returns opt.Token, extended
 // with the positions that were read.
-func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (Token, error) {
-	if opt.Linearizable {
-		r.stats.Linearizable.Add(uint64(len(qs)))
-		return r.storage.Read(ctx, opt, qs, results)
-	}
+func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
 	defer b.release()
 	b.states = append(b.states[:0], make([]queryState, len(qs))...)
 	b.token = opt.Token
-	b.token.Seen = append(make([]SlotPosition, 0, min(len(opt.Token.Seen)+len(qs), MaxTokenSlots)), opt.Token.Seen...)
+	b.token.Seen = append(make([]graph.SlotPosition, 0, min(len(opt.Token.Seen)+len(qs), graph.MaxTokenSlots)), opt.Token.Seen...)
 	b.setMinPositions()
 	for _, first := range [...]bool{true, false} {
 		if err := b.readFromCache(ctx, first); err != nil {
@@ -50,7 +48,7 @@ type batch struct {
 	opt     *Options
 	qs      []Query
 	results []Result
-	token   Token
+	token   graph.Token
 	*scratch
 }
 
@@ -84,7 +82,7 @@ func (b *batch) setMinPositions() {
 	t, bypassed := &b.opt.Token, uint64(0)
 	for i := range b.states {
 		state := &b.states[i]
-		seen, ok := t.need(b.qs[i].Slot)
+		seen, ok := tokenMinPosition(t, b.qs[i].Slot)
 		if state.bypass = state.bypass || !ok || t.Timeline != 0 && t.Timeline != state.min.Timeline; state.bypass {
 			bypassed++
 		}
@@ -101,7 +99,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 		// The forward edge decides whether an edge exists. An inverse list is updated
 		// asynchronously, so even an up-to-date copy of it can be missing the edge.
 		switch {
-		case q.List.In || !first && !q.Dense:
+		case q.List.Dir == graph.In || !first && !q.Dense:
 			return Key{}, false
 		case !q.Dense:
 			return WindowKey(q.Slot, q.List), true
@@ -176,7 +174,7 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 	case e.IsZero() || !e.At.Covers(req.Min):
 	case e.evaluate(q, &b.results[i]):
 		b.states[i].done = true
-		b.token.See(q.Slot, e.At)
+		Observe(&b.token, q.Slot, e.At)
 		*hits++
 	default:
 		*notCovered++
@@ -184,7 +182,7 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 }
 
 // readFromStorage executes the unresolved queries in storage.
-func (b *batch) readFromStorage(ctx context.Context) (Token, error) {
+func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
 	var qs []Query
 	var indexes []int
 	for i := range b.states {
@@ -200,15 +198,15 @@ func (b *batch) readFromStorage(ctx context.Context) (Token, error) {
 	// Pass the request's token. The positions of cache hits need not constrain the other queries.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
 	if err != nil {
-		return Token{}, err
+		return graph.Token{}, err
 	}
 	for j, i := range indexes {
 		b.results[i] = results[j]
 	}
 	for _, s := range b.token.Seen {
-		t.See(s.Slot, Position{b.token.Timeline, s.Number})
+		Observe(&t, s.Slot, Position{b.token.Timeline, s.Pos})
 	}
-	t.Others = t.Others || b.token.Others
+	t.Overflow = t.Overflow || b.token.Overflow
 	return t, nil
 }
 

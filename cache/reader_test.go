@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 func TestPeerSetMatchesLinearSearch(t *testing.T) {
@@ -55,8 +57,8 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 		var reqs []Request
 		indexes := map[Key]int{}
 		for range n {
-			l := List{Vertex: Vertex{Type: uint16(r.IntN(2)), ID: r.Uint64N(4)}, Edge: uint16(r.IntN(2)), In: r.IntN(2) == 0}
-			k := []Key{RowKey(Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkPeers)}[r.IntN(3)]
+			l := graph.ListKey{Vertex: graph.Vertex{Type: graph.VertexType(r.IntN(2)), ID: r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2))}
+			k := []Key{RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkPeers)}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
 			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
 				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
@@ -95,12 +97,12 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 	return nil
 }
 
-func (l *listStorage) Read(_ context.Context, _ Options, qs []Query, _ []Result) (Token, error) {
+func (l *listStorage) Read(_ context.Context, _ Options, qs []Query, _ []Result) (graph.Token, error) {
 	l.requests[0] += len(qs)
-	return Token{}, nil
+	return graph.Token{}, nil
 }
 
-func (l *listStorage) Poll(_ context.Context, slots []Slot, emit func(Slot, Position)) error {
+func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
 	for _, s := range slots {
 		emit(s, Position{1, 1})
 	}
@@ -143,7 +145,7 @@ func TestReadUsesPartialLoad(t *testing.T) {
 	poller.record(0, time.Now(), Position{1, 1})
 	var qs []Query
 	for id := range uint64(10) {
-		qs = append(qs, Query{Kind: HasEdge, List: List{Vertex: Vertex{1, id}}, Peer: 2})
+		qs = append(qs, Query{Kind: HasEdge, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Peer: 2})
 	}
 	results := make([]Result, len(qs))
 	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
@@ -190,10 +192,10 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 	top, now := NewTopK(100, 400), time.Now()
 	top.now = func() time.Time { return now }
 	for i := range uint64(20_000) {
-		top.Touch(RowKey(1, Vertex{1, 1}))
-		top.Touch(RowKey(1, Vertex{2, i % 500}))
+		top.Touch(RowKey(1, graph.Vertex{Type: 1, ID: 1}))
+		top.Touch(RowKey(1, graph.Vertex{Type: 2, ID: i % 500}))
 	}
-	if !top.IsHot(RowKey(1, Vertex{1, 1})) || top.IsHot(RowKey(1, Vertex{2, 7})) {
+	if !top.IsHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) || top.IsHot(RowKey(1, graph.Vertex{Type: 2, ID: 7})) {
 		t.Error("want the key with 20,000 reads to be hot and the key with 40 reads to be cold")
 	}
 	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {

@@ -3,6 +3,8 @@ package cache
 import (
 	"math"
 	"math/bits"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // Row holds the edge counts and metrics of a vertex. It stays encoded because most reads need a
@@ -101,14 +103,14 @@ func FieldOf(value int64) Field {
 
 // MetricField returns the index of a metric in a row. Indexes are stable because the schema never
 // reuses IDs.
-func MetricField(metric uint16) int { return 3 * int(metric) }
+func MetricField(metric graph.Metric) int { return 3 * int(metric) }
 
 // CountField returns the index of a list's edge count in a row.
-func CountField(l List) int {
-	if l.In {
-		return 3*int(l.Edge) + 2
+func CountField(l graph.ListKey) int {
+	if l.Dir == graph.In {
+		return 3*int(l.Type) + 2
 	}
-	return 3*int(l.Edge) + 1
+	return 3*int(l.Type) + 1
 }
 
 // field returns field i, or Unknown if the row is too short.

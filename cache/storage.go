@@ -1,6 +1,10 @@
 package cache
 
-import "context"
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+)
 
 // Request identifies an entry and the oldest acceptable position.
 type Request struct {
@@ -26,7 +30,7 @@ type Storage interface {
 	Source
 	// Read executes queries with the consistency that opt requires. It returns opt.Token, extended
 	// with the positions that were read.
-	Read(ctx context.Context, opt Options, qs []Query, results []Result) (Token, error)
+	Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error)
 	Leaders
 }
 
@@ -45,15 +49,15 @@ type Leaders interface {
 	// Poll calls emit, possibly concurrently, with a position at or after each slot's last change.
 	// It must be linearizable: the positions include every write acknowledged before the call.
 	// Slots whose leader does not respond in time are omitted.
-	Poll(ctx context.Context, slots []Slot, emit func(Slot, Position)) error
+	Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error
 }
 
-// Options specifies the consistency of a read.
+// Options specifies the consistency of a read. Linearizable reads must not use the cache.
 type Options struct {
-	Linearizable bool
 	// AllowStale lets storage use any state that satisfies Token, even beyond the staleness bound.
 	AllowStale bool
-	Token      Token
+	// Token must not have Overflow set.
+	Token graph.Token
 }
 
 // QueryKind is the operation that a Query performs.
@@ -70,12 +74,12 @@ const (
 // Query is a read of one list or metric.
 type Query struct {
 	Kind   QueryKind
-	Slot   Slot
-	List   List
+	Slot   graph.Slot
+	List   graph.ListKey
 	Peer   uint64
 	Dense  bool // for HasEdge: peer IDs are dense, so chunks may be used
 	Page   PageQuery
-	Metric uint16
+	Metric graph.Metric
 }
 
 // Result is the result of a Query. Which fields are set depends on the query's kind.
@@ -108,8 +112,8 @@ type Log interface {
 type Shard struct {
 	ID       uint32
 	Timeline uint64
-	First    Slot
-	Last     Slot // inclusive
+	First    graph.Slot
+	Last     graph.Slot // inclusive
 }
 
 // Bounds is an inclusive range of change log positions.
@@ -139,11 +143,11 @@ const (
 type Change struct {
 	Kind     ChangeKind
 	Number   uint64
-	Slot     Slot
-	List     List // only Vertex is set for metrics
-	Edge     Edge // for EdgeDeleted, includes the deleted edge's time
-	Old      Edge // for EdgeUpdated
+	Slot     graph.Slot
+	List     graph.ListKey // only Vertex is set for metrics
+	Edge     Edge          // for EdgeDeleted, includes the deleted edge's time
+	Old      Edge          // for EdgeUpdated
 	HasProps bool
-	Metric   uint16
+	Metric   graph.Metric
 	Value    Field // for MetricSet; Unknown if the counter expires
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -39,9 +40,10 @@ func TestConformance(t *testing.T) {
 func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 	m, poller := cachetest.NewModel(16), cache.NewPoller(time.Hour)
 	r := cache.NewReader(m, m, poller)
-	for _, in := range []bool{false, true} {
+	for _, dir := range []graph.Direction{graph.Out, graph.In} {
 		l := cachetest.Like(1)
-		l.In = in
+		l.Dir = dir
+		in := dir == graph.In
 		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7, Dense: true}
 		read := func() (reads int) {
 			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {

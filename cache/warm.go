@@ -4,6 +4,8 @@ import (
 	"context"
 	"maps"
 	"sync"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // warmBatch is the number of entries that Warm loads per call.
@@ -11,10 +13,10 @@ const warmBatch = MaxWindows
 
 // Positions returns the position of each slot's last change. It omits slots whose leader did not
 // respond.
-func Positions(ctx context.Context, leaders Leaders, slots []Slot) (map[Slot]Position, error) {
+func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Position, error) {
 	var mu sync.Mutex
-	at := make(map[Slot]Position, len(slots))
-	err := leaders.Poll(ctx, slots, func(s Slot, p Position) {
+	at := make(map[graph.Slot]Position, len(slots))
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Position) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p
@@ -27,8 +29,8 @@ func Positions(ctx context.Context, leaders Leaders, slots []Slot) (map[Slot]Pos
 // Warm loads keys into tier in order and returns the number of entries that are now cached. It
 // skips keys whose shard has no leader and entries that the tier declines to cache.
 func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm int, err error) {
-	slots := make([]Slot, 0, len(keys))
-	seen := map[Slot]bool{}
+	slots := make([]graph.Slot, 0, len(keys))
+	seen := map[graph.Slot]bool{}
 	for i := range keys {
 		if s := keys[i].Slot; !seen[s] {
 			seen[s] = true

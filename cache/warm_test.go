@@ -5,6 +5,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 func TestWarmLoadsKeys(t *testing.T) {
@@ -38,7 +39,7 @@ func TestMemoryTierStats(t *testing.T) {
 	m := cachetest.NewModel(4)
 	h := cache.NewMemoryTier(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
 	load := func(id uint64, times int) {
-		k := cache.RowKey(cache.Slot(id), cachetest.Like(id).Vertex)
+		k := cache.RowKey(graph.Slot(id), cachetest.Like(id).Vertex)
 		for range times {
 			if err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1)); err != nil {
 				t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
@@ -35,10 +36,10 @@ type Model struct {
 	mu       sync.Mutex
 	timeline uint64
 	shards   []*shard
-	lists    map[cache.List]map[uint64]edgeValue
-	metrics  map[cache.Vertex]map[uint16]cache.Field
-	last     map[cache.Slot]uint64
-	history  map[cache.List][]version
+	lists    map[graph.ListKey]map[uint64]edgeValue
+	metrics  map[graph.Vertex]map[graph.Metric]cache.Field
+	last     map[graph.Slot]uint64
+	history  map[graph.ListKey][]version
 	values   map[metricKey][]version
 	loads    int
 	reads    int
@@ -57,8 +58,8 @@ type shard struct {
 }
 
 type metricKey struct {
-	vertex cache.Vertex
-	metric uint16
+	vertex graph.Vertex
+	metric graph.Metric
 }
 
 // version is a state of a list or metric, with the position and time at which it took effect.
@@ -73,17 +74,17 @@ type version struct {
 func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
-		lists: map[cache.List]map[uint64]edgeValue{}, metrics: map[cache.Vertex]map[uint16]cache.Field{},
-		last: map[cache.Slot]uint64{}, history: map[cache.List][]version{}, values: map[metricKey][]version{},
+		lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
+		last: map[graph.Slot]uint64{}, history: map[graph.ListKey][]version{}, values: map[metricKey][]version{},
 	}
-	m.shards = []*shard{{Shard: cache.Shard{ID: 1, Timeline: 1, Last: cache.Slot(slots - 1)}}}
+	m.shards = []*shard{{Shard: cache.Shard{ID: 1, Timeline: 1, Last: graph.Slot(slots - 1)}}}
 	return m
 }
 
 // SlotOf returns the slot of v.
-func (m *Model) SlotOf(v cache.Vertex) cache.Slot { return cache.Slot(v.ID % uint64(m.Slots)) }
+func (m *Model) SlotOf(v graph.Vertex) graph.Slot { return graph.Slot(v.ID % uint64(m.Slots)) }
 
-func (m *Model) owner(s cache.Slot) *shard {
+func (m *Model) owner(s graph.Slot) *shard {
 	for _, sh := range m.shards {
 		if s >= sh.First && s <= sh.Last {
 			return sh
@@ -125,7 +126,7 @@ func (m *Model) mutate(c *cache.Change) bool {
 	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
 		row := m.metrics[c.List.Vertex]
 		if row == nil {
-			row = map[uint16]cache.Field{}
+			row = map[graph.Metric]cache.Field{}
 			m.metrics[c.List.Vertex] = row
 		}
 		if c.Kind == cache.MetricDeleted {
@@ -182,7 +183,7 @@ func (m *Model) record(c *cache.Change) {
 }
 
 // edges returns the current edges of l, oldest first.
-func (m *Model) edges(l cache.List) []cache.Edge {
+func (m *Model) edges(l graph.ListKey) []cache.Edge {
 	var out []cache.Edge
 	for peer, e := range m.lists[l] {
 		out = append(out, cache.Edge{Time: e.time, Peer: peer})
@@ -192,7 +193,7 @@ func (m *Model) edges(l cache.List) []cache.Edge {
 }
 
 // Last returns the position of the slot's last change.
-func (m *Model) Last(s cache.Slot) cache.Position {
+func (m *Model) Last(s graph.Slot) cache.Position {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return cache.Position{Timeline: m.timeline, Number: m.last[s]}
@@ -206,7 +207,7 @@ func (m *Model) Calls() (loads, reads int) {
 }
 
 // Poll implements cache.Leaders.
-func (m *Model) Poll(_ context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
+func (m *Model) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
 	for _, s := range slots {
 		emit(s, m.Last(s))
 	}
@@ -260,24 +261,24 @@ const (
 	EdgeTypes = 4
 )
 
-func (m *Model) row(v cache.Vertex) *cache.Row {
+func (m *Model) row(v graph.Vertex) *cache.Row {
 	r := make([]cache.Field, 3*max(Metrics, EdgeTypes))
 	for i := range Metrics {
-		r[cache.MetricField(uint16(i))] = cache.Absent
-		if f, ok := m.metrics[v][uint16(i)]; ok {
-			r[cache.MetricField(uint16(i))] = f
+		r[cache.MetricField(graph.Metric(i))] = cache.Absent
+		if f, ok := m.metrics[v][graph.Metric(i)]; ok {
+			r[cache.MetricField(graph.Metric(i))] = f
 		}
 	}
 	for e := range EdgeTypes {
-		for _, in := range []bool{false, true} {
-			l := cache.List{Vertex: v, Edge: uint16(e), In: in}
+		for _, dir := range []graph.Direction{graph.Out, graph.In} {
+			l := graph.ListKey{Vertex: v, Type: graph.EdgeType(e), Dir: dir}
 			r[cache.CountField(l)] = cache.Field(len(m.lists[l]))
 		}
 	}
 	return cache.NewRow(r...)
 }
 
-func (m *Model) window(l cache.List) *cache.Window {
+func (m *Model) window(l graph.ListKey) *cache.Window {
 	w := &cache.Window{Edges: m.edges(l)}
 	w.Total = uint64(len(w.Edges))
 	if n := len(w.Edges) - m.WindowEdges; n > 0 {
@@ -294,11 +295,11 @@ func (m *Model) window(l cache.List) *cache.Window {
 var ErrOldTimeline = fmt.Errorf("token is from before a restore")
 
 // Read implements cache.Storage.
-func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if opt.Token.Timeline != 0 && opt.Token.Timeline != m.timeline {
-		return cache.Token{}, ErrOldTimeline
+		return graph.Token{}, ErrOldTimeline
 	}
 	t := opt.Token
 	t.Seen = slices.Clone(t.Seen)
@@ -306,7 +307,7 @@ func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, res
 		m.reads++
 		q := &qs[i]
 		results[i] = evaluate(q, m.edges(q.List), m.value(q))
-		t.See(q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
+		cache.Observe(&t, q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
 	}
 	return t, nil
 }
@@ -398,7 +399,7 @@ func (m *Model) Trim(keep uint64) {
 }
 
 // Split moves slot at and the later slots of its shard to a new shard.
-func (m *Model) Split(at cache.Slot) {
+func (m *Model) Split(at graph.Slot) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	parent := m.owner(at)
@@ -429,7 +430,7 @@ type Backup struct{ m *Model }
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := &Model{last: maps.Clone(m.last), lists: map[cache.List]map[uint64]edgeValue{}, metrics: map[cache.Vertex]map[uint16]cache.Field{}}
+	b := &Model{last: maps.Clone(m.last), lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{}}
 	for l, s := range m.lists {
 		b.lists[l] = maps.Clone(s)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // evaluate is the reference implementation of queries.
@@ -55,7 +56,7 @@ func equalResults(a, b *cache.Result) bool {
 // Invocation describes a read: its query, consistency token, start time and staleness bound.
 type Invocation struct {
 	Query cache.Query
-	Token cache.Token
+	Token graph.Token
 	At    time.Time
 	Bound time.Duration
 }
@@ -63,7 +64,7 @@ type Invocation struct {
 // Check verifies a read result against the history. The result must match a state that was current
 // within the staleness bound, and that is at least as new as both the request's token and the
 // returned token t.
-func (m *Model) Check(inv *Invocation, a *cache.Result, t *cache.Token) error {
+func (m *Model) Check(inv *Invocation, a *cache.Result, t *graph.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := &inv.Query
@@ -94,10 +95,10 @@ func describe(q *cache.Query) string {
 	return fmt.Sprintf("query kind %d on list %v, peer %d, metric %d, page %+v", q.Kind, q.List, q.Peer, q.Metric, q.Page)
 }
 
-func numberOf(t *cache.Token, s cache.Slot) uint64 {
+func numberOf(t *graph.Token, s graph.Slot) uint64 {
 	for _, p := range t.Seen {
 		if p.Slot == s {
-			return p.Number
+			return p.Pos
 		}
 	}
 	return 0

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // Stack is the set of cache tiers under test.
@@ -58,7 +59,7 @@ type harness struct {
 	s      Stack
 	poller *cache.Poller
 	reader *cache.Reader
-	token  cache.Token
+	token  graph.Token
 }
 
 // write applies each change as a separate log entry and updates the session token.
@@ -72,7 +73,7 @@ func (w *harness) write(cs ...cache.Change) {
 func (w *harness) seeAll(cs []cache.Change) {
 	for _, c := range cs {
 		s := w.m.SlotOf(c.List.Vertex)
-		w.token.See(s, w.m.Last(s))
+		cache.Observe(&w.token, s, w.m.Last(s))
 	}
 }
 
@@ -111,7 +112,7 @@ func (w *harness) read(qs ...cache.Query) {
 	}
 }
 
-func (m *Model) edgesOf(l cache.List) []cache.Edge {
+func (m *Model) edgesOf(l graph.ListKey) []cache.Edge {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.edges(l)
@@ -124,39 +125,39 @@ func (m *Model) valueOf(q *cache.Query) cache.Field {
 }
 
 // Like returns the list of a user's likes.
-func Like(id uint64) cache.List {
-	return cache.List{Vertex: cache.Vertex{Type: 1, ID: id}, Edge: 1}
+func Like(id uint64) graph.ListKey {
+	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1}
 }
 
 // Add returns a change that adds an edge.
-func Add(l cache.List, peer uint64, time int64) cache.Change {
+func Add(l graph.ListKey, peer uint64, time int64) cache.Change {
 	return cache.Change{Kind: cache.EdgeAdded, List: l, Edge: cache.Edge{Peer: peer, Time: time}}
 }
 
 // Remove returns a change that deletes an edge.
-func Remove(l cache.List, peer uint64) cache.Change {
+func Remove(l graph.ListKey, peer uint64) cache.Change {
 	return cache.Change{Kind: cache.EdgeDeleted, List: l, Edge: cache.Edge{Peer: peer}}
 }
 
-func has(l cache.List, peer uint64) cache.Query {
+func has(l graph.ListKey, peer uint64) cache.Query {
 	return cache.Query{Kind: cache.HasEdge, List: l, Peer: peer}
 }
 
-func count(l cache.List) cache.Query {
+func count(l graph.ListKey) cache.Query {
 	return cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}
 }
 
-func page(l cache.List, limit int) cache.Query {
+func page(l graph.ListKey, limit int) cache.Query {
 	return cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 }
 
-func value(v cache.Vertex, metric uint16) cache.Query {
-	return cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: v}, Metric: metric}
+func value(v graph.Vertex, metric graph.Metric) cache.Query {
+	return cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: v}, Metric: metric}
 }
 
 func testEmpty(t *testing.T, w *harness) {
 	for range 2 {
-		w.read(has(Like(1), 7), count(Like(1)), page(Like(1), 10), value(cache.Vertex{Type: 1, ID: 1}, 2))
+		w.read(has(Like(1), 7), count(Like(1)), page(Like(1), 10), value(graph.Vertex{Type: 1, ID: 1}, 2))
 		w.sync()
 	}
 }
@@ -253,16 +254,16 @@ func testLargeNumbers(t *testing.T, w *harness) {
 }
 
 func testMetrics(t *testing.T, w *harness) {
-	v := cache.Vertex{Type: 2, ID: 9}
-	set := func(metric uint16, f cache.Field) cache.Change {
-		return cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: v}, Metric: metric, Value: f}
+	v := graph.Vertex{Type: 2, ID: 9}
+	set := func(metric graph.Metric, f cache.Field) cache.Change {
+		return cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: v}, Metric: metric, Value: f}
 	}
-	all := []cache.Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(cache.List{Vertex: v, Edge: 2, In: true})}
+	all := []cache.Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In})}
 	w.read(all...)
 	for i, c := range []cache.Change{
 		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)), set(2, cache.FieldOf(math.MinInt64+2)),
-		{Kind: cache.MetricDeleted, List: cache.List{Vertex: v}, Metric: 1}, set(2, -1), set(1, 0),
-		Add(cache.List{Vertex: v, Edge: 2, In: true}, 4, 4), set(1, -1<<53-1),
+		{Kind: cache.MetricDeleted, List: graph.ListKey{Vertex: v}, Metric: 1}, set(2, -1), set(1, 0),
+		Add(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In}, 4, 4), set(1, -1<<53-1),
 	} {
 		w.write(c)
 		if i%2 == 0 {
@@ -326,9 +327,9 @@ func testPages(t *testing.T, w *harness) {
 func testBigBatch(t *testing.T, w *harness) {
 	var qs []cache.Query
 	for i := range uint64(300) {
-		w.m.Apply(Add(Like(i), i+1, int64(i)), cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: Like(i).Vertex}, Metric: 1, Value: cache.Field(i)})
+		w.m.Apply(Add(Like(i), i+1, int64(i)), cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: Like(i).Vertex}, Metric: 1, Value: cache.Field(i)})
 		qs = append(qs, has(Like(i), i+1), count(Like(i)), value(Like(i).Vertex, 1), has(Like(i), 7))
-		w.token.See(w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
+		cache.Observe(&w.token, w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
 	}
 	w.read(qs...)
 	w.sync()
@@ -340,7 +341,10 @@ func testRandom(t *testing.T, w *harness) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		w.t.Logf("seed %d", seed)
 		for range 300 {
-			l := cache.List{Vertex: cache.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)}, Edge: uint16(r.IntN(2)), In: r.IntN(4) == 0}
+			l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2))}
+			if r.IntN(4) == 0 {
+				l.Dir = graph.In
+			}
 			peer := r.Uint64N(12) + 1
 			switch r.IntN(8) {
 			case 0, 1, 2:
@@ -350,7 +354,7 @@ func testRandom(t *testing.T, w *harness) {
 			case 4:
 				w.write(cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: r.Int64N(9)}})
 			case 5:
-				w.write(cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(r.IntN(3)), Value: cache.Field(r.IntN(100))})
+				w.write(cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: l.Vertex}, Metric: graph.Metric(r.IntN(3)), Value: cache.Field(r.IntN(100))})
 			case 6:
 				w.sync()
 			}

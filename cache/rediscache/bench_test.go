@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // The benchmark's users like notes with dense IDs. As in LinkBench, most lists are short and a few
@@ -37,7 +38,7 @@ type benchEnv struct {
 }
 
 func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) redis.UniversalClient) *benchEnv {
-	w := &benchEnv{m: cachetest.NewModel(cache.NumSlots), plain: clients()}
+	w := &benchEnv{m: cachetest.NewModel(graph.NumSlots), plain: clients()}
 	w.m.MinChunkEdges = cache.MinChunkEdges
 	r := rand.New(rand.NewPCG(1, 1))
 	for user := range benchShort + benchMedium + benchLong {
@@ -81,12 +82,12 @@ func (w *benchEnv) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes [
 	return notes
 }
 
-func benchUser(id uint64) cache.List {
-	return cache.List{Vertex: cache.Vertex{Type: 1, ID: id}, Edge: 1}
+func benchUser(id uint64) graph.ListKey {
+	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1}
 }
 
-func benchNote(id uint64) cache.List {
-	return cache.List{Vertex: cache.Vertex{Type: 2, ID: id}, Edge: 1, In: true}
+func benchNote(id uint64) graph.ListKey {
+	return graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}
 }
 
 // reader returns a Reader that has polled every slot, with polls that outlast the benchmark.
@@ -94,7 +95,7 @@ func (w *benchEnv) reader(b *testing.B, s cache.Source) *cache.Reader {
 	poller := cache.NewPoller(time.Hour)
 	r := cache.NewReader(w.m, s, poller)
 	var qs []cache.Query
-	for id := range uint64(cache.NumSlots) {
+	for id := range uint64(graph.NumSlots) {
 		qs = append(qs, w.count(id))
 	}
 	_, err := r.Read(b.Context(), cache.Options{}, qs, make([]cache.Result, len(qs)))

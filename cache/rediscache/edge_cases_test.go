@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // These tests check common cache failure modes against a real Redis.
@@ -162,7 +163,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 		got = append(got, results[0].Edges...)
 		q.Page.From, more = &got[len(got)-1], results[0].More
 	}
-	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Edge: l.Edge}).Window
+	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Type: l.Type}).Window
 	slices.Reverse(got)
 	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) || !slices.IsSortedFunc(got, cache.Edge.Compare) {
 		t.Errorf("got %d edges, want %d in order", len(got), want.Total)
@@ -238,12 +239,12 @@ func countScriptCalls(stats string) (n int) {
 
 func TestSlotsSpreadEvenly(t *testing.T) {
 	var nodes [3]int
-	for slot := range cache.Slot(cache.NumSlots) {
+	for slot := range graph.Slot(graph.NumSlots) {
 		nodes[hashSlot(fmt.Sprint(slot))*3/16384]++
 	}
 	for i, n := range nodes {
-		if n < cache.NumSlots*30/100 || n > cache.NumSlots*37/100 {
-			t.Errorf("node %d has %d of %d slots", i, n, cache.NumSlots)
+		if n < graph.NumSlots*30/100 || n > graph.NumSlots*37/100 {
+			t.Errorf("node %d has %d of %d slots", i, n, graph.NumSlots)
 		}
 	}
 }

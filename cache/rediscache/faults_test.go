@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // redisEnv connects a tier and a feeder to a real Redis and a storage model.
@@ -322,7 +323,7 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				tier := newTier(TierConfig{}, &slowConn{r, c.latency}, m)
 				reqs := make([]cache.Request, 4)
 				for i := range reqs {
-					reqs[i] = cache.Request{Key: cache.RowKey(cache.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(cache.Slot(i))}
+					reqs[i] = cache.Request{Key: cache.RowKey(graph.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(graph.Slot(i))}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)
 				defer cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/sony/gobreaker/v2"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 const (
@@ -49,7 +50,7 @@ func newShardFeeder(f *Feeder, sh cache.Shard) *shardFeeder {
 	return &shardFeeder{Shard: sh, f: f, slots: make([]slotState, int(sh.Last)-int(sh.First)+1), syncedAt: f.now()}
 }
 
-func (s *shardFeeder) slot(i int) cache.Slot { return s.First + cache.Slot(i) }
+func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
 func (s *shardFeeder) headerKey(i int) string { return headerKey(s.Timeline, s.slot(i)) }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 type like struct {
@@ -199,7 +200,7 @@ type feedWorkload struct {
 }
 
 func newFeedWorkload(b *testing.B, likes []like) *feedWorkload {
-	w := &feedWorkload{b: b, m: cachetest.NewModel(cache.NumSlots), r: rand.New(rand.NewPCG(4, 4))}
+	w := &feedWorkload{b: b, m: cachetest.NewModel(graph.NumSlots), r: rand.New(rand.NewPCG(4, 4))}
 	times := map[uint64]int{}
 	seen := map[uint64]bool{}
 	for _, l := range likes {
@@ -255,7 +256,7 @@ func (w *feedWorkload) note() uint64 { return w.notes[w.popular.draw(w.r)] }
 func (w *feedWorkload) step(read func([]cache.Query)) {
 	user, x := w.users[w.readers.draw(w.r)], w.r.Float64()*100
 	var qs []cache.Query
-	add := func(q cache.Query, l cache.List) {
+	add := func(q cache.Query, l graph.ListKey) {
 		q.List, q.Slot = l, w.m.SlotOf(l.Vertex)
 		qs = append(qs, q)
 	}

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // keyVersion prefixes all keys. It must change whenever a key or value format changes.
@@ -46,18 +47,18 @@ func parseNumber(s string) (n uint64) {
 }
 
 // appendTag appends the version and the hash tag, which is the slot in three hexadecimal digits.
-func appendTag(b []byte, s cache.Slot) []byte {
+func appendTag(b []byte, s graph.Slot) []byte {
 	return append(b, keyVersion[0], keyVersion[1], '{', digits[s>>8&15], digits[s>>4&15], digits[s&15], '}')
 }
 
 const tagSize = len(keyVersion) + len("{123}")
 
-func headerKey(timeline uint64, s cache.Slot) string {
+func headerKey(timeline uint64, s graph.Slot) string {
 	var stack [32]byte
 	return string(appendHeaderKey(stack[:0], timeline, s))
 }
 
-func appendHeaderKey(b []byte, timeline uint64, s cache.Slot) []byte {
+func appendHeaderKey(b []byte, timeline uint64, s graph.Slot) []byte {
 	return appendNumber(append(appendTag(b, s), ':'), timeline)
 }
 
@@ -77,10 +78,10 @@ func appendEntryKey(b []byte, g generation, k *cache.Key) []byte {
 		return b
 	}
 	dir := byte('>')
-	if k.In {
+	if k.Dir == graph.In {
 		dir = '<'
 	}
-	b = appendNumber(append(b, dir), uint64(k.Edge))
+	b = appendNumber(append(b, dir), uint64(k.Type))
 	if k.Kind == cache.KindChunk {
 		b = appendNumber(append(b, '.'), k.Chunk)
 	}
@@ -116,7 +117,7 @@ func (n *keyBuilder) reset(keys int) {
 	n.text, n.keys = make([]byte, 0, keys*typical), slices.Grow(n.keys[:0], keys)
 }
 
-func (n *keyBuilder) addHeader(timeline uint64, s cache.Slot) {
+func (n *keyBuilder) addHeader(timeline uint64, s graph.Slot) {
 	n.add(appendHeaderKey(n.text, timeline, s))
 }
 
@@ -135,7 +136,7 @@ func leaseKey(g generation, k *cache.Key) string {
 }
 
 // parseHeaderKey is the inverse of headerKey. It returns false for any other key.
-func parseHeaderKey(text string) (timeline uint64, s cache.Slot, ok bool) {
+func parseHeaderKey(text string) (timeline uint64, s graph.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
 	}
@@ -143,13 +144,13 @@ func parseHeaderKey(text string) (timeline uint64, s cache.Slot, ok bool) {
 	return timeline, s, headerKey(timeline, s) == text
 }
 
-func slotOfKey(text string) cache.Slot {
+func slotOfKey(text string) graph.Slot {
 	tag := text[len(keyVersion)+1 : tagSize-1]
 	n := 0
 	for i := range len(tag) {
 		n = n<<4 | strings.IndexByte(digits, tag[i])
 	}
-	return cache.Slot(n)
+	return graph.Slot(n)
 }
 
 // parseEntryKey is the inverse of entryKey. It returns false for any other key.
@@ -169,11 +170,14 @@ func parseEntryKey(text string) (g generation, k cache.Key, ok bool) {
 	}
 	vertex, list := text[prefixSize+1:], ""
 	if i := strings.IndexAny(vertex, "<>"); i >= 0 {
-		vertex, list, k.In = vertex[:i], vertex[i+1:], vertex[i] == '<'
+		if vertex[i] == '<' {
+			k.Dir = graph.In
+		}
+		vertex, list = vertex[:i], vertex[i+1:]
 	}
 	kind, id, _ := strings.Cut(vertex, ".")
 	edge, chunk, _ := strings.Cut(list, ".")
-	k.Vertex = cache.Vertex{Type: uint16(parseNumber(kind)), ID: parseNumber(id)}
-	k.Edge, k.Chunk = uint16(parseNumber(edge)), parseNumber(chunk)
+	k.Vertex = graph.Vertex{Type: graph.VertexType(parseNumber(kind)), ID: parseNumber(id)}
+	k.Type, k.Chunk = graph.EdgeType(parseNumber(edge)), parseNumber(chunk)
 	return g, k, k.Kind != 0 && entryKey(g, &k) == text
 }

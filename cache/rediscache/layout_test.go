@@ -11,15 +11,16 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 func goldenEntries() []struct {
 	key   cache.Key
 	entry cache.Entry
 } {
-	l := cache.List{Vertex: cache.Vertex{Type: 2, ID: 1<<64 - 2}, Edge: 40}
+	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 1<<64 - 2}, Type: 40}
 	in := l
-	in.In = true
+	in.Dir = graph.In
 	chunk := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
 	chunk.Set(3 * cache.ChunkPeers)
 	chunk.Set(3*cache.ChunkPeers + 13)
@@ -49,7 +50,7 @@ func TestKeyRoundTrip(t *testing.T) {
 			t.Errorf("lease key parsed as entry key %v", k)
 		}
 	}
-	for _, slot := range []cache.Slot{0, 77, cache.NumSlots - 1} {
+	for _, slot := range []graph.Slot{0, 77, graph.NumSlots - 1} {
 		if timeline, s, ok := parseHeaderKey(headerKey(1<<64-1, slot)); !ok || timeline != 1<<64-1 || s != slot {
 			t.Errorf("header key of slot %d parsed as slot %d, timeline %d", slot, s, timeline)
 		}
@@ -81,13 +82,13 @@ func TestGoldenLayout(t *testing.T) {
 				fmt.Fprintf(&out, "  %s\n", text)
 			}
 		case "push":
-			l := cache.List{Vertex: cache.Vertex{Type: 2, ID: 5}, Edge: 1}
+			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
 			for _, o := range groupOpsByEntry([]cache.Change{
 				{Kind: cache.EdgeAdded, Number: 6, Slot: 1, List: l, Edge: cache.Edge{Time: 3, Peer: 70000}, HasProps: true},
 				{Kind: cache.EdgeUpdated, Number: 7, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}, Old: cache.Edge{Time: 3, Peer: 70000}},
-				{Kind: cache.MetricSet, Number: 8, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2, Value: -5},
+				{Kind: cache.MetricSet, Number: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Metric: 2, Value: -5},
 				{Kind: cache.EdgeDeleted, Number: 9, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}},
-				{Kind: cache.MetricDeleted, Number: 10, Slot: 1, List: cache.List{Vertex: l.Vertex}, Metric: 2},
+				{Kind: cache.MetricDeleted, Number: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Metric: 2},
 			}) {
 				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
 			}
@@ -135,7 +136,7 @@ func TestWindowMemoryUsage(t *testing.T) {
 	p := slotHeader{1<<47 + 1, 10}
 	must(t, c.Set(ctx, headerKey(1<<63, 5), p.encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
-		l := cache.List{Vertex: cache.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Edge: 1}
+		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
 		w := &cache.Window{Total: uint64(n)}
 		for i := range n {
 			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Peer: uint64(i)})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // oracle runs two gateways and a feeder against a real Redis, with clients that verify every
@@ -66,7 +67,7 @@ func (s slowLoads) Load(ctx context.Context, reqs []cache.Request, got []cache.E
 // client issues random writes and verified reads through both gateways until ctx is done.
 func (o *oracle) client(ctx context.Context, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 5))
-	var tok cache.Token
+	var tok graph.Token
 	for ctx.Err() == nil {
 		l, peer := cachetest.Like(r.Uint64N(200)), r.Uint64N(40_000)+1
 		if o.fewKeys {
@@ -77,7 +78,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 		if r.IntN(10) == 0 {
 			applied := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
 			if len(applied) > 0 {
-				tok.See(applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
+				cache.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
 			}
 		}
 		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(4)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Dense: true, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
@@ -100,7 +101,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			return
 		}
 		for _, p := range got.Seen {
-			tok.See(p.Slot, cache.Position{Timeline: got.Timeline, Number: p.Number})
+			cache.Observe(&tok, p.Slot, cache.Position{Timeline: got.Timeline, Number: p.Pos})
 		}
 	}
 }
@@ -173,7 +174,7 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
 	eventually(o.t, "the feeder catches up", func() error {
-		for slot := range cache.Slot(16) {
+		for slot := range graph.Slot(16) {
 			v, err := admin.Get(ctx, headerKey(1, slot)).Bytes()
 			if err != nil {
 				return err

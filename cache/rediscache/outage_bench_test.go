@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // slowStorage adds latency to a Model.
@@ -23,7 +24,7 @@ func (f slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache
 	return f.Model.Load(ctx, reqs, got)
 }
 
-func (f slowStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+func (f slowStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
 	time.Sleep(f.latency)
 	return f.Model.Read(ctx, opt, qs, results)
 }

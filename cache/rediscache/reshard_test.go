@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // migration moves a Redis Cluster hash slot between servers, key by key.
@@ -136,7 +137,7 @@ func TestReshardingUnderChanges(t *testing.T) {
 }
 
 // verifySlot compares a slot's cached rows with storage.
-func (w *redisEnv) verifySlot(c redis.UniversalClient, slot cache.Slot) {
+func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
 	v, err := c.Get(ctx, headerKey(last.Timeline, slot)).Bytes()

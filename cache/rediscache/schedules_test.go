@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // scenario drives one gateway, one feeder and models of Redis and storage step by step.
@@ -70,7 +71,7 @@ func (w *scenario) feed() {
 }
 
 // checkRead polls, runs q and records a violation unless the result is current.
-func (w *scenario) checkRead(q cache.Query, tok cache.Token) (cache.Result, cache.Token) {
+func (w *scenario) checkRead(q cache.Query, tok graph.Token) (cache.Result, graph.Token) {
 	w.t.Helper()
 	poller := cache.NewPoller(time.Hour)
 	reader := cache.NewReader(w.m, w.source, poller)
@@ -91,16 +92,16 @@ func (w *scenario) checkRead(q cache.Query, tok cache.Token) (cache.Result, cach
 }
 
 // checkAllReads runs every kind of query on l twice, first to fill the cache and then to hit it.
-func (w *scenario) checkAllReads(l cache.List) {
+func (w *scenario) checkAllReads(l graph.ListKey) {
 	w.t.Helper()
 	for range 2 {
 		for peer := range uint64(6) {
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer + 1, Dense: true}, cache.Token{})
+			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer + 1, Dense: true}, graph.Token{})
 		}
-		w.checkRead(cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, cache.Token{})
-		w.checkRead(cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, cache.Token{})
-		for metric := range uint16(2) {
-			w.checkRead(cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: l.Vertex}, Metric: metric}, cache.Token{})
+		w.checkRead(cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
+		w.checkRead(cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
+		for metric := range graph.Metric(2) {
+			w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric}, graph.Token{})
 		}
 	}
 }
@@ -111,8 +112,8 @@ func (w *scenario) hits(f func()) uint64 {
 	return w.tier.stats.Hits.Load() - before
 }
 
-func set(v cache.Vertex, metric uint16, f cache.Field) cache.Change {
-	return cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: v}, Metric: metric, Value: f}
+func set(v graph.Vertex, metric graph.Metric, f cache.Field) cache.Change {
+	return cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: v}, Metric: metric, Value: f}
 }
 
 // Each scenario breaks a simpler cache design. It must pass with the real protocol, and fail when
@@ -158,8 +159,8 @@ func TestCounterexamples(t *testing.T) {
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Add(cachetest.Like(5), 1, 1)) // in the same slot
 			w.feed()
-			var tok cache.Token
-			tok.See(1, w.m.Last(1))
+			var tok graph.Token
+			cache.Observe(&tok, 1, w.m.Last(1))
 			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, tok) }) == 0 {
 				w.violation = errors.New("got a miss with a token from another list in the slot")
 			}
@@ -199,7 +200,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, far+3, 9), cachetest.Remove(l, 1), cachetest.Add(l, 3, 0))
 			w.feed()
 			w.checkAllReads(l)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1, Dense: true}, cache.Token{}) }) < 2 {
+			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1, Dense: true}, graph.Token{}) }) < 2 {
 				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
@@ -219,7 +220,7 @@ func TestCounterexamples(t *testing.T) {
 				w.m.Apply(cachetest.Add(l, 2, 2))
 				w.feed()
 			}
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, cache.Token{})
+			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{})
 			w.violation = nil // That read started before the write.
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.fillAnyPosition = true }},
@@ -232,7 +233,7 @@ func TestCounterexamples(t *testing.T) {
 				clear(w.redis.keys)
 				w.feed()
 			}
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, cache.Token{})
+			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{})
 			w.violation = nil
 			w.checkAllReads(l)
 		}, nil},
@@ -288,10 +289,10 @@ func TestCounterexamples(t *testing.T) {
 		}, func(f *simFaults) { f.oneGen = true }},
 		"pending inverse edge": {func(w *scenario) {
 			in := l
-			in.In = true
+			in.Dir = graph.In
 			w.feed()
 			w.checkAllReads(in)
-			tok := cache.Token{Timeline: 1, Pending: []cache.Pending{{Src: 3, Number: 1, Dst: 1}}}
+			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Pos: 1, Dst: 1}}}
 			if w.hits(func() {
 				w.checkRead(cache.Query{Kind: cache.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
 			}) > 0 {
@@ -300,11 +301,11 @@ func TestCounterexamples(t *testing.T) {
 		}, nil},
 		"HasEdge on an inverse list": {func(w *scenario) {
 			in := l
-			in.In = true
+			in.Dir = graph.In
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1, Dense: true}, cache.Token{}) }) > 0 {
+			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1, Dense: true}, graph.Token{}) }) > 0 {
 				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},
@@ -316,7 +317,7 @@ func TestCounterexamples(t *testing.T) {
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // 3 moves to the end
 			q := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
-			a, tok := w.checkRead(q, cache.Token{}) // served by storage because Redis is behind
+			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.
 			w.leaders = outdatedLeaders{w.m}
 			q.Page.From = &a.Edges[1]
@@ -339,7 +340,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(set(l.Vertex, 0, cache.Unknown))
 			w.feed()
 			storageReads := w.reads(func() {
-				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: l.Vertex}}, cache.Token{})
+				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}}, graph.Token{})
 			})
 			if w.violation = nil; storageReads < 2 { // checkRead always reads storage once before it polls.
 				w.violation = errors.New("expiring counter was served from the cache")
@@ -351,7 +352,7 @@ func TestCounterexamples(t *testing.T) {
 				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
-				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: cache.List{Vertex: l.Vertex}, Metric: 100}, cache.Token{})
+				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: 100}, graph.Token{})
 			})
 			if storageReads < 2 {
 				w.violation = errors.New("metric was served from a row that does not contain it")
@@ -390,7 +391,7 @@ func (w *scenario) reads(f func()) int {
 // outdatedLeaders reports position 0 for every slot.
 type outdatedLeaders struct{ m *cachetest.Model }
 
-func (l outdatedLeaders) Poll(_ context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
+func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
 	for _, s := range slots {
 		at := l.m.Last(s)
 		at.Number = 0

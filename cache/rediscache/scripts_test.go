@@ -12,12 +12,13 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // callGenerator generates random script calls. It uses few keys so that calls interact.
 type callGenerator struct {
 	r    *rand.Rand
-	slot cache.Slot
+	slot graph.Slot
 	gens [2]generation
 	at   uint64 // position of the last change
 }
@@ -32,15 +33,15 @@ func (s *callGenerator) edge() cache.Edge {
 	return cache.Edge{Time: times[s.r.IntN(len(times))], Peer: peers[s.r.IntN(len(peers))]}
 }
 
-func (s *callGenerator) list() cache.List {
-	return cache.List{Vertex: cache.Vertex{Type: 1, ID: s.r.Uint64N(2) + 1}, Edge: 1}
+func (s *callGenerator) list() graph.ListKey {
+	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: s.r.Uint64N(2) + 1}, Type: 1}
 }
 
 func (s *callGenerator) change() cache.Change {
 	s.at += s.r.Uint64N(3)
 	c := cache.Change{
 		Kind: cache.ChangeKind(1 + s.r.IntN(5)), Number: s.at, Slot: s.slot, List: s.list(), Edge: s.edge(), Old: s.edge(),
-		HasProps: s.r.IntN(20) == 0, Metric: uint16(s.r.IntN(4)), Value: cache.Field(s.r.Uint64()),
+		HasProps: s.r.IntN(20) == 0, Metric: graph.Metric(s.r.IntN(4)), Value: cache.Field(s.r.Uint64()),
 	}
 	if s.r.IntN(2) == 0 {
 		c.Kind = cache.EdgeAdded
@@ -184,7 +185,7 @@ func changed(a, b map[string]string) (n int) {
 
 func TestScriptsTolerateCorruptValues(t *testing.T) {
 	c := startServer(t).client()
-	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
+	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := slotHeader{3, 10}
 	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
 	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
@@ -228,7 +229,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 
 func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
-	conn, ctx, l := newRedisConn(c), context.Background(), cache.List{Vertex: cache.Vertex{Type: 1, ID: 1}, Edge: 1}
+	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
 	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
 	push := sh.pushCall(0, p, 11, []cache.Change{{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}})

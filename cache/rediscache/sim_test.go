@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // The simulator runs the real reader, tiers and feeder against models of Redis and storage. A seed
@@ -80,7 +81,7 @@ type sim struct {
 	feeders  []*simFeeder
 	old      *cachetest.Model // state of the deposed leader
 	backup   *cachetest.Backup
-	tokens   []cache.Token // one per client session
+	tokens   []graph.Token // one per client session
 
 	mu        sync.Mutex
 	messages  []*message
@@ -285,9 +286,9 @@ func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cach
 	return err
 }
 
-func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
 	found := make([]cache.Result, len(results))
-	var tok cache.Token
+	var tok graph.Token
 	var err error
 	if e := st.s.call(ctx, st.name+" read", func() { tok, err = st.s.m.Read(ctx, opt, qs, found) }); e != nil {
 		return tok, e
@@ -296,7 +297,7 @@ func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Qu
 	return tok, err
 }
 
-func (st *simStorage) Poll(ctx context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
+func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
 	at := make([]cache.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
@@ -339,7 +340,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		g.reader = cache.NewReader(st, s.upperTiers(g), g.poller)
 		s.gateways = append(s.gateways, g)
 	}
-	s.tokens = make([]cache.Token, 3)
+	s.tokens = make([]graph.Token, 3)
 	s.addFeeder(s.m)
 	return s
 }
@@ -441,12 +442,14 @@ func (s *sim) step(ctx context.Context) {
 	}
 }
 
-func (s *sim) list() cache.List {
+func (s *sim) list() graph.ListKey {
 	l := cachetest.Like(1)
 	if s.r.IntN(3) == 0 {
 		l = cachetest.Like(s.r.Uint64N(3))
 	}
-	l.In = s.r.IntN(5) == 0
+	if s.r.IntN(5) == 0 {
+		l.Dir = graph.In
+	}
 	return l
 }
 
@@ -467,7 +470,7 @@ func (s *sim) write(ctx context.Context) {
 		case 4:
 			cs = append(cs, cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: s.r.Int64N(4)}})
 		default:
-			cs = append(cs, cache.Change{Kind: cache.MetricSet, List: cache.List{Vertex: l.Vertex}, Metric: uint16(s.r.IntN(2)), Value: cache.Field(s.r.IntN(1000))})
+			cs = append(cs, cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: l.Vertex}, Metric: graph.Metric(s.r.IntN(2)), Value: cache.Field(s.r.IntN(1000))})
 		}
 	}
 	applied := s.m.Apply(cs...)
@@ -475,7 +478,7 @@ func (s *sim) write(ctx context.Context) {
 	if len(applied) == 0 {
 		return
 	}
-	s.tokens[s.r.IntN(len(s.tokens))].See(applied[0].Slot, s.m.Last(applied[0].Slot))
+	cache.Observe(&s.tokens[s.r.IntN(len(s.tokens))], applied[0].Slot, s.m.Last(applied[0].Slot))
 	if s.faults.rowWriters {
 		s.writeRow(ctx, &applied[len(applied)-1])
 	}
@@ -511,11 +514,11 @@ func (s *sim) spawn(f func()) { s.procs.Go(f) }
 
 func (s *sim) query() cache.Query {
 	l := s.list()
-	q := cache.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Dense: s.r.IntN(2) == 0, Metric: uint16(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
+	q := cache.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Dense: s.r.IntN(2) == 0, Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
 	q.Kind = cache.QueryKind(1 + s.r.IntN(4))
 	q.Page = cache.PageQuery{Limit: 1 + s.r.IntN(4)}.AllTime()
 	if q.Kind == cache.HasEdge {
-		q.List.In = false
+		q.List.Dir = graph.Out
 	}
 	return q
 }
@@ -536,7 +539,7 @@ func (s *sim) read(ctx context.Context) {
 		switch {
 		case errors.Is(err, cachetest.ErrOldTimeline):
 			if session < len(s.tokens) {
-				s.see(session, cache.Token{}, true)
+				s.see(session, graph.Token{}, true)
 			}
 			return
 		case err != nil:
@@ -552,15 +555,15 @@ func (s *sim) read(ctx context.Context) {
 	})
 }
 
-func (s *sim) see(session int, tok cache.Token, reset bool) {
+func (s *sim) see(session int, tok graph.Token, reset bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := &s.tokens[session]
 	if reset {
-		*t = cache.Token{}
+		*t = graph.Token{}
 	}
 	for _, p := range tok.Seen {
-		t.See(p.Slot, cache.Position{Timeline: tok.Timeline, Number: p.Number})
+		cache.Observe(t, p.Slot, cache.Position{Timeline: tok.Timeline, Number: p.Pos})
 	}
 }
 
@@ -607,7 +610,7 @@ func (s *sim) injectFault() {
 	case n == 3 && s.faults.failover && len(node.history) > 0:
 		s.failover(node)
 	case n == 4 && s.faults.split:
-		at := cache.Slot(1 + s.r.IntN(2))
+		at := graph.Slot(1 + s.r.IntN(2))
 		s.logf("split at %d", at)
 		s.m.Split(at)
 	case n == 5 && s.faults.trim:
@@ -652,7 +655,7 @@ func (s *sim) failover(node *simNode) {
 // compare checks the readable entries in Redis against storage, which must be idle.
 func (s *sim) compare() error {
 	for _, node := range s.nodes {
-		for slot := range cache.Slot(3) {
+		for slot := range graph.Slot(3) {
 			last := s.m.Last(slot)
 			v, ok := node.master.keys[headerKey(last.Timeline, slot)]
 			if !ok {
@@ -676,12 +679,12 @@ func (s *sim) compare() error {
 	return nil
 }
 
-func (s *sim) keys(slot cache.Slot) (out []cache.Key) {
+func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
 	for id := range uint64(3) {
 		l := cachetest.Like(id)
 		if s.m.SlotOf(l.Vertex) == slot {
 			in := l
-			in.In = true
+			in.Dir = graph.In
 			out = append(out, cache.RowKey(slot, l.Vertex), cache.WindowKey(slot, l), cache.WindowKey(slot, in), cache.ChunkKey(slot, l, 1))
 		}
 	}

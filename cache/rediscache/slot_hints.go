@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // slotHints remembers the last header read for each slot, so that lookups can build entry keys and
@@ -12,7 +12,7 @@ import (
 type slotHints struct {
 	start time.Time
 	mu    sync.Mutex
-	hints [cache.NumSlots]slotHint
+	hints [graph.NumSlots]slotHint
 }
 
 type slotHint struct {
@@ -66,7 +66,7 @@ func (s *slotHints) update(groups []slotGroup) {
 	}
 }
 
-func (s *slotHints) reset(slot cache.Slot) {
+func (s *slotHints) reset(slot graph.Slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.hints[slot] = slotHint{}

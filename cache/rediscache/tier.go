@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // TierConfig configures a Tier.
@@ -129,7 +130,7 @@ type lookupBuffers struct {
 	headers  []slotHeader // per request; set if the entry's key was read
 	next     []int        // per request, the next request in its group, or -1
 	groups   []slotGroup
-	index    [cache.NumSlots]int32 // group index plus 1; all zero outside groupBySlot
+	index    [graph.NumSlots]int32 // group index plus 1; all zero outside groupBySlot
 	keys     keyBuilder
 	calls    []call
 }
@@ -175,7 +176,7 @@ func (t *Tier) count(outcomes []outcome) {
 
 // slotID identifies a slot header.
 type slotID struct {
-	slot     cache.Slot
+	slot     graph.Slot
 	timeline uint64
 }
 
@@ -500,7 +501,7 @@ const invalidateTimeout = 5 * time.Second
 
 // InvalidateSlot invalidates all entries of a slot by giving it a new generation. It does nothing
 // if the slot has no header.
-func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot cache.Slot) error {
+func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
 	key := headerKey(timeline, slot)

@@ -295,7 +295,7 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 	m := cachetest.NewModel(16)
 	l := cachetest.Like(1)
 	m.Apply(cachetest.Add(l, 2, 1))
-	keys := []cache.Key{{Kind: cache.KindWindow, Slot: m.SlotOf(l.Vertex), Vertex: l.Vertex, Edge: l.Edge, In: l.In}}
+	keys := []cache.Key{{Kind: cache.KindWindow, Slot: m.SlotOf(l.Vertex), Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}}
 	r := newModelRedis()
 	for _, c := range []struct {
 		name string

@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // scanCount is the COUNT argument of SCAN.
@@ -33,7 +34,7 @@ type walker struct {
 }
 
 type slotGen struct {
-	slot cache.Slot
+	slot graph.Slot
 	gen  generation
 }
 

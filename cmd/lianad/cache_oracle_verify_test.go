@@ -106,9 +106,9 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	if k.Kind == cache.KindRow {
 		return cache.Entry{Row: o.storedRow(k.Vertex, len(e.Row.Fields()))}
 	}
-	def, _ := o.schema.EdgeTypeByID(graph.EdgeType(k.Edge))
-	s := objectKey{o.schema.VertexTypeName(graph.VertexType(k.Vertex.Type)), k.Vertex.ID, def.Name, pb.Direction_OUT}
-	if k.In {
+	def, _ := o.schema.EdgeTypeByID(k.Type)
+	s := objectKey{o.schema.VertexTypeName(k.Vertex.Type), k.Vertex.ID, def.Name, pb.Direction_OUT}
+	if k.Dir == graph.In {
 		s.dir = pb.Direction_IN
 	}
 	edges := o.read(o.gateways[0], s, pb.ReadLevel_LINEARIZABLE).edges
@@ -124,7 +124,7 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	return cache.Entry{Window: &cache.Window{Total: uint64(len(edges)), Edges: edges}}
 }
 
-func (o *cacheOracle) storedRow(v cache.Vertex, fields int) *cache.Row {
+func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 	o.t.Helper()
 	r := slices.Repeat([]cache.Field{cache.Unknown}, fields)
 	set := func(i int, f cache.Field) {
@@ -132,26 +132,26 @@ func (o *cacheOracle) storedRow(v cache.Vertex, fields int) *cache.Row {
 			r[i] = f
 		}
 	}
-	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(graph.VertexType(v.Type)), Id: v.ID}
+	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(v.Type), Id: v.ID}
 	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
-	for _, m := range o.schema.Metrics(graph.VertexType(v.Type)) {
+	for _, m := range o.schema.Metrics(v.Type) {
 		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable})
 		if err != nil {
 			o.t.Fatal(err)
 		}
-		set(cache.MetricField(uint16(m.ID)), cache.Absent)
+		set(cache.MetricField(m.ID), cache.Absent)
 		if c := resp.GetCounters()[0]; c.GetExists() {
-			set(cache.MetricField(uint16(m.ID)), cache.Field(c.GetValue()))
+			set(cache.MetricField(m.ID), cache.Field(c.GetValue()))
 		}
 	}
 	for _, def := range o.schema.EdgeTypes() {
 		for _, in := range []bool{false, true} {
-			if end := def.From; in && def.To != graph.VertexType(v.Type) || !in && end != graph.VertexType(v.Type) {
+			if end := def.From; in && def.To != v.Type || !in && end != v.Type {
 				continue
 			}
-			l, dir := cache.List{Vertex: v, Edge: uint16(def.ID), In: in}, pb.Direction_OUT
+			l, dir := graph.ListKey{Vertex: v, Type: def.ID}, pb.Direction_OUT
 			if in {
-				dir = pb.Direction_IN
+				l.Dir, dir = graph.In, pb.Direction_IN
 			}
 			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir, Consistency: linearizable})
 			if err != nil || resp.GetCount() > math.MaxInt32 {

@@ -71,7 +71,7 @@ func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*p
 // InvalidateVertex implements peer.Copies.
 func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
 	if l.admin.Memory != nil {
-		l.admin.Memory.Invalidate(cache.Vertex{Type: uint16(req.GetVertexType()), ID: req.GetVertexId()})
+		l.admin.Memory.Invalidate(graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()})
 	}
 	return &peerv1.InvalidateVertexResponse{}, nil
 }
@@ -79,15 +79,19 @@ func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.Invalidate
 func hotKeyToProto(h cache.HotKey) *peerv1.HotKey {
 	return &peerv1.HotKey{
 		Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
-		Type: uint32(h.Key.Edge), In: h.Key.In, Chunk: h.Key.Chunk, Accesses: h.Count,
+		Type: uint32(h.Key.Type), In: h.Key.Dir == graph.In, Chunk: h.Key.Chunk, Accesses: h.Count,
 	}
 }
 
 func keyFromProto(k *peerv1.HotKey) cache.Key {
-	v := cache.Vertex{Type: uint16(k.GetVertexType()), ID: k.GetVertexId()}
+	v := graph.Vertex{Type: graph.VertexType(k.GetVertexType()), ID: k.GetVertexId()}
+	dir := graph.Out
+	if k.GetIn() {
+		dir = graph.In
+	}
 	return cache.Key{
-		Slot: slotOf(graphVertex(v)), Kind: cache.Kind(k.GetKind()), Vertex: v,
-		Edge: uint16(k.GetType()), In: k.GetIn(), Chunk: k.GetChunk(),
+		Slot: graph.SlotOf(v), Kind: cache.Kind(k.GetKind()), Vertex: v,
+		Type: graph.EdgeType(k.GetType()), Dir: dir, Chunk: k.GetChunk(),
 	}
 }
 
@@ -123,15 +127,15 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
 	s := a.Graph.Schema()
 	for _, h := range top {
-		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(graph.VertexType(h.Key.Vertex.Type)), Id: h.Key.Vertex.ID}, Reads: h.Count}
+		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: h.Key.Vertex.ID}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {
 			k.Kind, k.Direction = "window", pb.Direction_OUT
-			if h.Key.In {
+			if h.Key.Dir == graph.In {
 				k.Direction = pb.Direction_IN
 			}
-			if def, ok := s.EdgeTypeByID(graph.EdgeType(h.Key.Edge)); ok {
+			if def, ok := s.EdgeTypeByID(h.Key.Type); ok {
 				k.Type = def.Name
 			}
 		}
@@ -179,8 +183,8 @@ func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
 	}
-	slot := slotOf(v)
-	at, err := cache.Positions(ctx, a.Storage, []cache.Slot{slot})
+	slot := graph.SlotOf(v)
+	at, err := cache.Positions(ctx, a.Storage, []graph.Slot{slot})
 	if err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func (l *Log) LeaderShards() []cache.Shard {
 			continue
 		}
 		leading[c.Shard] = c
-		out = append(out, cache.Shard{ID: c.Shard, Timeline: b.Timeline, First: cache.Slot(c.First), Last: cache.Slot(c.Last)})
+		out = append(out, cache.Shard{ID: c.Shard, Timeline: b.Timeline, First: c.First, Last: c.Last})
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +87,7 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 		return out, false // Bounds detects splits.
 	}
 	out = cache.Change{
-		Number: c.Position, Slot: slotOf(c.List.Vertex), List: listOf(c.List),
+		Number: c.Position, Slot: graph.SlotOf(c.List.Vertex), List: c.List,
 		Edge: cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}, HasProps: len(c.Edge.Props) > 0,
 	}
 	switch c.Kind {
@@ -105,11 +105,11 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 
 func convertCounterChange(c *graph.Change) cache.Change {
 	if c.Counter.Key != "" {
-		return cache.Change{Kind: cache.UncachedChange, Number: c.Position, Slot: cache.Slot(graph.SlotOfKey(c.Counter.Key))}
+		return cache.Change{Kind: cache.UncachedChange, Number: c.Position, Slot: graph.SlotOfKey(c.Counter.Key)}
 	}
 	out := cache.Change{
-		Kind: cache.MetricSet, Number: c.Position, Slot: slotOf(c.Counter.Vertex),
-		List: cache.List{Vertex: vertexOf(c.Counter.Vertex)}, Metric: uint16(c.Counter.Metric), Value: cache.FieldOf(c.Value),
+		Kind: cache.MetricSet, Number: c.Position, Slot: graph.SlotOf(c.Counter.Vertex),
+		List: graph.ListKey{Vertex: c.Counter.Vertex}, Metric: c.Counter.Metric, Value: cache.FieldOf(c.Value),
 	}
 	switch {
 	case c.Gone:

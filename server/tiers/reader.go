@@ -45,8 +45,10 @@ func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
 // options converts read options, merging in the consistency token of a listing's first page. It
 // returns false if the read must bypass the cache.
 func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt cache.Options, ok bool) {
-	opt.Token, ok = parseTokens(ro.Token, page)
-	if ro.Level > graph.AtLeastAsFresh || opt.Token.Others {
+	if ro.Level <= graph.AtLeastAsFresh {
+		opt.Token, ok = parseTokens(ro.Token, page)
+	}
+	if ro.Level > graph.AtLeastAsFresh || opt.Token.Overflow {
 		r.cache.Stats().Linearizable.Add(uint64(numQueries))
 		return opt, false
 	}
@@ -94,7 +96,7 @@ func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs [
 			return false
 		}
 		l, peer := def.Locate(src, dst)
-		qs[i] = cache.Query{Kind: cache.HasEdge, Slot: slotOf(l.Vertex), List: listOf(l), Peer: peer, Dense: dense}
+		qs[i] = cache.Query{Kind: cache.HasEdge, Slot: graph.SlotOf(l.Vertex), List: l, Peer: peer, Dense: dense}
 	}
 	return true
 }
@@ -113,7 +115,7 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 		if err != nil {
 			return r.Router.CountEdges(ctx, ro, lists, w, counts)
 		}
-		buf.qs[i] = cache.Query{Kind: cache.CountEdges, Slot: slotOf(l.Vertex), List: listOf(l), Page: cache.PageQuery{Since: w.Since, Until: w.Until}}
+		buf.qs[i] = cache.Query{Kind: cache.CountEdges, Slot: graph.SlotOf(l.Vertex), List: l, Page: cache.PageQuery{Since: w.Since, Until: w.Until}}
 	}
 	token, err := r.cache.Read(ctx, opt, buf.qs, buf.results)
 	if err != nil {
@@ -140,7 +142,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	if !ok {
 		return r.Router.ListEdges(ctx, ro, original)
 	}
-	query := cache.Query{Kind: cache.ListPage, Slot: slotOf(q.List.Vertex), List: listOf(q.List), Page: cache.PageQuery{
+	query := cache.Query{Kind: cache.ListPage, Slot: graph.SlotOf(q.List.Vertex), List: q.List, Page: cache.PageQuery{
 		Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until,
 	}}
 	if from != nil {
@@ -207,7 +209,7 @@ func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
 			return nil
 		}
 		qs[i] = cache.Query{
-			Kind: cache.ReadMetric, Slot: slotOf(c.Vertex), List: cache.List{Vertex: vertexOf(c.Vertex)}, Metric: uint16(c.Metric),
+			Kind: cache.ReadMetric, Slot: graph.SlotOf(c.Vertex), List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric,
 		}
 	}
 	return qs

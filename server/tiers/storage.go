@@ -23,13 +23,9 @@ var _ cache.Storage = (*Storage)(nil)
 func NewStorage(router *router.Router, g *store.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
-func (s *Storage) Poll(ctx context.Context, slots []cache.Slot, emit func(cache.Slot, cache.Position)) error {
-	req := make([]graph.Slot, len(slots))
-	for i, slot := range slots {
-		req[i] = graph.Slot(slot)
-	}
-	return s.router.LastChanges(ctx, req, func(slot graph.Slot, timeline, pos uint64) {
-		emit(cache.Slot(slot), cache.Position{Timeline: timeline, Number: pos})
+func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
+	return s.router.LastChanges(ctx, slots, func(slot graph.Slot, timeline, pos uint64) {
+		emit(slot, cache.Position{Timeline: timeline, Number: pos})
 	})
 }
 
@@ -52,7 +48,7 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 }
 
 func fillRequest(w *cache.Request) graph.FillRequest {
-	req := graph.FillRequest{List: graphList(w.Key.List()), Min: w.Min.Number}
+	req := graph.FillRequest{List: w.Key.List(), Min: w.Min.Number}
 	switch w.Key.Kind {
 	case cache.KindRow:
 		req.Kind = graph.FillCounts
@@ -99,10 +95,10 @@ func rowOf(x *graph.Fill) *cache.Row {
 		case m.Exists:
 			f = cache.FieldOf(m.Value)
 		}
-		set(cache.MetricField(uint16(m.Counter.Metric)), f)
+		set(cache.MetricField(m.Counter.Metric), f)
 	}
 	for _, c := range x.Counts {
-		set(cache.CountField(listOf(c.List)), cache.FieldOf(int64(c.Count)))
+		set(cache.CountField(c.List), cache.FieldOf(int64(c.Count)))
 	}
 	return cache.NewRow(fields...)
 }
@@ -119,7 +115,7 @@ func windowOf(x *graph.Fill) *cache.Window {
 }
 
 // Read implements cache.Storage. It batches compatible queries into one router call.
-func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (cache.Token, error) {
+func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
 	r := storageRead{s: s, qs: qs, results: results, out: opt.Token, ro: readOptions(&opt)}
 	r.out.Seen, r.out.Pending = slices.Clone(opt.Token.Seen), slices.Clone(opt.Token.Pending)
 	done := make([]bool, len(qs))
@@ -135,11 +131,11 @@ func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query,
 		}
 		token, err := r.readBatch(ctx, batch)
 		if err != nil {
-			return cache.Token{}, err
+			return graph.Token{}, err
 		}
 		seen, err := graph.ParseToken(token)
 		if err != nil {
-			return cache.Token{}, fmt.Errorf("parse token in storage response: %w", err)
+			return graph.Token{}, fmt.Errorf("parse token in storage response: %w", err)
 		}
 		if seen != nil {
 			mergeResponseToken(&r.out, seen)
@@ -150,10 +146,7 @@ func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query,
 
 func readOptions(opt *cache.Options) graph.ReadOptions {
 	ro := graph.ReadOptions{Level: graph.MinimizeLatency, Token: encodeToken(&opt.Token)}
-	switch {
-	case opt.Linearizable:
-		ro.Level = graph.Linearizable
-	case opt.AllowStale:
+	if opt.AllowStale {
 		ro.Level = graph.AtLeastAsFresh
 	}
 	return ro
@@ -165,7 +158,7 @@ func canBatch(a, b *cache.Query) bool {
 	case a.Kind != b.Kind:
 		return false
 	case a.Kind == cache.HasEdge:
-		return a.List.Edge == b.List.Edge
+		return a.List.Type == b.List.Type
 	case a.Kind == cache.CountEdges:
 		return a.Page.Since == b.Page.Since && a.Page.Until == b.Page.Until
 	}
@@ -178,7 +171,7 @@ type storageRead struct {
 	ro      graph.ReadOptions
 	qs      []cache.Query
 	results []cache.Result
-	out     cache.Token
+	out     graph.Token
 }
 
 // readBatch executes the queries at the given indexes, which must satisfy canBatch.
@@ -201,7 +194,7 @@ func (r *storageRead) hasEdges(ctx context.Context, q *cache.Query, indexes []in
 	for j, i := range indexes {
 		srcs[j], dsts[j] = r.qs[i].List.Vertex.ID, r.qs[i].Peer
 	}
-	token, err := r.s.router.HasEdges(ctx, r.ro, graph.EdgeType(q.List.Edge), srcs, dsts, found)
+	token, err := r.s.router.HasEdges(ctx, r.ro, q.List.Type, srcs, dsts, found)
 	for j, i := range indexes {
 		r.results[i].Found = found[j]
 	}
@@ -211,7 +204,7 @@ func (r *storageRead) hasEdges(ctx context.Context, q *cache.Query, indexes []in
 func (r *storageRead) countEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {
 	lists, counts := make([]graph.ListKey, len(indexes)), make([]uint64, len(indexes))
 	for j, i := range indexes {
-		lists[j] = graphList(r.qs[i].List)
+		lists[j] = r.qs[i].List
 	}
 	token, err := r.s.router.CountEdges(ctx, r.ro, lists, timeRange(&q.Page), counts)
 	for j, i := range indexes {
@@ -223,7 +216,7 @@ func (r *storageRead) countEdges(ctx context.Context, q *cache.Query, indexes []
 func (r *storageRead) readMetrics(ctx context.Context, indexes []int) (string, error) {
 	refs := make([]graph.CounterRef, len(indexes))
 	for j, i := range indexes {
-		refs[j] = graph.CounterRef{Vertex: graphVertex(r.qs[i].List.Vertex), Metric: graph.Metric(r.qs[i].Metric)}
+		refs[j] = graph.CounterRef{Vertex: r.qs[i].List.Vertex, Metric: r.qs[i].Metric}
 	}
 	values, token, err := r.s.router.GetCounters(ctx, r.ro, refs)
 	if err != nil {
@@ -236,7 +229,7 @@ func (r *storageRead) readMetrics(ctx context.Context, indexes []int) (string, e
 }
 
 func (r *storageRead) listEdges(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {
-	req := graph.ListQuery{List: graphList(q.List), PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: timeRange(&q.Page)}
+	req := graph.ListQuery{List: q.List, PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: timeRange(&q.Page)}
 	if from := q.Page.From; from != nil {
 		req.PageToken = r.s.graph.PageToken(&req, graph.PageCursor{Time: from.Time, ID: from.Peer})
 	}

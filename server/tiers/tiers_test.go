@@ -80,7 +80,7 @@ func TestLogConvertsChanges(t *testing.T) {
 
 	l := NewLog(g)
 	leading := l.LeaderShards()
-	if len(leading) != 1 || leading[0] != (cache.Shard{Timeline: 77, Last: cache.NumSlots - 1}) {
+	if len(leading) != 1 || leading[0] != (cache.Shard{Timeline: 77, Last: graph.NumSlots - 1}) {
 		t.Fatalf("LeaderShards() = %+v, want one shard with all slots", leading)
 	}
 	b, err := l.Bounds(0)
@@ -91,27 +91,27 @@ func TestLogConvertsChanges(t *testing.T) {
 	if through != b.Last {
 		t.Errorf("read through position %d, want %d", through, b.Last)
 	}
-	user, note := cache.Vertex{Type: 1, ID: 1}, cache.Vertex{Type: 2, ID: 2}
+	user, note := graph.Vertex{Type: 1, ID: 1}, graph.Vertex{Type: 2, ID: 2}
 	var want []cache.Change
 	for _, c := range []cache.Change{
 		{Kind: cache.EdgeAdded, Edge: cache.Edge{Time: 10}},
 		{Kind: cache.EdgeUpdated, Edge: cache.Edge{Time: 20}, Old: cache.Edge{Time: 10}, HasProps: true},
 		{Kind: cache.EdgeDeleted, Edge: cache.Edge{Time: 20}},
 	} {
-		for _, list := range []cache.List{{Vertex: user, Edge: 1}, {Vertex: note, Edge: 1, In: true}} {
-			c.List, c.Slot, c.Edge.Peer = list, slotOf(graphVertex(list.Vertex)), 3-list.Vertex.ID
+		for _, list := range []graph.ListKey{{Vertex: user, Type: 1}, {Vertex: note, Type: 1, Dir: graph.In}} {
+			c.List, c.Slot, c.Edge.Peer = list, graph.SlotOf(list.Vertex), 3-list.Vertex.ID
 			if c.Kind == cache.EdgeUpdated {
 				c.Old.Peer = c.Edge.Peer
 			}
 			want = append(want, c)
 		}
 	}
-	metric := cache.Change{Slot: slotOf(views.Vertex), List: cache.List{Vertex: note}, Metric: 1}
+	metric := cache.Change{Slot: graph.SlotOf(views.Vertex), List: graph.ListKey{Vertex: note}, Metric: 1}
 	for _, c := range []cache.Change{{Kind: cache.MetricSet, Value: 5}, {Kind: cache.MetricSet, Value: cache.Unknown}, {Kind: cache.MetricDeleted}} {
 		metric.Kind, metric.Value = c.Kind, c.Value
 		want = append(want, metric)
 	}
-	want = append(want, cache.Change{Kind: cache.UncachedChange, Slot: cache.Slot(graph.SlotOfKey("free"))})
+	want = append(want, cache.Change{Kind: cache.UncachedChange, Slot: graph.SlotOfKey("free")})
 	for i := range got {
 		if i > 0 && got[i].Number <= got[i-1].Number {
 			t.Errorf("position %d follows %d, want increasing positions", got[i].Number, got[i-1].Number)
@@ -121,7 +121,7 @@ func TestLogConvertsChanges(t *testing.T) {
 		got[i].Number = 0
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("told\n%+v\nwant\n%+v", got, want)
+		t.Errorf("got\n%+v\nwant\n%+v", got, want)
 	}
 }
 
@@ -156,12 +156,12 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	_, err = g.SetCounter(ctx, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
-	must(t, NewStorage(router, g).Load(ctx, []cache.Request{{Key: cache.RowKey(slotOf(note), vertexOf(note))}}, got))
+	must(t, NewStorage(router, g).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
 	r := got[0].Row
 	if r == nil || got[0].At.Timeline != 77 || got[0].At.Number == 0 {
 		t.Fatalf("%+v", got[0])
 	}
-	likes := cache.CountField(cache.List{Edge: 1, In: true})
+	likes := cache.CountField(graph.ListKey{Type: 1, Dir: graph.In})
 	if f := r.Fields(); f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown || f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("unexpected fields %v", f)
 	}
@@ -173,7 +173,8 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 
 func TestTokenRoundTrip(t *testing.T) {
 	want := graph.Token{
-		Timeline: 77, Overflow: true, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
+		Timeline: 77, Overflow: true, Undelivered: true,
+		Seen:    []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
 		Pending: []graph.PendingInverse{{Src: 4000, Pos: 9, Dst: 4}, {Src: 1, Pos: 8, Dst: 7}},
 	}
 	tok, ok := parseTokens(want.Encode(), "")
@@ -214,5 +215,14 @@ func TestLinearizableReadsAreCounted(t *testing.T) {
 	must(t, err)
 	if n := c.Stats().Linearizable.Load(); n != 1 {
 		t.Errorf("got %d linearizable reads, want 1", n)
+	}
+}
+
+// An overflowed token may have lost the position of any slot, so the cache cannot honor it.
+func TestOverflowedTokenBypassesCache(t *testing.T) {
+	r := &Reader{cache: cache.NewReader(nil, nil, nil)}
+	token := graph.Token{Timeline: 77, Overflow: true}
+	if _, ok := r.options(graph.ReadOptions{Token: token.Encode()}, "", 1); ok {
+		t.Error("options() allowed a cached read, want a bypass")
 	}
 }

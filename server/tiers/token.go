@@ -1,0 +1,56 @@
+package tiers
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// parseTokens parses and merges tokens. It returns false if one is malformed or their timelines
+// differ. The router then reports the error.
+func parseTokens(texts ...string) (merged graph.Token, ok bool) {
+	for _, text := range texts {
+		t, err := graph.ParseToken(text)
+		switch {
+		case err != nil:
+			return merged, false
+		case t == nil:
+		case merged.Timeline == 0:
+			merged = *t
+		case merged.Timeline != t.Timeline:
+			return merged, false
+		default:
+			mergeToken(&merged, t)
+		}
+	}
+	return merged, true
+}
+
+func mergeToken(dst, src *graph.Token) {
+	dst.Timeline = src.Timeline
+	dst.Overflow = dst.Overflow || src.Overflow
+	dst.Undelivered = dst.Undelivered || src.Undelivered
+	for _, s := range src.Seen {
+		dst.Observe(s.Slot, s.Pos)
+	}
+	for _, p := range src.Pending {
+		dst.AddPending(p)
+	}
+}
+
+// mergeResponseToken merges a token returned by storage into dst. Storage waits for a slot's pending
+// inverse edges before reading it, so they are removed.
+func mergeResponseToken(dst, response *graph.Token) {
+	for _, s := range response.Seen {
+		dst.Pending = slices.DeleteFunc(dst.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.Slot })
+	}
+	mergeToken(dst, response)
+}
+
+// encodeToken encodes t, or returns "" for the zero token.
+func encodeToken(t *graph.Token) string {
+	if t.Timeline == 0 {
+		return ""
+	}
+	return t.Encode()
+}
