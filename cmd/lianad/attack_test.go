@@ -31,7 +31,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// secureNode is a node with TLS on every port, and keys.
+// secureNode is a node that requires TLS on every port and API keys.
 type secureNode struct {
 	*daemon
 	t                 *testing.T
@@ -66,7 +66,8 @@ func startSecureNode(t *testing.T) *secureNode {
 	return sn
 }
 
-// secure is the configuration of a client that shows a certificate, "" for none.
+// clientConfig returns a TLS configuration that presents the named certificate, or none if the name
+// is empty.
 func (a *testCA) clientConfig(certificate string) *tls.Config {
 	a.t.Helper()
 	roots, err := auth.LoadCertPool(a.file("ca.pem"))
@@ -94,8 +95,8 @@ func (sn *secureNode) dial() *grpc.ClientConn {
 	return conn
 }
 
-// sendUntilClosed sends bytes to a port and returns what comes back until the port hangs up, which
-// it has to do by itself.
+// sendUntilClosed sends bytes to a port and returns the response. The server must close the
+// connection.
 func (sn *secureNode) sendUntilClosed(port string, conf *tls.Config, sent []byte) string {
 	sn.t.Helper()
 	raw, err := net.Dial("tcp", sn.info[port])
@@ -108,15 +109,14 @@ func (sn *secureNode) sendUntilClosed(port string, conf *tls.Config, sent []byte
 	if conf != nil {
 		conn = tls.Client(raw, conf)
 	}
-	_, _ = conn.Write(sent) // it may have hung up
+	_, _ = conn.Write(sent) // The server may have closed the connection.
 	got, err := io.ReadAll(conn)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		sn.t.Errorf("%s: after %.40q it stays open", port, sent)
+		sn.t.Errorf("%s: the connection is still open after sending %.40q", port, sent)
 	}
 	return string(got)
 }
 
-// residentBytes is what the process has resident, in bytes.
 func (sn *secureNode) residentBytes() int64 {
 	sn.t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", sn.cmd.Process.Pid))
@@ -131,8 +131,7 @@ func (sn *secureNode) residentBytes() int64 {
 	return kib << 10
 }
 
-// CASES 47, and whatever else comes along on a port: nobody gets in without a key or a
-// node's certificate, nothing is changed, and the node goes on.
+// Hostile traffic on any port must not gain access, change data or exhaust the node's memory.
 func TestAttacksOnEveryPort(t *testing.T) {
 	sn := startSecureNode(t)
 	ops := withKey(testCtx(t), sn.adminKey)
@@ -141,12 +140,12 @@ func TestAttacksOnEveryPort(t *testing.T) {
 	}
 	before := sn.residentBytes()
 	t.Run("no credentials and the wrong role", sn.testUnauthorized)
-	t.Run("forged messages of nodes", sn.testForgedPeers)
+	t.Run("forged peer messages", sn.testForgedPeers)
 	t.Run("random bytes", sn.testRandomBytes)
 	t.Run("oversized and slow", sn.testOversizedRequests)
 	t.Run("idle connections", sn.testIdleConnections)
 	bound := int64(256 << 20)
-	if isLongRun() { // what 10,000 connections took is not given back at once
+	if isLongRun() { // The memory of 10,000 connections is not released immediately.
 		bound *= 2
 	}
 	if grown := sn.residentBytes() - before; grown > bound {
@@ -154,10 +153,10 @@ func TestAttacksOnEveryPort(t *testing.T) {
 	}
 	got, err := sn.counters.Get(ops, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}})
 	if err != nil || len(got.GetCounters()) != 1 || got.GetCounters()[0].GetValue() != 7 {
-		t.Errorf("the counter: %v, %v", got, err)
+		t.Errorf("counter: got %v, %v; want 7", got, err)
 	}
 	if log := sn.stderr.String(); strings.Contains(log, sn.adminKey) || strings.Contains(log, sn.readKey) {
-		t.Error("the log tells a key")
+		t.Error("the log contains an API key")
 	}
 }
 
@@ -167,10 +166,10 @@ func (sn *secureNode) testUnauthorized(t *testing.T) {
 		return err
 	}
 	if err := incr(testCtx(t)); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("without a key: %v", err)
+		t.Errorf("without a key: got %v, want Unauthenticated", err)
 	}
 	if err := incr(withKey(testCtx(t), sn.readKey)); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("with a reader's key: %v", err)
+		t.Errorf("with a read-only key: got %v, want PermissionDenied", err)
 	}
 	const request = "%s HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
 	for what, want := range map[string]string{
@@ -181,10 +180,10 @@ func (sn *secureNode) testUnauthorized(t *testing.T) {
 		}
 	}
 	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+sn.readKey+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
-		t.Errorf("the Redis port: %q", got)
+		t.Errorf("RESP: got %q, want two NOAUTH errors and one WRONGPASS", got)
 	}
 	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
-		t.Errorf("a page of a browser: %q", got)
+		t.Errorf("HTTP request to the RESP port: got %q, want no command executed", got)
 	}
 	for _, port := range []string{"grpc", "http", "resp", "peer"} {
 		if got := sn.sendUntilClosed(port, nil, []byte("PING\r\nINCRBY k 1\r\n")); strings.Contains(got, "PONG") || strings.Contains(got, ":8") {
@@ -193,17 +192,18 @@ func (sn *secureNode) testUnauthorized(t *testing.T) {
 	}
 }
 
-// testForgedPeers know how nodes talk to each other. A client's certificate is of the same authority.
+// testForgedPeers speaks the peer protocols without a node certificate. A client certificate from
+// the same CA must not be enough.
 func (sn *secureNode) testForgedPeers(t *testing.T) {
 	hello := append([]byte(shard.HandshakeMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	for _, sent := range [][]byte{hello, preface} {
-		for caller, conf := range map[string]*tls.Config{"nobody": nil, "no certificate": sn.ca.clientConfig(""), "a client": sn.ca.clientConfig("client")} {
+		for caller, conf := range map[string]*tls.Config{"no TLS": nil, "no certificate": sn.ca.clientConfig(""), "client certificate": sn.ca.clientConfig("client")} {
 			if conf != nil {
 				conf.ServerName = "liana-node"
 			}
-			if got := sn.sendUntilClosed("peer", conf, sent); len(got) > 7 { // an alert of TLS
-				t.Errorf("%s is answered %q", caller, got)
+			if got := sn.sendUntilClosed("peer", conf, sent); len(got) > 7 { // A TLS alert has 7 bytes.
+				t.Errorf("%s: got %q, want at most a TLS alert", caller, got)
 			}
 		}
 	}
@@ -211,7 +211,7 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 		log := sn.stderr.String()
 		return strings.Contains(log, "a connection was refused") && strings.Contains(log, "from=127.0.0.1:")
 	})
-	// A node's certificate opens the port, and noise behind it does no harm.
+	// With a valid node certificate, garbage must only close the connection.
 	conf := sn.ca.clientConfig("node")
 	conf.ServerName = "liana-node"
 	junk := make([]byte, 4096)
@@ -234,7 +234,8 @@ func (sn *secureNode) testRandomBytes(t *testing.T) {
 				if port == "peer" || i%2 == 0 {
 					conf = nil
 				}
-				// What may be the beginning of something is waited for: it ends with the sender.
+				// The server may wait for the rest of a valid prefix, so the client closes the
+				// connection.
 				sn.sendAndClose(port, conf, junk)
 			}
 		})
@@ -242,7 +243,7 @@ func (sn *secureNode) testRandomBytes(t *testing.T) {
 	wg.Wait()
 }
 
-// sendAndClose sends bytes, waits a moment for an answer and hangs up.
+// sendAndClose sends bytes, waits briefly for a response and closes the connection.
 func (sn *secureNode) sendAndClose(port string, conf *tls.Config, sent []byte) {
 	raw, err := net.Dial("tcp", sn.info[port])
 	if err != nil {
@@ -259,11 +260,12 @@ func (sn *secureNode) sendAndClose(port string, conf *tls.Config, sent []byte) {
 	_, _ = io.Copy(io.Discard, conn)
 }
 
-// testOversizedRequests announces much and sends little, or slowly.
+// testOversizedRequests sends large requests, announces large requests without sending them, and
+// stalls handshakes.
 func (sn *secureNode) testOversizedRequests(t *testing.T) {
 	big := &pb.AddEdgeRequest{Edge: like(1, 1)}
 	big.Edge.Properties = map[string]string{"k": strings.Repeat("x", 3<<20)}
-	for range 20 { // refused by their headers: none of it is decoded
+	for range 20 { // These are rejected by their headers, before they are decoded.
 		if _, err := sn.graph.AddEdge(testCtx(t), big); status.Code(err) != codes.Unauthenticated {
 			t.Fatalf("3 MiB without a key: %v", err)
 		}
@@ -282,17 +284,17 @@ func (sn *secureNode) testOversizedRequests(t *testing.T) {
 	}
 	start := time.Now()
 	var wg sync.WaitGroup
-	for _, port := range []string{"grpc", "http", "resp", "peer"} { // half a greeting, and nothing more
+	for _, port := range []string{"grpc", "http", "resp", "peer"} { // Stall during and after the TLS handshake.
 		wg.Go(func() { sn.sendUntilClosed(port, nil, []byte{22, 3, 1}) })
 		wg.Go(func() { sn.sendUntilClosed(port, sn.ca.clientConfig("node"), nil) })
 	}
 	wg.Wait()
 	if elapsed := time.Since(start); elapsed > 20*time.Second {
-		t.Errorf("who says nothing is hung up on after %v", elapsed)
+		t.Errorf("stalled connections were closed after %v, want at most 20s", elapsed)
 	}
 }
 
-// testIdleConnections hold connections while somebody with a key works.
+// testIdleConnections holds many connections open while an authenticated client sends requests.
 func (sn *secureNode) testIdleConnections(t *testing.T) {
 	n, calls := 200, 300
 	if isLongRun() {
@@ -314,7 +316,7 @@ func (sn *secureNode) testIdleConnections(t *testing.T) {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 		conns = append(conns, c)
-		if i%8 < 4 && port != "peer" { // half of them say who they are, and then nothing
+		if i%8 < 4 && port != "peer" { // Half of the connections complete the handshake.
 			if err := handshake(c, conf, port); err != nil {
 				t.Fatalf("connection %d to %s: %v", i, port, err)
 			}
@@ -327,11 +329,11 @@ func (sn *secureNode) testIdleConnections(t *testing.T) {
 		t.Errorf("%d idle connections take %d MiB", n, grown>>20)
 	}
 	if isLongRun() && busy > 2*baseline {
-		t.Errorf("p99 of the others: %v with %d idle connections, %v before", busy, n, baseline)
+		t.Errorf("p99 latency is %v with %d idle connections, want at most twice %v", busy, n, baseline)
 	}
 }
 
-// handshake makes a connection one of TLS, and of HTTP/2 where a port speaks that.
+// handshake performs the TLS handshake, and sends the HTTP/2 preface if the port expects it.
 func handshake(c net.Conn, conf *tls.Config, port string) error {
 	s := tls.Client(c, conf)
 	if err := s.Handshake(); err != nil || port == "resp" {
@@ -341,7 +343,7 @@ func handshake(c net.Conn, conf *tls.Config, port string) error {
 	return err
 }
 
-// p99 is the slowest of a hundred calls, by eight callers.
+// p99 returns the 99th percentile latency of reads by eight concurrent clients.
 func (sn *secureNode) p99(calls int) time.Duration {
 	elapsed := make([]time.Duration, calls)
 	var next atomic.Int64
@@ -364,7 +366,7 @@ func (sn *secureNode) p99(calls int) time.Duration {
 	return elapsed[len(elapsed)*99/100]
 }
 
-// A renewed certificate is shown without a restart, and half a change changes nothing.
+// The node keeps the old certificate until both the key and the certificate have been replaced.
 func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	sn := startSecureNode(t)
 	servedCert := func(port string) string {
@@ -387,19 +389,19 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	replace("key")
 	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(sn.stderr.String(), "failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
 		if got := servedCert("http"); got != "server" || time.Now().After(deadline) {
-			t.Fatalf("with half of the files changed: %s", got)
+			t.Fatalf("after replacing only the key: got certificate %s, want the old one and a logged warning", got)
 		}
 	}
 	replace("pem")
 	for _, port := range []string{"grpc", "http", "resp"} {
 		for deadline := time.Now().Add(2 * time.Minute); servedCert(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s shows the old certificate", port)
+				t.Fatalf("%s still presents the old certificate", port)
 			}
 		}
 	}
 	if got := sn.authCode(sn.readKey); got != codes.OK {
-		t.Errorf("a connection from before: %v", got)
+		t.Errorf("existing connection: got %v, want OK", got)
 	}
 	conn, err := tls.Dial("tcp", sn.info["resp"], sn.ca.clientConfig(""))
 	if err != nil {
@@ -409,13 +411,12 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	fmt.Fprintf(conn, "AUTH %s\r\nGET none\r\n", sn.readKey)
 	in := bufio.NewReader(conn)
 	if a, _ := in.ReadString('\n'); a != "+OK\r\n" {
-		t.Errorf("over TLS the Redis port answers %q", a)
+		t.Errorf("AUTH over TLS: got %q, want +OK", a)
 	}
 }
 
 func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
 
-// Where an authority of clients is named, nobody talks to a port without its certificate.
 func TestClientCARequiresClientCertificates(t *testing.T) {
 	sn := &secureNode{t: t, ca: newTestCA(t)}
 	sn.ca.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
@@ -431,7 +432,7 @@ func TestClientCARequiresClientCertificates(t *testing.T) {
 	}
 	untrusted.Certificates = []tls.Certificate{pair}
 	for port, hello := range map[string]string{"http": "GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n", "resp": "PING\r\nQUIT\r\n", "grpc": ""} {
-		for caller, conf := range map[string]*tls.Config{"no certificate": sn.ca.clientConfig(""), "another authority's": untrusted} {
+		for caller, conf := range map[string]*tls.Config{"no certificate": sn.ca.clientConfig(""), "a certificate from another CA": untrusted} {
 			if got := sn.sendUntilClosed(port, conf, []byte(hello)); got != "" {
 				t.Errorf("%s with %s: %q", port, caller, got)
 			}

@@ -13,13 +13,12 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// subgraph is a part of the graph that one writer changes and others read. Its users and
-// notes have the ids past base.
+// subgraph is a set of vertices with one writer and several readers. Its IDs are above base.
 type subgraph struct {
 	o            *cacheOracle
 	base         uint64
 	users, notes uint64
-	wide         bool // more slots than a token holds: read without any
+	wide         bool // spans more slots than a token can list, so reads use no token
 	history      *stateHistory
 }
 
@@ -31,7 +30,7 @@ func likersOf(note uint64) objectKey   { return objectKey{"note", note, "like", 
 func sharesOf(note uint64) objectKey   { return objectKey{vertexType: "note", id: note, name: "shares"} }
 func (s objectKey) list() *pb.ListKind { return &pb.ListKind{Type: s.name, Direction: s.dir} }
 
-// write changes something, repeats it until it is acknowledged, and notes both.
+// write changes a random edge or counter.
 func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 	if !p.wide && r.Intn(4) == 0 {
 		p.share(r, s)
@@ -39,7 +38,7 @@ func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 	}
 	user, note := p.user(r), p.note(r)
 	likes, likers := p.history.latest(likesOf(user)), p.history.latest(likersOf(note))
-	at := time.Now().UnixMicro() - r.Int63n(3)*r.Int63n(20) // now and then not the newest
+	at := time.Now().UnixMicro() - r.Int63n(3)*r.Int63n(20) // Sometimes insert before the newest edge.
 	e := like(user, note)
 	e.Time = at
 	wait := pb.Wait_BOTH
@@ -53,7 +52,7 @@ func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 			resp, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Wait: wait})
 			return resp.GetToken(), err
 		}
-	case r.Intn(3) == 0 || user == p.base+1: // a user who likes nearly all, for chunks
+	case r.Intn(3) == 0 || user == p.base+1: // The first user never unlikes, so that the list is cached as a bitmap.
 		call = func(ctx context.Context, d *daemon) (string, error) {
 			resp, err := d.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e, Wait: wait})
 			return resp.GetToken(), err
@@ -69,7 +68,8 @@ func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 	p.commit(r, s, written, e.GetDst(), call)
 }
 
-// withEdge is a list with an edge at a time; 0: without it.
+// withEdge returns the list with the edge to peer set to the given time, or deleted if the time is
+// 0.
 func (s objectState) withEdge(peer uint64, at int64) objectState {
 	s.edges = slices.DeleteFunc(s.edges, func(e cache.Edge) bool { return e.Peer == peer })
 	if at != 0 {
@@ -80,7 +80,7 @@ func (s objectState) withEdge(peer uint64, at int64) objectState {
 	return s
 }
 
-// share counts a note, or gives its count up.
+// share increments or deletes the share counter of a random note.
 func (p *subgraph) share(r *rand.Rand, s *clientSession) {
 	key := sharesOf(p.note(r))
 	st := p.history.latest(key)
@@ -102,7 +102,7 @@ func (p *subgraph) share(r *rand.Rand, s *clientSession) {
 	})
 }
 
-// commit has a write made through any node.
+// commit sends a write to a random gateway and records it in the history.
 func (p *subgraph) commit(r *rand.Rand, s *clientSession, written map[objectKey]objectState, dst *pb.Vertex, call func(context.Context, *daemon) (string, error)) {
 	p.history.startWrite(written)
 	d := p.o.randomGateway(r)
@@ -112,7 +112,7 @@ func (p *subgraph) commit(r *rand.Rand, s *clientSession, written map[objectKey]
 		return
 	}
 	if !p.wide {
-		s.observe(d, token, dst) // what is pending is waited for
+		s.observe(d, token, dst) // This waits for a pending inverse edge.
 		token = s.token()
 	}
 	p.history.finishWrite(written, token)
@@ -123,15 +123,15 @@ func (p *subgraph) run(r *rand.Rand) {
 	s := &clientSession{t: p.o.t}
 	for p.o.running() {
 		p.write(r, s)
-		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // a rate, nothing is waited for
+		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // Limit the write rate.
 	}
 }
 
-// subgraphReader reads a part, under tokens of its own.
+// subgraphReader sends random reads and checks them against the history.
 type subgraphReader struct {
 	p           *subgraph
 	r           *rand.Rand
-	session     clientSession // what it was told, by the writer and by answers
+	session     clientSession // tokens from the writer and from earlier reads
 	minVersions map[objectKey]int
 }
 
@@ -146,7 +146,7 @@ func (rd *subgraphReader) run() {
 		d := rd.p.o.randomGateway(rd.r)
 		if token, minVersions := rd.p.history.token(); token != "" && !rd.p.wide && rd.r.Intn(3) == 0 {
 			q.token, q.minVersions = token, minVersions
-			if rd.r.Intn(4) == 0 { // from now on it knows what the writer knows
+			if rd.r.Intn(4) == 0 { // Adopt the writer's token for later reads.
 				rd.session.observe(d, token, nil)
 				raiseVersions(rd.minVersions, minVersions)
 			}
@@ -156,11 +156,11 @@ func (rd *subgraphReader) run() {
 		q.start = time.Now()
 		token, err := q.send(d, &pb.Consistency{Token: q.token})
 		if err != nil {
-			rd.p.o.t.Errorf("a read through %s: %v", d.info["grpc"], err)
+			rd.p.o.t.Errorf("read through %s: %v", d.info["grpc"], err)
 			return
 		}
 		rd.p.o.reads.Add(1)
-		if q.token != "" && !rd.p.wide { // answers under it are not older than this one
+		if q.token != "" && !rd.p.wide { // Later reads with this token must not return older versions.
 			rd.session.observe(d, token, nil)
 			raiseVersions(rd.minVersions, q.minVersions)
 			raiseVersions(rd.minVersions, q.observed)
@@ -168,28 +168,28 @@ func (rd *subgraphReader) run() {
 	}
 }
 
-// raiseVersions notes that states are covered.
+// raiseVersions raises each minimum version to at least its value in by.
 func raiseVersions(minVersions, by map[objectKey]int) {
-	for s, n := range by { // any order: the larger of each
+	for s, n := range by { // any order: max is commutative
 		minVersions[s] = max(minVersions[s], n)
 	}
 }
 
-// checkedRead is one question, with what its answer may not be older than.
+// checkedRead is a read with the freshness that its response must have.
 type checkedRead struct {
 	p           *subgraph
 	token       string
-	minVersions map[objectKey]int // that the token covers
+	minVersions map[objectKey]int // versions that the token covers
 	start       time.Time
-	observed    map[objectKey]int // what the answer was of
+	observed    map[objectKey]int // versions that the response matched
 	send        func(*daemon, *pb.Consistency) (token string, err error)
 }
 
-// check finds the state that an answer about a subject is of.
+// check returns an error unless a response matches a version of s that is fresh enough.
 func (q *checkedRead) check(s objectKey, matches func(*objectState) bool, reply any) error {
 	at, err := q.p.history.findVersion(s, q.start, q.minVersions[s], matches)
 	if err != nil {
-		return fmt.Errorf("answer %v: %w", reply, err)
+		return fmt.Errorf("response %v: %w", reply, err)
 	}
 	if was, ok := q.observed[s]; !ok || at < was {
 		q.observed[s] = at
@@ -247,7 +247,7 @@ func (rd *subgraphReader) counts(q *checkedRead) {
 	}
 }
 
-// list is one of the lists of the part.
+// list returns a random edge list of the subgraph.
 func (rd *subgraphReader) list() objectKey {
 	if rd.r.Intn(2) == 0 {
 		return likesOf(rd.p.user(rd.r))
@@ -279,8 +279,8 @@ func (rd *subgraphReader) shares(q *checkedRead) {
 	}
 }
 
-// pages reads a list page by page. Each page is of some state, and none is of an older one
-// than the first.
+// pages reads several pages of a list. Each must match a version that is not older than that of the
+// first page.
 func (rd *subgraphReader) pages(q *checkedRead) {
 	s, size, maxPages := rd.list(), 1+rd.r.Intn(20), 1+rd.r.Intn(4)
 	q.send = func(d *daemon, c *pb.Consistency) (token string, err error) {

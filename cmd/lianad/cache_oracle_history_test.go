@@ -13,31 +13,30 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// objectKey is what has a history: a list of a vertex, or a counter of one.
+// objectKey identifies an edge list or a counter.
 type objectKey struct {
-	vertexType string // its type
+	vertexType string
 	id         uint64
-	name       string       // of the edge type, or of the metric
-	dir        pb.Direction // of a list; unspecified: a counter
+	name       string       // edge type or metric
+	dir        pb.Direction // unspecified for a counter
 }
 
 func (s objectKey) vertexRef() *pb.Vertex { return &pb.Vertex{Type: s.vertexType, Id: s.id} }
 
-// objectState is what a subject was at a time.
+// objectState is one version of an edge list or a counter.
 type objectState struct {
-	edges  []cache.Edge // of a list, oldest first
-	value  int64        // of a counter
+	edges  []cache.Edge // oldest first
+	value  int64        // counters only
 	exists bool
 
-	acked time.Time // when the write that made it was acknowledged; zero: not yet
+	acked time.Time // when the write was acknowledged; zero while it is in flight
 }
 
-// has reports whether a list has an edge.
 func (s *objectState) has(peer uint64) bool {
 	return slices.ContainsFunc(s.edges, func(e cache.Edge) bool { return e.Peer == peer })
 }
 
-// count is the number of edges in a window of time.
+// count returns the number of edges with a time in [since, until).
 func (s *objectState) count(since, until int64) (n uint64) {
 	for _, e := range s.edges {
 		if e.Time >= since && e.Time < until {
@@ -47,7 +46,7 @@ func (s *objectState) count(since, until int64) (n uint64) {
 	return n
 }
 
-// page is the newest edges below one, and whether there are more.
+// page returns the newest edges that sort before below, and whether more follow.
 func (s *objectState) page(below *cache.Edge, size int) (edges []cache.Edge, more bool) {
 	for _, e := range slices.Backward(s.edges) {
 		if below != nil && e.Compare(*below) >= 0 {
@@ -61,12 +60,12 @@ func (s *objectState) page(below *cache.Edge, size int) (edges []cache.Edge, mor
 	return edges, false
 }
 
-// stateHistory holds all states that the subjects of one writer ever had, in order. States of
-// writes under way are in it: they may be seen already.
+// stateHistory records every version of one writer's objects. It includes in-flight writes, which
+// readers may already see.
 type stateHistory struct {
 	mu     sync.Mutex
 	states map[objectKey][]objectState
-	// lastToken is a token of the writer, and the states that it covers.
+	// lastToken is the writer's latest token, and minVersions holds the versions that it covers.
 	lastToken   string
 	minVersions map[objectKey]int
 }
@@ -75,14 +74,14 @@ func newStateHistory() *stateHistory {
 	return &stateHistory{states: map[objectKey][]objectState{}, minVersions: map[objectKey]int{}}
 }
 
-// ensureInitial gives a subject its state number 0, of before all writes.
+// ensureInitial creates the empty version 0 of an object.
 func (c *stateHistory) ensureInitial(s objectKey) {
 	if len(c.states[s]) == 0 {
 		c.states[s] = []objectState{{acked: time.Unix(0, 0)}}
 	}
 }
 
-// latest is the newest state of a subject. Only the writer may ask, and change what it gets.
+// latest returns a copy of the newest version. Only the writer may call it.
 func (c *stateHistory) latest(s objectKey) objectState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,7 +91,7 @@ func (c *stateHistory) latest(s objectKey) objectState {
 	return st
 }
 
-// startWrite notes what a write is about to make of subjects.
+// startWrite records the versions that a write is about to create.
 func (c *stateHistory) startWrite(written map[objectKey]objectState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +101,7 @@ func (c *stateHistory) startWrite(written map[objectKey]objectState) {
 	}
 }
 
-// finishWrite notes that the write is acknowledged, and the writer's token.
+// finishWrite records that a write was acknowledged with the given token.
 func (c *stateHistory) finishWrite(written map[objectKey]objectState, token string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,21 +112,21 @@ func (c *stateHistory) finishWrite(written map[objectKey]objectState, token stri
 	c.lastToken = token
 }
 
-// token is a token of the writer, and which states of its subjects it covers.
+// token returns the writer's latest token and the versions that it covers.
 func (c *stateHistory) token() (string, map[objectKey]int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.lastToken, maps.Clone(c.minVersions)
 }
 
-// findVersion returns the number of the oldest state that an answer may be of: it fits, no
-// token covers a later one, and the next was not acknowledged before the bound began.
+// findVersion returns the oldest version that matches a response, is at least minVersion and was
+// still current within the staleness bound.
 func (c *stateHistory) findVersion(s objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ensureInitial(s)
 	states, start := c.states[s], sentAt.Add(-staleness)
-	oldest := sort.Search(len(states)-1, func(i int) bool { // acknowledged one after the other
+	oldest := sort.Search(len(states)-1, func(i int) bool { // Acknowledgment times are ascending.
 		return states[i+1].acked.IsZero() || !states[i+1].acked.Before(start)
 	})
 	for i := max(oldest, minVersion); i < len(states); i++ {
@@ -137,11 +136,11 @@ func (c *stateHistory) findVersion(s objectKey, sentAt time.Time, minVersion int
 	}
 	for i := len(states) - 1; i >= 0; i-- {
 		if matches(&states[i]) {
-			return 0, fmt.Errorf("%v was so as number %d of %d; the token covers number %d, the bound number %d", s, i, len(states)-1, minVersion, oldest)
+			return 0, fmt.Errorf("%v: got version %d of %d; the token requires at least %d and the staleness bound at least %d", s, i, len(states)-1, minVersion, oldest)
 		}
 	}
-	return 0, fmt.Errorf("%v was never so, in %d states; the newest: %v", s, len(states), states[len(states)-1])
+	return 0, fmt.Errorf("%v matches none of its %d versions; the latest is %v", s, len(states), states[len(states)-1])
 }
 
-// maxTime is the end of a window without one.
+// maxTime is the end of an unbounded time range.
 const maxTime = math.MaxInt64

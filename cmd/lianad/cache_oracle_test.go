@@ -15,8 +15,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// cacheOracle is two gateways before a storage and a Redis that has faults, with writers
-// and readers that check each answer.
+// cacheOracle runs two gateways, a storage node and a faulty Redis, and checks every response
+// against the write history.
 type cacheOracle struct {
 	t         *testing.T
 	env       *redisFaultEnv
@@ -28,7 +28,7 @@ type cacheOracle struct {
 	clients   sync.WaitGroup
 }
 
-// newCacheOracle starts the nodes, with the Redis at some addresses.
+// newCacheOracle starts the nodes with the Redis servers at addrs and loads the initial data.
 func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	t.Helper()
 	text := strings.Replace(graph.DefaultSchema().YAML(), "name: note\n", "name: note\n      ids: dense\n", 1)
@@ -36,7 +36,7 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, text)
 	}
-	// More patience with Redis than in service, where a busy machine is not the rule.
+	// The default Redis timeout is too short for a busy test machine.
 	conf := testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
 	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", testenv.WriteFile(t, "schema.yaml", text))
 	o := &cacheOracle{t: t, env: w, schema: schema, stop: make(chan struct{})}
@@ -45,16 +45,16 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	}
 	for i := range uint64(2) {
 		p := &subgraph{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
-		p.fill(1, 24) // enough for a chunk
+		p.fill(1, 24) // enough edges to be cached as a bitmap
 		o.subgraphs = append(o.subgraphs, p)
 	}
 	wide := &subgraph{o: o, base: 50_000, users: 1100, notes: 1, wide: true, history: newStateHistory()}
-	wide.fill(990, 1) // about as many as a window holds
+	wide.fill(990, 1) // close to the capacity of a cached list
 	o.subgraphs = append(o.subgraphs, wide)
 	return o
 }
 
-// fill has the first users of the part like its first notes.
+// fill makes each of the first users like each of the first notes.
 func (p *subgraph) fill(users, notes uint64) {
 	p.o.t.Helper()
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{}
@@ -71,7 +71,6 @@ func (p *subgraph) fill(users, notes uint64) {
 	p.history.finishWrite(written, "")
 }
 
-// randomGateway is one of the gateways.
 func (o *cacheOracle) randomGateway(r *rand.Rand) *daemon { return o.gateways[r.Intn(len(o.gateways))] }
 
 func (o *cacheOracle) running() bool {
@@ -83,7 +82,7 @@ func (o *cacheOracle) running() bool {
 	}
 }
 
-// run has all clients work while faults strike for a while, and some more.
+// run injects faults while the clients run, and then verifies the cache contents.
 func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 	o.t.Helper()
 	rng := rand.New(rand.NewSource(seedOf(o.t, time.Now().UnixNano())))
@@ -112,8 +111,8 @@ func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 	o.checkCoverage()
 }
 
-// injectFaults strikes with one fault after the other, and leaves all well. Where there is time
-// it strikes with all of them, those of the first group first.
+// injectFaults injects one fault after another. It goes through the groups in order before it
+// repeats any fault.
 func (o *cacheOracle) injectFaults(rng *rand.Rand, duration time.Duration, groups [][]redisNemesis) {
 	o.t.Helper()
 	var all []redisNemesis
@@ -147,22 +146,22 @@ func (o *cacheOracle) injectFaults(rng *rand.Rand, duration time.Duration, group
 	o.t.Logf("faults: %s", strings.Join(output, ", "))
 }
 
-// waitForHits waits until entries in Redis have answered so often, through each gateway.
+// waitForHits waits until each gateway has had the given number of additional Redis hits.
 func (o *cacheOracle) waitForHits(when string, hits float64) {
 	o.t.Helper()
 	for _, d := range o.gateways {
 		from := d.cacheMetric("redis", "hits_total", "")
 		for deadline := time.Now().Add(2 * time.Minute); o.running() && d.cacheMetric("redis", "hits_total", "") < from+hits; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				o.t.Logf("figures of the gateway: %s", d.get("/metrics"))
-				o.env.nodes.dumpGoroutines() // where does what stand?
-				o.t.Fatalf("Redis does not answer %s", when)
+				o.t.Logf("gateway metrics: %s", d.get("/metrics"))
+				o.env.nodes.dumpGoroutines()
+				o.t.Fatalf("timed out waiting for Redis hits %s", when)
 			}
 		}
 	}
 }
 
-// cacheMetric is one of a node's caches.
+// cacheMetric returns the value of liana_cache_<name>, or 0 if it is absent.
 func (d *daemon) cacheMetric(tier, name, reason string) (v float64) {
 	d.t.Helper()
 	line := fmt.Sprintf("\nliana_cache_%s{tier=%q} ", name, tier)
@@ -177,7 +176,7 @@ func (d *daemon) cacheMetric(tier, name, reason string) (v float64) {
 	return v
 }
 
-// checkCoverage logs what came of it, and fails where too little did.
+// checkCoverage fails the test if a cache path was never exercised or the auditor found a mismatch.
 func (o *cacheOracle) checkCoverage() {
 	o.t.Helper()
 	var output []string
@@ -194,10 +193,9 @@ func (o *cacheOracle) checkCoverage() {
 			o.t.Errorf("%v: %v", f, sum)
 		}
 	}
-	o.t.Logf("%d answers checked; %s", o.reads.Load(), strings.Join(output, ", "))
+	o.t.Logf("%d responses checked; %s", o.reads.Load(), strings.Join(output, ", "))
 }
 
-// faultDuration is for how long faults strike.
 func faultDuration() time.Duration {
 	if isLongRun() {
 		return 4 * time.Minute
@@ -205,16 +203,15 @@ func faultDuration() time.Duration {
 	return 15 * time.Second
 }
 
-// Whatever happens to a Redis and on the way to it, no call fails, no answer is older than
-// its token or than the bound, and none of a state that never was; at rest, all that is
-// cached equals the storage.
+// Under any Redis or network fault, every read must succeed and return a state that existed and
+// that satisfies its token and the staleness bound. Afterward the cache must equal storage.
 func TestCacheConsistencyUnderRedisFaults(t *testing.T) {
 	s := startRedis(t)
 	o := newCacheOracle(t, &redisFaultEnv{servers: []*redisServer{s}}, s.addr)
 	o.run(faultDuration(), redisNemeses())
 }
 
-// The same over a Redis Cluster, whose masters fail over and whose slots move.
+// This variant adds Redis Cluster failovers and resharding.
 func TestCacheConsistencyUnderRedisClusterFaults(t *testing.T) {
 	rc := startReplicatedRedisCluster(t)
 	o := newCacheOracle(t, &redisFaultEnv{servers: rc.servers, cluster: rc}, rc.addrs())

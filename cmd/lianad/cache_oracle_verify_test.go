@@ -15,8 +15,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// isStable waits until all changes are in Redis, and compares all that is cached, as it lies
-// in Redis and as gateways answer, with the storage.
+// verifyQuiescent waits for the feeder, and then compares all Redis entries and all gateway
+// responses with storage.
 func (o *cacheOracle) verifyQuiescent() {
 	o.t.Helper()
 	o.waitForFeeder()
@@ -33,20 +33,20 @@ func (o *cacheOracle) verifyQuiescent() {
 			o.t.Error(err)
 		}
 	})
-	o.t.Logf("at rest: %d rows, %d windows and %d chunks in Redis compared with the storage", kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
+	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage", kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
 	if kinds[cache.KindRow] < 10 || kinds[cache.KindWindow] < 10 || kinds[cache.KindChunk] < 1 {
-		o.t.Error("too little was cached to be compared")
+		o.t.Error("too few entries were cached for a meaningful comparison")
 	}
 	for _, p := range o.subgraphs {
-		for s := range p.history.states { // any order: each is compared
+		for s := range p.history.states { // any order: every object is compared
 			if p.wide && s.dir != pb.Direction_IN {
-				continue // a thousand lists of one edge
+				continue // Skip the thousand single-edge lists.
 			}
 			want := p.history.latest(s)
 			for _, d := range o.gateways {
 				for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
 					if got := o.read(d, s, level); !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
-						o.t.Errorf("%v is %v through %s (%v), and was written as %v", s, got, d.info["grpc"], level, want)
+						o.t.Errorf("%v: got %v through %s (%v), want %v", s, got, d.info["grpc"], level, want)
 					}
 				}
 			}
@@ -54,17 +54,17 @@ func (o *cacheOracle) verifyQuiescent() {
 	}
 }
 
-// waitForFeeder waits until the bound has passed since the last write, and the feeder has nothing left.
+// waitForFeeder waits until the staleness bound has passed and all changes have reached Redis.
 func (o *cacheOracle) waitForFeeder() {
 	o.t.Helper()
-	time.Sleep(staleness) // the bound that is being tested
+	time.Sleep(staleness)
 	at := time.Now()
 	waitFor(o.t, "all changes are in Redis", func() bool {
 		done := true
 		for _, p := range o.env.nodes.nodes {
 			var lag float64
-			_, text, there := strings.Cut(p.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
-			if there {
+			_, text, present := strings.Cut(p.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
+			if present {
 				_, err := fmt.Sscan(text, &lag)
 				done = done && err == nil && time.Duration(lag*float64(time.Second)) < time.Since(at)
 			}
@@ -73,7 +73,7 @@ func (o *cacheOracle) waitForFeeder() {
 	})
 }
 
-// read is a subject as a node answers now.
+// read returns the current state of an object as a node reports it.
 func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objectState) {
 	o.t.Helper()
 	c := &pb.Consistency{Level: level}
@@ -99,8 +99,8 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 	return st
 }
 
-// stored is an entry as the storage has it, asked by calls that pass caches by. e is the
-// entry that it will be compared with.
+// stored builds the expected value of the cache entry e. It uses linearizable API reads, so it
+// shares no code with cache fills.
 func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	o.t.Helper()
 	if k.Kind == cache.KindRow {

@@ -20,21 +20,22 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// readQuery is one random read, asked of a daemon with a consistency; it returns the
-// answer without its tokens.
+// readQuery performs a read at a consistency level and returns the formatted response without its
+// tokens.
 type readQuery func(d *daemon, c *pb.Consistency) (string, error)
 
 func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
 func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
 
-// The ids of users and notes in these tests: few, so that lists are read again, and a token
-// has room for the slots of all.
+// The workload uses few vertices, so that lists are read repeatedly and one token can cover all
+// their slots.
 const (
 	workloadUsers = 6
 	workloadNotes = 24
 )
 
-// clientSession is all that a client has seen. It reads and writes the users and notes past base.
+// clientSession merges the consistency tokens that a client has received. The client uses the IDs
+// above base.
 type clientSession struct {
 	t      *testing.T
 	base   uint64
@@ -48,8 +49,8 @@ func (s *clientSession) randomNote(r *rand.Rand) uint64 {
 	return s.base + uint64(1+r.Intn(workloadNotes))
 }
 
-// observe takes the token of a write of an edge to (or a counter of) dst. Where the inverse is
-// on its way, a read under the token waits for it, and tells the position in its place.
+// observe merges a token into the session. If the inverse edge at dst is still pending, it first
+// reads dst with the token to learn the position of that edge.
 func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 	s.t.Helper()
 	tok, err := graph.ParseToken(text)
@@ -64,7 +65,7 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 			s.t.Fatal(err)
 		}
 		if t, _ := graph.ParseToken(resp.GetToken()); len(t.Pending) > 0 {
-			s.t.Fatalf("under the token %+v a read gave %+v", tok, t)
+			s.t.Fatalf("a read with token %+v returned %+v, want no pending deliveries", tok, t)
 		}
 		s.observe(d, resp.GetToken(), dst)
 	}
@@ -79,7 +80,6 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 	}
 }
 
-// token is the text of it.
 func (s *clientSession) token() string {
 	if s.merged.Timeline == 0 {
 		return ""
@@ -141,7 +141,7 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 	}
 }
 
-// formatPages reads a list page by page.
+// formatPages reads all pages of a user's likes and formats them.
 func (d *daemon) formatPages(u uint64, order pb.Order, size int32, skip uint64, c *pb.Consistency) (string, error) {
 	var out strings.Builder
 	req := &pb.ListEdgesRequest{Vertex: user(u), Type: "like", Order: order, PageSize: size, Skip: skip, Consistency: c}
@@ -161,7 +161,7 @@ func (d *daemon) formatPages(u uint64, order pb.Order, size int32, skip uint64, 
 	}
 }
 
-// randomWrite changes something.
+// randomWrite changes a random edge or counter and adds the token to s.
 func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 	d.t.Helper()
 	e := like(s.randomUser(r), s.randomNote(r))
@@ -206,8 +206,8 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 	s.observe(d, token, e.GetDst())
 }
 
-// compareWithStorage asks a question by the cache and of the storage, and wants one answer. What has an
-// expiry may go between the two, so a difference is looked at once more.
+// compareWithStorage checks that a cached read equals a linearizable one. It retries if a counter
+// may have expired between the two.
 func compareWithStorage(t *testing.T, d *daemon, q readQuery, token string) {
 	t.Helper()
 	cached := &pb.Consistency{Token: token}
@@ -224,12 +224,12 @@ func compareWithStorage(t *testing.T, d *daemon, q readQuery, token string) {
 			return
 		}
 		if try == 3 || !strings.Contains(got+want, "expire_at") {
-			t.Fatalf("with the cache:\n%s\nof the storage:\n%s", got, want)
+			t.Fatalf("got from the cache:\n%s\nwant, as in storage:\n%s", got, want)
 		}
 	}
 }
 
-// With a Redis every read under the tokens of all writes is what the storage says.
+// A cached read with the tokens of all earlier writes must return the same result as storage.
 func TestCachedReadsMatchStorage(t *testing.T) {
 	server := startRedis(t)
 	d := startDaemon(t, t.TempDir(), "--redis", server.addr)
@@ -249,8 +249,7 @@ func TestCachedReadsMatchStorage(t *testing.T) {
 	d.wantExit(exitOK)
 }
 
-// runWorkloadFor makes random writes and reads until the time is up, each by one of the daemons. A call
-// that fails, or an answer that is not the storage's, fails the test.
+// runWorkloadFor repeats runWorkloadSteps for the given duration.
 func runWorkloadFor(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession, duration time.Duration) {
 	t.Helper()
 	for deadline := time.Now().Add(duration); time.Now().Before(deadline); {
@@ -270,8 +269,7 @@ func runWorkloadSteps(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession
 	}
 }
 
-// No call fails and no answer is wrong while Redis hangs, dies, comes back empty or was never
-// there.
+// Requests succeed with correct results while Redis is missing, paused, killed or restarted empty.
 func TestRedisOutageFailsNoRequests(t *testing.T) {
 	server := startRedis(t)
 	server.kill()
@@ -292,17 +290,17 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	server.start()
 	waitFor(t, "Redis is used again", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
-		// The feeder's looks count as hits of Redis too, before any entry answers.
+		// The feeder's lookups also count as keyspace hits, so check the node's own metric too.
 		return server.stat("keyspace_hits") > 100 && !strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
 	metrics := d.get("/metrics")
 	for _, m := range []string{`liana_cache_hits_total{tier="redis"} `, `liana_cache_misses_total{reason="unavailable",tier="redis"} `, `liana_cache_lag_seconds{tier="feeder"} `} {
 		if !strings.Contains(metrics, "\n"+m) || strings.Contains(metrics, "\n"+m+"0\n") {
-			t.Errorf("metrics: %s", m)
+			t.Errorf("metric %s is missing or zero", m)
 		}
 	}
 	server.pause()
-	waitFor(t, "the state of the cluster tells of it", func() bool {
+	waitFor(t, "the cluster status warns about Redis", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		all := strings.Join(d.overview(t).GetWarnings(), "\n")
 		return strings.Contains(all, "cannot read from 1 Redis server") && strings.Contains(all, "cannot write changes to 1 Redis server")
@@ -315,7 +313,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 		return warm.GetHot() > 0
 	})
 	if _, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)}); reason(err) != "CACHE_UNAVAILABLE" {
-		t.Errorf("dropped without Redis: %v", err)
+		t.Errorf("DropCached without Redis: got %v, want CACHE_UNAVAILABLE", err)
 	}
 	if ready := d.get("/readyz"); !strings.Contains(ready, `"ready":true`) {
 		t.Errorf("not ready without Redis: %s", ready)
@@ -324,7 +322,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	d.wantExit(exitOK)
 }
 
-// get is what the HTTP port answers.
+// get returns the response body of an HTTP GET request.
 func (d *daemon) get(path string) string {
 	d.t.Helper()
 	resp, err := http.Get("http://" + d.info["http"] + path)
@@ -344,13 +342,13 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
 
-// What is written by one node is read by the others under the token of the write, through
-// the Redis that they share, also while leaders move.
+// A write through one node is visible with its token on all nodes that share a Redis, also after
+// leaders change.
 func TestThreeNodesShareACache(t *testing.T) {
 	server := startRedis(t)
 	tc := startThreeNodes(t, "--redis", server.addr)
@@ -375,14 +373,14 @@ func TestThreeNodesShareACache(t *testing.T) {
 			return nodes == len(tc.nodes) && totals[stat] > 0
 		})
 	}
-	// The feeders of new leaders go on where those of the old ones were.
+	// The feeders of the new leaders must resume where the old ones stopped.
 	at := tc.busiestLeader()
 	tc.nodes[at].markDown().signal(syscall.SIGTERM)
 	ds = slices.DeleteFunc(ds, func(d *daemon) bool { return d == tc.node(at) })
 	edge := like(1, 1)
-	waitFor(t, "writes are taken again", func() bool {
+	waitFor(t, "writes are accepted again", func() bool {
 		resp, err := ds[0].graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: edge})
-		if err == nil { // without its token, answers may be from before it
+		if err == nil { // Without this token, reads could miss the write.
 			s.observe(ds[0], resp.GetToken(), edge.GetDst())
 		}
 		return err == nil
@@ -433,14 +431,14 @@ func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
 	d.readUntil("WarmCache fills Redis", func() bool {
 		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{Top: 20})
 		if err != nil || warm.GetWarm() > warm.GetHot() {
-			t.Fatalf("warm: %v, %v", warm, err)
+			t.Fatalf("WarmCache: %v, %v", warm, err)
 		}
 		n, err := c.DBSize(testCtx(t)).Result()
-		return err == nil && warm.GetWarm() > 0 && n > 4096 // each slot's p, and entries
+		return err == nil && warm.GetWarm() > 0 && n > 4096 // Redis holds one position key per slot, plus the entries.
 	})
-	waitFor(t, "a note is dropped", func() bool {
+	waitFor(t, "DropCached succeeds", func() bool {
 		_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})
-		if err != nil && reason(err) != "CACHE_UNAVAILABLE" { // as on a busy machine
+		if err != nil && reason(err) != "CACHE_UNAVAILABLE" { // Redis can time out on a busy machine.
 			t.Fatal(err)
 		}
 		return err == nil
@@ -463,8 +461,8 @@ func (d *daemon) clusterCacheStats() (totals map[string]float64, nodes int) {
 	return totals, len(resp.GetNodes())
 }
 
-// Without a token an answer is never older than the bound: what was acknowledged a second
-// before the question is in it, whichever node is asked.
+// A read without a token must include every write that was acknowledged more than the staleness
+// bound earlier.
 func TestCachedReadsHonorStalenessBound(t *testing.T) {
 	server := startRedis(t)
 	tc := startThreeNodes(t, "--redis", server.addr)
@@ -473,7 +471,7 @@ func TestCachedReadsHonorStalenessBound(t *testing.T) {
 		at    time.Time
 		likes uint64
 	}
-	steps := []step{{time.Now(), 0}} // at least so many likes from then on
+	steps := []step{{time.Now(), 0}} // the acknowledged number of likes over time
 	read := make(chan step)
 	var stop atomic.Bool
 	defer func() {
@@ -508,7 +506,7 @@ func TestCachedReadsHonorStalenessBound(t *testing.T) {
 				}
 			}
 			if got.likes < lowerBound {
-				t.Fatalf("%d likes, %d were acknowledged more than a second before", got.likes, lowerBound)
+				t.Fatalf("got %d likes, want at least the %d acknowledged more than a second earlier", got.likes, lowerBound)
 			}
 			if lowerBound >= 50 && got.at.Sub(steps[0].at) > 3*staleness {
 				return

@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// runCheck has a node check the whole cluster.
+// runCheck runs a consistency check and returns its final report.
 func (d *daemon) runCheck(ctx context.Context, req *pb.CheckRequest) (*pb.CheckResponse, error) {
 	stream, err := d.admin.Check(ctx, req)
 	if err != nil {
@@ -38,8 +38,7 @@ func (d *daemon) runCheck(ctx context.Context, req *pb.CheckRequest) (*pb.CheckR
 	}
 }
 
-// runFullCheck is the report of a check of the cluster that passed nothing over, which it
-// waits for.
+// runFullCheck repeats a cluster-wide check until one skips nothing, and returns its report.
 func (tc *testCluster) runFullCheck() *pb.CheckResponse {
 	tc.t.Helper()
 	var r *pb.CheckResponse
@@ -52,26 +51,25 @@ func (tc *testCluster) runFullCheck() *pb.CheckResponse {
 			return r
 		}
 	}
-	tc.t.Fatalf("no check came to its end: %v, %v", r, err)
+	tc.t.Fatalf("no check completed: %v, %v", r, err)
 	return nil
 }
 
-// verifyConsistent fails the test unless all replicas of each shard say the same at the same
-// entry of its log, each list is sound, and each edge has its inverse wherever it lies.
+// verifyConsistent fails the test unless all replicas agree, every list is valid and every edge has
+// its inverse.
 func (tc *testCluster) verifyConsistent() {
 	tc.t.Helper()
 	r := tc.runFullCheck()
 	if r.GetFaults() > 0 {
 		tc.t.Errorf("%d faults: %q", r.GetFaults(), r.GetFindings())
 	}
-	tc.t.Logf("%d lists and %d ends of edges in all replicas: they agree", r.GetLists(), r.GetEdges())
+	tc.t.Logf("verified %d lists and %d edges across all replicas", r.GetLists(), r.GetEdges())
 }
 
-// deleteList removes a list of a vertex from the data of a node while it is down: its
-// replica, and no other, forgets.
+// deleteList stops the node and deletes an edge list from its replica only.
 func (p *clusterNode) deleteList(v graph.Vertex, dir graph.Direction) { p.overwriteList(v, dir, nil) }
 
-// overwriteList puts bytes in the place of a list; nil: it is lost.
+// overwriteList stops the node and replaces the rows of an edge list. A nil value deletes them.
 func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []byte) {
 	t := p.cluster.t
 	t.Helper()
@@ -108,7 +106,7 @@ func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []
 		}
 	}
 	if err := it.Close(); err != nil || lost == 0 {
-		t.Fatalf("vertex %v: %d rows are lost, %v", v, lost, err)
+		t.Fatalf("vertex %v: changed %d rows, want at least one: %v", v, lost, err)
 	}
 	if err := b.Commit(kv.Sync); err != nil {
 		t.Fatal(err)
@@ -119,12 +117,12 @@ func expectFindings(t *testing.T, r *pb.CheckResponse, wantTexts ...string) {
 	t.Helper()
 	for _, s := range wantTexts {
 		if !strings.Contains(strings.Join(r.GetFindings(), "\n"), s) {
-			t.Errorf("%d faults, none says %q: %q", r.GetFaults(), s, r.GetFindings())
+			t.Errorf("none of the %d findings contains %q: %q", r.GetFaults(), s, r.GetFindings())
 		}
 	}
 }
 
-// What one replica has lost, the others have: a check of the cluster tells.
+// The check finds a list that is missing from one replica.
 func TestClusterCheckComparesReplicas(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(60) {
@@ -139,7 +137,7 @@ func TestClusterCheckComparesReplicas(t *testing.T) {
 	tc.repairUnderLoad()
 }
 
-// An edge whose ends lie on different nodes, none of which has both, is looked at too.
+// The check compares a forward edge with its inverse even if no node holds both.
 func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 	tc := startClusterWithReplication(t, 3, 1)
 	for i := range uint64(200) {
@@ -156,7 +154,7 @@ func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 	}
 	for deadline := time.Now().Add(2 * time.Minute); !spread(); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not spread: %v", tc.tryOverview())
+			t.Fatalf("the shards were not spread over all nodes: %v", tc.tryOverview())
 		}
 	}
 	tc.verifyConsistent()
@@ -169,8 +167,8 @@ func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 	tc.repairUnderLoad()
 }
 
-// repairUnderLoad repairs the cluster while a note is liked, and wants every like to be
-// there afterwards, and nothing else to be wrong.
+// repairUnderLoad repairs the cluster during writes. The repair must fix everything and lose none
+// of the writes.
 func (tc *testCluster) repairUnderLoad() {
 	t := tc.t
 	t.Helper()
@@ -198,11 +196,10 @@ func (tc *testCluster) repairUnderLoad() {
 	tc.waitForStable()
 	tc.verifyConsistent()
 	if got := tc.node(0).countLikes(500); got != likes || likes == 0 {
-		t.Errorf("%d likes, %d were acknowledged beside the repair", got, likes)
+		t.Errorf("got %d likes, want the %d acknowledged during the repair", got, likes)
 	}
 }
 
-// A node checks itself now and then, and puts right what it finds; nobody has to ask.
 func TestScrubRepairsCorruption(t *testing.T) {
 	conf := testenv.WriteFile(t, "scrub.yaml", "cluster: {scrub_interval: 1s}\n")
 	tc := startClusterWithReplication(t, 1, 1, "--config", conf)
@@ -211,7 +208,7 @@ func TestScrubRepairsCorruption(t *testing.T) {
 	}
 	tc.nodes[0].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
 	tc.restart(0)
-	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("no list")) // which nobody else has
+	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("not a list")) // There is no other replica.
 	tc.restart(0)
 	count := func(note uint64) string {
 		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: "like", Direction: pb.Direction_IN})
@@ -219,7 +216,7 @@ func TestScrubRepairsCorruption(t *testing.T) {
 	}
 	for deadline := time.Now().Add(2 * time.Minute); count(2)+count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("likes of notes 2 and 3, which have 10 each: %s, %s", count(2), count(3))
+			t.Fatalf("likes of notes 2 and 3: got %s and %s, want 10 each", count(2), count(3))
 		}
 	}
 	status, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{})
@@ -235,7 +232,7 @@ func TestScrubRepairsCorruption(t *testing.T) {
 	tc.verifyConsistent()
 }
 
-// leaderOfVertex is the node that leads the shard of a vertex.
+// leaderOfVertex returns the index of the node that leads the vertex's shard.
 func (tc *testCluster) leaderOfVertex(v graph.Vertex) int {
 	tc.t.Helper()
 	overview := tc.overview()
@@ -249,6 +246,6 @@ func (tc *testCluster) leaderOfVertex(v graph.Vertex) int {
 			}
 		}
 	}
-	tc.t.Fatalf("nobody leads the shard of %v", v)
+	tc.t.Fatalf("the shard of %v has no leader", v)
 	return 0
 }

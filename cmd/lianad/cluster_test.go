@@ -38,7 +38,6 @@ func TestEveryNodeServesEveryShard(t *testing.T) {
 	}
 }
 
-// The shards of a node that is killed accept writes again soon.
 func TestShardsFailOver(t *testing.T) {
 	tc := startThreeNodes(t)
 	at := tc.busiestLeader()
@@ -46,7 +45,7 @@ func TestShardsFailOver(t *testing.T) {
 	tc.nodes[at].kill()
 	start := time.Now()
 	other := tc.node((at + 1) % 3)
-	for i := range uint64(40) { // over all shards
+	for i := range uint64(40) { // Cover all shards.
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		for {
 			_, err := other.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(100+i, i+1)})
@@ -54,12 +53,12 @@ func TestShardsFailOver(t *testing.T) {
 				break
 			}
 			if ctx.Err() != nil {
-				t.Fatalf("no write came through within 30 s: %v", err)
+				t.Fatalf("no write succeeded within 30s: %v", err)
 			}
 		}
 		cancel()
 	}
-	t.Logf("all shards took writes %v after the kill", time.Since(start))
+	t.Logf("all shards accepted writes %v after the kill", time.Since(start))
 	tc.restart(at)
 	tc.waitForStable()
 	if got := tc.node(at).countLikes(1); got != 2 {
@@ -67,8 +66,6 @@ func TestShardsFailOver(t *testing.T) {
 	}
 }
 
-// Whatever happens to the nodes, callers see each edge and each counter as if there
-// were one copy of it.
 func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
 	duration := time.Minute
 	if isLongRun() {

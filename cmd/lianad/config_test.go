@@ -41,7 +41,7 @@ func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
 	}
 	var c node.Config
 	if err := c.DecodeYAML([]byte(out)); err != nil {
-		t.Fatalf("its output is no configuration: %v\n%s", err, out)
+		t.Fatalf("the output is not a valid configuration: %v\n%s", err, out)
 	}
 	want := node.DefaultConfig()
 	want.Shards, want.LogFormat = 3, "json"
@@ -90,7 +90,7 @@ func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 		}
 		for _, s := range c.want {
 			if !strings.Contains(errs, s) {
-				t.Errorf("%v does not say %q: %s", c.args, s, errs)
+				t.Errorf("%v: the error does not contain %q: %s", c.args, s, errs)
 			}
 		}
 	}

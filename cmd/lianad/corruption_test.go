@@ -19,14 +19,14 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// bigLike is a like with a text, so that few of them fill blocks of tables.
+// bigLike returns a like with a large property, so that a few of them fill an SSTable block.
 func bigLike(src, dst uint64) *pb.Edge {
 	e := like(src, dst)
 	e.Properties = map[string]string{"text": incompressibleText(src)}
 	return e
 }
 
-// incompressibleText is of 800 letters that no compression of repeats makes smaller.
+// incompressibleText returns 800 pseudorandom letters that depend only on src.
 func incompressibleText(src uint64) string {
 	rng, b := rand.New(rand.NewSource(int64(src))), make([]byte, 800)
 	for i := range b {
@@ -35,7 +35,7 @@ func incompressibleText(src uint64) string {
 	return string(b)
 }
 
-// withStores opens the stores of a node that is down.
+// withStores opens the stores of a stopped node and calls do.
 func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
 	t := p.cluster.t
 	t.Helper()
@@ -58,14 +58,14 @@ func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
 	}
 }
 
-// stop ends a node in order.
+// stop shuts the node down gracefully.
 func (p *clusterNode) stop() {
 	d := p.markDown()
 	d.signal(syscall.SIGTERM)
 	d.wait()
 }
 
-// corruptShardMetadata makes the first row that a shard's machine reads another one.
+// corruptShardMetadata overwrites the first row that a shard's state machine loads.
 func corruptShardMetadata(t *testing.T, state kv.Store, shard uint32) {
 	t.Helper()
 	key := append(binary.BigEndian.AppendUint32([]byte{0xff, 0xf0}, shard), 'm')
@@ -78,7 +78,7 @@ func corruptShardMetadata(t *testing.T, state kv.Store, shard uint32) {
 	}
 }
 
-// corruptOutList makes the list of what a user likes another one.
+// corruptOutList overwrites the list of a user's likes.
 func corruptOutList(t *testing.T, state kv.Store, user uint64) {
 	t.Helper()
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(graph.Vertex{Type: 1, ID: user})))
@@ -94,14 +94,14 @@ func corruptOutList(t *testing.T, state kv.Store, user uint64) {
 		}
 	}
 	if n := b.Count(); n == 0 {
-		t.Fatal("the user likes nothing")
+		t.Fatal("the user has no edge list")
 	}
 	if err := errors.Join(err, it.Close(), b.Commit(kv.Sync), b.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// truncateRaftLog takes the newest half of a shard's log away.
+// truncateRaftLog deletes the newer half of a shard's Raft log.
 func truncateRaftLog(t *testing.T, log kv.Store, shard uint32) {
 	t.Helper()
 	it, err := log.NewIter(kv.PrefixSpan(binary.BigEndian.AppendUint32([]byte{1}, shard)))
@@ -123,7 +123,7 @@ func truncateRaftLog(t *testing.T, log kv.Store, shard uint32) {
 	}
 }
 
-// corruptTable changes a byte of a text, as it lies in a table.
+// corruptTable finds text in an SSTable and flips one of its bits.
 func corruptTable(t *testing.T, dir, text string) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
@@ -143,12 +143,11 @@ func corruptTable(t *testing.T, dir, text string) {
 			return
 		}
 	}
-	t.Fatalf("none of %d tables has the text", len(tables))
+	t.Fatalf("none of the %d tables contains the text", len(tables))
 }
 
-// CASES 23: data of a replica is damaged while its node is down, each of four shards in
-// another way. The node starts and serves the rest; who reads gets right answers; the replicas are
-// made anew from others, without anybody's help, and all are alike then.
+// Four replicas on a stopped node are each corrupted in a different way. The node must start, serve
+// correct results and rebuild them from other nodes automatically.
 func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	tc := startThreeNodes(t)
 	const likes = 400
@@ -173,7 +172,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		}
 	})
 	corruptTable(t, filepath.Join(p.dir, "state"), incompressibleText(firstOf(0)))
-	// What was to be a new state when the node went down, and never became one.
+	// Simulate a snapshot transfer that the shutdown interrupted.
 	left := filepath.Join(p.dir, "state.incoming", "half")
 	if err := os.MkdirAll(left, 0o700); err != nil {
 		t.Fatal(err)
@@ -183,37 +182,37 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	}
 
 	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	a := tc.await("it tells of damage", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is damaged, another is made in its place") })
-	t.Logf("remarks: %q", a.GetWarnings())
+	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is damaged, another is made in its place") })
+	t.Logf("warnings: %q", a.GetWarnings())
 	p.mu.Lock()
 	p.d, p.up = node.daemon(), true
 	p.mu.Unlock()
-	// Reads find the rest of the damage, and are answered.
+	// These reads hit the remaining corruption and must still succeed.
 	for i := range uint64(likes) {
 		r, err := p.d.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: like(i+1, 1).Src, Type: "like", Dst: like(1, i%20+1).Dst})
 		if err != nil || !r.GetExists() {
 			t.Fatalf("edge %d: %v, %v", i, r.GetExists(), err)
 		}
 	}
-	a = tc.await("all replicas are made anew", func(a *pb.GetClusterResponse) bool {
+	a = tc.await("all replicas are rebuilt", func(a *pb.GetClusterResponse) bool {
 		after := replicasOn(a, tc.id(victim))
 		return isStable(a) && after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
 	})
 	if len(a.GetWarnings()) > 0 {
-		t.Errorf("remarks that are left: %q", a.GetWarnings())
+		t.Errorf("got warnings %q, want none", a.GetWarnings())
 	}
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the half state is still there: %v", err)
+		t.Errorf("the partial snapshot was not removed: %v", err)
 	}
 	tc.verifyConsistent()
 	if text := p.d.stderr.String(); strings.Contains(text, "panic") {
-		t.Error("a panic")
+		t.Error("the node logged a panic")
 	}
 	checkNodeRebuild(t, tc, victim)
 }
 
-// checkNodeRebuild damages a node's store as a whole. Its process ends and says what to do, which is
-// done.
+// checkNodeRebuild corrupts a node's whole store and follows the recovery steps that the node
+// prints when it exits.
 func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 	t.Helper()
 	p, lost := tc.nodes[victim], tc.id(victim)
@@ -242,13 +241,13 @@ func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err
 	})
-	tc.await("another node has its place", func(a *pb.GetClusterResponse) bool {
+	tc.await("the node is replaced", func(a *pb.GetClusterResponse) bool {
 		return hasNoReplicas(a, lost) && nodeState(a, lost) == "removed" && isStable(a)
 	})
 	tc.verifyConsistent()
 }
 
-// replicasOn are the ids of a node's replicas, by shard.
+// replicasOn returns the IDs of a node's replicas by shard.
 func replicasOn(a *pb.GetClusterResponse, node string) map[uint32]string {
 	out := map[uint32]string{}
 	for _, s := range a.GetShards() {
@@ -261,7 +260,7 @@ func replicasOn(a *pb.GetClusterResponse, node string) map[uint32]string {
 	return out
 }
 
-// shardOf is the shard of a user, of the four that a cluster begins with.
+// shardOf returns the shard of a user in a cluster with its four initial shards.
 func shardOf(user uint64) uint32 { return shardOfVertex(1, user) }
 
 func shardOfNote(note uint64) uint32 { return shardOfVertex(2, note) }

@@ -13,17 +13,17 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// crashModel is what writers know of their edges and of a counter across kills.
+// crashModel is the state that must survive crashes.
 type crashModel struct {
 	mu        sync.Mutex
-	state     map[[2]uint64]bool // last acknowledged: is the edge there
-	ambiguous map[[2]uint64]bool // an operation after that was not answered
-	acked     int64              // acknowledged increments without an id
+	state     map[[2]uint64]bool // whether each edge exists after its last acknowledged write
+	ambiguous map[[2]uint64]bool // edges whose last write got no response
+	acked     int64              // acknowledged increments without a request ID
 	attempted int64
-	withID    int64 // increments with an id, each repeated until acknowledged
+	withID    int64 // distinct increments with a request ID
 }
 
-// write adds and deletes edges of its own until the server is gone.
+// write changes the writer's edges and increments a shared counter until a request fails.
 func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -57,14 +57,14 @@ func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 	}
 }
 
-// verify compares a server that has come back with the journal.
+// verify compares a restarted server with the model.
 func (j *crashModel) verify(d *daemon) {
 	d.t.Helper()
 	var srcs, dsts []uint64
 	var want []bool
-	for k, there := range j.state {
+	for k, present := range j.state {
 		if !j.ambiguous[k] {
-			srcs, dsts, want = append(srcs, k[0]), append(dsts, k[1]), append(want, there)
+			srcs, dsts, want = append(srcs, k[0]), append(dsts, k[1]), append(want, present)
 		}
 	}
 	for len(srcs) > 0 {
@@ -75,13 +75,13 @@ func (j *crashModel) verify(d *daemon) {
 		}
 		for i, got := range resp.Exists {
 			if got != want[i] {
-				d.t.Fatalf("edge %d -> %d: there %v, acknowledged was %v", srcs[i], dsts[i], got, want[i])
+				d.t.Fatalf("edge %d -> %d: exists = %v, want %v", srcs[i], dsts[i], got, want[i])
 			}
 		}
 		srcs, dsts, want = srcs[n:], dsts[n:], want[n:]
 	}
 	if n := d.counter("n"); n < j.acked || n > j.attempted {
-		d.t.Fatalf("counter %d, acknowledged %d, tried %d", n, j.acked, j.attempted)
+		d.t.Fatalf("got counter %d, want %d to %d", n, j.acked, j.attempted)
 	}
 	if n := d.counter("once"); n != j.withID {
 		d.t.Fatalf("counter with request ids %d, want %d", n, j.withID)
@@ -97,7 +97,7 @@ func (d *daemon) counter(key string) int64 {
 	return resp.Counters[0].Value
 }
 
-// check runs the audit and fails on any fault.
+// check runs a local consistency check and fails the test on any finding.
 func (d *daemon) check() {
 	d.t.Helper()
 	stream, err := d.admin.Check(testCtx(d.t), &pb.CheckRequest{})
@@ -118,9 +118,8 @@ func (d *daemon) check() {
 	}
 }
 
-// Writes run while the process is killed at random moments. What was acknowledged is
-// there after each restart, increments with a request id count once however often
-// they are repeated across restarts, and the audit is clean.
+// The process is killed at random times during writes. After each restart, acknowledged writes must
+// be present, request IDs must still deduplicate, and the consistency check must pass.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	kills := 10
 	if isLongRun() {
@@ -152,7 +151,7 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, j.acked, len(j.state))
 }
 
-// resendRequestIDs sends all ids of the last rounds again, and a new one.
+// resendRequestIDs repeats the increments of recent rounds and sends one new increment.
 func (j *crashModel) resendRequestIDs(d *daemon, round int) {
 	d.t.Helper()
 	for r := max(0, round-20); r <= round; r++ {
@@ -164,7 +163,7 @@ func (j *crashModel) resendRequestIDs(d *daemon, round int) {
 			d.t.Fatal(err)
 		}
 		if resp.Value != int64(r)+1 {
-			d.t.Fatalf("id %s answered %d, want %d", id, resp.Value, r+1)
+			d.t.Fatalf("request ID %s: got %d, want %d", id, resp.Value, r+1)
 		}
 	}
 	j.withID = int64(round) + 1

@@ -26,7 +26,7 @@ func deployFile(t *testing.T, name string) []byte {
 	return b
 }
 
-// wantValidArgs fails unless lianad takes a command line as a deployment gives it.
+// wantValidArgs fails the test unless args is a valid "lianad start" command line.
 func wantValidArgs(t *testing.T, source string, args []string) {
 	t.Helper()
 	if len(args) == 0 || args[0] != "start" {
@@ -38,7 +38,7 @@ func wantValidArgs(t *testing.T, source string, args []string) {
 	}
 }
 
-// The nodes of the compose file start with flags that there are, and use volumes that are declared.
+// The nodes in the Compose file use valid flags and declared volumes.
 func TestComposeFileStartsNodes(t *testing.T) {
 	var file struct {
 		Services map[string]struct {
@@ -67,12 +67,12 @@ func TestComposeFileStartsNodes(t *testing.T) {
 	}
 }
 
-// manifest is what the test looks at of an object of Kubernetes.
+// manifest holds the fields of a Kubernetes object that the test checks.
 type manifest struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string
 	Metadata   struct{ Name string }
-	Data       map[string]string // of a ConfigMap
+	Data       map[string]string // ConfigMap only
 	Spec       struct {
 		ServiceName string `yaml:"serviceName"`
 		Selector    map[string]any
@@ -97,8 +97,7 @@ type manifest struct {
 	}
 }
 
-// The pods of Kubernetes start with flags that there are, under a service that gives them their names, with
-// the labels by which they are chosen.
+// Each StatefulSet uses valid flags, an existing service and a selector that matches its pods.
 func TestKubernetesManifestsStartNodes(t *testing.T) {
 	objects := map[string]manifest{}
 	for dec := yaml.NewDecoder(bytes.NewReader(deployFile(t, "kubernetes/liana.yaml"))); ; {
@@ -125,12 +124,12 @@ func TestKubernetesManifestsStartNodes(t *testing.T) {
 		}
 		sets++
 		if _, ok := objects["Service/"+m.Spec.ServiceName]; !ok {
-			t.Errorf("%s: service %q is not there", name, m.Spec.ServiceName)
+			t.Errorf("%s: service %q does not exist", name, m.Spec.ServiceName)
 		}
 		chosen, _ := m.Spec.Selector["matchLabels"].(map[string]any)
 		for k, v := range chosen {
 			if m.Spec.Template.Metadata.Labels[k] != v {
-				t.Errorf("%s: pods are chosen by %s=%v, and labelled %v", name, k, v, m.Spec.Template.Metadata.Labels)
+				t.Errorf("%s: selector %s=%v does not match the pod labels %v", name, k, v, m.Spec.Template.Metadata.Labels)
 			}
 		}
 		c := m.Spec.Template.Spec.Containers[0]
@@ -147,11 +146,10 @@ func TestKubernetesManifestsStartNodes(t *testing.T) {
 		}
 	}
 	if sets != 2 {
-		t.Errorf("%d sets of pods, want 2", sets)
+		t.Errorf("got %d StatefulSets, want 2", sets)
 	}
 }
 
-// The unit of systemd is well formed, as far as systemd can say of a program that is not installed.
 func TestServiceUnitIsWellFormed(t *testing.T) {
 	tool := testenv.Program(t, "systemd-analyze")
 	self, err := os.Executable()

@@ -10,23 +10,23 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// An export that is given up while the state is being fixed for it keeps none of it: what is kept
-// holds on to files that storage would delete.
+// An export that is canceled while it acquires snapshots must release them, because they keep
+// obsolete files on disk.
 func TestCanceledExportsReleaseSnapshots(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
 	for range 200 {
 		ctx, cancel := context.WithTimeout(testCtx(t), time.Duration(rand.IntN(3000))*time.Microsecond)
 		if s, err := d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}); err == nil {
-			_, _ = s.Recv() // it may be over by then
+			_, _ = s.Recv() // The deadline may have passed already.
 		}
 		cancel()
 	}
 	canceledAt := time.Now()
-	waitFor(t, "nothing is kept", func() bool {
-		// Left alone it would go after a minute.
+	waitFor(t, "all iterators are closed", func() bool {
+		// A leaked snapshot would expire after one minute.
 		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") || time.Since(canceledAt) > 50*time.Second
 	})
 	if elapsed := time.Since(canceledAt); elapsed > 50*time.Second {
-		t.Errorf("it was kept for %v", elapsed)
+		t.Errorf("iterators were still open after %v", elapsed)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Whoever can connect, with or without a key, could end a node that has no file left for its storage.
+// Running out of file descriptors is fatal to storage, so clients must not be able to cause it.
 func TestConnectionsCannotExhaustFileDescriptors(t *testing.T) {
 	const files, clients = 200, 150
 	limited := []string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files), os.Args[0]}
@@ -24,7 +24,7 @@ func TestConnectionsCannotExhaustFileDescriptors(t *testing.T) {
 		}
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
-		_, _ = fmt.Fprint(conn, "PING\r\n") // it may have hung up: the reply tells
+		_, _ = fmt.Fprint(conn, "PING\r\n") // If the server closed the connection, the read fails too.
 		if reply, _ := bufio.NewReader(conn).ReadString('\n'); strings.HasPrefix(reply, "+PONG") {
 			served++
 		}

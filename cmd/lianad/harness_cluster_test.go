@@ -17,23 +17,22 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// testCluster is a cluster of processes whose connections to each other go through a
-// switchboard.
+// testCluster is a cluster of lianad processes that connect to each other through a fault proxy.
 type testCluster struct {
 	t          *testing.T
 	proxy      *faultProxy
 	nodes      []*clusterNode
-	commonArgs []string // arguments of every node
-	forgotten  int      // nodes that were removed from places
+	commonArgs []string
+	forgotten  int // number of entries removed from nodes
 
 	mu       sync.Mutex
-	launched []*process // all that ever ran
+	launched []*process // includes processes that have exited
 }
 
-// clusterNode is where a node runs, over its restarts.
+// clusterNode is a node of a testCluster. It outlives restarts of the process.
 type clusterNode struct {
 	cluster *testCluster
-	name    string // on the switchboard
+	name    string // name in the fault proxy
 	dir     string
 	peer    string   // peer address
 	args    []string // additional arguments of this node
@@ -42,13 +41,12 @@ type clusterNode struct {
 	up      bool
 }
 
-// startCluster starts a cluster and waits until every shard has its three voters.
+// startCluster starts a cluster and waits until every shard has three voters.
 func startCluster(t *testing.T, nodes int, args ...string) *testCluster {
 	t.Helper()
 	return startClusterWithReplication(t, nodes, 3, args...)
 }
 
-// startClusterWithReplication is startCluster with another number of voters.
 func startClusterWithReplication(t *testing.T, nodes, replication int, args ...string) *testCluster {
 	t.Helper()
 	testenv.Integration(t)
@@ -72,13 +70,11 @@ func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 	return &testCluster{t: t, proxy: proxy, commonArgs: args}
 }
 
-// startThreeNodes is a cluster of three.
 func startThreeNodes(t *testing.T, args ...string) *testCluster {
 	t.Helper()
 	return startCluster(t, 3, args...)
 }
 
-// addNode starts one more node.
 func (tc *testCluster) addNode(args ...string) *clusterNode {
 	tc.t.Helper()
 	p := &clusterNode{cluster: tc, name: fmt.Sprint(len(tc.nodes) + tc.forgotten), dir: filepath.Join(tc.t.TempDir(), "data")}
@@ -87,7 +83,7 @@ func (tc *testCluster) addNode(args ...string) *clusterNode {
 	return p
 }
 
-// join adds a node through the first that runs.
+// join adds a node that joins through the first running node.
 func (tc *testCluster) join() *clusterNode {
 	tc.t.Helper()
 	for _, p := range tc.nodes {
@@ -105,7 +101,7 @@ func (tc *testCluster) forget(p *clusterNode) {
 	tc.forgotten++
 }
 
-// destroy kills a node and its data.
+// destroy kills the node and deletes its data.
 func (p *clusterNode) destroy() {
 	p.cluster.t.Helper()
 	d := p.markDown()
@@ -130,7 +126,7 @@ func (p *clusterNode) launch(args ...string) *process {
 	return launched
 }
 
-// waitForStart waits until the node serves.
+// waitForStart waits for the startup line of a process and makes it the node's current process.
 func (p *clusterNode) waitForStart(launched *process) {
 	p.cluster.t.Helper()
 	d := launched.daemon()
@@ -141,7 +137,7 @@ func (p *clusterNode) waitForStart(launched *process) {
 	p.cluster.proxy.register(p.name, p.peer)
 }
 
-// restart starts the node again on its data and under its address.
+// restart starts a stopped node with the same data and peer address.
 func (p *clusterNode) restart() {
 	p.cluster.t.Helper()
 	p.start("--peer-addr", p.peer)
@@ -154,8 +150,8 @@ func (p *clusterNode) daemon() *daemon {
 	return p.d
 }
 
-// leaderLostQuorum reports whether a leader lost its followers, which no orderly stop of a node causes: only a
-// machine that is too busy.
+// leaderLostQuorum reports whether any leader stepped down after losing contact with its followers.
+// An overloaded machine can cause this, but a graceful shutdown cannot.
 func (tc *testCluster) leaderLostQuorum() bool {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
@@ -164,7 +160,7 @@ func (tc *testCluster) leaderLostQuorum() bool {
 	})
 }
 
-// markDown notes that the node is about to be ended.
+// markDown stops the harness from sending requests to the node, and returns its process.
 func (p *clusterNode) markDown() *daemon {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +171,7 @@ func (p *clusterNode) markDown() *daemon {
 func (tc *testCluster) node(i int) *daemon { return tc.nodes[i].daemon() }
 func (tc *testCluster) restart(i int)      { tc.nodes[i].restart() }
 
-// tryOverview is what the first node that answers tells of the cluster, or nil.
+// tryOverview returns the cluster status from the first node that responds, or nil.
 func (tc *testCluster) tryOverview() *pb.GetClusterResponse {
 	for _, p := range tc.nodes {
 		p.mu.Lock()
@@ -198,13 +194,13 @@ func (tc *testCluster) overview() *pb.GetClusterResponse {
 	tc.t.Helper()
 	resp := tc.tryOverview()
 	if resp == nil {
-		tc.t.Fatal("no node tells of the cluster")
+		tc.t.Fatal("no node returned the cluster status")
 	}
 	return resp
 }
 
-// waitForStable waits until every shard, and the catalog, has a leader and its voters, all
-// of them well, and nothing moves.
+// waitForStable waits until the catalog and every shard have a leader and all their voters, and no
+// move or split is running.
 func (tc *testCluster) waitForStable() {
 	tc.t.Helper()
 	var last *pb.GetClusterResponse
@@ -222,10 +218,10 @@ func (tc *testCluster) waitForStable() {
 		}
 	}
 	tc.dumpGoroutines()
-	tc.t.Fatalf("not at rest: %v", last)
+	tc.t.Fatalf("the cluster did not stabilize: %v", last)
 }
 
-// dumpGoroutines ends all nodes so that their logs tell where each goroutine stood.
+// dumpGoroutines makes all nodes print their goroutine stacks and exit.
 func (tc *testCluster) dumpGoroutines() {
 	for _, p := range tc.nodes {
 		p.mu.Lock()
@@ -253,7 +249,7 @@ func isStable(a *pb.GetClusterResponse) bool {
 	return len(a.GetShards()) > 1
 }
 
-// busiestLeader is the node that leads most shards.
+// busiestLeader returns the index of the node that leads the most shards.
 func (tc *testCluster) busiestLeader() int {
 	count := map[string]int{}
 	for _, s := range tc.overview().GetShards() {
@@ -277,18 +273,18 @@ func (tc *testCluster) id(i int) string {
 	return ""
 }
 
-// partition cuts two nodes off from each other.
+// partition blocks traffic between two nodes in both directions.
 func (tc *testCluster) partition(i, j int) {
 	tc.blockLink(i, j)
 	tc.blockLink(j, i)
 }
 
-// blockLink has nothing of i arrive at j.
+// blockLink blocks traffic from node i to node j.
 func (tc *testCluster) blockLink(i, j int) {
 	tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{blocked: true})
 }
 
-// isolate cuts a node off from all others.
+// isolate partitions a node from all others.
 func (tc *testCluster) isolate(i int) {
 	for j := range tc.nodes {
 		if j != i {

@@ -13,9 +13,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The tools of the tests are tested: a fault that does not happen proves nothing.
+// These tests verify that the harness really injects its faults.
 
-// echoServer are two nodes of which one listens and sends back what it hears.
+// echoServer is registered with a fault proxy as node "b". Its clients connect as node "a".
 type echoServer struct {
 	t     *testing.T
 	proxy *faultProxy
@@ -73,7 +73,7 @@ func (l *echoServer) mustDial() net.Conn {
 	return conn
 }
 
-// echo sends text and returns how long it took to come back; an error: it did not.
+// echo sends text and returns the round-trip time.
 func echo(conn net.Conn, text string, timeout time.Duration) (time.Duration, error) {
 	start := time.Now()
 	_ = conn.SetDeadline(start.Add(timeout))
@@ -85,7 +85,7 @@ func echo(conn net.Conn, text string, timeout time.Duration) (time.Duration, err
 		return 0, err
 	}
 	if !bytes.Equal(got, []byte(text)) {
-		return 0, errors.New("other bytes came back")
+		return 0, errors.New("the echo differs from the sent data")
 	}
 	return time.Since(start), nil
 }
@@ -99,17 +99,17 @@ func TestFaultProxyBlocksEitherDirection(t *testing.T) {
 		}
 		l.proxy.set(path[0], path[1], linkFault{blocked: true})
 		if _, err := echo(conn, "during", 200*time.Millisecond); err == nil {
-			t.Errorf("%v cut: it came back", path)
+			t.Errorf("%v blocked: the echo succeeded", path)
 		}
 		if _, err := l.dial(200 * time.Millisecond); err == nil {
-			t.Errorf("%v cut: a new connection was made", path)
+			t.Errorf("%v blocked: a new connection succeeded", path)
 		}
 		l.proxy.heal()
-		// What was sent comes late, and in order.
+		// The data that was held back arrives now.
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		late := make([]byte, len("during"))
 		if _, err := io.ReadFull(conn, late); err != nil || string(late) != "during" {
-			t.Errorf("%v whole again: %q, %v", path, late, err)
+			t.Errorf("%v unblocked: got %q, %v", path, late, err)
 		}
 		l.mustDial()
 	}
@@ -129,17 +129,17 @@ func TestFaultProxyDelaysAndResets(t *testing.T) {
 	l.proxy.heal()
 	l.proxy.reset("b", "a")
 	if _, err := echo(conn, "gone", 5*time.Second); err == nil {
-		t.Error("after a reset it came back")
+		t.Error("the echo succeeded after a reset")
 	}
 	l.mustDial()
 }
 
-// stallAndWait stalls the disk of a node, and waits until it obeys: no write is acknowledged then.
+// stallAndWait stalls a node's disk and waits until a write times out.
 func (tc *testCluster) stallAndWait(i int) {
 	tc.t.Helper()
 	tc.stall(i, true)
 	n := uint64(0)
-	waitFor(tc.t, "the disk stands still", func() bool {
+	waitFor(tc.t, "the disk stalls", func() bool {
 		n++
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
@@ -148,7 +148,7 @@ func (tc *testCluster) stallAndWait(i int) {
 	})
 }
 
-// A node obeys: its disk stands still, and its clock is the one that it is told.
+// Disk stalls and clock skew take effect in the node's process.
 func TestFaultsReachANode(t *testing.T) {
 	tc := newEmptyCluster(t)
 	tc.addNode()

@@ -15,15 +15,15 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// A process under test finds its faults here: the address of the switchboard, and the
-// name that it has there.
+// These environment variables give a process under test the address of the fault proxy and its own
+// name there.
 const (
 	proxyAddrEnv = "LIANAD_TEST_BOARD"
 	proxyNameEnv = "LIANAD_TEST_NAME"
 )
 
-// faultyHost is the computer of a process under test: its clock, disk and network
-// have the faults that the test's switchboard tells. Without one they have none.
+// faultyHost returns a host whose clock, disk and network are controlled by the test's fault proxy,
+// if there is one.
 func faultyHost() node.Host {
 	f := &faultInjector{proxyAddr: os.Getenv(proxyAddrEnv), name: os.Getenv(proxyNameEnv)}
 	if f.proxyAddr == "" {
@@ -37,11 +37,11 @@ func faultyHost() node.Host {
 	return node.Host{Clock: f.clock(), FS: pebblekv.HookedFS(f.write), Dial: f.dial}
 }
 
-// faultInjector are those of this process.
+// faultInjector applies faults inside a process under test.
 type faultInjector struct {
 	proxyAddr, name string
-	skew            atomic.Int64                  // of the wall clock, ns
-	diskReady       atomic.Pointer[chan struct{}] // closed while the disk works
+	skew            atomic.Int64                  // wall clock offset in nanoseconds
+	diskReady       atomic.Pointer[chan struct{}] // closed unless the disk is stalled
 }
 
 func closedChannel() *chan struct{} {
@@ -50,19 +50,19 @@ func closedChannel() *chan struct{} {
 	return &ch
 }
 
-// subscribe takes the first order from the switchboard, and more as they come. The
-// process does not outlive the test.
+// subscribe applies the proxy's current faults and then follows updates. The process exits when the
+// proxy closes, so it cannot outlive the test.
 func (f *faultInjector) subscribe() error {
 	conn, err := net.Dial("tcp", f.proxyAddr)
 	if err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(conn, "orders %s\n", f.name); err != nil {
+	if _, err := fmt.Fprintf(conn, "control %s\n", f.name); err != nil {
 		return err
 	}
 	sc := bufio.NewScanner(conn)
 	if !sc.Scan() {
-		return fmt.Errorf("no orders: %w", io.ErrUnexpectedEOF)
+		return fmt.Errorf("read the initial faults: %w", io.ErrUnexpectedEOF)
 	}
 	f.apply(sc.Text())
 	go func() {
@@ -78,7 +78,7 @@ func (f *faultInjector) apply(line string) {
 	var skew int64
 	var stalled bool
 	if _, err := fmt.Sscanf(line, "%d %t", &skew, &stalled); err != nil {
-		fmt.Fprintf(os.Stderr, "faults: order %q: %v\n", line, err)
+		fmt.Fprintf(os.Stderr, "faults: invalid control message %q: %v\n", line, err)
 		os.Exit(exitFailed)
 	}
 	f.skew.Store(skew)
@@ -95,7 +95,7 @@ func (f *faultInjector) apply(line string) {
 	}
 }
 
-// clock is the computer's, wrong by the skew.
+// clock returns the system clock shifted by the skew.
 func (f *faultInjector) clock() shard.Clock {
 	system := shard.SystemClock()
 	return func() (time.Time, time.Duration) {
@@ -110,7 +110,7 @@ func (f *faultInjector) write(string) error {
 	return nil
 }
 
-// dial connects to another node, or to Redis, through the switchboard.
+// dial connects to another node or to Redis through the fault proxy.
 func (f *faultInjector) dial(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", f.proxyAddr)
 	if err != nil {

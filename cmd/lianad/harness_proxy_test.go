@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// linkFault is one direction between two nodes.
+// linkFault describes the faults of one direction of a link.
 type linkFault struct {
-	blocked bool          // what is sent arrives when it is whole again
-	delay   time.Duration // of what is sent
-	rate    int           // bytes a second; 0: no limit
-	dropped bool          // what is sent never arrives, and breaks the connection
+	blocked bool // data is held back until the link is unblocked
+	delay   time.Duration
+	rate    int  // bytes per second; 0 means no limit
+	dropped bool // data is discarded and the connection is reset
 }
 
-// hostFaults are what a process is told of its clock and disk.
+// hostFaults describes the clock and disk faults of a process.
 type hostFaults struct {
 	skew    time.Duration
 	stalled bool
@@ -25,19 +25,20 @@ type hostFaults struct {
 
 func (o hostFaults) line() string { return fmt.Sprintf("%d %t\n", int64(o.skew), o.stalled) }
 
-// faultProxy carries all connections between nodes, and those to Redis, and has them fail
-// as told. It knows both ends of each: the dialer says its name, and the address that it wants.
+// faultProxy relays all connections between nodes and to Redis, and injects faults. A process
+// starts each connection with "dial <name> <address>", or with "control <name>" to receive its
+// hostFaults.
 type faultProxy struct {
 	listener net.Listener
 
 	mu           sync.Mutex
 	closed       bool
 	links        map[[2]string]linkFault
-	names        map[string]string // of nodes by address
-	changed      chan struct{}     // closed at each change of the above
+	names        map[string]string // node name by address
+	changed      chan struct{}     // closed and replaced when links or names change
 	conns        map[*proxiedConn]bool
 	hostFaults   map[string]hostFaults
-	controlConns map[net.Conn]string // connections over which orders go
+	controlConns map[net.Conn]string // node name by control connection
 	done         sync.WaitGroup
 }
 
@@ -68,8 +69,8 @@ func (b *faultProxy) accept() {
 	}
 }
 
-// serve reads the first line of a connection, byte by byte: what follows is not for
-// the switchboard.
+// serve handles a connection. It reads the first line unbuffered, because the remaining bytes must
+// be relayed.
 func (b *faultProxy) serve(conn net.Conn) {
 	var line []byte
 	for one := make([]byte, 1); len(line) < 200; line = append(line, one[0]) {
@@ -79,7 +80,7 @@ func (b *faultProxy) serve(conn net.Conn) {
 	}
 	words := strings.Fields(string(line))
 	switch {
-	case len(words) == 2 && words[0] == "orders":
+	case len(words) == 2 && words[0] == "control":
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if b.closed {
@@ -95,9 +96,8 @@ func (b *faultProxy) serve(conn net.Conn) {
 	}
 }
 
-// proxiedConn is a connection from one node to another.
 type proxiedConn struct {
-	from, to string // to is an address
+	from, to string // node name and target address
 	client   net.Conn
 	server   net.Conn
 	closed   chan struct{}
@@ -109,14 +109,14 @@ func (c *proxiedConn) close() {
 		close(c.closed)
 		for _, conn := range []net.Conn{c.client, c.server} {
 			if conn != nil {
-				_ = conn.(*net.TCPConn).SetLinger(0) // as a reset
+				_ = conn.(*net.TCPConn).SetLinger(0) // Send a TCP reset.
 				_ = conn.Close()
 			}
 		}
 	})
 }
 
-// connect makes a call once both directions are whole.
+// connect dials the target once both directions are unblocked, and relays data.
 func (b *faultProxy) connect(client net.Conn, from, addr string) {
 	c := &proxiedConn{from: from, to: addr, client: client, closed: make(chan struct{})}
 	if !b.track(c) {
@@ -125,7 +125,7 @@ func (b *faultProxy) connect(client net.Conn, from, addr string) {
 	}
 	defer b.untrack(c)
 	defer c.close()
-	// The dialer sends nothing before it is answered: what ends a read is its end.
+	// The client sends nothing until the proxy responds, so this read detects a disconnect.
 	gone := make(chan struct{})
 	go func() {
 		_, _ = client.Read(make([]byte, 1))
@@ -170,8 +170,8 @@ func (b *faultProxy) untrack(c *proxiedConn) {
 	delete(b.conns, c)
 }
 
-// link is a direction as it is now, and is told of changes. Its ends are names or
-// addresses.
+// link returns the faults between two names or addresses, and a channel that is closed on the next
+// change.
 func (b *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -184,7 +184,8 @@ func (b *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
 	return b.links[[2]string{from, to}], b.changed
 }
 
-// waitUnblocked waits until a direction is not cut; false: the call is over before that.
+// waitUnblocked waits until a direction is unblocked. It returns false if the connection closes
+// first.
 func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan struct{}) bool {
 	for {
 		w, changed := b.link(from, to)
@@ -201,14 +202,14 @@ func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan 
 	}
 }
 
-// segment is what was sent, and when.
+// segment is a chunk of data and the time at which it was sent.
 type segment struct {
 	at    time.Time
 	bytes []byte
 }
 
-// pump carries one direction of a call. What is sent while it is cut is not lost but
-// late, as TCP has it; so is the end of the connection.
+// pump relays one direction of a connection. As with TCP, a blocked link delays data and the close
+// instead of losing them, so stale messages arrive after a partition.
 func (b *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
 	segments := make(chan segment, 64)
 	go func() {
@@ -245,11 +246,11 @@ func (b *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
 	if b.waitUnblocked(c, from, to, nil) {
 		c.close()
 	}
-	for range segments { // until the reader has ended
+	for range segments { // Wait for the reader to exit.
 	}
 }
 
-// sleepUnlessClosed waits; false: the call is over.
+// sleepUnlessClosed sleeps for d. It returns false if the connection closes first.
 func sleepUnlessClosed(c *proxiedConn, d time.Duration) bool {
 	if d <= 0 {
 		return true
@@ -262,7 +263,7 @@ func sleepUnlessClosed(c *proxiedConn, d time.Duration) bool {
 	}
 }
 
-// register tells the name of the node at an address.
+// register associates a node name with an address.
 func (b *faultProxy) register(name, addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -270,7 +271,7 @@ func (b *faultProxy) register(name, addr string) {
 	b.notify()
 }
 
-// set changes one direction.
+// set replaces the faults of one direction.
 func (b *faultProxy) set(from, to string, w linkFault) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -278,7 +279,7 @@ func (b *faultProxy) set(from, to string, w linkFault) {
 	b.notify()
 }
 
-// heal makes all directions whole.
+// heal removes all link faults.
 func (b *faultProxy) heal() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -302,7 +303,7 @@ func (b *faultProxy) reset(one, other string) {
 	}
 }
 
-// setHostFaults tells a node of its clock and disk, now and whenever it starts again.
+// setHostFaults changes a node's clock and disk faults. They persist across restarts.
 func (b *faultProxy) setHostFaults(name string, change func(*hostFaults)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -316,7 +317,7 @@ func (b *faultProxy) setHostFaults(name string, change func(*hostFaults)) {
 	}
 }
 
-// close ends all connections, and with those for orders the processes.
+// close closes all connections. Processes exit when they lose their control connection.
 func (b *faultProxy) close() {
 	b.mu.Lock()
 	b.closed = true

@@ -15,17 +15,17 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// redisServer is a redis-server of a test.
+// redisServer is a redis-server process.
 type redisServer struct {
 	t    *testing.T
 	addr string
 	args []string
 	cmd  *exec.Cmd
-	// options are how the test reaches it.
+	// options configures the test's own clients.
 	options redis.Options
 }
 
-// startRedis starts a redis-server that ends with the test.
+// startRedis starts a redis-server that is killed when the test ends.
 func startRedis(t *testing.T, args ...string) *redisServer {
 	t.Helper()
 	s := newRedisServer(t)
@@ -35,7 +35,7 @@ func startRedis(t *testing.T, args ...string) *redisServer {
 	return s
 }
 
-// newRedisServer is a server that is to be started, on an address of its own.
+// newRedisServer reserves an address for a server but does not start it.
 func newRedisServer(t *testing.T) *redisServer {
 	t.Helper()
 	testenv.Program(t, "redis-server")
@@ -54,7 +54,7 @@ func (s *redisServer) start() {
 	defer c.Close()
 	for deadline := time.Now().Add(2 * time.Minute); c.Ping(context.Background()).Err() != nil; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			s.t.Fatal("redis-server does not answer")
+			s.t.Fatal("timed out waiting for redis-server")
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (s *redisServer) kill() {
 func (s *redisServer) pause()  { _ = s.cmd.Process.Signal(syscall.SIGSTOP) }
 func (s *redisServer) resume() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
 
-// stat is a number of INFO.
+// stat returns a field of INFO stats.
 func (s *redisServer) stat(name string) int {
 	s.t.Helper()
 	c := s.client()
@@ -86,7 +86,7 @@ func (s *redisServer) stat(name string) int {
 	v := c.InfoMap(context.Background(), "stats").Item("Stats", name)
 	n, err := strconv.Atoi(v)
 	if err != nil {
-		s.t.Fatalf("%s of redis: %q", name, v)
+		s.t.Fatalf("Redis stat %s: got %q, want a number", name, v)
 	}
 	return n
 }

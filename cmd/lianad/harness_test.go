@@ -24,11 +24,11 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// daemonEnv makes the test binary behave as lianad, so that the tests start real
-// processes of the code under test.
+// daemonEnv makes the test binary run as lianad, so that tests exercise real signals, exit codes,
+// file locks and crashes.
 const daemonEnv = "LIANAD_TEST_AS_DAEMON"
 
-// featureLevelEnv makes it a program of another feature level.
+// featureLevelEnv overrides the feature level of a process under test.
 const featureLevelEnv = "LIANAD_TEST_AT_LEVEL"
 
 // smallPagesEnv makes a process under test split even short edge lists into trees.
@@ -58,7 +58,7 @@ type process struct {
 	cmd    *exec.Cmd
 	lines  chan string // standard output
 	stderr *lockedBuffer
-	exited chan struct{} // closed when it has ended; code is set then
+	exited chan struct{} // closed after code is set
 	code   int
 }
 
@@ -79,19 +79,19 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// launch starts a process with the arguments given. It does not outlive the test.
+// launch starts lianad. The process is killed when the test ends.
 func launch(t *testing.T, args ...string) *process {
 	t.Helper()
 	return launchWith(t, nil, args...)
 }
 
-// launchWith is launch with more environment.
+// launchWith is launch with additional environment variables.
 func launchWith(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
 	return launchCommand(t, env, exec.Command(os.Args[0], args...))
 }
 
-// launchCommand is launchWith of a command that becomes the test's own program.
+// launchCommand is launchWith for any command that executes the test binary.
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
 	p := &process{t: t, cmd: cmd, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
@@ -125,16 +125,16 @@ func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	return p
 }
 
-// startArgs is `start` on free ports.
+// startArgs returns the arguments that start a node on free ports.
 func startArgs(dir string, args ...string) []string {
 	return append([]string{"start", "--data-dir", dir, "--grpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0",
 		"--resp-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0"}, args...)
 }
 
-// daemon is a process that is ready, with clients.
+// daemon is a started process with gRPC clients.
 type daemon struct {
 	*process
-	info     map[string]string // the words of its line
+	info     map[string]string // fields of the startup line
 	conn     *grpc.ClientConn
 	graph    pb.GraphClient
 	counters pb.CountersClient
@@ -148,7 +148,7 @@ type daemon struct {
 	clustered bool // other nodes have replicas of its shards
 }
 
-// startDaemon starts a node that is a cluster of its own, with four shards on any machine.
+// startDaemon starts a standalone node with four shards.
 func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	t.Helper()
 	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
@@ -172,16 +172,16 @@ func (p *process) daemon() *daemon {
 		rest, ok := strings.CutPrefix(line, "liana ready ")
 		rest, d.waiting = strings.CutPrefix(rest, "liana waiting ")
 		if !ok && !d.waiting {
-			t.Fatalf("first line %q", line)
+			t.Fatalf("got %q, want a startup line", line)
 		}
 		for _, w := range strings.Fields(rest) {
 			k, v, _ := strings.Cut(w, "=")
 			d.info[k] = v
 		}
 	case <-d.exited:
-		t.Fatalf("ended with %d", d.code)
+		t.Fatalf("the process exited with code %d", d.code)
 	case <-time.After(2 * time.Minute):
-		t.Fatal("not ready")
+		t.Fatal("timed out waiting for the startup line")
 	}
 	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -209,12 +209,12 @@ func (p *process) wait() int {
 	select {
 	case <-p.exited:
 	case <-time.After(2 * time.Minute):
-		p.t.Fatal("does not end")
+		p.t.Fatal("timed out waiting for the process to exit")
 	}
 	return p.code
 }
 
-// wantExit checks an exit code and what the process said.
+// wantExit waits for the process to exit, and checks its exit code and standard error.
 func (p *process) wantExit(code int, wantTexts ...string) {
 	p.t.Helper()
 	if got := p.wait(); got != code {
@@ -222,12 +222,12 @@ func (p *process) wantExit(code int, wantTexts ...string) {
 	}
 	for _, s := range wantTexts {
 		if !strings.Contains(p.stderr.String(), s) {
-			p.t.Errorf("standard error does not say %q:\n%s", s, p.stderr)
+			p.t.Errorf("standard error does not contain %q:\n%s", s, p.stderr)
 		}
 	}
 }
 
-// seedOf is the seed that LIANA_SEED gives, or another, and logs it.
+// seedOf logs and returns LIANA_SEED, or seed if the variable is not set.
 func seedOf(t *testing.T, seed int64) int64 {
 	t.Helper()
 	if text := os.Getenv("LIANA_SEED"); text != "" {
@@ -257,9 +257,8 @@ func (d *daemon) addLike(src, dst uint64) {
 	})
 }
 
-// retryWrite makes a call that may be repeated, and repeats it where the leader of a cluster gave way in the
-// middle of it, as clients do: its outcome is unknown, or that of its inverse, or the election was slow.
-// A node alone has no such excuse.
+// retryWrite runs an idempotent write. In a cluster it retries errors that a leader change can
+// cause. On a standalone node every error fails the test.
 func (d *daemon) retryWrite(call func(context.Context) error) {
 	d.t.Helper()
 	err := call(testCtx(d.t))
@@ -274,7 +273,7 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 	}
 }
 
-// countLikes is the number of likes of a note.
+// countLikes returns the number of likes of a note, using a linearizable read.
 func (d *daemon) countLikes(id uint64) uint64 {
 	d.t.Helper()
 	resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
@@ -287,7 +286,6 @@ func (d *daemon) countLikes(id uint64) uint64 {
 	return resp.Count
 }
 
-// runInProcess runs a command line in this process.
 func runInProcess(args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = run(node.Host{}, args, &out, &errs)

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/server/freeport"
 )
 
-// stopAll ends all nodes at once.
+// stopAll shuts down all nodes concurrently.
 func (tc *testCluster) stopAll() {
 	tc.t.Helper()
 	for _, p := range tc.nodes {
@@ -24,8 +24,8 @@ func (tc *testCluster) stopAll() {
 	}
 }
 
-// startAll starts all nodes, with arguments that depend on the node, and waits until
-// they are ready: none is before a majority is up.
+// startAll launches all nodes before it waits for them, because no node is ready without a
+// majority.
 func (tc *testCluster) startAll(args func(i int) []string) {
 	tc.t.Helper()
 	started := make([]*process, len(tc.nodes))
@@ -41,8 +41,8 @@ func (tc *testCluster) startAll(args func(i int) []string) {
 	}
 }
 
-// CASES 45: all nodes come back under other addresses; the list of the new ones is all
-// that they know of each other. Then one moves again, without any list.
+// All nodes restart at new addresses and find each other through --join. Then one node moves again
+// without --join.
 func TestAllAddressesChange(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(30) {
@@ -52,7 +52,7 @@ func TestAllAddressesChange(t *testing.T) {
 	tc.stopAll()
 	addrs := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
 	tc.startAll(func(i int) []string { return []string{"--peer-addr", addrs[i], "--join", strings.Join(addrs, ",")} })
-	a := tc.await("a leader of everything, and the new addresses", func(a *pb.GetClusterResponse) bool {
+	a := tc.await("the cluster is stable at the new addresses", func(a *pb.GetClusterResponse) bool {
 		for _, p := range tc.nodes {
 			if nodeAt(a, p.peer) == nil {
 				return false
@@ -67,7 +67,7 @@ func TestAllAddressesChange(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wait()
 	tc.nodes[1].start("--peer-addr", "127.0.0.1:0")
-	tc.await("one more new address", func(a *pb.GetClusterResponse) bool { return nodeAt(a, tc.nodes[1].peer) != nil && isStable(a) })
+	tc.await("the map has the moved node's address", func(a *pb.GetClusterResponse) bool { return nodeAt(a, tc.nodes[1].peer) != nil && isStable(a) })
 	for i := range tc.nodes {
 		tc.node(i).addLike(uint64(100+i), 1)
 		if got := tc.node(i).countLikes(1); got != uint64(11+i) {
@@ -76,8 +76,8 @@ func TestAllAddressesChange(t *testing.T) {
 	}
 }
 
-// A node moves to another address and is killed before it has saved the map that says so. Back
-// under the first address it finds that in its file, and tells the catalog all the same.
+// A node changes its address and crashes before it saves the new map. When it returns to the first
+// address, its saved map looks current, but it must still update the catalog.
 func TestNodeReturnsToPreviousAddress(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	p, grpc := tc.nodes[1], freeport.Addr()
@@ -89,7 +89,7 @@ func TestNodeReturnsToPreviousAddress(t *testing.T) {
 		d.wait()
 		before()
 		p.start("--peer-addr", addr, "--grpc-addr", grpc)
-		tc.await("its new addresses", func(*pb.GetClusterResponse) bool {
+		tc.await("the map has the node's new addresses", func(*pb.GetClusterResponse) bool {
 			n := nodeAt(tc.node(0).overview(t), addr)
 			return n != nil && n.GetGrpcAddr() == grpc
 		})
@@ -112,8 +112,8 @@ func overwriteFile(t *testing.T, path string, b []byte) {
 	}
 }
 
-// CASES 44: flags of the founding that are left over, on nodes with data, without, and on
-// one whose data was lost, found no other cluster.
+// With --join set, --replication must never create a second cluster, whether the node has data, is
+// new or was wiped.
 func TestLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	t.Parallel() // The test mostly waits.
 	tc := startThreeNodes(t)
@@ -124,14 +124,14 @@ func TestLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	all := strings.Join([]string{tc.nodes[0].peer, tc.nodes[1].peer, tc.nodes[2].peer}, ",")
 	tc.stopAll()
 
-	// Cut off from the others, with all flags: it serves nothing, and founds nothing.
+	// A node that restarts without its peers must not become ready.
 	flags := func(i int) []string {
 		return []string{"--peer-addr", tc.nodes[i].peer, "--replication", "3", "--join", all}
 	}
 	alone := launch(t, startArgs(tc.nodes[0].dir, flags(0)...)...)
 	select {
 	case line := <-alone.lines:
-		t.Errorf("alone: %q", line)
+		t.Errorf("a node without quorum printed %q", line)
 	case <-time.After(3 * time.Second):
 	}
 	alone.signal(syscall.SIGKILL)
@@ -139,38 +139,38 @@ func TestLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	tc.startAll(flags)
 	tc.waitForStable()
 	if got := tc.overview().GetClusterId(); got != id {
-		t.Errorf("cluster %s, was %s", got, id)
+		t.Errorf("got cluster ID %s, want %s", got, id)
 	}
 	if got := tc.node(2).countLikes(1); got != 1 {
-		t.Errorf("%d likes", got)
+		t.Errorf("unexpected number of likes: %d", got)
 	}
 
-	// A fourth with the same flags joins.
+	// A new node with the same flags joins the existing cluster.
 	fourth := tc.addNode("--replication", "3", "--join", all)
 	if got := fourth.daemon().overview(t).GetClusterId(); got != id {
-		t.Errorf("the fourth is of cluster %s", got)
+		t.Errorf("the new node belongs to another cluster, %s", got)
 	}
-	// The founder without its data, too, under a new id.
+	// After losing its data, the first node joins with a new ID.
 	tc.nodes[0].destroy()
 	tc.nodes[0].start(flags(0)...)
 	if got := tc.node(0).overview(t).GetClusterId(); got != id {
-		t.Errorf("the wiped founder is of cluster %s", got)
+		t.Errorf("the wiped node belongs to another cluster, %s", got)
 	}
-	tc.await("it has a new id", func(a *pb.GetClusterResponse) bool { return len(a.GetNodes()) == 5 }) // the three, the fourth, and it
+	tc.await("the wiped node has a new ID", func(a *pb.GetClusterResponse) bool { return len(a.GetNodes()) == 5 })
 	if got := tc.node(0).countLikes(1); got != 1 {
-		t.Errorf("the wiped founder sees %d likes", got)
+		t.Errorf("the wiped node counts %d likes, want 1", got)
 	}
 
-	// And where nobody answers, none is made.
+	// Meanwhile, the node with unreachable join addresses must not have created a cluster.
 	select {
 	case line := <-lost.lines:
-		t.Errorf("without anybody to join: %q", line)
+		t.Errorf("a node that cannot join printed %q", line)
 	default:
 	}
 	_ = lost.cmd.Process.Kill() // It may have given up already.
 	lost.wait()
 	if _, err := os.Stat(filepath.Join(dir, "LIANA")); err == nil {
-		t.Error("it has made itself an identity")
+		t.Error("a node that cannot join created an identity file")
 	}
 }
 
@@ -183,8 +183,8 @@ func (d *daemon) overview(t *testing.T) *pb.GetClusterResponse {
 	return a
 }
 
-// RULES 11, A8: a node whose data was wiped, under its old address, gives nobody a
-// majority that was not there.
+// A wiped node at its old address has forgotten its votes and its log, so it must not act as the
+// old voter.
 func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	t.Parallel() // The test mostly waits.
 	tc := startThreeNodes(t)
@@ -193,12 +193,12 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	}
 	lost := tc.id(2)
 	tc.nodes[2].destroy()
-	// It joins as a new node while there is a majority, and waits.
+	// The wiped node joins under a new ID while the other two have a majority.
 	tc.nodes[2].start("--peer-addr", tc.nodes[2].peer, "--join", tc.nodes[0].peer)
-	// Then another goes: one of the three that vote is left, beside the wiped one.
+	// Pausing a second node leaves one of the three original voters.
 	gone := tc.nodes[1].markDown()
 	gone.signal(syscall.SIGSTOP)
-	time.Sleep(2 * time.Second) // leases end
+	time.Sleep(2 * time.Second) // Let the leader leases expire.
 	for deadline := time.Now().Add(4 * time.Second); time.Now().Before(deadline); {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1000, 1)})
@@ -219,7 +219,6 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	}
 }
 
-// The moves to a new node go on where the node that made them is killed.
 func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(60) {
@@ -234,7 +233,7 @@ func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 		}
 		return false
 	}
-	a := tc.await("a move", moving)
+	a := tc.await("a move starts", moving)
 	leader := ""
 	for _, s := range a.GetShards() {
 		if s.GetCatalog() {
@@ -249,7 +248,7 @@ func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 			tc.restart(i)
 		}
 	}
-	tc.await("even, and at rest", func(a *pb.GetClusterResponse) bool {
+	tc.await("the cluster is balanced and stable", func(a *pb.GetClusterResponse) bool {
 		for _, n := range a.GetNodes() {
 			if n.GetReplicas() != 3 {
 				return false
@@ -263,7 +262,7 @@ func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 	}
 }
 
-// corruptMap stops a node and damages the file with its last map of the cluster.
+// corruptMap stops a node and corrupts its saved cluster map.
 func (tc *testCluster) corruptMap(i int) {
 	tc.t.Helper()
 	d := tc.nodes[i].markDown()
@@ -278,11 +277,11 @@ func (tc *testCluster) corruptMap(i int) {
 	overwriteFile(tc.t, path, b)
 }
 
-// CASES 44: the node that founded the cluster has some shards no more, then none and no copy of
-// the catalog, and its last map is damaged. It does not take them for not founded yet.
+// The first node loses its map after some, and later all, of its replicas have moved away. It must
+// not recreate them as empty shards.
 func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
-	tc.await("each has two shards", func(a *pb.GetClusterResponse) bool {
+	tc.await("each node has two shards", func(a *pb.GetClusterResponse) bool {
 		return isStable(a) && a.GetNodes()[0].GetReplicas() == 2 && a.GetNodes()[1].GetReplicas() == 2
 	})
 	for i := range uint64(40) {
@@ -297,18 +296,18 @@ func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 			}
 		}
 		if a := tc.node(0).overview(t); a.GetClusterId() != before.GetClusterId() || len(a.GetNodes()) != 2 {
-			t.Errorf("it is of cluster %s with %d nodes, was of %s with 2", a.GetClusterId(), len(a.GetNodes()), before.GetClusterId())
+			t.Errorf("got cluster %s with %d nodes, want %s with 2", a.GetClusterId(), len(a.GetNodes()), before.GetClusterId())
 		}
 	}
 	tc.corruptMap(0)
 	tc.restart(0)
 	checkData()
 
-	tc.retryWhileRejected("the founder is drained", func() error {
+	tc.retryWhileRejected("the drain is accepted", func() error {
 		_, err := tc.node(1).cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: firstNode})
 		return err
 	})
-	tc.await("the founder is empty", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, firstNode) && isStable(a) })
+	tc.await("the first node has no replicas", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, firstNode) && isStable(a) })
 	tc.corruptMap(0)
 	launchWith(t, tc.proxy.env("0"), startArgs(tc.nodes[0].dir, "--peer-addr", tc.nodes[0].peer)...).
 		wantExit(exitFailed, "start it with --join")

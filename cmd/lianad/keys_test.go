@@ -29,7 +29,7 @@ func (d *daemon) auth() pb.AuthClient {
 	return pb.NewAuthClient(conn)
 }
 
-// authCode is what a node answers to a read with a key.
+// authCode returns the status code of a read with the given API key.
 func (d *daemon) authCode(secret string) codes.Code {
 	ctx := testCtx(d.t)
 	if secret != "" {
@@ -39,19 +39,19 @@ func (d *daemon) authCode(secret string) codes.Code {
 	return status.Code(err)
 }
 
-// waitForAuthCode waits until every node answers so.
+// waitForAuthCode waits until authCode returns want on every node.
 func (tc *testCluster) waitForAuthCode(secret string, want codes.Code) {
 	tc.t.Helper()
 	for i := range tc.nodes {
 		for deadline := time.Now().Add(2 * time.Minute); tc.node(i).authCode(secret) != want; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				tc.t.Fatalf("node %d answers %v, want %v", i, tc.node(i).authCode(secret), want)
+				tc.t.Fatalf("node %d: got %v, want %v", i, tc.node(i).authCode(secret), want)
 			}
 		}
 	}
 }
 
-// The keys of a cluster hold on all of its nodes, from the first one on, and after a start.
+// Creating and revoking an API key takes effect on all nodes and survives a restart.
 func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 	tc := startCluster(t, 3)
 	keys := tc.node(1).auth()
@@ -59,14 +59,14 @@ func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 		return keys.CreateKey(ctx, &pb.CreateKeyRequest{Name: name, Role: role})
 	}
 	if _, err := create(testCtx(t), "feed", "read"); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("the first key is no admin's: %v", err)
+		t.Errorf("first key without the admin role: got %v, want InvalidArgument", err)
 	}
 	admin, err := create(testCtx(t), "ops", "admin")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := tc.node(1).authCode(""); got != codes.Unauthenticated {
-		t.Errorf("right after the first key, without one: %v", got)
+		t.Errorf("anonymous request after creating the first key: got %v, want Unauthenticated", got)
 	}
 	tc.waitForAuthCode("", codes.Unauthenticated)
 	tc.waitForAuthCode(admin.GetSecret(), codes.OK)
@@ -76,14 +76,14 @@ func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := tc.node(1).authCode(reader.GetSecret()); got != codes.OK {
-		t.Errorf("a key is not good at once where it was made: %v", got)
+		t.Errorf("new key on the node that created it: got %v, want OK", got)
 	}
 	tc.waitForAuthCode(reader.GetSecret(), codes.OK)
 	if _, err := create(withKey(testCtx(t), reader.GetSecret()), "mine", "admin"); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("a reader made a key: %v", err)
+		t.Errorf("CreateKey with a read-only key: got %v, want PermissionDenied", err)
 	}
 	if _, err := keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: admin.GetKey().GetId()}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("the last admin's key was revoked: %v", err)
+		t.Errorf("revoking the last admin key: got %v, want InvalidArgument", err)
 	}
 	if _, err := keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: reader.GetKey().GetId()}); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 	tc.nodes[2].kill()
 	tc.restart(2)
 	if got := tc.node(2).authCode(""); got != codes.Unauthenticated {
-		t.Errorf("after a start, without a key: %v", got)
+		t.Errorf("anonymous request after a restart: got %v, want Unauthenticated", got)
 	}
 	tc.waitForAuthCode(admin.GetSecret(), codes.OK)
 	if list, err := keys.ListKeys(ops, &pb.ListKeysRequest{}); err != nil || len(list.GetKeys()) != 1 || list.GetKeys()[0].GetName() != "ops" {

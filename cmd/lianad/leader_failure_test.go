@@ -21,17 +21,17 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// edgeToggler adds and deletes edges of its own, whose ends lie in different shards. After
-// each call that fails it looks at what it was told, and tries again.
+// edgeToggler repeatedly adds and deletes its own cross-shard edges. It checks that every error is
+// retryable, and retries.
 type edgeToggler struct {
 	id      uint64
-	there   map[uint64]bool // edges, by number, as they were acknowledged
-	retries int             // calls that failed and were made again
+	present map[uint64]bool // acknowledged state by edge number
+	retries int
 }
 
-const toggledEdges = 8 // of each swinger
+const toggledEdges = 8 // per edgeToggler
 
-// edge goes from a user of shard 0 to a note of shard 1.
+// edge returns an edge from a user in shard 0 to a note in shard 1.
 func (s *edgeToggler) edge(n uint64) *pb.Edge {
 	src := s.id*1000 + 1
 	for shardOf(src) != 0 {
@@ -52,7 +52,7 @@ func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-
 		default:
 		}
 		n := uint64(rng.Intn(toggledEdges))
-		e, add, failed := s.edge(n), !s.there[n], 0
+		e, add, failed := s.edge(n), !s.present[n], 0
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			changed, err := toggleEdge(ctx, d, e, add)
 			switch {
@@ -62,11 +62,11 @@ func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-
 					t.Errorf("not marked as retryable: %v", err)
 				}
 			case !changed && failed == 0:
-				t.Errorf("edge %d of swinger %d: add %v changed nothing, as if somebody else had", n, s.id, add)
+				t.Errorf("edge %d of writer %d: the first attempt (add = %v) reported no change", n, s.id, add)
 			}
 			return err
 		})
-		s.there[n], s.retries = add, s.retries+failed
+		s.present[n], s.retries = add, s.retries+failed
 	}
 }
 
@@ -79,17 +79,15 @@ func toggleEdge(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed b
 	return r.GetChanged(), err
 }
 
-// retryable reports whether an error says that an edge write may be made again: nothing
-// was changed, or nobody knows, or the inverse is on its way (docs/api.md).
+// retryable reports whether docs/api.md allows retrying an edge write after err.
 func retryable(err error) bool {
 	reason, _ := reasonOf(err)
 	return nothingChanged(err) || slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "CONNECTION_LOST"}, reason) ||
 		reason == "" && slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
 }
 
-// CASES 21: the leader of the shard of the other end is stopped again and again, in each
-// way, while edges are added and deleted. Afterwards each edge has both of its ends or
-// neither, as it was acknowledged last, and counts are those of the edges.
+// The leader of the destination shard is repeatedly killed, paused or replaced during edge writes.
+// Afterward the forward edges, inverse edges and counts must match the acknowledged writes.
 func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
 	stops := 20
 	if isLongRun() {
@@ -103,7 +101,7 @@ func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
 	var wg sync.WaitGroup
 	togglers := make([]*edgeToggler, 16)
 	for i := range togglers {
-		togglers[i] = &edgeToggler{id: uint64(i), there: map[uint64]bool{}}
+		togglers[i] = &edgeToggler{id: uint64(i), present: map[uint64]bool{}}
 		r := rand.New(rand.NewSource(rng.Int63()))
 		wg.Go(func() { togglers[i].run(t, tc, r, stop) })
 	}
@@ -117,11 +115,12 @@ func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
 	tc.verifyConsistent()
 }
 
-// stopLeader stops the leader of a shard, and waits until the shard has one.
+// stopLeader waits until a shard has a leader, and then kills, pauses or replaces it, depending on
+// n.
 func (tc *testCluster) stopLeader(shard uint32, n int, rng *rand.Rand) {
 	tc.t.Helper()
 	var at atomic.Pointer[pb.ClusterShard]
-	overview := tc.await("a leader", func(a *pb.GetClusterResponse) bool {
+	overview := tc.await("the shard has a leader", func(a *pb.GetClusterResponse) bool {
 		for _, s := range a.GetShards() {
 			if s.GetId() == shard && !s.GetCatalog() && s.GetLeader() != "" {
 				at.Store(s)
@@ -136,16 +135,16 @@ func (tc *testCluster) stopLeader(shard uint32, n int, rng *rand.Rand) {
 		tc.nodes[leader].kill()
 		sleepBetween(rng, 100, 800)
 		tc.restart(leader)
-	case 1: // by surprise: it comes back and finds itself deposed
+	case 1: // The leader resumes to find that it was replaced.
 		tc.pauseFor(leader, rng, 600, 1500)
 	default:
 		to := s.GetReplicas()[rng.Intn(len(s.GetReplicas()))].GetReplica()
-		_ = tc.transfer(s, to) // refused where that is the leader
+		_ = tc.transfer(s, to) // This fails if the target is already the leader.
 		sleepBetween(rng, 50, 400)
 	}
 }
 
-// verifyTogglers reads both ends of all edges at all nodes.
+// verifyTogglers checks all forward and inverse edges through every node.
 func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 	tc.t.Helper()
 	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
@@ -157,30 +156,30 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 			for n := range uint64(toggledEdges) {
 				e := s.edge(n)
 				r, err := tc.node(i).graph.HasEdge(testCtx(tc.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
-				if err != nil || r.GetExists() != s.there[n] {
-					tc.t.Errorf("node %d: edge %d of swinger %d: %v, %v; acknowledged was %v", i, n, s.id, r.GetExists(), err, s.there[n])
+				if err != nil || r.GetExists() != s.present[n] {
+					tc.t.Errorf("node %d: edge %d of writer %d: got %v, %v; want %v", i, n, s.id, r.GetExists(), err, s.present[n])
 				}
-				if s.there[n] {
+				if s.present[n] {
 					in[n]++
 					out++
 				}
 			}
 			if got := tc.count(i, s.edge(0).Src, pb.Direction_OUT); got != out {
-				tc.t.Errorf("node %d: swinger %d likes %d notes, acknowledged were %d", i, s.id, got, out)
+				tc.t.Errorf("node %d: writer %d likes %d notes, want %d", i, s.id, got, out)
 			}
 		}
 		for n := range uint64(toggledEdges) {
 			if got := tc.count(i, togglers[0].edge(n).Dst, pb.Direction_IN); got != in[n] {
-				tc.t.Errorf("node %d: note %d has %d likes, acknowledged were %d", i, n, got, in[n])
+				tc.t.Errorf("node %d: note %d has %d likes, want %d", i, n, got, in[n])
 			}
 		}
 	}
 	for _, s := range togglers {
 		tries += s.retries
 	}
-	tc.t.Logf("%d calls failed and were made again", tries)
+	tc.t.Logf("%d requests were retried", tries)
 	if tries == 0 {
-		tc.t.Error("no call was at work when a leader stopped")
+		tc.t.Error("no request was interrupted by a leader failure")
 	}
 }
 
@@ -195,8 +194,8 @@ func (tc *testCluster) count(node int, v *pb.Vertex, dir pb.Direction) uint64 {
 	return r.GetCount()
 }
 
-// A node that stops gives its shards away while others still reach it. Calls of theirs may keep
-// its port open for a while, and nobody new would be let in to the leaders behind it.
+// The peer port rejects new requests while it drains. Shards that the node still led during that
+// time would be unavailable.
 func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 	tc := startThreeNodes(t)
 	for try := 1; ; try++ {
@@ -217,7 +216,7 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 		go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
 		d := p.markDown()
 		d.signal(syscall.SIGTERM)
-		tc.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
+		tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
 			return len(leaders(a)) == len(a.GetShards()) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
 		})
 		late := len(ended) > 0
@@ -230,9 +229,9 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 			return
 		}
 		if try == 4 {
-			t.Fatal("the port was closed before the shards had other leaders, each time")
+			t.Fatal("in every attempt, the peer port closed before the leaders had moved")
 		}
-		tc.restart(at) // a busy machine was too slow to look
+		tc.restart(at) // A busy machine may have polled too late.
 		tc.waitForStable()
 	}
 }

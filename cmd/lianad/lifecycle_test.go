@@ -22,7 +22,7 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 	dir, ctx := filepath.Join(t.TempDir(), "data"), testCtx(t)
 	d := startDaemon(t, dir)
 	if d.info["data-dir"] != dir || d.info["shards"] != "4" || !strings.HasPrefix(d.info["resp"], "127.0.0.1:") || !strings.HasPrefix(d.info["peer"], "127.0.0.1:") || d.info["pid"] != pidText(d.process) {
-		t.Errorf("ready line %v", d.info)
+		t.Errorf("unexpected startup line: %v", d.info)
 	}
 	for i := range uint64(20) {
 		d.addLike(i+1, 7)
@@ -49,9 +49,9 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 
 	d = startDaemon(t, dir)
 	if n := d.countLikes(7); n != 20 {
-		t.Errorf("%d likes after a restart", n)
+		t.Errorf("got %d likes after a restart, want 20", n)
 	}
-	// Tokens and page tokens outlive a restart.
+	// Consistency tokens and page tokens stay valid after a restart.
 	rest, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{
 		Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, PageSize: 15,
 		PageToken: page.NextPageToken, Consistency: &pb.Consistency{Token: incr.Token},
@@ -61,13 +61,13 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 	}
 	status2, err := d.admin.GetStatus(ctx, &pb.GetStatusRequest{})
 	if err != nil || status2.ClusterId != status1.ClusterId || status2.NodeId != status1.NodeId || status1.NodeId == "" {
-		t.Errorf("%v became %v, %v", status1, status2, err)
+		t.Errorf("the identity changed from %v to %v: %v", status1, status2, err)
 	}
 	d.signal(syscall.SIGINT)
 	d.wantExit(exitOK)
 }
 
-// Who reads the log as JSON meets nothing else in it, whatever gRPC has to say.
+// gRPC's own logging must not add plain text to a JSON log.
 func TestJSONLogContainsOnlyJSON(t *testing.T) {
 	args := startArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json")
 	d := launchWith(t, []string{"GRPC_GO_LOG_SEVERITY_LEVEL=info"}, args...).daemon()
@@ -76,7 +76,7 @@ func TestJSONLogContainsOnlyJSON(t *testing.T) {
 	d.wantExit(exitOK)
 	for line := range strings.Lines(d.stderr.String()) {
 		if !json.Valid([]byte(line)) {
-			t.Fatalf("the log has the line %s", line)
+			t.Fatalf("log line is not JSON: %s", line)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestDataDirectoryIsLocked(t *testing.T) {
 	second.wantExit(exitFailed, "in use by another process (process "+pidText(d.process)+")", dir)
 	d.addLike(1, 1)
 	if n := d.countLikes(1); n != 1 {
-		t.Errorf("count %d", n)
+		t.Errorf("got %d likes, want 1", n)
 	}
 }
 
@@ -102,15 +102,14 @@ func TestBusyPortLeavesNoDataDirectory(t *testing.T) {
 	p := launch(t, startArgs(dir, "--grpc-addr", busy.Addr().String())...)
 	p.wantExit(exitFailed, "grpc_addr", "address already in use", "choose another address")
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
-		t.Errorf("the directory was made: %v", err)
+		t.Errorf("the data directory was created: %v", err)
 	}
 }
 
-// A cluster begins with a shard for each processor that its founder may use.
 func TestNewClusterHasOneShardPerCore(t *testing.T) {
 	d := launchWith(t, []string{"GOMAXPROCS=5"}, startArgs(t.TempDir())...).daemon()
 	if d.info["shards"] != "5" {
-		t.Errorf("ready line %v", d.info)
+		t.Errorf("unexpected startup line: %v", d.info)
 	}
 }
 
@@ -123,9 +122,9 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 
 	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "it has 2, but 3 were requested")
 
-	d = launch(t, startArgs(dir)...).daemon() // what it has
+	d = launch(t, startArgs(dir)...).daemon() // Without --shards, the stored count applies.
 	if d.info["shards"] != "2" || d.countLikes(1) != 1 {
-		t.Errorf("ready line %v", d.info)
+		t.Errorf("unexpected startup line: %v", d.info)
 	}
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
@@ -141,7 +140,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	}
 	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that created it")
 
-	// A directory put together from two: the identity of one, the data of another.
+	// Combine the identity file of one node with the data of another.
 	if err := os.Remove(identity); err != nil {
 		t.Fatal(err)
 	}
@@ -204,9 +203,9 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 				if err == nil {
 					continue
 				}
-				// Never a write whose fate is unknown: it was answered, or not taken.
+				// A graceful shutdown completes or rejects each write. No outcome may be unknown.
 				if code := status.Code(err); code != codes.Unavailable {
-					t.Errorf("a write at the stop: %v", err)
+					t.Errorf("write during shutdown: got %v, want Unavailable", err)
 				}
 				return
 			}
@@ -216,7 +215,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	_, err = idle.Recv()
 	if status.Code(err) != codes.Unavailable || reason(err) != "STOPPING" {
-		t.Errorf("idle stream: %v", err)
+		t.Errorf("idle stream: got %v, want STOPPING", err)
 	}
 	d.wantExit(exitOK)
 	wg.Wait()
@@ -238,12 +237,12 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	tc.stallAndWait(0)
 	var write sync.WaitGroup
 	write.Go(func() { _, _ = d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)}) })
-	waitFor(t, "a write holds the stop up", func() bool { return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n") })
+	waitFor(t, "a write is blocked on the disk", func() bool { return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n") })
 	d.signal(syscall.SIGTERM)
 	if _, err := idle.Recv(); reason(err) != "STOPPING" {
-		t.Errorf("idle stream: %v", err)
+		t.Errorf("idle stream: got %v, want STOPPING", err)
 	}
-	for ended := false; !ended; { // a busy machine may take the first ones for an echo
+	for ended := false; !ended; { // On a busy machine, the first signals may count as duplicates.
 		select {
 		case <-d.exited:
 			ended = true
@@ -273,7 +272,7 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 
-	// No disk has this much free.
+	// No disk has this much free space.
 	cfg := testenv.WriteFile(t, "liana.yaml", "disk:\n  reserve_bytes: 4611686018427387904\n")
 	d = startDaemon(t, dir, "--config", cfg)
 	ctx := testCtx(t)
@@ -286,9 +285,9 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 		t.Errorf("increment: %v", err)
 	}
 	if n := d.countLikes(1); n != 1 {
-		t.Errorf("count %d", n)
+		t.Errorf("got %d likes, want 1", n)
 	}
 	if body := d.get("/metrics"); !strings.Contains(body, "liana_disk_writes_rejected 2") {
-		t.Error("the metric does not tell")
+		t.Error("the metrics do not report that writes are rejected")
 	}
 }

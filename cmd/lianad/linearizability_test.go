@@ -20,7 +20,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Operations on one counter or one edge, and what was seen of them.
+// These types describe an operation on one counter or edge, and its result.
 type (
 	opInput struct {
 		key  string
@@ -29,7 +29,7 @@ type (
 	opOutput struct {
 		value   int64
 		flag    bool
-		unknown bool // the call failed: it may take effect at any later time, or never
+		unknown bool // the request failed, and may take effect later or never
 	}
 	opKind uint8
 )
@@ -76,15 +76,15 @@ func registerModel() porcupine.Model {
 	}
 }
 
-// history records operations. Times are of one clock: all callers are in this process.
+// history records operations for Porcupine. All clients run in this process and share a clock.
 type history struct {
 	mu       sync.Mutex
 	ops      []porcupine.Operation
-	rejected int // calls of which it is certain that they changed nothing
+	rejected int // failed requests that certainly had no effect
 }
 
-// run makes operations on few keys at a time, and on others every second: the search
-// for an order is exponential in the calls of unknown outcome on one key.
+// run sends random operations until stop is closed. It switches keys every second, because checking
+// takes time exponential in the number of unknown outcomes per key.
 func (h *history) run(tc *testCluster, client int, rng *rand.Rand, stop <-chan struct{}) {
 	start := time.Now()
 	for {
@@ -98,8 +98,8 @@ func (h *history) run(tc *testCluster, client int, rng *rand.Rand, stop <-chan s
 		if in.kind == opIncr || in.kind == opGet {
 			in.key = fmt.Sprintf("counter %d", 4*epoch+rng.Intn(4))
 		}
-		// Most calls of a client go to one node, so that while that stands still the
-		// others go on, and calls of any age wait for it.
+		// Each client mostly uses one node. While that node is paused, its requests queue up and
+		// the other clients continue.
 		node := client % len(tc.nodes)
 		if rng.Intn(8) == 0 {
 			node = rng.Intn(len(tc.nodes))
@@ -165,7 +165,7 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 	return opOutput{flag: r.GetExists()}, err
 }
 
-// reasonOf is the reason that the server gave for an error; "": it came from elsewhere.
+// reasonOf returns the reason and metadata of a server error, or "" for any other error.
 func reasonOf(err error) (reason string, meta map[string]string) {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
@@ -175,8 +175,8 @@ func reasonOf(err error) (reason string, meta map[string]string) {
 	return "", nil
 }
 
-// nothingChanged reports whether the server says that a write has had, and will have,
-// no effect (docs/api.md). The histories take it at its word.
+// nothingChanged reports whether an error guarantees that a write has no effect (docs/api.md). Such
+// writes are left out of the history, so a broken guarantee fails the check.
 func nothingChanged(err error) bool {
 	reason, _ := reasonOf(err)
 	return slices.Contains([]string{
@@ -184,14 +184,14 @@ func nothingChanged(err error) bool {
 	}, reason)
 }
 
-// isInversePending reports whether an edge write was made and its inverse is on its way.
+// isInversePending reports whether an edge write was applied but its inverse edge is not yet
+// delivered.
 func isInversePending(err error) (late, changed bool) {
 	reason, meta := reasonOf(err)
 	return reason == "INVERSE_PENDING", meta["changed"] == "true"
 }
 
-// verify fails the test unless there is an order of all operations that explains what
-// was seen of them.
+// verify fails the test unless the history is linearizable and has at least minOps operations.
 func (h *history) verify(t *testing.T, minOps int) {
 	t.Helper()
 	unknown := 0
@@ -200,7 +200,7 @@ func (h *history) verify(t *testing.T, minOps int) {
 			unknown++
 		}
 	}
-	t.Logf("%d operations, %d of unknown outcome; %d others were refused", len(h.ops), unknown, h.rejected)
+	t.Logf("%d operations, %d with unknown outcome; %d others were rejected", len(h.ops), unknown, h.rejected)
 	if len(h.ops) < minOps {
 		t.Errorf("only %d operations", len(h.ops))
 	}
@@ -209,24 +209,24 @@ func (h *history) verify(t *testing.T, minOps int) {
 	}
 }
 
-// sequenceWriter is a writer of increments and edges of its own that repeats each until it is
-// acknowledged, increments under their request id.
+// sequenceWriter alternately increments its own counter and adds a new edge. It retries each write
+// until it is acknowledged, using request IDs for the increments.
 type sequenceWriter struct {
 	id   uint64
-	done atomic.Uint64 // acknowledged of both
+	done atomic.Uint64 // acknowledged pairs of writes
 }
 
-const sequenceNotes = 5 // that edges of ledgers end at
+const sequenceNotes = 5 // number of destination notes
 
 func (l *sequenceWriter) counter() *pb.CounterRef {
-	return &pb.CounterRef{Key: fmt.Sprintf("ledger %d", l.id)}
+	return &pb.CounterRef{Key: fmt.Sprintf("writer %d", l.id)}
 }
 
 func (l *sequenceWriter) edge(n uint64) *pb.Edge {
 	return like(1_000_000*(l.id+1)+n, 900_000+n%sequenceNotes)
 }
 
-// run writes until stop, and then ends the item that it is at.
+// run writes until stop is closed. It always completes the current pair of writes.
 func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
@@ -237,10 +237,10 @@ func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop
 		n := l.done.Load() + 1
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
-				Increment: &pb.Increment{Counter: l.counter(), Delta: 1}, RequestId: fmt.Sprintf("ledger-%d-%d", l.id, n),
+				Increment: &pb.Increment{Counter: l.counter(), Delta: 1}, RequestId: fmt.Sprintf("writer-%d-%d", l.id, n),
 			})
 			if err == nil && r.GetValue() != int64(n) {
-				t.Errorf("ledger %d: increment %d answered %d", l.id, n, r.GetValue())
+				t.Errorf("writer %d: increment %d returned %d", l.id, n, r.GetValue())
 			}
 			return err
 		})
@@ -253,7 +253,8 @@ func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop
 	}
 }
 
-// retryOnAnyNode repeats a call at any node until it succeeds. rng may be nil.
+// retryOnAnyNode retries a request on random nodes until it succeeds. If rng is nil, it tries them
+// in order.
 func retryOnAnyNode(t *testing.T, tc *testCluster, rng *rand.Rand, call func(context.Context, *daemon) error) {
 	var err error
 	for attempt, deadline := 0, time.Now().Add(2*time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
@@ -272,7 +273,7 @@ func retryOnAnyNode(t *testing.T, tc *testCluster, rng *rand.Rand, call func(con
 	t.Errorf("not acknowledged within two minutes: %v", err)
 }
 
-// verify looks at every node for what was acknowledged, and that nothing counted twice.
+// verify checks through every node that each acknowledged write was applied exactly once.
 func (l *sequenceWriter) verify(tc *testCluster) {
 	tc.t.Helper()
 	for i := range tc.nodes {
@@ -282,7 +283,7 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 			tc.t.Fatal(err)
 		}
 		if got := r.GetCounters()[0].GetValue(); got != int64(l.done.Load()) {
-			tc.t.Errorf("node %d: ledger %d has counted %d, acknowledged were %d", i, l.id, got, l.done.Load())
+			tc.t.Errorf("node %d, writer %d: got counter %d, want %d", i, l.id, got, l.done.Load())
 		}
 		var srcs, dsts []uint64
 		for n := range l.done.Load() {
@@ -296,15 +297,15 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 		if err != nil {
 			tc.t.Fatal(err)
 		}
-		for j, there := range has.GetExists() {
-			if !there {
-				tc.t.Errorf("node %d: edge %d of ledger %d is lost", i, j+1, l.id)
+		for j, present := range has.GetExists() {
+			if !present {
+				tc.t.Errorf("node %d: edge %d of writer %d is missing", i, j+1, l.id)
 			}
 		}
 	}
 }
 
-// verifySequenceWriters verifies each, and counts the inverses of their edges.
+// verifySequenceWriters verifies each writer and counts the inverse edges.
 func verifySequenceWriters(tc *testCluster, writers []*sequenceWriter) {
 	tc.t.Helper()
 	want, total := make([]uint64, sequenceNotes), uint64(0)
@@ -322,5 +323,5 @@ func verifySequenceWriters(tc *testCluster, writers []*sequenceWriter) {
 			}
 		}
 	}
-	tc.t.Logf("%d increments with request ids and %d edges acknowledged: all are there, once", total, total)
+	tc.t.Logf("verified %d increments and %d edges", total, total)
 }

@@ -14,24 +14,24 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// A node with all that there is tells exactly the metrics of docs/metrics.md, and the
-// dashboard and the alerts ask for no others. Its console shows what it holds.
+// A node with every feature enabled exports exactly the metrics in docs/metrics.md, and the
+// dashboard and alerts use no others. The test also renders each console page.
 func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	redis := startRedis(t)
 	conf := testenv.WriteFile(t, "sink.yaml", "sink: {redis: {addrs: '"+redis.addr+"'}}\n")
 	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
 	d.addLike(1, 7)
-	waitFor(t, "the change log has its bounds, and a stream", func() bool {
+	waitFor(t, "the change log and sink metrics appear", func() bool {
 		text := d.get("/metrics")
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})
 	text := d.get("/metrics")
-	exported := map[string]string{} // type by name
+	exported := map[string]string{} // metric type by name
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(text, -1) {
 		exported[m[1]] = m[2]
 	}
 	for _, name := range []string{"ended_timestamp_seconds", "duration_seconds", "faults"} {
-		exported["liana_scrub_"+name] = "gauge" // told after the first check in the background
+		exported["liana_scrub_"+name] = "gauge" // These appear only after the first scrub.
 	}
 	exported["liana_scrub_repaired_total"] = "counter"
 	compareWithDocument(t, exported)
@@ -46,7 +46,7 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {
 			base := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(name, "")
 			if exported[name] == "" && exported[base] != "histogram" {
-				t.Errorf("%s asks for %s, which there is not", query, name)
+				t.Errorf("query %s uses the unknown metric %s", query, name)
 			}
 		}
 	}
@@ -76,17 +76,17 @@ func compareWithDocument(t *testing.T, exported map[string]string) {
 	}
 	for name, kind := range exported {
 		if strings.HasPrefix(name, "liana_") && rows[name] != kind {
-			t.Errorf("docs/metrics.md says of %s, a %s: %q", name, kind, rows[name])
+			t.Errorf("%s is a %s, but docs/metrics.md lists it as %q", name, kind, rows[name])
 		}
 	}
 	for name := range rows {
 		if exported[name] == "" {
-			t.Errorf("docs/metrics.md has %s, which no node tells", name)
+			t.Errorf("docs/metrics.md lists %s, which the node does not export", name)
 		}
 	}
 }
 
-// dashboardQueries are all expressions of the dashboard.
+// dashboardQueries returns the PromQL expressions of the Grafana dashboard.
 func dashboardQueries(t *testing.T) (queries []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/grafana.json")

@@ -14,14 +14,13 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// nemesis is one kind of fault: strike begins it, waits, and ends it.
+// nemesis is a kind of fault, as in Jepsen. inject starts the fault, waits and ends it.
 type nemesis struct {
 	name   string
 	inject func(tc *testCluster, rng *rand.Rand)
 }
 
-// nemeses are all kinds of faults. Those that need more nodes than replicas do nothing
-// in smaller clusters.
+// nemeses returns all kinds of faults. Those that need a spare node do nothing without one.
 func nemeses() []nemesis {
 	return []nemesis{
 		{"kill", crashNode}, {"pause", pauseNode},
@@ -32,12 +31,11 @@ func nemeses() []nemesis {
 	}
 }
 
-// sleepBetween waits between the two numbers of milliseconds.
 func sleepBetween(rng *rand.Rand, minMillis, maxMillis int) {
 	time.Sleep(time.Duration(minMillis+rng.Intn(maxMillis-minMillis)) * time.Millisecond)
 }
 
-// crashNode ends a node and starts it again.
+// crashNode kills a random node and restarts it.
 func crashNode(tc *testCluster, rng *rand.Rand) {
 	p := tc.nodes[rng.Intn(len(tc.nodes))]
 	d := p.markDown()
@@ -47,12 +45,11 @@ func crashNode(tc *testCluster, rng *rand.Rand) {
 	p.restart()
 }
 
-// pauseNode has a node stand still.
 func pauseNode(tc *testCluster, rng *rand.Rand) {
 	tc.pauseFor(rng.Intn(len(tc.nodes)), rng, 300, 2800)
 }
 
-// pauseFor has a node stand still for some milliseconds.
+// pauseFor suspends a node with SIGSTOP for a random time.
 func (tc *testCluster) pauseFor(i int, rng *rand.Rand, minMillis, maxMillis int) {
 	d := tc.node(i)
 	d.signal(syscall.SIGSTOP)
@@ -60,14 +57,14 @@ func (tc *testCluster) pauseFor(i int, rng *rand.Rand, minMillis, maxMillis int)
 	d.signal(syscall.SIGCONT)
 }
 
-// isolateNode cuts a node off.
 func isolateNode(tc *testCluster, rng *rand.Rand) {
 	tc.isolate(rng.Intn(len(tc.nodes)))
 	sleepBetween(rng, 500, 3500)
 	tc.proxy.heal()
 }
 
-// partitionOneWay has a node hear the others and not be heard, or the reverse, by some or all.
+// partitionOneWay blocks either the inbound or the outbound traffic between a node and some of its
+// peers.
 func partitionOneWay(tc *testCluster, rng *rand.Rand) {
 	i, outbound := rng.Intn(len(tc.nodes)), rng.Intn(2) == 0
 	for j := range tc.nodes {
@@ -83,7 +80,7 @@ func partitionOneWay(tc *testCluster, rng *rand.Rand) {
 	tc.proxy.heal()
 }
 
-// partitionPair cuts two nodes off from each other; the others see both.
+// partitionPair partitions two nodes from each other. The remaining nodes can reach both.
 func partitionPair(tc *testCluster, rng *rand.Rand) {
 	order := rng.Perm(len(tc.nodes))
 	tc.partition(order[0], order[1])
@@ -91,7 +88,7 @@ func partitionPair(tc *testCluster, rng *rand.Rand) {
 	tc.proxy.heal()
 }
 
-// slowLinks delays what nodes say to each other, and lets little of it through.
+// slowLinks adds latency and bandwidth limits to random links.
 func slowLinks(tc *testCluster, rng *rand.Rand) {
 	for i := range tc.nodes {
 		for j := range tc.nodes {
@@ -106,7 +103,7 @@ func slowLinks(tc *testCluster, rng *rand.Rand) {
 	tc.proxy.heal()
 }
 
-// resetConnections breaks connections again and again.
+// resetConnections repeatedly resets the connections between random nodes.
 func resetConnections(tc *testCluster, rng *rand.Rand) {
 	for range 3 + rng.Intn(10) {
 		order := rng.Perm(len(tc.nodes))
@@ -115,19 +112,19 @@ func resetConnections(tc *testCluster, rng *rand.Rand) {
 	}
 }
 
-// transferLeaderships hands the leadership of shards to other replicas.
+// transferLeaderships moves the leadership of random shards to random replicas.
 func transferLeaderships(tc *testCluster, rng *rand.Rand) {
 	for _, s := range tc.tryOverview().GetShards() {
 		if s.GetLeader() == "" || len(s.GetReplicas()) == 0 || rng.Intn(2) == 0 {
 			continue
 		}
-		// That it is refused, or comes too late, is no fault.
+		// The transfer may be rejected or time out.
 		_ = tc.transfer(s, s.GetReplicas()[rng.Intn(len(s.GetReplicas()))].GetReplica())
 	}
 	sleepBetween(rng, 300, 1000)
 }
 
-// transfer asks the leader of a shard to hand over to a replica.
+// transfer requests a leadership transfer to the given replica.
 func (tc *testCluster) transfer(s *pb.ClusterShard, replica string) error {
 	addr := ""
 	for _, n := range tc.tryOverview().GetNodes() {
@@ -148,7 +145,7 @@ func (tc *testCluster) transfer(s *pb.ClusterShard, replica string) error {
 	return err
 }
 
-// drainAndReactivate has the replicas of a node leave it, and come back.
+// drainAndReactivate moves replicas off a random node and then lets them return.
 func drainAndReactivate(tc *testCluster, rng *rand.Rand) {
 	if len(tc.nodes) < 4 {
 		return
@@ -170,11 +167,12 @@ func drainAndReactivate(tc *testCluster, rng *rand.Rand) {
 	tc.reactivateAll()
 }
 
-// maxSplitShards is how many shards faults make, the catalog included.
+// maxSplitShards is the shard count, including the catalog, at which splitRandomShard stops
+// splitting.
 const maxSplitShards = 12
 
-// splitRandomShard splits a shard, and does not wait for the end: what comes next strikes in the
-// middle of it, where not one fault comes with it already.
+// splitRandomShard starts a split, often together with a partition or a leadership transfer. The
+// split may still be running when the next fault starts.
 func splitRandomShard(tc *testCluster, rng *rand.Rand) {
 	overview := tc.tryOverview()
 	if overview == nil || len(overview.GetShards()) >= maxSplitShards {
@@ -186,7 +184,7 @@ func splitRandomShard(tc *testCluster, rng *rand.Rand) {
 	}
 	at := s.GetFirstSlot() + 1 + uint32(rng.Intn(int(s.GetLastSlot()-s.GetFirstSlot())))
 	injected := make(chan struct{})
-	go func() { // one of those that the split has to go on through
+	go func() {
 		defer close(injected)
 		sleepBetween(rand.New(rand.NewSource(int64(at))), 1, 300)
 		switch voters := s.GetReplicas(); {
@@ -210,7 +208,8 @@ func splitRandomShard(tc *testCluster, rng *rand.Rand) {
 	tc.proxy.heal()
 }
 
-// reactivateAll takes back all drains, as long as it may be refused for a map that changed.
+// reactivateAll cancels all drains. It retries because a concurrent map change can cause a
+// rejection.
 func (tc *testCluster) reactivateAll() {
 	for range 20 {
 		drained := false
@@ -230,7 +229,7 @@ func (tc *testCluster) reactivateAll() {
 	}
 }
 
-// tryEachNode asks one node after the other until one does it.
+// tryEachNode sends a request to each node in turn until it succeeds.
 func (tc *testCluster) tryEachNode(do func(context.Context, pb.ClusterClient) error) {
 	for i := range tc.nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
@@ -242,14 +241,14 @@ func (tc *testCluster) tryEachNode(do func(context.Context, pb.ClusterClient) er
 	}
 }
 
-// skewClocks sets clocks wrong by up to an hour, either way, and later right again.
+// skewClocks temporarily shifts the clocks of random nodes by up to an hour in either direction.
 func skewClocks(tc *testCluster, rng *rand.Rand) {
 	for i := range tc.nodes {
 		if rng.Intn(2) == 0 {
 			tc.skew(i, time.Duration(rng.Int63n(int64(2*time.Hour)))-time.Hour)
 		}
 	}
-	if rng.Intn(2) == 0 { // terms that open under it
+	if rng.Intn(2) == 0 { // Start new terms while the clocks are skewed.
 		transferLeaderships(tc, rng)
 	}
 	sleepBetween(rng, 500, 3000)
@@ -258,7 +257,7 @@ func skewClocks(tc *testCluster, rng *rand.Rand) {
 	}
 }
 
-// stallDisk has the disk of a node stand still.
+// stallDisk temporarily blocks the disk writes of a random node.
 func stallDisk(tc *testCluster, rng *rand.Rand) {
 	i := rng.Intn(len(tc.nodes))
 	tc.stall(i, true)
@@ -266,10 +265,11 @@ func stallDisk(tc *testCluster, rng *rand.Rand) {
 	tc.stall(i, false)
 }
 
-// injectFaults strikes with one fault after the other, some of them two at a time.
+// injectFaults injects one fault after another until the given time. Some are combined with clock
+// skew.
 func (tc *testCluster) injectFaults(rng *rand.Rand, until time.Time) {
 	all, injected := nemeses(), map[string]int{}
-	order := rng.Perm(len(all)) // all of them, where there is time
+	order := rng.Perm(len(all)) // Use every fault once before repeating any.
 	for n := 0; time.Now().Before(until); n++ {
 		one := all[order[n%len(order)]]
 		if n >= len(order) {

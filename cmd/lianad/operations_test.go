@@ -22,7 +22,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// await looks at the cluster until it is as wanted.
+// await polls the cluster status until it satisfies wanted, and returns it.
 func (tc *testCluster) await(what string, wanted func(*pb.GetClusterResponse) bool) *pb.GetClusterResponse {
 	tc.t.Helper()
 	var last *pb.GetClusterResponse
@@ -31,12 +31,12 @@ func (tc *testCluster) await(what string, wanted func(*pb.GetClusterResponse) bo
 			return last
 		}
 	}
-	tc.t.Fatalf("%s: it is\n%v", what, last)
+	tc.t.Fatalf("timed out waiting for: %s; cluster status:\n%v", what, last)
 	return nil
 }
 
-// retryWhileRejected makes a call of an operator again while it is refused: that a node answers which has just
-// started is known a moment later.
+// retryWhileRejected retries an admin request while it fails with FailedPrecondition. The cluster
+// needs a moment to notice that a new node is reachable.
 func (tc *testCluster) retryWhileRejected(what string, call func() error) {
 	tc.t.Helper()
 	waitFor(tc.t, what, func() bool {
@@ -57,7 +57,6 @@ func nodeAt(a *pb.GetClusterResponse, peer string) *pb.ClusterNode {
 	return nil
 }
 
-// hasNoReplicas reports that no shard has a replica on a node.
 func hasNoReplicas(a *pb.GetClusterResponse, node string) bool {
 	for _, s := range a.GetShards() {
 		for _, r := range s.GetReplicas() {
@@ -73,8 +72,8 @@ func hasWarning(a *pb.GetClusterResponse, text string) bool {
 	return slices.ContainsFunc(a.GetWarnings(), func(r string) bool { return strings.Contains(r, text) })
 }
 
-// A node that stays away is replaced after the delay, by itself; before, the cluster
-// says when.
+// The cluster first warns about an unreachable node, and rebuilds its replicas after
+// cluster.dead_after.
 func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	t.Parallel() // The test mostly waits.
 	conf := testenv.WriteFile(t, "liana.yaml", "cluster:\n  dead_after: 12s\n")
@@ -84,19 +83,19 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	}
 	lost := tc.id(2)
 	tc.nodes[2].destroy()
-	tc.await("silence is told of", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "its copies are made elsewhere") })
+	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "its copies are made elsewhere") })
 	fourth := tc.join().daemon()
 	start := time.Now()
-	tc.await("the node is taken for dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is taken for dead") })
-	tc.await("its copies are made anew", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, lost) && isStable(a) })
-	t.Logf("made anew %v after the silence was noticed", time.Since(start))
-	// The dead node is no room for the copies of another, though it is in the map.
+	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is taken for dead") })
+	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, lost) && isStable(a) })
+	t.Logf("the replicas were rebuilt %v after the spare node joined", time.Since(start))
+	// The dead node is still in the map, but must not count as a destination for replicas.
 	_, err := tc.node(0).cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: tc.id(1)})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Add a storage node first") {
-		t.Errorf("a drain without room: %v", err)
+		t.Errorf("DrainNode without a spare node: got %v, want a rejection", err)
 	}
 	if _, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost}); err != nil {
-		t.Errorf("the empty node is not removed: %v", err)
+		t.Errorf("RemoveNode of the empty node: %v", err)
 	}
 	for note := range uint64(5) {
 		if got := fourth.countLikes(note + 1); got != 10 {
@@ -105,7 +104,7 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	}
 }
 
-// A lost node that holds copies is removed in one step, where there is room for them.
+// An unreachable node that holds replicas can be removed directly if other nodes can take them.
 func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(50) {
@@ -115,12 +114,12 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	operator := tc.node(0).cluster
 	_, err := operator.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Drain it first") {
-		t.Errorf("a node that answers: %v", err)
+		t.Errorf("RemoveNode of a running node: got %v, want a rejection", err)
 	}
 	tc.nodes[2].destroy()
 	_, err = operator.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Add a storage node first") {
-		t.Errorf("without room: %v", err)
+		t.Errorf("RemoveNode without a spare node: got %v, want a rejection", err)
 	}
 	fourth := tc.join().daemon()
 	tc.retryWhileRejected("the lost node is removed", func() error {
@@ -133,19 +132,19 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	if !hasNoReplicas(a, lost) {
 		t.Errorf("%v", a)
 	}
-	tc.await("three voters each", isStable)
+	tc.await("every shard has three voters", isStable)
 	for note := range uint64(5) {
 		if got := fourth.countLikes(note + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", note+1, got)
 		}
 	}
-	// With the majority lost, nothing is removed: the steps are told.
+	// Without a majority, the request is rejected with an explanation.
 	tc.nodes[1].destroy()
 	tc.node(0).signal(syscall.SIGSTOP)
 	_, err = fourth.cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: nodeAt(a, tc.nodes[1].peer).GetId()})
 	tc.node(0).signal(syscall.SIGCONT)
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs 2 to elect a leader") {
-		t.Errorf("without a majority: %v", err)
+		t.Errorf("RemoveNode without a majority: got %v, want a rejection", err)
 	}
 }
 
@@ -158,8 +157,8 @@ func nodeState(a *pb.GetClusterResponse, id string) string {
 	return ""
 }
 
-// writeLoad writes to a trio through all nodes, each write until it is acknowledged, and
-// remembers what was.
+// writeLoad writes through all nodes of a three-node cluster and retries each write until it is
+// acknowledged.
 type writeLoad struct {
 	cluster      *testCluster
 	stop         chan struct{}
@@ -167,8 +166,8 @@ type writeLoad struct {
 	done         atomic.Int64
 	retries      atomic.Int64
 	mu           sync.Mutex
-	nonRetryable map[string]int // errors that say no retry
-	unknown      int            // calls whose outcome was unknown
+	nonRetryable map[string]int // count by error message
+	unknown      int            // requests with an unknown outcome
 }
 
 const loadClients = 4
@@ -181,7 +180,7 @@ func startLoad(tc *testCluster) *writeLoad {
 	return l
 }
 
-// run adds edges client → 1, 2, 3 …, and increments a counter of the client as often.
+// run alternately adds a new edge and increments the client's counter.
 func (l *writeLoad) run(client uint64) {
 	rng := rand.New(rand.NewSource(int64(client)))
 	for i := uint64(1); ; i++ {
@@ -208,7 +207,7 @@ func (l *writeLoad) run(client uint64) {
 	}
 }
 
-// retry repeats a call, at any node, until it is acknowledged.
+// retry sends a request to random nodes until it succeeds.
 func (l *writeLoad) retry(rng *rand.Rand, call func(context.Context, *daemon) error) {
 	for start := time.Now(); time.Since(start) < time.Minute; {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -224,12 +223,12 @@ func (l *writeLoad) retry(rng *rand.Rand, call func(context.Context, *daemon) er
 	l.cluster.t.Errorf("a write was not acknowledged within a minute")
 }
 
-// recordError remembers an error that says no retry.
+// recordError counts the errors that a graceful restart should not cause.
 func (l *writeLoad) recordError(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch reason, _ := reasonOf(err); {
-	case status.Code(err) == codes.Unavailable, reason == "INVERSE_PENDING": // the edge is there; repeating waits for its inverse
+	case status.Code(err) == codes.Unavailable, reason == "INVERSE_PENDING": // These are retryable.
 	case reason == "OUTCOME_UNKNOWN":
 		l.unknown++
 	default:
@@ -237,21 +236,21 @@ func (l *writeLoad) recordError(err error) {
 	}
 }
 
-// stopAndVerify stops the load and checks that everything acknowledged is there, once.
+// stopAndVerify stops the load and checks that every acknowledged write was applied exactly once.
 func (l *writeLoad) stopAndVerify() {
 	t := l.cluster.t
 	t.Helper()
 	close(l.stop)
 	l.wg.Wait()
-	t.Logf("%d writes, %d calls repeated", 2*l.done.Load(), l.retries.Load())
+	t.Logf("%d writes, %d retries", 2*l.done.Load(), l.retries.Load())
 	if l.done.Load() < 100 {
 		t.Errorf("only %d writes", 2*l.done.Load())
 	}
 	for text, n := range l.nonRetryable {
-		t.Errorf("%d calls failed with what says no retry: %s", n, text)
+		t.Errorf("%d requests failed with a non-retryable error: %s", n, text)
 	}
 	if l.unknown > 0 && !l.cluster.leaderLostQuorum() {
-		t.Errorf("the outcome of %d calls was unknown, and no leader had lost its followers", l.unknown)
+		t.Errorf("%d requests had an unknown outcome, although no leader lost its quorum", l.unknown)
 	}
 	total := int64(0)
 	for c := range uint64(loadClients) {
@@ -272,13 +271,12 @@ func (l *writeLoad) stopAndVerify() {
 		}
 	}
 	if total != l.done.Load() {
-		t.Errorf("%d increments, %d were acknowledged", total, l.done.Load())
+		t.Errorf("got %d increments, want %d", total, l.done.Load())
 	}
 }
 
-// The nodes are stopped and started again with the newer program, one after the other,
-// under load: nothing acknowledged is lost, no call fails but for the moment, and what the
-// newer program brings is used only when all have it.
+// The nodes restart one by one with a newer binary under load. No write may be lost, all errors
+// must be retryable, and the feature level must rise only after the last upgrade.
 func TestRollingUpgradeUnderLoad(t *testing.T) {
 	tc := startThreeNodes(t)
 	l := startLoad(tc)
@@ -290,7 +288,7 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 		d.signal(syscall.SIGTERM)
 		d.wantExit(exitOK)
 		tc.restart(i)
-		a := tc.await("three voters each", isStable)
+		a := tc.await("every shard has three voters", isStable)
 		if i == 2 {
 			break
 		}
@@ -301,7 +299,7 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.CurrentLevel+1 })
 	l.stopAndVerify()
 
-	// There is no way back.
+	// The older binary can no longer join or restart.
 	t.Setenv(featureLevelEnv, "")
 	old := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
 	old.wantExit(exitFailed, "upgrade the node")
@@ -311,8 +309,8 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 	launch(t, startArgs(tc.nodes[2].dir)...).wantExit(exitFailed, "upgrade the node")
 }
 
-// Two of three nodes are destroyed for good. What is left recovers offline and goes on
-// with all that it had; then the cluster grows to three again.
+// Two of three nodes are permanently lost. The survivor recovers offline with all its data, and the
+// cluster grows back to three nodes.
 func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(200) {
@@ -323,25 +321,25 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	d := left.markDown()
 	args := []string{"--data-dir", left.dir}
 
-	// Not while it runs, nor while the others do.
+	// Recovery is rejected while this node or the supposedly lost nodes are running.
 	code, _, stderr := runInProcess(append([]string{"recover", "apply", "--yes"}, args...)...)
 	if code != exitFailed || !strings.Contains(stderr, "in use") {
-		t.Errorf("while it runs: %d, %s", code, stderr)
+		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)
 	}
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 	code, _, stderr = runInProcess(append([]string{"recover", "apply", "--yes"}, args...)...)
 	if code != exitFailed || !strings.Contains(stderr, "it is not lost") {
-		t.Errorf("while the others run: %d, %s", code, stderr)
+		t.Errorf("recovery while the other nodes run: exit code %d, %s", code, stderr)
 	}
 	tc.nodes[0].destroy()
 	tc.nodes[2].destroy()
 
-	// Alone it does not come to serve.
+	// Before the recovery, the survivor cannot become ready.
 	alone := launch(t, startArgs(left.dir, "--peer-addr", left.peer)...)
 	select {
 	case line := <-alone.lines:
-		t.Errorf("without a majority: %q", line)
+		t.Errorf("a node without quorum printed %q", line)
 	case <-time.After(4 * time.Second):
 	}
 	alone.signal(syscall.SIGKILL)
@@ -349,14 +347,14 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 
 	code, output, stderr := runInProcess(append([]string{"recover", "apply"}, args...)...)
 	if code != exitOK || !strings.Contains(output, "2 voters are lost") || !strings.Contains(output, "catalog:") {
-		t.Fatalf("told: %d, %s%s", code, output, stderr)
+		t.Fatalf("dry run: exit code %d, %s%s", code, output, stderr)
 	}
 	report := filepath.Join(t.TempDir(), "report.json")
 	code, text, stderr := runInProcess(append([]string{"recover", "report"}, args...)...)
 	if err := os.WriteFile(report, []byte(text), 0o600); err != nil || code != exitOK {
 		t.Fatalf("report: %d, %v, %s", code, err, stderr)
 	}
-	for _, again := range []string{"", " again"} { // cut off and repeated
+	for _, again := range []string{"", " again"} { // Recovery must be idempotent.
 		code, output, stderr = runInProcess(append([]string{"recover", "apply", "--yes", report}, args...)...)
 		if code != exitOK {
 			t.Fatalf("apply%s: %d, %s%s", again, code, output, stderr)
@@ -371,7 +369,7 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	}
 	d.addLike(500, 1)
 	d.check()
-	a := tc.await("the lost are removed", func(a *pb.GetClusterResponse) bool {
+	a := tc.await("the lost nodes are removed", func(a *pb.GetClusterResponse) bool {
 		gone := 0
 		for _, n := range a.GetNodes() {
 			if n.GetState() == "removed" {
@@ -393,8 +391,8 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	last.check()
 }
 
-// Two of five nodes are lost, and with them the majority of some shards, but not that of the catalog.
-// These shards are recovered offline. The catalog learns of it, and they get their copies again.
+// Losing two of five nodes costs some shards their majority, but not the catalog. After offline
+// recovery, the catalog must adopt the result and restore full replication.
 func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc := startCluster(t, 5)
 	for i := range uint64(50) {
@@ -433,7 +431,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	for _, p := range left {
 		output := run(append([]string{"apply", "--yes", "--data-dir", p.dir}, reports...)...)
 		if strings.Contains(output, "catalog: ") || !strings.Contains(output, "remove-node "+ids[0]) || !strings.Contains(output, "remove-node "+ids[1]) {
-			t.Errorf("told:\n%s", output)
+			t.Errorf("unexpected output:\n%s", output)
 		}
 	}
 	var launched []*process
@@ -449,7 +447,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 			return err
 		})
 	}
-	tc.await("three voters each, none of them lost", func(a *pb.GetClusterResponse) bool {
+	tc.await("every shard has three voters on surviving nodes", func(a *pb.GetClusterResponse) bool {
 		return hasNoReplicas(a, ids[0]) && hasNoReplicas(a, ids[1]) && isStable(a)
 	})
 	for note := range uint64(5) {
@@ -460,7 +458,8 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	left[2].daemon().check()
 }
 
-// findShardOnlyMajority returns two nodes that are the majority of a shard and not of the catalog.
+// findShardOnlyMajority returns two nodes that form a majority of some data shard but not of the
+// catalog.
 func (tc *testCluster) findShardOnlyMajority() []int {
 	tc.t.Helper()
 	a := tc.overview()
@@ -484,11 +483,11 @@ func (tc *testCluster) findShardOnlyMajority() []int {
 			}
 		}
 	}
-	tc.t.Fatalf("no two nodes have a majority of a shard alone: %v", a.GetShards())
+	tc.t.Fatalf("no two nodes form a majority of a data shard only: %v", a.GetShards())
 	return nil
 }
 
-// waitForCatchUp waits until no replica lacks an entry.
+// waitForCatchUp waits until no replica lags behind its leader.
 func (tc *testCluster) waitForCatchUp() {
 	tc.t.Helper()
 	tc.await("no replica lags", func(a *pb.GetClusterResponse) bool {

@@ -22,19 +22,18 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The doors to the server mean the same. Each of these is one of them for one caller, and
-// is given the token of what it must see.
+// This file wraps gRPC, JSON and RESP in common interfaces, so that one model can check all three.
 
-var errOverflow = errors.New("past 64 bits")
+var errOverflow = errors.New("counter overflow")
 
-// counterAPI counts. It is gRPC, JSON or RESP.
+// counterAPI accesses counters over gRPC, JSON or RESP.
 type counterAPI interface {
 	incr(ref counterName, delta int64) (sum int64, token string, err error)
 	get(ref counterName, token string) (value int64, exists bool, err error)
 	remove(ref counterName) (changed bool, token string, err error)
 }
 
-// edgeAPI has edges from users to notes, and whole vertices. It is gRPC or JSON.
+// edgeAPI accesses user-to-note edges and vertex jobs over gRPC or JSON.
 type edgeAPI interface {
 	addEdge(e *pb.Edge) (changed bool, token string, err error)
 	deleteEdge(e *pb.Edge) (changed bool, token string, err error)
@@ -44,7 +43,7 @@ type edgeAPI interface {
 	job(op vertexOp, v vertexName) (*pb.VertexJob, error)
 }
 
-// vertexOp is what is done to a whole vertex, or a look at how far it is.
+// vertexOp starts a vertex job or requests its status.
 type vertexOp string
 
 const (
@@ -66,7 +65,7 @@ func (v vertexName) ref() *pb.Vertex { return &pb.Vertex{Type: v.kind, Id: v.id}
 
 func (v vertexName) path() string { return fmt.Sprintf("/v1/vertices/%s/%d", v.kind, v.id) }
 
-// counterName is a key, or a metric of a vertex.
+// counterName identifies a counter by key, or by vertex and metric.
 type counterName struct {
 	key    string
 	vertex vertexName
@@ -87,7 +86,7 @@ func (n counterName) ref() *pb.CounterRef {
 	return &pb.CounterRef{Vertex: n.vertex.ref(), Metric: n.metric}
 }
 
-// consistencyFor is a read that sees a token; without one, all that was acknowledged.
+// consistencyFor returns read options that honor token, or linearizable ones if it is empty.
 func consistencyFor(token string) *pb.Consistency {
 	if token == "" {
 		return &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
@@ -95,7 +94,7 @@ func consistencyFor(token string) *pb.Consistency {
 	return &pb.Consistency{Token: token}
 }
 
-// mapOverflow tells a sum past 64 bits from other errors.
+// mapOverflow converts an OutOfRange status to errOverflow.
 func mapOverflow(err error) error {
 	if status.Code(err) == codes.OutOfRange {
 		return errOverflow
@@ -103,7 +102,7 @@ func mapOverflow(err error) error {
 	return err
 }
 
-// grpcAPI is both doors over gRPC.
+// grpcAPI implements counterAPI and edgeAPI.
 type grpcAPI struct {
 	t *testing.T
 	d *daemon
@@ -170,7 +169,6 @@ func (g grpcAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 	}
 }
 
-// readAllPages reads a listing to its end.
 func readAllPages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.Edge, error) {
 	var all []*pb.Edge
 	for page := ""; ; {
@@ -185,14 +183,13 @@ func readAllPages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.
 	}
 }
 
-// jsonAPI is both doors as JSON.
+// jsonAPI implements counterAPI and edgeAPI.
 type jsonAPI struct {
 	base   string
 	client *http.Client
 }
 
-// do sends req, where there is one, and reads the answer into resp, or the status of
-// an error.
+// do sends req, which may be nil, and decodes the response into resp or a status error.
 func (j jsonAPI) do(method, path string, req, resp proto.Message) error {
 	var body []byte
 	if req != nil {
@@ -225,7 +222,6 @@ func (j jsonAPI) do(method, path string, req, resp proto.Message) error {
 	return status.ErrorProto(st)
 }
 
-// counterPath is where a counter is.
 func counterPath(n counterName) string {
 	if n.key != "" {
 		return "/v1/counters/" + url.PathEscape(n.key)
@@ -233,7 +229,7 @@ func counterPath(n counterName) string {
 	return n.vertex.path() + "/counters/" + n.metric
 }
 
-// consistencyQuery is the query of a read.
+// consistencyQuery is consistencyFor as a URL query.
 func consistencyQuery(token string) string {
 	if token == "" {
 		return "consistency.level=LINEARIZABLE"
@@ -313,10 +309,10 @@ func (j jsonAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 	}
 }
 
-// respAPI counts over the Redis protocol.
+// respAPI implements counterAPI.
 type respAPI struct{ conn *respClient }
 
-// write does a command and takes its token.
+// write runs a command and returns its integer reply and its consistency token.
 func (r respAPI) write(args ...string) (int64, string, error) {
 	reply, err := r.conn.do(args...)
 	if err != nil {
@@ -399,7 +395,7 @@ func (j jsonAPI) export() (all []*pb.Edge, err error) {
 	return all, err
 }
 
-// stream takes the messages of a call that streams, one a line.
+// stream calls take for each message of a newline-delimited JSON stream.
 func (j jsonAPI) stream(ctx context.Context, path string, take func(message []byte) error) error {
 	req, err := http.NewRequestWithContext(ctx, "GET", j.base+path, nil)
 	if err != nil {
@@ -424,7 +420,7 @@ func (j jsonAPI) stream(ctx context.Context, path string, take func(message []by
 	return lines.Err()
 }
 
-// replay gives all changes that are kept, from the oldest on, until take returns an error.
+// replay passes all retained changes to take, oldest first, until it returns an error.
 func (g grpcAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
 	stream, err := g.d.changes.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST, HeartbeatMs: 100})
 	for err == nil {

@@ -33,7 +33,7 @@ func (e edgeName) edge(at int64) *pb.Edge {
 	return &pb.Edge{Type: e.kind, Src: e.src().ref(), Dst: e.dst().ref(), Time: at}
 }
 
-// graphState is what there is to be seen: edges with their times, and counters.
+// graphState holds edges with their times, and counter values.
 type graphState struct {
 	edges    map[edgeName]int64
 	counters map[counterName]int64
@@ -41,21 +41,20 @@ type graphState struct {
 
 func newGraphState() graphState { return graphState{map[edgeName]int64{}, map[counterName]int64{}} }
 
-// protocolClient goes in and out by all doors, alone with its own users, notes and keys, and
-// knows what it must find.
+// protocolClient accesses its own vertices and keys over random protocols and compares the
+// responses with a model.
 type protocolClient struct {
 	number   uint64
 	rnd      *rand.Rand
 	edges    []edgeAPI
 	counters []counterAPI
 
-	all     graphState          // hidden edges too, derived counters not
-	hidden  map[vertexName]bool // vertices
+	all     graphState // includes hidden edges but not derived counters
+	hidden  map[vertexName]bool
 	touched map[counterName]bool
-	tokens  map[string]string // the last of each thing
+	tokens  map[string]string // latest token by vertex or counter
 }
 
-// idsPerClient is how many users, notes and keys a visitor has of each kind.
 const idsPerClient = 6
 
 func (v *protocolClient) id() uint64 { return v.number*1000 + uint64(v.rnd.Intn(idsPerClient)) + 1 }
@@ -67,10 +66,10 @@ func (v *protocolClient) name() counterName {
 	return counterName{key: fmt.Sprintf(pick(v.rnd, []string{"k%d", "a/b:%d", "ключ %d", "%d?x=1&y=%%"}), v.id())}
 }
 
-// isVisible reports whether an edge is to be seen where it is there.
+// isVisible reports whether neither end of an edge is hidden.
 func (v *protocolClient) isVisible(e edgeName) bool { return !v.hidden[e.src()] && !v.hidden[e.dst()] }
 
-// visible is what there is to be seen, with the likes that authors received.
+// visible returns the state that reads should see, including derived counters.
 func (v *protocolClient) visible() graphState {
 	k := newGraphState()
 	k.counters = maps.Clone(v.all.counters)
@@ -87,7 +86,7 @@ func (v *protocolClient) visible() graphState {
 	return k
 }
 
-// likesReceived is the derived counter of an author.
+// likesReceived names the derived counter of an author.
 func likesReceived(user uint64) counterName {
 	return counterName{vertex: vertexName{"user", user}, metric: "likes_received"}
 }
@@ -101,7 +100,7 @@ func countOf(edges map[edgeName]int64, kind string, note uint64) (n uint64) {
 	return n
 }
 
-// step does one thing by a door drawn at random, and compares.
+// step runs and checks one random operation.
 func (v *protocolClient) step() error {
 	switch n := v.rnd.Intn(40); {
 	case n == 0:
@@ -113,12 +112,12 @@ func (v *protocolClient) step() error {
 	}
 }
 
-// stepVertex has a job done on a vertex, to its end.
+// stepVertex starts a vertex job and waits for it to finish.
 func (v *protocolClient) stepVertex(op vertexOp, x vertexName) error {
 	job, err := pick(v.rnd, v.edges).job(op, x)
 	for start := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE && job.State != pb.VertexState_VERTEX_HIDDEN; {
 		if time.Since(start) > time.Minute {
-			return fmt.Errorf("%s %v: the job does not end: %v", op, x, job)
+			return fmt.Errorf("%s %v: the job did not finish: %v", op, x, job)
 		}
 		time.Sleep(10 * time.Millisecond)
 		job, err = pick(v.rnd, v.edges).job(vertexStatus, x)
@@ -134,7 +133,7 @@ func (v *protocolClient) stepVertex(op vertexOp, x vertexName) error {
 		maps.DeleteFunc(v.all.edges, func(e edgeName, _ int64) bool { return e.src() == x || e.dst() == x })
 		maps.DeleteFunc(v.all.counters, func(c counterName, _ int64) bool { return c.vertex == x })
 	}
-	clear(v.tokens) // of before the job, which gives none
+	clear(v.tokens) // A job returns no token, and the older tokens do not cover it.
 	return nil
 }
 
@@ -142,12 +141,12 @@ func (v *protocolClient) stepCounter(ref counterName, api counterAPI) error {
 	var got, want any
 	var token string
 	var err error
-	sum, there := v.all.counters[ref]
+	sum, present := v.all.counters[ref]
 	v.touched[ref] = true
 	switch v.rnd.Intn(4) {
 	case 0:
 		got, token, err = api.remove(ref)
-		want = there
+		want = present
 		delete(v.all.counters, ref)
 	case 1:
 		got, _, err = api.get(ref, v.tokens[ref.String()])
@@ -171,30 +170,30 @@ func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 	var got, want any
 	var token string
 	var err error
-	_, there := v.all.edges[e]
+	_, present := v.all.edges[e]
 	src, dst := e.src().String(), e.dst().String()
 	switch v.rnd.Intn(5) {
 	case 0:
 		got, token, err = api.deleteEdge(e.edge(0))
-		want = there // hidden or not
+		want = present // Hidden edges can be deleted too.
 		delete(v.all.edges, e)
 	case 1:
 		got, err = api.hasEdge(e.edge(0), v.tokens[src])
-		want = there && v.isVisible(e)
+		want = present && v.isVisible(e)
 	case 2:
 		got, err = api.count(e.kind, e.note, v.tokens[dst])
 		want = countOf(v.visible().edges, e.kind, e.note)
 	default:
 		at := int64(v.rnd.Intn(1e9)) + 1
 		got, token, err = api.addEdge(e.edge(at))
-		if v.hidden[e.dst()] || v.hidden[e.src()] && !there {
+		if v.hidden[e.dst()] || v.hidden[e.src()] && !present {
 			if status.Code(err) != codes.FailedPrecondition {
-				return fmt.Errorf("%T: %v: %v, %w; want a refusal: an end is hidden", api, e, got, err)
+				return fmt.Errorf("%T: %v: got %v, %w; want a rejection because a vertex is hidden", api, e, got, err)
 			}
 			return nil
 		}
-		want = !there
-		if !there {
+		want = !present
+		if !present {
 			v.all.edges[e] = at
 		}
 	}
@@ -214,7 +213,7 @@ func (v *protocolClient) compare(api any, what string, got, want any, token stri
 	return nil
 }
 
-// verifyAll compares everything by every door.
+// verifyAll reads the client's whole state over every protocol.
 func (v *protocolClient) verifyAll() error {
 	want := v.visible()
 	for i := range uint64(idsPerClient) {
@@ -234,17 +233,17 @@ func (v *protocolClient) verifyAll() error {
 		}
 	}
 	for ref := range v.touched {
-		sum, there := want.counters[ref]
+		sum, present := want.counters[ref]
 		for _, api := range v.counters {
-			if got, exists, err := api.get(ref, v.tokens[ref.String()]); err != nil || got != sum || exists != there {
-				return fmt.Errorf("%T: %v: %d, %v, %w; want %d, %v", api, ref, got, exists, err, sum, there)
+			if got, exists, err := api.get(ref, v.tokens[ref.String()]); err != nil || got != sum || exists != present {
+				return fmt.Errorf("%T: %v: %d, %v, %w; want %d, %v", api, ref, got, exists, err, sum, present)
 			}
 		}
 	}
 	return nil
 }
 
-// verifyLikesReceived compares a derived counter, which follows edges a moment later.
+// verifyLikesReceived waits for a derived counter, which is updated asynchronously.
 func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
 	for _, api := range v.counters {
 		got, _, err := api.get(likesReceived(user), "")
@@ -266,11 +265,11 @@ func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 	return times
 }
 
-// apply takes changes in. Those of a whole stream come once each.
+// apply applies changes from a watch. A duplicate edge change is an error.
 func (k graphState) apply(m *pb.WatchResponse) error {
 	for _, c := range m.GetChanges() {
 		e := edgeName{c.GetEdge().GetType(), c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId()}
-		_, there := k.edges[e]
+		_, present := k.edges[e]
 		switch kind := c.GetKind(); {
 		case kind == pb.ChangeKind_COUNTER_CHANGED:
 			ref := counterName{key: c.Counter.Key, metric: c.Counter.Metric}
@@ -280,21 +279,21 @@ func (k graphState) apply(m *pb.WatchResponse) error {
 			if k.counters[ref] = c.Value; c.Deleted {
 				delete(k.counters, ref)
 			}
-		case kind == pb.ChangeKind_EDGE_ADDED && !there:
+		case kind == pb.ChangeKind_EDGE_ADDED && !present:
 			k.edges[e] = c.Edge.Time
-		case kind == pb.ChangeKind_EDGE_DELETED && there:
+		case kind == pb.ChangeKind_EDGE_DELETED && present:
 			delete(k.edges, e)
 		default:
-			return fmt.Errorf("%v of %v, which is there: %v", kind, e, there)
+			return fmt.Errorf("unexpected %v of %v (exists = %v)", kind, e, present)
 		}
 	}
 	return nil
 }
 
-// errCaughtUp ends a replay that has come to what there is.
-var errCaughtUp = errors.New("the same")
+// errCaughtUp stops a replay that has reached the expected state.
+var errCaughtUp = errors.New("caught up")
 
-// checkReplay fails unless all changes, taken into nothing, come to what there is.
+// checkReplay verifies that applying all changes to an empty state produces want.
 func checkReplay(t *testing.T, api string, want graphState, replay func(context.Context, func(*pb.WatchResponse) error) error) {
 	t.Helper()
 	k := newGraphState()
@@ -308,12 +307,11 @@ func checkReplay(t *testing.T, api string, want graphState, replay func(context.
 		return nil
 	})
 	if !errors.Is(err, errCaughtUp) {
-		t.Errorf("the changes by %s end with %v and come to\n%v\nwant\n%v", api, err, k, want)
+		t.Errorf("replay over %s ended with %v; got\n%v\nwant\n%v", api, err, k, want)
 	}
 }
 
-// Several callers go through all doors at once, each alone with its own things; what
-// comes in by one door is what the others show, and what the changes tell.
+// A write over any protocol must be visible over all others, in exports and in the change stream.
 func TestAllProtocolsMatchModel(t *testing.T) {
 	steps := 120
 	if isLongRun() {
@@ -356,12 +354,12 @@ func TestAllProtocolsMatchModel(t *testing.T) {
 	likes := maps.Clone(want.edges)
 	maps.DeleteFunc(likes, func(e edgeName, _ int64) bool { return e.kind != "like" })
 	if len(likes) == 0 {
-		t.Error("nothing is liked")
+		t.Error("the workload left no likes to export")
 	}
 	for name, export := range map[string]func() ([]*pb.Edge, error){"gRPC": overGRPC.export, "JSON": overJSON.export} {
 		edges, err := export()
 		if got := timesOf(edges); err != nil || len(edges) != len(likes) || !maps.Equal(got, likes) {
-			t.Errorf("the export by %s has %v, %v; want %v", name, got, err, likes)
+			t.Errorf("export over %s: got %v, %v; want %v", name, got, err, likes)
 		}
 	}
 	checkReplay(t, "gRPC", want, overGRPC.replay)

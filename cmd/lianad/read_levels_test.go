@@ -14,10 +14,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// staleness is the bound of reads of the level MINIMIZE_LATENCY.
+// staleness is the default staleness bound of MINIMIZE_LATENCY reads.
 const staleness = time.Second
 
-// trackedCounter is a counter with one writer: what it was acknowledged to hold, and when.
+// trackedCounter is a single-writer counter that records when each value was acknowledged.
 type trackedCounter struct {
 	key string
 
@@ -31,7 +31,7 @@ type ackedValue struct {
 	token string
 }
 
-// last is the newest that was acknowledged up to a time.
+// last returns the newest value that was acknowledged by the given time.
 func (tr *trackedCounter) last(until time.Time) ackedValue {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -62,7 +62,8 @@ func (tr *trackedCounter) read(ctx context.Context, d *daemon, c *pb.Consistency
 	return r.GetCounters()[0].GetValue(), nil
 }
 
-// levels are the reads that a test makes, with what each must show at least.
+// levels returns the options of each read level and the minimum value that a read at that level
+// must return.
 func (tr *trackedCounter) levels(start time.Time) map[string]struct {
 	c        *pb.Consistency
 	minValue int64
@@ -78,15 +79,15 @@ func (tr *trackedCounter) levels(start time.Time) map[string]struct {
 	}
 }
 
-// Each read level keeps what it promises, at every node.
+// Every node upholds the guarantee of each read level.
 func TestReadLevels(t *testing.T) {
 	tc := startThreeNodes(t)
 	for _, c := range []struct {
 		name string
 		run  func(*testing.T, *testCluster)
 	}{
-		{"at a node that is cut off", testReadsOnPartitionedNode},
-		{"at a leader that stood still", testReadsOnPausedLeader},
+		{"partitioned node", testReadsOnPartitionedNode},
+		{"paused leader", testReadsOnPausedLeader},
 		{"linearizable reads share rounds", testReadIndexBatching},
 		{"under faults", testReadsUnderFaults},
 	} {
@@ -96,12 +97,11 @@ func TestReadLevels(t *testing.T) {
 	}
 }
 
-// A node that is cut off refuses what it cannot answer: it never shows what is older
-// than a token, what is older than the bound, or an answer that nobody confirmed. Once
-// it is back it answers all.
+// A partitioned node must reject reads instead of violating a token, the staleness bound or
+// linearizability. It must serve them again after the partition heals.
 func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
 	var counters []*trackedCounter
-	for i := range 8 { // over all shards, and so all leaders
+	for i := range 8 { // Cover all shards and therefore all leaders.
 		counters = append(counters, &trackedCounter{key: fmt.Sprintf("cut off %d", i)})
 	}
 	write := func(d *daemon) {
@@ -115,23 +115,23 @@ func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
 		name string
 		cut  func()
 	}{
-		{"from all", func() { tc.isolate(isolated) }},
-		{"unheard", func() { tc.blockLink(isolated, 0); tc.blockLink(isolated, 2) }},
-		{"deaf", func() { tc.blockLink(0, isolated); tc.blockLink(2, isolated) }},
+		{"both directions", func() { tc.isolate(isolated) }},
+		{"outbound", func() { tc.blockLink(isolated, 0); tc.blockLink(isolated, 2) }},
+		{"inbound", func() { tc.blockLink(0, isolated); tc.blockLink(2, isolated) }},
 	} {
 		write(tc.node(isolated))
 		how.cut()
-		write(tc.node(0)) // the others go on
+		write(tc.node(0)) // The majority keeps accepting writes.
 		time.Sleep(staleness)
 		rejected := tc.readPartitioned(isolated, how.name, counters)
-		t.Logf("cut off (%s): %d of %d reads were refused", how.name, rejected, 3*len(counters))
+		t.Logf("partitioned (%s): %d of %d reads were rejected", how.name, rejected, 3*len(counters))
 		tc.proxy.heal()
 		for _, tr := range counters {
 			for name, l := range tr.levels(time.Now()) {
 				retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error {
 					got, err := tr.read(ctx, tc.node(isolated), l.c)
 					if err == nil && got < l.minValue {
-						t.Errorf("back (%s), %s, %s: read %d, want %d at least", how.name, tr.key, name, got, l.minValue)
+						t.Errorf("healed (%s), %s, %s: got %d, want at least %d", how.name, tr.key, name, got, l.minValue)
 					}
 					return err
 				})
@@ -140,8 +140,8 @@ func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
 	}
 }
 
-// readPartitioned reads all tracks at all levels at a node that is cut off, and returns how
-// many of the reads were refused.
+// readPartitioned reads every counter at every level on a partitioned node. It returns the number
+// of rejected reads.
 func (tc *testCluster) readPartitioned(isolated int, how string, counters []*trackedCounter) int {
 	var rejected atomic.Int64
 	var wg sync.WaitGroup
@@ -154,9 +154,9 @@ func (tc *testCluster) readPartitioned(isolated int, how string, counters []*tra
 					case err != nil:
 						rejected.Add(1)
 					case got < l.minValue:
-						tc.t.Errorf("cut off (%s), %s, %s: read %d, want %d at least", how, tr.key, name, got, l.minValue)
+						tc.t.Errorf("partitioned (%s), %s, %s: got %d, want at least %d", how, tr.key, name, got, l.minValue)
 					case name == "linearizable":
-						tc.t.Errorf("cut off (%s), %s: a linearizable read was answered, by nobody", how, tr.key)
+						tc.t.Errorf("partitioned (%s), %s: a linearizable read succeeded without a quorum", how, tr.key)
 					}
 				})
 			})
@@ -166,7 +166,6 @@ func (tc *testCluster) readPartitioned(isolated int, how string, counters []*tra
 	return int(rejected.Load())
 }
 
-// Whatever happens to nodes and links.
 func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 	seed := time.Now().UnixNano()
 	t.Logf("seed %d", seed)
@@ -194,10 +193,10 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 							served[name]++
 							mu.Unlock()
 							if got < l.minValue {
-								t.Errorf("node %d, %s, %s: read %d, want %d at least", node, tr.key, name, got, l.minValue)
+								t.Errorf("node %d, %s, %s: got %d, want at least %d", node, tr.key, name, got, l.minValue)
 							}
 						})
-						break // one of them: begun is of this read
+						break // Use one random level, because start applies to this read only.
 					}
 				})
 			})
@@ -230,13 +229,12 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 	}
 	close(stop)
 	wg.Wait()
-	t.Logf("answered: %v", served)
+	t.Logf("successful reads: %v", served)
 	if !enough() {
-		t.Errorf("only so many reads were answered: %v", served)
+		t.Errorf("successful reads: got %v, want at least 50 per level", served)
 	}
 }
 
-// repeatUntilStopped calls do again and again.
 func repeatUntilStopped(stop <-chan struct{}, do func()) {
 	for {
 		select {
@@ -254,8 +252,8 @@ func (tc *testCluster) withShortTimeout(do func(context.Context)) {
 	do(ctx)
 }
 
-// Linearizable reads that come at once share the rounds in which a leader has itself
-// confirmed, so a slow network costs them a round or two and not one each.
+// Concurrent linearizable reads share ReadIndex rounds, so together they take only a few round
+// trips.
 func testReadIndexBatching(t *testing.T, tc *testCluster) {
 	const readers, delay = 200, 100 * time.Millisecond
 	tr := &trackedCounter{key: "shared"}
@@ -265,7 +263,7 @@ func testReadIndexBatching(t *testing.T, tc *testCluster) {
 			tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{delay: delay})
 		}
 	}
-	// A first read finds the leader, and how long a round takes.
+	// The first read finds the leader and measures one round.
 	first := time.Now()
 	if _, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil {
 		t.Fatal(err)
@@ -293,12 +291,12 @@ func testReadIndexBatching(t *testing.T, tc *testCluster) {
 	})
 }
 
-// A leader that stood still wakes as one among others, and does not know it yet. It
-// answers none of the calls that waited for it by what it had before.
+// A leader that resumes after a pause does not yet know that it was replaced. It must not serve
+// queued reads from its stale state.
 func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
 	var counters []*trackedCounter
 	for i := range 8 {
-		counters = append(counters, &trackedCounter{key: fmt.Sprintf("stood still %d", i)})
+		counters = append(counters, &trackedCounter{key: fmt.Sprintf("paused %d", i)})
 	}
 	write := func(d *daemon) {
 		t.Helper()
@@ -311,7 +309,7 @@ func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
 		at := tc.busiestLeader()
 		write(tc.node(at))
 		tc.node(at).signal(syscall.SIGSTOP)
-		write(tc.node((at + 1) % 3)) // its shards have other leaders by then
+		write(tc.node((at + 1) % 3)) // These writes succeed once new leaders are elected.
 		time.Sleep(staleness)
 		var wg sync.WaitGroup
 		for range 10 {
@@ -321,13 +319,13 @@ func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
 						ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 						defer cancel()
 						if got, err := tr.read(ctx, tc.node(at), l.c); err == nil && got < l.minValue {
-							t.Errorf("%s, %s: read %d, want %d at least", tr.key, name, got, l.minValue)
+							t.Errorf("%s, %s: got %d, want at least %d", tr.key, name, got, l.minValue)
 						}
 					})
 				}
 			}
 		}
-		time.Sleep(100 * time.Millisecond) // the calls lie in its sockets
+		time.Sleep(100 * time.Millisecond) // Let the requests queue up in the node's sockets.
 		tc.node(at).signal(syscall.SIGCONT)
 		wg.Wait()
 	}

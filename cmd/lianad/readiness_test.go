@@ -19,7 +19,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// addAll adds edges 0 to n-1 by several callers.
+// addAll adds edge(0) through edge(n-1) concurrently.
 func (tc *testCluster) addAll(n uint64, edge func(i uint64) *pb.Edge) {
 	tc.t.Helper()
 	const callers = 16
@@ -37,7 +37,7 @@ func (tc *testCluster) addAll(n uint64, edge func(i uint64) *pb.Edge) {
 	wg.Wait()
 }
 
-// readiness is the answer of /readyz.
+// readiness is the response of /readyz.
 type readiness struct {
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason"`
@@ -48,25 +48,25 @@ type readiness struct {
 	} `json:"shards"`
 }
 
-// readinessProbe looks at a node from its first moment on, as a balancer and a client would.
+// readinessProbe polls a starting node like a load balancer and reads from it like a client.
 type readinessProbe struct {
 	t          *testing.T
 	p          *process
 	http       string
 	health     healthpb.HealthClient
 	graph      pb.GraphClient
-	edges      func(i uint64) *pb.Edge // all of them were acknowledged before the node was started
+	edges      func(i uint64) *pb.Edge // edges that were acknowledged before the node started
 	n          uint64
-	minApplied map[uint32]uint64 // what was applied of each shard when it was started
+	minApplied map[uint32]uint64 // each shard's applied index when the node started
 
-	states       map[string]int // of shards, how often each was seen
+	states       map[string]int // how often each replica state was seen
 	served       int
 	rejected     int
 	notServing   int
 	servingSince time.Time
 }
 
-// newReadinessProbe waits for the ports of a process.
+// newReadinessProbe waits until the process logs its addresses.
 func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 	t.Helper()
 	var grpcAddr, httpAddr string
@@ -76,7 +76,7 @@ func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 			grpcAddr, httpAddr = m[1], m[2]
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("no ports")
+			t.Fatal("the node did not log its addresses")
 		}
 	}
 	conn, err := grpc.NewClient(grpcAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -87,12 +87,12 @@ func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 	return &readinessProbe{t: t, p: p, http: httpAddr, health: healthpb.NewHealthClient(conn), graph: pb.NewGraphClient(conn), states: map[string]int{}}
 }
 
-// poll looks once, and returns what /readyz said.
+// poll checks health, readiness and one read, and returns the readiness.
 func (l *readinessProbe) poll(attempt int) readiness {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	l.checkLiveness(ctx)
-	// Health before the shards: they only get better.
+	// Check health first. Replica states only improve, so the later /readyz cannot be worse.
 	h, err := l.health.Check(ctx, &healthpb.HealthCheckRequest{})
 	serving := err == nil && h.GetStatus() == healthpb.HealthCheckResponse_SERVING
 	if serving && l.servingSince.IsZero() {
@@ -105,17 +105,17 @@ func (l *readinessProbe) poll(attempt int) readiness {
 	for _, s := range r.Shards {
 		l.states[s.State]++
 		if serving && s.State == "catching up" {
-			l.t.Errorf("SERVING, and shard %d is catching up", s.ID)
+			l.t.Errorf("the node is SERVING while shard %d is catching up", s.ID)
 		}
 		if s.State == "serving" && s.Applied < l.minApplied[s.ID] {
-			l.t.Errorf("shard %d serves at entry %d, the shard was at %d when the node was started", s.ID, s.Applied, l.minApplied[s.ID])
+			l.t.Errorf("shard %d is serving at index %d, want at least %d", s.ID, s.Applied, l.minApplied[s.ID])
 		}
 	}
 	e := l.edges(uint64(attempt*7919) % l.n)
 	has, err := l.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
 	switch {
 	case err == nil && !has.GetExists():
-		l.t.Errorf("a wrong no for %v", e)
+		l.t.Errorf("acknowledged edge %v was reported missing", e)
 	case err == nil:
 		l.served++
 	case serving || status.Code(err) != codes.Unavailable:
@@ -126,7 +126,7 @@ func (l *readinessProbe) poll(attempt int) readiness {
 	return r
 }
 
-// checkLiveness: whatever a node still lacks, it is up.
+// checkLiveness verifies that /healthz succeeds regardless of readiness.
 func (l *readinessProbe) checkLiveness(ctx context.Context) {
 	if code, _ := l.get(ctx, "/healthz"); code != http.StatusOK {
 		l.t.Errorf("/healthz: %d", code)
@@ -159,7 +159,7 @@ func (l *readinessProbe) get(ctx context.Context, path string) (int, []byte) {
 	return resp.StatusCode, body
 }
 
-// pollUntil looks every 20 ms until what /readyz says is as wanted.
+// pollUntil polls until the readiness satisfies wanted.
 func (l *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
 	l.t.Helper()
 	for attempt, deadline := 0, time.Now().Add(4*time.Minute); ; attempt++ {
@@ -168,14 +168,14 @@ func (l *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
 			break
 		}
 		if time.Now().After(deadline) {
-			l.t.Fatalf("%s: not so: %+v", what, r)
+			l.t.Fatalf("%s: timed out with readiness %+v", what, r)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	l.t.Logf("%s: %d answers, %d refusals, %d times not serving; states %v", what, l.served, l.rejected, l.notServing, l.states)
+	l.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v", what, l.served, l.rejected, l.notServing, l.states)
 }
 
-// appliedIndexes is how far the leaders have applied their shards.
+// appliedIndexes returns the applied index of each shard's leader.
 func (tc *testCluster) appliedIndexes() map[uint32]uint64 {
 	out := map[uint32]uint64{}
 	for i := range tc.nodes {
@@ -192,9 +192,9 @@ func (tc *testCluster) appliedIndexes() map[uint32]uint64 {
 	return out
 }
 
-// CASES 39: whoever asks a node that is restarted with much to catch up, or that joins and
-// is given replicas, hears NOT_SERVING or UNAVAILABLE, or a right answer; never a wrong no.
-// A replica serves once it has what was applied when its node was started.
+// A node that is catching up after a restart or a join must reject reads or serve them correctly. A
+// replica may serve only after it has applied everything that was committed before its node
+// started.
 func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	likes := uint64(1_000)
 	if isLongRun() {
@@ -212,7 +212,7 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	tc.addAll(likes, edges)
 	minApplied := tc.appliedIndexes()
 	tc.nodes = all
-	for _, other := range rest { // what it missed comes slowly
+	for _, other := range rest { // Slow down the catch-up.
 		tc.proxy.set(other.name, p.name, linkFault{rate: int(250 * likes)})
 	}
 	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
@@ -220,7 +220,7 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	l.edges, l.n, l.minApplied = edges, likes, minApplied
 	l.pollUntil("a restart", func(r readiness) bool { return r.Ready })
 	if l.notServing == 0 || l.states["catching up"]+l.states["no leader"] == 0 {
-		t.Error("it was ready at once, or its shards were")
+		t.Error("the probe never saw the node catching up")
 	}
 	tc.proxy.heal()
 	p.mu.Lock()
@@ -249,7 +249,7 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	tc.nodes = append(tc.nodes, joined)
 	tc.waitForStable()
 
-	// A shard without a leader on a node that is well otherwise.
+	// An otherwise healthy node is not ready while its shards have no leader.
 	tc.isolate(3)
 	l.waitForLeaderless()
 	tc.proxy.heal()
@@ -257,7 +257,8 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	tc.verifyConsistent()
 }
 
-// waitForLeaderless waits until the node says of its shards that they have no leader.
+// waitForLeaderless waits until the node reports that it is not ready because a shard has no
+// leader.
 func (l *readinessProbe) waitForLeaderless() {
 	l.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
@@ -276,7 +277,7 @@ func (l *readinessProbe) waitForLeaderless() {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.t.Fatalf("cut off, it says %+v, %v, %v", r, h, err)
+			l.t.Fatalf("partitioned node: got %+v, %v, %v; want not ready", r, h, err)
 		}
 	}
 }

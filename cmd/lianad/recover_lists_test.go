@@ -12,8 +12,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The likes of a user cannot be read on the only node. The next like stops the shard, at each start
-// again; then the list is put together from the notes, and nothing is missing.
+// A write to a corrupt list stops the only replica of its shard, again after every restart.
+// Recovery must rebuild the complete list from the inverse edges.
 func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	tc := startClusterWithReplication(t, 1, 1)
 	const user, likes = 5, 50
@@ -24,20 +24,20 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 		tc.node(0).addLike(i+100, i+1)
 	}
 	p := tc.nodes[0]
-	p.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("no list"))
+	p.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("not a list"))
 	p.restart()
 	if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
-		t.Fatal("a list that cannot be read was written to")
+		t.Fatal("a write to a corrupt list succeeded")
 	}
 	p.stop()
 	again := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
 	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(), "corrupt"); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("the shard goes on")
+			t.Fatal("the restarted node did not report the corruption")
 		}
 	}
 	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed || !strings.Contains(stderr, "in use") {
-		t.Errorf("while it runs: %d, %s", code, stderr)
+		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)
 	}
 	again.signal(syscall.SIGKILL)
 	again.wait()
@@ -52,7 +52,7 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 		}
 	}
 	if kept, err := filepath.Glob(filepath.Join(p.dir, "lists-*.rows")); len(kept) != 1 {
-		t.Errorf("files with what was stored: %q, %v", kept, err)
+		t.Errorf("files with saved rows: got %q, %v; want one", kept, err)
 	}
 
 	p.restart()
@@ -65,7 +65,7 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	}
 	for _, e := range r.GetEdges() {
 		if note := e.GetDst().GetId(); note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
-			t.Errorf("the like of note %d has other properties", note)
+			t.Errorf("the like of note %d lost its properties", note)
 		}
 	}
 	tc.verifyConsistent()

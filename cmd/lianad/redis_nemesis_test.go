@@ -10,30 +10,29 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// redisNemesis is one kind of fault of Redis, or of the way to it: strike begins it, waits,
-// and ends it.
+// redisNemesis is a kind of Redis or network fault. inject starts the fault, waits and ends it.
 type redisNemesis struct {
 	name   string
 	inject func(w *redisFaultEnv, rng *rand.Rand)
 }
 
-// redisFaultEnv is the servers that faults strike, and the nodes that use them.
+// redisFaultEnv holds the Redis servers and the nodes that use them.
 type redisFaultEnv struct {
 	nodes   *testCluster
 	servers []*redisServer
-	cluster *redisCluster // nil: there is one server
+	cluster *redisCluster // nil for a standalone server
 }
 
-// redisNemeses are the faults of any Redis.
+// redisNemeses returns the faults that apply to any Redis deployment.
 func redisNemeses() []redisNemesis {
 	return []redisNemesis{
 		{"kill", killRedis}, {"pause", pauseRedis},
-		{"cut off", partitionRedis}, {"cut off one node", partitionNodeFromRedis}, {"answers late", delayReplies}, {"answers lost", dropReplies},
-		{"slow", slowRedis}, {"flush", flushRedis}, {"forget scripts", flushScripts}, {"evict", forceEvictions},
+		{"partition a server", partitionRedis}, {"partition a node", partitionNodeFromRedis}, {"delayed replies", delayReplies}, {"dropped replies", dropReplies},
+		{"slow", slowRedis}, {"flush", flushRedis}, {"flush scripts", flushScripts}, {"evict", forceEvictions},
 	}
 }
 
-// clusterNemeses are those of a Redis Cluster with replicas.
+// clusterNemeses returns the faults that need a replicated Redis Cluster.
 func clusterNemeses() []redisNemesis {
 	return []redisNemesis{{"fail over", promoteRedisReplica}, {"lose a master", loseMaster}, {"reshard", reshard}}
 }
@@ -42,20 +41,20 @@ func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redisServer {
 	return w.servers[rng.Intn(len(w.servers))]
 }
 
-// setLinks sets the ways between some servers and some nodes, there and back.
-func (w *redisFaultEnv) setLinks(servers []*redisServer, nodes []*clusterNode, there, replies linkFault) {
+// setLinks sets the faults of both directions between the given nodes and servers.
+func (w *redisFaultEnv) setLinks(servers []*redisServer, nodes []*clusterNode, requests, replies linkFault) {
 	for _, s := range servers {
 		for _, p := range nodes {
-			w.nodes.proxy.set(p.name, s.name(), there)
+			w.nodes.proxy.set(p.name, s.name(), requests)
 			w.nodes.proxy.set(s.name(), p.name, replies)
 		}
 	}
 }
 
-// name is the server's on the switchboard.
+// name returns the server's name in the fault proxy.
 func (s *redisServer) name() string { return s.addr }
 
-// killRedis ends a server and starts it again, empty.
+// killRedis kills a server and restarts it without data.
 func killRedis(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
 	s.kill()
@@ -70,30 +69,30 @@ func pauseRedis(w *redisFaultEnv, rng *rand.Rand) {
 	s.resume()
 }
 
-// partitionRedis cuts a server off from all nodes; what they sent arrives after it.
+// partitionRedis partitions a server from all nodes. Their commands arrive after the partition
+// heals.
 func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
 	w.setLinks([]*redisServer{w.randomServer(rng)}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1200)
 	w.nodes.proxy.heal()
 }
 
-// partitionNodeFromRedis cuts one node off from all servers: a gateway does not see what the feeder
-// brings, or the feeder brings nothing and gateways go on reading.
+// partitionNodeFromRedis partitions one node from all servers, so that either a gateway cannot read
+// or the feeder cannot push.
 func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
 	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1500)
 	w.nodes.proxy.heal()
 }
 
-// delayReplies has commands arrive and be executed, and their answers come when nobody waits
-// for them any more.
+// delayReplies lets commands execute but holds back their replies until the clients have timed out.
 func delayReplies(w *redisFaultEnv, rng *rand.Rand) {
 	w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1000)
 	w.nodes.proxy.heal()
 }
 
-// dropReplies has commands be executed, and their answers lost with the connection, again and again.
+// dropReplies repeatedly lets commands execute and then breaks the connection before the reply.
 func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
 	for range 5 + rng.Intn(15) {
 		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{dropped: true})
@@ -103,7 +102,7 @@ func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
 	}
 }
 
-// slowRedis has answers take about as long as is waited for them.
+// slowRedis delays replies by up to 50 ms.
 func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 5 {
 		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
@@ -112,7 +111,7 @@ func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
 	w.nodes.proxy.heal()
 }
 
-// flushRedis empties a server under the eyes of all.
+// flushRedis deletes all keys of random servers.
 func flushRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 1 + rng.Intn(4) {
 		w.randomServer(rng).tryCommand("flushall")
@@ -127,11 +126,11 @@ func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
 	}
 }
 
-// forceEvictions has a server evict what it likes, positions of slots too.
+// forceEvictions makes a server evict random keys, including slot positions.
 func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
 	s.tryCommand("config", "set", "maxmemory-policy", "allkeys-random")
-	for range 10 { // it fills again in between
+	for range 10 { // The cache refills between rounds.
 		if used := s.memory(); used > 0 {
 			s.tryCommand("config", "set", "maxmemory", fmt.Sprint(used-used/50))
 		}
@@ -141,7 +140,7 @@ func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
 	}
 }
 
-// tryCommand has a server do something. That it cannot is no fault.
+// tryCommand runs a command and ignores errors.
 func (s *redisServer) tryCommand(args ...string) {
 	c := s.client()
 	defer c.Close()
@@ -154,7 +153,7 @@ func (s *redisServer) tryCommand(args ...string) {
 	_ = c.Do(ctx, all...).Err()
 }
 
-// memory is how many bytes a server uses; 0 where it does not say so.
+// memory returns the server's used memory in bytes, or 0 on error.
 func (s *redisServer) memory() (n int) {
 	c := s.client()
 	defer c.Close()
@@ -164,7 +163,7 @@ func (s *redisServer) memory() (n int) {
 	return n
 }
 
-// masters and replicas are the servers by what they say that they are.
+// roles groups the reachable servers by the role that they report.
 func (w *redisFaultEnv) roles() (masters, replicas []*redisServer) {
 	for _, s := range w.servers {
 		c := s.client()
@@ -180,8 +179,7 @@ func (w *redisFaultEnv) roles() (masters, replicas []*redisServer) {
 	return masters, replicas
 }
 
-// promoteRedisReplica has a replica take over from its master, which goes on for a while not to know,
-// or agrees.
+// promoteRedisReplica triggers a failover, with or without the master's cooperation.
 func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
 	_, replicas := w.roles()
 	if len(replicas) == 0 {
@@ -193,9 +191,8 @@ func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
 	sleepBetween(rng, 500, 1500)
 }
 
-// loseMaster kills or stops a master for so long that its replica takes over, without what
-// it was not sent. It comes back as its replica, or, where it was stopped, as the master
-// that it takes itself for.
+// loseMaster kills or pauses a master until its replica takes over, which loses unreplicated
+// writes. A paused master briefly still acts as master when it resumes.
 func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
 	masters, _ := w.roles()
 	if len(masters) == 0 {
@@ -222,7 +219,7 @@ func reshard(w *redisFaultEnv, rng *rand.Rand) {
 	w.cluster.cli("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to, "--cluster-slots", fmt.Sprint(100+rng.Intn(300)))
 }
 
-// id is the server's in its cluster.
+// id returns the server's Redis Cluster node ID.
 func (s *redisServer) id() string {
 	s.t.Helper()
 	c := s.client()
@@ -234,7 +231,7 @@ func (s *redisServer) id() string {
 	return id
 }
 
-// everyMaster calls do with each server that holds data.
+// everyMaster calls do with a client of each master.
 func (w *redisFaultEnv) everyMaster(do func(*redis.Client)) {
 	masters, _ := w.roles()
 	for _, s := range masters {

@@ -19,20 +19,20 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// securedRedis makes servers that speak TLS only, ask for a certificate, and know a user.
+// securedRedis starts servers that require mutual TLS and have an ACL user.
 type securedRedis struct {
 	t            *testing.T
 	ca           *testCA
 	tls          node.RedisTLSConfig
-	passwordFile string // file
+	passwordFile string
 }
 
 const (
 	redisUser   = "liana"
 	redisSecret = "opensesame"
-	// cacheACL is what a user of Liana may do, as docs/cache.md has it.
+	// cacheACL is the ACL that docs/cache.md recommends.
 	cacheACL = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
-	// sentinelACL is what it may do at a sentinel.
+	// sentinelACL is the corresponding ACL on a sentinel.
 	sentinelACL = "allchannels -@all +@connection +@pubsub +sentinel"
 )
 
@@ -47,7 +47,7 @@ func newSecuredRedis(t *testing.T) *securedRedis {
 	}
 }
 
-// start starts a server, with more lines in its configuration.
+// start starts a server with additional configuration lines.
 func (r *securedRedis) start(acl string, args []string, lines ...string) *redisServer {
 	r.t.Helper()
 	s := newRedisServer(r.t)
@@ -65,7 +65,7 @@ func (r *securedRedis) start(acl string, args []string, lines ...string) *redisS
 	return s
 }
 
-// config is a configuration file of a node that uses it.
+// config writes a node configuration that uses c and returns its path.
 func (r *securedRedis) config(c node.RedisConfig) string {
 	r.t.Helper()
 	return testenv.WriteFile(r.t, "liana.yaml", redisYAML(c))
@@ -83,10 +83,10 @@ func redisYAML(c node.RedisConfig) string {
 `, c.Addrs, c.SentinelMaster, c.Username, c.PasswordFile, c.SentinelUsername, c.SentinelPasswordFile, c.TLS.Enabled, c.TLS.CA, c.TLS.Cert, c.TLS.Key)
 }
 
-// sinkACL is what a user of the streams may do, as docs/operations.md has it.
+// sinkACL is the ACL that the documentation recommends for the change sink.
 const sinkACL = "~liana:changes:* resetchannels -@all +xadd +xinfo +@scripting +@connection"
 
-// Streams are written over TLS, by a user that may do no more than is needed.
+// The sink works with the documented minimal ACL.
 func TestSinkWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(sinkACL, nil)
@@ -102,14 +102,14 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 		}
 		return n > 0
 	})
-	waitFor(t, "the metrics tell of it", func() bool { return strings.Contains(d.get("/metrics"), "liana_sink_entries_total") })
+	waitFor(t, "the sink metrics appear", func() bool { return strings.Contains(d.get("/metrics"), "liana_sink_entries_total") })
 	if strings.Contains(d.stderr.String(), "cannot write changes to Redis streams") {
-		t.Errorf("the log has:\n%s", d.stderr)
+		t.Errorf("the sink logged errors:\n%s", d.stderr)
 	}
 }
 
-// A Redis is used over TLS, by a user that may do no more than is needed. What is wrong with
-// the way there leaves the node without a cache and fails no call.
+// The cache works with the documented minimal ACL. Wrong credentials disable the cache but fail no
+// request.
 func TestCacheWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(cacheACL, nil)
@@ -120,12 +120,12 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 		change func(*node.RedisConfig)
 		used   bool
 	}{
-		"as it should be":       {func(*node.RedisConfig) {}, true},
-		"another password":      {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
-		"no certificate":        {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
-		"an authority unknown":  {func(c *node.RedisConfig) { c.TLS.CA = newTestCA(t).file("ca.pem") }, false},
-		"in the clear":          {func(c *node.RedisConfig) { c.TLS = node.RedisTLSConfig{} }, false},
-		"the user of all nodes": {func(c *node.RedisConfig) { c.Username = "" }, true},
+		"valid":          {func(*node.RedisConfig) {}, true},
+		"wrong password": {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
+		"no certificate": {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
+		"unknown CA":     {func(c *node.RedisConfig) { c.TLS.CA = newTestCA(t).file("ca.pem") }, false},
+		"no TLS":         {func(c *node.RedisConfig) { c.TLS = node.RedisTLSConfig{} }, false},
+		"default user":   {func(c *node.RedisConfig) { c.Username = "" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			conf := good
@@ -137,31 +137,30 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 			if !c.used {
 				runBriefly()
 				if hits := d.cacheMetric("redis", "hits_total", ""); hits > 0 {
-					t.Errorf("%v hits", hits)
+					t.Errorf("got %v hits, want none", hits)
 				}
-				waitFor(t, "the log tells of it", func() bool { return strings.Contains(d.stderr.String(), "cannot push changes to Redis") })
+				waitFor(t, "the node logs the Redis error", func() bool { return strings.Contains(d.stderr.String(), "cannot push changes to Redis") })
 			} else {
-				waitFor(t, "Redis answers", func() bool {
+				waitFor(t, "Redis hits", func() bool {
 					runBriefly()
 					return d.cacheMetric("redis", "hits_total", "") > 20
 				})
 				for _, e := range admin.ACLLog(t.Context(), 100).Val() {
 					if e.Reason != "auth" {
-						t.Errorf("a user may not do what is needed: %+v", e)
+						t.Errorf("the ACL denied a command: %+v", e)
 					}
 				}
 			}
 			d.signal(syscall.SIGTERM)
 			d.wantExit(exitOK)
 			if strings.Contains(d.stderr.String(), redisSecret) {
-				t.Error("the log holds the password")
+				t.Error("the log contains the password")
 			}
 		})
 	}
 }
 
-// Sentinels are asked over TLS, by a user of their own, where the master is, and again when
-// it has failed over.
+// The node finds the master through authenticated sentinels and follows a failover.
 func TestRedisSentinelWithTLS(t *testing.T) {
 	r := newSecuredRedis(t)
 	repl := []string{"masterauth " + redisSecret, "repl-diskless-sync-delay 0"}
@@ -188,12 +187,12 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 	used := func(when string) {
 		t.Helper()
 		from := d.cacheMetric("redis", "hits_total", "")
-		waitFor(t, "Redis answers "+when, func() bool {
+		waitFor(t, "Redis hits "+when, func() bool {
 			runWorkloadFor(t, []*daemon{d}, rng, all, 200*time.Millisecond)
 			return d.cacheMetric("redis", "hits_total", "") > from+20
 		})
 	}
-	used("at first")
+	used("before the failover")
 	master.kill()
 	used("after the failover")
 }

@@ -9,7 +9,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// leaders are the leaders of all shards, and of the catalog.
+// leaders returns the leader's node ID for the catalog and each shard that has one.
 func leaders(a *pb.GetClusterResponse) map[uint32]string {
 	out := map[uint32]string{}
 	for _, s := range a.GetShards() {
@@ -20,9 +20,8 @@ func leaders(a *pb.GetClusterResponse) map[uint32]string {
 	return out
 }
 
-// CASES 22: a node is cut off, removed and joined to the network again. It learns that it
-// is out, and ends; no shard changes its leader for it. With an empty directory it comes
-// back as another node.
+// A node is removed while it is partitioned. When the partition heals, it must exit without causing
+// elections. With an empty data directory it can join as a new node.
 func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	watched := 10 * time.Second
 	if isLongRun() {
@@ -33,9 +32,9 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		tc.node(0).addLike(i+1, i%4+1)
 	}
 	out := 3
-	lost, d := tc.id(out), tc.nodes[out].markDown() // it is asked no more
+	lost, d := tc.id(out), tc.nodes[out].markDown()
 	tc.isolate(out)
-	tc.await("the others lead all shards", func(a *pb.GetClusterResponse) bool {
+	tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
 		for _, leader := range leaders(a) {
 			if leader == lost {
 				return false
@@ -54,9 +53,9 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		}
 		return false
 	}
-	tc.await("it is removed", func(a *pb.GetClusterResponse) bool { return removed(a) && hasNoReplicas(a, lost) && isStable(a) })
+	tc.await("the node is removed", func(a *pb.GetClusterResponse) bool { return removed(a) && hasNoReplicas(a, lost) && isStable(a) })
 	before, since, changes := leaders(tc.overview()), time.Now(), 0
-	tc.await("leaderships are spread over the nodes that are left", func(a *pb.GetClusterResponse) bool {
+	tc.await("leadership balancing has finished", func(a *pb.GetClusterResponse) bool {
 		if now := leaders(a); !maps.Equal(now, before) {
 			before, since = now, time.Now()
 		}
@@ -66,11 +65,11 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	lastPoll := time.Now()
 	for deadline := time.Now().Add(watched); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		now := leaders(tc.overview())
-		paused := time.Since(lastPoll) > 700*time.Millisecond // leaders change where the whole machine stands still
+		paused := time.Since(lastPoll) > 700*time.Millisecond // A machine-wide pause also causes elections.
 		lastPoll = time.Now()
 		for id, leader := range now {
 			if before[id] != leader {
-				t.Logf("shard %d: %s, %s before; the machine had paused: %v", id, leader, before[id], paused)
+				t.Logf("shard %d: leader is %s, was %s; machine paused: %v", id, leader, before[id], paused)
 				before[id] = leader
 				if !paused {
 					changes++
@@ -79,17 +78,17 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		}
 	}
 	if changes > 1 {
-		t.Errorf("%d changes of leaders within %v, at most one is right", changes, watched)
+		t.Errorf("got %d leader changes in %v, want at most one", changes, watched)
 	}
 	d.wantExit(exitFailed, "does not come back under its id")
-	// It does not come back by itself.
+	// The removed node cannot restart with its old data.
 	launchWith(t, tc.proxy.env("3"), startArgs(tc.nodes[out].dir, "--peer-addr", tc.nodes[out].peer)...).
 		wantExit(exitFailed, "does not come back under its id")
 	if err := os.RemoveAll(tc.nodes[out].dir); err != nil {
 		t.Fatal(err)
 	}
 	tc.join()
-	tc.await("another node takes part", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) && isStable(a) })
+	tc.await("the cluster is stable with the new node", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) && isStable(a) })
 	for n := range uint64(4) {
 		if got := tc.node(4).countLikes(n + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", n+1, got)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// respClient is a plain client of the Redis protocol.
+// respClient is a minimal Redis protocol client.
 type respClient struct {
 	net net.Conn
 	in  *bufio.Reader
@@ -36,8 +36,7 @@ func openRESP(addr string) (*respClient, error) {
 	return &respClient{net: n, in: bufio.NewReader(n)}, n.SetDeadline(time.Now().Add(2 * time.Minute))
 }
 
-// respReply is a reply: its kind as the protocol marks it ('_' for null), its text, and the
-// items of an array.
+// respReply is a parsed reply. kind is the RESP type byte, or '_' for null.
 type respReply struct {
 	kind  byte
 	text  string
@@ -51,7 +50,7 @@ func (r respReply) String() string {
 	return strconv.QuoteRune(rune(r.kind)) + strconv.Quote(r.text)
 }
 
-// prefix is the first word of an error.
+// prefix returns the first word of an error reply.
 func (r respReply) prefix() string {
 	word, _, _ := strings.Cut(r.text, " ")
 	return word
@@ -75,7 +74,7 @@ func (c *respClient) reply() (respReply, error) {
 		return respReply{}, err
 	}
 	if len(line) < 3 {
-		return respReply{}, errors.New("a short line")
+		return respReply{}, errors.New("truncated reply line")
 	}
 	r := respReply{kind: line[0], text: line[1 : len(line)-2]}
 	switch r.kind {
@@ -83,7 +82,7 @@ func (c *respClient) reply() (respReply, error) {
 		return r, nil
 	case '$', '*':
 	default:
-		return r, fmt.Errorf("reply %q", line)
+		return r, fmt.Errorf("unexpected reply %q", line)
 	}
 	n, err := strconv.Atoi(r.text)
 	if err != nil {

@@ -10,25 +10,24 @@ import (
 	"testing"
 )
 
-// oracleLines is how many command lines are compared.
+// oracleLines is the number of commands to compare.
 const oracleLines = 5000
 
-// oracleSeed makes the list the same each time; LIANA_SEED gives another one.
+// oracleSeed makes the commands reproducible. LIANA_SEED overrides it.
 const oracleSeed = 20261201
 
-// exclusions are the lines that are not compared: what docs/resp.md ("Differences from Redis")
-// says that Liana does not store or do. Liana has to refuse each as the page says; it is not
-// sent to Redis then, so that both go on from the same state.
+// exclusions lists the differences from Redis that docs/resp.md documents. Liana must reject these
+// commands. They are not sent to Redis, so both servers keep the same state.
 var exclusions = []struct {
 	what      string
 	commands  []string
 	applies   func(o *respOracle, args []string) bool
-	errPrefix string // how Liana's error begins
+	errPrefix string
 }{
 	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, hasNonInteger, "ERR value is not an integer"},
-	{"keys that are no vertex made a hash", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey, "ERR a hash key must be a vertex"},
+	{"hash writes to keys that are not vertices", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey, "ERR a hash key must be a vertex"},
 	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, hasUnknownMetric, "ERR unknown metric"},
-	{"an expiry of a vertex as a whole", expireCommands, targetsVertex, "ERR expiry is not supported on the hash"},
+	{"expiry of a whole vertex", expireCommands, targetsVertex, "ERR expiry is not supported on the hash"},
 	{"an expiry past the year 294,246", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), hasHugeExpiry, "ERR invalid expire time"},
 	{"empty keys", nil, func(_ *respOracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
 	{"databases 1 to 15", []string{"select"}, func(_ *respOracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},
@@ -42,7 +41,7 @@ var (
 
 func commandName(args []string) string { return strings.ToLower(args[0]) }
 
-// Keys and numbers at and past each border, and spellings that other stores take.
+// These arguments cover boundary values and number formats that other parsers accept.
 var (
 	plainKeys  = []string{"k", "key:2", "user:42:daily", "\x00\xff\r\n", "{a}b", "\u00e9", "e\u0301", "note:07", "nosuch:7"}
 	vertexKeys = []string{"note:7", "note:18446744073709551614"}
@@ -53,7 +52,8 @@ var (
 		"18446744073709551615", "18446744073709551616", "99999999999999999999", "100000000000000000000000",
 		"", " 10", "10 ", "0x10", "+5", "1.0", "-0", "007", "1e3", "--1", "-", "1\x00", "\n1", "nan", "\uff11", "1,000",
 	}
-	// Moments, none of which comes while lines are compared: the two clocks are read one after the other.
+	// No expiry falls within the test, because the two servers would not expire a key at the same
+	// instant.
 	expiryArgs = []string{"0", "-1", "100000", "1000000", "5000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
 	units      = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
 )
@@ -69,8 +69,8 @@ type respOracle struct {
 	kinds        map[string]int
 }
 
-// A real Redis beside Liana: a generated list of command lines gives the same reply on both,
-// or, for an error, the same kind and prefix (CASES 9, CASES 35).
+// Random commands must get the same replies from Liana and a real Redis. Errors must have the same
+// prefix.
 func TestRESPRepliesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
@@ -89,13 +89,13 @@ func TestRESPRepliesMatchRedis(t *testing.T) {
 	}
 	for _, e := range exclusions {
 		if o.excluded[e.what] == 0 && os.Getenv("LIANA_SEED") == "" {
-			t.Errorf("no line was of the exclusion %q", e.what)
+			t.Errorf("no command exercised the exclusion %q", e.what)
 		}
 	}
-	t.Logf("%d lines compared, kinds %v, excluded %v", o.compared, o.kinds, o.excluded)
+	t.Logf("%d commands compared, reply types %v, excluded %v", o.compared, o.kinds, o.excluded)
 }
 
-// The borders by name, without chance: CASES 9 and 35.
+// This test covers integer limits, malformed numbers and wrong argument counts exhaustively.
 func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
@@ -118,11 +118,11 @@ func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
 		do(strings.ToLower(cmd), "c", "1", "2", "3", "4", "5", "6")
 	}
 	if o.compared < 1000 {
-		t.Errorf("only %d lines were compared", o.compared)
+		t.Errorf("compared %d commands, want at least 1000", o.compared)
 	}
 }
 
-// compare compares one line.
+// compare sends a command to both servers and compares the replies.
 func (o *respOracle) compare(args []string) {
 	o.t.Helper()
 	if o.mixesTypes(args) {
@@ -151,7 +151,7 @@ func (o *respOracle) compare(args []string) {
 	}
 }
 
-// repliesMatch reports whether two replies are what the same client can do the same with.
+// repliesMatch reports whether two replies are equivalent for a client.
 func repliesMatch(args []string, a, b respReply) bool {
 	if a.kind != b.kind || len(a.items) != len(b.items) && !isServerSpecific(args) {
 		return false
@@ -166,7 +166,7 @@ func repliesMatch(args []string, a, b respReply) bool {
 	case a.kind == '*':
 		a.items, b.items = sortHashFields(args, a.items), sortHashFields(args, b.items)
 		for i := range a.items {
-			// A transaction's items are as if alone; of which command is not known here.
+			// The commands inside a transaction are not known here, so any item may be a TTL.
 			if !repliesMatch([]string{""}, a.items[i], b.items[i]) && !(commandName(args) == "exec" && timesAreClose(a.items[i].text, b.items[i].text)) {
 				return false
 			}
@@ -176,7 +176,7 @@ func repliesMatch(args []string, a, b respReply) bool {
 	return a.text == b.text
 }
 
-// sortHashFields puts the fields of a hash in an order: Redis gives them in none.
+// sortHashFields sorts the reply of a hash command, whose order Redis leaves unspecified.
 func sortHashFields(args []string, items []respReply) []respReply {
 	width := map[string]int{"hkeys": 1, "hvals": 1, "hgetall": 2}[commandName(args)]
 	if width == 0 {
@@ -195,7 +195,7 @@ func isTTL(args []string) bool {
 	return slices.Contains([]string{"ttl", "pttl", "expiretime", "pexpiretime"}, commandName(args))
 }
 
-// timesAreClose compares times on two clocks that were read one after the other.
+// timesAreClose compares two times, allowing for the delay between the two requests.
 func timesAreClose(a, b string) bool {
 	x, errA := strconv.ParseInt(a, 10, 64)
 	y, errB := strconv.ParseInt(b, 10, 64)
@@ -208,7 +208,8 @@ func (o *respOracle) plain() string  { return pick(o.rnd, plainKeys) }
 func (o *respOracle) vertex() string { return pick(o.rnd, vertexKeys) }
 func (o *respOracle) number() string { return pick(o.rnd, numbers) }
 
-// key is mostly one for the command, and now and then of the other type.
+// key usually returns a key of the right type, and sometimes one that is mistyped, empty or
+// missing.
 func (o *respOracle) key(right, wrong func() string) string {
 	switch o.rnd.Intn(12) {
 	case 0:
@@ -219,7 +220,7 @@ func (o *respOracle) key(right, wrong func() string) string {
 	return right()
 }
 
-// transaction is one on a single key, of commands that are not excluded.
+// transaction returns a single-key transaction without excluded commands.
 func (o *respOracle) transaction() [][]string {
 	all := [][]string{{"MULTI"}}
 	key := o.plain()
@@ -253,7 +254,6 @@ func (o *respOracle) randomCommand() []string {
 	return args
 }
 
-// stringCommand are commands on one key with a number.
 func (o *respOracle) stringCommand(key string) []string {
 	n := o.number()
 	switch o.rnd.Intn(12) {
@@ -327,7 +327,6 @@ func (o *respOracle) hashCommand(key string) []string {
 	return args
 }
 
-// multiKeyCommand are commands on several keys.
 func (o *respOracle) multiKeyCommand() []string {
 	args := []string{pick(o.rnd, []string{"MGET", "DEL", "UNLINK", "EXISTS", "TOUCH", "MSET", "MSET"})}
 	for range 1 + o.rnd.Intn(4) {
@@ -341,8 +340,8 @@ func (o *respOracle) multiKeyCommand() []string {
 	return args
 }
 
-// miscCommand are commands with too few or too many arguments, unknown ones, and those about
-// the connection.
+// miscCommand returns an unknown command, a connection command or one with the wrong number of
+// arguments.
 func (o *respOracle) miscCommand() []string {
 	switch o.rnd.Intn(6) {
 	case 0:
@@ -370,7 +369,7 @@ func (o *respOracle) miscCommand() []string {
 	return append(args, o.number(), o.number(), o.number(), o.number())
 }
 
-// Why lines are excluded. Where it depends on what is stored, Redis is asked.
+// The following predicates implement the exclusions.
 
 func isVertex(key string) bool {
 	return slices.Contains(append([]string{"note:9"}, vertexKeys...), key)
@@ -381,7 +380,7 @@ func isCanonicalInt(s string) bool {
 	return err == nil && strconv.FormatInt(n, 10) == s
 }
 
-// typeOf asks Redis what a key holds.
+// typeOf returns the type of a key in Redis.
 func (o *respOracle) typeOf(key string) string {
 	r, err := o.redis.do("TYPE", key)
 	if err != nil {
@@ -390,7 +389,7 @@ func (o *respOracle) typeOf(key string) string {
 	return r.text
 }
 
-// hasNonInteger: some argument that is no key is no number.
+// hasNonInteger reports whether any argument after the key is not an integer.
 func hasNonInteger(_ *respOracle, args []string) bool {
 	return slices.ContainsFunc(args[2:], func(a string) bool { return !isCanonicalInt(a) })
 }
@@ -420,7 +419,7 @@ func hasUnknownMetric(_ *respOracle, args []string) bool {
 	return false
 }
 
-// hasHugeExpiry: a time that milliseconds can count and microseconds cannot.
+// hasHugeExpiry reports whether an argument could overflow when converted to microseconds.
 func hasHugeExpiry(_ *respOracle, args []string) bool {
 	return slices.ContainsFunc(args[2:], func(a string) bool {
 		n, err := strconv.ParseInt(a, 10, 64)

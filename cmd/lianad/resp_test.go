@@ -25,7 +25,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// runRedisTool runs a program of Redis against a port.
+// runRedisTool runs a program such as redis-cli against addr and returns its output.
 func runRedisTool(t *testing.T, addr, stdin string, name string, args ...string) string {
 	t.Helper()
 	testenv.Program(t, name)
@@ -44,7 +44,7 @@ func runRedisTool(t *testing.T, addr, stdin string, name string, args ...string)
 	return string(out)
 }
 
-// CASES 34: clients of Redis with their default options.
+// Common Redis clients work with their default options.
 func TestRedisClientCompatibility(t *testing.T) {
 	testenv.Program(t, "redis-cli")
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
@@ -71,7 +71,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 			t.Errorf("%s\nwant %s", out, want)
 		}
 		if got := d.counter("pipe"); got != int64(n) {
-			t.Errorf("counted %d of %d", got, n)
+			t.Errorf("got counter %d, want %d", got, n)
 		}
 	})
 	t.Run("redis-benchmark", func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 			t.Error(out)
 		}
 		if got := d.counter("counter:__rand_int__"); got != 5000 {
-			t.Errorf("counted %d", got)
+			t.Errorf("got counter %d, want 5000", got)
 		}
 	})
 	t.Run("go-redis", func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 	})
 	t.Run("ioredis", func(t *testing.T) {
 		testenv.Program(t, "node")
-		modules, err := filepath.Abs("../../docs/examples/node/node_modules") // where the documents' examples have run
+		modules, err := filepath.Abs("../../docs/examples/node/node_modules") // installed for the documentation examples
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,7 +149,7 @@ const r = new Redis(Number(process.argv[1]));
   r.disconnect();
 })().catch(e => { console.error(e); process.exit(1); });`
 
-// CASES 9: the doors refuse an overflow alike, and the value stays.
+// An overflowing increment fails and leaves the value unchanged.
 func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
 	c := dialRESP(t, d.info["resp"])
@@ -170,17 +170,17 @@ func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 	}
 	_, err := d.counters.IncrBy(testCtx(t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "top"}, Delta: 100}})
 	if err == nil || !strings.Contains(err.Error(), "OutOfRange") {
-		t.Errorf("by gRPC: %v", err)
+		t.Errorf("gRPC: got %v, want OutOfRange", err)
 	}
 	if got := d.counter("top"); got != 9223372036854775800 {
-		t.Errorf("the counter is %d", got)
+		t.Errorf("the counter changed to %d", got)
 	}
 	if r := do("HGET", "note:1", "views"); r.text != "9223372036854775800" {
-		t.Errorf("the metric is %v", r)
+		t.Errorf("the metric changed to %v", r)
 	}
 	do("SET", "low", "-9223372036854775808")
 	if r := do("DECR", "low"); r.kind != '-' || do("GET", "low").text != "-9223372036854775808" {
-		t.Errorf("below the least: %v", r)
+		t.Errorf("DECR of the minimum value: got %v, want an error and no change", r)
 	}
 	for _, n := range []string{"3000000000", "17179869184"} {
 		do("DEL", "wide")
@@ -192,12 +192,12 @@ func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 
 func TestRESPOnACluster(t *testing.T) {
 	tc := startThreeNodes(t)
-	t.Run("one store", func(t *testing.T) { testRESPSharesData(t, tc) })
+	t.Run("shared data", func(t *testing.T) { testRESPSharesData(t, tc) })
 	t.Run("failover", func(t *testing.T) { testRESPFailover(t, tc) })
 }
 
-// testRESPSharesData: what is written by one door is read by the other, with tokens; binary keys
-// among it.
+// testRESPSharesData checks that RESP writes, including those to binary keys, are visible on other
+// nodes with a token and over gRPC.
 func testRESPSharesData(t *testing.T, tc *testCluster) {
 	a, b := tc.node(0), tc.node(1)
 	ca, cb := dialRESP(t, a.info["resp"]), dialRESP(t, b.info["resp"])
@@ -210,7 +210,7 @@ func testRESPSharesData(t *testing.T, tc *testCluster) {
 			t.Fatal(r, err)
 		}
 		if r, err := ca.do("GET", key); err != nil || r.text != fmt.Sprint(i) {
-			t.Fatalf("own write: %v, %v", r, err)
+			t.Fatalf("read on the writing connection: %v, %v", r, err)
 		}
 		token, err := ca.do("LIANA.TOKEN")
 		if err != nil {
@@ -220,10 +220,10 @@ func testRESPSharesData(t *testing.T, tc *testCluster) {
 			t.Fatal(r, err)
 		}
 		if r, err := cb.do("GET", key); err != nil || r.text != fmt.Sprint(i) {
-			t.Fatalf("with a token, by another node: %v, %v", r, err)
+			t.Fatalf("read with a token on another node: %v, %v", r, err)
 		}
 		if r, err := cb.do("INCRBY", key, "5"); err != nil || r.text != fmt.Sprint(i+5) {
-			t.Fatalf("by another node: %v, %v", r, err)
+			t.Fatalf("increment on another node: %v, %v", r, err)
 		}
 		if i%4 == 0 {
 			continue
@@ -232,21 +232,20 @@ func testRESPSharesData(t *testing.T, tc *testCluster) {
 			Counter: &pb.CounterRef{Key: key}, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil || resp.Counters[0].Value != int64(i+5) || resp.Counters[0].ExpireAt == 0 {
-			t.Fatalf("by gRPC: %v, %v", resp, err)
+			t.Fatalf("read over gRPC: %v, %v", resp, err)
 		}
 	}
 }
 
-// respWriter is a writer of one key that knows what was acknowledged.
+// respWriter increments one key and tracks its possible values.
 type respWriter struct {
 	key                          string
 	progress                     atomic.Int64 // acknowledged increments; safe to read while the writer runs
-	acked, upperBound            int64        // what the key may hold
-	disconnects, unknownOutcomes int          // outcomes that are not known: by a connection that ended, and by an error
+	acked, upperBound            int64        // bounds of the key's value
+	disconnects, unknownOutcomes int
 }
 
-// run increments in pipelines until stop is closed and something was acknowledged; the node that it
-// writes by may go.
+// run sends pipelines of increments until stop is closed. It reconnects if the node goes down.
 func (w *respWriter) run(addr func() string, rng *rand.Rand, stop <-chan struct{}) error {
 	var c *respClient
 	defer func() {
@@ -304,7 +303,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 		case r.kind == ':':
 			var v int64
 			if _, err := fmt.Sscan(r.text, &v); err != nil || v <= last || v < w.acked+1 || v > w.upperBound {
-				return fmt.Errorf("%s: answered %s, at least %d and at most %d", w.key, r.text, w.acked+1, w.upperBound)
+				return fmt.Errorf("%s: got %s, want %d to %d", w.key, r.text, w.acked+1, w.upperBound)
 			}
 			last = v
 			w.acked++
@@ -312,7 +311,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 		case r.prefix() == "UNKNOWNOUTCOME":
 			w.unknownOutcomes++
 		case slices.Contains([]string{"TRYAGAIN", "REFUSED", "LOADING", "TIMEOUT"}, r.prefix()):
-			w.upperBound-- // refused: it was not done
+			w.upperBound-- // A rejected increment has no effect.
 		default:
 			return fmt.Errorf("%s: %v", w.key, r)
 		}
@@ -320,7 +319,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 	return nil
 }
 
-// kill -9 under load: what was acknowledged is there, and what was refused is not.
+// After SIGKILL under load, acknowledged increments must be present and rejected ones absent.
 func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	kills := 4
 	if isLongRun() {
@@ -337,7 +336,7 @@ func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range writers {
 		w, r := &writers[i], rand.New(rand.NewSource(rng.Int63()))
-		w.key = fmt.Sprintf("ledger:%d", i)
+		w.key = fmt.Sprintf("writer:%d", i)
 		wg.Go(func() {
 			if err := w.run(func() string { return *addr.Load() }, r, stop); err != nil {
 				t.Error(err)
@@ -368,8 +367,8 @@ func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	t.Logf("%d kills, %d increments acknowledged", kills, total)
 }
 
-// testRESPFailover: a node is killed under load by gateways that stay. Errors tell what was not done
-// and what nobody knows, and the counts fit.
+// testRESPFailover kills a node while clients write through the other two. Errors must correctly
+// distinguish rejected increments from unknown outcomes.
 func testRESPFailover(t *testing.T, tc *testCluster) {
 	stop := make(chan struct{})
 	writers := make([]respWriter, 6)
@@ -377,7 +376,7 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 	for i := range writers {
 		w, r := &writers[i], rand.New(rand.NewSource(int64(i)))
 		w.key = fmt.Sprintf("failover:%d", i)
-		addr := tc.node(i % 2).info["resp"] // the third node goes
+		addr := tc.node(i % 2).info["resp"] // Node 2 will be killed.
 		wg.Go(func() {
 			if err := w.run(func() string { return addr }, r, stop); err != nil {
 				t.Error(err)
@@ -404,5 +403,5 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 		}
 		unknown += w.unknownOutcomes
 	}
-	t.Logf("%d unknown outcomes were told", unknown)
+	t.Logf("%d increments had an unknown outcome", unknown)
 }

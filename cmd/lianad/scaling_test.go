@@ -18,13 +18,13 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// redisCluster is a Redis Cluster whose masters are servers of a test.
+// redisCluster is a Redis Cluster of local processes.
 type redisCluster struct {
 	t       *testing.T
 	servers []*redisServer
 }
 
-// startRedisNode starts a server that is in no cluster yet.
+// startRedisNode starts a cluster-enabled server that has not joined a cluster yet.
 func startRedisNode(t *testing.T) *redisServer {
 	t.Helper()
 	bus := strconv.Itoa(freeport.Port())
@@ -71,26 +71,26 @@ func clusterCLI(args ...string) ([]byte, error) {
 	return exec.Command("redis-cli", append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
 }
 
-// waitForSlotAgreement waits until all servers agree who has which slots. Moves that a failover left half
-// done are put right as an operator would do it.
+// waitForSlotAgreement waits until all servers agree on slot ownership. It repairs migrations that
+// a failover interrupted.
 func (c *redisCluster) waitForSlotAgreement() {
 	c.t.Helper()
 	c.waitForMembership()
 	waitFor(c.t, "the servers agree about all slots", func() bool {
 		_, err := clusterCLI("check", c.servers[0].addr)
 		if err != nil {
-			_, _ = clusterCLI("fix", c.servers[0].addr) // looked at again
+			_, _ = clusterCLI("fix", c.servers[0].addr) // The next check verifies the result.
 		}
 		return err == nil
 	})
 }
 
-// waitForMembership waits until all servers see all slots.
+// waitForMembership waits until every server knows all others and reports a healthy cluster.
 func (c *redisCluster) waitForMembership() {
 	c.t.Helper()
 	for _, s := range c.servers {
 		one := s.client()
-		waitFor(c.t, "the Redis Cluster is whole", func() bool {
+		waitFor(c.t, "the Redis Cluster is healthy", func() bool {
 			info, err := one.ClusterInfo(context.Background()).Result()
 			return err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, fmt.Sprintf("cluster_known_nodes:%d", len(c.servers)))
 		})
@@ -98,7 +98,7 @@ func (c *redisCluster) waitForMembership() {
 	}
 }
 
-// grow adds a master and gives it slots of the others.
+// grow adds a master and moves slots to it.
 func (c *redisCluster) grow() {
 	c.t.Helper()
 	s := startRedisNode(c.t)
@@ -132,8 +132,8 @@ func (c *redisCluster) hits() int {
 	return n
 }
 
-// scalingWorkload ask and write through gateways, each in its own part of the graph, and watch a
-// counter that all of them raise.
+// scalingWorkload runs checked reads and writes through a growing set of gateways. It also checks
+// the staleness of a counter.
 type scalingWorkload struct {
 	t        *testing.T
 	mu       sync.Mutex
@@ -142,7 +142,7 @@ type scalingWorkload struct {
 	done     sync.WaitGroup
 	reads    atomic.Uint64
 
-	ackTimes  []time.Time // when the counter's values were acknowledged, from 1 on
+	ackTimes  []time.Time // ackTimes[i] is when the counter's value i+1 was acknowledged
 	attempted atomic.Int64
 }
 
@@ -167,7 +167,7 @@ func (c *scalingWorkload) running() bool {
 	}
 }
 
-// start has callers work until end. Their calls fail the test, not the goroutine's own.
+// start runs the workload in the background until stopAndWait.
 func (c *scalingWorkload) start(seed int64) {
 	c.stop = make(chan struct{})
 	for i := range 3 {
@@ -192,7 +192,6 @@ func (c *scalingWorkload) stopAndWait() {
 	}
 }
 
-// sharedCounter is the counter that grows by one at a time.
 func sharedCounter() *pb.CounterRef { return &pb.CounterRef{Vertex: note(1), Metric: "shares"} }
 
 func (c *scalingWorkload) incrementLoop(r *rand.Rand) {
@@ -205,12 +204,12 @@ func (c *scalingWorkload) incrementLoop(r *rand.Rand) {
 		c.mu.Lock()
 		c.ackTimes = append(c.ackTimes, time.Now())
 		c.mu.Unlock()
-		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // it is a rate, nothing is waited for
+		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // Limit the write rate.
 	}
 }
 
-// readLoop reads the counter without a token: it is at most a second old, and no value that it
-// never had.
+// readLoop reads the counter without a token. The value must be at most a second old and must not
+// exceed the attempted increments.
 func (c *scalingWorkload) readLoop(r *rand.Rand) {
 	for c.running() {
 		sentAt, lowerBound := time.Now(), int64(0)
@@ -227,23 +226,23 @@ func (c *scalingWorkload) readLoop(r *rand.Rand) {
 			return
 		}
 		if got := resp.GetCounters()[0].GetValue(); got < lowerBound || got > c.attempted.Load() {
-			c.t.Errorf("the counter was read as %d; it was %d a second before, and is %d at most", got, lowerBound, c.attempted.Load())
+			c.t.Errorf("got counter %d, want %d to %d", got, lowerBound, c.attempted.Load())
 		}
 	}
 }
 
-// The tiers grow and shrink apart, under load: gateways, Redis, storage. No answer is wrong,
-// and no call fails.
+// Gateways, Redis servers and storage nodes are added or lost under load. Every request must
+// succeed with a correct result.
 func TestTiersScaleIndependently(t *testing.T) {
 	rc := startRedisCluster(t)
 	tc := startClusterWithReplication(t, 1, 1, "--redis", rc.addrs())
 	join := func(role string) *daemon { return tc.addNode("--join", tc.nodes[0].peer, "--roles", role).daemon() }
 	c := &scalingWorkload{t: t, gateways: []*daemon{join("gateway"), join("gateway")}}
 	c.start(time.Now().UnixNano())
-	waitForTraffic := func(what string) { // some load, with the cache in use
+	waitForTraffic := func(what string) {
 		t.Helper()
 		reads, hits := c.reads.Load(), rc.hits()
-		waitFor(t, "reads by Redis "+what, func() bool {
+		waitFor(t, "Redis hits "+what, func() bool {
 			return t.Failed() || c.reads.Load() > reads+40 && rc.hits() > hits+500
 		})
 	}
@@ -251,11 +250,11 @@ func TestTiersScaleIndependently(t *testing.T) {
 	c.addGateway(join("gateway"))
 	waitForTraffic("with one more gateway")
 	rc.grow()
-	waitForTraffic("with one more Redis")
+	waitForTraffic("after adding a Redis server")
 	rc.servers[1].kill()
-	waitForTraffic("with one Redis less")
+	waitForTraffic("after losing a Redis server")
 	join("storage")
-	waitForTraffic("with more storage")
+	waitForTraffic("after adding a storage node")
 	tc.waitForStable()
 	c.stopAndWait()
 	stats, err := c.gateways[0].cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
@@ -265,14 +264,14 @@ func TestTiersScaleIndependently(t *testing.T) {
 	for _, n := range stats.GetNodes() {
 		for _, stat := range n.GetStats() {
 			if stat.GetTier() == "audit" && stat.GetName() == "audit_mismatches_total" && stat.GetValue() > 0 {
-				t.Errorf("node %s: %v entries were not what the storage holds", n.GetNode(), stat.GetValue())
+				t.Errorf("node %s: %v cached entries differed from storage", n.GetNode(), stat.GetValue())
 			}
 		}
 	}
 }
 
-// Keys of one's own may have braces, which decide in a Redis Cluster where a key lies. They
-// are not cached, and keys of the cache have braces around the slot alone.
+// Counter keys may contain braces, which Redis Cluster treats as hash tags. Such keys are not
+// cached, and the only hash tag in a cache key is the slot.
 func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	rc := startRedisCluster(t)
 	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs())
@@ -290,7 +289,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 		all = append(all, key)
 	}
 	do("5", "HINCRBY", "note:7", "views", "5")
-	for range 3 { // the vertex is cached meanwhile
+	for range 3 { // Repeated reads cache the vertex.
 		for i, key := range keys {
 			do(fmt.Sprint(i), "GET", key)
 			if got := d.counter(key); got != int64(i) {
@@ -325,7 +324,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 		})
 		for _, key := range found {
 			if !cacheKeyPattern.MatchString(key) {
-				t.Errorf("Redis has the key %q", key)
+				t.Errorf("unexpected key in Redis: %q", key)
 			}
 		}
 	}

@@ -25,12 +25,12 @@ func (d *daemon) schema() *pb.GetSchemaResponse {
 	return s
 }
 
-// withEdgeType is a schema with one more edge type.
+// withEdgeType returns the YAML of s with an additional edge type.
 func withEdgeType(s *pb.GetSchemaResponse, name string, id int) string {
 	return s.GetYaml() + fmt.Sprintf("    - {name: %s, id: %d, from: user, to: note}\n", name, id)
 }
 
-// addEdgeOfType adds an edge of a type, and reports whether both ends have it.
+// addEdgeOfType adds an edge and waits for its inverse.
 func (d *daemon) addEdgeOfType(name string, src, dst uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -44,7 +44,7 @@ func (d *daemon) awaitType(name string) {
 	d.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		failed := error(nil)
-		for i := range uint64(20) { // over all shards, and from each to others
+		for i := range uint64(20) { // Cover all shards as source and as destination.
 			if err := d.addEdgeOfType(name, 700+i, i+1); err != nil {
 				failed = err
 			}
@@ -58,8 +58,8 @@ func (d *daemon) awaitType(name string) {
 	}
 }
 
-// A schema is put into force through any node, reaches nodes that were down, and of two
-// changes at once one wins and the other is told.
+// Any node accepts a schema change, and nodes that were down receive it later. Of several
+// conflicting changes, exactly one succeeds.
 func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	tc := startThreeNodes(t)
 	tc.node(0).addLike(1, 1)
@@ -75,11 +75,11 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	tc.node(0).awaitType("bookmark")
 	resp, err = tc.node(0).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: withEdgeType(first, "bookmark", 77)})
 	if err != nil || resp.GetChanged() {
-		t.Errorf("the same again: %v, %v", resp, err)
+		t.Errorf("repeated PutSchema: got %v, %v; want no change", resp, err)
 	}
 	for _, bad := range []string{first.GetYaml(), strings.Replace(withEdgeType(first, "bookmark", 77), "name: follow", "name: followed", 1)} {
 		if _, err := tc.node(0).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: bad}); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("a type removed or renamed: %v", err)
+			t.Errorf("removing or renaming a type: got %v, want InvalidArgument", err)
 		}
 	}
 
@@ -89,7 +89,7 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 		t.Errorf("the node that was down has version %d", got.GetVersion())
 	}
 
-	// At once, under one number: one is in force on all nodes.
+	// These concurrent changes all use the same type ID.
 	second := tc.node(0).schema()
 	var won atomic.Int32
 	var wg sync.WaitGroup
@@ -106,7 +106,7 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	}
 	wg.Wait()
 	if won.Load() != 1 {
-		t.Errorf("%d changes won", won.Load())
+		t.Errorf("%d conflicting changes succeeded, want 1", won.Load())
 	}
 	waitForEqualSchemas(t, tc)
 }
@@ -123,5 +123,5 @@ func waitForEqualSchemas(t *testing.T, tc *testCluster) {
 			return
 		}
 	}
-	t.Errorf("the nodes have %d schemas", len(texts))
+	t.Errorf("the nodes have %d different schemas, want 1", len(texts))
 }

@@ -11,7 +11,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// split splits a shard through any node, as often as the call is broken off.
+// split splits a shard, retrying on other nodes if the request fails.
 func (tc *testCluster) split(shard, at uint32) *pb.SplitShardResponse {
 	tc.t.Helper()
 	var last *pb.SplitShardResponse
@@ -29,7 +29,7 @@ func (tc *testCluster) split(shard, at uint32) *pb.SplitShardResponse {
 			}
 		}
 	}
-	tc.t.Fatalf("shard %d is not split: %v", shard, err)
+	tc.t.Fatalf("cannot split shard %d: %v", shard, err)
 	return nil
 }
 
@@ -48,9 +48,8 @@ func (d *daemon) split(shard, at uint32) (*pb.SplitShardResponse, error) {
 	}
 }
 
-// Shards are split while ledgers are written, and the leader of one is killed in the
-// middle of it: nothing that was acknowledged is missing or there twice, both ends of all
-// edges agree, and replicas are alike.
+// Shards are split under load, and one leader is killed during its split. Every acknowledged write
+// must be applied exactly once, and the replicas must stay consistent.
 func TestShardsAreSplitUnderLoad(t *testing.T) {
 	tc := startThreeNodes(t)
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
@@ -82,18 +81,18 @@ func TestShardsAreSplitUnderLoad(t *testing.T) {
 	awaitWrites()
 	tc.restart(victim)
 	<-done
-	tc.split(1, 1500)                              // was done
-	tc.split(uint32(len(before.GetShards())-1), 0) // a child
+	tc.split(1, 1500)                              // Repeating a split has no effect.
+	tc.split(uint32(len(before.GetShards())-1), 0) // Split a child shard.
 	awaitWrites()
 	close(stop)
 	wg.Wait()
 	tc.waitForStable()
 	if n := len(tc.overview().GetShards()); n != len(before.GetShards())+2 {
-		t.Errorf("%d shards, and the catalog, after two more splits of %d", n, len(before.GetShards()))
+		t.Errorf("got %d shards including the catalog, want two more than %d", n, len(before.GetShards()))
 	}
 	verifySequenceWriters(tc, writers)
 	tc.verifyConsistent()
-	for i := range tc.nodes { // and all of it is found again
+	for i := range tc.nodes { // The result must survive restarts.
 		tc.nodes[i].kill()
 		tc.restart(i)
 		tc.waitForStable()
@@ -102,14 +101,14 @@ func TestShardsAreSplitUnderLoad(t *testing.T) {
 	tc.verifyConsistent()
 }
 
-// kill ends the node at once, and waits for its end.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *clusterNode) kill() {
 	d := p.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
 }
 
-// leaderOfShard returns the place of the node that leads a shard.
+// leaderOfShard returns the index of the node that leads a shard.
 func (tc *testCluster) leaderOfShard(a *pb.GetClusterResponse, shard uint32) int {
 	tc.t.Helper()
 	for _, s := range a.GetShards() {

@@ -90,7 +90,7 @@ func (c *systemClient) read(what any, do func(context.Context, *daemon, modelVie
 }
 
 func (c *systemClient) view(level pb.ReadLevel) modelView {
-	// The margin allows for a busy machine. The tests in levels_test.go check the exact bound.
+	// The margin allows for a busy machine. TestReadLevels checks the exact bound.
 	v := modelView{systemModel: c.model, consistency: &pb.Consistency{Level: level}, cutoff: time.Now().Add(-3 * staleness)}
 	switch {
 	case level == pb.ReadLevel_LINEARIZABLE:

@@ -216,7 +216,7 @@ func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, faul
 			if step < roundSteps {
 				return true
 			}
-			time.Sleep(retryInterval) // Leave processor time for recovery.
+			time.Sleep(retryInterval) // Leave CPU time for recovery.
 			return !ended.Load()
 		})
 	})

@@ -23,7 +23,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// testCA certifies nodes.
+// testCA issues certificates into a temporary directory.
 type testCA struct {
 	t    *testing.T
 	dir  string
@@ -70,7 +70,7 @@ func (a *testCA) write(file, kind string, der []byte) {
 	}
 }
 
-// nodeConfig returns the configuration file of a node that is certified.
+// nodeConfig issues a node certificate and returns the path of a configuration file that uses it.
 func (a *testCA) nodeConfig(name string) string {
 	a.t.Helper()
 	a.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
@@ -87,18 +87,15 @@ func (a *testCA) issue(name string, cert *x509.Certificate) {
 		a.t.Fatal(err)
 	}
 	a.write(name+".key", "EC PRIVATE KEY", secret)
-	cert.Subject.CommonName = name // or OpenSSL takes it for the authority's own
+	cert.Subject.CommonName = name // Without a subject, OpenSSL treats the certificate as self-signed.
 	cert.SerialNumber, cert.NotBefore, cert.NotAfter = big.NewInt(2), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
 	a.sign(name+".pem", cert, key)
 }
 
-// file is the path of one of its files.
 func (a *testCA) file(name string) string { return filepath.Join(a.dir, name) }
 
-// Three processes form a cluster whose connections to each other are encrypted and
-// certified at both ends: Raft's, the transfers of states and the calls. A leader is killed,
-// and its node comes back. One without a certificate, or of another authority, is not let
-// in, and its peer address says nothing to it.
+// Replication, snapshots, forwarded requests and failover work over mutual TLS. A node without a
+// certificate from the cluster's CA cannot join.
 func TestClusterWithMutualTLS(t *testing.T) {
 	t.Parallel() // The test mostly waits.
 	testenv.Integration(t)
@@ -133,24 +130,24 @@ func TestClusterWithMutualTLS(t *testing.T) {
 
 	var joining sync.WaitGroup
 	for name, conf := range map[string]string{
-		"without a certificate": testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
-		"of another authority":  newTestCA(t).nodeConfig("stranger"),
+		"without a certificate":              testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
+		"with a certificate from another CA": newTestCA(t).nodeConfig("stranger"),
 	} {
 		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer, "--config", conf)...)
 		joining.Go(func() {
 			select {
 			case line := <-p.lines:
-				t.Errorf("a node %s says %q", name, line)
-			case <-p.exited: // it gave up
+				t.Errorf("a node %s started: %q", name, line)
+			case <-p.exited:
 			case <-time.After(5 * time.Second):
 			}
 		})
 	}
 	joining.Wait()
 	if n := len(tc.overview().GetNodes()); n != 3 {
-		t.Errorf("the cluster has %d nodes", n)
+		t.Errorf("the cluster has %d nodes, want 3", n)
 	}
-	waitFor(t, "the log of the node that was asked tells of a refusal", func() bool {
+	waitFor(t, "the seed node logs the rejected connection", func() bool {
 		return strings.Contains(tc.node(0).stderr.String(), "a connection was refused")
 	})
 	if _, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{}); err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// collector takes spans as an OpenTelemetry collector does.
+// collector is a fake OpenTelemetry collector.
 type collector struct {
 	collectorpb.UnimplementedTraceServiceServer
 	addr string
@@ -54,7 +54,7 @@ func (c *collector) Export(_ context.Context, req *collectorpb.ExportTraceServic
 	return &collectorpb.ExportTraceServiceResponse{}, nil
 }
 
-// parentOf is the span that another one lies below, nil where it is the first.
+// parentOf returns the parent of a span, or nil for a root span.
 func (c *collector) parentOf(s *tracepb.Span) *tracepb.Span {
 	for _, p := range c.spans {
 		if bytes.Equal(p.GetSpanId(), s.GetParentSpanId()) && bytes.Equal(p.GetTraceId(), s.GetTraceId()) {
@@ -64,8 +64,8 @@ func (c *collector) parentOf(s *tracepb.Span) *tracepb.Span {
 	return nil
 }
 
-// A call at a gateway is one trace down to the log of the node that leads the shard. The log of
-// slow calls tells the same steps.
+// One trace spans a request from the gateway to the Raft log of the shard leader. The slow call log
+// lists the same steps.
 func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 	c := startCollector(t)
 	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
@@ -104,6 +104,6 @@ func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 		}
 	}
 	if remoteSpans != 1 {
-		t.Errorf("%d logs of the storage node lie below the call at the gateway; spans: %v", remoteSpans, c.spans)
+		t.Errorf("got %d remote log spans under the gateway's request, want 1; spans: %v", remoteSpans, c.spans)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// addLikers has users 1 to n like a note, and another one.
+// addLikers makes users 1 through n like both note and note+1.
 func (d *daemon) addLikers(n int, note uint64) {
 	d.t.Helper()
 	for from := 1; from <= n; from += 2500 {
@@ -26,7 +26,7 @@ func (d *daemon) addLikers(n int, note uint64) {
 	}
 }
 
-// job tells the state of a note, waiting for who leads it.
+// job returns the vertex job of a note. It retries while the shard has no leader.
 func (d *daemon) job(note uint64) *pb.VertexJob {
 	d.t.Helper()
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
@@ -40,7 +40,7 @@ func (d *daemon) job(note uint64) *pb.VertexJob {
 	}
 }
 
-// wantOneLikeEach fails unless each of users 1 to n likes exactly one note.
+// wantOneLikeEach fails the test unless users 1 through n each like exactly one note.
 func (d *daemon) wantOneLikeEach(n int) {
 	d.t.Helper()
 	for from := 1; from <= n; from += 5000 {
@@ -63,8 +63,8 @@ func (d *daemon) wantOneLikeEach(n int) {
 	}
 }
 
-// CASES 14: a note with very many likes is deleted, and the process killed twice while the
-// job is at work. It goes on by itself, and each liker has one like less.
+// The process is killed twice while it deletes a popular note. The job must resume and remove the
+// like from every user.
 func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 	likers := 20_000
 	if isLongRun() {
@@ -92,18 +92,18 @@ func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 		d.wait()
 		d = startDaemon(t, dir)
 		if j := d.job(note); j.State == pb.VertexState_VERTEX_DELETING && j.Done < lowerBound/2 {
-			t.Errorf("%d edges were passed before the kill, %d after it", lowerBound, j.Done)
+			t.Errorf("the job's progress fell from %d to %d edges after the kill", lowerBound, j.Done)
 		}
 	}
 	waitForJobEnd(t, d, note)
 	if n := d.countLikes(note); n != 0 {
-		t.Errorf("%d likes are left", n)
+		t.Errorf("got %d likes after the deletion, want 0", n)
 	}
 	d.wantOneLikeEach(likers)
 	d.check()
-	d.addLike(1, note) // a fresh note
+	d.addLike(1, note) // The ID can be reused.
 	if n := d.countLikes(note); n != 1 {
-		t.Errorf("%d likes of the note made anew", n)
+		t.Errorf("the recreated note has %d likes, want 1", n)
 	}
 }
 
@@ -111,13 +111,13 @@ func waitForJobEnd(t *testing.T, d *daemon, note uint64) {
 	t.Helper()
 	for start := time.Now(); d.job(note).State != pb.VertexState_VERTEX_ACTIVE; time.Sleep(20 * time.Millisecond) {
 		if time.Since(start) > 10*time.Minute {
-			t.Fatalf("the job does not end: %v", d.job(note))
+			t.Fatalf("the job did not finish: %v", d.job(note))
 		}
 	}
 }
 
-// A note is hidden on three nodes while the one that leads it is killed, and comes back
-// whole: its likes, and those it brings its author.
+// A leader is killed while a note is being hidden. Restoring the note must bring back its likes and
+// its author's derived counter.
 func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	const note, likers = 7, 3000
 	tc := startThreeNodes(t)

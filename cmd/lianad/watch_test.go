@@ -19,7 +19,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// edgeCopy is a copy of likes that follows changes: src and dst to the time.
+// edgeCopy is a copy of all likes and their times, built from a change stream.
 type edgeCopy struct {
 	mu    sync.Mutex
 	edges map[string]int64
@@ -29,15 +29,15 @@ type edgeCopy struct {
 func (c *edgeCopy) put(kind, edge string, at int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, there := c.edges[edge]
+	_, present := c.edges[edge]
 	switch kind {
 	case "EDGE_ADDED":
-		if there {
+		if present {
 			return fmt.Errorf("%s is added twice", edge)
 		}
 		c.edges[edge] = at
 	case "EDGE_DELETED":
-		if !there {
+		if !present {
 			return fmt.Errorf("%s is deleted twice", edge)
 		}
 		delete(c.edges, edge)
@@ -51,7 +51,7 @@ func (c *edgeCopy) equals(want map[string]int64) bool {
 	return fmt.Sprint(c.edges) == fmt.Sprint(want)
 }
 
-// watch follows changes through one node after the other, until ctx ends.
+// watch applies changes until ctx is done, resuming on each node in turn.
 func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 	for i := 0; ctx.Err() == nil; i++ {
 		p := tc.nodes[i%len(tc.nodes)]
@@ -64,7 +64,7 @@ func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 		c.mu.Lock()
 		req := &pb.WatchRequest{ResumeToken: c.token, Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"like"}, HeartbeatMs: 200}
 		c.mu.Unlock()
-		// A busy machine needs longer for what there is: each round has more time.
+		// Each round gets more time, so that a busy machine also makes progress.
 		short, cancel := context.WithTimeout(ctx, time.Duration(1+i/len(tc.nodes))*time.Second)
 		var err error
 		if stream, watchErr := d.changes.Watch(short, req); watchErr == nil {
@@ -78,7 +78,7 @@ func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 	return nil
 }
 
-// drain takes changes until the stream ends, which it may in any way.
+// drain applies changes until the stream ends. Stream errors are expected and ignored.
 func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) error {
 	for {
 		m, err := stream.Recv()
@@ -91,7 +91,7 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 			}
 		}
 		if m.ResumeToken == "" {
-			return errors.New("a part of a batch: the test is to be strict, and its batches small")
+			return errors.New("got a partial batch without a resume token; the test's batches must fit in one message")
 		}
 		c.mu.Lock()
 		c.token = m.ResumeToken
@@ -101,8 +101,8 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 
 func edgeText(src, dst uint64) string { return fmt.Sprintf("user:%d note:%d", src, dst) }
 
-// replayStreams reads streams from their beginning: those of the founding, and what was split off
-// once its parent's says so.
+// replayStreams reads the Redis streams of the initial shards, and that of each child shard after
+// its parent's.
 func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy, error) {
 	c := &edgeCopy{edges: map[string]int64{}}
 	var todo []string
@@ -126,14 +126,14 @@ func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy,
 					return nil, fmt.Errorf("%s: %w", e.ID, err)
 				}
 			case kind == "GAP":
-				return nil, errors.New("a gap")
+				return nil, errors.New("the stream has a gap")
 			}
 		}
 	}
 	return c, nil
 }
 
-// likeWriter writes likes of users of its own, one after the other, and knows what there is.
+// likeWriter adds and deletes the likes of its own users and tracks the expected result.
 type likeWriter struct {
 	base uint64
 	want map[string]int64
@@ -148,7 +148,7 @@ func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) 
 		}
 		src, dst := l.base+uint64(rng.Intn(50)), uint64(1+rng.Intn(20))
 		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: src, DstId: dst, Time: int64(1 + rng.Intn(1000))}
-		if _, there := l.want[edgeText(src, dst)]; there {
+		if _, present := l.want[edgeText(src, dst)]; present {
 			m.Op, m.Time = pb.MutationOp_DELETE, 0
 			delete(l.want, edgeText(src, dst))
 		} else {
@@ -160,31 +160,28 @@ func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) 
 	}
 }
 
-// injectWatchFaults are what happens in TestWatchAndSinkDeliverEveryChangeOnce, in this order.
 func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *rand.Rand) {
-	// A node dies, and is sent the state of shards when it comes back: their logs are too short
-	// for it.
+	// The Raft logs are truncated while a node is down, so it has to catch up from snapshots.
 	victim := tc.busiestLeader()
 	tc.nodes[victim].kill()
 	tc.fillLogs(t, rng)
 	tc.restart(victim)
-	waitFor(t, "the node that was away is sent a state", func() bool { return tc.node(victim).shardsWithSnapshots() > 0 })
-	killRedis(w, rng) // it comes back empty
+	waitFor(t, "the restarted node applies a snapshot", func() bool { return tc.node(victim).shardsWithSnapshots() > 0 })
+	killRedis(w, rng)
 	tc.split(0, 0)
 	dropReplies(w, rng)
-	drainAndReactivate(tc, rng) // all replicas of a node
+	drainAndReactivate(tc, rng)
 	tc.split(0, 0)
 	partitionNodeFromRedis(w, rng)
 }
 
-// A watch that goes from node to node, and the streams in Redis, tell exactly what is written
-// meanwhile, once each, over a leader's death, state sent to replicas, moves, splits, and a
-// Redis that fails.
+// A watch that switches nodes and the Redis sink must both deliver every change exactly once across
+// crashes, snapshots, moves, splits and Redis faults.
 func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	server := startRedis(t)
 	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n  memtable_bytes: 1048576\n")
 	tc := startCluster(t, 4, "--config", file)
-	shards := len(tc.overview().GetShards()) - 1 // the catalog is none
+	shards := len(tc.overview().GetShards()) - 1 // Exclude the catalog.
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching, writing sync.WaitGroup
 	defer watching.Wait()
@@ -208,7 +205,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	injectWatchFaults(t, tc, env, rng)
 	if isLongRun() {
 		for range 40 {
-			all := redisNemeses()[:8] // the last evicts, and does not spare streams
+			all := redisNemeses()[:8] // Exclude eviction, which would delete the streams.
 			all[rng.Intn(len(all))].inject(env, rng)
 			tc.injectFaults(rng, time.Now().Add(3*time.Second))
 		}
@@ -220,7 +217,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 		maps.Copy(want, l.want)
 	}
 	if t.Failed() || len(want) == 0 {
-		t.Fatalf("%d likes", len(want))
+		t.Fatalf("unexpected number of likes: %d", len(want))
 	}
 	for deadline := time.Now().Add(2 * time.Minute); !c.equals(want); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -243,7 +240,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	}
 }
 
-// shardsWithSnapshots is how often replicas of a node have taken over the state of others.
+// shardsWithSnapshots returns the number of local replicas that have applied a snapshot.
 func (d *daemon) shardsWithSnapshots() (n int) {
 	for line := range strings.Lines(d.get("/metrics")) {
 		if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "liana_shard_snapshots_applied_total{") && value != "0" {
@@ -253,7 +250,7 @@ func (d *daemon) shardsWithSnapshots() (n int) {
 	return n
 }
 
-// fillLogs writes more than logs of 1 MiB hold, in every shard.
+// fillLogs writes more than 1 MiB to the Raft log of every shard.
 func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 	props := map[string]string{"p": strings.Repeat("x", 1000)}
 	for from := uint64(1); from < 12_000; from += 1000 {
@@ -262,13 +259,12 @@ func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 			ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "favorite", SrcId: from + i, DstId: 1 + i, Time: 1, Properties: props})
 		}
 		if !tc.mutate(rng, ms...) {
-			t.Fatal("nobody takes a write")
+			t.Fatal("no node accepted the write")
 		}
 	}
 }
 
-// mutate writes until one node has acknowledged it, and reports whether one did. Repeating it
-// is harmless.
+// mutate retries idempotent mutations on random nodes and reports whether they succeeded.
 func (tc *testCluster) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
 	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
 		p := tc.nodes[rng.Intn(len(tc.nodes))]
@@ -285,6 +281,6 @@ func (tc *testCluster) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
 			return true
 		}
 	}
-	tc.t.Error("nobody takes a write")
+	tc.t.Error("no node accepted the write")
 	return false
 }

@@ -22,7 +22,7 @@ func TestEmptyFileKeepsDefaults(t *testing.T) {
 	}
 }
 
-// yamlKeys are the YAML paths of a struct's fields.
+// yamlKeys returns the dotted YAML keys of a struct's fields.
 func yamlKeys(typ reflect.Type, prefix string) []string {
 	var out []string
 	for i := range typ.NumField() {
@@ -50,24 +50,23 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 	doc := string(b)
 	all := yamlKeys(reflect.TypeFor[Config](), "")
 	if len(all) < 20 {
-		t.Fatalf("keys %v", all)
+		t.Fatalf("got keys %v, want at least 20", all)
 	}
 	for _, k := range all {
 		if !strings.Contains(doc, "`"+k+"`") {
-			t.Errorf("docs/configuration.md does not name `%s`", k)
+			t.Errorf("docs/configuration.md does not mention `%s`", k)
 		}
 	}
 	example := between(t, doc, "```yaml\n", "```")
 	c := DefaultConfig()
 	if err := c.DecodeYAML([]byte(example)); err != nil {
-		t.Errorf("its example: %v", err)
+		t.Errorf("the documented example is invalid: %v", err)
 	}
 	if err := c.Validate(); err != nil {
-		t.Errorf("its example: %v", err)
+		t.Errorf("the documented example is invalid: %v", err)
 	}
 }
 
-// The table of the document has the defaults of the code.
 func TestDocumentedDefaultsMatchCode(t *testing.T) {
 	b, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {
@@ -92,7 +91,7 @@ func TestDocumentedDefaultsMatchCode(t *testing.T) {
 		for part := range strings.SplitSeq(key, ".") {
 			m, ok := value.(map[string]any)
 			if !ok {
-				t.Errorf("no key %s", key)
+				t.Errorf("documented key %s does not exist", key)
 				break
 			}
 			value = m[part]
@@ -102,12 +101,12 @@ func TestDocumentedDefaultsMatchCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.TrimSpace(string(want)); got != def && !(got == `""` && def == "empty") {
-			t.Errorf("%s: the document says %s, the code %s", key, def, got)
+			t.Errorf("%s: documented default is %s, want %s", key, def, got)
 		}
 		rows++
 	}
 	if rows != len(yamlKeys(reflect.TypeFor[Config](), "")) {
-		t.Errorf("%d rows for %d keys", rows, len(yamlKeys(reflect.TypeFor[Config](), "")))
+		t.Errorf("got %d documented keys, want %d", rows, len(yamlKeys(reflect.TypeFor[Config](), "")))
 	}
 }
 

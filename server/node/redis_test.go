@@ -37,7 +37,6 @@ func TestInvalidRedisAndCacheConfig(t *testing.T) {
 	}
 }
 
-// Passwords come from files or the environment, and the configuration shows neither.
 func TestRedisPasswordSources(t *testing.T) {
 	t.Setenv(redisPasswordEnv, "from-env")
 	c := RedisConfig{Addrs: "127.0.0.1:1"}
@@ -52,7 +51,7 @@ func TestRedisPasswordSources(t *testing.T) {
 	c.PasswordFile = testenv.WriteFile(t, "password", "\n")
 	var usage ConfigError
 	if _, err = c.clientOptions("redis", Host{}); !errors.As(err, &usage) || !strings.Contains(err.Error(), "redis.password_file: the first line") {
-		t.Errorf("an empty file: %v", err)
+		t.Errorf("empty password file: got %v, want a ConfigError", err)
 	}
 }
 
