@@ -9,3 +9,13 @@ openapiOptions:
           description: Stores likes, follows and counters. 64-bit integers are encoded as strings. Unknown fields are rejected.
           license:
             name: Apache License 2.0
+        securityDefinitions:
+          security:
+            apiKey:
+              type: TYPE_API_KEY
+              in: IN_HEADER
+              name: Authorization
+              description: Enter "Bearer" followed by a space and an API key. Required only if the cluster has keys.
+        security:
+          - securityRequirement:
+              apiKey: {}
