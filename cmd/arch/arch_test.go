@@ -61,7 +61,7 @@ var layers = []layer{
 	{"server", []string{"edgelist", "kv", "kv/shard", "kv/counter", "graph", "graph/admission", "graph/calltrace", "cache", "proto/...", "server/internal/tracing", "server/auth", "server/internal/resp", "server/internal/web", "server/internal/activity", "server/health", "server/internal/console", "server/internal/connlimit"}},
 	{"server/internal/resp", []string{"graph", "kv/counter", "server/auth", "server/internal/connlimit"}},
 	{"server/peer", []string{"edgelist", "kv", "kv/shard", "kv/counter", "kv/backup", "graph", "graph/calltrace", "proto/...", "server/internal/connlimit"}},
-	{"server/reclaim", []string{"kv"}},
+	{"server/internal/reclaim", []string{"kv"}},
 	{"server/sink", []string{"graph", "server/health"}},
 	{"server/tiers", []string{"edgelist", "graph", "graph/calltrace", "cache", "cache/rediscache", "proto/...", "server", "server/peer"}},
 	{"server/cluster", []string{"kv", "kv/shard", "kv/catalog", "kv/backup", "graph", "proto/...", "server", "server/auth", "server/health", "server/peer"}},

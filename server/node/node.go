@@ -15,9 +15,9 @@ import (
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/internal/diskspace"
+	"github.com/lianadb/liana/server/internal/reclaim"
 	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/peer"
-	"github.com/lianadb/liana/server/reclaim"
 )
 
 var (
