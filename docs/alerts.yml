@@ -1,5 +1,5 @@
-# Rules for Prometheus; each node is a target of the job "liana". The thresholds are a
-# beginning: adapt them to what your users notice.
+# Prometheus alerting rules. They assume that every node is a target of the job "liana". Adjust the
+# thresholds to your service level objectives. operations.md explains how to respond.
 groups:
   - name: liana
     rules:
@@ -8,36 +8,36 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Node {{ $labels.instance }} does not answer.'
-          description: 'Its replicas are made anew on other nodes after cluster.dead_after. operations.md: A node that fails.'
+          summary: 'Node {{ $labels.instance }} is down.'
+          description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on other nodes.'
       - alert: LianaNoQuorum
         expr: 'max by (job) (liana_health_problems{condition="no_quorum"}) > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} Raft groups have no quorum and reject requests.'
-          description: 'Run liana status for details. operations.md: A node that fails.'
+          description: 'Restart the unreachable nodes. Run liana status for details.'
       - alert: LianaBootstrapping
         expr: 'max by (job) (liana_health_problems{condition="bootstrapping"}) > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'The new cluster rejects writes until its shards have their voters.'
-          description: 'Start the remaining nodes. operations.md: Start.'
+          description: 'Start the remaining nodes.'
       - alert: LianaOutboxStuck
         expr: 'liana_health_problems{condition="outbox_stuck"} > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: 'An outbox on {{ $labels.instance }} is stuck: inverse edges and derived counters are out of date.'
-          description: 'Run liana status for details. operations.md: Health.'
+          description: 'Run liana status for details.'
       - alert: LianaReplicaFailed
         expr: 'liana_health_problems{condition="replica_failed"} > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: 'A replica on {{ $labels.instance }} has failed.'
-          description: 'Run liana status for details. operations.md: Data that is damaged.'
+          description: 'Run liana status for details.'
       - alert: LianaDiskLow
         expr: 'liana_health_problems{condition="disk_low"} > 0'
         for: 1m
@@ -51,116 +51,116 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} does not write changes to its Redis streams.'
-          description: 'Run liana status for details. operations.md: Changes in Redis streams.'
+          description: 'Run liana status for details.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot confirm the health of the cluster.'
-          description: 'Read the log of the node. operations.md: Health.'
+          description: 'Read the log of the node.'
       - alert: LianaNodeUnreachable
         expr: 'max by (job) (liana_health_problems{condition="node_unreachable"}) > 0'
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} nodes do not respond on their peer port.'
-          description: 'Run liana status for details. operations.md: A node that fails.'
+          description: 'Run liana status for details.'
       - alert: LianaUnderReplicated
         expr: 'max by (job) (liana_health_problems{condition="under_replicated"}) > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} Raft groups have fewer voters than configured.'
-          description: 'Run liana status for details. operations.md: A node that fails.'
+          description: 'Run liana status for details.'
       - alert: LianaDiskSlow
         expr: 'liana_health_problems{condition="disk_slow"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'The disk of {{ $labels.instance }} is slow or stalled.'
-          description: 'Run liana status for details. operations.md: A node whose disk is sick.'
+          description: 'Run liana status for details.'
       - alert: LianaNotServing
         expr: 'liana_health_problems{condition="not_serving"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has replicas that do not serve.'
-          description: 'Run liana status for details. operations.md: Health.'
-      - alert: LianaDiskSoonFull
+          description: 'Run liana status for details.'
+      - alert: LianaDiskFillingUp
         expr: 'predict_linear(liana_disk_free_bytes[6h], 86400) < 0'
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} is full within a day, at the rate of the last hours.'
+          summary: 'The disk of {{ $labels.instance }} is predicted to be full within 24 hours.'
           description: 'Add a node and rebalance.'
-      - alert: LianaCallsFail
+      - alert: LianaHighErrorRate
         expr: 'sum(rate(liana_grpc_calls_total{code=~"Unknown|DeadlineExceeded|ResourceExhausted|Internal|Unavailable|DataLoss"}[5m])) / sum(rate(liana_grpc_calls_total[5m])) > 0.01'
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of all calls fail.'
-          description: 'The log of the nodes has the reasons; liana top shows the methods.'
+          summary: '{{ $value | humanizePercentage }} of calls are failing.'
+          description: 'Run liana top to find the failing methods, and check the node logs.'
       - alert: LianaSlowCommits
         expr: 'histogram_quantile(0.99, sum by (shard, le) (rate(liana_shard_commit_seconds_bucket[5m]))) > 0.5'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Writes to shard {{ $labels.shard }} take {{ $value | humanizeDuration }} to be durable.'
-          description: 'Look at the disks of its nodes and at the network between them.'
-      - alert: LianaDeliveriesBehind
+          summary: 'The p99 commit latency of shard {{ $labels.shard }} is {{ $value | humanizeDuration }}.'
+          description: 'Check the disk and network latency of the nodes that hold the shard.'
+      - alert: LianaOutboxBacklog
         expr: 'liana_shard_outbox_pending > 100000'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Shard {{ $labels.shard }} has {{ $value }} changes that other shards have not taken.'
-          description: 'Inverse edges and derived counters are late. Look at the shards that lag.'
+          summary: 'Shard {{ $labels.shard }} has {{ $value }} undelivered changes in its outbox.'
+          description: 'Inverse edges and derived counters are delayed. Look for slow or unavailable shards.'
       - alert: LianaPanic
         expr: 'increase(liana_grpc_panics_total[10m]) + increase(liana_resp_panics_total[10m]) > 0'
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: 'A call on {{ $labels.instance }} ended in a panic.'
-          description: 'It is a bug: please report the stack in the log.'
+          summary: 'A request handler on {{ $labels.instance }} panicked.'
+          description: 'This is a bug. Please report it with the stack trace from the log.'
       - alert: LianaEngineErrors
         expr: 'increase(liana_store_background_errors_total[10m]) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:
           summary: 'A flush or compaction on {{ $labels.instance }} failed.'
-          description: 'Look at the disk and at the log.'
+          description: 'Check the disk and the log of the node.'
       - alert: LianaWriteStalls
         expr: 'increase(liana_store_write_stalls_total[10m]) > 5'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Writes on {{ $labels.instance }} wait for compactions.'
+          summary: 'Writes on {{ $labels.instance }} are stalled by compactions.'
           description: 'The disk is too slow for the load: add a node and rebalance.'
-      - alert: LianaFaultsFound
+      - alert: LianaScrubFaults
         expr: 'liana_scrub_faults > 0'
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: 'The check in the background found {{ $value }} faults that it could not put right.'
-          description: 'The log of {{ $labels.instance }} has them. operations.md: Checks and repairs.'
-      - alert: LianaCacheWrong
+          summary: 'The last scrub found {{ $value }} faults that it could not repair.'
+          description: 'The log of {{ $labels.instance }} lists the faults.'
+      - alert: LianaCacheMismatch
         expr: 'increase(liana_cache_audit_mismatches_total[10m]) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: 'A cached entry was not what the storage holds.'
-          description: 'The log names it. liana cache drop has the vertex read anew; please report it.'
-      - alert: LianaCacheBehind
+          summary: 'A cached entry differed from storage.'
+          description: 'Find the vertex in the log, invalidate it with liana cache drop, and report a bug.'
+      - alert: LianaCacheLag
         expr: 'liana_cache_lag_seconds > 60'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Changes on {{ $labels.instance }} do not come to Redis.'
-          description: 'Answers stay right; the storage has more to do. Look at Redis.'
-      - alert: LianaRedisLeftAlone
+          summary: 'Cache updates from {{ $labels.instance }} are not reaching Redis.'
+          description: 'Reads remain correct, but the load on storage increases. Check Redis.'
+      - alert: LianaRedisCircuitOpen
         expr: 'liana_cache_breakers_open > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} leaves a Redis server alone, as it does not answer.'
-          description: 'Answers stay right; the storage has more to do. Look at Redis.'
+          summary: '{{ $labels.instance }} is bypassing an unresponsive Redis server.'
+          description: 'Reads remain correct, but the load on storage increases. Check Redis.'
