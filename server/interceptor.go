@@ -107,8 +107,8 @@ func (c *interceptor) unary(
 		}
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
 		if isLianaMethod(info.FullMethod) {
-			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), trace, "code",
-				status.Code(err).String())
+			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), trace,
+				"code", status.Code(err).String())
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()

@@ -24,7 +24,8 @@ type activityService struct {
 
 // gather merges the local response, then those of the other nodes. It stops at a local error, which
 // usually means that the request is invalid.
-func gather[Req, R any](ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
+func gather[Req, R any](
+	ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
 	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),
 ) (unreachable []string, err error) {
 	r, err := local(s.local, ctx, req)
@@ -32,7 +33,8 @@ func gather[Req, R any](ctx context.Context, s *activityService, req Req, local 
 		return nil, err
 	}
 	merge(r)
-	return backend.FanOut(ctx, s.otherNodes(), func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
+	return backend.FanOut(ctx, s.otherNodes(),
+		func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
 		func(_ string, r R) { merge(r) }), nil
 }
 
@@ -46,21 +48,23 @@ func (s *activityService) otherNodes() map[string]pb.ActivityClient {
 func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
 	out := &pb.GetActivityResponse{}
 	var err error
-	out.UnreachableNodes, err = gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity, func(r *pb.GetActivityResponse) {
-		out.Nodes = append(out.Nodes, r.GetNodes()...)
-	})
+	out.UnreachableNodes, err = gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
+		func(r *pb.GetActivityResponse) {
+			out.Nodes = append(out.Nodes, r.GetNodes()...)
+		})
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, err
 }
 
 func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
 	var out *pb.GetHeatMapResponse
-	unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap, func(r *pb.GetHeatMapResponse) {
-		if out == nil {
-			out = activity.NewHeatMap(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
-		}
-		activity.MergeHeatMap(out, r)
-	})
+	unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap,
+		func(r *pb.GetHeatMapResponse) {
+			if out == nil {
+				out = activity.NewHeatMap(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
+			}
+			activity.MergeHeatMap(out, r)
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -76,14 +80,15 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		direction  pb.Direction
 	}
 	longest := map[key]*pb.LongList{} // Several replicas report the same list.
-	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest, func(r *pb.ListLongestResponse) {
-		for _, l := range r.GetLists() {
-			k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
-			if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
-				longest[k] = l
+	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
+		func(r *pb.ListLongestResponse) {
+			for _, l := range r.GetLists() {
+				k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
+				if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
+					longest[k] = l
+				}
 			}
-		}
-	})
+		})
 	if err != nil {
 		return nil, err
 	}

@@ -133,7 +133,9 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	out := &pb.GetListShapeResponse{Count: shape.Count, PropertyBytes: shape.PropBytes, Pages: uint64(shape.Pages())}
 	for i, name := range []string{"id", "time"} {
 		if t := shape.Trees[i]; shape.Tree {
-			out.Trees = append(out.Trees, &pb.TreeShape{Order: name, Height: uint32(t.Height), Leaves: uint64(t.Leaves), Branches: uint64(t.Branches)})
+			out.Trees = append(out.Trees, &pb.TreeShape{
+				Order: name, Height: uint32(t.Height), Leaves: uint64(t.Leaves), Branches: uint64(t.Branches),
+			})
 		}
 	}
 	return out, nil

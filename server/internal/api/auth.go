@@ -47,7 +47,8 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 			return nil, invalidField("id", "an unused ID", "key %s already exists", key.ID)
 		}
 		if len(keys) == 0 && role != auth.Admin {
-			return nil, invalidField("role", "admin for the first key", "a first key with role %v would lock you out, because only an admin can create more keys", role)
+			return nil, invalidField("role", "admin for the first key",
+				"a first key with role %v would lock you out, because only an admin can create more keys", role)
 		}
 		keys = append(slices.Clone(keys), key)
 		if _, err := auth.Encode(keys); err != nil {
@@ -70,7 +71,8 @@ func (s *authService) editKeys(ctx context.Context, edit func([]auth.Key) ([]aut
 
 func encodeKey(k auth.Key) *pb.ApiKey {
 	return &pb.ApiKey{
-		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.Types, Rate: k.Rate, Created: time.Unix(k.Created, 0).UnixMicro(),
+		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.Types, Rate: k.Rate,
+		Created: time.Unix(k.Created, 0).UnixMicro(),
 	}
 }
 
@@ -89,7 +91,8 @@ func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (
 			return nil, invalidField("id", "an ID returned by ListKeys", "key %.64q does not exist", auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
-			return nil, invalidField("id", "any key except the last admin key", "%s is the last admin key; create another before revoking it", req.GetId())
+			return nil, invalidField("id", "any key except the last admin key",
+				"%s is the last admin key; create another before revoking it", req.GetId())
 		}
 		return rest, nil
 	})

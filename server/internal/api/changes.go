@@ -69,7 +69,8 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	}
 	var trimmed *graph.TrimmedError
 	if errors.As(err, &trimmed) {
-		pairs = append(pairs, "shard", strconv.FormatUint(uint64(trimmed.Shard), 10), "oldest_position", strconv.FormatUint(trimmed.Oldest, 10))
+		pairs = append(pairs, "shard", strconv.FormatUint(uint64(trimmed.Shard), 10),
+			"oldest_position", strconv.FormatUint(trimmed.Oldest, 10))
 	}
 	return pairs
 }
@@ -94,7 +95,8 @@ func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
-			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED", "unknown enum value %d", k)
+			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED",
+				"unknown enum value %d", k)
 		}
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
@@ -138,7 +140,8 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 		return nil, err
 	}
 	size := proto.Size(out)
-	b := protowire.AppendTag(make([]byte, 0, size+protowire.SizeTag(changesField)+protowire.SizeVarint(uint64(size))), changesField, protowire.BytesType)
+	b := protowire.AppendTag(make([]byte, 0, size+protowire.SizeTag(changesField)+protowire.SizeVarint(uint64(size))),
+		changesField, protowire.BytesType)
 	b, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(protowire.AppendVarint(b, uint64(size)), out)
 	return encodedChange(b), err
 }

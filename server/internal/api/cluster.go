@@ -28,7 +28,9 @@ func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest
 	return overview, nil
 }
 
-func (s *clusterService) updateNode(ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error) error {
+func (s *clusterService) updateNode(
+	ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error,
+) error {
 	if node == "" {
 		return invalidField("node", "the ID of a cluster node", "is empty")
 	}

@@ -43,7 +43,8 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 		err = results[0].Err
 	}
 	if errors.Is(err, graph.ErrOverflow) {
-		return nil, rpcerr.WithMetadata(err, "field", "increment.delta", "limit", "a sum of -9223372036854775808 to 9223372036854775807")
+		return nil, rpcerr.WithMetadata(err, "field", "increment.delta",
+			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
 	}
 	if err != nil {
 		return nil, incrementFields.rename(err)

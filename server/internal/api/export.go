@@ -32,7 +32,9 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 	})
 }
 
-func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse]) error {
+func (s *adminService) ExportCounters(
+	_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
+) error {
 	return s.export(stream, store.ExportQuery{Counters: true}, func(sc schemaCodec, part store.Exported, done float64) error {
 		return sendInChunks(part.Counters, sc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
@@ -42,7 +44,9 @@ func (s *adminService) ExportCounters(_ *pb.ExportCountersRequest, stream grpc.S
 
 // export calls visit with each part. It reads the schema again for each part, because the snapshot
 // may contain types that were added after the call started.
-func (s *adminService) export(stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.Exported, float64) error) error {
+func (s *adminService) export(
+	stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.Exported, float64) error,
+) error {
 	if s.backup == nil {
 		return backend.ErrNoCluster
 	}

@@ -140,7 +140,8 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	var lists []graph.ListKey
 	switch byID := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
 	case byID && len(req.GetVertices()) > 0:
-		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids", "cannot be combined with vertex_type or vertex_ids")
+		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids",
+			"cannot be combined with vertex_type or vertex_ids")
 	case byID:
 		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), req.GetVertexIds(), req.GetLists())
 	default:
@@ -184,7 +185,9 @@ func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([
 }
 
 // decodeKinds resolves the list kinds and checks the size of the batch.
-func decodeKinds(sc schemaCodec, field string, vertices int, kinds []*pb.ListKind) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
+func decodeKinds(
+	sc schemaCodec, field string, vertices int, kinds []*pb.ListKind,
+) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
 		return nil, nil, batchSizeError("lists", len(kinds))
 	}
@@ -291,7 +294,9 @@ func (sc schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
 
 // encodePage converts a page of owner's list. To save allocations, the edges share the owner
 // message and their backing arrays.
-func (sc schemaCodec) encodePage(owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge) ([]*pb.Edge, error) {
+func (sc schemaCodec) encodePage(
+	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge,
+) ([]*pb.Edge, error) {
 	peerType := sc.VertexTypeName(def.To)
 	if dir == graph.In {
 		peerType = sc.VertexTypeName(def.From)

@@ -92,7 +92,8 @@ func (sc schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeD
 func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	if ref.GetKey() != "" {
 		if ref.GetVertex() != nil || ref.GetMetric() != "" {
-			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "key cannot be combined with vertex or metric")
+			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key",
+				"key cannot be combined with vertex or metric")
 		}
 		return graph.CounterRef{Key: ref.GetKey()}, nil
 	}

@@ -25,7 +25,9 @@ type setRequest interface {
 }
 
 // combine runs a set operation. It returns a page and the vertex type of its members.
-func (s *graphService) combine(ctx context.Context, op query.SetOp, req setRequest) (page query.SetPage, memberType string, err error) {
+func (s *graphService) combine(
+	ctx context.Context, op query.SetOp, req setRequest,
+) (page query.SetPage, memberType string, err error) {
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return page, "", err
@@ -97,7 +99,9 @@ func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.DifferenceResponse{Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token}, nil
+	return &pb.DifferenceResponse{
+		Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token,
+	}, nil
 }
 
 func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.UnionResponse, error) {
@@ -105,7 +109,9 @@ func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.Uni
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UnionResponse{Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token}, nil
+	return &pb.UnionResponse{
+		Members: encodeMembers(page.Members), Type: memberType, NextPageToken: page.Next, Token: page.Token,
+	}, nil
 }
 
 func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {

@@ -11,7 +11,9 @@ const fanOutTimeout = 2 * time.Second
 
 // FanOut calls all nodes concurrently and passes each response to merge, one at a time. It returns
 // the sorted IDs of the nodes that failed or did not respond within two seconds.
-func FanOut[N, R any](ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), merge func(node string, r R)) (unreachable []string) {
+func FanOut[N, R any](
+	ctx context.Context, nodes map[string]N, call func(context.Context, N) (R, error), merge func(node string, r R),
+) (unreachable []string) {
 	ctx, cancel := context.WithTimeout(ctx, fanOutTimeout)
 	defer cancel()
 	var mu sync.Mutex

@@ -100,7 +100,9 @@ func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string,
 	if !ok || s.info.IsClientStream {
 		return nil, status.Errorf(codes.Unimplemented, "%s is not a server-streaming method", method)
 	}
-	return &clientSide{conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), started: make(chan struct{}), done: make(chan struct{})}, nil
+	return &clientSide{
+		conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), started: make(chan struct{}), done: make(chan struct{}),
+	}, nil
 }
 
 // clientSide implements grpc.ClientStream.
