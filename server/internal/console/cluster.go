@@ -46,7 +46,7 @@ type clusterTotals struct {
 	WithLeader, Shards    int
 	Reads, Writes         float64
 	ReadP99, WriteP99     float64
-	Redis, Failures       float64
+	Failures              float64
 	DiskUsed, MinDiskFree uint64
 }
 
@@ -117,7 +117,6 @@ func (t *clusterTotals) add(n *pb.NodeActivity, last *pb.ActivityPoint) {
 	}
 	t.Reads += last.GetReads().GetRate()
 	t.Writes += last.GetWrites().GetRate()
-	t.Redis += last.GetResp().GetRate()
 	t.Failures += last.GetReads().GetFailures() + last.GetWrites().GetFailures()
 	t.ReadP99 = max(t.ReadP99, last.GetReads().GetP99())
 	t.WriteP99 = max(t.WriteP99, last.GetWrites().GetP99())

@@ -72,10 +72,7 @@ func (c *Console) Handler() http.Handler {
 		}
 		mux.Handle(pattern, c.serve(p, pages))
 	}
-	static, err := fs.Sub(files, "static")
-	if err != nil {
-		panic("bug: " + err.Error())
-	}
+	static, _ := fs.Sub(files, "static") // fails only for an invalid name
 	mux.Handle("GET /console/static/", http.StripPrefix("/console/static/", http.FileServerFS(static)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -98,7 +99,7 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		return err
 	})
 	g.Go(func() error { return c.countLists(ctx, &p) })
-	if i := p.selectedIndex(); i >= 0 {
+	if i := slices.IndexFunc(p.Lists, func(l listRow) bool { return l.Selected }); i >= 0 {
 		g.Go(func() (err error) {
 			p.Selected, err = c.loadList(ctx, p.Vertex, &p.Lists[i], q)
 			return err
@@ -137,15 +138,6 @@ func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 			add(def, pb.Direction_IN)
 		}
 	}
-}
-
-func (p *explorePage) selectedIndex() int {
-	for i := range p.Lists {
-		if p.Lists[i].Selected {
-			return i
-		}
-	}
-	return -1
 }
 
 // exploreLink returns the URL of a vertex. The params alternate between names and values.
