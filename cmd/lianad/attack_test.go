@@ -415,8 +415,6 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	}
 }
 
-func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
-
 func TestClientCARequiresClientCertificates(t *testing.T) {
 	sn := &secureNode{t: t, ca: newTestCA(t)}
 	sn.ca.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})

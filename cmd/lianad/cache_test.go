@@ -24,9 +24,6 @@ import (
 // tokens.
 type readQuery func(d *daemon, c *pb.Consistency) (string, error)
 
-func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
-func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
-
 // The workload uses few vertices, so that lists are read repeatedly and one token can cover all
 // their slots.
 const (
@@ -336,15 +333,6 @@ func (d *daemon) get(path string) string {
 	}
 	http.DefaultClient.CloseIdleConnections()
 	return string(b)
-}
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
 }
 
 // A write through one node is visible with its token on all nodes that share a Redis, also after

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -39,12 +40,15 @@ func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("exit code %d: %s", code, errs)
 	}
-	var c node.Config
+	c := node.DefaultConfig() // Some fields have no key.
 	if err := c.DecodeYAML([]byte(out)); err != nil {
 		t.Fatalf("the output is not a valid configuration: %v\n%s", err, out)
 	}
 	want := node.DefaultConfig()
 	want.Shards, want.LogFormat = 3, "json"
+	if complete, err := yaml.Marshal(want); err != nil || out != string(complete) {
+		t.Errorf("got\n%s\nwant every key (error %v):\n%s", out, err, complete)
+	}
 	if !reflect.DeepEqual(c, want) {
 		t.Errorf("%+v\nwant %+v", c, want)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand"
 	"os"
 	"path/filepath"
 	"slices"
@@ -299,4 +300,68 @@ func (tc *testCluster) skew(i int, by time.Duration) {
 
 func (tc *testCluster) stall(i int, stalled bool) {
 	tc.proxy.setHostFaults(tc.nodes[i].name, func(o *hostFaults) { o.stalled = stalled })
+}
+
+// retryOnAnyNode retries a request on random nodes until it succeeds. If rng is nil, it tries them
+// in order.
+func retryOnAnyNode(t *testing.T, tc *testCluster, rng *rand.Rand, call func(context.Context, *daemon) error) {
+	var err error
+	for attempt, deadline := 0, time.Now().Add(2*time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+		attempt++
+		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+		at := attempt % len(tc.nodes)
+		if rng != nil {
+			at = rng.Intn(len(tc.nodes))
+		}
+		err = call(ctx, tc.node(at))
+		cancel()
+		if err == nil {
+			return
+		}
+	}
+	t.Errorf("not acknowledged within two minutes: %v", err)
+}
+
+func nodeAt(a *pb.GetClusterResponse, peer string) *pb.ClusterNode {
+	for _, n := range a.GetNodes() {
+		if n.GetPeerAddr() == peer && n.GetState() != "removed" {
+			return n
+		}
+	}
+	return nil
+}
+
+func hasNoReplicas(a *pb.GetClusterResponse, node string) bool {
+	for _, s := range a.GetShards() {
+		for _, r := range s.GetReplicas() {
+			if r.GetNode() == node {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func hasWarning(a *pb.GetClusterResponse, text string) bool {
+	return slices.ContainsFunc(a.GetWarnings(), func(r string) bool { return strings.Contains(r, text) })
+}
+
+func nodeState(a *pb.GetClusterResponse, id string) string {
+	for _, n := range a.GetNodes() {
+		if n.GetId() == id {
+			return n.GetState()
+		}
+	}
+	return ""
+}
+
+// leaders returns the leader's node ID for the catalog and each shard that has one.
+func leaders(a *pb.GetClusterResponse) map[uint32]string {
+	out := map[uint32]string{}
+	for _, s := range a.GetShards() {
+		if s.GetLeader() != "" {
+			out[s.GetId()] = s.GetLeader()
+		}
+	}
+	return out
 }

@@ -16,8 +16,10 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/edgelist"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -293,3 +295,33 @@ func runInProcess(args ...string) (code int, stdout, stderr string) {
 }
 
 func pidText(p *process) string { return fmt.Sprint(p.cmd.Process.Pid) }
+
+func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
+
+func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
+
+func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
+
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for: %s", what)
+		}
+	}
+}
+
+func reason(err error) string {
+	r, _ := reasonOf(err)
+	return r
+}
+
+// reasonOf returns the reason and metadata of a server error, or "" for any other error.
+func reasonOf(err error) (reason string, meta map[string]string) {
+	for _, d := range status.Convert(err).Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok {
+			return info.GetReason(), info.GetMetadata()
+		}
+	}
+	return "", nil
+}

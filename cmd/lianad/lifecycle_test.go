@@ -221,11 +221,6 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	wg.Wait()
 }
 
-func reason(err error) string {
-	r, _ := reasonOf(err)
-	return r
-}
-
 func TestSecondSignalForcesExit(t *testing.T) {
 	tc := newEmptyCluster(t)
 	tc.addNode()

@@ -12,10 +12,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -165,16 +163,6 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 	return opOutput{flag: r.GetExists()}, err
 }
 
-// reasonOf returns the reason and metadata of a server error, or "" for any other error.
-func reasonOf(err error) (reason string, meta map[string]string) {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.GetReason(), info.GetMetadata()
-		}
-	}
-	return "", nil
-}
-
 // nothingChanged reports whether an error guarantees that a write has no effect (docs/api.md). Such
 // writes are left out of the history, so a broken guarantee fails the check.
 func nothingChanged(err error) bool {
@@ -251,26 +239,6 @@ func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop
 		l.done.Store(n)
 		time.Sleep(time.Duration(rng.Intn(20)) * time.Millisecond)
 	}
-}
-
-// retryOnAnyNode retries a request on random nodes until it succeeds. If rng is nil, it tries them
-// in order.
-func retryOnAnyNode(t *testing.T, tc *testCluster, rng *rand.Rand, call func(context.Context, *daemon) error) {
-	var err error
-	for attempt, deadline := 0, time.Now().Add(2*time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-		attempt++
-		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-		at := attempt % len(tc.nodes)
-		if rng != nil {
-			at = rng.Intn(len(tc.nodes))
-		}
-		err = call(ctx, tc.node(at))
-		cancel()
-		if err == nil {
-			return
-		}
-	}
-	t.Errorf("not acknowledged within two minutes: %v", err)
 }
 
 // verify checks through every node that each acknowledged write was applied exactly once.

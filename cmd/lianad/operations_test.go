@@ -48,30 +48,6 @@ func (tc *testCluster) retryWhileRejected(what string, call func() error) {
 	})
 }
 
-func nodeAt(a *pb.GetClusterResponse, peer string) *pb.ClusterNode {
-	for _, n := range a.GetNodes() {
-		if n.GetPeerAddr() == peer && n.GetState() != "removed" {
-			return n
-		}
-	}
-	return nil
-}
-
-func hasNoReplicas(a *pb.GetClusterResponse, node string) bool {
-	for _, s := range a.GetShards() {
-		for _, r := range s.GetReplicas() {
-			if r.GetNode() == node {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-func hasWarning(a *pb.GetClusterResponse, text string) bool {
-	return slices.ContainsFunc(a.GetWarnings(), func(r string) bool { return strings.Contains(r, text) })
-}
-
 // The cluster first warns about an unreachable node, and rebuilds its replicas after
 // cluster.dead_after.
 func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
@@ -146,15 +122,6 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs 2 to elect a leader") {
 		t.Errorf("RemoveNode without a majority: got %v, want a rejection", err)
 	}
-}
-
-func nodeState(a *pb.GetClusterResponse, id string) string {
-	for _, n := range a.GetNodes() {
-		if n.GetId() == id {
-			return n.GetState()
-		}
-	}
-	return ""
 }
 
 // writeLoad writes through all nodes of a three-node cluster and retries each write until it is

@@ -9,17 +9,6 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// leaders returns the leader's node ID for the catalog and each shard that has one.
-func leaders(a *pb.GetClusterResponse) map[uint32]string {
-	out := map[uint32]string{}
-	for _, s := range a.GetShards() {
-		if s.GetLeader() != "" {
-			out[s.GetId()] = s.GetLeader()
-		}
-	}
-	return out
-}
-
 // A node is removed while it is partitioned. When the partition heals, it must exit without causing
 // elections. With an empty data directory it can join as a new node.
 func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {

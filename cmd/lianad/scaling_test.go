@@ -1,136 +1,16 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"math/rand"
-	"os/exec"
 	"regexp"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
-	"github.com/lianadb/liana/server/testenv"
 )
-
-// redisCluster is a Redis Cluster of local processes.
-type redisCluster struct {
-	t       *testing.T
-	servers []*redisServer
-}
-
-// startRedisNode starts a cluster-enabled server that has not joined a cluster yet.
-func startRedisNode(t *testing.T) *redisServer {
-	t.Helper()
-	bus := strconv.Itoa(freeport.Port())
-	return startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-config-file", "nodes.conf",
-		"--cluster-node-timeout", "1500", "--cluster-require-full-coverage", "no")
-}
-
-// startRedisCluster starts three masters.
-func startRedisCluster(t *testing.T) *redisCluster {
-	t.Helper()
-	return startRedisClusterOf(t, 3)
-}
-
-// startReplicatedRedisCluster starts three masters with a replica each.
-func startReplicatedRedisCluster(t *testing.T) *redisCluster {
-	t.Helper()
-	return startRedisClusterOf(t, 6, "--cluster-replicas", "1")
-}
-
-func startRedisClusterOf(t *testing.T, servers int, how ...string) *redisCluster {
-	t.Helper()
-	testenv.Program(t, "redis-cli")
-	c := &redisCluster{t: t}
-	args := []string{"create"}
-	for range servers {
-		s := startRedisNode(t)
-		c.servers = append(c.servers, s)
-		args = append(args, s.addr)
-	}
-	c.cli(append(args, how...)...)
-	c.waitForMembership()
-	return c
-}
-
-// cli runs a command of redis-cli --cluster.
-func (c *redisCluster) cli(args ...string) {
-	c.t.Helper()
-	if out, err := clusterCLI(args...); err != nil {
-		c.t.Fatalf("redis-cli --cluster %v: %v\n%s", args, err, out)
-	}
-}
-
-func clusterCLI(args ...string) ([]byte, error) {
-	return exec.Command("redis-cli", append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
-}
-
-// waitForSlotAgreement waits until all servers agree on slot ownership. It repairs migrations that
-// a failover interrupted.
-func (c *redisCluster) waitForSlotAgreement() {
-	c.t.Helper()
-	c.waitForMembership()
-	waitFor(c.t, "the servers agree about all slots", func() bool {
-		_, err := clusterCLI("check", c.servers[0].addr)
-		if err != nil {
-			_, _ = clusterCLI("fix", c.servers[0].addr) // The next check verifies the result.
-		}
-		return err == nil
-	})
-}
-
-// waitForMembership waits until every server knows all others and reports a healthy cluster.
-func (c *redisCluster) waitForMembership() {
-	c.t.Helper()
-	for _, s := range c.servers {
-		one := s.client()
-		waitFor(c.t, "the Redis Cluster is healthy", func() bool {
-			info, err := one.ClusterInfo(context.Background()).Result()
-			return err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, fmt.Sprintf("cluster_known_nodes:%d", len(c.servers)))
-		})
-		one.Close()
-	}
-}
-
-// grow adds a master and moves slots to it.
-func (c *redisCluster) grow() {
-	c.t.Helper()
-	s := startRedisNode(c.t)
-	c.cli("add-node", s.addr, c.servers[0].addr)
-	c.servers = append(c.servers, s)
-	c.waitForMembership()
-	one := s.client()
-	defer one.Close()
-	id, err := one.Do(context.Background(), "cluster", "myid").Text()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.cli("reshard", c.servers[0].addr, "--cluster-from", "all", "--cluster-to", id, "--cluster-slots", "2000")
-}
-
-func (c *redisCluster) addrs() string {
-	var out []string
-	for _, s := range c.servers {
-		out = append(out, s.addr)
-	}
-	return strings.Join(out, ",")
-}
-
-func (c *redisCluster) hits() int {
-	n := 0
-	for _, s := range c.servers {
-		if s.cmd != nil {
-			n += s.stat("keyspace_hits")
-		}
-	}
-	return n
-}
 
 // scalingWorkload runs checked reads and writes through a growing set of gateways. It also checks
 // the staleness of a counter.

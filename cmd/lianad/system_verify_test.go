@@ -286,7 +286,7 @@ func (s *systemRun) checkWatcher(rng *rand.Rand) error {
 // checkNoSelfRepair fails if a node noticed wrong data. Nodes repair such data, which would hide
 // the bug from the other checks.
 func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
-	nonzero := regexp.MustCompile(`(?m)^liana_(shard_misfits|cache_wrong|scrub_repaired)_total\S* [1-9].*`)
+	nonzero := regexp.MustCompile(`(?m)^liana_(shard_inverse_mismatches|cache_audit_mismatches|scrub_repaired)_total\S* [1-9].*`)
 	for _, p := range s.cluster.nodes {
 		if line := nonzero.FindString(p.daemon().get("/metrics")); line != "" {
 			return fmt.Errorf("node %s reports %s", p.peer, line)
