@@ -38,14 +38,10 @@ type AuditStats struct {
 	Matches    atomic.Uint64
 	Mismatches atomic.Uint64
 	Skipped    atomic.Uint64 // the slot had changed, or storage was unavailable
-	// Ages count samples by how old they were at most: Ages[i] those of up to
-	// AuditAges[i] and more than the one before, the last all others. AgeSum is in ns.
-	Ages   [len(AuditAges) + 1]atomic.Uint64
-	AgeSum atomic.Uint64
+	Samples    atomic.Uint64
+	// StalenessSum is the sum of the samples' staleness upper bounds, in nanoseconds.
+	StalenessSum atomic.Uint64
 }
-
-// AuditAges are the bounds of AuditStats.Ages, in ms.
-var AuditAges = [...]int64{50, 100, 250, 500, 750, 1000, 2000, 5000}
 
 type sample struct {
 	key       Key
@@ -92,7 +88,8 @@ func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 			a.sampleNext.Store(false)
 			return
 		case s := <-a.samples:
-			a.count(s.staleness)
+			a.stats.Samples.Add(1)
+			a.stats.StalenessSum.Add(uint64(s.staleness))
 			a.audit(ctx, &s, onMismatch)
 		}
 		select {
@@ -101,12 +98,6 @@ func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 		case <-ticker.C:
 		}
 	}
-}
-
-func (a *Auditor) count(age time.Duration) {
-	i, _ := slices.BinarySearch(AuditAges[:], (age + time.Millisecond - 1).Milliseconds())
-	a.stats.Ages[i].Add(1)
-	a.stats.AgeSum.Add(uint64(age))
 }
 
 func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, error)) {

@@ -136,12 +136,9 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 		if n < 15 || n > 22 || reported.Load() != wrong {
 			t.Errorf("got %d samples and %d callbacks, want about 20 and %d", n, reported.Load(), wrong)
 		}
-		var aged uint64
-		for i := range st.Ages {
-			aged += st.Ages[i].Load()
-		}
-		if mean := time.Duration(st.AgeSum.Load() / n); aged != n || st.Ages[6].Load()+st.Ages[7].Load()+st.Ages[8].Load() > 0 || st.Ages[3].Load() < 4 || mean < 400*time.Millisecond || mean > 600*time.Millisecond {
-			t.Errorf("got %d samples with mean staleness %v, want about 500ms", aged, mean)
+		samples, mean := st.Samples.Load(), time.Duration(st.StalenessSum.Load()/n)
+		if samples != n || mean < 400*time.Millisecond || mean > 600*time.Millisecond {
+			t.Errorf("got %d samples with mean staleness %v, want about 500ms", samples, mean)
 		}
 	})
 	return equal, wrong, skipped

@@ -84,9 +84,9 @@ func (k Key) String() string {
 	case KindRow:
 		return fmt.Sprintf("row %v", k.Vertex)
 	case KindChunk:
-		return fmt.Sprintf("chunk %d of %v", k.Chunk, k.List())
+		return fmt.Sprintf("chunk %d of list %v", k.Chunk, k.List())
 	}
-	return fmt.Sprintf("window of %v", k.List())
+	return fmt.Sprintf("window of list %v", k.List())
 }
 
 // Entry is an immutable row, window or chunk as of position At. Exactly one pointer is set, except

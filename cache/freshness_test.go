@@ -264,6 +264,9 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	})
 }
 
+func (t *TopK) touchKey(k Key)   { t.touch([]Request{{Key: k}}) }
+func (t *TopK) isHot(k Key) bool { return t.areHot([]Request{{Key: k}}, []int{0})[0] }
+
 func TestTopKFindsHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, r := NewTopK(100, 50), rand.New(rand.NewPCG(1, 1))
@@ -272,12 +275,12 @@ func TestTopKFindsHotKeys(t *testing.T) {
 			if i%4 == 0 {
 				k = RowKey(1, graph.Vertex{Type: 1, ID: uint64(i / 4 % 10)})
 			}
-			top.Touch(k)
+			top.touchKey(k)
 		}
 		found := map[uint64]bool{}
 		for _, k := range top.Top(10) {
 			found[k.Key.Vertex.ID] = true
-			if !top.IsHot(k.Key) {
+			if !top.isHot(k.Key) {
 				t.Errorf("top key %v with count %d is not hot", k.Key, k.Count)
 			}
 		}
@@ -287,7 +290,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 			}
 		}
 		time.Sleep(20 * time.Second)
-		if top.IsHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) {
+		if top.isHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) {
 			t.Error("key is still hot after 20s without reads")
 		}
 	})

@@ -192,10 +192,10 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 	top, now := NewTopK(100, 400), time.Now()
 	top.now = func() time.Time { return now }
 	for i := range uint64(20_000) {
-		top.Touch(RowKey(1, graph.Vertex{Type: 1, ID: 1}))
-		top.Touch(RowKey(1, graph.Vertex{Type: 2, ID: i % 500}))
+		top.touchKey(RowKey(1, graph.Vertex{Type: 1, ID: 1}))
+		top.touchKey(RowKey(1, graph.Vertex{Type: 2, ID: i % 500}))
 	}
-	if !top.IsHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) || top.IsHot(RowKey(1, graph.Vertex{Type: 2, ID: 7})) {
+	if !top.isHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) || top.isHot(RowKey(1, graph.Vertex{Type: 2, ID: 7})) {
 		t.Error("want the key with 20,000 reads to be hot and the key with 40 reads to be cold")
 	}
 	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {

@@ -21,13 +21,13 @@ func newMemoryTier(t *testing.T, next cache.Source) cache.Source {
 func TestConformance(t *testing.T) {
 	for name, build := range map[string]func(*testing.T, *cachetest.Model) cachetest.Stack{
 		"Storage": func(t *testing.T, m *cachetest.Model) cachetest.Stack { return cachetest.Stack{Source: m} },
-		"Flights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
+		"SingleFlight": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 			return cachetest.Stack{Source: cache.NewSingleFlight(m), Dense: true}
 		},
-		"Hot": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
+		"Memory": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 			return cachetest.Stack{Source: newMemoryTier(t, m)}
 		},
-		"HotOverFlights": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
+		"MemoryOverSingleFlight": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 			return cachetest.Stack{Source: newMemoryTier(t, cache.NewSingleFlight(m)), Dense: true}
 		},
 	} {

@@ -45,9 +45,6 @@ func NewTopK(size int, threshold uint64) *TopK {
 // minHotSamples is the minimum number of samples that make a key hot when reads are sampled.
 const minHotSamples = 8
 
-// Touch records a read of k.
-func (t *TopK) Touch(k Key) { t.touch([]Request{{Key: k}}) }
-
 // touch records a read of each requested key.
 func (t *TopK) touch(reqs []Request) {
 	first := uint64(0)
@@ -102,11 +99,6 @@ func (t *TopK) decay() {
 			s.overestimates[j] >>= min(n, 63)
 		}
 	}
-}
-
-// IsHot reports whether k has reached the threshold.
-func (t *TopK) IsHot(k Key) bool {
-	return t.areHot([]Request{{Key: k}}, []int{0})[0]
 }
 
 // areHot reports which of the requests at the given indexes have hot keys.

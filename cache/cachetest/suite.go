@@ -31,7 +31,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	}{
 		{"Empty", testEmpty},
 		{"OwnWrites", testOwnWrites},
-		{"WindowEdge", testWindowBoundary},
+		{"WindowBoundary", testWindowBoundary},
 		{"NewestRemoved", testNewestRemoved},
 		{"BackDated", testBackDated},
 		{"LargeNumbers", testLargeNumbers},

@@ -240,7 +240,7 @@ func countScriptCalls(stats string) (n int) {
 func TestSlotsSpreadEvenly(t *testing.T) {
 	var nodes [3]int
 	for slot := range graph.Slot(graph.NumSlots) {
-		nodes[hashSlot(fmt.Sprint(slot))*3/16384]++
+		nodes[hashSlot(fmt.Sprintf("%03x", slot))*3/16384]++
 	}
 	for i, n := range nodes {
 		if n < graph.NumSlots*30/100 || n > graph.NumSlots*37/100 {
@@ -342,8 +342,8 @@ func (c *countedConn) do(ctx context.Context, calls []call) []reply {
 // and even while it is being written.
 func TestHotKeyRarelyReachesRedis(t *testing.T) {
 	for name, c := range map[string]struct {
-		written bool
-		most    int64 // calls per second
+		written  bool
+		maxCalls int64 // calls per second
 	}{"read only": {false, 2}, "with writes": {true, 2}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -388,7 +388,7 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				calls, queries = r.calls.Load()-calls, served.Load()-queries
 				l, rd := m.Calls()
 				stop()
-				if calls > c.most*seconds || l+rd-loads-reads > 2*seconds || queries < 60_000 {
+				if calls > c.maxCalls*seconds || l+rd-loads-reads > 2*seconds || queries < 60_000 {
 					t.Errorf("%d queries in %d s caused %d Redis calls, %d loads and %d storage reads", queries, seconds, calls, l-loads, rd-reads)
 				}
 				t.Logf("%d Redis calls and %d storage calls for %d queries in %d s", calls, l+rd-loads-reads, queries, seconds)

@@ -55,13 +55,10 @@ func (c *FeederConfig) setDefaults() {
 //
 // Run and Sync must not be called concurrently.
 type Feeder struct {
-	cfg    FeederConfig
-	conn   conn
-	log    cache.Log
-	now    func() time.Time
-	shards map[uint32]*shardFeeder
-	// breakers is separate from the Tier's breakers because the feeder has a longer timeout.
-	breakers       *breakers
+	cfg            FeederConfig
+	client         feederClient
+	log            cache.Log
+	shards         map[uint32]*shardFeeder
 	reloadTopology func(context.Context)
 	stats          FeederStats
 	syncedAt       atomic.Int64 // Unix ns; all earlier changes are in Redis; 0 without shards
@@ -88,49 +85,14 @@ func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *F
 func newFeeder(cfg FeederConfig, c conn, log cache.Log) *Feeder {
 	cfg.setDefaults()
 	return &Feeder{
-		cfg: cfg, conn: c, log: log, now: time.Now, shards: map[uint32]*shardFeeder{},
-		breakers: newBreakers(feederCooldown, func(error) {}), reloadTopology: func(context.Context) {},
+		cfg: cfg, log: log, shards: map[uint32]*shardFeeder{},
+		client:         feederClient{c, cfg.Timeout, newBreakers(feederCooldown, func(error) {})},
+		reloadTopology: func(context.Context) {},
 	}
-}
-
-// do sends calls through the circuit breakers in pipelines of bounded size.
-func (f *Feeder) do(ctx context.Context, calls []call) []reply {
-	const maxPipelineCalls = 512
-	replies := make([]reply, 0, len(calls))
-	for pipeline := range slices.Chunk(calls, maxPipelineCalls) {
-		ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
-		replies = append(replies, f.breakers.do(ctx, f.conn, pipeline, func(err error) error {
-			if isMigrating(err) {
-				return nil
-			}
-			return err
-		})...)
-		cancel()
-	}
-	return replies
-}
-
-// get returns one reply per key. The keys may have different hash tags.
-func (f *Feeder) get(ctx context.Context, keys []string) []reply {
-	var calls []call
-	for i := range keys {
-		calls = appendMGet(calls, keys[i:i+1], f.conn.allowsCrossSlot())
-	}
-	replies := make([]reply, 0, len(keys))
-	for i, r := range f.do(ctx, calls) {
-		for k := range calls[i].keys {
-			one := reply{err: r.err}
-			if r.err == nil {
-				one.values = r.values[k : k+1]
-			}
-			replies = append(replies, one)
-		}
-	}
-	return replies
 }
 
 // OpenBreakers returns the number of Redis servers whose circuit breaker is not closed.
-func (f *Feeder) OpenBreakers() int { return f.breakers.numOpen() }
+func (f *Feeder) OpenBreakers() int { return f.client.breakers.numOpen() }
 
 // Stats returns the feeder's counters.
 func (f *Feeder) Stats() *FeederStats { return &f.stats }
@@ -142,7 +104,7 @@ func (f *Feeder) Lag() time.Duration {
 	if since == 0 {
 		return 0
 	}
-	return max(0, f.now().Sub(time.Unix(0, since)))
+	return max(0, time.Since(time.Unix(0, since)))
 }
 
 // Run calls Sync on every tick until ctx is done, and passes errors to onError.
@@ -169,7 +131,10 @@ func (f *Feeder) Sync(ctx context.Context) error {
 		leading[sh.ID] = true
 		s := f.shards[sh.ID]
 		if s == nil || s.Shard != sh {
-			s = newShardFeeder(f, sh)
+			s = &shardFeeder{
+				Shard: sh, cfg: &f.cfg, log: f.log, client: &f.client, stats: &f.stats,
+				slots: make([]slotState, int(sh.Last)-int(sh.First)+1), syncedAt: time.Now(),
+			}
 			f.shards[sh.ID] = s
 		}
 		if err := s.sync(ctx); err != nil {
@@ -196,4 +161,48 @@ func (f *Feeder) oldestSyncTime() (since int64) {
 		}
 	}
 	return since
+}
+
+// feederClient sends a feeder's calls to Redis. It does not share the Tier's circuit breakers,
+// because it has a longer timeout.
+type feederClient struct {
+	conn     conn
+	timeout  time.Duration
+	breakers *breakers
+}
+
+// do sends calls through the circuit breakers in pipelines of bounded size.
+func (c *feederClient) do(ctx context.Context, calls []call) []reply {
+	const maxPipelineCalls = 512
+	replies := make([]reply, 0, len(calls))
+	for pipeline := range slices.Chunk(calls, maxPipelineCalls) {
+		ctx, cancel := context.WithTimeout(ctx, c.timeout)
+		replies = append(replies, c.breakers.do(ctx, c.conn, pipeline, func(err error) error {
+			if isMigrating(err) {
+				return nil
+			}
+			return err
+		})...)
+		cancel()
+	}
+	return replies
+}
+
+// get returns one reply per key. The keys may have different hash tags.
+func (c *feederClient) get(ctx context.Context, keys []string) []reply {
+	var calls []call
+	for i := range keys {
+		calls = appendMGet(calls, keys[i:i+1], c.conn.allowsCrossSlot())
+	}
+	replies := make([]reply, 0, len(keys))
+	for i, r := range c.do(ctx, calls) {
+		for k := range calls[i].keys {
+			one := reply{err: r.err}
+			if r.err == nil {
+				one.values = r.values[k : k+1]
+			}
+			replies = append(replies, one)
+		}
+	}
+	return replies
 }

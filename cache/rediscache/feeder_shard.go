@@ -29,7 +29,10 @@ const uncachedAdvanceInterval = time.Second
 // shardFeeder feeds the slots of one shard.
 type shardFeeder struct {
 	cache.Shard
-	f        *Feeder
+	cfg      *FeederConfig
+	log      cache.Log
+	client   *feederClient
+	stats    *FeederStats
 	slots    []slotState
 	syncedAt time.Time // all changes logged before this time are in Redis
 }
@@ -46,17 +49,13 @@ type slotState struct {
 	pending      []cache.Change // read from the log but not yet pushed
 }
 
-func newShardFeeder(f *Feeder, sh cache.Shard) *shardFeeder {
-	return &shardFeeder{Shard: sh, f: f, slots: make([]slotState, int(sh.Last)-int(sh.First)+1), syncedAt: f.now()}
-}
-
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
 func (s *shardFeeder) headerKey(i int) string { return headerKey(s.Timeline, s.slot(i)) }
 
 func (s *shardFeeder) sync(ctx context.Context) error {
-	start := s.f.now()
-	b, err := s.f.log.Bounds(s.ID)
+	start := time.Now()
+	b, err := s.log.Bounds(s.ID)
 	if err != nil {
 		return err
 	}
@@ -86,7 +85,7 @@ func (s *shardFeeder) isSynced(to uint64) bool {
 func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error {
 	var keys []string
 	var indexes []int
-	now := s.f.now()
+	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
 		sl.known = sl.known && sl.readThrough+1 >= b.First // The log may have been trimmed past the slot.
@@ -97,7 +96,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 	var firstErr error
 	var repairs []call
 	var repairSlots []int
-	for j, r := range s.f.get(ctx, keys) {
+	for j, r := range s.client.get(ctx, keys) {
 		i := indexes[j]
 		if r.err != nil {
 			firstErr = s.recordFailure(i, r.err, firstErr)
@@ -108,7 +107,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 			repairs, repairSlots = append(repairs, c), append(repairSlots, i)
 		}
 	}
-	for j, r := range s.f.do(ctx, repairs) {
+	for j, r := range s.client.do(ctx, repairs) {
 		i := repairSlots[j]
 		if r.err != nil {
 			firstErr = s.recordFailure(i, r.err, firstErr)
@@ -130,11 +129,11 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, needsRepair bool) {
 	sl := &s.slots[i]
 	if sl.known && string(value) == sl.header.encode() {
-		sl.checkedAt = s.f.now()
+		sl.checkedAt = time.Now()
 		return call{}, false
 	}
 	sl.known = false
-	fresh := slotHeader{newGeneration(s.f.cfg.Rand), b.Last}.encode()
+	fresh := slotHeader{newGeneration(s.cfg.Rand), b.Last}.encode()
 	if value == nil {
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
@@ -148,14 +147,14 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, 
 
 func (s *shardFeeder) setHeader(i int, header slotHeader) {
 	sl := &s.slots[i]
-	sl.known, sl.header, sl.readThrough, sl.checkedAt, sl.pending = true, header, header.applied, s.f.now(), nil
+	sl.known, sl.header, sl.readThrough, sl.checkedAt, sl.pending = true, header, header.applied, time.Now(), nil
 }
 
 // recordFailure marks a slot's header as unknown after a failed call and returns the first error so
 // far.
 func (s *shardFeeder) recordFailure(i int, err, first error) error {
 	if !errors.Is(err, gobreaker.ErrOpenState) {
-		s.f.stats.Errors.Add(1)
+		s.stats.Errors.Add(1)
 	}
 	s.slots[i].known = false
 	s.slots[i].needsReset = s.slots[i].needsReset || isMigrating(err)
@@ -174,7 +173,7 @@ func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 		}
 	}
 	for from < last {
-		through, err := s.f.log.Changes(ctx, s.ID, from, logBatchSize, s.enqueue)
+		through, err := s.log.Changes(ctx, s.ID, from, logBatchSize, s.enqueue)
 		if err != nil {
 			for i := range s.slots { // The next sync reads these changes again.
 				s.slots[i].pending = nil
@@ -219,12 +218,12 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 		}
 		cs := sl.pending
 		sl.pending = nil
-		s.f.stats.Changes.Add(uint64(len(cs)))
+		s.stats.Changes.Add(uint64(len(cs)))
 		for _, c := range s.buildPushes(i, cs, through) {
 			calls, indexes = append(calls, c), append(indexes, i)
 		}
 	}
-	return s.handleReplies(indexes, calls, s.f.do(ctx, calls))
+	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
 
 // buildPushes returns the calls that advance slot i to through. Each call expects the header that
@@ -242,7 +241,7 @@ func (s *shardFeeder) buildPushes(i int, cs []cache.Change, through uint64) (cal
 		}
 		next := slotHeader{header.gen, to}
 		if invalidatesSlot(cs[:n]) {
-			next.gen = newGeneration(s.f.cfg.Rand)
+			next.gen = newGeneration(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.encode(), next.encode()}})
 		} else {
 			calls = append(calls, s.pushCall(i, header, to, cs[:n]))
@@ -263,7 +262,7 @@ func invalidatesSlot(cs []cache.Change) bool {
 
 // pushCall builds a call of the push script that applies cs and advances the header to position to.
 func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.Change) call {
-	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.f.cfg.MaxWindowEdges, s.f.cfg.MinWindowEdges)}
+	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {
 		c.keys = append(c.keys, entryKey(header.gen, &o.key))
@@ -289,7 +288,7 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 		}
 		s.countSuccess(&calls[j])
 		sl.header = header
-		sl.checkedAt = s.f.now()
+		sl.checkedAt = time.Now()
 		sl.advancedAt = sl.checkedAt
 	}
 	return firstErr
@@ -306,11 +305,11 @@ func expectedHeader(c *call) string {
 func (s *shardFeeder) countSuccess(c *call) {
 	switch c.script {
 	case scriptInit:
-		s.f.stats.SlotInits.Add(1)
+		s.stats.SlotInits.Add(1)
 	case scriptReset:
-		s.f.stats.SlotResets.Add(1)
+		s.stats.SlotResets.Add(1)
 	case scriptPush:
-		s.f.stats.Pushes.Add(1)
+		s.stats.Pushes.Add(1)
 	}
 }
 
@@ -318,10 +317,10 @@ func (s *shardFeeder) countSuccess(c *call) {
 func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	var calls []call
 	var indexes []int
-	now := s.f.now()
+	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		interval := s.f.cfg.IdleAdvanceInterval
+		interval := s.cfg.IdleAdvanceInterval
 		if sl.lastUncached > sl.header.applied { // Readers miss until the header reaches this change.
 			interval = min(interval, uncachedAdvanceInterval)
 		}
@@ -331,5 +330,5 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 		calls = append(calls, s.pushCall(i, sl.header, to, nil))
 		indexes = append(indexes, i)
 	}
-	return s.handleReplies(indexes, calls, s.f.do(ctx, calls))
+	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }

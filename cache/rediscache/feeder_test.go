@@ -154,7 +154,7 @@ func (l *failingLog) Changes(ctx context.Context, id uint32, after uint64, limit
 	through, err := l.Model.Changes(ctx, id, after, limit, emit)
 	if l.failNext {
 		l.failNext = false
-		return after, errors.New("torn")
+		return after, errors.New("log read failed")
 	}
 	return through, err
 }

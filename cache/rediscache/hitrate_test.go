@@ -10,7 +10,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"sort"
 	"strings"
@@ -33,27 +32,22 @@ type like struct {
 // readLikes reads the MovieTweetings 100K data set (MIT license) from $LIANA_RATINGS. Lines have
 // the form user::item::rating::unix_seconds.
 func readLikes(b *testing.B) (likes []like) {
-	for _, path := range []string{
-		os.Getenv("LIANA_RATINGS"),
-		filepath.Join("..", "..", "..", "shared", "data", "movietweetings-100k", "ratings.dat"),
-	} {
-		f, err := os.Open(path)
-		if err != nil {
-			continue
-		}
-		defer f.Close()
-		for lines := bufio.NewScanner(f); lines.Scan(); {
-			var l like
-			var rating int
-			if _, err := fmt.Sscanf(strings.ReplaceAll(lines.Text(), "::", " "), "%d %d %d %d", &l.user, &l.note, &rating, &l.time); err != nil {
-				b.Fatal(err)
-			}
-			likes = append(likes, l)
-		}
-		return likes
+	path := os.Getenv("LIANA_RATINGS")
+	if path == "" {
+		b.Skip("set LIANA_RATINGS to the path of ratings.dat from MovieTweetings 100K")
 	}
-	b.Skip("set LIANA_RATINGS to the path of ratings.dat from MovieTweetings 100K")
-	return nil
+	f, err := os.Open(path)
+	must(b, err)
+	defer f.Close()
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		var l like
+		var rating int
+		if _, err := fmt.Sscanf(strings.ReplaceAll(lines.Text(), "::", " "), "%d %d %d %d", &l.user, &l.note, &rating, &l.time); err != nil {
+			b.Fatal(err)
+		}
+		likes = append(likes, l)
+	}
+	return likes
 }
 
 // zipf draws ranks with p(r) proportional to 1 / (r+1)^shape.

@@ -24,9 +24,6 @@ const (
 	edgeSize          = 16
 	flagProps         = 1
 	flagPartial       = 2
-	windowOpSize      = 42
-	rowOpSize         = 19
-	chunkOpSize       = 11
 	maxWindowSize     = windowHeader + partialHeaderSize + edgeSize*4*cache.WindowEdges
 )
 

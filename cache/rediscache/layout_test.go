@@ -146,7 +146,7 @@ func TestWindowMemoryUsage(t *testing.T) {
 		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.gen)), encodeEntry(&cache.Entry{At: cache.Position{Number: p.applied}, Window: w}), "3600000"}}})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
-		sh := &shardFeeder{Shard: cache.Shard{Timeline: 1 << 63, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+		sh := &shardFeeder{Shard: cache.Shard{Timeline: 1 << 63, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
 		push := sh.pushCall(0, p, p.applied+1, []cache.Change{{Kind: cache.EdgeAdded, Number: p.applied + 1, Slot: 5, List: l, Edge: cache.Edge{Time: 1e6, Peer: 1e6}}})
 		must(t, conn.do(ctx, []call{push})[0].err)
 		p.applied++

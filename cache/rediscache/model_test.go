@@ -11,6 +11,13 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
+// Sizes of the encoded push operations.
+const (
+	windowOpSize = 42
+	rowOpSize    = 19
+	chunkOpSize  = 11
+)
+
 // scriptBugs makes a modelRedis violate invariants of the protocol.
 type scriptBugs struct {
 	fillAnyPosition   bool // accept fills older than the slot header

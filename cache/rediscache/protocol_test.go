@@ -26,7 +26,7 @@ func TestProtocolHolds(t *testing.T) {
 func TestProtocolNeedsEachRule(t *testing.T) {
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"late fills are rejected": 3530, "floor includes the peer": 3326,
+		"late fills are rejected": 3530, "floor includes the peer": 3326, "shared loads are checked": 78,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":   func(f *simFaults) { f.storage.SplitResetsPosition = true },

@@ -94,10 +94,10 @@ func isHeaderKey(key string) bool {
 // slot afterward.
 func TestReshardingUnderChanges(t *testing.T) {
 	for name, first := range map[string]func(string) bool{
-		"PositionMovesFirst": isHeaderKey,
-		"PositionMovesLast":  func(k string) bool { return !isHeaderKey(k) },
-		"NothingMovesYet":    func(string) bool { return false },
-		"AllMovesAtOnce":     func(string) bool { return true },
+		"HeaderMovesFirst": isHeaderKey,
+		"HeaderMovesLast":  func(k string) bool { return !isHeaderKey(k) },
+		"NothingMovesYet":  func(string) bool { return false },
+		"AllMovesAtOnce":   func(string) bool { return true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl := startCluster(t)

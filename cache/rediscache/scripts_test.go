@@ -110,7 +110,7 @@ func (s *callGenerator) next(now []byte) call {
 	if s.r.IntN(12) > 0 {
 		from = p.applied
 	}
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, f: newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil)}
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
 	return sh.pushCall(0, slotHeader{p.gen, from}, s.at+s.r.Uint64N(2), cs)
 }
 
@@ -188,7 +188,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := slotHeader{3, 10}
 	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
 	for _, foreign := range []string{"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)), "12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000))} {
 		c1 := cache.Change{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}
 		call := sh.pushCall(0, p, 11, []cache.Change{c1})
@@ -231,7 +231,7 @@ func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, f: newFeeder(FeederConfig{}, nil, nil)}
+	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
 	push := sh.pushCall(0, p, 11, []cache.Change{{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}})
 	for _, call := range []call{
 		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},

@@ -273,7 +273,6 @@ func truncatedArgs(c *call) []string {
 type simStorage struct {
 	s    *sim
 	name string
-	gate *gateway
 }
 
 func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -333,7 +332,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	for i := range 2 {
 		g := &gateway{name: fmt.Sprintf("g%d", i)}
 		g.conn = &simConn{s: s, name: g.name, usesOldMaster: make([]bool, len(s.nodes))}
-		st := &simStorage{s, g.name, g}
+		st := &simStorage{s, g.name}
 		gens := rand.New(rand.NewPCG(seed, uint64(i)))
 		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond, Rand: gens.Uint64}, g.conn, st)
 		g.poller = cache.NewPoller(simBound)
@@ -568,7 +567,7 @@ func (s *sim) see(session int, tok graph.Token, reset bool) {
 }
 
 func (s *sim) poll(ctx context.Context, g *gateway) {
-	s.spawn(func() { _ = g.poller.PollOnce(ctx, &simStorage{s, g.name, g}) })
+	s.spawn(func() { _ = g.poller.PollOnce(ctx, &simStorage{s, g.name}) })
 }
 
 func (s *sim) feed(ctx context.Context, f *simFeeder) {

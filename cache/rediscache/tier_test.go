@@ -33,7 +33,7 @@ func feed(f *Feeder) func(*testing.T) {
 func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 	for name, above := range map[string]func(*testing.T, *Tier) cache.Source{
 		"Redis": func(_ *testing.T, tier *Tier) cache.Source { return tier },
-		"HotOverFlightsOverRedis": func(t *testing.T, tier *Tier) cache.Source {
+		"MemoryOverRedis": func(t *testing.T, tier *Tier) cache.Source {
 			h := cache.NewMemoryTier(tier, cache.NewTopK(64, 1), 1, 1<<20, 0)
 			return h
 		},
@@ -62,8 +62,8 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 
 func TestConformanceOfModel(t *testing.T) {
 	r := newModelRedis()
-	t.Run("Tags", func(t *testing.T) { runSuite(t, r, r, r.flush) })
-	t.Run("Together", func(t *testing.T) { runSuite(t, oneServer{r}, r, r.flush) })
+	t.Run("SingleSlotMGet", func(t *testing.T) { runSuite(t, r, r, r.flush) })
+	t.Run("CrossSlotMGet", func(t *testing.T) { runSuite(t, oneServer{r}, r, r.flush) })
 }
 
 func TestConformanceStandalone(t *testing.T) {
@@ -112,7 +112,7 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 		}
 		change(cachetest.Add(l, 1, 1))()
 		for _, step := range []struct {
-			what  string
+			desc  string
 			do    func()
 			first int // header reads by the first lookup; then is for the second
 			then  int
@@ -130,7 +130,7 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 				got := make([]cache.Entry, 1)
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
 				if c.reads != want || !got[0].At.Covers(m.Last(1)) {
-					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v", step.what, i+1, c.reads, want, got[0])
+					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v", step.desc, i+1, c.reads, want, got[0])
 				}
 				time.Sleep(2 * time.Millisecond) // Let leases expire.
 			}
@@ -298,18 +298,18 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 	keys := []cache.Key{{Kind: cache.KindWindow, Slot: m.SlotOf(l.Vertex), Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}}
 	r := newModelRedis()
 	for _, c := range []struct {
-		name string
-		conn conn
-		kept int
-	}{{"full", outOfMemoryConn{r}, 0}, {"there", r, 1}, {"away", timeoutConn{r}, 0}} {
+		name   string
+		conn   conn
+		stored int
+	}{{"full", outOfMemoryConn{r}, 0}, {"healthy", r, 1}, {"unreachable", timeoutConn{r}, 0}} {
 		tier, f := stack(m, c.conn, r)
 		must(t, f.Sync(t.Context()))
 		for _, s := range []struct {
-			of   cache.Source
-			want int
-		}{{tier.StoredOnly(), c.kept}, {tier, 1}} {
-			if n, err := cache.Warm(t.Context(), m, s.of, keys); err != nil || n != s.want {
-				t.Errorf("Redis %s: warmed %d entries through %T, error %v; want %d", c.name, n, s.of, err, s.want)
+			source cache.Source
+			want   int
+		}{{tier.StoredOnly(), c.stored}, {tier, 1}} {
+			if n, err := cache.Warm(t.Context(), m, s.source, keys); err != nil || n != s.want {
+				t.Errorf("Redis %s: warmed %d entries through %T, error %v; want %d", c.name, n, s.source, err, s.want)
 			}
 		}
 	}

@@ -6,32 +6,34 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// LocalStats are the numbers of this node's caches. They count from its start.
-func (p *Admin) LocalStats() []backend.CacheStat {
+// LocalStats returns this node's cache metrics. Counters start at zero when the node starts.
+func (admin *Admin) LocalStats() []backend.CacheStat {
 	var f statList
-	if p.Reader != nil {
-		f.addGatewayStats(p)
+	if admin.Reader != nil {
+		f.addGatewayStats(admin)
 	}
-	if p.Feeder != nil {
-		s := p.Feeder.Stats()
+	if admin.Feeder != nil {
+		s := admin.Feeder.Stats()
 		f.counter("feeder", "changes_total", "Changes sent to Redis, including retries.", &s.Changes)
 		f.counter("feeder", "pushes_total", "Batches of changes successfully applied to Redis.", &s.Pushes)
 		f.counter("feeder", "slot_inits_total", "Slots initialized because Redis had no metadata for them.", &s.SlotInits)
 		f.counter("feeder", "slot_resets_total", "Times the feeder invalidated all cached entries of a slot.", &s.SlotResets)
 		f.counter("feeder", "errors_total", "Failed Redis calls by the feeder.", &s.Errors)
-		f.gauge("feeder", "breakers_open", breakersHelp, float64(p.Feeder.OpenBreakers()))
-		f.gauge("feeder", "lag_seconds", "Time since Redis was last known to have all changes of the shards that this node leads.", p.Feeder.Lag().Seconds())
+		f.add("feeder", "breakers_open", breakersHelp, float64(admin.Feeder.OpenBreakers()))
+		f.add("feeder", "lag_seconds",
+			"Time since Redis was last known to have all changes of the shards that this node leads.", admin.Feeder.Lag().Seconds())
 	}
 	return f
 }
 
+// statList collects stats. Names that end in _total are exported as counters, and others as gauges.
 type statList []backend.CacheStat
 
 func (f *statList) counter(tier, name, help string, v *atomic.Uint64) {
 	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
 }
 
-func (f *statList) gauge(tier, name, help string, v float64) {
+func (f *statList) add(tier, name, help string, v float64) {
 	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
 }
 
@@ -48,19 +50,20 @@ const (
 	breakersHelp = "Redis servers whose circuit breaker is open."
 )
 
-func (f *statList) addGatewayStats(p *Admin) {
-	r := p.Reader.Stats()
+func (f *statList) addGatewayStats(admin *Admin) {
+	r := admin.Reader.Stats()
 	f.counter("reader", "hits_total", hitsHelp, &r.Hits)
 	f.counter("reader", "storage_reads_total", "Queries that fell back to storage after a cache miss.", &r.StorageReads)
-	f.counter("reader", "linearizable_reads_total", "Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
+	f.counter("reader", "linearizable_reads_total",
+		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
 	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
 	f.miss("reader", "not_covered", &r.NotCovered)
-	h := p.Memory.Stats()
+	h := admin.Memory.Stats()
 	f.counter("memory", "hits_total", hitsHelp, &h.Hits)
 	f.miss("memory", "absent", &h.Absent)
 	f.miss("memory", "stale", &h.Stale)
-	f.gauge("memory", "bytes", "Approximate size of the in-memory cache.", float64(p.Memory.Bytes()))
-	t := p.Tier.Stats()
+	f.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
+	t := admin.Tier.Stats()
 	f.counter("redis", "hits_total", hitsHelp, &t.Hits)
 	f.miss("redis", "absent", &t.Absent)
 	f.miss("redis", "stale", &t.Stale)
@@ -68,17 +71,17 @@ func (f *statList) addGatewayStats(p *Admin) {
 	f.miss("redis", "unavailable", &t.Unavailable)
 	f.miss("redis", "corrupt", &t.Corrupt)
 	f.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
-	f.counter("redis", "fills_rejected_total", "Entries not stored in Redis because their slot changed while they were being loaded.", &t.FillsRejected)
-	f.counter("redis", "throttled_total", "Lookups and fills skipped because of rate or size limits, a concurrent fill, or a full Redis.", &t.Throttled)
-	f.gauge("redis", "breakers_open", breakersHelp, float64(p.Tier.OpenBreakers()))
-	a := p.Auditor.Stats()
+	f.counter("redis", "fills_rejected_total",
+		"Entries not stored in Redis because their slot changed while they were being loaded.", &t.FillsRejected)
+	f.counter("redis", "throttled_total",
+		"Lookups and fills skipped because of rate or size limits, a concurrent fill, or a full Redis.", &t.Throttled)
+	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
+	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled entries that matched storage.", &a.Matches)
 	f.counter("audit", "audit_mismatches_total", "Sampled entries that did not match storage.", &a.Mismatches)
-	f.counter("audit", "audits_skipped_total", "Sampled entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
-	var samples uint64
-	for i := range a.Ages {
-		samples += a.Ages[i].Load()
-	}
-	f.gauge("audit", "audits_total", "Entries sampled for comparison with storage.", float64(samples))
-	f.gauge("audit", "audit_staleness_seconds_total", "Sum of the staleness upper bounds of all sampled entries.", float64(a.AgeSum.Load())/1e9)
+	f.counter("audit", "audits_skipped_total",
+		"Sampled entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
+	f.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
+	f.add("audit", "audit_staleness_seconds_total",
+		"Sum of the staleness upper bounds of all sampled entries.", float64(a.StalenessSum.Load())/1e9)
 }

@@ -1,3 +1,4 @@
--- OPEN sets p where there is none. It returns p.
+-- Creates the slot header if it does not exist. Returns the header.
+-- KEYS: header. ARGV: new header [16].
 redis.call('SET', KEYS[1], ARGV[1], 'NX')
 return redis.call('GET', KEYS[1])

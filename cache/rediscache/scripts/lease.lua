@@ -1,3 +1,4 @@
--- LEASE gives the right to load an entry to the first who asks. ARGV: for how many ms.
+-- Tries to acquire the lease for loading an entry. Returns '1' on success.
+-- KEYS: lease. ARGV: duration in milliseconds.
 if redis.call('SET', KEYS[1], '', 'NX', 'PX', ARGV[1]) then return '1' end
 return '0'

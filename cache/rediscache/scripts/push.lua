@@ -1,81 +1,82 @@
--- PUSH moves p from one position to a later one and applies what changed between
--- them to every entry that is there, or does nothing. It returns p.
--- KEYS: p, entries. ARGV: p as it must be [16], new position [8], limit and least of
--- windows, then for each entry its kind [1] and operations.
+-- Applies changes to the entries that exist and advances the slot header. Does nothing unless the
+-- header has the expected value. Returns the header. Entries that contradict a change are deleted.
+-- KEYS: header, entries.
+-- ARGV: expected header [16], new position [8], max and min window edges, and for each entry its
+--       kind letter followed by its operations.
 
--- field is a value of 8 bytes as a row has it.
-local function field(value)
+-- encode_field converts an 8-byte value to the encoding of cache.Row.
+local function encode_field(value)
   if value == '\128\0\0\0\0\0\0\1' then return '\9' end -- absent
   if value == '\128\0\0\0\0\0\0\0' then return '\10' end -- unknown
   value = string.match(value, '^%z*(.*)$')
   return string.char(#value) .. value
 end
 
--- A row: a[8], then of each field the size [1] and the value; a size over 8 stands for itself.
--- Its operations: number[8] mode[1] field[2] value[8].
-local function row(v, ops)
+-- apply_row is like apply_window. It ignores fields past the end of the row.
+-- Operation: position [8] | 0 set, 1 increment, 2 decrement [1] | field index [2] | value [8]
+local function apply_row(v, ops)
   if #v < 8 then return nil end
-  local a, last = num(v, 1), num(v, 1)
+  local position, last = read_u64(v, 1), read_u64(v, 1)
   for o = 1, #ops, 19 do
-    local n, mode, hi, lo = num(ops, o), string.byte(ops, o + 8, o + 10)
-    if n > a then
-      local at, size = 9, string.byte(v, 9)
+    local n, mode, hi, lo = read_u64(ops, o), string.byte(ops, o + 8, o + 10)
+    if n > position then
+      local offset, size = 9, string.byte(v, 9)
       for _ = 1, 256 * hi + lo do
         if not size then break end
-        at = at + 1 + (size > 8 and 0 or size)
-        size = string.byte(v, at)
+        offset = offset + 1 + (size > 8 and 0 or size)
+        size = string.byte(v, offset)
       end
       if size then
         local value = string.sub(ops, o + 11, o + 18)
-        if size > 8 then size = 0 elseif at + size > #v then return nil end
+        if size > 8 then size = 0 elseif offset + size > #v then return nil end
         if mode ~= 0 then
-          if string.byte(v, at) > 7 then return nil end
-          local was = num(string.rep('\0', 8 - size) .. string.sub(v, at + 1, at + size), 1)
-          if was >= 9007199254740992 then return nil end
-          was = was + (mode == 1 and 1 or -1)
-          if was < 0 then return nil end
-          value = pack8(was)
+          if string.byte(v, offset) > 7 then return nil end
+          local old = read_u64(string.rep('\0', 8 - size) .. string.sub(v, offset + 1, offset + size), 1)
+          if old >= 9007199254740992 then return nil end
+          old = old + (mode == 1 and 1 or -1)
+          if old < 0 then return nil end
+          value = pack_u64(old)
         end
-        v = string.sub(v, 1, at - 1) .. field(value) .. string.sub(v, at + size + 1)
+        v = string.sub(v, 1, offset - 1) .. encode_field(value) .. string.sub(v, offset + size + 1)
       end
       last = n
     end
   end
-  return pack8(last) .. string.sub(v, 9)
+  return pack_u64(last) .. string.sub(v, 9)
 end
 
--- A chunk: a[8] bits[256]. Its operations: number[8] peer[2] on[1].
-local function chunk(v, ops)
+-- apply_chunk is like apply_window. Operation: position [8] | bit index [2] | new bit [1]
+local function apply_chunk(v, ops)
   if #v ~= 264 then return nil end
-  local a, last = num(v, 1), num(v, 1)
+  local position, last = read_u64(v, 1), read_u64(v, 1)
   for o = 1, #ops, 11 do
-    local n = num(ops, o)
-    if n > a then
+    local n = read_u64(ops, o)
+    if n > position then
       local hi, lo, on = string.byte(ops, o + 8, o + 10)
       local i = 256 * hi + lo
-      local at = math.floor(i / 8) + 9
-      local was, mask = string.byte(v, at), 2 ^ (7 - i % 8)
-      local has = math.floor(was / mask) % 2
-      if has == on then return nil end
-      v = string.sub(v, 1, at - 1) .. string.char(was + (on - has) * mask) .. string.sub(v, at + 1)
+      local offset = math.floor(i / 8) + 9
+      local old, mask = string.byte(v, offset), 2 ^ (7 - i % 8)
+      local current = math.floor(old / mask) % 2
+      if current == on then return nil end
+      v = string.sub(v, 1, offset - 1) .. string.char(old + (on - current) * mask) .. string.sub(v, offset + 1)
       last = n
     end
   end
-  return pack8(last) .. string.sub(v, 9)
+  return pack_u64(last) .. string.sub(v, 9)
 end
 
-local p = redis.call('GET', KEYS[1])
-if p ~= ARGV[1] then return p end
+local header = redis.call('GET', KEYS[1])
+if header ~= ARGV[1] then return header end
 for i = 2, #KEYS do
   local v = redis.call('GET', KEYS[i])
   if v then
     local kind, ops, new = string.sub(ARGV[i + 3], 1, 1), string.sub(ARGV[i + 3], 2), nil
     if kind == 'l' then
-      new = window(v, ops, tonumber(ARGV[3]), tonumber(ARGV[4]))
+      new = apply_window(v, ops, tonumber(ARGV[3]), tonumber(ARGV[4]))
     elseif kind == 'c' then
-      new = row(v, ops)
+      new = apply_row(v, ops)
     else
-      new = chunk(v, ops)
+      new = apply_chunk(v, ops)
     end
     if not new then
       redis.call('DEL', KEYS[i])
@@ -84,6 +85,6 @@ for i = 2, #KEYS do
     end
   end
 end
-p = string.sub(p, 1, 8) .. ARGV[2]
-redis.call('SET', KEYS[1], p)
-return p
+header = string.sub(header, 1, 8) .. ARGV[2]
+redis.call('SET', KEYS[1], header)
+return header

@@ -1,4 +1,5 @@
--- REGEN replaces p, and so forgets all entries of the slot, if p is as expected.
--- It returns p. ARGV: p as it must be [16], new p [16].
+-- Replaces the slot header if it has the expected value. A new generation invalidates all entries
+-- of the slot. Returns the header.
+-- KEYS: header. ARGV: expected header [16], new header [16].
 if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) end
 return redis.call('GET', KEYS[1])
