@@ -178,8 +178,8 @@ func (c *feederClient) do(ctx context.Context, calls []call) []reply {
 	for pipeline := range slices.Chunk(calls, maxPipelineCalls) {
 		ctx, cancel := context.WithTimeout(ctx, c.timeout)
 		replies = append(replies, c.breakers.do(ctx, c.conn, pipeline, func(err error) error {
-			if isMigrating(err) {
-				return nil
+			if _, moved := redis.IsMovedError(err); moved || isMigrating(err) {
+				return nil // A server that redirects is healthy.
 			}
 			return err
 		})...)
