@@ -80,11 +80,15 @@ func TestManyReadersFewWriters(t *testing.T) {
 	s := startServer(t)
 	o := startOracle(t, ctx, &running, s.client)
 	o.fewKeys = true
-	working, end := context.WithTimeout(ctx, duration)
+	working, end := context.WithCancel(ctx)
+	defer clients.Wait()
 	defer end()
 	for i := range uint64(55) { // one call in ten is a write
 		clients.Go(func() { o.client(working, i) })
 	}
+	time.Sleep(duration)
+	o.waitUntilCached(ctx, s.client())
+	end()
 	clients.Wait()
 	if !t.Failed() {
 		o.verifyWhenIdle(ctx, s.client())

@@ -18,6 +18,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
+// envBound is long enough that polls do not expire during a test, even on a slow machine.
+const envBound = time.Hour
+
 // redisEnv connects a tier and a feeder to a real Redis and a storage model.
 type redisEnv struct {
 	t      *testing.T
@@ -31,7 +34,7 @@ type redisEnv struct {
 func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *redisEnv {
 	m := cachetest.NewModel(16)
 	m.RecordHistory = true
-	w := &redisEnv{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), poller: cache.NewPoller(10 * time.Second)}
+	w := &redisEnv{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), poller: cache.NewPoller(envBound)}
 	w.reader = cache.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
 	for s := range uint64(16) {
 		w.checkRead(count(s))
@@ -48,7 +51,7 @@ func count(id uint64) cache.Query {
 func (w *redisEnv) checkRead(q cache.Query) time.Duration {
 	w.t.Helper()
 	q.Slot = w.m.SlotOf(q.List.Vertex)
-	inv := cachetest.Invocation{Query: q, At: time.Now(), Bound: 10 * time.Second}
+	inv := cachetest.Invocation{Query: q, At: time.Now(), Bound: envBound}
 	results := make([]cache.Result, 1)
 	tok, err := w.reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, results)
 	must(w.t, err)

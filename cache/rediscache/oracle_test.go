@@ -2,6 +2,7 @@ package rediscache
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -106,10 +107,11 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	}
 }
 
-// injectFaults repeatedly flushes, pauses, restarts and evicts keys from Redis until ctx is done.
-func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient) {
+// injectFaults flushes, pauses, restarts and evicts keys from Redis. It injects each kind of fault
+// at least once and continues until done returns true.
+func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient, done func() bool) {
 	r := rand.New(rand.NewPCG(3, 3))
-	for i := 0; ctx.Err() == nil; i++ {
+	for i := 0; i < 7 || !done(); i++ {
 		time.Sleep(time.Duration(20+r.IntN(150)) * time.Millisecond)
 		switch i % 7 {
 		case 0:
@@ -151,14 +153,19 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	dial := s.client
 	o := startOracle(t, ctx, &running, dial)
 	admin := dial()
-	faults, stopFaults := context.WithTimeout(ctx, duration)
-	defer stopFaults()
-	working, end := context.WithTimeout(ctx, duration+2*time.Second)
+	working, end := context.WithCancel(ctx)
+	defer clients.Wait()
 	defer end()
 	for i := range uint64(4) {
 		clients.Go(func() { o.client(working, i) })
 	}
-	clients.Go(func() { s.injectFaults(faults, admin) })
+	start := time.Now()
+	s.injectFaults(ctx, admin, func() bool {
+		noticed := o.tiers[0].Stats().Unavailable.Load() > 0
+		return time.Since(start) > duration && noticed || time.Since(start) > duration+time.Minute
+	})
+	o.waitUntilCached(ctx, admin)
+	end()
 	clients.Wait()
 	if t.Failed() {
 		return
@@ -168,6 +175,26 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	if hits == 0 || fills == 0 || failed == 0 || equal == 0 {
 		t.Error("the run did not exercise all expected paths; see the logged totals")
 	}
+}
+
+// waitUntilCached waits until the running clients have produced hits, audits, and enough rows and
+// windows for verifyWhenIdle to compare.
+func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClient) {
+	o.t.Helper()
+	before := o.tiers[0].Stats().Hits.Load()
+	eventually(o.t, "the cache is in use", func() error {
+		hits, matches := o.tiers[0].Stats().Hits.Load()-before, o.audits[0].Stats().Matches.Load()
+		// With few keys, slots change so often that nearly all audits are skipped.
+		if hits < 20 || matches == 0 && !o.fewKeys {
+			return fmt.Errorf("%d hits, %d matching audits", hits, matches)
+		}
+		kinds := map[cache.Kind]int{}
+		err := Walk(ctx, admin.(*redis.Client), func(k cache.Key, _ cache.Entry) { kinds[k.Kind]++ })
+		if err == nil && min(kinds[cache.KindRow], kinds[cache.KindWindow]) < 5 {
+			err = fmt.Errorf("entries by kind: %v", kinds)
+		}
+		return err
+	})
 }
 
 // verifyWhenIdle waits for the feeder to catch up and compares every cached entry with storage.

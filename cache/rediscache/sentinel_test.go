@@ -118,6 +118,7 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	pair[1].kill()
 	eventually(t, "the old master is promoted again", func() error { return isMaster(pair[0], opts) })
 	waitForHits("Redis is used after the second failover")
+	o.waitUntilCached(ctx, dial())
 	end()
 	clients.Wait()
 	if t.Failed() {

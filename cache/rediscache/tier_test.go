@@ -20,7 +20,7 @@ func testTierConfig() TierConfig {
 
 // stack returns a tier and a feeder backed by m.
 func stack(m *cachetest.Model, reads, feeds conn) (*Tier, *Feeder) {
-	return newTier(testTierConfig(), reads, m), newFeeder(FeederConfig{}, feeds, m)
+	return newTier(testTierConfig(), reads, m), newFeeder(FeederConfig{Timeout: time.Minute}, feeds, m)
 }
 
 func feed(f *Feeder) func(*testing.T) {
