@@ -61,7 +61,8 @@ type TLSOptions struct {
 
 // credentials returns the transport credentials for a connection to addr that will carry key.
 func (o *TLSOptions) credentials(addr string, key apiKey) (credentials.TransportCredentials, error) {
-	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv("LIANA_CA")), cmp.Or(o.CertFile, os.Getenv("LIANA_CERT")), cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
+	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv("LIANA_CA")), cmp.Or(o.CertFile, os.Getenv("LIANA_CERT")),
+		cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
 	if o.KeyFile != "" && cert == "" {
 		return nil, Usagef("--cert-key requires --cert")
 	}

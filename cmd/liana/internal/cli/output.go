@@ -23,26 +23,27 @@ type Printer struct {
 
 // Message prints m in JSON mode. Otherwise it calls table, as Table does.
 func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
-	if !p.JSON {
-		return p.Table(table)
-	}
-	text, err := MarshalJSON(m)
-	if err != nil {
-		return err
-	}
-	return p.writeJSON(text)
+	return p.Value(ProtoJSON[proto.Message]{m}, table)
 }
+
+// ProtoJSON makes encoding/json encode a message as MarshalJSON does.
+type ProtoJSON[M proto.Message] struct{ Msg M }
+
+// MarshalJSON implements json.Marshaler.
+func (p ProtoJSON[M]) MarshalJSON() ([]byte, error) { return MarshalJSON(p.Msg) }
 
 // Value is like Message, but for results that are not protobuf messages.
 func (p Printer) Value(v any, table func(w io.Writer)) error {
 	if !p.JSON {
 		return p.Table(table)
 	}
-	text, err := json.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("writing JSON: %w", err)
+	encoder := json.NewEncoder(p.W)
+	encoder.SetIndent("", "  ")
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(v); err != nil {
+		return fmt.Errorf("writing output: %w", err)
 	}
-	return p.writeJSON(text)
+	return nil
 }
 
 // Table aligns and prints the tab-separated cells that fill writes.
@@ -50,18 +51,6 @@ func (p Printer) Table(fill func(w io.Writer)) error {
 	tw := tabwriter.NewWriter(p.W, 0, 4, 2, ' ', 0)
 	fill(tw)
 	if err := tw.Flush(); err != nil {
-		return fmt.Errorf("writing output: %w", err)
-	}
-	return nil
-}
-
-func (p Printer) writeJSON(text []byte) error {
-	var indented bytes.Buffer
-	if err := json.Indent(&indented, text, "", "  "); err != nil {
-		return fmt.Errorf("writing JSON: %w", err)
-	}
-	indented.WriteByte('\n')
-	if _, err := p.W.Write(indented.Bytes()); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil

@@ -82,7 +82,8 @@ again. If the command is interrupted, no backup is recorded.`,
 			info := newBackupInfo(m)
 			info.WrittenBytes = &s.bytesWritten
 			return env.Out.Value(info, func(w io.Writer) {
-				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n", info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(s.bytesWritten))
+				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n",
+					info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(s.bytesWritten))
 			})
 		},
 	}

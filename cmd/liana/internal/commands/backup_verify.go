@@ -89,7 +89,8 @@ func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
 	}
 	m, err := dir.Load(name)
 	if err == nil && m.FeatureLevel > catalog.CurrentLevel {
-		err = fmt.Errorf("backup %s requires feature level %d, but this binary supports level %d; upgrade liana", name, m.FeatureLevel, catalog.CurrentLevel)
+		err = fmt.Errorf("backup %s requires feature level %d, but this binary supports level %d; upgrade liana",
+			name, m.FeatureLevel, catalog.CurrentLevel)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, dir.Close())

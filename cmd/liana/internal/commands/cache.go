@@ -45,7 +45,7 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
 	fmt.Fprintln(w, "READS\tVERTEX\tENTRY")
 	for _, k := range resp.GetKeys() {
-		fmt.Fprintf(w, "%d\t%s:%d\t%s\n", k.GetReads(), k.GetVertex().GetType(), k.GetVertex().GetId(), formatHotKey(k))
+		fmt.Fprintf(w, "%d\t%s\t%s\n", k.GetReads(), cli.FormatVertex(k.GetVertex()), formatHotKey(k))
 	}
 	printUnreachable(w, resp.GetUnreachableNodes())
 }

@@ -141,7 +141,8 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 		return &cli.ExitError{Code: exitFaults}
 	}
 	if last.GetSkipped() > 0 {
-		return &cli.ExitError{Code: exitNotChecked, Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
+		return &cli.ExitError{Code: exitNotChecked,
+			Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil
 }

@@ -1,11 +1,17 @@
 package commands
 
 import (
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/pebblekv"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
@@ -35,4 +41,66 @@ func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
 		liana("check", "--data-dir", s.dir).
 			expect(t, exitNotChecked, filepath.Base(path), "lianad recover log")
 	}
+}
+
+func TestCheckOffline(t *testing.T) {
+	var dir string
+	resp, checkErr := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
+	s := Config{checkOffline: func(_ context.Context, d string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error) {
+		dir = d
+		progress(&lianav1.CheckResponse{Lists: 1, ListsTotal: 3})
+		return resp, checkErr
+	}}
+	lianaWith(s, "check", "--data-dir", "/data").expect(t, 0)
+	if dir != "/data" {
+		t.Errorf("checked directory %q, want /data", dir)
+	}
+	resp.Faults = 1
+	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitFaults)
+	resp, checkErr = nil, errors.New("the directory is in use")
+	lianaWith(s, "check", "--data-dir", "/data").expect(t, exitNotChecked, "in use")
+}
+
+// newEmptyDataDir returns a closed data directory that passes the offline check.
+func newEmptyDataDir(t *testing.T) *datadir.Dir {
+	t.Helper()
+	dir := t.TempDir()
+	d, err := datadir.Open(dir, datadir.Options{Shards: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
+	if err := errors.Join(err, state.Close(), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	liana("check", "--data-dir", dir).expect(t, 0)
+	return d
+}
+
+// An empty state store is clean only if no node has used the directory.
+func TestCheckOfflineDetectsLostState(t *testing.T) {
+	d := newEmptyDataDir(t)
+	if err := os.WriteFile(d.StablePath(), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	liana("check", "--data-dir", d.Path()).expect(t, exitNotChecked, "is empty although")
+}
+
+// An offline check fails for a locked or missing directory, and leaves a crashed one usable.
+func TestCheckOfflineAfterCrash(t *testing.T) {
+	s := startLianad(t)
+	s.run("edge add user:1 like note:1")
+	s.run("edge add user:2 like note:1 --wait forward")
+	offline := func(dir string) result {
+		return liana("check", "--data-dir", dir)
+	}
+	offline(s.dir).expect(t, exitNotChecked, "another process")
+	s.kill()
+	if r := offline(s.dir); !strings.Contains(r.stdout, " 2 edges: clean") {
+		// Whether the state store has the writes at the time of the kill depends on timing.
+		r.expect(t, exitNotChecked, "only in the Raft log")
+	}
+	offline(filepath.Join(s.dir, "nothing")).expect(t, exitNotChecked)
+	s.start()
+	s.run("check")
 }

@@ -46,7 +46,8 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 }
 
 func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
-	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n", resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
+	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n",
+		resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
 	fmt.Fprintf(w, "health\t%s\n\n", healthState(resp.GetHealth().GetState()))
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS")
 	for _, n := range resp.GetNodes() {
@@ -125,7 +126,8 @@ and the cluster then moves replicas to it.`,
 			return env.Out.Message(resp, func(w io.Writer) {
 				for _, n := range resp.GetNodes() {
 					if n.GetReachable() && n.GetPeerAddr() != "" {
-						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS --http-addr ADDRESS --peer-addr ADDRESS\n", n.GetPeerAddr())
+						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS --http-addr ADDRESS --peer-addr ADDRESS\n",
+							n.GetPeerAddr())
 						return
 					}
 				}
@@ -251,7 +253,8 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
 	for _, s := range resp.GetShards() {
-		if s.GetMovingFrom() == node || slices.ContainsFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }) {
+		if s.GetMovingFrom() == node || slices.ContainsFunc(s.GetReplicas(),
+			func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }) {
 			n++
 		}
 	}
@@ -364,7 +367,8 @@ type progressResponse interface {
 }
 
 // awaitDone shows the progress of an operation, and prints its final response.
-func awaitDone[T progressResponse](env *cli.Env, stream interface{ Recv() (T, error) }, unit string, progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
+func awaitDone[T progressResponse](env *cli.Env, stream interface{ Recv() (T, error) }, unit string,
+	progressOf func(T) (uint64, float64), table func(io.Writer, T)) error {
 	bar := env.NewProgress(unit)
 	defer bar.Clear()
 	for {

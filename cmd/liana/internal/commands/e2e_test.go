@@ -238,6 +238,11 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	args := importArgs(s.addr, name, "--policy", "skip", "--batch", "200")
 	done := make(chan result, 1)
 	go func() { done <- liana(args...) }()
+	// The import does not retry its setup calls, so let it reach its first checkpoint.
+	eventually(t, "the import has started", func() bool {
+		_, err := os.Stat(name + ".liana-progress")
+		return err == nil || len(done) > 0
+	})
 	for range 3 {
 		time.Sleep(200 * time.Millisecond)
 		s.kill()

@@ -54,7 +54,7 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 			if query.consistency, err = flags.consistency(); err != nil {
 				return err
 			}
-			return printHasEdges(cmd.Context(), env, env.Graph(), query)
+			return printHasEdges(cmd.Context(), env, query)
 		},
 	}
 	flags.register(cmd)
@@ -63,8 +63,8 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 
 // printHasEdges prints whether each edge exists. It always calls HasEdge first, because HasEdges
 // takes only IDs and so cannot detect wrong vertex types.
-func printHasEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, m *hasQuery) error {
-	one, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
+func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
+	one, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient
 	for _, dst := range m.dsts {
 		request.DstIds = append(request.DstIds, dst.Id)
 	}
-	many, err := client.HasEdges(ctx, request)
+	many, err := env.Graph().HasEdges(ctx, request)
 	if err != nil {
 		return err
 	}

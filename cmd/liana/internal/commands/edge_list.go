@@ -96,12 +96,11 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			client := env.Graph()
 			limit := flags.limit
 			if flags.all {
 				limit = -1
 			}
-			return listEdges(cmd.Context(), env, client, request, limit)
+			return listEdges(cmd.Context(), env, request, limit)
 		},
 	}
 	flags.register(cmd)
@@ -110,14 +109,14 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 
 // listEdges prints up to limit edges, or all of them if limit is -1. The server also limits pages
 // by size, so even a small limit can take several requests.
-func listEdges(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.ListEdgesRequest, limit int64) error {
+func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequest, limit int64) error {
 	pages := &edgePagePrinter{Printer: env.Out}
 	for {
 		request.PageSize = maxPageSize
 		if left := limit - int64(pages.printed); limit >= 0 && left < maxPageSize {
 			request.PageSize = int32(left)
 		}
-		resp, err := client.ListEdges(ctx, request)
+		resp, err := env.Graph().ListEdges(ctx, request)
 		if err != nil {
 			return err
 		}
@@ -183,15 +182,9 @@ func (p *edgePagePrinter) end(nextPageToken, token string) error {
 	if p.printed == 0 {
 		head = "{\"edges\":[]"
 	}
-	next, err := json.Marshal(nextPageToken)
-	if err != nil {
-		return fmt.Errorf("writing JSON: %w", err)
-	}
-	seen, err := json.Marshal(token)
-	if err != nil {
-		return fmt.Errorf("writing JSON: %w", err)
-	}
-	if _, err := fmt.Fprintf(p.W, "%s,\"next_page_token\":%s,\"token\":%s}\n", head, next, seen); err != nil {
+	// Encoding strings cannot fail. The object's opening brace is dropped to continue the document.
+	tail, _ := json.Marshal(map[string]string{"next_page_token": nextPageToken, "token": token})
+	if _, err := fmt.Fprintf(p.W, "%s,%s\n", head, tail[1:]); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}
 	return nil

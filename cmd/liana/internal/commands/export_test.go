@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"encoding/csv"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,8 +11,13 @@ import (
 	"time"
 
 	"github.com/parquet-go/parquet-go"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestExportParquet(t *testing.T) {
@@ -51,5 +58,80 @@ func TestExportCounters(t *testing.T) {
 	}
 	if r := rows[1]; r.Key != "a,b" || r.Value != -3 || r.VertexID != 0 || !r.ExpireAt.Equal(time.UnixMicro(4533710400000000)) {
 		t.Errorf("got %+v", r)
+	}
+}
+
+func TestExport(t *testing.T) {
+	f, addr := startFake(t)
+	addLikes(f, 3)
+	f.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend"})
+	f.put("follow", 1, 2, 6, nil)
+	rows, err := csv.NewReader(strings.NewReader(mustRun(t, "export", "edges", "--addr", addr))).ReadAll()
+	if err != nil || len(rows) != 6 || strings.Join(rows[0], ",") != "src,type,dst,time,properties" {
+		t.Fatalf("got %q, %v", rows, err)
+	}
+	want := []string{"user:2", "like", "note:9", "5", `{"a":"line\nend","b":"quote \" and, comma"}`}
+	if !slices.ContainsFunc(rows, func(row []string) bool { return slices.Equal(row, want) }) {
+		t.Errorf("no row %q in %q", want, rows)
+	}
+	out := mustRun(t, "export", "edges", "--type", "follow", "--format", "jsonl", "--addr", addr)
+	if strings.Contains(out, " ") {
+		t.Errorf("not compact: %q", out) // protojson inserts random spaces.
+	}
+	e := new(lianav1.Edge)
+	if err := protojson.Unmarshal([]byte(out), e); err != nil || e.Dst.Id != 2 || strings.Count(out, "\n") != 1 {
+		t.Errorf("got %v, %v from %q", e, err, out)
+	}
+}
+
+func TestExportToFileIsAtomic(t *testing.T) {
+	f, addr := startFake(t)
+	addLikes(f, 3)
+	dir := t.TempDir()
+	name := filepath.Join(dir, "edges.csv")
+	var summary struct {
+		Edges int
+		File  string
+	}
+	out := mustRun(t, "export", "edges", "--output", name, "-o", "json", "--addr", addr)
+	if err := json.Unmarshal([]byte(out), &summary); err != nil || summary.Edges != 3 || summary.File != name {
+		t.Errorf("got %q, %v", out, err)
+	}
+	before, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.setBatchHook(func(n int) error {
+		if n == 2 {
+			return status.Error(codes.Internal, "a page is corrupt")
+		}
+		return nil
+	})
+	liana("export", "edges", "--output", name, "--addr", addr).expect(t, exitFailed, "a page is corrupt")
+	after, err := os.ReadFile(name)
+	if err != nil || string(after) != string(before) {
+		t.Errorf("a failed export modified the existing file: %v", err)
+	}
+	if entries, _ := os.ReadDir(dir); len(entries) != 1 {
+		t.Errorf("unexpected leftover files: %v", entries)
+	}
+}
+
+func TestExportImportRoundTrip(t *testing.T) {
+	from, addr := startFake(t)
+	addLikes(from, 50)
+	from.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend", "empty": ""})
+	name := filepath.Join(t.TempDir(), "edges.csv")
+	mustRun(t, "export", "edges", "--output", name, "--addr", addr)
+	to, addr := startFake(t)
+	mustRun(t, "import", "edges", name, "--type", "like", "--from", "user", "--to", "note",
+		"--columns", "src,type,dst,time,properties", "--header", "--addr", addr)
+	if len(to.edges) != 51 {
+		t.Errorf("imported %d edges, want 51", len(to.edges))
+	}
+	for key, e := range from.edges {
+		if got := to.edges[key]; got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
+			t.Errorf("%v: got %v, want %v", key, got, e)
+		}
 	}
 }

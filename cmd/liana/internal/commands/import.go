@@ -62,7 +62,8 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 }
 
 func migrationTarget(env *cli.Env) migrate.Target {
-	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr, StallTimeout: env.StallTimeout}
+	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
+		StallTimeout: env.StallTimeout}
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {

@@ -172,7 +172,7 @@ func TestImportResumesAfterKill(t *testing.T) {
 			t.Fatal("no progress was saved")
 		}
 	}
-	time.Sleep(100 * time.Millisecond) // some batches beyond the checkpoint
+	eventually(t, "rows beyond the checkpoint are written", func() bool { return uint64(f.size()) > saved.LastRow })
 	if err := command.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -12,14 +12,16 @@ import (
 )
 
 func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "", "file that contains the source's password (default: the password in $"+migrate.PasswordEnv+")")
+	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "",
+		"file that contains the source's password (default: the password in $"+migrate.PasswordEnv+")")
 }
 
 func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command) {
 	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Mapping.Columns, "columns", "src,dst", "comma-separated role of each column: "+migrate.FileColumnRoles)
-	flags.StringVar(&f.Mapping.Delimiter, "delimiter", ",", `column separator; \t is a tab, and a multi-character separator such as "::" disables CSV quoting`)
+	flags.StringVar(&f.Mapping.Delimiter, "delimiter", ",",
+		`column separator; \t is a tab, and a multi-character separator such as "::" disables CSV quoting`)
 	flags.BoolVar(&f.Mapping.Header, "header", false, "skip the first row")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect it automatically)")
 }
@@ -37,9 +39,12 @@ importing all earlier rows. With --policy skip, it continues and exits with code
 
 To resume an interrupted import, run the same command again. Rows that were written after the
 last checkpoint then count as existing. The progress file is deleted when the import completes.`,
-		Example: `  liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s --delimiter '::'
-  liana import edges likes.csv.gz --type like --from user --to note --columns src,dst,time --header --policy skip --rejects bad.csv
-  liana import edges edges.csv --type like --from user --to note --columns src,type,dst,time,properties --header`,
+		Example: `  liana import edges ratings.dat --type like --from user --to note \
+    --columns src,dst,-,time_s --delimiter '::'
+  liana import edges likes.csv.gz --type like --from user --to note \
+    --columns src,dst,time --header --policy skip --rejects bad.csv
+  liana import edges edges.csv --type like --from user --to note \
+    --columns src,type,dst,time,properties --header`,
 	}
 	addFileFlags(flags, cmd)
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
@@ -60,11 +65,14 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	flags.StringArrayVar(&f.Sets, "set", nil, "sets that hold edges, as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
 	flags.StringArrayVar(&f.SortedSets, "zset", nil, "sorted sets that hold edges, in the format of --set; the score is the time")
 	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "bitmaps that hold edges, in the format of --set; each bit offset is a neighbor's ID")
-	flags.StringArrayVar(&f.Hashes, "hash", nil, "hashes of neighbor ID to time, in the format of --set, or of metrics, such as 'stats:{note}=note:views,shares'")
-	flags.StringArrayVar(&f.Counters, "counter", nil, "strings that hold a metric ('views:{note}=note:views') or free-form counters ('quota:*')")
+	flags.StringArrayVar(&f.Hashes, "hash", nil,
+		"hashes of neighbor ID to time, in the format of --set, or of metrics, such as 'stats:{note}=note:views,shares'")
+	flags.StringArrayVar(&f.Counters, "counter", nil,
+		"strings that hold a metric ('views:{note}=note:views') or free-form counters ('quota:*')")
 	flags.StringVar(&f.ScoreUnit, "score", "s", "time unit of scores and hash values: s, ms, us, or none if they are not times")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to use for edges that have none")
-	flags.StringVar(&f.Expiring, "expiring", "keep", "what to do with edges in keys that have a TTL: keep (permanently) or skip; counters keep their TTL")
+	flags.StringVar(&f.Expiring, "expiring", "keep",
+		"what to do with edges in keys that have a TTL: keep (permanently) or skip; counters keep their TTL")
 }
 
 func newImportRedisCommand(env *cli.Env) *cobra.Command {
@@ -87,7 +95,8 @@ safe to run the import again.
 
 Provide the password in $` + migrate.PasswordEnv + " or with --password-file.",
 		Example: `  liana import redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
-  liana import redis rediss://app@cache.example --zset 'likers:{note}=user:like:note' --score ms --counter 'views:{note}=note:views' --counter 'quota:*'`,
+  liana import redis rediss://app@cache.example --zset 'likers:{note}=user:like:note' --score ms \
+    --counter 'views:{note}=note:views' --counter 'quota:*'`,
 	}
 	addRedisFlags(flags, cmd)
 	configureImport(env, cmd, "redis", func(ctx context.Context, url string) (migrate.Source, error) {
@@ -104,7 +113,8 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Table, "table", "", "table name, such as likes or shop.likes")
-	flags.StringSliceVar(&f.Columns, "columns", nil, "comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
+	flags.StringSliceVar(&f.Columns, "columns", nil,
+		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
 	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone of columns that have none, such as +05:30 (default: the database server's)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", `time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 }
@@ -127,9 +137,10 @@ Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000
 replaced by --no-time, with a warning. IDs can range from 1 to 2^64-2.
 
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
-		Example: fmt.Sprintf(`  liana import %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
-  liana import %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv`,
-			scheme, scheme, scheme, scheme),
+		Example: fmt.Sprintf(`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
+    --type like --from user --to note
+  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client \
+    --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv`, scheme),
 	}
 	addTableFlags(flags, cmd)
 	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (migrate.Source, error) {

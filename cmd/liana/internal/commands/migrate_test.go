@@ -23,10 +23,9 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// buildClient builds the command as users have it, without the race detector, so that its
-// memory can be measured.
+// buildClient builds liana without the race detector, so that its memory use can be measured.
 var buildClient = sync.OnceValues(func() (binary string, err error) {
-	if _, err := buildServer(); err != nil { // it makes the directory
+	if _, err := buildServer(); err != nil { // Creates serverDir.
 		return "", err
 	}
 	return testenv.BuildCommand(serverDir, "liana")

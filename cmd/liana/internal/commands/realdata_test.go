@@ -209,22 +209,3 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 	}
 	return nil
 }
-
-// An offline check fails for a locked or missing directory, and leaves a crashed one usable.
-func TestCheckOfflineAfterCrash(t *testing.T) {
-	s := startLianad(t)
-	s.run("edge add user:1 like note:1")
-	s.run("edge add user:2 like note:1 --wait forward")
-	offline := func(dir string) result {
-		return liana("check", "--data-dir", dir)
-	}
-	offline(s.dir).expect(t, exitNotChecked, "another process")
-	s.kill()
-	if r := offline(s.dir); !strings.Contains(r.stdout, " 2 edges: clean") {
-		// Whether the state store has the writes at the time of the kill depends on timing.
-		r.expect(t, exitNotChecked, "only in the Raft log")
-	}
-	offline(filepath.Join(s.dir, "nothing")).expect(t, exitNotChecked)
-	s.start()
-	s.run("check")
-}

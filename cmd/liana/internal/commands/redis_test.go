@@ -25,7 +25,7 @@ type redisServer struct {
 	running *exec.Cmd
 }
 
-// startRedis starts a redis-server that keeps its data over restarts.
+// startRedis starts a redis-server whose data directory survives restarts.
 func startRedis(t *testing.T, args ...string) *redisServer {
 	t.Helper()
 	testenv.Program(t, "redis-server")

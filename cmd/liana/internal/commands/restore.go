@@ -65,7 +65,8 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 	}
 	addScratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
-	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false, "do not check free disk space; a node that runs out cannot start until its disk is enlarged")
+	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
+		"do not check free disk space; a node that runs out cannot start until its disk is enlarged")
 	return cmd
 }
 
@@ -91,7 +92,8 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 			return err
 		}
 	}
-	started, err := client.BeginRestore(ctx, &lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
+	started, err := client.BeginRestore(ctx,
+		&lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return err
 	}
@@ -109,7 +111,8 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 		_, _ = client.DropRestore(context.WithoutCancel(ctx), &lianav1.DropRestoreRequest{Restore: id})
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if _, err := client.CommitRestore(ctx, &lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
+	if _, err := client.CommitRestore(ctx,
+		&lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
 		return err // The message already says that nothing was changed.
 	} else if err != nil {
 		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w", err)

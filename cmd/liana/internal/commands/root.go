@@ -104,10 +104,12 @@ The check, verify and status commands list their own exit codes.`,
 		return err
 	})
 	flags := root.PersistentFlags()
-	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr), "gRPC address of any node, as host:port; overrides $LIANA_ADDR")
+	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr),
+		"gRPC address of any node, as host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "timeout for each request")
-	flags.StringVar(&env.Conn.KeyFile, "key-file", "", "file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
+	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
+		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
 	root.AddCommand(
 		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newWatchCommand(env),

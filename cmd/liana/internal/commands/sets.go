@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -62,11 +63,7 @@ vertices for the second list, each of their lists is intersected with the first.
 			if len(args) > 4 {
 				return intersectMany(cmd.Context(), env, flags, args)
 			}
-			a, b, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			consistency, err := flags.consistency()
+			a, b, consistency, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -82,17 +79,14 @@ vertices for the second list, each of their lists is intersected with the first.
 func newDifferenceCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)
 	cmd := &cobra.Command{
-		Use:     "difference VERTEX TYPE VERTEX TYPE",
-		Short:   "List the vertices that are in one edge list but not in another",
-		Long:    "List the vertices that are in the first edge list but not in the second, newest first.\nFor example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
+		Use:   "difference VERTEX TYPE VERTEX TYPE",
+		Short: "List the vertices that are in one edge list but not in another",
+		Long: "List the vertices that are in the first edge list but not in the second, newest first.\n" +
+			"For example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
 		Example: "  liana difference user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			consistency, err := flags.consistency()
+			a, b, consistency, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -114,11 +108,7 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana union user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			consistency, err := flags.consistency()
+			a, b, consistency, err := flags.parseLists(args)
 			if err != nil {
 				return err
 			}
@@ -150,16 +140,15 @@ func parseEdgeList(vertex, typeName string) (*lianav1.EdgeList, error) {
 	return l, err
 }
 
-// parseLists parses the arguments VERTEX TYPE VERTEX TYPE.
-func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error) {
-	if a, err = parseEdgeList(args[0], args[1]); err != nil {
-		return nil, nil, err
+// parseLists parses the arguments VERTEX TYPE VERTEX TYPE, and the flags that apply to them.
+func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, consistency *lianav1.Consistency, err error) {
+	a, errA := parseEdgeList(args[0], args[1])
+	b, errB := parseEdgeList(args[2], args[3])
+	consistency, err = f.consistency()
+	if err = cmp.Or(errA, errB, err); err == nil {
+		b.Window, err = cli.ParseWindow(f.since, f.until, time.Now())
 	}
-	if b, err = parseEdgeList(args[2], args[3]); err != nil {
-		return nil, nil, err
-	}
-	b.Window, err = cli.ParseWindow(f.since, f.until, time.Now())
-	return a, b, err
+	return a, b, consistency, err
 }
 
 // printSetPage requests one page and prints it.

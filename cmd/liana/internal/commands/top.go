@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -15,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
@@ -54,57 +54,52 @@ with --once, with -o json, or if the output is not a terminal.`,
 
 // topSnapshot is the data for one screen of "liana top".
 type topSnapshot struct {
-	Activity protoJSON[*lianav1.GetActivityResponse] `json:"activity"`
-	Hot      protoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty if caching is disabled
-	Longest  protoJSON[*lianav1.ListLongestResponse] `json:"longest"`
-	Jobs     protoJSON[*lianav1.ListJobsResponse]    `json:"jobs"`
+	Activity cli.ProtoJSON[*lianav1.GetActivityResponse] `json:"activity"`
+	Hot      cli.ProtoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty if caching is disabled
+	Longest  cli.ProtoJSON[*lianav1.ListLongestResponse] `json:"longest"`
+	Jobs     cli.ProtoJSON[*lianav1.ListJobsResponse]    `json:"jobs"`
 	noCache  bool
 }
-
-// protoJSON makes encoding/json encode a message in the API's JSON format.
-type protoJSON[M proto.Message] struct{ m M }
-
-// MarshalJSON implements json.Marshaler.
-func (a protoJSON[M]) MarshalJSON() ([]byte, error) { return cli.MarshalJSON(a.m) }
 
 // topRows is the maximum number of rows per table.
 const topRows = 10
 
 func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err error) {
-	if snapshot.Activity.m, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
+	if snapshot.Activity.Msg, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
 		return snapshot, err
 	}
-	snapshot.Hot.m, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
+	snapshot.Hot.Msg, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
 	if snapshot.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !snapshot.noCache {
 		return snapshot, err
 	}
-	if snapshot.Longest.m, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
+	if snapshot.Longest.Msg, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
 		return snapshot, err
 	}
-	snapshot.Jobs.m, err = env.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
+	snapshot.Jobs.Msg, err = env.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
 	return snapshot, err
 }
 
 func (t topSnapshot) print(w io.Writer) {
 	fmt.Fprintln(w, "NODE\tREADS/S\tP99\tWRITES/S\tP99\tREDIS/S\tFAILED/S\tCPU\tMEMORY\tDISK FREE")
-	for _, n := range t.Activity.m.GetNodes() {
+	for _, n := range t.Activity.Msg.GetNodes() {
 		last := &lianav1.ActivityPoint{}
 		if points := n.GetPoints(); len(points) > 0 {
 			last = points[len(points)-1]
 		}
 		r, wr := last.GetReads(), last.GetWrites()
-		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n", shortNodeID(n.GetNode(), "?"), r.GetRate(), formatLatency(r.GetP99()),
+		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n",
+			shortNodeID(n.GetNode(), "?"), r.GetRate(), formatLatency(r.GetP99()),
 			wr.GetRate(), formatLatency(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(), last.GetCpu(),
 			float64(n.GetMemoryBytes())/1e9, float64(n.GetDiskFreeBytes())/1e9)
 	}
-	printUnreachable(w, t.Activity.m.GetUnreachableNodes())
+	printUnreachable(w, t.Activity.Msg.GetUnreachableNodes())
 	t.printMethods(w)
 	if !t.noCache {
 		fmt.Fprintln(w)
-		printHotKeys(w, t.Hot.m)
+		printHotKeys(w, t.Hot.Msg)
 	}
 	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
-	for _, l := range t.Longest.m.GetLists() {
+	for _, l := range t.Longest.Msg.GetLists() {
 		fmt.Fprintf(w, "%d\t%s\t%s %s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()), l.GetType(), strings.ToLower(l.GetDirection().String()))
 	}
 	t.printJobs(w)
@@ -113,7 +108,7 @@ func (t topSnapshot) print(w io.Writer) {
 // printMethods prints the most frequently called methods across all nodes.
 func (t topSnapshot) printMethods(w io.Writer) {
 	all := map[string]*lianav1.CallActivity{}
-	for _, n := range t.Activity.m.GetNodes() {
+	for _, n := range t.Activity.Msg.GetNodes() {
 		for _, m := range n.GetMethods() {
 			sum := all[m.GetMethod()]
 			if sum == nil {
@@ -124,30 +119,27 @@ func (t topSnapshot) printMethods(w io.Writer) {
 			sum.P50, sum.P99 = max(sum.GetP50(), m.GetCalls().GetP50()), max(sum.GetP99(), m.GetCalls().GetP99())
 		}
 	}
-	names := make([]string, 0, len(all))
-	for name := range all { // any order: sorted below
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
 		return cmp.Or(cmp.Compare(all[b].GetRate(), all[a].GetRate()), cmp.Compare(a, b))
 	})
 	fmt.Fprintln(w, "\nMETHOD\tCALLS/S\tFAILED/S\tMEDIAN\tP99")
 	for _, name := range names[:min(len(names), topRows)] {
 		m := all[name]
-		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n", strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()), formatLatency(m.GetP99()))
+		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n",
+			strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()), formatLatency(m.GetP99()))
 	}
 }
 
 func (t topSnapshot) printJobs(w io.Writer) {
-	if len(t.Jobs.m.GetVertices())+len(t.Jobs.m.GetBackfills()) == 0 {
+	if len(t.Jobs.Msg.GetVertices())+len(t.Jobs.Msg.GetBackfills()) == 0 {
 		return
 	}
 	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
-	for _, j := range t.Jobs.m.GetVertices() {
+	for _, j := range t.Jobs.Msg.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
 	}
-	for _, b := range t.Jobs.m.GetBackfills() {
+	for _, b := range t.Jobs.Msg.GetBackfills() {
 		fmt.Fprintf(w, "backfilling\t%s %s\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}
 }
@@ -179,7 +171,8 @@ func refreshTop(ctx context.Context, env *cli.Env, screen *os.File, interval tim
 		} else if err := (cli.Printer{W: &text}).Table(snapshot.print); err != nil {
 			return err
 		}
-		fmt.Fprint(screen, clearScreen+clipToScreen(screen, time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C to quit)\n\n"+text.String()))
+		fmt.Fprint(screen, clearScreen+clipToScreen(screen,
+			time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C to quit)\n\n"+text.String()))
 		if retry.Sleep(ctx, interval) != nil {
 			return nil
 		}

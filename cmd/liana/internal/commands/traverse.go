@@ -40,7 +40,7 @@ maximum number of edges to follow per vertex (default 1000). The last step repea
 			if err != nil {
 				return err
 			}
-			return runTraverse(cmd.Context(), env, env.Graph(), request)
+			return runTraverse(cmd.Context(), env, request)
 		},
 	}
 	flags.register(cmd)
@@ -102,9 +102,9 @@ func parseStep(text string) (*lianav1.Step, error) {
 }
 
 // runTraverse collects all results before printing them, so that the columns can be aligned.
-func runTraverse(ctx context.Context, env *cli.Env, client lianav1.GraphClient, request *lianav1.TraverseRequest) error {
+func runTraverse(ctx context.Context, env *cli.Env, request *lianav1.TraverseRequest) error {
 	result := new(lianav1.TraverseResponse)
-	err := cli.Receive(ctx, env.Conn.Timeout, client.Traverse, request, func(part *lianav1.TraverseResponse) error {
+	err := cli.Receive(ctx, env.Conn.Timeout, env.Graph().Traverse, request, func(part *lianav1.TraverseResponse) error {
 		result.Vertices = append(result.Vertices, part.GetVertices()...)
 		result.End = part.GetEnd()
 		return nil
@@ -139,7 +139,8 @@ func formatTruncation(truncation *lianav1.TraverseTruncation, end *lianav1.Trave
 		if n := len(limits); n > 0 {
 			limit = limits[min(int(truncation.GetDepth()), n)-1]
 		}
-		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; their remaining edges were not followed", truncation.GetDepth(), truncation.GetVertices(), limit)
+		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; their remaining edges were not followed",
+			truncation.GetDepth(), truncation.GetVertices(), limit)
 	case lianav1.TraverseTruncation_VERTICES:
 		return fmt.Sprintf("depth %d: stopped at %d vertices; raise --limit to see more", truncation.GetDepth(), end.GetLimit())
 	}

@@ -17,7 +17,8 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.Full, "full", false, "compare all data in both directions instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
-	flags.StringVar(&f.SaveDir, "save-dir", "", "with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
+	flags.StringVar(&f.SaveDir, "save-dir", "",
+		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 	flags.IntVar(&f.Samples, "samples", 1000, "number of edges to sample without --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between edge times")
 	flags.StringVar(&f.Duplicates, "duplicates", "first", "which row to compare if the source repeats an edge: first or last")
@@ -62,9 +63,10 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		Short: "Compare Liana's edges with a table",
 		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" + verifyHelp +
 			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column.",
-		Example: fmt.Sprintf(`  liana verify %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
-  liana verify %s %s://app@db.example/shop --table likes --columns src=user_id,dst=note_id --type like --from user --to note --full -o json`,
-			scheme, scheme, scheme, scheme),
+		Example: fmt.Sprintf(`  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
+    --type like --from user --to note
+  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
+    --type like --from user --to note --full -o json`, scheme),
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := flags.VerifyOptions.Validate(); err != nil {
@@ -94,7 +96,8 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "redis URL",
 		Short: "Compare Liana's edges and counters with Redis",
-		Long: "Compare Liana's edges and counters with Redis. Specify the keys as for \"liana import redis\".\nCounters are compared only with --full.\n\n" +
+		Long: "Compare Liana's edges and counters with Redis. Specify the keys as for \"liana import redis\".\n" +
+			"Counters are compared only with --full.\n\n" +
 			verifyHelp,
 		Example: `  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
   liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' --counter 'views:{note}=note:views' --full

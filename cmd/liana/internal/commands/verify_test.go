@@ -77,7 +77,7 @@ func TestVerifyRedis(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2), fmt.Sprintf("SET views:%d %d", i+1, i))
 	}
 	s.run(lines...)
-	node := startLianad(t, "--replication", "1") // no node has all shards
+	node := startLianad(t, "--replication", "1")
 	other := startLianad(t, "--join", node.peer)
 	eventually(t, "no node has all shards", func() bool {
 		node.run("cluster rebalance")

@@ -43,7 +43,8 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 	}
 	jobs := &cobra.Command{
 		Use: "jobs", Short: "List running background jobs",
-		Long:    "List running background jobs: vertices that are being deleted, hidden or restored, and\nderived counters that are being backfilled.",
+		Long: "List running background jobs: vertices that are being deleted, hidden or restored, and\n" +
+			"derived counters that are being backfilled.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
@@ -55,12 +56,14 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 	}
 	return newGroup("vertex", "Delete, hide and restore vertices",
 		begin("delete", "Delete all edges and counters of a vertex",
-			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\nNew edges to or from the vertex are rejected until the job finishes.",
+			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
+				"New edges to or from the vertex are rejected until the job finishes.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 			}),
 		begin("hide", "Hide a vertex's edges from all lists and counts",
-			"Start a background job that hides a vertex's edges from all lists and counts.\nNew edges to or from the vertex are rejected until it is restored.",
+			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
+				"New edges to or from the vertex are rejected until it is restored.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
@@ -91,10 +94,7 @@ func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, be
 	if err != nil {
 		return err
 	}
-	return env.Out.Message(job, func(w io.Writer) {
-		fmt.Fprintln(w, "VERTEX\tSTATE\tTOTAL EDGES\tDONE")
-		printVertexJob(w, job)
-	})
+	return env.Out.Message(job, func(w io.Writer) { printJobs(w, &lianav1.ListJobsResponse{Vertices: []*lianav1.VertexJob{job}}) })
 }
 
 func isJobRunning(s lianav1.VertexState) bool {
@@ -107,7 +107,7 @@ func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	if j.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
 		total, done = strconv.FormatUint(j.GetTotal(), 10), strconv.FormatUint(j.GetDone(), 10)
 	}
-	fmt.Fprintf(w, "%s:%d\t%s\t%s\t%s\n", j.GetVertex().GetType(), j.GetVertex().GetId(), state, total, done)
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.FormatVertex(j.GetVertex()), state, total, done)
 }
 
 func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {

@@ -130,12 +130,11 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	if err := cli.CheckUTF8(request); err != nil {
 		return err
 	}
-	client := env.Changes()
 	if !env.Out.JSON {
 		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
 	for lastReason := ""; ; {
-		err := watchOnce(ctx, env, client, flags, request)
+		err := watchOnce(ctx, env, flags, request)
 		switch {
 		case errors.Is(err, errIdle), ctx.Err() != nil:
 			return nil
@@ -158,10 +157,10 @@ func canResumeWatch(err error) bool {
 }
 
 // watchOnce prints the changes of one stream, and advances request.ResumeToken as it does so.
-func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClient, flags *watchFlags, request *lianav1.WatchRequest) error {
+func watchOnce(parent context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	stream, err := client.Watch(ctx, request)
+	stream, err := env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
@@ -184,7 +183,7 @@ func watchOnce(parent context.Context, env *cli.Env, client lianav1.ChangesClien
 				return err
 			}
 			cancel() // The stream was not read during the snapshot, so open a new one.
-			return watchOnce(parent, env, client, flags, request)
+			return watchOnce(parent, env, flags, request)
 		}
 		for _, change := range m.GetChanges() {
 			if err := printChange(env, change); err != nil {
@@ -266,17 +265,14 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 		_, err = env.Stdout.Write(append(text, '\n'))
 		return err
 	}
-	what, value := "", ""
-	switch e := change.GetEdge(); {
-	case e != nil:
-		what = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
+	var item, value string
+	if e := change.GetEdge(); e != nil {
+		item = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
 		value = cli.FormatTime(e.GetTime())
-	case change.GetCounter().GetKey() != "":
-		what, value = quoteKey(change.GetCounter().GetKey()), formatCounterChange(change)
-	default:
-		what, value = cli.FormatVertex(change.GetCounter().GetVertex())+" "+change.GetCounter().GetMetric(), formatCounterChange(change)
+	} else {
+		item, value = quoteKey(cli.FormatCounter(change.GetCounter())), formatCounterChange(change)
 	}
-	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), what, value, change.GetSlot(), change.GetPosition())
+	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
 	return err
 }
 

@@ -8,17 +8,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// AddWarning records that a warning applies to a number of rows. An empty text is ignored.
-func (b *Batch) AddWarning(text string, times uint64) {
-	if text == "" || times == 0 {
-		return
-	}
-	if b.Warnings == nil {
-		b.Warnings = make(map[string]uint64)
-	}
-	b.Warnings[text] += times
-}
-
 // Batch holds consecutive rows of a source.
 type Batch struct {
 	Mutations []*lianav1.Mutation
@@ -41,6 +30,17 @@ type Batch struct {
 	// been read, or -1 if that is unknown.
 	Position json.RawMessage
 	Fraction float64
+}
+
+// AddWarning records that a warning applies to a number of rows. An empty text is ignored.
+func (b *Batch) AddWarning(text string, times uint64) {
+	if text == "" || times == 0 {
+		return
+	}
+	if b.Warnings == nil {
+		b.Warnings = make(map[string]uint64)
+	}
+	b.Warnings[text] += times
 }
 
 // RejectedRow is a row that was not imported.

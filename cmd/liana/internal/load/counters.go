@@ -40,11 +40,8 @@ type CounterSync struct {
 // difference is applied.
 const maxStableReadAttempts = 5
 
-// apply writes the counters of a batch.
+// apply writes the counters of a batch. c may be nil if the batch has none.
 func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
-	if c == nil {
-		return nil
-	}
 	remaining := t.batch.Counters
 	for attempt := 1; len(remaining) > 0; attempt++ {
 		before, stored, err := c.ReadBoth(ctx, remaining)
@@ -126,7 +123,8 @@ func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*Coun
 		case result.GetErrorReason() != "":
 			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: result.GetErrorMessage(), Text: []byte(rows[i].Key)})
 		case !result.GetChanged():
-			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max", Text: []byte(rows[i].Key)})
+			t.Rejected = append(t.Rejected,
+				RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max", Text: []byte(rows[i].Key)})
 		default:
 			t.Created++
 		}

@@ -30,7 +30,8 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}
 	if _, has := u.User.Password(); has || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
-		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file", PasswordEnv)
+		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file",
+			PasswordEnv)
 	}
 	// A "/", "?" or "#" in a password ends the authority early. The parser then finds no password,
 	// and the drivers would quote its parts as the port, the database or a parameter.

@@ -104,7 +104,8 @@ func (r *importer) openRejects(name string) error {
 	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
 	size := r.checkpoint.RejectsSize
 	if info, err := f.Stat(); err != nil || info.Size() < size {
-		return errors.Join(fmt.Errorf("%s does not match the rejects file of the interrupted import; use --no-resume to start over", name), err, f.Close())
+		return errors.Join(fmt.Errorf("%s does not match the rejects file of the interrupted import; use --no-resume to start over", name),
+			err, f.Close())
 	}
 	if err := f.Truncate(size); err != nil {
 		return err

@@ -162,7 +162,8 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			continue
 		}
 		r.members++
-		out := row{number: r.members, after: redisPosition{r.members, item.After}, text: []byte(item.Key + " " + item.Member), vanished: item.Vanished}
+		out := row{number: r.members, after: redisPosition{r.members, item.After},
+			text: []byte(item.Key + " " + item.Member), vanished: item.Vanished}
 		switch {
 		case item.Err != nil:
 			return out, rejectf("%s: %v", item.Key, item.Err)

@@ -171,7 +171,8 @@ func (v *verifier) compareAll(ctx context.Context) error {
 }
 
 func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
-	return edgeRecord{edgeID: edgeID{typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(), properties: propertiesHash(e.GetProperties())}
+	return edgeRecord{edgeID: edgeID{typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(),
+		properties: propertiesHash(e.GetProperties())}
 }
 
 // merge joins the two sorted sides and records their differences as suspects.

@@ -116,8 +116,9 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	if first {
 		v.report.Counts++
 	}
-	resp, err := load.CallWithRetry(ctx, v.target.Graph.CountEdges, &lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.direction,
-		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
+	resp, err := load.CallWithRetry(ctx, v.target.Graph.CountEdges,
+		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.direction,
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if err != nil || resp.GetCount() == want {
 		return nil, err
 	}
@@ -177,7 +178,8 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	}
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
-		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type,
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 		for _, e := range part {
 			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
 		}
@@ -220,7 +222,8 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 			}
 			left = append(left, row)
 			if attempt == maxRechecks {
-				v.addDifference(Difference{"counter", cli.FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10), strconv.FormatInt(have[i].GetValue(), 10)})
+				v.addDifference(Difference{"counter", cli.FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10),
+					strconv.FormatInt(have[i].GetValue(), 10)})
 			}
 		}
 		if rows = left; attempt == maxRechecks {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
@@ -17,7 +18,7 @@ func (s *tableSource) readerFor(rows []sqltable.Row) rowReader {
 
 // columnIndex returns the index of the column with the role "src" or "dst".
 func (s *tableSource) columnIndex(role string) int {
-	return slices.IndexFunc(s.opts.Columns, func(c string) bool { return len(c) > 3 && c[:4] == role+"=" })
+	return slices.IndexFunc(s.opts.Columns, func(c string) bool { return strings.HasPrefix(c, role+"=") })
 }
 
 func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {

@@ -53,7 +53,8 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 			state := new(lianav1.VertexState)
 			states[v] = state
 			workers.Go(func() error {
-				job, err := load.CallWithRetry(ctx, s.client.GetVertexJob, &lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
+				job, err := load.CallWithRetry(ctx, s.client.GetVertexJob,
+					&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
 				*state = job.GetState()
 				return err
 			})

@@ -77,7 +77,8 @@ func (t *Table) Distinct(ctx context.Context, distinctColumn, where int, value u
 func (t *Table) integerArgument(column int, value uint64) (arg any, inRange bool, err error) {
 	arg, err = t.db.argument(t.types[column], strconv.AppendUint(nil, value, 10))
 	if errors.Is(err, errInexactType) {
-		return nil, false, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not compare exactly", t.name, t.names[column], t.types[column])
+		return nil, false, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not compare exactly",
+			t.name, t.names[column], t.types[column])
 	}
 	return arg, err == nil, nil
 }

@@ -47,7 +47,8 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
-		return "CASE WHEN isfinite(" + column + ") THEN (extract(epoch FROM " + column + "::timestamptz) * 1000000)::bigint END", sqlType != "TIMESTAMPTZ"
+		return "CASE WHEN isfinite(" + column + ") THEN (extract(epoch FROM " + column + "::timestamptz) * 1000000)::bigint END",
+			sqlType != "TIMESTAMPTZ"
 	}
 	return column, false
 }

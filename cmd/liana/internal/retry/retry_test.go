@@ -1,0 +1,30 @@
+package retry
+
+import (
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestPolicyStopsAtPermanentError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var attempts, notices int
+		policy := Policy{Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ }}
+		last := time.Now()
+		err := policy.Do(t.Context(), func() error {
+			if delay := time.Since(last); delay > 2*time.Second {
+				t.Errorf("waited %s, want at most 2s", delay)
+			}
+			last = time.Now()
+			if attempts++; attempts < 50 {
+				return errors.New("temporary")
+			}
+			return io.EOF
+		})
+		if err != io.EOF || attempts != 50 || notices != 1 {
+			t.Errorf("got %v, %d attempts and %d notices, want EOF, 50 and 1", err, attempts, notices)
+		}
+	})
+}
