@@ -241,5 +241,9 @@ func (d *Dir) StablePath() string { return filepath.Join(d.path, stableFile) }
 // MapPath returns the path of the file that caches the cluster map.
 func (d *Dir) MapPath() string { return filepath.Join(d.path, mapFile) }
 
+// RecoveryMarkerPath returns the path of a file that exists while a log recovery runs. A truncated
+// log looks intact, so the directory must not be used or reported as clean while this file exists.
+func (d *Dir) RecoveryMarkerPath() string { return filepath.Join(d.path, "RECOVERING") }
+
 // Close unlocks the directory. The caller must close the stores in it first.
 func (d *Dir) Close() error { return d.lock.Release() }

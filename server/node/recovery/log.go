@@ -57,7 +57,7 @@ func (d *Dir) repairLog(problems []error) error {
 		return err
 	}
 	defer dir.Close()
-	if err := errors.Join(os.WriteFile(storage.RecoveryMarker(d.dir), nil, 0o600), dir.Sync()); err != nil {
+	if err := errors.Join(os.WriteFile(d.dir.RecoveryMarkerPath(), nil, 0o600), dir.Sync()); err != nil {
 		return err
 	}
 	for _, problem := range problems {
@@ -81,7 +81,7 @@ func (d *Dir) repairLog(problems []error) error {
 	if err := d.recoverReplicaLogs(); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(storage.RecoveryMarker(d.dir)), dir.Sync())
+	return errors.Join(os.Remove(d.dir.RecoveryMarkerPath()), dir.Sync())
 }
 
 // recoverReplicaLogs keeps the replicas from reusing positions and map versions that clients,

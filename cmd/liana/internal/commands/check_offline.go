@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,9 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
+	if _, err := os.Stat(d.RecoveryMarkerPath()); !errors.Is(err, fs.ErrNotExist) {
+		return nil, cmp.Or(err, errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
+	}
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
 		Profile: pebblekv.State, Merger: store.Merger(), ReadOnly: true,
 	})

@@ -104,3 +104,12 @@ func TestCheckOfflineAfterCrash(t *testing.T) {
 	s.start()
 	s.run("check")
 }
+
+// An interrupted recovery can leave files that look intact although writes were discarded.
+func TestCheckOfflineDetectsInterruptedRecovery(t *testing.T) {
+	d := newEmptyDataDir(t)
+	if err := os.WriteFile(filepath.Join(d.Path(), "RECOVERING"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	liana("check", "--data-dir", d.Path()).expect(t, exitNotChecked, "lianad recover log", "interrupted")
+}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -74,13 +73,9 @@ func LogRecoverable(err error) bool {
 
 var errLogRecoveryUnfinished = errors.New("`lianad recover log` did not finish")
 
-// RecoveryMarker is the path of a file that exists while a recovery runs. A truncated log
-// looks intact, but the node must not start before its shards know about the loss.
-func RecoveryMarker(dir *datadir.Dir) string { return filepath.Join(dir.Path(), "RECOVERING") }
-
 // CheckRecoveryFinished returns a corruption error if a log recovery was interrupted.
 func CheckRecoveryFinished(dir *datadir.Dir) error {
-	switch _, err := os.Stat(RecoveryMarker(dir)); {
+	switch _, err := os.Stat(dir.RecoveryMarkerPath()); {
 	case err == nil:
 		return kv.Corruptionf("%w", errLogRecoveryUnfinished)
 	case !errors.Is(err, os.ErrNotExist):
