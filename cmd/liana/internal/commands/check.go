@@ -120,19 +120,19 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 		if omitted := last.GetFaults() - min(last.GetFaults(), uint64(len(last.GetFindings()))); omitted > 0 {
 			fmt.Fprintf(w, "... and %d more\n", omitted)
 		}
-		verdict := "clean"
+		outcome := "clean"
 		if last.GetFaults() > 0 {
-			verdict = fmt.Sprintf("%d faults", last.GetFaults())
+			outcome = fmt.Sprintf("%d faults", last.GetFaults())
 		} else if last.GetSkipped() > 0 {
-			verdict = "incomplete"
+			outcome = "incomplete"
 		}
 		if n := last.GetRepairedFaults(); n > 0 {
-			verdict += fmt.Sprintf(", %d repaired", n)
+			outcome += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
 			fmt.Fprintf(w, "%d items were not verified: they are still queued, kept changing, or are stored in whole or in part on another node\n", n)
 		}
-		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), verdict)
+		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), outcome)
 	})
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}

@@ -150,11 +150,11 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", d.Kind, d.Item, d.Source, d.Liana)
 		}
 	}
-	how := "sampled source edges"
+	scope := "sampled source edges"
 	if v.Full {
-		how = fmt.Sprintf("source edges with %d Liana edges", v.LianaEdges)
+		scope = fmt.Sprintf("source edges with %d Liana edges", v.LianaEdges)
 	}
-	fmt.Fprintf(w, "compared %d %s", v.SourceEdges, how)
+	fmt.Fprintf(w, "compared %d %s", v.SourceEdges, scope)
 	if v.Counts > 0 {
 		fmt.Fprintf(w, ", %d edge counts", v.Counts)
 	}

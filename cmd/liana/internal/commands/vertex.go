@@ -21,7 +21,7 @@ type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*li
 const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
-	begin := func(name, short, long string, call vertexCall) *cobra.Command {
+	startJob := func(name, short, long string, call vertexCall) *cobra.Command {
 		wait := false
 		cmd := &cobra.Command{
 			Use: name + " VERTEX", Short: short, Long: long,
@@ -55,19 +55,19 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	return newGroup("vertex", "Delete, hide and restore vertices",
-		begin("delete", "Delete all edges and counters of a vertex",
+		startJob("delete", "Delete all edges and counters of a vertex",
 			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
 				"New edges to or from the vertex are rejected until the job finishes.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 			}),
-		begin("hide", "Hide a vertex's edges from all lists and counts",
+		startJob("hide", "Hide a vertex's edges from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
 				"New edges to or from the vertex are rejected until it is restored.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
-		begin("restore", "Restore the edges of a hidden vertex",
+		startJob("restore", "Restore the edges of a hidden vertex",
 			"Start a background job that restores the edges of a hidden vertex.\nEdges to or from other hidden vertices stay hidden.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
@@ -79,12 +79,12 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 	return g.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 }
 
-func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, begin vertexCall) error {
+func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, startJob vertexCall) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
 	}
-	job, err := begin(ctx, env.Graph(), v)
+	job, err := startJob(ctx, env.Graph(), v)
 	for err == nil && wait && isJobRunning(job.GetState()) {
 		if err := retry.Sleep(ctx, jobPollInterval); err != nil {
 			return err

@@ -191,8 +191,8 @@ type mutationStream struct {
 }
 
 type ack struct {
-	answer *lianav1.StreamMutationsResponse
-	err    error
+	resp *lianav1.StreamMutationsResponse
+	err  error
 }
 
 func (s *mutationStream) receive() {
@@ -237,8 +237,8 @@ func (s *mutationStream) next(ctx context.Context, sequence uint64) (*lianav1.St
 		return nil, status.Error(codes.Unavailable, context.Cause(ctx).Error())
 	case a.err != nil:
 		return nil, a.err
-	case a.answer.GetSequence() != sequence:
-		return nil, &fatalError{fmt.Errorf("the server acknowledged batch %d, want batch %d", a.answer.GetSequence(), sequence)}
+	case a.resp.GetSequence() != sequence:
+		return nil, &fatalError{fmt.Errorf("the server acknowledged batch %d, want batch %d", a.resp.GetSequence(), sequence)}
 	}
-	return a.answer, nil
+	return a.resp, nil
 }

@@ -29,7 +29,7 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		// Do not echo the URL, which may contain a password.
 		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}
-	if _, has := u.User.Password(); has || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
+	if _, hasPassword := u.User.Password(); hasPassword || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
 		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file",
 			PasswordEnv)
 	}

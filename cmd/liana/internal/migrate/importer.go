@@ -121,9 +121,9 @@ func (r *importer) openRejects(name string) error {
 
 // recordBatch counts a completed batch and advances the checkpoint.
 func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
-	gone := slices.Concat(b.Vanished, s.Vanished)
-	r.counts.Read += b.Rows - uint64(len(gone))
-	b.AddWarning(load.ReasonVanished, uint64(len(gone)))
+	vanished := slices.Concat(b.Vanished, s.Vanished)
+	r.counts.Read += b.Rows - uint64(len(vanished))
+	b.AddWarning(load.ReasonVanished, uint64(len(vanished)))
 	r.counts.Created += s.Created
 	r.counts.Existing += s.Existing
 	r.inversePending += s.InversePending
@@ -139,7 +139,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 			return err
 		}
 	}
-	for _, row := range gone {
+	for _, row := range vanished {
 		if err := r.writeRejected(row); err != nil {
 			return err
 		}

@@ -55,7 +55,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 
 func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMapping, error) {
 	pattern, role, found := strings.Cut(text, "=")
-	if prefix, free := strings.CutSuffix(pattern, "*"); free && !found && prefix != "" {
+	if prefix, freeForm := strings.CutSuffix(pattern, "*"); freeForm && !found && prefix != "" {
 		return &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: prefix, AnyText: true}}, nil
 	}
 	vertex, metrics, named := strings.Cut(role, ":")

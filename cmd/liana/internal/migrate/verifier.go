@@ -296,7 +296,7 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 
 // recheck compares the suspects up to maxRechecks times. It returns those that still differ, and
 // the number that now match.
-func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, agreed uint64, err error) {
+func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched uint64, err error) {
 	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
 		if attempt > 1 {
 			if err := retry.Sleep(ctx, recheckDelay); err != nil {
@@ -309,7 +309,7 @@ func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, agreed u
 			if err != nil {
 				return nil, 0, err
 			}
-			agreed += uint64(len(part) - len(differing))
+			matched += uint64(len(part) - len(differing))
 			mismatches = append(mismatches, differing...)
 		}
 		if attempt == maxRechecks {
@@ -325,7 +325,7 @@ func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, agreed u
 			v.suspects = append(v.suspects, d.id)
 		}
 	}
-	return mismatches, agreed, nil
+	return mismatches, matched, nil
 }
 
 func (v *verifier) addDifference(d Difference) {

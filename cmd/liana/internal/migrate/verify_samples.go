@@ -211,19 +211,19 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
 	for attempt := 1; len(rows) > 0; attempt++ {
-		_, have, err := v.counters.ReadBoth(ctx, rows)
+		_, stored, err := v.counters.ReadBoth(ctx, rows)
 		if err != nil {
 			return err
 		}
 		var left []*load.CounterRow
 		for i, row := range rows {
-			if row.Vanished || row.Err != nil || row.Value == have[i].GetValue() {
+			if row.Vanished || row.Err != nil || row.Value == stored[i].GetValue() {
 				continue
 			}
 			left = append(left, row)
 			if attempt == maxRechecks {
 				v.addDifference(Difference{"counter", cli.FormatCounter(row.Ref), strconv.FormatInt(row.Value, 10),
-					strconv.FormatInt(have[i].GetValue(), 10)})
+					strconv.FormatInt(stored[i].GetValue(), 10)})
 			}
 		}
 		if rows = left; attempt == maxRechecks {
