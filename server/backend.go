@@ -52,9 +52,9 @@ type Attachment struct {
 	Node    Node
 	Stores  []Store
 	Disk    *diskspace.Monitor // may be nil
-	Cluster backend.Cluster    // may be nil
-	Cache   backend.Cache      // may be nil
-	Backup  backend.Backup     // may be nil
+	Cluster backend.Cluster
+	Cache   backend.Cache // may be nil
+	Backup  backend.Backup
 	// Sinks, if non-nil, returns the progress of the change streams that this node writes.
 	Sinks func() []health.Sink
 	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.

@@ -23,7 +23,7 @@ func benchClient(b *testing.B) (*Server, pb.GraphClient) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s.Attach(Attachment{Backend: newFakeBackend()})
+	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: newFakeBackend()})
 	conn, err := grpc.NewClient(s.GRPCAddr(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		b.Fatal(err)

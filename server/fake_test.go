@@ -17,6 +17,9 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -358,4 +361,26 @@ func checkID(field string, id uint64) error {
 		return &graph.InvalidError{Field: field, Limit: "1 to 2^64-2", Msg: "out of range"}
 	}
 	return nil
+}
+
+// fakeCluster is a bootstrapped cluster without other nodes or API keys.
+type fakeCluster struct{ backend.Cluster }
+
+func (fakeCluster) Bootstrapped() error       { return nil }
+func (fakeCluster) LastPoll() *health.Cluster { return nil }
+func (fakeCluster) ScrubStats() backend.ScrubStats {
+	return backend.ScrubStats{EndTime: time.Unix(1, 0)}
+}
+
+func (fakeCluster) Overview(context.Context) (*pb.GetClusterResponse, *health.Cluster) {
+	return &pb.GetClusterResponse{}, nil
+}
+
+func (fakeCluster) Check(context.Context, bool, func(store.CheckProgress)) (store.CheckReport, error) {
+	return store.CheckReport{Edges: 60}, nil
+}
+
+func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
+	_, err := edit(nil)
+	return err
 }

@@ -9,9 +9,7 @@ import (
 // NodeHealth collects this node's input to the health model. It performs no I/O.
 func (a *Attachment) NodeHealth() health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
-	if a.Cluster != nil {
-		n.Bootstrapping = a.Cluster.Bootstrapped()
-	}
+	n.Bootstrapping = a.Cluster.Bootstrapped()
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
@@ -30,8 +28,6 @@ func (s *Server) recentHealth() health.Report {
 		return health.Evaluate(health.Node{NotServing: rpcerr.ErrStopping}, nil)
 	case a == nil:
 		return health.Evaluate(health.Node{NotServing: rpcerr.ErrNotReady}, nil)
-	case a.Cluster == nil:
-		return health.Evaluate(a.NodeHealth(), nil)
 	}
 	return health.Evaluate(a.NodeHealth(), a.Cluster.LastPoll())
 }

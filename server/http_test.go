@@ -61,7 +61,7 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	defer stop(t, s)
 	monitor := diskspace.NewMonitor(t.TempDir(), 1, slog.New(slog.DiscardHandler))
 	defer monitor.Close()
-	s.Attach(Attachment{Backend: newFakeBackend(), Node: Node{Version: "v"}, Disk: monitor,
+	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: newFakeBackend(), Node: Node{Version: "v"}, Disk: monitor,
 		Stores: []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})
 	conn := dial(t, s)
 	if _, err := pb.NewGraphClient(conn).HasEdge(testCtx(t), hasRequest); err != nil {

@@ -245,7 +245,7 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 
 	f := newFakeBackend()
 	f.notReady = errors.New("shard 2 has no leader")
-	s.Attach(Attachment{Backend: f})
+	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: f})
 	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"injected"`) {
 		t.Errorf("/readyz returned %d %s, want 503 with the reason", code, body)
 	}

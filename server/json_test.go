@@ -209,7 +209,6 @@ func TestInvalidJSONReportsField(t *testing.T) {
 		{"POST", "/v1/nothing", "{}", 404, "ROUTE_NOT_FOUND", ""},
 		{"POST", "/v1/schema", "{}", 405, "ROUTE_NOT_FOUND", ""},
 		{"DELETE", "/v1/edges", "", 405, "ROUTE_NOT_FOUND", ""},
-		{"GET", "/v1/cluster", "", 501, "NO_CLUSTER", ""},
 	} {
 		got := doHTTP(t, r.Server, c.method, c.path, c.body)
 		t.Logf("%s %s %s: %s", c.method, c.path, c.body, strings.TrimSpace(got.text))

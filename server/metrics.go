@@ -151,9 +151,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, st := range a.Backend.Status() {
 		emit.shard(st)
 	}
-	if a.Cluster != nil {
-		emit.scrub(a.Cluster.ScrubStats())
-	}
+	emit.scrub(a.Cluster.ScrubStats())
 	if a.Admission != nil {
 		small, batch := a.Admission.AdmissionStats()
 		emit.admission("small", small)

@@ -67,7 +67,7 @@ func serveBackend(t *testing.T, b Backend, change func(*Config)) *testEnv {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := Attachment{Backend: b, Node: Node{Version: "test", ClusterID: "c", NodeID: "n"}}
+	a := Attachment{Cluster: fakeCluster{}, Backend: b, Node: Node{Version: "test", ClusterID: "c", NodeID: "n"}}
 	if f, is := b.(*fakeBackend); is {
 		a.Backup = fakeExporter{fakeBackend: f}
 	}
@@ -325,8 +325,8 @@ func TestAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := whole.Recv(); status.Code(err) != codes.Unimplemented {
-		t.Fatalf("cluster check without a cluster: got %v, want Unimplemented", err)
+	if last, err := whole.Recv(); err != nil || last.Edges != 60 {
+		t.Fatalf("cluster check = %v, %v; want the report of the cluster", last, err)
 	}
 	for i := range uint64(2500) {
 		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: i + 1, Props: []byte("\x01k\x01v")})

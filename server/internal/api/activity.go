@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -49,9 +50,7 @@ func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRe
 	out := &pb.GetActivityResponse{}
 	var err error
 	out.UnreachableNodes, err = gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
-		func(r *pb.GetActivityResponse) {
-			out.Nodes = append(out.Nodes, r.GetNodes()...)
-		})
+		func(r *pb.GetActivityResponse) { out.Nodes = append(out.Nodes, r.GetNodes()...) })
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, err
 }
@@ -93,10 +92,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		return nil, err
 	}
 	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
-	for _, l := range longest { // any order: sorted below
-		out.Lists = append(out.Lists, l)
-	}
-	slices.SortFunc(out.Lists, func(a, b *pb.LongList) int {
+	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
 		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()), cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
 			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()))
 	})
@@ -112,8 +108,7 @@ func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShape
 	}
 	backend.FanOut(ctx, s.otherNodes(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
 		return c.GetListShape(ctx, req)
-	},
-		func(_ string, r *pb.GetListShapeResponse) { out = r })
+	}, func(_ string, r *pb.GetListShapeResponse) { out = r })
 	if out != nil {
 		return out, nil
 	}

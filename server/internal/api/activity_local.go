@@ -1,9 +1,7 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -51,18 +49,8 @@ func (s *localActivity) attached() (*activityDeps, error) {
 	return nil, rpcerr.ErrNotReady
 }
 
-func decodeMinutes(requested uint32, defaultValue, limit int) (int, error) {
-	switch {
-	case requested == 0:
-		return defaultValue, nil
-	case int(requested) > limit:
-		return 0, invalidField("minutes", fmt.Sprintf("1 to %d, or 0 for %d", limit, defaultValue), "%d", requested)
-	}
-	return int(requested), nil
-}
-
 func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
-	n, err := decodeMinutes(req.GetMinutes(), defaultMinutes, maxMinutes)
+	n, err := decodeLimit("minutes", req.GetMinutes(), defaultMinutes, maxMinutes)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +64,7 @@ func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 }
 
 func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
-	n, err := decodeMinutes(req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
+	n, err := decodeLimit("minutes", req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +76,9 @@ func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest)
 }
 
 func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
-	n := int(cmp.Or(req.GetLimit(), defaultLongest))
-	if n > maxLongest {
-		return nil, invalidField("limit", fmt.Sprintf("1 to %d, or 0 for %d", maxLongest, defaultLongest), "%d", n)
+	n, err := decodeLimit("limit", req.GetLimit(), defaultLongest, maxLongest)
+	if err != nil {
+		return nil, err
 	}
 	a, err := s.attached()
 	if err != nil {

@@ -28,8 +28,8 @@ type adminService struct {
 	schema  schemaFunc
 	backend replicaInspector
 	node    Node
-	cluster backend.Cluster // may be nil
-	backup  backend.Backup  // may be nil
+	cluster backend.Cluster
+	backup  backend.Backup
 	// scans is a semaphore for checks and exports, each of which reads all data.
 	scans chan struct{}
 }
@@ -47,9 +47,6 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	if err != nil {
 		return nil, err
 	}
-	if s.cluster == nil {
-		return nil, backend.ErrNoCluster
-	}
 	current, changed, err := s.cluster.PutSchema(ctx, next)
 	if err != nil {
 		return nil, err
@@ -58,10 +55,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 }
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
-	var polled *health.Cluster
-	if s.cluster != nil {
-		_, polled = s.cluster.Overview(ctx)
-	}
+	_, polled := s.cluster.Overview(ctx)
 	report := health.Evaluate(s.node.Health(), polled)
 	resp := &pb.GetStatusResponse{Version: s.node.Version, ClusterId: s.node.ClusterID, NodeId: s.node.ID, Health: report.Proto()}
 	schema := s.schema()
@@ -101,9 +95,6 @@ const maxFindings = 1000
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {
 	check := s.backend.Check
 	if req.GetCluster() || req.GetRepair() {
-		if s.cluster == nil {
-			return backend.ErrNoCluster
-		}
 		check = func(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
 			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}

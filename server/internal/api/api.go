@@ -62,8 +62,7 @@ type Node struct {
 	Usage func() *pb.NodeActivity
 }
 
-// Dependencies holds everything that the handlers use. Only Cluster, Backup, Cache and
-// ActivityPeers may be nil.
+// Dependencies holds everything that the handlers use. Only Cache and ActivityPeers may be nil.
 type Dependencies struct {
 	Data          DataBackend
 	Local         LocalBackend

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -16,14 +17,14 @@ import (
 type authService struct {
 	pb.UnimplementedAuthServer
 	schema  schemaFunc
-	cluster backend.Cluster // may be nil
+	cluster backend.Cluster
 	keys    func() []auth.Key
 }
 
 func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
 	role, err := auth.ParseRole(req.GetRole())
 	if err != nil {
-		return nil, invalidField("role", "read, write or admin", "%.64q", req.GetRole())
+		return nil, graph.Invalidf("role", "read, write or admin", "%.64q", req.GetRole())
 	}
 	for i, t := range req.GetEdgeTypes() {
 		if _, err := s.schema.codec().decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
@@ -36,23 +37,23 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
-			return nil, invalidField("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
+			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
-			return nil, invalidField("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
+			return nil, graph.Invalidf("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
 		}
 	}
-	err = s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
+	err = s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
-			return nil, invalidField("id", "an unused ID", "key %s already exists", key.ID)
+			return nil, graph.Invalidf("id", "an unused ID", "key %s already exists", key.ID)
 		}
 		if len(keys) == 0 && role != auth.Admin {
-			return nil, invalidField("role", "admin for the first key",
+			return nil, graph.Invalidf("role", "admin for the first key",
 				"a first key with role %v would lock you out, because only an admin can create more keys", role)
 		}
 		keys = append(slices.Clone(keys), key)
 		if _, err := auth.Encode(keys); err != nil {
-			return nil, invalidField("name", "see the message", "%v", err)
+			return nil, graph.Invalidf("name", "see the message", "%v", err)
 		}
 		return keys, nil
 	})
@@ -60,13 +61,6 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 		return nil, err
 	}
 	return &pb.CreateKeyResponse{Key: encodeKey(key), Secret: secret}, nil
-}
-
-func (s *authService) editKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
-	if s.cluster == nil {
-		return backend.ErrNoCluster
-	}
-	return s.cluster.EditKeys(ctx, edit)
 }
 
 func encodeKey(k auth.Key) *pb.ApiKey {
@@ -85,13 +79,13 @@ func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKe
 }
 
 func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*pb.RevokeKeyResponse, error) {
-	return &pb.RevokeKeyResponse{}, s.editKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
+	return &pb.RevokeKeyResponse{}, s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
 		if len(rest) == len(keys) {
-			return nil, invalidField("id", "an ID returned by ListKeys", "key %.64q does not exist", auth.Redact(req.GetId()))
+			return nil, graph.Invalidf("id", "an ID returned by ListKeys", "key %.64q does not exist", auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
-			return nil, invalidField("id", "any key except the last admin key",
+			return nil, graph.Invalidf("id", "any key except the last admin key",
 				"%s is the last admin key; create another before revoking it", req.GetId())
 		}
 		return rest, nil

@@ -10,61 +10,37 @@ import (
 // backupService implements liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	backup backend.Backup // may be nil
+	backup backend.Backup
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return s.backup.BeginBackup(ctx)
 }
 
 func (s *backupService) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return s.backup.ReadBackup(ctx, req)
 }
 
 func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) (*pb.KeepBackupResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return &pb.KeepBackupResponse{}, s.backup.KeepBackup(ctx, req)
 }
 
 func (s *backupService) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return s.backup.BeginRestore(ctx, req)
 }
 
 func (s *backupService) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) (*pb.StageRestoreResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return &pb.StageRestoreResponse{}, s.backup.StageRestore(ctx, req)
 }
 
 func (s *backupService) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) (*pb.CommitRestoreResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return &pb.CommitRestoreResponse{}, s.backup.CommitRestore(ctx, req)
 }
 
 func (s *backupService) GetRestore(ctx context.Context, req *pb.GetRestoreRequest) (*pb.GetRestoreResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return s.backup.GetRestore(ctx, req.GetRestore())
 }
 
 func (s *backupService) DropRestore(ctx context.Context, req *pb.DropRestoreRequest) (*pb.DropRestoreResponse, error) {
-	if s.backup == nil {
-		return nil, backend.ErrNoCluster
-	}
 	return &pb.DropRestoreResponse{}, s.backup.DropRestore(ctx, req.GetRestore())
 }

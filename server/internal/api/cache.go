@@ -21,18 +21,8 @@ const (
 	maxHotKeys      = 4096
 )
 
-func decodeKeyCount(field string, requested uint32, defaultValue int) (int, error) {
-	switch {
-	case requested == 0:
-		return defaultValue, nil
-	case requested > maxHotKeys:
-		return 0, invalidField(field, "0 to 4096", "%d", requested)
-	}
-	return int(requested), nil
-}
-
 func (s *cacheService) ListHotKeys(ctx context.Context, req *pb.ListHotKeysRequest) (*pb.ListHotKeysResponse, error) {
-	n, err := decodeKeyCount("limit", req.GetLimit(), defaultHotKeys)
+	n, err := decodeLimit("limit", req.GetLimit(), defaultHotKeys, maxHotKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +33,7 @@ func (s *cacheService) ListHotKeys(ctx context.Context, req *pb.ListHotKeysReque
 }
 
 func (s *cacheService) WarmCache(ctx context.Context, req *pb.WarmCacheRequest) (*pb.WarmCacheResponse, error) {
-	n, err := decodeKeyCount("top", req.GetTop(), defaultWarmKeys)
+	n, err := decodeLimit("top", req.GetTop(), defaultWarmKeys, maxHotKeys)
 	if err != nil {
 		return nil, err
 	}

@@ -78,14 +78,14 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
-		return q, invalidField("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
+		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
 	}
 	switch req.GetStart() {
 	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:
 	case pb.WatchStart_OLDEST:
 		q.Start = watch.StartOldest
 	default:
-		return q, invalidField("start", "NOW, OLDEST", "unknown enum value %d", req.GetStart())
+		return q, graph.Invalidf("start", "NOW, OLDEST", "unknown enum value %d", req.GetStart())
 	}
 	var err error
 	q.Filter, err = sc.decodeChangeFilter(req)
@@ -95,7 +95,7 @@ func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, err error) {
 	for i, k := range req.GetKinds() {
 		if k < pb.ChangeKind_EDGE_ADDED || k > pb.ChangeKind_COUNTER_CHANGED {
-			return f, invalidField(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED",
+			return f, graph.Invalidf(elementPath("kinds", i), "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED",
 				"unknown enum value %d", k)
 		}
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))

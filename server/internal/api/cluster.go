@@ -15,69 +15,50 @@ import (
 // clusterService implements liana.v1.Cluster.
 type clusterService struct {
 	pb.UnimplementedClusterServer
-	cluster    backend.Cluster // may be nil
+	cluster    backend.Cluster
 	nodeHealth func() health.Node
 }
 
 func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest) (*pb.GetClusterResponse, error) {
-	if s.cluster == nil {
-		return nil, backend.ErrNoCluster
-	}
 	overview, polled := s.cluster.Overview(ctx)
 	addHealth(overview, health.Evaluate(s.nodeHealth(), polled))
 	return overview, nil
 }
 
-func (s *clusterService) updateNode(
-	ctx context.Context, node string, change func(backend.Cluster, context.Context, string) error,
-) error {
+func updateNode(ctx context.Context, node string, change func(context.Context, string) error) error {
 	if node == "" {
-		return invalidField("node", "the ID of a cluster node", "is empty")
+		return graph.Invalidf("node", "the ID of a cluster node", "is empty")
 	}
-	if s.cluster == nil {
-		return backend.ErrNoCluster
-	}
-	return change(s.cluster, ctx, node)
+	return change(ctx, node)
 }
 
 func (s *clusterService) DrainNode(ctx context.Context, req *pb.DrainNodeRequest) (*pb.DrainNodeResponse, error) {
-	return &pb.DrainNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Drain)
+	return &pb.DrainNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Drain)
 }
 
 func (s *clusterService) ActivateNode(ctx context.Context, req *pb.ActivateNodeRequest) (*pb.ActivateNodeResponse, error) {
-	return &pb.ActivateNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Activate)
+	return &pb.ActivateNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Activate)
 }
 
 func (s *clusterService) RemoveNode(ctx context.Context, req *pb.RemoveNodeRequest) (*pb.RemoveNodeResponse, error) {
-	return &pb.RemoveNodeResponse{}, s.updateNode(ctx, req.GetNode(), backend.Cluster.Remove)
+	return &pb.RemoveNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Remove)
 }
 
 func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse]) error {
-	if s.cluster == nil {
-		return backend.ErrNoCluster
-	}
 	if at := req.GetAt(); at >= graph.NumSlots {
-		return &graph.InvalidError{
-			Field: "at", Limit: fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), Msg: fmt.Sprint(at),
-		}
+		return graph.Invalidf("at", fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), "%d", at)
 	}
 	return s.cluster.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)
 }
 
 func (s *clusterService) Rebalance(req *pb.RebalanceRequest, stream grpc.ServerStreamingServer[pb.RebalanceResponse]) error {
-	if s.cluster == nil {
-		return backend.ErrNoCluster
-	}
 	return s.cluster.Rebalance(stream.Context(), req.GetDryRun(), stream.Send)
 }
 
 func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicationRequest) (*pb.SetReplicationResponse, error) {
 	n := req.GetReplicas()
 	if n == 0 || n > 7 || n%2 == 0 {
-		return nil, invalidField("replicas", "1, 3, 5 or 7", "%d", n)
-	}
-	if s.cluster == nil {
-		return nil, backend.ErrNoCluster
+		return nil, graph.Invalidf("replicas", "1, 3, 5 or 7", "%d", n)
 	}
 	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
 }

@@ -124,7 +124,7 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 	}
 	if ref.GetKey() != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, nil, invalidField("metrics", "only with counter.vertex", "cannot be used without a vertex")
+			return nil, nil, graph.Invalidf("metrics", "only with counter.vertex", "cannot be used without a vertex")
 		}
 		r, err := sc.decodeCounter("counter", ref)
 		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
@@ -180,7 +180,7 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 		keys += len(ref.GetKey())
 	}
 	if keys > maxKeyBytes {
-		return nil, invalidField("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
+		return nil, graph.Invalidf("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
 	}
 	values, token, err := s.backend.GetCounters(ctx, opts, refs)
 	if err != nil {

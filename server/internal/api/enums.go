@@ -15,7 +15,7 @@ func decodeWait(w pb.Wait) (graph.Wait, error) {
 	case pb.Wait_FORWARD:
 		return graph.WaitForward, nil
 	}
-	return 0, invalidField("wait", "BOTH, FORWARD", "unknown enum value %d", w)
+	return 0, graph.Invalidf("wait", "BOTH, FORWARD", "unknown enum value %d", w)
 }
 
 func decodeDirection(field string, d pb.Direction) (graph.Direction, error) {
@@ -25,7 +25,7 @@ func decodeDirection(field string, d pb.Direction) (graph.Direction, error) {
 	case pb.Direction_IN:
 		return graph.In, nil
 	}
-	return 0, invalidField(field, "OUT, IN", "unknown enum value %d", d)
+	return 0, graph.Invalidf(field, "OUT, IN", "unknown enum value %d", d)
 }
 
 func decodeOrder(o pb.Order) (graph.Order, error) {
@@ -39,7 +39,7 @@ func decodeOrder(o pb.Order) (graph.Order, error) {
 	case pb.Order_ID_DESCENDING:
 		return graph.IDDescending, nil
 	}
-	return 0, invalidField("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING", "unknown enum value %d", o)
+	return 0, graph.Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING", "unknown enum value %d", o)
 }
 
 func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
@@ -51,7 +51,7 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 	case pb.MutationOp_UPDATE:
 		return graph.OpUpdate, nil
 	}
-	return 0, invalidField(field, "ADD, DELETE, UPDATE", "missing or unknown enum value %d", op)
+	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE", "missing or unknown enum value %d", op)
 }
 
 func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
@@ -64,13 +64,13 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	case pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
 		if opts.Token == "" {
-			return opts, invalidField("consistency.token", "a token from an earlier response", "is required for AT_LEAST_AS_FRESH")
+			return opts, graph.Invalidf("consistency.token", "a token from an earlier response", "is required for AT_LEAST_AS_FRESH")
 		}
 		opts.Level = graph.AtLeastAsFresh
 	case pb.ReadLevel_LINEARIZABLE:
 		opts.Level = graph.Linearizable
 	default:
-		return opts, invalidField("consistency.level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
+		return opts, graph.Invalidf("consistency.level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
 			"unknown enum value %d", c.GetLevel())
 	}
 	return opts, nil

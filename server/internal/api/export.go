@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // exportMessageRows keeps an export message below 4 MiB even with the longest names and the largest
@@ -47,9 +46,6 @@ func (s *adminService) ExportCounters(
 func (s *adminService) export(
 	stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.Exported, float64) error,
 ) error {
-	if s.backup == nil {
-		return backend.ErrNoCluster
-	}
 	end, err := s.startScan()
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 		return nil, batchSizeError("dst_ids", len(dsts))
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return nil, invalidField("src_ids", "one ID, or as many as dst_ids", "has %d IDs", len(srcs))
+		return nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", len(srcs))
 	}
 	exists := make([]bool, len(dsts))
 	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
@@ -140,7 +140,7 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	var lists []graph.ListKey
 	switch byID := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
 	case byID && len(req.GetVertices()) > 0:
-		err = invalidField("vertices", "vertices, or vertex_type and vertex_ids",
+		err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
 			"cannot be combined with vertex_type or vertex_ids")
 	case byID:
 		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), req.GetVertexIds(), req.GetLists())
@@ -192,7 +192,7 @@ func decodeKinds(
 		return nil, nil, batchSizeError("lists", len(kinds))
 	}
 	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
-		return nil, nil, invalidField(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
+		return nil, nil, graph.Invalidf(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
 			"%d vertices x %d lists", vertices, len(kinds))
 	}
 	defs := make([]*graph.EdgeTypeDef, len(kinds))
@@ -280,7 +280,7 @@ func pageSize(requested int32, overhead int) (int, error) {
 		requested = graph.DefaultPageSize
 	}
 	if requested < 0 || requested > graph.MaxPageSize {
-		return 0, invalidField("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d", requested)
+		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d", requested)
 	}
 	return min(int(requested), maxPageOverhead/overhead), nil
 }

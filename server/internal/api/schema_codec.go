@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -54,9 +55,9 @@ func (sc schemaCodec) decodeEndpoint(
 	}
 	allowed := sc.VertexTypeName(want)
 	if v.GetType() == "" {
-		return 0, invalidField(field+".type", allowed, "is missing")
+		return 0, graph.Invalidf(field+".type", allowed, "is missing")
 	}
-	return 0, invalidField(field+".type", allowed, "edge type %q does not accept %s type %q", def.Name, side, v.GetType())
+	return 0, graph.Invalidf(field+".type", allowed, "edge type %q does not accept %s type %q", def.Name, side, v.GetType())
 }
 
 // decodeEndpoints returns the type, source ID and destination ID of an edge.
@@ -83,7 +84,7 @@ func (sc schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeD
 		if v.Type == other {
 			hint = "; use direction " + opposite
 		}
-		return graph.ListKey{}, invalidField(field+".type", sc.VertexTypeName(want),
+		return graph.ListKey{}, graph.Invalidf(field+".type", sc.VertexTypeName(want),
 			"vertex type %q has no %s %q edges%s", sc.VertexTypeName(v.Type), adjective, def.Name, hint)
 	}
 	return graph.ListKey{Vertex: v, Type: def.ID, Dir: dir}, nil
@@ -92,13 +93,13 @@ func (sc schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeD
 func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	if ref.GetKey() != "" {
 		if ref.GetVertex() != nil || ref.GetMetric() != "" {
-			return graph.CounterRef{}, invalidField(field, "vertex and metric, or key",
+			return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key",
 				"key cannot be combined with vertex or metric")
 		}
 		return graph.CounterRef{Key: ref.GetKey()}, nil
 	}
 	if ref.GetVertex() == nil {
-		return graph.CounterRef{}, invalidField(field, "vertex and metric, or key", "needs a vertex or a key")
+		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key", "needs a vertex or a key")
 	}
 	v, err := sc.decodeVertex(field+".vertex", ref.GetVertex())
 	if err != nil {
@@ -144,9 +145,9 @@ func unknownNameError(field, name, kind string, known []string) error {
 		limit += ", ..."
 	}
 	if name == "" {
-		return invalidField(field, limit, "is missing")
+		return graph.Invalidf(field, limit, "is missing")
 	}
-	return invalidField(field, limit, "unknown %s %q", kind, rpcerr.Truncate(name, 64))
+	return graph.Invalidf(field, limit, "unknown %s %q", kind, rpcerr.Truncate(name, 64))
 }
 
 // fieldMap translates the field paths in a backend's validation errors, such as
@@ -184,19 +185,22 @@ func asInvalid(err error) (*graph.InvalidError, bool) {
 
 func checkID(field string, id uint64) error {
 	if id < graph.MinID || id > graph.MaxID {
-		return invalidField(field, "1 to 18446744073709551614", "ID %d is out of range", id)
+		return graph.Invalidf(field, "1 to 18446744073709551614", "ID %d is out of range", id)
 	}
 	return nil
 }
 
 // batchSizeError reports an empty or oversized batch.
 func batchSizeError(field string, n int) error {
-	return invalidField(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "has %d elements", n)
+	return graph.Invalidf(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "has %d elements", n)
 }
 
 func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// invalidField returns a validation error. limit describes the allowed values.
-func invalidField(field, limit, format string, args ...any) error {
-	return &graph.InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
+// decodeLimit validates a numeric field in which 0 selects the default.
+func decodeLimit(field string, requested uint32, defaultValue, maxValue int) (int, error) {
+	if int64(requested) > int64(maxValue) {
+		return 0, graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", maxValue, defaultValue), "%d", requested)
+	}
+	return cmp.Or(int(requested), defaultValue), nil
 }

@@ -86,7 +86,18 @@ func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) er
 	if r.err != nil {
 		return r.err
 	}
-	return s.applyAndRespond(stream, r.req)
+	req := r.req
+	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
+	defer cancel()
+	start := time.Now()
+	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
+	s.metrics.ObserveStreamBatch(time.Since(start))
+	if err != nil {
+		return withSequence(req, err)
+	}
+	return stream.Send(&pb.StreamMutationsResponse{
+		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: a.token,
+	})
 }
 
 // receive reads the next batch and reserves memory for it.
@@ -103,18 +114,4 @@ func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
 // withSequence adds the sequence number of the rejected batch to err.
 func withSequence(req *pb.StreamMutationsRequest, err error) error {
 	return rpcerr.WithMetadata(err, "sequence", strconv.FormatUint(req.GetSequence(), 10))
-}
-
-func (s *graphService) applyAndRespond(stream mutationStream, req *pb.StreamMutationsRequest) error {
-	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
-	defer cancel()
-	start := time.Now()
-	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
-	s.metrics.ObserveStreamBatch(time.Since(start))
-	if err != nil {
-		return withSequence(req, err)
-	}
-	return stream.Send(&pb.StreamMutationsResponse{
-		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: a.token,
-	})
 }

@@ -53,7 +53,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		return q, err
 	}
 	if k := len(req.GetSteps()); k > query.MaxDepth {
-		return q, invalidField("steps", "1 to 16", "%d steps", k)
+		return q, graph.Invalidf("steps", "1 to 16", "%d steps", k)
 	}
 	for i, st := range req.GetSteps() {
 		step := query.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}

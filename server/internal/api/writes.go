@@ -163,11 +163,11 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, er
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		if op == graph.OpDelete && m.GetTime() != 0 {
-			return nil, invalidField(elementPath("mutations", i)+".time", "0 with DELETE",
+			return nil, graph.Invalidf(elementPath("mutations", i)+".time", "0 with DELETE",
 				"DELETE removes the edge regardless of its time; omit the time")
 		}
 		if op == graph.OpDelete && len(m.GetProperties()) > 0 {
-			return nil, invalidField(elementPath("mutations", i)+".properties", "none with DELETE",
+			return nil, graph.Invalidf(elementPath("mutations", i)+".properties", "none with DELETE",
 				"a DELETE removes the whole edge; use UPDATE to remove properties")
 		}
 		props, err := graph.EncodeProps(m.GetProperties())

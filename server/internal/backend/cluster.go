@@ -57,8 +57,6 @@ var (
 	// ErrBootstrapping rejects a write to a new cluster whose shards do not have all their
 	// voters yet. Nothing was changed.
 	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
-	// ErrNoCluster means that the server has no Cluster backend.
-	ErrNoCluster = errors.New("the node is not part of a cluster")
 	// ErrOperationRejected means that a cluster operation is not possible. The wrapping error
 	// explains the cause and the remedy.
 	ErrOperationRejected = errors.New("operation rejected")

@@ -117,7 +117,6 @@ var rules = []rule{
 	{target: backend.ErrOperationRejected, Code: codes.FailedPrecondition, Reason: "CLUSTER_OPERATION_REJECTED", fullText: true,
 		longText: true},
 	{target: backend.ErrBootstrapping, Code: codes.Unavailable, Reason: "BOOTSTRAPPING", retryAfter: later, fullText: true},
-	{target: backend.ErrNoCluster, Code: codes.Unimplemented, Reason: "NO_CLUSTER"},
 	{target: backend.ErrCacheUnavailable, Code: codes.Unavailable, Reason: "CACHE_UNAVAILABLE", retryAfter: later, fullText: true},
 	{target: backend.ErrCacheDisabled, Code: codes.FailedPrecondition, Reason: "CACHE_DISABLED", fullText: true},
 
