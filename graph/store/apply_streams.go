@@ -44,8 +44,8 @@ func (s *stream) send(rec *codec.Record) {
 }
 
 // applyDeliver applies the part of a delivery that lies past the cursor (RULES B1).
-func (m *Machine) applyDeliver(kind byte, body []byte) (codec.DeliverResult, error) {
-	v, err := codec.DecodeDelivery(kind, body)
+func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
+	v, err := codec.DecodeDelivery(body)
 	if err != nil {
 		return codec.DeliverResult{}, err
 	}

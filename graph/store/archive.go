@@ -96,7 +96,7 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 		}
 	}()
 	for id, s := range a.shards {
-		s.m, err = openMachine(MachineConfig{ID: id, Founding: 1, Store: a.store, Lists: edgelist.DefaultOptions()}, a.cache)
+		s.m, err = openMachine(MachineConfig{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, a.cache)
 		if err != nil {
 			return err
 		}
@@ -240,11 +240,15 @@ func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 		if s == nil || own.Version > s.Version {
 			s, schema = own, text
 		}
-		meta, err := codec.ReadLocal(a.store, id, codec.LocalMeta)
-		if err != nil || len(meta) < codec.MetaSize {
-			return nil, 0, errors.Join(err, kv.Corruptionf("meta row of %d bytes", len(meta)))
+		row, err := codec.ReadLocal(a.store, id, codec.LocalMeta)
+		if err != nil {
+			return nil, 0, err
 		}
-		last = max(last, binary.BigEndian.Uint64(meta[9:]))
+		meta, err := codec.DecodeMeta(row)
+		if err != nil {
+			return nil, 0, err
+		}
+		last = max(last, meta.Position)
 	}
 	return schema, last, nil
 }

@@ -98,7 +98,7 @@ func (g *Store) take(to uint32, cmd []byte) (*shard.Proposal, error) {
 // a shard now. Its sender tries again.
 func (g *Store) mayCome(to uint32, cmd []byte) error {
 	switch {
-	case cmd[0] == codec.CmdDeliver || cmd[0] == codec.CmdConvey:
+	case cmd[0] == codec.CmdDeliver:
 		return g.knows(to, cmd)
 	case cmd[0] == codec.CmdRestore && codec.RestoreOp(cmd[1]) == codec.RestoreOpStage && g.cfg.Admit != nil:
 		return g.cfg.Admit(false) // what the cluster has is worth more than the room
@@ -110,7 +110,7 @@ func (g *Store) mayCome(to uint32, cmd []byte) error {
 // comes into the log. The sender tries again; the shard's leader is about to put the newer
 // one into it.
 func (g *Store) knows(to uint32, cmd []byte) error {
-	needs, err := codec.DeliveryVersion(cmd[0], cmd[1:])
+	needs, err := codec.DeliveryVersion(cmd[1:])
 	if err != nil {
 		return err
 	}

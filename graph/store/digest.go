@@ -122,7 +122,12 @@ func (d *digester) span(ctx context.Context, span kv.Span) (err error) {
 			if err != nil {
 				return err
 			}
-			d.add(value[:min(len(value), codec.MetaSize-8)]) // without where the change log begins
+			meta, err := codec.DecodeMeta(value)
+			if err != nil {
+				return err
+			}
+			d.number(meta.Timeline)
+			d.number(meta.Position)
 		default:
 			value, err := it.Value()
 			if err != nil {

@@ -40,7 +40,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("key change", codec.ChangeKey(nil, 3, 0x0102))
 	line("key outbox", codec.OutboxKey(nil, 3, 4, 0x0102))
 	line("key stream", codec.StreamKey(nil, 3, codec.LocalStreamIn, 4))
-	line("stream row", codec.EncodeIncoming(1, 2))
+	line("stream row", (&codec.Stream{Cursor: 2}).EncodeIncoming())
 
 	recs := sampleRecords()
 	for _, withPrev := range []bool{true, false} {
@@ -57,12 +57,12 @@ func TestFormatsAreFrozen(t *testing.T) {
 	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}
-	line("cmd convey", d.Encode())
+	line("cmd deliver after split", d.Encode())
 	line("cmd claims", codec.EncodeSetOwners(graph.InitialOwners(2)))
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
 	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("family", f.Encode())
-	line("stream out", codec.EncodeOutgoing(1, &codec.Stream{Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
+	line("stream out", (&codec.Stream{Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}).EncodeOutgoing())
 	line("cmd trim", codec.Trim{To: 1, Epoch: 2, Pos: 3}.Encode())
 	inc := sampleIncrements()
 	line("cmd increment", inc.Encode())
@@ -89,8 +89,7 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Pos: 3, Time: 1000, Written: 7}, {Pos: 300, Time: 1001, Written: 60}}}
 	line("retained", log.Encode())
-	line("meta", encodeMeta(1, 2, 3, &codec.LogRetention{}))
-	line("meta with bounds", encodeMeta(1, 2, 3, &log))
+	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd tell", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd amend", sampleAmendment().Encode())
@@ -314,12 +313,10 @@ func FuzzDecoders(f *testing.F) {
 				t.Fatalf("increments do not come back: %v", err)
 			}
 		}
-		for _, kind := range []byte{codec.CmdDeliver, codec.CmdConvey} {
-			if v, err := codec.DecodeDelivery(kind, b); err == nil {
-				cmd := v.Encode()
-				if again, err := codec.DecodeDelivery(cmd[0], cmd[1:]); err != nil || len(again.Rows) != len(v.Rows) || again.UpTo != v.UpTo {
-					t.Fatalf("delivery does not come back: %v", err)
-				}
+		if v, err := codec.DecodeDelivery(b); err == nil {
+			cmd := v.Encode()
+			if again, err := codec.DecodeDelivery(cmd[1:]); err != nil || len(again.Rows) != len(v.Rows) || again.UpTo != v.UpTo {
+				t.Fatalf("delivery does not come back: %v", err)
 			}
 		}
 		_, _ = codec.DecodeTrim(b)
@@ -335,7 +332,8 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = codec.DecodeSkip(b)
 		_, _, _, _ = codec.DecodeInit(b)
 		_, _ = codec.DecodeOwners(b)
-		_, _, _ = codec.DecodeStream(b)
+		_, _ = new(codec.Stream).DecodeIncoming(b), new(codec.Stream).DecodeOutgoing(b)
+		_, _ = codec.DecodeMeta(b)
 		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
 			if back, err := graph.EncodeProps(m); err == nil && len(back) > len(b) {
 				t.Fatal("properties grew")

@@ -90,15 +90,9 @@ type Machine struct {
 
 // MachineConfig configures the state machine of a shard.
 type MachineConfig struct {
-	ID uint32
-	// Founding is the number of shards of the founding, for states from before that was
-	// part of them.
-	Founding int
-	Store    kv.Store
-	Lists    edgelist.Options
-	// Retain is how many changes the change log keeps where the shard was not told its bounds
-	// yet. Default 1,048,576.
-	Retain uint64
+	ID    uint32
+	Store kv.Store
+	Lists edgelist.Options
 	// Learn, where set, is told whom the state calls the owners of slots, and Born that a
 	// shard was split off. They must not wait.
 	Learn func(graph.Owners)
@@ -147,9 +141,6 @@ type openList struct {
 
 // openMachine reads the state of a shard, or begins an empty one.
 func openMachine(cfg MachineConfig, cache *pagecache.Cache) (*Machine, error) {
-	if cfg.Retain == 0 {
-		cfg.Retain = 1 << 20
-	}
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
 	}
@@ -204,8 +195,8 @@ func (m *Machine) command(cmd []byte) (any, error) {
 		return nil, m.applyInit(body)
 	case codec.CmdMutate:
 		return m.applyMutate(body)
-	case codec.CmdDeliver, codec.CmdConvey:
-		return m.applyDeliver(kind, body)
+	case codec.CmdDeliver:
+		return m.applyDeliver(body)
 	case codec.CmdSetOwners:
 		return nil, m.applyClaims(body)
 	case codec.CmdSplit:
@@ -265,9 +256,6 @@ func (m *Machine) applyInit(body []byte) error {
 	}
 	if m.schema == nil {
 		m.timeline = timeline
-		if shards == 0 { // of a version before owners were part of the state
-			shards = m.cfg.Founding
-		}
 		if err := m.found(shards); err != nil {
 			return err
 		}

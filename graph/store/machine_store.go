@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -88,28 +87,16 @@ func (m *Machine) cutLocal(b kv.Batch) error {
 
 // encodeMeta writes what has no bounds of its change log as it always was.
 func encodeMeta(timeline, pos, changeFloor uint64, r *codec.LogRetention) []byte {
-	b := append(make([]byte, 0, codec.MetaSize+8), codec.MetaVersion)
-	b = binary.BigEndian.AppendUint64(b, timeline)
-	b = binary.BigEndian.AppendUint64(b, pos)
-	b = binary.BigEndian.AppendUint64(b, changeFloor)
-	if r.Marks == nil {
-		return b
-	}
-	b[0] = codec.MetaBounded
-	return binary.BigEndian.AppendUint64(b, r.Written)
+	return codec.Meta{Timeline: timeline, Position: pos, ChangeFloor: changeFloor, ChangeBytes: r.Written}.Encode()
 }
 
 func (m *Machine) decodeMeta(b []byte) error {
-	bounded := len(b) == codec.MetaSize+8 && b[0] == codec.MetaBounded
-	if !bounded && (len(b) != codec.MetaSize || b[0] != codec.MetaVersion) {
-		return kv.Corruptionf("meta row of %d bytes", len(b))
+	meta, err := codec.DecodeMeta(b)
+	if err != nil {
+		return err
 	}
-	m.timeline, m.pos, m.changeFloor = binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
-	m.floorCut = m.changeFloor
-	if !bounded {
-		return nil
-	}
-	if err := m.loadRetained(binary.BigEndian.Uint64(b[25:])); err != nil {
+	m.timeline, m.pos, m.changeFloor, m.floorCut = meta.Timeline, meta.Position, meta.ChangeFloor, meta.ChangeFloor
+	if err := m.loadRetained(meta.ChangeBytes); err != nil {
 		return fmt.Errorf("retained changes: %w", err)
 	}
 	return nil
@@ -126,13 +113,13 @@ func (m *Machine) cutChangeFloor(b kv.Batch) error {
 func (m *Machine) cutStream(b kv.Batch, s *stream) error {
 	if s.outDirty {
 		s.outDirty = false
-		if err := b.Set(codec.StreamKey(nil, m.cfg.ID, codec.LocalStreamOut, s.Peer), codec.EncodeOutgoing(m.restore.epoch, &s.Stream)); err != nil {
+		if err := b.Set(codec.StreamKey(nil, m.cfg.ID, codec.LocalStreamOut, s.Peer), s.Stream.EncodeOutgoing()); err != nil {
 			return err
 		}
 	}
 	if s.inDirty {
 		s.inDirty = false
-		return b.Set(codec.StreamKey(nil, m.cfg.ID, codec.LocalStreamIn, s.Peer), codec.EncodeIncoming(m.restore.epoch, s.Cursor))
+		return b.Set(codec.StreamKey(nil, m.cfg.ID, codec.LocalStreamIn, s.Peer), (&codec.Stream{Cursor: s.Cursor}).EncodeIncoming())
 	}
 	return nil
 }
@@ -219,9 +206,6 @@ func (m *Machine) loadBirth() error {
 // loadOwners reads who owns slots, and all that depends on which are the shard's own.
 func (m *Machine) loadOwners() error {
 	o, err := codec.ReadOwners(m.cfg.Store, m.cfg.ID)
-	if err == nil && o == nil && m.schema != nil {
-		o = graph.InitialOwners(m.cfg.Founding)
-	}
 	if o == nil || err != nil {
 		return err
 	}

@@ -170,7 +170,7 @@ func (recordingTransport) ObserveOwners(graph.Owners)        {}
 
 // deliveryEnd returns the position of the last record in a delivery.
 func deliveryEnd(cmd []byte) (last uint64) {
-	d, _ := codec.DecodeDelivery(cmd[0], cmd[1:])
+	d, _ := codec.DecodeDelivery(cmd[1:])
 	for _, row := range d.Rows {
 		_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Pos })
 	}
@@ -369,7 +369,7 @@ func TestRuleC4DerivedCountersSeeEarlierOperationsOfTheEntry(t *testing.T) {
 func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 	m := newTestMachine(t, 0, 1)
 	defer m.Close()
-	m.cfg.Retain = 100
+	m.mustApply(t, 0, codec.EncodeSetRetention(graph.Retention{Entries: 100}))
 	n := uint64(0)
 	for round := range 40 {
 		ms := make([]graph.Mutation, 2000)
@@ -397,7 +397,7 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 			count++
 		}
 	}
-	if last != v.Position || count < 100 || count > 100+retainSlack+4000 {
+	if last != v.Position || count < 100 || count > 100+4000 {
 		t.Errorf("%d changes up to %d, position %d", count, last, v.Position)
 	}
 }

@@ -75,7 +75,7 @@ func TestFoundingOwnersCoverAllSlots(t *testing.T) {
 func TestANewReplicaHasRoomForTheState(t *testing.T) {
 	full := newTestMachine(t, 1, 2)
 	defer full.Close()
-	fresh, err := openMachine(MachineConfig{ID: 1, Founding: 2, Store: kv.NewMem(Merger())}, pagecache.New(1<<20))
+	fresh, err := openMachine(MachineConfig{ID: 1, Store: kv.NewMem(Merger())}, pagecache.New(1<<20))
 	must(t, err)
 	defer fresh.Close()
 	if got, err := fresh.PartsToReplace(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {

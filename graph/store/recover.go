@@ -88,7 +88,7 @@ func (m *Machine) loadRecoveries() error {
 
 // ReplicaParts names the state of a shard in the store of a node that is stopped.
 func ReplicaParts(store kv.Store, id uint32, shards int) (kv.SpanSet, error) {
-	m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store}, pagecache.New(1<<20))
+	m, err := openMachine(MachineConfig{ID: id, Store: store}, pagecache.New(1<<20))
 	if err != nil {
 		return kv.SpanSet{}, fmt.Errorf("shard %d: %w", id, err)
 	}

@@ -147,7 +147,7 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 	err := w.c.undelivered(keep)
 	for _, mb := range w.c.members {
 		err = errors.Join(err, logs.ForEachUnapplied(mb.id, func(cmd []byte) error {
-			if len(cmd) == 0 || cmd[0] != codec.CmdDeliver && cmd[0] != codec.CmdConvey {
+			if len(cmd) == 0 || cmd[0] != codec.CmdDeliver {
 				return nil
 			}
 			return mb.machine.arriving(cmd, keep)
@@ -164,7 +164,7 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 // arriving calls do with the records of a delivery in the log that the state does not have. What is
 // refused is left out: it went another way, and more may have followed it there.
 func (m *Machine) arriving(cmd []byte, do func(*codec.Record)) error {
-	d, err := codec.DecodeDelivery(cmd[0], cmd[1:])
+	d, err := codec.DecodeDelivery(cmd[1:])
 	if err != nil {
 		return err
 	}
@@ -318,7 +318,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
-		m, err := openMachine(MachineConfig{ID: id, Founding: shards, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+		m, err := openMachine(MachineConfig{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 		if err != nil {
 			return err
 		}

@@ -35,8 +35,8 @@ func losing(t *testing.T, change func(w *world, cursor uint64) (key, row []byte)
 	}
 	var cursor uint64
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		_, cursor = w.streamRow(1, codec.LocalStreamIn, 0)
-		if _, trimmed := w.streamRow(0, codec.LocalStreamOut, 1); trimmed == cursor {
+		cursor = w.streamRow(1, codec.LocalStreamIn, 0)
+		if trimmed := w.streamRow(0, codec.LocalStreamOut, 1); trimmed == cursor {
 			break
 		}
 		if time.Now().After(end) {
@@ -52,16 +52,22 @@ func losing(t *testing.T, change func(w *world, cursor uint64) (key, row []byte)
 	return w
 }
 
-func (w *world) streamRow(shard uint32, family byte, peer uint32) (epoch, pos uint64) {
+func (w *world) streamRow(shard uint32, family byte, peer uint32) (pos uint64) {
 	w.t.Helper()
 	row, err := w.state.Get(nil, codec.StreamKey(nil, shard, family, peer))
 	if errors.Is(err, kv.ErrNotFound) {
-		return 0, 1<<64 - 1
+		return 1<<64 - 1
 	}
 	must(w.t, err)
-	epoch, pos, err = codec.DecodeStream(row)
+	var s codec.Stream
+	if family == codec.LocalStreamIn {
+		err = s.DecodeIncoming(row)
+	} else {
+		err = s.DecodeOutgoing(row)
+	}
+	pos = max(s.Cursor, s.Trimmed)
 	must(w.t, err)
-	return epoch, pos
+	return pos
 }
 
 func (w *world) recover(shard uint32) {
@@ -101,8 +107,8 @@ func (w *world) tryAdd(n int, within time.Duration) bool {
 // stream goes on behind the gap; before it, nothing comes through.
 func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
 	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
-		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor-5)
+
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
 	})
 	if w.tryAdd(30, standstill) {
 		t.Fatal("a gap in a stream was passed over without a recovery")
@@ -123,8 +129,8 @@ func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
 // applied. New ones do not get their numbers, or they would be dropped silently.
 func TestRule17_ARecoveredSenderGivesNoNumberTwice(t *testing.T) {
 	forgotten := func(w *world, cursor uint64) (key, row []byte) {
-		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor+500)
+
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor + 500}).EncodeIncoming()
 	}
 	w := losing(t, forgotten)
 	if w.tryAdd(30, standstill) {
@@ -249,12 +255,12 @@ func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	var want uint64
 	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
 		want = cursor
-		epoch, _ := w.streamRow(1, codec.LocalStreamIn, 0)
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), codec.EncodeIncoming(epoch, cursor-5)
+
+		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
 	})
 	w.recover(1)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		_, got := w.streamRow(1, codec.LocalStreamIn, 0)
+		got := w.streamRow(1, codec.LocalStreamIn, 0)
 		if got == want {
 			return
 		}

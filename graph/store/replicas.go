@@ -39,7 +39,7 @@ func (g *Store) openMember(id uint32, joins bool) error {
 	mb := &member{id: id, joins: joins}
 	var err error
 	mb.machine, err = openMachine(MachineConfig{
-		ID: id, Founding: g.cfg.Shards, Store: g.cfg.Store, Lists: g.cfg.Lists, Retain: g.cfg.Retain.Entries,
+		ID: id, Store: g.cfg.Store, Lists: g.cfg.Lists,
 		Learn: g.ObserveOwners, Born: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
 		Damaged: func(err error) bool { return g.damaged(mb, err) },
 		Misfit:  func(err error) { g.cfg.Logger.Warn("both ends of an edge differed", "error", err) },

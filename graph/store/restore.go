@@ -78,7 +78,7 @@ func (r *restore) encode() []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	b = wire.AppendBytes(wire.AppendBytes(b, r.schema), r.place)
-	if r.touched > 0 {
+	{
 		b[0] = restoreTouched
 		b = binary.AppendUvarint(b, uint64(r.touched))
 	}

@@ -389,7 +389,7 @@ func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
 		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 9, Position: 300, Schema: []byte("s")}).Encode()), "38010000000000000009ac020173"},
 		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpStage, ID: 9, Part: 300, Last: true, Rows: []byte("r")}).Encode()), "38020000000000000009ac020172"},
 		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpReopen, ID: 9}).Encode()), "3807" + "0000000000000009"},
-		{fmt.Sprintf("%x", state.encode()), "0104" + "0000000000000001" + "0000000000000002" + "03" + "04" + "f403" + "0173" + "0170"},
+		{fmt.Sprintf("%x", state.encode()), "0204" + "0000000000000001" + "0000000000000002" + "03" + "04" + "f403" + "0173" + "0170" + "00"},
 	} {
 		if c.got != c.want {
 			t.Errorf("written as %s, was %s", c.got, c.want)

@@ -31,16 +31,9 @@ func (m *Machine) logChanges(value []byte, last uint64) {
 	m.rows = append(m.rows, r)
 }
 
-// retainSlack is how many changes past Retain gather before they are deleted, in a shard
-// without bounds.
-const retainSlack = 1 << 16
-
 func (m *Machine) trimChanges() {
 	switch {
 	case m.retained.Marks == nil:
-		if m.pos-m.changeFloor > m.cfg.Retain+retainSlack {
-			m.changeFloor = m.pos - m.cfg.Retain
-		}
 	case m.retained.Advance(m.pos, m.entry.Now):
 		m.changeFloor, m.retainedNew = m.retained.Marks[0].Pos, true
 	}

@@ -290,10 +290,10 @@ func (m *Machine) childRows(id uint32, o graph.Owners) []kv.Row {
 	for _, s := range m.sortedStreams() {
 		if s.Last > 0 {
 			out := codec.Stream{Reach: s.Last, Predecessor: codec.Predecessor{Shard: m.cfg.ID, Base: s.Last}}
-			rows = append(rows, kv.Row{Key: codec.StreamKey(nil, id, codec.LocalStreamOut, s.Peer), Value: codec.EncodeOutgoing(m.restore.epoch, &out)})
+			rows = append(rows, kv.Row{Key: codec.StreamKey(nil, id, codec.LocalStreamOut, s.Peer), Value: out.EncodeOutgoing()})
 		}
 		if s.HasCursor {
-			rows = append(rows, kv.Row{Key: codec.StreamKey(nil, id, codec.LocalStreamIn, s.Peer), Value: codec.EncodeIncoming(m.restore.epoch, s.Cursor)})
+			rows = append(rows, kv.Row{Key: codec.StreamKey(nil, id, codec.LocalStreamIn, s.Peer), Value: (&codec.Stream{Cursor: s.Cursor}).EncodeIncoming()})
 		}
 	}
 	return rows

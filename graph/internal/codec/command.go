@@ -15,13 +15,12 @@ import (
 //
 //	init      timeline [8] | length, schema (JSON) | number of shards at the founding (uvarint)
 //	mutate    n | n × (op [1] type, src, dst (uvarint) time (varint) length, properties)
-//	deliver   from, epoch, after, schema version (uvarint) | n | n × (length, row)
+//	deliver   schema version, from, epoch, after, up to, predecessor, base (uvarint) | n | n × (length, row)
 //	trim      to, epoch, position (uvarint)
 //	increment length, request id | first ordinal | n | n × increment
 //	set       counter | value, expiry (varint)
 //	remove    counter
 //	expire    (nothing)
-//	convey    from, epoch, after, up to, predecessor, base, schema version (uvarint) | n | n × (length, row)
 //	claims    owners (as owners.go draws them)
 //	split     child, first slot of it (uvarint)
 //	recover   (nothing)
@@ -47,7 +46,7 @@ const (
 	CmdSetCounter
 	CmdRemoveCounter
 	CmdExpire
-	CmdConvey // a delivery that a split left its mark on
+	_ // unused
 	CmdSetOwners
 	CmdSplit
 )
@@ -83,17 +82,15 @@ func EncodeInit(timeline uint64, s *graph.Schema, shards int) []byte {
 	return binary.AppendUvarint(wire.AppendBytes(b, s.Encode()), uint64(shards))
 }
 
-// DecodeInit returns 0 shards where the command is of a version that did not tell them.
+// DecodeInit decodes the body of an init command.
 func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err error) {
 	if len(b) < 8 {
 		return 0, nil, 0, kv.Corruptionf("init: cut short")
 	}
 	d := wire.Decoder{Rest: b[8:]}
 	text := d.Bytes()
-	if len(d.Rest) > 0 {
-		if shards = int(d.Uint32()); shards < 1 || shards > graph.MaxShards {
-			d.Failf("init: %d shards", shards)
-		}
+	if shards = int(d.Uint32()); shards < 1 || shards > graph.MaxShards {
+		d.Failf("init: %d shards", shards)
 	}
 	if err := d.Finish(); err != nil {
 		return 0, nil, 0, err
@@ -154,21 +151,8 @@ func (v *Delivery) Encode() []byte {
 	for _, r := range v.Rows {
 		n += len(r) + 4
 	}
-	// What no split has touched goes as it always went.
-	kind := byte(CmdDeliver)
-	if v.UpTo > 0 || v.Predecessor != (Predecessor{}) {
-		kind = CmdConvey
-	}
-	b := append(make([]byte, 0, n), kind)
-	b = binary.AppendUvarint(b, uint64(v.From))
-	b = binary.AppendUvarint(b, v.Epoch)
-	b = binary.AppendUvarint(b, v.After)
-	if kind == CmdConvey {
-		b = binary.AppendUvarint(b, v.UpTo)
-		b = binary.AppendUvarint(b, uint64(v.Predecessor.Shard))
-		b = binary.AppendUvarint(b, v.Predecessor.Base)
-	}
-	b = binary.AppendUvarint(b, v.SchemaVersion)
+	b := appendUvarints(append(make([]byte, 0, n), CmdDeliver),
+		v.SchemaVersion, uint64(v.From), v.Epoch, v.After, v.UpTo, uint64(v.Predecessor.Shard), v.Predecessor.Base)
 	b = binary.AppendUvarint(b, uint64(len(v.Rows)))
 	for _, r := range v.Rows {
 		b = wire.AppendBytes(b, r)
@@ -176,14 +160,10 @@ func (v *Delivery) Encode() []byte {
 	return b
 }
 
-func DecodeDelivery(kind byte, b []byte) (*Delivery, error) {
+func DecodeDelivery(b []byte) (*Delivery, error) {
 	d := wire.Decoder{Rest: b}
-	v := &Delivery{From: d.Uint32(), Epoch: d.Uvarint(), After: d.Uvarint()}
-	if kind == CmdConvey {
-		v.UpTo = d.Uvarint()
-		v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
-	}
-	v.SchemaVersion = d.Uvarint()
+	v := &Delivery{SchemaVersion: d.Uvarint(), From: d.Uint32(), Epoch: d.Uvarint(), After: d.Uvarint(), UpTo: d.Uvarint()}
+	v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
 	v.Rows = make([][]byte, 0, min(d.Count(), 1024))
 	for len(d.Rest) > 0 {
 		v.Rows = append(v.Rows, d.Bytes())
@@ -210,12 +190,8 @@ func DecodeSplit(b []byte) (Split, error) {
 }
 
 // DeliveryVersion reads the schema version of a delivery alone.
-func DeliveryVersion(kind byte, b []byte) (uint64, error) {
+func DeliveryVersion(b []byte) (uint64, error) {
 	d := wire.Decoder{Rest: b}
-	_, _, _ = d.Uint32(), d.Uvarint(), d.Uvarint()
-	if kind == CmdConvey {
-		_, _, _ = d.Uvarint(), d.Uint32(), d.Uvarint()
-	}
 	version := d.Uvarint()
 	return version, d.Err
 }
@@ -351,8 +327,8 @@ func CheckDelivery(cmd []byte) error {
 	}
 	var err error
 	switch cmd[0] {
-	case CmdDeliver, CmdConvey:
-		_, err = DecodeDelivery(cmd[0], cmd[1:])
+	case CmdDeliver:
+		_, err = DecodeDelivery(cmd[1:])
 	case CmdStreamEnd:
 		_, err = DecodeStreamEnd(cmd[1:])
 	case CmdSkip:

@@ -52,68 +52,33 @@ func DecodeStreamEnd(b []byte) (graph.Slot, error) {
 	return slot, d.Finish()
 }
 
-// The machine's own rows in the store:
+// A stream has one row per direction:
 //
-//	meta        version [1] | timeline, position, change floor [8 each], with bounds of the change log also bytes written [8]
-//	schema      JSON
-//	stream out  version [1] | epoch, trimmed [8 each], after a split also reach [8] | predecessor [4] | base [8]
-//	stream in   version [1] | epoch, cursor [8 each]
-//	owners      as owners.go draws it
-//
-// The epoch in a stream row is informational. The machine loads its epoch from the restore row.
-const (
-	MetaVersion   = 1
-	MetaBounded   = 2
-	streamVersion = 1
-	outVersion    = 2
-	MetaSize      = 1 + 3*8
-	streamSize    = 1 + 2*8
-	outSize       = 1 + 3*8 + 4 + 8
-)
+//	outgoing  version [1] | trimmed, reach, predecessor shard, predecessor base (uvarint)
+//	incoming  version [1] | cursor (uvarint)
+const streamVersion = 3
 
-func EncodeIncoming(epoch, pos uint64) []byte {
-	b := append(make([]byte, 0, streamSize), streamVersion)
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), pos)
+// EncodeOutgoing returns the row of the outgoing direction.
+func (s *Stream) EncodeOutgoing() []byte {
+	return encodeUvarints(streamVersion, s.Trimmed, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base)
 }
 
-// EncodeOutgoing writes what no split has touched as it always was.
-func EncodeOutgoing(epoch uint64, s *Stream) []byte {
-	if s.Reach == 0 && s.Predecessor == (Predecessor{}) {
-		return EncodeIncoming(epoch, s.Trimmed)
-	}
-	b := append(make([]byte, 0, outSize), outVersion)
-	for _, v := range []uint64{epoch, s.Trimmed, s.Reach} {
-		b = binary.BigEndian.AppendUint64(b, v)
-	}
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, s.Predecessor.Shard), s.Predecessor.Base)
-}
+// EncodeIncoming returns the row of the incoming direction.
+func (s *Stream) EncodeIncoming() []byte { return encodeUvarints(streamVersion, s.Cursor) }
 
-func (s *Stream) DecodeOutgoing(b []byte) (err error) {
-	if len(b) == streamSize {
-		_, s.Trimmed, err = DecodeStream(b)
-		s.Last = s.Trimmed
-		return err
-	}
-	if len(b) != outSize || b[0] != outVersion {
-		return kv.Corruptionf("row of an outgoing stream: %d bytes", len(b))
-	}
-	s.Trimmed, s.Reach = binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[17:])
-	s.Predecessor = Predecessor{binary.BigEndian.Uint32(b[25:]), binary.BigEndian.Uint64(b[29:])}
+// DecodeOutgoing reads the row of the outgoing direction. Last does not include the outbox rows yet.
+func (s *Stream) DecodeOutgoing(row []byte) error {
+	d := rowDecoder("outgoing stream", streamVersion, row)
+	s.Trimmed, s.Reach, s.Predecessor = d.Uvarint(), d.Uvarint(), Predecessor{d.Uint32(), d.Uvarint()}
 	s.Last = max(s.Trimmed, s.Reach)
-	return nil
+	return d.Finish()
 }
 
-func (s *Stream) DecodeIncoming(b []byte) (err error) {
-	_, s.Cursor, err = DecodeStream(b)
-	s.HasCursor = true
-	return err
-}
-
-func DecodeStream(b []byte) (epoch, pos uint64, err error) {
-	if len(b) != streamSize || b[0] != streamVersion {
-		return 0, 0, kv.Corruptionf("stream row of %d bytes", len(b))
-	}
-	return binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:]), nil
+// DecodeIncoming reads the row of the incoming direction.
+func (s *Stream) DecodeIncoming(row []byte) error {
+	d := rowDecoder("incoming stream", streamVersion, row)
+	s.Cursor, s.HasCursor = d.Uvarint(), true
+	return d.Finish()
 }
 
 // ReadStreams returns the streams of a shard by peer.
