@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
@@ -18,7 +19,7 @@ import (
 // openGraph opens a real graph with in-memory storage.
 func openGraph(t *testing.T) routedStore {
 	t.Helper()
-	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)

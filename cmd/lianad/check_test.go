@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -81,7 +80,7 @@ func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []
 		t.Fatal(err)
 	}
 	defer dd.Close()
-	store, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
+	store, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 	if err != nil {
 		t.Fatal(err)
 	}

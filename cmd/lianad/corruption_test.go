@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -44,7 +43,7 @@ func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
 		t.Fatal(err)
 	}
 	defer dd.Close()
-	state, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
+	state, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -101,7 +101,7 @@ func (l *storeLink) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte,
 func newRouters(t *testing.T, n int, change func(node int, c *store.Config)) []*Router {
 	links, ids, routers := make([]storeLink, n), make([]string, n), make([]*Router, n)
 	for i := range n {
-		state := kv.NewMem(store.Merger())
+		state := kv.NewMem(graph.Merger())
 		node, err := shard.OpenNode(shard.NodeConfig{
 			State: state, Log: kv.NewMem(nil), StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
 		})

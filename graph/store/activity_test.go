@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 func TestActivityOfSlotsAndListsIsTold(t *testing.T) {
@@ -16,12 +17,12 @@ func TestActivityOfSlotsAndListsIsTold(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: i, Dst: 7})
 	}
 	_, _, err := w.g.Mutate(context.Background(), ms, graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	note := def.InverseList(7)
 	counts := make([]uint64, 1)
 	for range 5 {
 		_, err = w.g.CountEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{note}, graph.AllTime(), counts)
-		must(t, err)
+		graphtest.Must(t, err)
 	}
 	w.g.SlotActivity(func(slot graph.Slot, reads, writes uint64) {
 		if slot == graph.SlotOf(note.Vertex) && (reads < 5 || writes < 300) {

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/statemachine"
@@ -76,7 +77,7 @@ type settling struct {
 	now int64
 
 	mu     sync.Mutex // held while the machine is called
-	m      *Machine
+	m      *state.Machine
 	outbox *outbox.Outbox
 }
 
@@ -96,7 +97,7 @@ func (a *Archive) Settle(ctx context.Context) (err error) {
 		}
 	}()
 	for id, s := range a.shards {
-		s.m, err = openMachine(MachineConfig{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, a.cache)
+		s.m, err = state.Open(state.Config{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, a.cache)
 		if err != nil {
 			return err
 		}
@@ -170,13 +171,7 @@ func (s *settling) apply(cmd []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := s.of.store.NewBatch()
-	defer b.Close()
-	if err := errors.Join(s.m.WriteBatch(b), b.Commit(kv.NoSync)); err != nil {
-		return nil, s.m.Views().Fail(err)
-	}
-	s.m.Publish(n)
-	return res[0], nil
+	return res[0], s.m.Commit()
 }
 
 // Send implements peers.
@@ -191,7 +186,7 @@ func (s *settling) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future
 	if err != nil {
 		return nil, false, err
 	}
-	return arrived{res}, false, nil
+	return Completed{res}, false, nil
 }
 
 // ProposeLocal implements peers. Who holds the machine may wait for the sender that calls: then
@@ -208,16 +203,16 @@ func (s *settling) ProposeLocal(_ uint32, cmd []byte) error {
 // ObserveOwners implements peers: the shards of a backup know who owns slots.
 func (s *settling) ObserveOwners(graph.Owners) {}
 
-// arrived is a delivery that was applied.
-type arrived struct{ res any }
+// Completed is a delivery that was applied.
+type Completed struct{ Value any }
 
-func (arrived) Done() <-chan struct{} {
+func (Completed) Done() <-chan struct{} {
 	done := make(chan struct{})
 	close(done)
 	return done
 }
 
-func (a arrived) Result() (any, error) { return a.res, nil }
+func (a Completed) Result() (any, error) { return a.Value, nil }
 
 // Check proves what is in the archive.
 func (a *Archive) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -33,14 +34,14 @@ func (w *world) freeze(name uint64, fit func(map[uint32]Frozen) error) (states m
 	for try := 0; ; try++ {
 		states = map[uint32]Frozen{}
 		began := time.Now()
-		must(w.t, w.g.Rest(ctx, name, maxRest))
+		graphtest.Must(w.t, w.g.Rest(ctx, name, maxRest))
 		for _, c := range w.g.Owners() {
 			f, err := w.g.Freeze(ctx, FrozenName{name, c.Shard})
-			must(w.t, err)
+			graphtest.Must(w.t, err)
 			states[c.Shard] = f
 		}
 		late := time.Since(began) >= maxRest
-		must(w.t, w.g.Rest(ctx, name, 0))
+		graphtest.Must(w.t, w.g.Rest(ctx, name, 0))
 		err := fit(states)
 		if err == nil && !late {
 			return states
@@ -61,11 +62,11 @@ func (w *world) export(name uint64, q ExportQuery) (all Exported) {
 		for part := (Exported{}); !part.Done; {
 			var err error
 			part, err = w.g.ReadExport(ctx, FrozenName{name, c.Shard}, q, part.Next)
-			must(w.t, err)
+			graphtest.Must(w.t, err)
 			all.Edges, all.Counters = append(all.Edges, part.Edges...), append(all.Counters, part.Counters...)
 		}
 	}
-	must(w.t, w.g.KeepFrozen(ctx, name, false))
+	graphtest.Must(w.t, w.g.KeepFrozen(ctx, name, false))
 	return all
 }
 
@@ -79,7 +80,7 @@ func (w *world) save(name uint64) []savedShard {
 		s := savedShard{ArchivedShard: ArchivedShard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
 			b, err := w.g.ReadFrozen(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
-			must(w.t, err)
+			graphtest.Must(w.t, err)
 			if b.Rows == 0 {
 				break
 			}
@@ -87,16 +88,16 @@ func (w *world) save(name uint64) []savedShard {
 		}
 		out = append(out, s)
 	}
-	must(w.t, w.g.KeepFrozen(ctx, name, false))
+	graphtest.Must(w.t, w.g.KeepFrozen(ctx, name, false))
 	return out
 }
 
 // unsettled loads a backup.
 func unsettled(t testing.TB, shards []savedShard) *Archive {
 	t.Helper()
-	a := NewArchive(kv.NewMem(Merger()))
+	a := NewArchive(kv.NewMem(graph.Merger()))
 	for _, s := range shards {
-		must(t, a.Load(s.ArchivedShard, func(add func(key, value []byte) error) error {
+		graphtest.Must(t, a.Load(s.ArchivedShard, func(add func(key, value []byte) error) error {
 			for _, b := range s.blocks {
 				if err := backup.EachRow(b, add); err != nil {
 					return err
@@ -112,9 +113,9 @@ func unsettled(t testing.TB, shards []savedShard) *Archive {
 func archive(t testing.TB, shards []savedShard) *Archive {
 	t.Helper()
 	a := unsettled(t, shards)
-	must(t, a.Settle(context.Background()))
+	graphtest.Must(t, a.Settle(context.Background()))
 	r, err := a.Check(context.Background(), nil)
-	must(t, err)
+	graphtest.Must(t, err)
 	if r.Faults+r.Skipped > 0 {
 		t.Fatalf("backup: %d faults, %d skipped: %q", r.Faults, r.Skipped, r.Findings)
 	}
@@ -127,18 +128,18 @@ func saying(t testing.TB, store kv.Reader) string {
 	t.Helper()
 	var out bytes.Buffer
 	it, err := store.NewIter(codec.DataSpan(&graph.ShardDescriptor{Last: graph.NumSlots - 1}))
-	must(t, err)
+	graphtest.Must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
 		l, page, is := codec.ParseListKey(it.Key())
 		switch {
 		case is && len(page) == 0:
 			value, err := it.Value()
-			must(t, err)
+			graphtest.Must(t, err)
 			head, err := edgelist.DecodePage(value)
-			must(t, err)
+			graphtest.Must(t, err)
 			list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: store, Head: head})
-			must(t, err)
+			graphtest.Must(t, err)
 			if list.Count() == 0 {
 				continue
 			}
@@ -149,11 +150,11 @@ func saying(t testing.TB, store kv.Reader) string {
 			out.WriteByte('\n')
 		case !is && codec.InBackup(it.Key()):
 			value, err := it.Value()
-			must(t, err)
+			graphtest.Must(t, err)
 			fmt.Fprintf(&out, "%x = %x\n", it.Key(), value)
 		}
 	}
-	must(t, it.Error())
+	graphtest.Must(t, it.Error())
 	return out.String()
 }
 
@@ -212,7 +213,7 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 			a := archive(t, saved)
 			for i, n := range before {
 				list, err := edgelist.Open(&codec.UncachedSource{Key: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: like, Dir: graph.Out}, Rows: a.store})
-				must(t, err)
+				graphtest.Must(t, err)
 				if list.Count() < n {
 					t.Fatalf("backup %d: %d edges of writer %d, of which %d were acknowledged before", name, list.Count(), i, n)
 				}
@@ -238,7 +239,7 @@ func TestABackupSaysWhatTheStoreSays(t *testing.T) {
 		{Counter: graph.CounterRef{Key: "a key"}, Delta: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 	}, "a request")
-	must(t, err)
+	graphtest.Must(t, err)
 	a := archive(t, w.save(1))
 	if got, want := saying(t, a.store), saying(t, w.state); got != want {
 		t.Fatalf("the backup says\n%.2000s\nand the store\n%.2000s", got, want)
@@ -253,6 +254,6 @@ func mustProps(t testing.TB) []byte { return mustPropsOf(t, map[string]string{"d
 func mustPropsOf(t testing.TB, props map[string]string) []byte {
 	t.Helper()
 	b, err := graph.EncodeProps(props)
-	must(t, err)
+	graphtest.Must(t, err)
 	return b
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // A stream of likes with authors assigned: every author's likes received are recomputed
@@ -51,7 +52,7 @@ func ratings(t *testing.T) (likes []graph.Mutation) {
 }
 
 func TestRealStreamGivesAuthorsTheirLikes(t *testing.T) {
-	if raceEnabled {
+	if graphtest.RaceEnabled {
 		t.Skip("`make test` runs it without the race detector; the generated stream runs with it")
 	}
 	likes := ratings(t)

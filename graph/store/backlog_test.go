@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // A leader that begins with a backlog knows its size, as one that has seen it grow, and
@@ -47,7 +48,7 @@ func TestRuleB2_ABacklogIsKnownToWhoTakesOver(t *testing.T) {
 	want, rows := owed(), g.Status()[0].OutboxPending
 	m := g.members[from].Load()
 	streams, err := codec.ReadStreams(g.cfg.Store, from)
-	must(t, err)
+	graphtest.Must(t, err)
 	for what, do := range map[string]func(){
 		"a new leader": func() {
 			m.outbox.Stop()
@@ -63,5 +64,5 @@ func TestRuleB2_ABacklogIsKnownToWhoTakesOver(t *testing.T) {
 	}
 	tn.fail.Store(nil)
 	eventually(t, "nothing is owed", func() bool { return owed() == 0 && g.Status()[0].OutboxPending == 0 })
-	must(t, add())
+	graphtest.Must(t, add())
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -196,7 +197,7 @@ func TestCase10And12PagesThroughTies(t *testing.T) {
 		calls, q := 0, graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7, Window: graph.AllTime()}
 		for got := 0; ; calls++ {
 			p, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
-			must(t, err)
+			graphtest.Must(t, err)
 			got += len(p.Edges)
 			if q.PageToken = p.Next; p.Next == "" {
 				if got != size {
@@ -221,13 +222,13 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 	}
 	q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, PageSize: 3, Window: graph.AllTime()}
 	page, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
-	must(t, err)
+	graphtest.Must(t, err)
 	flipped := []byte(page.Next)
 	flipped[len(flipped)/2] ^= 1
 	other := q
 	other.List.Vertex.ID = 2
-	foreign, err := graph.ParsePageCursor(testKey, &graph.ListQuery{List: q.List, Window: graph.AllTime(), PageToken: page.Next})
-	must(t, err)
+	foreign, err := graph.ParsePageCursor(graphtest.PageKey, &graph.ListQuery{List: q.List, Window: graph.AllTime(), PageToken: page.Next})
+	graphtest.Must(t, err)
 	bad := map[string]func(*graph.ListQuery){
 		"page_size -1":        func(q *graph.ListQuery) { q.PageSize = -1 },
 		"page_size 2^31-1":    func(q *graph.ListQuery) { q.PageSize = math.MaxInt32 },
@@ -284,7 +285,7 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 		q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: order, PageSize: 7, Window: graph.AllTime()}
 		for {
 			p, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
-			must(t, err)
+			graphtest.Must(t, err)
 			for _, e := range p.Edges {
 				seen[e.Peer]++
 			}
@@ -376,7 +377,7 @@ func TestSymmetricEdgesAreOneFact(t *testing.T) {
 vertices: [{name: user, id: 1}]
 edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 `))
-	must(t, err)
+	graphtest.Must(t, err)
 	w := newWorld(t, true, func(c *Config) { c.Schema = s })
 	friend := graph.EdgeType(1)
 	for i := uint64(2); i < 20; i++ {
@@ -462,7 +463,7 @@ func TestCase9CounterOverflow(t *testing.T) {
 		incr := func(delta int64) graph.IncrResult {
 			t.Helper()
 			res, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: c, Delta: delta}}, "")
-			must(t, err)
+			graphtest.Must(t, err)
 			return res[0]
 		}
 		for _, d := range []int64{3_000_000_000, 17_179_869_184, -3_000_000_000, -17_179_869_184} {
@@ -478,7 +479,7 @@ func TestCase9CounterOverflow(t *testing.T) {
 			t.Errorf("value %d after a refused increment", v)
 		}
 		_, err := w.g.SetCounter(ctx, c, math.MinInt64, 0)
-		must(t, err)
+		graphtest.Must(t, err)
 		if r := incr(-1); !errors.Is(r.Err, graph.ErrOverflow) {
 			t.Errorf("past the bottom: %+v", r)
 		}
@@ -498,7 +499,7 @@ func TestDailyLikeLimit(t *testing.T) {
 	begun := time.Now()
 	now := func() time.Time { return begun.Add(time.Duration(passed.Load())) }
 	w := &world{
-		t: t, dir: t.TempDir(), mem: true, cfg: Config{Timeline: 77, PageKey: testKey, Now: now},
+		t: t, dir: t.TempDir(), mem: true, cfg: Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
 		clock: func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
 	}
 	w.open()
@@ -508,7 +509,7 @@ func TestDailyLikeLimit(t *testing.T) {
 	end := begun.Add(24 * time.Hour).UnixMicro()
 	for i := range 8 {
 		res, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 1, Max: 5, HasMax: true, ExpireAt: end}}, "")
-		must(t, err)
+		graphtest.Must(t, err)
 		want := min(int64(i+1), 5)
 		if res[0].Value != want || res[0].Changed != (i < 5) {
 			t.Errorf("increment %d: %+v", i, res[0])
@@ -516,7 +517,7 @@ func TestDailyLikeLimit(t *testing.T) {
 	}
 	passed.Store(int64(24*time.Hour + time.Second))
 	got, _, err := w.g.GetCounters(ctx, graph.ReadOptions{}, []graph.CounterRef{c})
-	must(t, err)
+	graphtest.Must(t, err)
 	if got[0].Value != 0 || got[0].Exists {
 		t.Errorf("after the day: %+v", got[0])
 	}
@@ -531,10 +532,10 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 5},
 	}
 	first, _, err := w.g.IncrBy(ctx, ins, "req-1")
-	must(t, err)
+	graphtest.Must(t, err)
 	for i := range 3 {
 		again, _, err := w.g.IncrBy(ctx, ins, "req-1")
-		must(t, err)
+		graphtest.Must(t, err)
 		if fmt.Sprint(again) != fmt.Sprint(first) {
 			t.Errorf("retry %d: %v, want %v", i, again, first)
 		}
@@ -545,7 +546,7 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 	}
 	ins[0].Delta = 99
 	other, _, err := w.g.IncrBy(ctx, ins[:1], "req-1")
-	must(t, err)
+	graphtest.Must(t, err)
 	if !errors.Is(other[0].Err, graph.ErrRequestIDReused) {
 		t.Errorf("other arguments: %+v", other[0])
 	}
@@ -558,11 +559,11 @@ func TestARequestIsKnownPastItsExpiry(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ctx, c, soon := context.Background(), graph.CounterRef{Key: "k"}, time.Now().Add(time.Hour).UnixMicro()
 	_, err := w.g.SetCounter(ctx, c, 10, 2*soon)
-	must(t, err)
+	graphtest.Must(t, err)
 	ins := []graph.Increment{{Counter: c, Delta: 1, ExpireAt: soon}}
 	for range 2 {
 		got, _, err := w.router().IncrBy(ctx, ins, "once")
-		must(t, err)
+		graphtest.Must(t, err)
 		if got[0] != (graph.IncrResult{Value: 11, Changed: true}) {
 			t.Errorf("%+v", got[0])
 		}
@@ -614,5 +615,5 @@ func TestExportIsOfOneMoment(t *testing.T) {
 		}
 	}
 	stop()
-	must(t, <-done)
+	graphtest.Must(t, <-done)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -26,7 +27,7 @@ func (f *logReader) follow(t *testing.T, w *world, rng *rand.Rand) {
 	for id := range uint32(w.g.cfg.Shards) {
 		for {
 			bounds, err := w.g.ChangeBounds(id)
-			must(t, err)
+			graphtest.Must(t, err)
 			last := f.through[id]
 			f.through[id], err = w.g.ReadChanges(context.Background(), id, f.through[id], 1+rng.Intn(50), func(c *graph.Change) {
 				if c.Position <= last || c.Position > bounds.Last {
@@ -38,7 +39,7 @@ func (f *logReader) follow(t *testing.T, w *world, rng *rand.Rand) {
 				last = c.Position
 				f.take(t, c)
 			})
-			must(t, err)
+			graphtest.Must(t, err)
 			if f.through[id] == bounds.Last {
 				break
 			}
@@ -85,8 +86,8 @@ func (f *logReader) compare(t *testing.T, w *world) {
 		for _, e := range list {
 			got = append(got, e)
 		}
-		slices.SortFunc(got, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
-		if !sameEdges(got, want) {
+		slices.SortFunc(got, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
+		if !graphtest.SameEdges(got, want) {
 			t.Fatalf("list %v: followed %v, want %v", l, got, want)
 		}
 		ends += uint64(len(got))
@@ -96,7 +97,7 @@ func (f *logReader) compare(t *testing.T, w *world) {
 	}
 	for c, v := range f.counters {
 		values, _, err := w.g.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
-		must(t, err)
+		graphtest.Must(t, err)
 		if !values[0].Exists || values[0].Value != v {
 			t.Errorf("counter %+v: followed %d, is %+v", c, v, values[0])
 		}
@@ -117,20 +118,20 @@ func TestTheChangeLogTellsTheState(t *testing.T) {
 			for step := range 60 {
 				batch := make([]graph.Mutation, 1+rng.Intn(30))
 				for i := range batch {
-					batch[i] = randomMutation(rng, types)
+					batch[i] = graphtest.RandomMutation(rng, types)
 				}
 				w.mutate(batch...)
 				key := graph.CounterRef{Key: fmt.Sprintf("k%d", rng.Intn(5))}
 				switch rng.Intn(3) {
 				case 0:
 					_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
-					must(t, err)
+					graphtest.Must(t, err)
 				case 1:
 					_, err := w.g.SetCounter(ctx, key, int64(step), 0)
-					must(t, err)
+					graphtest.Must(t, err)
 				default:
 					_, _, err := w.g.DeleteCounter(ctx, key)
-					must(t, err)
+					graphtest.Must(t, err)
 				}
 				if step%20 == 19 {
 					w.check()
@@ -151,18 +152,18 @@ func TestTheChangeLogIsReadFromAnywhere(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
 	ctx := context.Background()
 	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: graph.CounterRef{Key: "a"}, Delta: 1}, {Counter: graph.CounterRef{Key: "b"}, Delta: 1}, {Counter: graph.CounterRef{Key: "c"}, Delta: 1}}, "")
-	must(t, err)
+	graphtest.Must(t, err)
 	w.add(w.edgeType("like"), 1, 2, 3)
 	var all []uint64
 	end, err := w.g.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) { all = append(all, c.Position) })
-	must(t, err)
+	graphtest.Must(t, err)
 	if len(all) != 5 {
 		t.Fatalf("changes at %d, want 5", all)
 	}
 	for past := uint64(0); past <= end; past++ {
 		var got []uint64
 		_, err := w.g.ReadChanges(ctx, 0, past, 100, func(c *graph.Change) { got = append(got, c.Position) })
-		must(t, err)
+		graphtest.Must(t, err)
 		want := slices.DeleteFunc(slices.Clone(all), func(p uint64) bool { return p <= past })
 		if !slices.Equal(got, want) {
 			t.Errorf("past %d: %d, want %d", past, got, want)
@@ -177,18 +178,18 @@ func TestTheChangeLogTellsOfExpiries(t *testing.T) {
 	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
 	far := w.g.NowMicros() + 3_600_000_000
 	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: a, Delta: 1, ExpireAt: far}, {Counter: b, Delta: 1}}, "")
-	must(t, err)
+	graphtest.Must(t, err)
 	_, _, err = w.g.IncrBy(ctx, []graph.Increment{{Counter: a, Delta: 1}}, "") // keeps its expiry
-	must(t, err)
+	graphtest.Must(t, err)
 	_, err = w.g.SetCounter(ctx, a, 9, 0) // has none any more
-	must(t, err)
+	graphtest.Must(t, err)
 	_, _, err = w.g.DeleteCounter(ctx, b)
-	must(t, err)
+	graphtest.Must(t, err)
 	var got []string
 	_, err = w.g.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
 		got = append(got, fmt.Sprintf("%s=%d expires:%v gone:%v", c.Counter.Key, c.Value, c.Expires, c.Gone))
 	})
-	must(t, err)
+	graphtest.Must(t, err)
 	want := []string{"a=1 expires:true gone:false", "b=1 expires:false gone:false", "a=2 expires:true gone:false", "a=9 expires:false gone:false", "b=0 expires:false gone:true"}
 	if !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
@@ -199,7 +200,7 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Entries: 10} })
 	eventually(t, "the shard has its bounds", func() bool {
 		v, err := w.g.viewOf(0)
-		must(t, err)
+		graphtest.Must(t, err)
 		defer v.Release()
 		return v.Retention.Marks != nil
 	})
@@ -209,10 +210,10 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 			batch = append(batch, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Delta: 1})
 		}
 		_, _, err := w.g.IncrBy(context.Background(), batch, "")
-		must(t, err)
+		graphtest.Must(t, err)
 	}
 	bounds, err := w.g.ChangeBounds(0)
-	must(t, err)
+	graphtest.Must(t, err)
 	if bounds.Floor == 0 || bounds.Last < bounds.Floor+10 {
 		t.Fatalf("bounds %+v", bounds)
 	}
@@ -226,7 +227,7 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 			t.Errorf("change %d lies below the floor", c.Position)
 		}
 	})
-	must(t, err)
+	graphtest.Must(t, err)
 	if through != bounds.Last || n == 0 {
 		t.Errorf("%d changes, through %d, want %d", n, through, bounds.Last)
 	}

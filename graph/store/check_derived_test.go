@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -18,7 +19,7 @@ func sumsOfAll(t *testing.T, g *Store, seed uint64) []uint64 {
 	sums := make([]uint64, checkBuckets)
 	for id := range g.cfg.Shards {
 		part, err := g.SumDerived(context.Background(), uint32(id), seed)
-		must(t, err)
+		graphtest.Must(t, err)
 		for i := range sums {
 			sums[i] += part[i]
 		}
@@ -38,8 +39,8 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 	d.w.close()
 	key := d.counterKey()
 	row, err := d.twin.Get(nil, key)
-	must(t, err)
-	d.write(func(b kv.Batch) { must(t, b.Set(key, row)) })
+	graphtest.Must(t, err)
+	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(key, row)) })
 	d.w.open()
 	bad := SuspectSums(sumsOfAll(t, d.w.g, 7))
 	if len(bad) != 1 {
@@ -61,7 +62,7 @@ func proveDerived(t *testing.T, g *Store, sums []uint32) []DerivedFault {
 	wrong, settled, err := ProveDerived(context.Background(), ids, 7, sums, func(want DerivedWant) (*DerivedParts, error) {
 		return g.FindDerived(context.Background(), want)
 	})
-	must(t, err)
+	graphtest.Must(t, err)
 	if !settled {
 		t.Error("the shards could not say")
 	}

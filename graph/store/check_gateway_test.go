@@ -3,11 +3,12 @@ package store
 import (
 	"testing"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
 
 func TestCheckWithoutReplicasIsIncomplete(t *testing.T) {
-	g, err := openStored(kv.NewMem(Merger()), 4)
+	g, err := openStored(kv.NewMem(graph.Merger()), 4)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -28,12 +29,12 @@ type damaged struct {
 
 func (d *damaged) rows(from kv.Store, l graph.ListKey) [][2][]byte {
 	it, err := from.NewIter(codec.ListSpan(l))
-	must(d.t, err)
+	graphtest.Must(d.t, err)
 	defer it.Close()
 	var rows [][2][]byte
 	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.Value()
-		must(d.t, err)
+		graphtest.Must(d.t, err)
 		rows = append(rows, [2][]byte{append([]byte(nil), it.Key()...), append([]byte(nil), value...)})
 	}
 	return rows
@@ -42,8 +43,8 @@ func (d *damaged) rows(from kv.Store, l graph.ListKey) [][2][]byte {
 func (d *damaged) write(change func(b kv.Batch)) {
 	b := d.store.NewBatch()
 	change(b)
-	must(d.t, b.Commit(false))
-	must(d.t, b.Close())
+	graphtest.Must(d.t, b.Commit(false))
+	graphtest.Must(d.t, b.Close())
 }
 
 // lose removes a list.
@@ -54,7 +55,7 @@ func (d *damaged) lose(l graph.ListKey) {
 	}
 	d.write(func(b kv.Batch) {
 		for _, r := range rows {
-			must(d.t, b.Delete(r[0]))
+			graphtest.Must(d.t, b.Delete(r[0]))
 		}
 	})
 }
@@ -64,7 +65,7 @@ func (d *damaged) exchange(l graph.ListKey) {
 	d.lose(l)
 	d.write(func(b kv.Batch) {
 		for _, r := range d.rows(d.twin, l) {
-			must(d.t, b.Set(r[0], r[1]))
+			graphtest.Must(d.t, b.Set(r[0], r[1]))
 		}
 	})
 }
@@ -77,7 +78,7 @@ func (d *damaged) counterKey() []byte {
 func (d *damaged) answersIn(slot uint16) {
 	const answers = 4 // the kind of the row
 	key := append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, slot), codec.TypeDedupe), answers)
-	d.write(func(b kv.Batch) { must(d.t, b.Set(key, []byte{7})) })
+	d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, []byte{7})) })
 }
 
 const (
@@ -99,7 +100,7 @@ func damagedStore(t *testing.T) *damaged {
 		}
 		w.add(like, 7, 2, 100+late)
 		encoded, err := graph.EncodeProps(map[string]string{"k": props})
-		must(t, err)
+		graphtest.Must(t, err)
 		w.mutate(graph.Mutation{Op: graph.OpAdd, Type: like, Src: 7, Dst: 3, Time: 100, Props: encoded})
 		for i := range late + 1 {
 			w.add(like, 8, 4+uint64(i), 100)
@@ -130,11 +131,11 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 		"derived counter is 102, the sum 101": func(d *damaged) {
 			key := d.counterKey()
 			row, err := d.twin.Get(nil, key)
-			must(d.t, err)
-			d.write(func(b kv.Batch) { must(d.t, b.Set(key, row)) })
+			graphtest.Must(d.t, err)
+			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, row)) })
 		},
 		"counter row": func(d *damaged) {
-			d.write(func(b kv.Batch) { must(d.t, b.Set(d.counterKey(), []byte("no row"))) })
+			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(d.counterKey(), []byte("no row"))) })
 		},
 		"slot 4095: found 0 dedupe records, but the stored count is 07": func(d *damaged) { d.answersIn(graph.NumSlots - 1) }, // no other data is there
 		"slot 0: found 0 dedupe records, but the stored count is 07":    func(d *damaged) { d.answersIn(0) },
@@ -143,15 +144,15 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			if len(rows) < 4 {
 				d.t.Fatalf("note 1 has %d rows, not a tree", len(rows))
 			}
-			d.write(func(b kv.Batch) { must(d.t, b.Delete(rows[1][0])) })
+			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Delete(rows[1][0])) })
 		},
 		"is orphaned": func(d *damaged) {
 			key := codec.AppendPageKey(nil, d.like.InverseList(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
 			rows := d.rows(d.store, d.like.InverseList(1))
-			d.write(func(b kv.Batch) { must(d.t, b.Set(key, rows[len(rows)-1][1])) })
+			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, rows[len(rows)-1][1])) })
 		},
 		"pages without a head": func(d *damaged) {
-			d.write(func(b kv.Batch) { must(d.t, b.Delete(codec.AppendHeadKey(nil, d.like.InverseList(1)))) })
+			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Delete(codec.AppendHeadKey(nil, d.like.InverseList(1)))) })
 		},
 		"OUT and": func(d *damaged) {
 			d.lose(graph.ListKey{Vertex: graph.Vertex{Type: d.like.From, ID: 5}, Type: d.follow, Dir: graph.Out})
@@ -160,7 +161,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			l := d.like.InverseList(2)
 			for shard := range uint32(4) {
 				d.write(func(b kv.Batch) {
-					must(d.t, b.Set(codec.AppendHeadKey(codec.AppendLocalKey(nil, shard, codec.LocalTree), l), nil))
+					graphtest.Must(d.t, b.Set(codec.AppendHeadKey(codec.AppendLocalKey(nil, shard, codec.LocalTree), l), nil))
 				})
 			}
 		},
@@ -170,12 +171,12 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			d := damagedStore(t)
 			damage(d)
 			r, err := CheckStore(context.Background(), d.store, 4, nil)
-			must(t, err)
+			graphtest.Must(t, err)
 			expectFinding(t, "store", r, want)
 
 			d.w.open()
 			r, err = d.w.g.Check(context.Background(), nil)
-			must(t, err)
+			graphtest.Must(t, err)
 			expectFinding(t, "graph", r, want)
 		})
 	}
@@ -193,10 +194,10 @@ func expectFinding(t *testing.T, where string, r CheckReport, want string) {
 func TestCheckTellsADamagedListOnce(t *testing.T) {
 	d := damagedStore(t)
 	rows := d.rows(d.store, d.like.InverseList(1))
-	d.write(func(b kv.Batch) { must(t, b.Set(rows[1][0], []byte("no page"))) })
+	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[1][0], []byte("no page"))) })
 	d.lose(d.like.InverseList(3))
 	r, err := CheckStore(context.Background(), d.store, 4, nil)
-	must(t, err)
+	graphtest.Must(t, err)
 	expectFinding(t, "store", r, "list ")
 	expectFinding(t, "store", r, "peer 3: the other end lacks it")
 	for _, finding := range r.Findings {
@@ -224,7 +225,7 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 	w.close()
 	d.lose(def.ForwardList(1))
 	r, err := CheckStore(context.Background(), d.store, 4, nil)
-	must(t, err)
+	graphtest.Must(t, err)
 	if r.Faults != notes+1 || len(r.Findings) != maxFindings { // each edge, and the shard's total
 		t.Errorf("%d faults, %d told; %d edges lack an end", r.Faults, len(r.Findings), notes)
 	}
@@ -256,7 +257,7 @@ func TestCheckBesideWrites(t *testing.T) {
 	}
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); {
 		r, err := w.g.Check(context.Background(), nil)
-		must(t, err)
+		graphtest.Must(t, err)
 		if r.Faults > 0 {
 			t.Errorf("beside writes: %d faults: %q", r.Faults, r.Findings)
 			break

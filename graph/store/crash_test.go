@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
@@ -115,7 +116,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 		images = 200
 	}
 	fs := pebblekv.NewCrashFS()
-	w := &world{t: t, dir: t.TempDir(), fs: fs, cfg: Config{Timeline: 77, PageKey: testKey}}
+	w := &world{t: t, dir: t.TempDir(), fs: fs, cfg: Config{Timeline: 77, PageKey: graphtest.PageKey}}
 	w.open()
 	j := newJournal()
 	rng := rand.New(rand.NewSource(9))
@@ -148,6 +149,6 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 func copyFile(t *testing.T, from, to string) {
 	t.Helper()
 	b, err := os.ReadFile(from)
-	must(t, err)
-	must(t, os.WriteFile(to, b, 0o600))
+	graphtest.Must(t, err)
+	graphtest.Must(t, os.WriteFile(to, b, 0o600))
 }

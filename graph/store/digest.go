@@ -34,12 +34,6 @@ type Digest struct {
 // sealWait is how long a replica may be behind the entry that sealed its shard.
 const sealWait = 10 * time.Second
 
-func (m *Machine) applySeal(body []byte) (codec.DeliverResult, error) {
-	name, err := codec.DecodeCheckpoint(body)
-	m.sealing = name
-	return codec.DeliverResult{Cursor: m.pos}, err
-}
-
 // Seal has all replicas of a shard keep a view of the same entry, for Digest.
 func (g *Store) Seal(ctx context.Context, id uint32, name uint64) error {
 	_, err := g.askShard(ctx, id, codec.EncodeCheckpoint(name))
@@ -60,7 +54,7 @@ func (g *Store) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 		moved := mb.views.Changed()
 		if v := mb.views.Checkpoint.Take(name); v != nil {
 			defer v.Release()
-			d, err := computeDigest(ctx, v)
+			d, err := ComputeDigest(ctx, v)
 			return d, errors.Join(err, v.Validate())
 		}
 		select {
@@ -73,7 +67,7 @@ func (g *Store) Digest(ctx context.Context, id uint32, name uint64) (Digest, err
 	}
 }
 
-func computeDigest(ctx context.Context, v *view.View) (Digest, error) {
+func ComputeDigest(ctx context.Context, v *view.View) (Digest, error) {
 	id := v.Shard
 	at, err := shard.ReadApplied(v.Snapshot, id)
 	if err != nil {

@@ -2,51 +2,13 @@ package store
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/wire"
 )
-
-func (m *Machine) applyEdits(body []byte) (*codec.EditsResult, error) {
-	d := wire.Decoder{Rest: body}
-	n := d.Count()
-	res := &codec.EditsResult{Items: make([]counter.EditResult, 0, min(n, graph.MaxBatch))}
-	for i := 0; i < n && d.Err == nil; i++ {
-		e := codec.DecodeEdit(&d)
-		if d.Err != nil {
-			break
-		}
-		out, err := m.applyEdit(&e)
-		if err != nil {
-			return nil, fmt.Errorf("edit %d: %w", i, err)
-		}
-		res.Items = append(res.Items, out)
-	}
-	return res, d.Finish()
-}
-
-func (m *Machine) applyEdit(e *graph.CounterEdit) (counter.EditResult, error) {
-	bounds, known := m.metricBounds(&e.Counter)
-	if e.Kind == counter.Read && e.Counter.Key == "" { // derived ones too
-		_, known = m.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
-	}
-	ref := m.refOf(&e.Counter)
-	if !known || !m.owns(graph.Slot(ref.Slot)) {
-		return counter.EditResult{}, nil
-	}
-	out, err := m.counters.Edit(counter.Edit{
-		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
-	}, m.clock())
-	if err == nil && out.Changed {
-		m.changed.add(e.Counter)
-	}
-	return out, err
-}
 
 // EditCounters makes edits. Those of one shard are one command: they take effect together,
 // in their order, and nothing comes between them. An error means that nothing was changed.

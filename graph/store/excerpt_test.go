@@ -12,13 +12,14 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 )
 
 func (w *world) excerpt(want graph.FillRequest) graph.Fill {
 	w.t.Helper()
 	got := make([]graph.Fill, 1)
-	must(w.t, w.g.ReadFills(context.Background(), []graph.FillRequest{want}, got))
+	graphtest.Must(w.t, w.g.ReadFills(context.Background(), []graph.FillRequest{want}, got))
 	return got[0]
 }
 
@@ -80,10 +81,10 @@ func TestAnExcerptOfCountsHasAllMetricsAndLists(t *testing.T) {
 	views, replies := graph.CounterRef{Vertex: note, Metric: 1}, graph.CounterRef{Vertex: note, Metric: 2}
 	ctx := context.Background()
 	_, err := w.g.SetCounter(ctx, views, -3, 0)
-	must(t, err)
+	graphtest.Must(t, err)
 	later := time.Now().Add(time.Hour).UnixMicro()
 	_, err = w.g.SetCounter(ctx, replies, 8, later)
-	must(t, err)
+	graphtest.Must(t, err)
 	w.add(w.edgeType("like"), 1, note.ID, 10)
 	w.add(w.edgeType("like"), 2, note.ID, 10)
 	w.add(w.edgeType("published"), 3, note.ID, 10)
@@ -126,9 +127,9 @@ func TestLastChanges(t *testing.T) {
 	for i := range uint64(50) {
 		src := graph.Vertex{Type: 1, ID: i + 1}
 		_, text, err := tn.routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src.ID, Dst: 9, Time: 1}}, graph.WaitBoth)
-		must(t, err)
+		graphtest.Must(t, err)
 		tok, err := graph.ParseToken(text)
-		must(t, err)
+		graphtest.Must(t, err)
 		for _, r := range tn.routers {
 			got := tn.lastChanges(t, r, graph.SlotOf(src), graph.SlotOf(graph.Vertex{Type: 2, ID: 9}))
 			for _, s := range tok.Seen {
@@ -144,7 +145,7 @@ func TestLastChanges(t *testing.T) {
 		src := i + 1000
 		if graph.SlotOf(graph.Vertex{Type: 1, ID: src}) != quiet {
 			_, _, err := tn.routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: src, Time: 1}}, graph.WaitBoth)
-			must(t, err)
+			graphtest.Must(t, err)
 		}
 	}
 	if after := tn.lastChanges(t, tn.routers[1], quiet)[quiet]; after != before {
@@ -159,7 +160,7 @@ func (tn *town) lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot)
 		timeline, pos uint64
 	}
 	told := make(chan said, len(slots))
-	must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, timeline, pos uint64) { told <- said{s, timeline, pos} }))
+	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, timeline, pos uint64) { told <- said{s, timeline, pos} }))
 	close(told)
 	got := map[graph.Slot]uint64{}
 	for s := range told {
@@ -206,7 +207,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]uint64, 3)
 	w.recover(0)
 	_, err := w.g.LastChanges(context.Background(), 0, slots, at)
-	must(t, err)
+	graphtest.Must(t, err)
 	for i, pos := range at {
 		if pos < codec.RecoveryGap {
 			t.Errorf("slot %d is at %d", slots[i], pos)
@@ -220,7 +221,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 // A node that does not own a slot (any more) says who does.
 func TestLastChangesOfASplitShard(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
-	must(t, w.g.Split(context.Background(), 0, 1, 2048))
+	graphtest.Must(t, w.g.Split(context.Background(), 0, 1, 2048))
 	for end := time.Now().Add(time.Minute); !w.g.IsLeader(1); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the child has no leader")
@@ -233,9 +234,9 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 		t.Errorf("error %v, want claims", err)
 	}
 	_, err = w.g.LastChanges(context.Background(), 1, []graph.Slot{3000}, at)
-	must(t, err)
+	graphtest.Must(t, err)
 	b, err := w.g.ChangeBounds(1)
-	must(t, err)
+	graphtest.Must(t, err)
 	if at[0] < b.Floor || b.Own.First != 2048 || len(w.g.Led()) != 2 {
 		t.Errorf("the child stands at %d, its log begins past %d, it owns %+v; led %+v", at[0], b.Floor, b.Own, w.g.Led())
 	}

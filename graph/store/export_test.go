@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // An export has each edge and each counter once, whatever the form of their lists, and however
@@ -33,7 +34,7 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 3}, Delta: 4},
 	}
 	_, _, err := w.g.IncrBy(ctx, counters, "")
-	must(t, err)
+	graphtest.Must(t, err)
 
 	all := w.export(1, ExportQuery{})
 	if len(all.Edges) != len(ms) || len(all.Counters) != 0 {
@@ -74,7 +75,7 @@ func TestAnExportPassesNothingByForAKey(t *testing.T) {
 		ins[i] = graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Delta: 1}
 	}
 	_, _, err := w.g.IncrBy(context.Background(), ins, "")
-	must(t, err)
+	graphtest.Must(t, err)
 	got := w.export(1, ExportQuery{Counters: true}).Counters
 	slices.SortFunc(got, func(a, b graph.CounterValue) int { return strings.Compare(a.Counter.Key, b.Counter.Key) })
 	if !slices.EqualFunc(got, ins, func(c graph.CounterValue, in graph.Increment) bool { return c.Counter == in.Counter }) {
@@ -111,9 +112,9 @@ func TestWritesRestForEachBackup(t *testing.T) {
 	if _, err := w.g.Freeze(ctx, FrozenName{1, 0}); !errors.Is(err, errNotResting) {
 		t.Fatalf("a view while writes go on: %v", err)
 	}
-	must(t, w.g.Rest(ctx, 1, maxRest))
-	must(t, w.g.Rest(ctx, 2, maxRest))
-	must(t, w.g.Rest(ctx, 2, 0))
+	graphtest.Must(t, w.g.Rest(ctx, 1, maxRest))
+	graphtest.Must(t, w.g.Rest(ctx, 2, maxRest))
+	graphtest.Must(t, w.g.Rest(ctx, 2, 0))
 	if w.g.rest.left() <= 0 || !w.g.rest.holds(1) || w.g.rest.holds(2) {
 		t.Fatal("the end of one backup's rest ended that of another")
 	}
@@ -122,7 +123,7 @@ func TestWritesRestForEachBackup(t *testing.T) {
 	if _, _, err := w.g.IncrBy(short, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("a write that rests: %v", err)
 	}
-	must(t, w.g.Rest(ctx, 1, 0))
+	graphtest.Must(t, w.g.Rest(ctx, 1, 0))
 	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, "")
-	must(t, err)
+	graphtest.Must(t, err)
 }

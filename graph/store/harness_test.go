@@ -2,9 +2,7 @@ package store
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
@@ -36,12 +35,10 @@ type world struct {
 	g          *Store
 }
 
-var testKey = []byte("0123456789abcdef0123456789abcdef")
-
 // newWorld opens a graph on Pebble in a temporary directory, or in memory.
 func newWorld(t testing.TB, mem bool, change func(*Config)) *world {
 	t.Helper()
-	w := &world{t: t, dir: t.TempDir(), mem: mem, cfg: Config{Timeline: 77, PageKey: testKey}}
+	w := &world{t: t, dir: t.TempDir(), mem: mem, cfg: Config{Timeline: 77, PageKey: graphtest.PageKey}}
 	if change != nil {
 		change(&w.cfg)
 	}
@@ -52,7 +49,7 @@ func newWorld(t testing.TB, mem bool, change func(*Config)) *world {
 
 func (w *world) open() {
 	w.t.Helper()
-	must(w.t, w.tryOpen())
+	graphtest.Must(w.t, w.tryOpen())
 	w.ready()
 }
 
@@ -64,7 +61,7 @@ func (w *world) tryOpen() error {
 	w.node, err = shard.OpenNode(shard.NodeConfig{
 		State: w.state, Log: w.log, StablePath: filepath.Join(w.dir, "raft.db"), Heartbeat: 20 * time.Millisecond, Clock: w.clock,
 	})
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	w.flushed.Store(w.node)
 	cfg := w.cfg
 	cfg.Node, cfg.Store = w.node, w.state
@@ -80,20 +77,20 @@ func (w *world) openStores() {
 	var err error
 	if w.mem {
 		if w.state == nil {
-			w.state, w.log = kv.NewMem(Merger()), kv.NewMem(nil)
+			w.state, w.log = kv.NewMem(graph.Merger()), kv.NewMem(nil)
 		}
 	} else {
 		w.state, err = pebblekv.Open(filepath.Join(w.stores(), "state"), pebblekv.Options{
-			FS: w.files(), Profile: pebblekv.State, Merger: Merger(), CacheBytes: int64(w.memTable()), MemTableBytes: w.memTable(),
+			FS: w.files(), Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: int64(w.memTable()), MemTableBytes: w.memTable(),
 			OnFlush: func() {
 				if n := w.flushed.Load(); n != nil {
 					n.StateFlushed()
 				}
 			},
 		})
-		must(w.t, err)
+		graphtest.Must(w.t, err)
 		w.log, err = pebblekv.Open(filepath.Join(w.stores(), "log"), pebblekv.Options{FS: w.files(), Profile: pebblekv.Log})
-		must(w.t, err)
+		graphtest.Must(w.t, err)
 	}
 }
 
@@ -119,11 +116,11 @@ func (w *world) close() {
 
 func (w *world) closeStores() {
 	w.flushed.Store(nil)
-	must(w.t, w.node.Close())
+	graphtest.Must(w.t, w.node.Close())
 	w.node = nil
 	if !w.mem {
-		must(w.t, w.state.Close())
-		must(w.t, w.log.Close())
+		graphtest.Must(w.t, w.state.Close())
+		graphtest.Must(w.t, w.log.Close())
 	}
 }
 
@@ -136,7 +133,7 @@ func (w *world) reopen() {
 func (w *world) check() CheckReport {
 	w.t.Helper()
 	r, err := w.g.Check(context.Background(), nil)
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	for _, mb := range w.g.replicas() {
 		if n := mb.views.Mismatches.Load(); n > 0 {
 			w.t.Fatalf("shard %d: %d records did not fit", mb.id, n)
@@ -146,13 +143,6 @@ func (w *world) check() CheckReport {
 		w.t.Fatalf("check: %d faults, %d skipped: %q", r.Faults, r.Skipped, r.Findings)
 	}
 	return r
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // edgeType finds an edge type of the default schema.
@@ -168,9 +158,9 @@ func (w *world) edgeType(name string) graph.EdgeType {
 func (w *world) mutate(ms ...graph.Mutation) []graph.MutationResult {
 	w.t.Helper()
 	res, _, err := w.g.Mutate(context.Background(), ms, graph.WaitBoth)
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	for _, r := range res {
-		must(w.t, r.Err)
+		graphtest.Must(w.t, r.Err)
 	}
 	return res
 }
@@ -189,7 +179,7 @@ func (w *world) has(t graph.EdgeType, src, dst uint64) bool {
 	w.t.Helper()
 	var out [1]bool
 	_, err := w.g.HasEdges(context.Background(), graph.ReadOptions{}, t, []uint64{src}, []uint64{dst}, out[:])
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	return out[0]
 }
 
@@ -197,7 +187,7 @@ func (w *world) count(l graph.ListKey, win graph.Window) uint64 {
 	w.t.Helper()
 	var out [1]uint64
 	_, err := w.g.CountEdges(context.Background(), graph.ReadOptions{}, []graph.ListKey{l}, win, out[:])
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	return out[0]
 }
 
@@ -207,7 +197,7 @@ func (w *world) list(q graph.ListQuery) []edgelist.Edge {
 	var all []edgelist.Edge
 	for calls := 0; ; calls++ {
 		p, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
-		must(w.t, err)
+		graphtest.Must(w.t, err)
 		all = append(all, p.Edges...)
 		if p.Next == "" {
 			return all
@@ -222,7 +212,7 @@ func (w *world) list(q graph.ListQuery) []edgelist.Edge {
 func (w *world) counter(c graph.CounterRef) int64 {
 	w.t.Helper()
 	v, _, err := w.g.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	return v[0].Value
 }
 
@@ -251,10 +241,6 @@ func (w *world) stores() string {
 // lastOf is the position of the last change of a slot by the shard that owns it.
 func (g *Store) lastOf(s graph.Slot) uint64 { return g.lastChange(g.ShardOf(s), s) }
 
-func likesOfNote(id uint64) graph.ListKey {
-	return graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}
-}
-
 // setDelivering stops or resumes the delivery of inverse edges. No write may be in progress.
 func (w *world) setDelivering(on bool) {
 	for _, mb := range w.g.replicas() {
@@ -264,19 +250,4 @@ func (w *world) setDelivering(on bool) {
 			mb.outbox.Stop()
 		}
 	}
-}
-
-// extendedSchema returns the default schema, optionally with the symmetric edge type "friend" and
-// the derived counter "favorites_received".
-func extendedSchema(version uint64, friends, favorites bool) (*graph.Schema, error) {
-	text := string(graph.DefaultSchema().Encode())
-	text = strings.Replace(text, `"version":1`, fmt.Sprintf(`"version":%d`, version), 1)
-	if friends {
-		text = strings.TrimSuffix(text, "]}") + `,{"name":"friend","id":5,"from":"user","to":"user","symmetric":true}]}`
-	}
-	if favorites {
-		const last = `"over":"published"}}`
-		text = strings.Replace(text, last, last+`,{"name":"favorites_received","id":2,"derived":{"sum":"favorite",`+last, 1)
-	}
-	return graph.DecodeSchema([]byte(text))
 }

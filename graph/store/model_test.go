@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -13,72 +12,8 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
-
-// model is the trivial graph: a map of edges.
-type model map[modelKey]edgelist.Edge
-
-type modelKey struct {
-	t        graph.EdgeType
-	src, dst uint64
-}
-
-func (m model) apply(mu graph.Mutation) graph.Outcome {
-	k := modelKey{mu.Type, mu.Src, mu.Dst}
-	old, ok := m[k]
-	e := edgelist.Edge{Time: mu.Time, Props: mu.Props}
-	switch {
-	case mu.Op == graph.OpAdd && ok, mu.Op == graph.OpDelete && !ok:
-		return graph.Unchanged
-	case mu.Op == graph.OpUpdate && !ok:
-		return graph.Missing
-	case mu.Op == graph.OpUpdate && old.Time == e.Time && bytes.Equal(old.Props, e.Props):
-		return graph.Unchanged
-	case mu.Op == graph.OpDelete:
-		delete(m, k)
-	default:
-		m[k] = e
-	}
-	return graph.Changed
-}
-
-// list returns the model's list in ascending (time, id) order.
-func (m model) list(l graph.ListKey) []edgelist.Edge {
-	var out []edgelist.Edge
-	for k, e := range m {
-		if k.t != l.Type {
-			continue
-		}
-		if l.Dir == graph.Out && k.src == l.Vertex.ID {
-			out = append(out, edgelist.Edge{Peer: k.dst, Time: e.Time, Props: e.Props})
-		} else if l.Dir == graph.In && k.dst == l.Vertex.ID {
-			out = append(out, edgelist.Edge{Peer: k.src, Time: e.Time, Props: e.Props})
-		}
-	}
-	slices.SortFunc(out, func(a, b edgelist.Edge) int {
-		if a.Time != b.Time {
-			return int(min(max(a.Time-b.Time, -1), 1))
-		}
-		return compareUint(a.Peer, b.Peer)
-	})
-	return out
-}
-
-func compareUint(a, b uint64) int {
-	if a < b {
-		return -1
-	}
-	if a > b {
-		return 1
-	}
-	return 0
-}
-
-func sameEdges(a, b []edgelist.Edge) bool {
-	return slices.EqualFunc(a, b, func(x, y edgelist.Edge) bool {
-		return x.Peer == y.Peer && x.Time == y.Time && bytes.Equal(x.Props, y.Props)
-	})
-}
 
 // variants are configurations under which the same operations must give the same
 // answers.
@@ -98,7 +33,7 @@ func variants() map[string]func(*Config) {
 func TestGraphAnswersLikeTheModel(t *testing.T) {
 	for name, change := range variants() {
 		engines := []bool{true, false}
-		if raceEnabled && name != "default" {
+		if graphtest.RaceEnabled && name != "default" {
 			engines = engines[:1] // `make test` runs the others on Pebble without the race detector
 		}
 		for _, mem := range engines {
@@ -113,20 +48,20 @@ func TestGraphAnswersLikeTheModel(t *testing.T) {
 func runModel(t *testing.T, w *world, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	t.Logf("seed %d", seed)
-	m := model{}
+	m := graphtest.Model{}
 	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("follow"), w.edgeType("published")}
 	steps := 120
-	if raceEnabled && !w.mem {
+	if graphtest.RaceEnabled && !w.mem {
 		steps = 40
 	}
 	for step := range steps {
 		batch := make([]graph.Mutation, 1+rng.Intn(40))
 		for i := range batch {
-			batch[i] = randomMutation(rng, types)
+			batch[i] = graphtest.RandomMutation(rng, types)
 		}
 		want := make([]graph.Outcome, len(batch))
 		for i, mu := range batch {
-			want[i] = m.apply(mu)
+			want[i] = m.Apply(mu)
 		}
 		got := w.mutate(slices.Clone(batch)...)
 		for i := range batch {
@@ -144,24 +79,7 @@ func runModel(t *testing.T, w *world, seed int64) {
 	w.check()
 }
 
-func randomMutation(rng *rand.Rand, types []graph.EdgeType) graph.Mutation {
-	mu := graph.Mutation{
-		Op: graph.Op(1 + rng.Intn(3)), Type: types[rng.Intn(len(types))],
-		Src: uint64(1 + rng.Intn(30)), Dst: uint64(1 + rng.Intn(12)),
-	}
-	if rng.Intn(3) == 0 {
-		mu.Op = graph.OpAdd
-	}
-	if mu.Op != graph.OpDelete {
-		mu.Time = 1 + int64(rng.Intn(50))
-		if rng.Intn(4) == 0 {
-			mu.Props, _ = graph.EncodeProps(map[string]string{"k": fmt.Sprint(rng.Intn(5))})
-		}
-	}
-	return mu
-}
-
-func compareReads(t *testing.T, w *world, m model, rng *rand.Rand, types []graph.EdgeType) {
+func compareReads(t *testing.T, w *world, m graphtest.Model, rng *rand.Rand, types []graph.EdgeType) {
 	t.Helper()
 	for range 6 {
 		l := graph.ListKey{Type: types[rng.Intn(len(types))], Dir: graph.Direction(rng.Intn(2))}
@@ -170,7 +88,7 @@ func compareReads(t *testing.T, w *world, m model, rng *rand.Rand, types []graph
 		if l.Dir == graph.In {
 			l.Vertex.Type = def.To
 		}
-		want := m.list(l)
+		want := m.List(l)
 		if got := w.count(l, graph.AllTime()); got != uint64(len(want)) {
 			t.Fatalf("count %v: %d, want %d", l, got, len(want))
 		}
@@ -184,7 +102,7 @@ func compareReads(t *testing.T, w *world, m model, rng *rand.Rand, types []graph
 		}
 		compareListings(t, w, l, want, inside, win, rng)
 		src, dst := uint64(1+rng.Intn(30)), uint64(1+rng.Intn(12))
-		if _, ok := m[modelKey{l.Type, src, dst}]; ok != w.has(l.Type, src, dst) {
+		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != w.has(l.Type, src, dst) {
 			t.Fatalf("has %d %d %d: want %v", l.Type, src, dst, ok)
 		}
 	}
@@ -195,7 +113,7 @@ func compareListings(t *testing.T, w *world, l graph.ListKey, want, inside []edg
 	size := 1 + rng.Intn(9)
 	same := func(what string, got, want []edgelist.Edge) {
 		t.Helper()
-		if !sameEdges(got, want) {
+		if !graphtest.SameEdges(got, want) {
 			t.Fatalf("%s of %v: %v, want %v", what, l, got, want)
 		}
 	}
@@ -211,14 +129,14 @@ func compareListings(t *testing.T, w *world, l graph.ListKey, want, inside []edg
 	q = graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: win}
 	same("window", w.list(q), inside)
 	byID := slices.Clone(want)
-	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
+	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
 	same("by id", w.list(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
 	slices.Reverse(byID)
 	same("by id, descending", w.list(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
 }
 
 // compareDerived recomputes likes_received of every user.
-func compareDerived(t *testing.T, w *world, m model) {
+func compareDerived(t *testing.T, w *world, m graphtest.Model) {
 	t.Helper()
 	settleAll(t, w)
 	user, _ := w.g.Schema().VertexType("user")
@@ -226,10 +144,10 @@ func compareDerived(t *testing.T, w *world, m model) {
 	for id := uint64(1); id <= 30; id++ {
 		var want int64
 		for k := range m {
-			if k.t != w.edgeType("published") || k.src != id {
+			if k.Type != w.edgeType("published") || k.Src != id {
 				continue
 			}
-			want += int64(len(m.list(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.dst}, Type: w.edgeType("like"), Dir: graph.In})))
+			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: w.edgeType("like"), Dir: graph.In})))
 		}
 		if got := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
 			t.Fatalf("likes_received of user %d: %d, want %d", id, got, want)
@@ -245,7 +163,7 @@ func settleAll(t *testing.T, w *world) {
 	for range 2 { // deliveries give rise to others once
 		for from := range w.g.cfg.Shards {
 			for to := range w.g.cfg.Shards {
-				must(t, w.g.settle(ctx, uint32(from), uint32(to)))
+				graphtest.Must(t, w.g.settle(ctx, uint32(from), uint32(to)))
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 )
 
@@ -16,7 +17,7 @@ import (
 type scriptedPeers func(to uint32) codec.DeliverResult
 
 func (p scriptedPeers) Send(_ context.Context, to uint32, _ []byte) (outbox.Future, bool, error) {
-	return arrived{p(to)}, false, nil
+	return Completed{p(to)}, false, nil
 }
 func (scriptedPeers) ProposeLocal(uint32, []byte) error { return nil }
 func (scriptedPeers) ObserveOwners(graph.Owners)        {}
@@ -33,7 +34,7 @@ func startOutbox(t *testing.T, g *Store, p scriptedPeers, streams ...*codec.Stre
 func TestCheckReportsStuckOutbox(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newTestMachine(t, 0, 2)
+			m := graphtest.NewMachine(t, 0, 2)
 			defer m.Close()
 			g, start := follower(t, m), time.Now()
 			startOutbox(t, g, func(uint32) codec.DeliverResult {

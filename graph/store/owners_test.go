@@ -8,8 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/pagecache"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // Whatever order claims of a history of splits come in, the owners are the same.
@@ -42,7 +41,7 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 			t.Fatalf("merged in another order: %v, want %v", got, now)
 		}
 		back, err := codec.DecodeOwners(codec.EncodeOwners(now))
-		must(t, err)
+		graphtest.Must(t, err)
 		if !slices.Equal(back, now) {
 			t.Fatalf("decoded: %v, want %v", back, now)
 		}
@@ -67,18 +66,5 @@ func TestFoundingOwnersCoverAllSlots(t *testing.T) {
 		if next != graph.NumSlots {
 			t.Fatalf("%d shards: slots from %d on have none", n, next)
 		}
-	}
-}
-
-// A replica that joins knows nothing yet, and takes the rows of its shard when it is sent
-// the state: those of its vertices too.
-func TestANewReplicaHasRoomForTheState(t *testing.T) {
-	full := newTestMachine(t, 1, 2)
-	defer full.Close()
-	fresh, err := openMachine(MachineConfig{ID: 1, Store: kv.NewMem(Merger())}, pagecache.New(1<<20))
-	must(t, err)
-	defer fresh.Close()
-	if got, err := fresh.PartsToReplace(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {
-		t.Errorf("a new replica has room for %x, %v, its shard is %x", got, err, full.Parts())
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -45,7 +46,7 @@ type LostList struct {
 	Shard uint32
 	Name  string
 	Edges []edgelist.Edge // that other lists tell of
-	key   graph.ListKey
+	Key   graph.ListKey
 }
 
 // FindLostLists looks for the lists of facts that cannot be read, in a store that no server has
@@ -150,34 +151,13 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 			if len(cmd) == 0 || cmd[0] != codec.CmdDeliver {
 				return nil
 			}
-			return mb.machine.arriving(cmd, keep)
+			return mb.machine.ForEachUnappliedRecord(cmd, keep)
 		}))
 	}
 	// All that is told of an edge is numbered by one counter, also where its shard was split.
 	slices.SortStableFunc(late, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
 	for i := range late {
 		w.hear(&late[i])
-	}
-	return err
-}
-
-// arriving calls do with the records of a delivery in the log that the state does not have. What is
-// refused is left out: it went another way, and more may have followed it there.
-func (m *Machine) arriving(cmd []byte, do func(*codec.Record)) error {
-	d, err := codec.DecodeDelivery(cmd[1:])
-	if err != nil {
-		return err
-	}
-	s := m.stream(d.From)
-	if d.Epoch != m.restore.epoch {
-		return nil
-	}
-	for _, row := range d.Rows {
-		err = errors.Join(err, codec.ForEachRecordAfter(s.Cursor, row, func(rec *codec.Record) {
-			if m.owns(graph.SlotOf(rec.List.Vertex)) {
-				do(rec)
-			}
-		}))
 	}
 	return err
 }
@@ -213,7 +193,7 @@ func (w *witnesses) lists() ([]LostList, error) {
 			}
 			v := w.c.views.of(l.Vertex)
 			def, _ := v.Schema.EdgeTypeByID(l.Type)
-			lost := LostList{Shard: v.Shard, Name: fmt.Sprintf("%s:%d %s", v.Schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), key: l}
+			lost := LostList{Shard: v.Shard, Name: fmt.Sprintf("%s:%d %s", v.Schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), Key: l}
 			if l.Dir == graph.HiddenOut {
 				lost.Name += " (hidden)"
 			}
@@ -234,7 +214,7 @@ func (w *witnesses) lists() ([]LostList, error) {
 			out = append(out, lost)
 		}
 	}
-	slices.SortFunc(out, func(a, b LostList) int { return codec.CompareLists(&a.key, &b.key) })
+	slices.SortFunc(out, func(a, b LostList) int { return codec.CompareLists(&a.Key, &b.Key) })
 	return out, nil
 }
 
@@ -287,7 +267,7 @@ func (w *witnesses) markOf(v graph.Vertex) codec.Mark {
 func WriteRows(w io.Writer, store kv.Store, lost []LostList) error {
 	out := bufio.NewWriter(w)
 	for i := range lost {
-		it, err := store.NewIter(codec.ListSpan(lost[i].key))
+		it, err := store.NewIter(codec.ListSpan(lost[i].Key))
 		if err != nil {
 			return err
 		}
@@ -318,7 +298,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
-		m, err := openMachine(MachineConfig{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+		m, err := state.Open(state.Config{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 		if err != nil {
 			return err
 		}
@@ -331,7 +311,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList)
 	return b.Commit(kv.Sync)
 }
 
-func recoverShardLists(m *Machine, store kv.Store, b kv.Batch, lists []LostList) error {
+func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []LostList) error {
 	at, err := shard.ReadApplied(store, m.Views().Shard())
 	if err != nil {
 		return err
@@ -340,25 +320,9 @@ func recoverShardLists(m *Machine, store kv.Store, b kv.Batch, lists []LostList)
 		return err
 	}
 	for i := range lists {
-		if err := m.ReplaceList(lists[i].key, lists[i].Edges); err != nil {
+		if err := m.ReplaceList(lists[i].Key, lists[i].Edges); err != nil {
 			return err
 		}
 	}
 	return m.WriteBatch(b)
-}
-
-// ReplaceList replaces the content of a list outside the log. It is for offline recovery only.
-func (m *Machine) ReplaceList(l graph.ListKey, edges []edgelist.Edge) (err error) {
-	o := &openList{key: l, emptied: true}
-	if o.w, err = m.scratch.OpenWriter(noPages{}, &m.cfg.Lists); err != nil {
-		return err
-	}
-	for _, e := range edges {
-		if _, err := o.w.Insert(e); err != nil {
-			return err
-		}
-	}
-	o.w.SetVersion(m.pos)
-	m.lists[l] = o
-	return nil
 }

@@ -7,10 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -47,7 +46,7 @@ func losing(t *testing.T, change func(w *world, cursor uint64) (key, row []byte)
 	key, row := change(w, cursor)
 	b := w.state.NewBatch()
 	defer b.Close()
-	must(t, errors.Join(b.Set(key, row), b.Commit(kv.Sync)))
+	graphtest.Must(t, errors.Join(b.Set(key, row), b.Commit(kv.Sync)))
 	w.open()
 	return w
 }
@@ -58,7 +57,7 @@ func (w *world) streamRow(shard uint32, family byte, peer uint32) (pos uint64) {
 	if errors.Is(err, kv.ErrNotFound) {
 		return 1<<64 - 1
 	}
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	var s codec.Stream
 	if family == codec.LocalStreamIn {
 		err = s.DecodeIncoming(row)
@@ -66,16 +65,16 @@ func (w *world) streamRow(shard uint32, family byte, peer uint32) (pos uint64) {
 		err = s.DecodeOutgoing(row)
 	}
 	pos = max(s.Cursor, s.Trimmed)
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	return pos
 }
 
 func (w *world) recover(shard uint32) {
 	w.t.Helper()
 	g, err := w.g.Group(shard)
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	_, err = g.Propose(context.Background(), RecoverCommand())
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 }
 
 // standstill is how long an edge is waited for that must not come.
@@ -151,7 +150,7 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
 	w.add(w.edgeType("like"), inShard(1, 0, 1), inShard(2, 1, 1), 1)
 	g, err := w.g.Group(1)
-	must(t, err)
+	graphtest.Must(t, err)
 	before := g.Status().Applied
 	d := codec.Delivery{From: 0, After: 1 << 30, SchemaVersion: w.g.Schema().Version + 1}
 	if _, err := w.g.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
@@ -176,13 +175,13 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 func TestTheSuccessorOfASchema(t *testing.T) {
 	parse := func(text string) *graph.Schema {
 		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
-		must(t, err)
+		graphtest.Must(t, err)
 		return s
 	}
 	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
 	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
 	now, err := one.Successor(two)
-	must(t, err)
+	graphtest.Must(t, err)
 	if now.Version != 2 || two.Version != 1 {
 		t.Errorf("versions %d and %d", now.Version, two.Version)
 	}
@@ -195,58 +194,6 @@ func TestTheSuccessorOfASchema(t *testing.T) {
 		if _, err := now.Successor(bad); !errors.Is(err, graph.ErrSchema) {
 			t.Errorf("%v", err)
 		}
-	}
-}
-
-// Nobody skips anything in a shard that lost nothing.
-func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
-	m := newTestMachine(t, 0, 2)
-	defer m.Close()
-	k := codec.Skip{From: 1, Cursor: 0, To: 9}
-	res, err := applyCommands(m, 1, k.Encode())
-	must(t, err)
-	if got := res[0].(codec.DeliverResult).Cursor; got != 0 {
-		t.Errorf("cursor %d", got)
-	}
-	res, err = applyCommands(m, 2, RecoverCommand(), k.Encode(), k.Encode())
-	must(t, err)
-	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
-		t.Errorf("cursor %d after a recovery", got)
-	}
-	res, err = applyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(), codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
-	must(t, err)
-	if got := res[1].(codec.DeliverResult).Cursor; got != 9 {
-		t.Errorf("cursor %d after skips that were overtaken", got)
-	}
-}
-
-// A recovered shard has forgotten records that its receiver has.
-func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
-	s := newLots(t, 2)
-	x, n := apart()
-	s.put(s.like(graph.OpAdd, x, n), true)
-	s.settle()
-	in := s.machines[1].stream(0)
-	in.Cursor, in.inDirty = in.Cursor+5, true // of records that are lost
-	s.acked[[2]uint32{0, 1}] = in.Cursor
-	s.apply(s.machines[0], true, RecoverCommand())
-	near := at(2, 0, half-1, 1)
-	s.put(s.like(graph.OpAdd, x, near), true)
-	s.ask(graph.VertexHide, graph.Vertex{Type: 2, ID: near}, true)
-	s.finish()
-}
-
-// The log of what is left may end before the shard had anything.
-func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
-	m, err := openMachine(MachineConfig{Store: kv.NewMem(Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
-	must(t, err)
-	defer m.Close()
-	_, err = applyCommands(m, 1, RecoverCommand(), RecoverOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
-	must(t, err)
-	_, err = applyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
-	must(t, err)
-	if !m.owns(0) {
-		t.Error("it has no slots")
 	}
 }
 

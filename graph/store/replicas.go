@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -38,12 +39,12 @@ func (g *Store) openMember(id uint32, joins bool) error {
 	}
 	mb := &member{id: id, joins: joins}
 	var err error
-	mb.machine, err = openMachine(MachineConfig{
+	mb.machine, err = state.Open(state.Config{
 		ID: id, Store: g.cfg.Store, Lists: g.cfg.Lists,
-		Learn: g.ObserveOwners, Born: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, Others: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
-		Damaged: func(err error) bool { return g.damaged(mb, err) },
-		Misfit:  func(err error) { g.cfg.Logger.Warn("both ends of an edge differed", "error", err) },
-		Entered: g.ObserveTimeline,
+		OnOwnersChanged: g.ObserveOwners, OnSplit: func(child uint32) { g.born(birth{child, mb.views.IsLeader()}) }, OtherReplicas: g.claimsHere, CounterRows: g.counterRows(), Activity: &g.activity,
+		OnCorrupt:  func(err error) bool { return g.damaged(mb, err) },
+		OnMismatch: func(err error) { g.cfg.Logger.Warn("both ends of an edge differed", "error", err) },
+		OnTimeline: g.ObserveTimeline,
 	}, g.cache)
 	if err != nil {
 		return err

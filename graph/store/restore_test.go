@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv/backup"
 )
 
@@ -22,17 +23,17 @@ func (w *world) stage(id uint64, a *Archive, size int) {
 	w.t.Helper()
 	ctx := context.Background()
 	schema, position, err := a.Schema()
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	shards, err := w.g.BeginRestore(ctx, id, position, schema)
-	must(w.t, err)
+	graphtest.Must(w.t, err)
 	for _, s := range shards {
 		var b backup.Builder
 		part := uint64(0)
 		send := func(last bool) {
-			must(w.t, w.g.StageRestore(ctx, id, s.Shard, part, last, b.Content))
+			graphtest.Must(w.t, w.g.StageRestore(ctx, id, s.Shard, part, last, b.Content))
 			part, b = part+1, backup.Builder{}
 		}
-		must(w.t, a.Rows(s.First, s.Last, func(key, value []byte) error {
+		graphtest.Must(w.t, a.Rows(s.First, s.Last, func(key, value []byte) error {
 			if b.Add(key, value); len(b.Content) > size {
 				send(false)
 			}
@@ -47,7 +48,7 @@ func (w *world) restored(id uint64) {
 	w.t.Helper()
 	for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		shards, err := w.g.LookAtRestore(context.Background(), id)
-		must(w.t, err)
+		graphtest.Must(w.t, err)
 		done := true
 		for _, s := range shards {
 			done = done && s.Phase == graph.RestoreEnded
@@ -76,15 +77,15 @@ func filled(t *testing.T) *world {
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 		{Counter: graph.CounterRef{Key: "a debt"}, Delta: -3},
 	}, "a request")
-	must(t, err)
+	graphtest.Must(t, err)
 	hide := func(v graph.Vertex) {
 		_, err := w.g.VertexJob(context.Background(), graph.VertexHide, v)
-		must(t, err)
+		graphtest.Must(t, err)
 	}
 	hide(graph.Vertex{Type: 1, ID: 9})
 	for j := (graph.VertexJob{}); j.State != graph.VertexHidden; time.Sleep(time.Millisecond) {
 		j, err = w.g.VertexJob(context.Background(), graph.VertexGet, graph.Vertex{Type: 1, ID: 9})
-		must(t, err)
+		graphtest.Must(t, err)
 	}
 	return w
 }
@@ -93,7 +94,7 @@ func filled(t *testing.T) *world {
 // it until all shards have the new one. Then the new one is all there is, on a new timeline.
 func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	a := archive(t, filled(t).save(1))
-	w := newWorld(t, raceEnabled, func(c *Config) { c.Shards, c.StaleReads = 3, 10*time.Millisecond })
+	w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 3, 10*time.Millisecond })
 	like := w.edgeType("like")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 700; n++ {
@@ -101,7 +102,7 @@ func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	}
 	w.mutate(ms...)
 	_, token, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	before, timeline := saying(t, w.state), w.g.Timeline()
 
 	w.stage(5, a, 20<<10)
@@ -109,7 +110,7 @@ func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	if saying(t, w.state) != before {
 		t.Fatal("the state changed before the restore was committed")
 	}
-	must(t, w.g.CommitRestore(context.Background(), 5))
+	graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
 	w.restored(5)
 	if got, want := saying(t, w.state), saying(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
@@ -131,10 +132,10 @@ func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	}
 	// Again, with a job at work: it goes on where it was.
 	_, err = w.g.VertexJob(context.Background(), graph.VertexHide, graph.Vertex{Type: 2, ID: 7})
-	must(t, err)
+	graphtest.Must(t, err)
 	second := archive(t, w.save(2))
 	w.stage(6, second, 1<<20)
-	must(t, w.g.CommitRestore(context.Background(), 6))
+	graphtest.Must(t, w.g.CommitRestore(context.Background(), 6))
 	w.restored(6)
 	w.settleJobs()
 	w.check()
@@ -158,7 +159,7 @@ func (w *world) settleJobs() {
 		jobs := 0
 		for _, mb := range w.g.replicas() {
 			v, err := mb.views.Acquire()
-			must(w.t, err)
+			graphtest.Must(w.t, err)
 			jobs += len(v.Jobs)
 			v.Release()
 		}
@@ -177,13 +178,13 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.StaleReads = 10 * time.Millisecond })
 	ctx := context.Background()
 	schema, position, err := a.Schema()
-	must(t, err)
+	graphtest.Must(t, err)
 	like := w.edgeType("like")
 	w.add(like, 1, 2, 5)
 	before := saying(t, w.state)
 	_, err = w.g.BeginRestore(ctx, 5, position, schema)
-	must(t, err)
-	must(t, w.g.StageRestore(ctx, 5, 0, 0, true, nil))
+	graphtest.Must(t, err)
+	graphtest.Must(t, w.g.StageRestore(ctx, 5, 0, 0, true, nil))
 	if err := w.g.CommitRestore(ctx, 5); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("committed with one shard of four: %v", err)
 	}
@@ -193,14 +194,14 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	if err := w.g.StageRestore(ctx, 5, 1, 0, true, []byte("these are no rows")); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("bytes that are no rows: %v", err)
 	}
-	must(t, w.g.DropRestore(ctx, 5))
+	graphtest.Must(t, w.g.DropRestore(ctx, 5))
 	w.stage(6, a, 1<<20)
 	// One shard drops it when the first has closed: all stay as they were.
-	must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 3}, Phase: graph.RestoreStaged}}, codec.RestoreOpAbort))
-	must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 0}, Phase: graph.RestoreStaged}}, codec.RestoreOpClose))
+	graphtest.Must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 3}, Phase: graph.RestoreStaged}}, codec.RestoreOpAbort))
+	graphtest.Must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 0}, Phase: graph.RestoreStaged}}, codec.RestoreOpClose))
 	for phase := graph.RestoreClosed; phase != graph.RestoreNone; time.Sleep(time.Millisecond) {
 		shards, err := w.g.LookAtRestore(ctx, 6)
-		must(t, err)
+		graphtest.Must(t, err)
 		phase = shards[0].Phase // the last one to serve again
 	}
 	w.add(like, 1, 3, 5)
@@ -223,8 +224,8 @@ func newShelf(t *testing.T, r *rand.Rand) *shelf {
 	s := &shelf{t: t, path: t.TempDir(), rand: r}
 	var err error
 	s.dir, err = backup.Create(s.path)
-	must(t, err)
-	t.Cleanup(func() { must(t, s.dir.Close()) })
+	graphtest.Must(t, err)
+	t.Cleanup(func() { graphtest.Must(t, s.dir.Close()) })
 	return s
 }
 
@@ -238,14 +239,14 @@ func (s *shelf) through(id uint64, shards []savedShard) []savedShard {
 		kept := backup.Shard{ID: sh.ID, FirstSlot: uint16(sh.First), LastSlot: uint16(sh.Last), Time: sh.Time}
 		for _, content := range sh.blocks {
 			stored, _, err := s.dir.Put(content)
-			must(s.t, err)
+			graphtest.Must(s.t, err)
 			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content), StoredBytes: stored}
 			kept.Blocks = append(kept.Blocks, b)
 			files = append(files, filepath.Join("blocks", b.Digest.String()[:2], b.Digest.String()))
 		}
 		m.Shards = append(m.Shards, kept)
 	}
-	must(s.t, s.dir.Commit(m))
+	graphtest.Must(s.t, s.dir.Commit(m))
 	for _, damage := range []func(good []byte, at int) []byte{
 		func(good []byte, at int) []byte { good[at] ^= 1 << s.rand.Intn(8); return good },
 		func(good []byte, at int) []byte { return slices.Delete(good, at, at+1) },
@@ -253,16 +254,16 @@ func (s *shelf) through(id uint64, shards []savedShard) []savedShard {
 	} {
 		path := filepath.Join(s.path, files[s.rand.Intn(len(files))])
 		good, err := os.ReadFile(path)
-		must(s.t, err)
+		graphtest.Must(s.t, err)
 		at := s.rand.Intn(len(good))
-		must(s.t, os.WriteFile(path, damage(slices.Clone(good), at), 0o600))
+		graphtest.Must(s.t, os.WriteFile(path, damage(slices.Clone(good), at), 0o600))
 		if _, err := s.read(m.Name); err == nil {
 			s.t.Fatalf("backup %d was read although %s is damaged at byte %d", id, path, at)
 		}
-		must(s.t, os.WriteFile(path, good, 0o600))
+		graphtest.Must(s.t, os.WriteFile(path, good, 0o600))
 	}
 	out, err := s.read(m.Name)
-	must(s.t, err)
+	graphtest.Must(s.t, err)
 	return out
 }
 
@@ -295,7 +296,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 		rounds = 200
 	}
 	fast := func(c *Config) { c.StaleReads = 10 * time.Millisecond }
-	from, to := newWorld(t, raceEnabled, fast), newWorld(t, raceEnabled, func(c *Config) { fast(c); c.Shards = 3 })
+	from, to := newWorld(t, graphtest.RaceEnabled, fast), newWorld(t, graphtest.RaceEnabled, func(c *Config) { fast(c); c.Shards = 3 })
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newShelf(t, r)
 	for round := range rounds {
@@ -306,7 +307,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 		written += size
 		ms := make([]graph.Mutation, size)
 		for i := range ms {
-			ms[i] = randomMutation(r, []graph.EdgeType{1, 3, 4})
+			ms[i] = graphtest.RandomMutation(r, []graph.EdgeType{1, 3, 4})
 			ms[i].Src += uint64(r.Intn(100 + written/30))
 			ms[i].Dst += uint64(r.Intn(100 + written/30))
 			if ms[i].Op == graph.OpUpdate {
@@ -317,11 +318,11 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 			from.mutate(part...)
 		}
 		_, _, err := from.g.IncrBy(context.Background(), []graph.Increment{{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Delta: 1}}, "")
-		must(t, err)
+		graphtest.Must(t, err)
 		id := uint64(round + 1)
 		a := archive(t, files.through(id, from.save(id)))
 		to.stage(id, a, 200<<10)
-		must(t, to.g.CommitRestore(context.Background(), id))
+		graphtest.Must(t, to.g.CommitRestore(context.Background(), id))
 		to.restored(id)
 		if got, want := saying(t, to.state), saying(t, from.state); got != want {
 			t.Fatalf("backup %d: %d bytes of text were restored, %d were there", round, len(got), len(want))
@@ -343,7 +344,7 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
-		w := newWorld(t, raceEnabled, func(c *Config) { c.Shards, c.StaleReads = 5, 10*time.Millisecond })
+		w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 5, 10*time.Millisecond })
 		w.add(w.edgeType("like"), 1, 2, 5)
 		before := saying(t, w.state)
 		w.stage(5, a, 50<<10)
@@ -363,59 +364,13 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 			w.open()
 			time.Sleep(time.Duration(r.Intn(50)) * time.Millisecond)
 		}
-		must(t, w.g.CommitRestore(context.Background(), 5))
+		graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
 		w.restored(5)
 		if saying(t, w.state) != want {
 			t.Fatalf("seed %d: another state than the backup's", seed)
 		}
 		w.close()
 	}
-}
-
-// aMarkRow is a row of a state that is to be restored.
-func aMarkRow(vertex uint64) []byte {
-	b, m := backup.Builder{}, codec.Mark{State: graph.VertexHidden}
-	b.Add(codec.MarkKey(nil, graph.Vertex{Type: 1, ID: vertex}), m.Encode())
-	return b.Content
-}
-
-// The commands and the row of restores are frozen: logs and states hold them.
-func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
-	state := restore{phase: graph.RestoreSwitching, id: 1, ended: 2, epoch: 3, parts: 4, position: 500, schema: []byte("s"), place: []byte("p")}
-	waiting := restore{phase: graph.RestoreStaged, id: 1, touched: 300}
-	for _, c := range []struct{ got, want string }{
-		{fmt.Sprintf("%x", waiting.encode()), "0202" + "0000000000000001" + "0000000000000000" + "000000" + "0000" + "ac02"},
-		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: 9}).Encode()), "38000000000000000009"},
-		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 9, Position: 300, Schema: []byte("s")}).Encode()), "38010000000000000009ac020173"},
-		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpStage, ID: 9, Part: 300, Last: true, Rows: []byte("r")}).Encode()), "38020000000000000009ac020172"},
-		{fmt.Sprintf("%x", (&codec.RestoreCommand{Op: codec.RestoreOpReopen, ID: 9}).Encode()), "3807" + "0000000000000009"},
-		{fmt.Sprintf("%x", state.encode()), "0204" + "0000000000000001" + "0000000000000002" + "03" + "04" + "f403" + "0173" + "0170" + "00"},
-	} {
-		if c.got != c.want {
-			t.Errorf("written as %s, was %s", c.got, c.want)
-		}
-	}
-	if back, err := decodeRestore(state.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(state) {
-		t.Errorf("read as %+v, %v", back, err)
-	}
-}
-
-func FuzzRestore(f *testing.F) {
-	f.Add((&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 9, Position: 300, Schema: []byte("s")}).Encode()[1:])
-	f.Add((&codec.RestoreCommand{Op: codec.RestoreOpStage, ID: 9, Part: 300, Last: true, Rows: aMarkRow(1)}).Encode()[1:])
-	f.Add((&restore{phase: graph.RestoreSwitching, id: 1, schema: []byte("s")}).encode())
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if c, err := codec.DecodeRestoreCommand(b); err == nil {
-			if again, err := codec.DecodeRestoreCommand(c.Encode()[1:]); err != nil || fmt.Sprint(again) != fmt.Sprint(c) {
-				t.Fatalf("%+v comes back as %+v, %v", c, again, err)
-			}
-		}
-		if r, err := decodeRestore(b); err == nil {
-			if _, err := decodeRestore(r.encode()); err != nil {
-				t.Fatal(err)
-			}
-		}
-	})
 }
 
 // The leader before closes a shard late, when the next one has seen it open and gives the restore
@@ -425,12 +380,12 @@ func TestAShardThatClosesLateIsOpenedAgain(t *testing.T) {
 	ctx := context.Background()
 	w.stage(5, archive(t, w.save(1)), 1<<20)
 	shards, err := w.g.LookAtRestore(ctx, 5)
-	must(t, err)
-	must(t, w.g.eachRestoring(ctx, 5, shards[1:2], codec.RestoreOpAbort))
-	must(t, w.g.eachRestoring(ctx, 5, []graph.RestoreShard{shards[2]}, codec.RestoreOpClose)) // of the leader before
-	must(t, w.g.leaveRestore(ctx, 5, shards, codec.RestoreOpAbort, codec.RestoreOpReopen))
+	graphtest.Must(t, err)
+	graphtest.Must(t, w.g.eachRestoring(ctx, 5, shards[1:2], codec.RestoreOpAbort))
+	graphtest.Must(t, w.g.eachRestoring(ctx, 5, []graph.RestoreShard{shards[2]}, codec.RestoreOpClose)) // of the leader before
+	graphtest.Must(t, w.g.leaveRestore(ctx, 5, shards, codec.RestoreOpAbort, codec.RestoreOpReopen))
 	shards, err = w.g.LookAtRestore(ctx, 5)
-	must(t, err)
+	graphtest.Must(t, err)
 	for _, s := range shards {
 		if s.Phase != graph.RestoreNone {
 			t.Errorf("shard %d: %v", s.Shard, s.Phase)
@@ -443,13 +398,13 @@ func TestARestoreLeavesTheReserveOfTheDisk(t *testing.T) {
 	w := newWorld(t, false, func(c *Config) { c.Admit = func(bool) error { return graph.ErrDiskFull } })
 	ctx := context.Background()
 	_, err := w.g.BeginRestore(ctx, 5, 1, w.g.Schema().Encode())
-	must(t, err)
+	graphtest.Must(t, err)
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := w.g.StageRestore(short, 5, 0, 0, true, nil); !errors.Is(err, graph.ErrDiskFull) {
 		t.Errorf("rows on a full disk: %v", err)
 	}
-	must(t, w.g.DropRestore(ctx, 5))
+	graphtest.Must(t, w.g.DropRestore(ctx, 5))
 }
 
 // A list that cannot be read is refused while the shard has another state: it would stop at it, on
@@ -458,7 +413,7 @@ func TestARestoreTakesNoListThatCannotBeRead(t *testing.T) {
 	w := newWorld(t, false, func(c *Config) { c.Shards = 1 })
 	ctx := context.Background()
 	_, err := w.g.BeginRestore(ctx, 5, 1, w.g.Schema().Encode())
-	must(t, err)
+	graphtest.Must(t, err)
 	var b backup.Builder
 	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}), []byte("no page"))
 	if err := w.g.StageRestore(ctx, 5, 0, 0, true, b.Content); !errors.Is(err, graph.ErrRestore) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -114,17 +115,17 @@ func TestRoutersAnswerLikeTheModel(t *testing.T) {
 	ctx := context.Background()
 	rng := rand.New(rand.NewSource(5))
 	like, follow := tn.nodes[0].edgeType("like"), tn.nodes[0].edgeType("follow")
-	m, last := model{}, ""
+	m, last := graphtest.Model{}, ""
 	for step := range 80 {
 		r := tn.routers[step%2]
 		ms := make([]graph.Mutation, 1+rng.Intn(30))
 		want := make([]graph.Outcome, len(ms))
 		for i := range ms {
-			ms[i] = randomMutation(rng, []graph.EdgeType{like, follow})
-			want[i] = m.apply(ms[i])
+			ms[i] = graphtest.RandomMutation(rng, []graph.EdgeType{like, follow})
+			want[i] = m.Apply(ms[i])
 		}
 		res, token, err := r.Mutate(ctx, ms, graph.WaitBoth)
-		must(t, err)
+		graphtest.Must(t, err)
 		for i := range res {
 			if res[i].Outcome != want[i] || res[i].Err != nil {
 				t.Fatalf("step %d, %+v: %+v, want %v", step, ms[i], res[i], want[i])
@@ -138,7 +139,7 @@ func TestRoutersAnswerLikeTheModel(t *testing.T) {
 }
 
 // compareTown reads the ends of mutations and compares them with the model.
-func compareTown(t *testing.T, r *router.Router, m model, ms []graph.Mutation, ro graph.ReadOptions) {
+func compareTown(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.Mutation, ro graph.ReadOptions) {
 	t.Helper()
 	ctx := context.Background()
 	var lists []graph.ListKey
@@ -147,19 +148,19 @@ func compareTown(t *testing.T, r *router.Router, m model, ms []graph.Mutation, r
 		lists = append(lists, def.ForwardList(mu.Src), def.InverseList(mu.Dst))
 		exists := make([]bool, 1)
 		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
-		must(t, err)
-		if _, want := m[modelKey{mu.Type, mu.Src, mu.Dst}]; exists[0] != want {
+		graphtest.Must(t, err)
+		if _, want := m[graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}]; exists[0] != want {
 			t.Fatalf("%+v: has is %v", mu, exists[0])
 		}
 	}
 	counts := make([]uint64, len(lists))
 	_, err := r.CountEdges(ctx, ro, lists, graph.AllTime(), counts)
-	must(t, err)
+	graphtest.Must(t, err)
 	for i, l := range lists {
-		want := m.list(l)
+		want := m.List(l)
 		page, err := r.ListEdges(ctx, ro, graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 1000, Window: graph.AllTime()})
-		must(t, err)
-		if !sameEdges(page.Edges, want) || counts[i] != uint64(len(want)) {
+		graphtest.Must(t, err)
+		if !graphtest.SameEdges(page.Edges, want) || counts[i] != uint64(len(want)) {
 			t.Fatalf("list %v: %d edges, counted %d, want %d", l, len(page.Edges), counts[i], len(want))
 		}
 	}
@@ -181,14 +182,14 @@ func TestRuleB5_OnlyWhatIsSafeIsMadeAgain(t *testing.T) {
 	}
 	tn.fail.Store(&unreachable)
 	res, _, err := tn.routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 1}}, graph.WaitForward)
-	must(t, err)
+	graphtest.Must(t, err)
 	if res[0].Outcome != graph.Changed || calls.Load() < 4 {
 		t.Fatalf("%+v after %d calls", res[0], calls.Load())
 	}
 	lost := func() error { return graph.ErrConnectionLost }
 	tn.fail.Store(&lost)
 	res, _, err = tn.routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 2}}, graph.WaitForward)
-	must(t, err)
+	graphtest.Must(t, err)
 	if res[0].Outcome != graph.Unknown {
 		t.Fatalf("%+v, want an unknown outcome", res[0])
 	}
@@ -210,9 +211,9 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 	}
 	tn.fail.Store(&flaky)
 	res, _, err := tn.routers[0].IncrBy(ctx, ins, "id-1")
-	must(t, err)
+	graphtest.Must(t, err)
 	again, _, err := tn.routers[1].IncrBy(ctx, ins, "id-1")
-	must(t, err)
+	graphtest.Must(t, err)
 	for i := range ins {
 		if res[i].Err != nil || res[i].Value != 1 || again[i].Value != 1 || again[i].Err != nil {
 			t.Fatalf("%d: %+v, repeated %+v", i, res[i], again[i])
@@ -292,9 +293,9 @@ func sourceOf(tn *town, node int) uint64 {
 // A replica that has not heard of its leader for longer than the bound answers nothing
 // at the cheapest level, whoever asks it: routers ask whom they can reach.
 func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
-	m := newTestMachine(t, 0, 1)
+	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
-	m.mustApply(t, 1, mutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
 	founding := graph.InitialOwners(1)
 	g.Metadata = graph.NewMetadata(77, founding, nil, time.Now)
@@ -312,8 +313,8 @@ func TestAReplicaThatIsTooOldRefusesCheapReads(t *testing.T) {
 // A read may have found its replica just before that was closed, as when it is moved away:
 // another has the data.
 func TestAReadOfAReplicaThatIsClosedIsMadeElsewhere(t *testing.T) {
-	m := newTestMachine(t, 0, 1)
-	m.mustApply(t, 1, mutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	m := graphtest.NewMachine(t, 0, 1)
+	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	g := follower(t, m)
 	founding := graph.InitialOwners(1)
 	g.Metadata = graph.NewMetadata(77, founding, nil, time.Now)
@@ -330,17 +331,17 @@ func TestAReadOfAReplicaThatIsClosedIsMadeElsewhere(t *testing.T) {
 func TestRule8_AReadDuringAnInstallIsMadeElsewhere(t *testing.T) {
 	w := newWorld(t, false, func(c *Config) { c.Shards = 1 })
 	w.add(1, 1, 2, 1)
-	must(t, w.state.Flush())
+	graphtest.Must(t, w.state.Flush())
 	m := w.g.members[0].Load().machine
 	r, err := w.g.newReading(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
-	must(t, err)
+	graphtest.Must(t, err)
 	defer r.close()
 	_, err = r.at(t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
-	must(t, err)
+	graphtest.Must(t, err)
 	m.BeforeReplace()
 	next, err := w.state.Replace(m.Parts())
-	must(t, err)
-	must(t, next.Commit(nil))
+	graphtest.Must(t, err)
+	graphtest.Must(t, next.Commit(nil))
 	def, _ := w.g.Schema().EdgeTypeByID(1)
 	h := hasReader{r: r, def: def}
 	is, err := h.has(t.Context(), 1, 2)
@@ -361,7 +362,7 @@ func TestRule8_ChangesDuringAnInstallAreReadAnew(t *testing.T) {
 	w := newWorld(t, false, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Entries: 1000} })
 	w.add(1, 1, 2, 1)
 	b, err := w.g.ChangeBounds(0)
-	must(t, err)
+	graphtest.Must(t, err)
 	told := 0
 	through, err := w.g.ReadChanges(t.Context(), 0, b.Floor, 100, func(*graph.Change) {
 		told++
@@ -383,7 +384,7 @@ func TestAWrongClockOfTheRouterIsNobodysMistake(t *testing.T) {
 	like := tn.nodes[0].edgeType("like")
 	for src := range uint64(16) { // over all shards
 		res, _, err := tn.routers[0].Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src + 1, Dst: 1}}, graph.WaitForward)
-		must(t, err)
+		graphtest.Must(t, err)
 		if res[0].Outcome != graph.Changed {
 			t.Errorf("edge of %d: %+v", src+1, res[0])
 		}

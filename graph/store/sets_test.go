@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 )
 
@@ -22,7 +23,7 @@ func (wd *wander) set(q query.SetQuery) []query.SetMember {
 	}
 	if q.Op == query.Union {
 		drive = append(slices.Clone(a), b...)
-		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return compareUint(x.Peer, y.Peer) })
+		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return graphtest.CompareUint(x.Peer, y.Peer) })
 		drive = slices.CompactFunc(drive, func(x, y edgelist.Edge) bool { return x.Peer == y.Peer })
 	}
 	var out []query.SetMember
@@ -68,7 +69,7 @@ func (wd *wander) pages(t *testing.T, q query.SetQuery) (got []query.SetMember, 
 	t.Helper()
 	for i := 0; ; i++ {
 		page, err := wd.routers[i%2].Combine(context.Background(), wd.ro, q)
-		must(t, err)
+		graphtest.Must(t, err)
 		if len(page.Members) > q.PageSize {
 			t.Fatalf("%+v: a page of %d", q, len(page.Members))
 		}
@@ -114,7 +115,7 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 			q.Lists = append(q.Lists, graph.ListKey{Vertex: wd.vertex("note", 1+uint64(wd.rng.Intn(60))), Type: wd.like, Dir: graph.In})
 		}
 		got, _, err := wd.routers[i%2].IntersectMany(context.Background(), wd.ro, q)
-		must(t, err)
+		graphtest.Must(t, err)
 		for j, l := range q.Lists {
 			want := wd.set(query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
 			more := len(want) > q.Limit
@@ -136,7 +137,7 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 		Lists: []graph.ListKey{{wd.vertex("note", 1), wd.like, graph.In}},
 	}
 	got, _, err := wd.routers[0].IntersectMany(context.Background(), wd.ro, q)
-	must(t, err)
+	graphtest.Must(t, err)
 	if !got[0].More {
 		t.Errorf("cut after one edge: %+v", got[0])
 	}
@@ -188,16 +189,16 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 
 func FuzzSetCursor(f *testing.F) {
 	q := query.SetQuery{Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()}}
-	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: "abc"}.Encode(testKey, &q))
+	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: "abc"}.Encode(graphtest.PageKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q
 		q.PageToken = text
-		c, err := query.ParseSetCursor(testKey, &q)
+		c, err := query.ParseSetCursor(graphtest.PageKey, &q)
 		if err != nil || c == nil {
 			return
 		}
-		if again := c.Encode(testKey, &q); again != text {
+		if again := c.Encode(graphtest.PageKey, &q); again != text {
 			t.Fatalf("%q was read as %+v, which is %q", text, *c, again)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -14,8 +15,8 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	commit := func(write func(kv.Batch) error) {
 		b := store.NewBatch()
 		defer b.Close()
-		must(t, write(b))
-		must(t, b.Commit(kv.NoSync))
+		graphtest.Must(t, write(b))
+		graphtest.Must(t, b.Commit(kv.NoSync))
 	}
 	// The row belongs to none of the replicas, but their snapshots see it.
 	key, value := []byte("\xf0other"), make([]byte, 1<<20)
@@ -26,9 +27,9 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	commit(func(b kv.Batch) error { return b.Delete(key) })
 
 	w.g.Space().RenewSnapshots()
-	must(t, store.Compact(kv.Span{}))
+	graphtest.Must(t, store.Compact(kv.Span{}))
 	size, err := store.EstimateDiskUsage(kv.Span{})
-	must(t, err)
+	graphtest.Must(t, err)
 	if size >= uint64(len(value)) {
 		t.Errorf("the tables take %d bytes", size)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv"
 )
@@ -32,7 +33,7 @@ func TestNoShardIsSplitPastTheLastSlot(t *testing.T) {
 	if err := w.g.Split(t.Context(), 0, 9, graph.NumSlots); !errors.Is(err, graph.ErrSplitRejected) {
 		t.Error(err)
 	}
-	must(t, w.g.Ready())
+	graphtest.Must(t, w.g.Ready())
 }
 
 // halve splits a random shard of those that this node leads.
@@ -52,7 +53,7 @@ func (w *world) halve(rng *rand.Rand, child uint32) {
 			time.Sleep(2 * time.Millisecond)
 			continue
 		}
-		must(w.t, err)
+		graphtest.Must(w.t, err)
 		return
 	}
 }
@@ -66,7 +67,7 @@ func (w *world) settled() {
 	for range 2 { // deliveries give rise to others once
 		for _, a := range w.g.replicas() {
 			for _, b := range w.g.replicas() {
-				must(w.t, w.g.settle(ctx, a.id, b.id))
+				graphtest.Must(w.t, w.g.settle(ctx, a.id, b.id))
 			}
 		}
 	}
@@ -86,11 +87,11 @@ func splitUnderLoad(t *testing.T, seed int64) {
 	r := w.router()
 	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("published"), w.edgeType("follow")}
 	const writers, splits = 4, 10
-	models := make([]model, writers)
+	models := make([]graphtest.Model, writers)
 	var wg sync.WaitGroup
 	stop := make(chan struct{})
 	for i := range writers {
-		models[i] = model{}
+		models[i] = graphtest.Model{}
 		wg.Go(func() {
 			rng := rand.New(rand.NewSource(seed*100 + int64(i)))
 			for step := 0; ; step++ {
@@ -132,13 +133,13 @@ func splitUnderLoad(t *testing.T, seed int64) {
 }
 
 // splitStep makes a batch of writes of one writer, and reads some of it.
-func splitStep(r *router.Router, rng *rand.Rand, m model, writer int, types []graph.EdgeType, step int) error {
+func splitStep(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
 	ms := make([]graph.Mutation, 1+rng.Intn(10))
 	want := make([]graph.Outcome, len(ms))
 	for i := range ms {
-		ms[i] = randomMutation(rng, types)
+		ms[i] = graphtest.RandomMutation(rng, types)
 		ms[i].Src += uint64(writer) * 1000
-		want[i] = m.apply(ms[i])
+		want[i] = m.Apply(ms[i])
 	}
 	res, token, err := r.Mutate(context.Background(), ms, graph.WaitBoth)
 	if err != nil {
@@ -151,7 +152,7 @@ func splitStep(r *router.Router, rng *rand.Rand, m model, writer int, types []gr
 	}
 	// Both ends, under the token of the write.
 	for i := range ms {
-		_, there := m[modelKey{ms[i].Type, ms[i].Src, ms[i].Dst}]
+		_, there := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
 		def, _ := r.Meta().Schema().EdgeTypeByID(ms[i].Type)
 		var has [1]bool
 		if _, err := r.HasEdges(context.Background(), graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
@@ -176,9 +177,9 @@ func splitStep(r *router.Router, rng *rand.Rand, m model, writer int, types []gr
 }
 
 // compareSplit compares the edges of all writers with what is stored.
-func compareSplit(t *testing.T, w *world, models []model) {
+func compareSplit(t *testing.T, w *world, models []graphtest.Model) {
 	t.Helper()
-	want := model{}
+	want := graphtest.Model{}
 	for _, m := range models {
 		for k, e := range m {
 			want[k] = e
@@ -186,7 +187,7 @@ func compareSplit(t *testing.T, w *world, models []model) {
 	}
 	edges := w.export(1, ExportQuery{}).Edges
 	for _, e := range edges {
-		if got, ok := want[modelKey{e.Type, e.Src, e.Dst}]; !ok || got.Time != e.Time {
+		if got, ok := want[graphtest.EdgeKey{Type: e.Type, Src: e.Src, Dst: e.Dst}]; !ok || got.Time != e.Time {
 			t.Errorf("edge %+v, the model has %+v, %v", e, got, ok)
 		}
 	}

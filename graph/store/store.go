@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -52,7 +53,7 @@ type Store struct {
 type member struct {
 	group   atomic.Pointer[shard.Shard] // nil until it has started
 	id      uint32
-	machine *Machine
+	machine *state.Machine
 	views   *view.Publisher
 	outbox  *outbox.Outbox
 	joins   bool // it began empty, or with a split, since this process runs

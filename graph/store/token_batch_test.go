@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 )
 
@@ -15,13 +16,13 @@ import (
 func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
 	ctx := context.Background()
-	user, note := apart()
-	other := at(2, half, graph.NumSlots-1, 2)
+	user, note := graphtest.DistantPair()
+	other := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)
 	const author = 9000
 	w.add(w.edgeType("published"), author, note, 1)
 	w.add(w.edgeType("published"), author, other, 2)
 	w.add(w.edgeType("follow"), author, user, 3)
-	lists := []graph.ListKey{likesOfNote(other), likesOfNote(note)}
+	lists := []graph.ListKey{graphtest.LikesOfNote(other), graphtest.LikesOfNote(note)}
 	side := func(l graph.ListKey) query.SetSide { return query.SetSide{List: l, Window: graph.AllTime()} }
 	w.add(1, user, other, 4)
 
@@ -62,7 +63,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 
 	w.setDelivering(false)
 	_, token, err := w.g.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
-	must(t, err)
+	graphtest.Must(t, err)
 	w.g.cfg.FreshWait = time.Millisecond
 	for name, read := range reads {
 		for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh, graph.Linearizable} {

@@ -7,16 +7,17 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // A token cannot list every pending inverse edge of a large batch. Reads must wait for them anyway.
 func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
 	ctx := context.Background()
-	user, note := apart()
+	user, note := graphtest.DistantPair()
 	var ms []graph.Mutation
 	for i := range 4 * graph.MaxTokenSlots {
-		note = at(2, half, graph.NumSlots-1, i+1)
+		note = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i+1)
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note})
 	}
 	w.setDelivering(false)
@@ -24,19 +25,19 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	var singles []string
 	for i := range ms {
 		_, token, err := w.g.Mutate(ctx, ms[i:i+1], graph.WaitForward)
-		must(t, err)
-		must(t, session.Join(token))
+		graphtest.Must(t, err)
+		graphtest.Must(t, session.Join(token))
 		singles = append(singles, token)
 	}
 	merged, err := graph.MergeTokens(w.g.Timeline(), singles)
-	must(t, err)
+	graphtest.Must(t, err)
 	_, batch, err := w.g.Mutate(ctx, ms, graph.WaitForward)
-	must(t, err)
+	graphtest.Must(t, err)
 	tokens := map[string]string{"batch": batch, "merged": merged, "session": session.Token()}
 	count := func(token string) (uint64, error) {
 		var n [1]uint64
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
-		_, err := w.g.CountEdges(ctx, ro, []graph.ListKey{likesOfNote(note)}, graph.AllTime(), n[:])
+		_, err := w.g.CountEdges(ctx, ro, []graph.ListKey{graphtest.LikesOfNote(note)}, graph.AllTime(), n[:])
 		return n[0], err
 	}
 
@@ -64,12 +65,12 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	for _, n := range []uint64{1, 100} {
 		var lists []graph.ListKey
 		for id := range n {
-			lists = append(lists, likesOfNote(id+1))
+			lists = append(lists, graphtest.LikesOfNote(id+1))
 		}
 		before := w.g.Status()[0].Raft.ReadIndexRounds
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token.Encode()}
 		_, err := w.g.CountEdges(context.Background(), ro, lists, graph.AllTime(), make([]uint64, n))
-		must(t, err)
+		graphtest.Must(t, err)
 		// A round is repeated if the process was paused during it.
 		if rounds := w.g.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
 			t.Errorf("reading %d lists took %d confirmation rounds, want 1", n, rounds)
@@ -84,7 +85,7 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	w.add(1, 1, 1, 5)
 	w.g.ObserveTimeline(graph.NextTimeline(w.g.Timeline()))
 	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: w.g.Timeline()}).Encode()}
-	_, err := w.g.CountEdges(context.Background(), ro, []graph.ListKey{likesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
+	_, err := w.g.CountEdges(context.Background(), ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("got %v, want ErrTooFresh", err)
 	}

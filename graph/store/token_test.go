@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // across returns a user and a note that lie in different shards of w.
@@ -25,15 +26,15 @@ func TestTokenOfBothCoversBothEnds(t *testing.T) {
 	w := newWorld(t, true, nil)
 	user, note := across(w)
 	_, text, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
-	must(t, err)
+	graphtest.Must(t, err)
 	if tok.Position(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == 0 || tok.Position(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) == 0 || len(tok.Pending) != 0 {
 		t.Errorf("token %+v", tok)
 	}
 	var n [1]uint64
 	_, err = w.g.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
-	must(t, err)
+	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("count %d under the token", n[0])
 	}
@@ -50,15 +51,15 @@ func TestTokenOfForwardWaitsForTheInverse(t *testing.T) {
 			op = graph.OpDelete
 		}
 		_, text, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
-		must(t, err)
+		graphtest.Must(t, err)
 		tok, err := graph.ParseToken(text)
-		must(t, err)
+		graphtest.Must(t, err)
 		if len(tok.Pending) != 1 {
 			t.Fatalf("token %+v: the inverse is pending", tok)
 		}
 		var n [1]uint64
 		_, err = w.g.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
-		must(t, err)
+		graphtest.Must(t, err)
 		if n[0] != uint64(1-i%2) {
 			t.Fatalf("step %d: count %d under the token", i, n[0])
 		}
@@ -75,9 +76,9 @@ func TestTokenOfUnchangedIsReached(t *testing.T) {
 		w.add(1, user+100+i, note+100, 5) // others move on
 	}
 	_, text, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
-	must(t, err)
+	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: user})
 	if p := tok.Position(slot); p == 0 || p > w.g.lastOf(slot) {
 		t.Errorf("position %d of slot %d, its last change is %d", p, slot, w.g.lastOf(slot))
@@ -91,9 +92,9 @@ func TestTokensOfReadsAndOfTheFuture(t *testing.T) {
 	ctx := context.Background()
 	var has [1]bool
 	text, err := w.g.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, has[:])
-	must(t, err)
+	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
-	must(t, err)
+	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: 1})
 	if tok.Position(slot) == 0 {
 		t.Errorf("a read's token: %+v", tok)
@@ -139,9 +140,9 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: i + 1000})
 	}
 	_, text, err := w.g.Mutate(context.Background(), ms, graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
-	must(t, err)
+	graphtest.Must(t, err)
 	if !tok.Overflow || len(tok.Seen) > graph.MaxTokenSlots {
 		t.Fatalf("token %+v", tok)
 	}
@@ -149,7 +150,7 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 	var has [1]bool
 	for i := range uint64(200) {
 		_, err = w.g.HasEdges(context.Background(), graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
-		must(t, err)
+		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("edge of %d is not seen", i+1)
 		}
@@ -169,7 +170,7 @@ func TestLinearizableReadsSeeAcknowledgedWrites(t *testing.T) {
 	for i := range uint64(50) {
 		w.add(1, 1, i+1, 5)
 		_, err := w.g.HasEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
-		must(t, err)
+		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("edge %d is not seen", i+1)
 		}
@@ -181,11 +182,11 @@ func TestTokensHoldAcrossARestart(t *testing.T) {
 	w := newWorld(t, false, nil)
 	user, note := across(w)
 	_, text, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
-	must(t, err)
+	graphtest.Must(t, err)
 	w.reopen()
 	var n [1]uint64
 	_, err = w.g.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
-	must(t, err)
+	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("count %d", n[0])
 	}
@@ -199,13 +200,13 @@ edges: [{name: like, id: 1, from: user, to: note}]
 	parse := func(text string) *graph.Schema {
 		t.Helper()
 		s, err := graph.ParseSchema([]byte(text))
-		must(t, err)
+		graphtest.Must(t, err)
 		return s
 	}
 	w := newWorld(t, false, func(c *Config) { c.Schema = parse(base) })
 	w.add(1, 1, 2, 5)
 	res, _, err := w.g.IncrBy(context.Background(), []graph.Increment{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Delta: 11}}, "")
-	must(t, err)
+	graphtest.Must(t, err)
 	if res[0].Changed || res[0].Err != nil {
 		t.Errorf("past the metric's cap: %+v", res[0])
 	}

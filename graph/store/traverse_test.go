@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/router"
 )
@@ -39,7 +40,7 @@ func (s stingy) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gra
 // wander is a random graph over two nodes with small pages, beside its model.
 type wander struct {
 	*town
-	model        model
+	model        graphtest.Model
 	like, follow graph.EdgeType
 	rng          *rand.Rand
 	ro           graph.ReadOptions
@@ -49,7 +50,7 @@ func newWander(t *testing.T, edges int, seed int64) *wander {
 	t.Helper()
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
-	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: model{}, rng: rand.New(rand.NewSource(seed))}
+	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: graphtest.Model{}, rng: rand.New(rand.NewSource(seed))}
 	for i, cfg := range wd.configs {
 		plain, mu, rng := cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
 		cfg.Service = func(node string) (router.Service, error) {
@@ -62,17 +63,17 @@ func newWander(t *testing.T, edges int, seed int64) *wander {
 	for edges > 0 {
 		ms := make([]graph.Mutation, min(edges, 500))
 		for i := range ms {
-			m := randomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
+			m := graphtest.RandomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
 			m.Src, m.Dst = 1+uint64(wd.rng.Intn(40)), 1+uint64(wd.rng.Intn(60))
 			if wd.rng.Intn(3) == 0 {
 				m.Dst = 1 + uint64(wd.rng.Intn(3)) // some are liked by many
 			}
-			wd.model.apply(m)
+			wd.model.Apply(m)
 			ms[i] = m
 		}
 		edges -= len(ms)
 		_, token, err := wd.routers[0].Mutate(context.Background(), ms, graph.WaitBoth)
-		must(t, err)
+		graphtest.Must(t, err)
 		wd.ro = graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
 	}
 	wd.ro = graph.ReadOptions{Level: graph.Linearizable}
@@ -86,9 +87,9 @@ func (wd *wander) vertex(name string, id uint64) graph.Vertex {
 
 // list is a list of the model in an order and a window.
 func (wd *wander) list(l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
-	es := slices.DeleteFunc(wd.model.list(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
+	es := slices.DeleteFunc(wd.model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
-		slices.SortFunc(es, func(a, b edgelist.Edge) int { return compareUint(a.Peer, b.Peer) })
+		slices.SortFunc(es, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
 	}
 	if o == graph.NewestFirst || o == graph.IDDescending {
 		slices.Reverse(es)
@@ -168,7 +169,7 @@ func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, err)
+		graphtest.Must(t, err)
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("%+v: reached\n%v, want\n%v", q, got, want)
 		}
@@ -204,7 +205,7 @@ func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
 		c.q.Start = wd.vertex("user", 5)
 		n := 0
 		end, err := wd.routers[0].Traverse(context.Background(), wd.ro, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
-		must(t, err)
+		graphtest.Must(t, err)
 		if n > c.most || n == 0 || len(end.Cuts) == 0 || end.Cuts[len(end.Cuts)-1].By != c.by {
 			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Cuts)
 		}
@@ -250,7 +251,7 @@ func TestAHopIsOneRound(t *testing.T) {
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
 		reached := 0
 		end, err := query.Traverse(context.Background(), w.g.Metadata, of, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
-		must(t, err)
+		graphtest.Must(t, err)
 		if reached != friends+c.likes || len(end.Cuts) > 0 || end.Edges != friends*(1+c.likes) {
 			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Cuts)
 		}
@@ -310,7 +311,7 @@ func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
 			q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: hub}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}}}
 			reached := 0
 			end, err := w.router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
-			must(t, err)
+			graphtest.Must(t, err)
 			most := end.Query.Steps[0].Limit
 			if reached != min(most, n) || (len(end.Cuts) > 0) != (n > most) {
 				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Cuts)
@@ -375,7 +376,7 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, err)
+		graphtest.Must(t, err)
 		if len(seen) != c.reached || end.Edges > c.most {
 			t.Errorf("%s: %d reached by %d edges", c.name, len(seen), end.Edges)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 )
 
@@ -83,14 +84,14 @@ func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
 	if got := w.counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 0 {
 		t.Errorf("%d likes received by nobody", got)
 	}
-	removed := map[modelKey]int{}
+	removed := map[graphtest.EdgeKey]int{}
 	for id := range w.g.cfg.Shards {
 		_, err := w.g.ReadChanges(context.Background(), uint32(id), 0, 1<<30, func(c *graph.Change) {
 			if c.Kind == graph.EdgeDeleted && c.List.Dir == graph.Out {
-				removed[modelKey{c.List.Type, c.List.Vertex.ID, c.Edge.Peer}]++
+				removed[graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}]++
 			}
 		})
-		must(t, err)
+		graphtest.Must(t, err)
 	}
 	if len(removed) != 1500+500+1000+2000+1 {
 		t.Errorf("%d removals are told", len(removed))
@@ -115,13 +116,13 @@ func TestJobsRunUnderWrites(t *testing.T) {
 }
 
 func jobsUnderWrites(t *testing.T, w *world) {
-	all := model{}
+	all := graphtest.Model{}
 	var ms []graph.Mutation
 	rng := rand.New(rand.NewSource(4))
 	for range 3000 {
 		mu := graph.Mutation{Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 1 + uint64(rng.Intn(60)), Dst: 1 + uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9))}
 		mu.Props, _ = graph.EncodeProps(map[string]string{"k": fmt.Sprint(rng.Intn(5))})
-		all.apply(mu)
+		all.Apply(mu)
 		ms = append(ms, mu)
 	}
 	w.mutate(ms...)
@@ -139,7 +140,7 @@ func jobsUnderWrites(t *testing.T, w *world) {
 				m := graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 20 + uint64(rng.Intn(40)), Dst: 20 + uint64(rng.Intn(40)), Time: 3}
 				mu.Lock() // the model takes them in the order of the store
 				w.mutate(m)
-				all.apply(m)
+				all.Apply(m)
 				mu.Unlock()
 			}
 		})
@@ -153,7 +154,7 @@ func jobsUnderWrites(t *testing.T, w *world) {
 	w.become(t, back, graph.VertexActive)
 	settleAll(t, w)
 	for k := range all {
-		if k.touches(gone) || k.touches(away) {
+		if k.Touches(gone) || k.Touches(away) {
 			delete(all, k)
 		}
 	}
@@ -163,13 +164,13 @@ func jobsUnderWrites(t *testing.T, w *world) {
 			{graph.Vertex{Type: 2, ID: id}, 1, graph.In}, {graph.Vertex{Type: 1, ID: id}, 3, graph.In}, {graph.Vertex{Type: 2, ID: id}, 4, graph.In},
 		} {
 			got := w.list(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
-			if want := all.list(l); !sameEdges(got, want) {
+			if want := all.List(l); !graphtest.SameEdges(got, want) {
 				t.Fatalf("list %v: %v, want %v", l, got, want)
 			}
 		}
 	}
 	for user := uint64(1); user <= 60; user++ {
-		if got, want := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.received(user, 1); got != want {
+		if got, want := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.Received(user, 1); got != want {
 			t.Errorf("likes_received of user %d: %d, want %d", user, got, want)
 		}
 	}
@@ -181,19 +182,19 @@ func jobsUnderWrites(t *testing.T, w *world) {
 func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdges = 40 })
 	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
-	x, n := apart()
+	x, n := graphtest.DistantPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	add := func(src uint64) error {
 		res, _, err := r.Mutate(context.Background(), []graph.Mutation{
 			{Op: graph.OpAdd, Type: 1, Src: src, Dst: n, Time: 1}, {Op: graph.OpAdd, Type: 1, Src: src, Dst: n + 1000, Time: 1},
 		}, graph.WaitBoth)
-		must(t, err)
+		graphtest.Must(t, err)
 		if res[1].Err != nil {
 			t.Errorf("another edge of the call: %v", res[1].Err)
 		}
 		return res[0].Err
 	}
-	must(t, add(x))
+	graphtest.Must(t, add(x))
 	w.change(graph.VertexHide, note)
 	w.become(t, note, graph.VertexHidden)
 	if err := add(x + 1000); !errors.Is(err, graph.ErrHidden) {
@@ -204,13 +205,13 @@ func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 	}
 	w.change(graph.VertexRestore, note)
 	w.become(t, note, graph.VertexActive)
-	must(t, add(x+1))
+	graphtest.Must(t, add(x+1))
 	w.change(graph.VertexDelete, note)
 	if err := add(x + 2); err != nil && !errors.Is(err, graph.ErrDeleting) {
 		t.Errorf("an edge to a note that is being deleted: %v", err)
 	}
 	w.become(t, note, graph.VertexActive)
-	must(t, add(x+3))
+	graphtest.Must(t, add(x+3))
 	if n := w.count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 1 {
 		t.Errorf("%d edges, want that of the note made anew", n)
 	}
@@ -242,7 +243,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: u, Dst: n, Time: 1})
 		}
 		res, _, err := r.Mutate(ctx, ms, graph.WaitBoth)
-		must(t, err)
+		graphtest.Must(t, err)
 		for i := range res {
 			out = append(out, res[i].Err)
 		}
@@ -251,14 +252,14 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 	change := func(op graph.VertexOp, to graph.VertexState) {
 		t.Helper()
 		_, err := r.VertexJob(ctx, op, note)
-		must(t, err)
+		graphtest.Must(t, err)
 		eventually(t, "the note to be "+to.String(), func() bool {
 			job, err := r.VertexJob(ctx, graph.VertexGet, note)
-			must(t, err)
+			graphtest.Must(t, err)
 			return job.State == to
 		})
 	}
-	must(t, add(1)[0])
+	graphtest.Must(t, add(1)[0])
 	change(graph.VertexHide, graph.VertexHidden)
 	eventually(t, "the other node's answer that nothing is hidden to grow old", func() bool { return errors.Is(add(2)[0], graph.ErrHidden) })
 	for i, err := range add(1, 3, 4) {
@@ -267,7 +268,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 		}
 	}
 	change(graph.VertexRestore, graph.VertexActive)
-	must(t, add(5)[0])
+	graphtest.Must(t, add(5)[0])
 	if _, err := r.CountEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{note, like, graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
 	}
@@ -291,7 +292,7 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	for n := uint64(1); ; n++ {
 		w.add(2, n%500+1, n, 1)
 		job, err := w.g.VertexJob(context.Background(), graph.VertexGet, note)
-		must(t, err)
+		graphtest.Must(t, err)
 		if job.State == graph.VertexActive {
 			break
 		}
@@ -317,7 +318,7 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	counts := make([]uint64, likers)
 	for part := range slices.Chunk(lists, 10_000) {
 		_, err := w.g.CountEdges(context.Background(), graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
-		must(t, err)
+		graphtest.Must(t, err)
 		for i, n := range counts[:len(part)] {
 			if n != 1 {
 				t.Fatalf("%v has %d edges, want 1", part[i], n)
@@ -350,14 +351,14 @@ func TestJobsDoNotWaitForASilentShard(t *testing.T) {
 		c.Now = func() time.Time { return start.Add(time.Duration(other.clock.Load())) }
 	})
 	for n := range 3 {
-		_, err := w.g.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: at(2, 0, half-1, n+1)})
-		must(t, err)
+		_, err := w.g.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, n+1)})
+		graphtest.Must(t, err)
 	}
 	mb := w.g.members[0].Load()
 	var jobs []codec.RunningJob
 	waitFor(t, "the end of all lists", func() bool {
 		v, err := mb.views.Acquire()
-		must(t, err)
+		graphtest.Must(t, err)
 		defer v.Release()
 		jobs = v.Jobs
 		return len(jobs) == 3 && jobs[0].Scanned && jobs[1].Scanned && jobs[2].Scanned
@@ -401,7 +402,7 @@ func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 	other.owners.Store(&before)
 	w := newWorld(t, true, func(c *Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
 	mb := w.g.members[0].Load()
-	j := codec.RunningJob{Vertex: graph.Vertex{Type: 2, ID: at(2, 0, half-1, 1)}, Mark: codec.Mark{State: graph.VertexDeleting, Job: 1, Scanned: true}}
+	j := codec.RunningJob{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Mark: codec.Mark{State: graph.VertexDeleting, Job: 1, Scanned: true}}
 	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
 	ctx := context.WithValue(t.Context(), inTest{}, true)
 	look := func(when string, want bool, asked int64) {
@@ -411,14 +412,14 @@ func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 		}
 	}
 	look("nothing was asked for", true, 1)
-	after := before.Merge([]graph.ShardDescriptor{{First: half, Last: half, Shard: 1, Gen: 1}, {First: half + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1}})
+	after := before.Merge([]graph.ShardDescriptor{{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Gen: 1}, {First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1}})
 	other.owners.Store(&after)
 	w.g.ObserveOwners(after)
 	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().OlderThan(after) })
 	look("shard 1 was split", true, 3)
 
-	_, _, err := w.g.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: at(1, 0, half-1, 1), Dst: at(2, half+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
-	must(t, err)
+	_, _, err := w.g.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), Dst: graphtest.IDInSlots(2, graphtest.HalfSlot+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
+	graphtest.Must(t, err)
 	waitFor(t, "a record on its way", func() bool { return !mb.outbox.AckedUpTo(math.MaxUint64) })
 	j.Job, j.LastRequest = 2, math.MaxUint64
 	look("an ask is on its way", false, 3)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/watch"
 )
 
@@ -21,7 +22,7 @@ type replay struct {
 	t testing.TB
 
 	mu       sync.Mutex
-	edges    model
+	edges    graphtest.Model
 	counters map[graph.CounterRef]int64
 	last     map[graph.Slot]uint64
 	token    string
@@ -30,7 +31,7 @@ type replay struct {
 }
 
 func newReplay(t testing.TB) *replay {
-	return &replay{t: t, edges: model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
+	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
 }
 
 func (f *replay) take(w watch.Batch) error {
@@ -63,7 +64,7 @@ func (f *replay) put(c *graph.Change) error {
 		}
 		return nil
 	}
-	k := modelKey{c.List.Type, c.List.Vertex.ID, c.Edge.Peer}
+	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
 	old, there := f.edges[k]
 	if there == (c.Kind == graph.EdgeAdded) || there && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
 		return fmt.Errorf("%+v is told of %+v (%v)", *c, old, there)
@@ -83,7 +84,7 @@ func (f *replay) size() (edges, told int) {
 }
 
 // same reports whether the copy is the model.
-func (f *replay) same(m model) bool {
+func (f *replay) same(m graphtest.Model) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.edges) != len(m) {
@@ -146,14 +147,14 @@ func TestAWatchTellsTheState(t *testing.T) {
 	for step := range 60 {
 		ms := make([]graph.Mutation, 1+wd.rng.Intn(40))
 		for i := range ms {
-			ms[i] = randomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
-			wd.model.apply(ms[i])
+			ms[i] = graphtest.RandomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
+			wd.model.Apply(ms[i])
 		}
 		_, _, err := wd.routers[step%2].Mutate(ctx, ms, graph.WaitForward)
-		must(t, err)
+		graphtest.Must(t, err)
 		c := graph.CounterRef{Vertex: wd.vertex("note", 1+uint64(wd.rng.Intn(9))), Metric: views.ID}
 		_, _, err = wd.routers[step%2].IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 3}}, "")
-		must(t, err)
+		graphtest.Must(t, err)
 		want[c] += 3
 	}
 	late := newReplay(t)
@@ -195,16 +196,16 @@ func watchOverSplits(t *testing.T, seed int64) {
 		live.follow(ctx, rand.New(rand.NewSource(seed)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("follow")}
-	m := model{}
+	m := graphtest.Model{}
 	write := func(n int) {
 		for range n {
 			ms := make([]graph.Mutation, 1+rng.Intn(30))
 			for i := range ms {
-				ms[i] = randomMutation(rng, types)
-				m.apply(ms[i])
+				ms[i] = graphtest.RandomMutation(rng, types)
+				m.Apply(ms[i])
 			}
 			_, _, err := r.Mutate(ctx, ms, graph.WaitForward)
-			must(t, err)
+			graphtest.Must(t, err)
 		}
 	}
 	// The late one has a token of before all splits.
@@ -236,14 +237,14 @@ func TestAWatchHeedsItsFilter(t *testing.T) {
 	note := wd.vertex("note", 1).Type
 	for name, c := range map[string]struct {
 		f    watch.Filter
-		want func(k modelKey) bool
+		want func(k graphtest.EdgeKey) bool
 	}{
-		"type":   {watch.Filter{EdgeTypes: []graph.EdgeType{wd.like}}, func(k modelKey) bool { return k.t == wd.like }},
-		"vertex": {watch.Filter{Vertex: &one}, func(k modelKey) bool { return k.src == 2 || k.dst == 2 && k.t == wd.follow }},
-		"ends":   {watch.Filter{VertexTypes: []graph.VertexType{note}}, func(k modelKey) bool { return k.t == wd.like }},
-		"nobody": {watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(modelKey) bool { return false }},
+		"type":   {watch.Filter{EdgeTypes: []graph.EdgeType{wd.like}}, func(k graphtest.EdgeKey) bool { return k.Type == wd.like }},
+		"vertex": {watch.Filter{Vertex: &one}, func(k graphtest.EdgeKey) bool { return k.Src == 2 || k.Dst == 2 && k.Type == wd.follow }},
+		"ends":   {watch.Filter{VertexTypes: []graph.VertexType{note}}, func(k graphtest.EdgeKey) bool { return k.Type == wd.like }},
+		"nobody": {watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(graphtest.EdgeKey) bool { return false }},
 	} {
-		want := model{}
+		want := graphtest.Model{}
 		for k, e := range wd.model {
 			if c.want(k) {
 				want[k] = e
@@ -279,8 +280,8 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 		}
 	})
 	eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 0 })
-	w.g.ObserveSchema(withFriends())
-	add := []graph.Mutation{{Op: graph.OpAdd, Type: friend, Src: 1, Dst: 2, Time: 1}}
+	w.g.ObserveSchema(graphtest.WithFriends())
+	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
 	eventually(t, "the shards have the schema", func() bool {
 		res, _, err := w.g.Mutate(ctx, add, graph.WaitForward)
 		return err == nil && res[0].Err == nil
@@ -312,11 +313,11 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 		}
 		w.mutate(ms...)
 		b, err := w.g.ChangeBounds(0)
-		must(t, err)
+		graphtest.Must(t, err)
 		return b.Floor > 0
 	})
 	b, err := w.g.ChangeBounds(0)
-	must(t, err)
+	graphtest.Must(t, err)
 	err = w.router().Watch(ctx, watch.Query{Token: token}, func(watch.Batch) error { return nil })
 	var trimmed *graph.TrimmedError
 	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Floor {
@@ -360,12 +361,12 @@ func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
 	})
 	wg.Go(func() { _ = w.router().Watch(ctx, watch.Query{Start: watch.StartOldest}, healthy.take) })
 	like := w.edgeType("like")
-	m := model{}
+	m := graphtest.Model{}
 	for i := range 20 {
 		ms := make([]graph.Mutation, 1000)
 		for j := range ms {
 			ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + i*1000 + j), Dst: uint64(1 + j%7), Time: int64(1 + i)}
-			m.apply(ms[j])
+			m.Apply(ms[j])
 		}
 		w.mutate(ms...)
 	}
@@ -393,7 +394,7 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 	var once sync.Once
 	fs := watch.NewHub(t.Context(), w.g.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 		if want.After != graph.ChangesNow {
-			once.Do(func() { must(t, w.g.Split(ctx, 0, 1, half)) })
+			once.Do(func() { graphtest.Must(t, w.g.Split(ctx, 0, 1, graphtest.HalfSlot)) })
 		}
 		return r.ChangeRows(ctx, want)
 	})

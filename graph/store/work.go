@@ -273,3 +273,9 @@ func proposeStep(ctx context.Context, s *shard.Shard, step []byte) bool {
 	}
 	return err == nil
 }
+
+// These limits apply to one backfill step.
+const (
+	backfillOwned  = 128  // vertices whose sums are sent
+	backfillWalked = 2048 // vertices that are scanned
+)

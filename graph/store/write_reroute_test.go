@@ -8,16 +8,17 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // Both destination shards of a batch split before they receive its inverse edges. Their streams are
 // acknowledged, but the edges have moved to the streams of the new shards.
 func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newTestMachine(t, 0, 3)
+		m := graphtest.NewMachine(t, 0, 3)
 		defer m.Close()
 		after := graph.InitialOwners(5)
-		m.views.SetRoutes(after)
+		m.Views().SetRoutes(after)
 		w := &write{g: follower(t, m), schema: graph.DefaultSchema(), waits: map[[2]uint32]uint64{}, results: make([]graph.MutationResult, 2)}
 		o := startOutbox(t, w.g, func(to uint32) codec.DeliverResult {
 			if to < 3 {

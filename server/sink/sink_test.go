@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // openGraph returns an in-memory store with two shards.
 func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 	t.Helper()
-	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func must(t *testing.T, err error) {
 // open returns an in-memory store with one shard and a router for it.
 func open(t *testing.T) (*store.Store, *router.Router) {
 	t.Helper()
-	state, log := kv.NewMem(store.Merger()), kv.NewMem(nil)
+	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{
 		State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
 	})

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -53,7 +53,7 @@ func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
 
 // stateParts compacts a state store and returns what its parts take.
 func stateParts(path string, shards int) (parts []DiskPart, err error) {
-	store, err := pebblekv.Open(path, pebblekv.Options{Merger: store.Merger()})
+	store, err := pebblekv.Open(path, pebblekv.Options{Merger: graph.Merger()})
 	if err != nil {
 		return nil, err
 	}

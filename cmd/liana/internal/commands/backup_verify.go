@@ -20,7 +20,7 @@ import (
 
 // openScratchStore opens a store for the rows of a backup.
 func openScratchStore(dir string) (kv.Store, error) {
-	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
+	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 }
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {

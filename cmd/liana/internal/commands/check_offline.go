@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
@@ -27,7 +28,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 		return nil, cmp.Or(err, errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
 	}
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
-		Profile: pebblekv.State, Merger: store.Merger(), ReadOnly: true,
+		Profile: pebblekv.State, Merger: graph.Merger(), ReadOnly: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("state store: %w", err)

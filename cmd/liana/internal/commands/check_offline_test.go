@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -69,7 +69,7 @@ func newEmptyDataDir(t *testing.T) *datadir.Dir {
 	if err != nil {
 		t.Fatal(err)
 	}
-	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: store.Merger()})
+	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 	if err := errors.Join(err, state.Close(), d.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
@@ -39,7 +39,7 @@ type Stores struct {
 func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	s = &Stores{dir: dir}
 	s.State, err = pebblekv.Open(dir.StatePath(), pebblekv.Options{
-		Profile: pebblekv.State, Merger: store.Merger(), CacheBytes: opts.BlockCacheBytes, MemTableBytes: opts.MemtableBytes,
+		Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: opts.BlockCacheBytes, MemTableBytes: opts.MemtableBytes,
 		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
 		OnFlush: func() {
 			if f := s.onFlush.Load(); f != nil {

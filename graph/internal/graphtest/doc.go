@@ -1,0 +1,3 @@
+// Package graphtest provides the reference model, fixtures and state machine helpers that the tests
+// of the graph packages share.
+package graphtest

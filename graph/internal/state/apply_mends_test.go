@@ -1,0 +1,197 @@
+package state_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+)
+
+// A mirror that is not as its fact is made to fit by whatever comes next for it; the shard
+// goes on.
+func TestMisfitsAreMadeToFit(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	props, err := graph.EncodeProps(map[string]string{"k": "v"})
+	graphtest.Must(t, err)
+	add, del := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
+	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props} // with properties none is added unread
+	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
+	for name, c := range map[string]struct {
+		before []graph.Mutation // as both ends have it
+		lost   bool             // then the inverse is lost, else the fact
+		next   graph.Mutation
+		want   string
+	}{
+		"an update of a lost inverse":  {[]graph.Mutation{add}, true, update, "[9]"},
+		"a delete of a lost inverse":   {[]graph.Mutation{add}, true, del, "[]"},
+		"an add whose inverse is left": {[]graph.Mutation{add}, false, withOp(update, graph.OpAdd), "[9]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShards(t, 2)
+			for _, mu := range c.before {
+				s.apply(s.machines[0], true, graphtest.MutateCommand(mu))
+			}
+			s.send(0, 1)
+			lost := in
+			if !c.lost {
+				lost = graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: 1, Dir: graph.Out}
+			}
+			b := s.store.NewBatch()
+			graphtest.Must(t, b.Delete(codec.AppendHeadKey(nil, lost)))
+			graphtest.Must(t, b.Commit(kv.NoSync))
+			graphtest.Must(t, b.Close())
+			var told []string
+			for id := range uint32(2) {
+				s.restart(id)
+				s.machines[id].Config().OnMismatch = func(err error) { told = append(told, err.Error()) }
+			}
+			s.apply(s.machines[0], true, graphtest.MutateCommand(c.next))
+			s.send(0, 1)
+			v, err := s.machines[1].Views().Acquire()
+			graphtest.Must(t, err)
+			defer v.Release()
+			list, err := v.List(in)
+			graphtest.Must(t, err)
+			times := []int64{}
+			graphtest.Must(t, view.ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
+			if got := fmt.Sprint(times); got != c.want {
+				t.Errorf("the inverse list has %s, want %s", got, c.want)
+			}
+			if len(told) != 1 || !strings.Contains(told[0], "did not fit") {
+				t.Errorf("told: %q", told)
+			}
+		})
+	}
+}
+
+func withOp(mu graph.Mutation, op graph.Op) graph.Mutation {
+	mu.Op = op
+	return mu
+}
+
+// An amendment counts once under its name, however often it comes.
+func TestAmendmentsCountOnce(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	author := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 9}, Metric: 1}
+	a := codec.Adjustment{ID: "mend:1", Counter: author, Delta: 3}
+	other := codec.Adjustment{ID: "mend:2", Counter: author, Delta: -1}
+	graphtest.MustApply(t, m, 1, a.Encode(), a.Encode(), other.Encode())
+	graphtest.MustApply(t, m, 2, a.Encode())
+	got, err := m.Counters().Get(codec.CounterRowRef(&author), 2)
+	graphtest.Must(t, err)
+	if got.Value != 2 {
+		t.Errorf("the counter is %d, want 2", got.Value)
+	}
+	totals := codec.Adjustment{ID: "mend:1", Type: 1, TotalDeltas: [4]int64{5, 0, 1, 0}}
+	graphtest.MustApply(t, m, 3, totals.Encode(), totals.Encode())
+	if got := m.Applied().Totals.Of(1).Edges; got != [4]uint64{5, 0, 1, 0} {
+		t.Errorf("totals are %v", got)
+	}
+}
+
+// addedTwice are deliveries of an edge that the facts' shard has forgotten between them.
+func addedTwice(l graph.ListKey, src uint64) (ds []codec.Delivery) {
+	for i, rec := range []codec.Record{{Pos: 5, Time: 7}, {Pos: 6, Time: 9}} {
+		rec.Kind, rec.List, rec.Peer = codec.RecAdd, l, src
+		w := codec.RowWriter{}
+		w.Add(&rec)
+		ds = append(ds, codec.Delivery{From: 0, SchemaVersion: 1, After: uint64(i) * 5, Rows: [][]byte{w.Buf}})
+	}
+	return ds
+}
+
+// Both reach the mirror within one cut.
+func TestTwoAddsOfAPeerWithinOneCut(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	m := graphtest.NewMachine(t, 1, 2)
+	defer m.Close()
+	for i, d := range addedTwice(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, src) {
+		_, err := graphtest.ApplyCommands(m, int64(i+2), d.Encode())
+		graphtest.Must(t, err)
+	}
+	graphtest.Commit(t, m)
+}
+
+// Two replicas end in the same state though only one of them has a list in its cache, and so
+// sees that an add does not fit.
+func TestAMisfitLeavesReplicasEqual(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
+	var digests []store.Digest
+	for _, warm := range []bool{true, false} {
+		m := graphtest.NewMachine(t, 1, 2)
+		defer m.Close()
+		for i, d := range addedTwice(list, src) {
+			if !warm {
+				m.Views().Invalidate()
+			}
+			graphtest.MustApply(t, m, int64(i+2), d.Encode())
+			if warm {
+				_, err := m.CountList(list)
+				graphtest.Must(t, err)
+				graphtest.Commit(t, m)
+			}
+		}
+		if got := m.Views().Mismatches.Load() > 0; got != warm {
+			t.Errorf("warm %v: a misfit was met: %v", warm, got)
+		}
+		digests = append(digests, digestOf(t, m))
+	}
+	if digests[0].Hash != digests[1].Hash {
+		t.Error("the replicas differ")
+	}
+}
+
+// A damaged list of hidden mirrors does not stop the only replica either.
+func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
+	_, dst := graphtest.CrossShardPair()
+	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
+	m := graphtest.NewMachine(t, 1, 2)
+	m.Close()
+	cfg := *m.Config()
+	cfg.OnCorrupt = func(error) bool { return false } // no other replica
+	m, err := state.Open(cfg, pagecache.New(1<<20))
+	graphtest.Must(t, err)
+	defer m.Close()
+	after := uint64(0)
+	deliver := func(recs ...codec.Record) {
+		w := codec.RowWriter{}
+		for i := range recs {
+			w.Add(&recs[i])
+		}
+		d := codec.Delivery{From: 0, SchemaVersion: 1, After: after, Rows: [][]byte{w.Buf}}
+		after = w.Pos
+		graphtest.MustApply(t, m, int64(after+2), d.Encode())
+	}
+	var recs []codec.Record
+	for i := range uint64(600) { // enough for a tree
+		r := codec.Record{Kind: codec.RecAdd, List: in, Peer: i + 1, Time: int64(i + 1), Pos: 2*i + 1}
+		h := r
+		h.Kind, h.Pos, h.Bits = codec.RecHide, r.Pos+1, codec.HiddenBySource
+		recs = append(recs, r, h)
+	}
+	deliver(recs...)
+	b := m.Config().Store.NewBatch()
+	it, err := m.Config().Store.NewIter(codec.ListSpan(in.WithDir(graph.HiddenIn)))
+	graphtest.Must(t, err)
+	for ok := it.First(); ok; ok = it.Next() {
+		if p := it.Key()[codec.HeadSize:]; len(p) > 0 && edgelist.Order(p[0]) == edgelist.ByTime {
+			graphtest.Must(t, b.Delete(it.Key()))
+		}
+	}
+	graphtest.Must(t, errors.Join(it.Close(), b.Commit(kv.NoSync), b.Close()))
+	m.Views().Invalidate()
+	deliver(codec.Record{Kind: codec.RecDeleteHidden, List: in, Peer: 1, Time: 1, Pos: after + 1})
+}

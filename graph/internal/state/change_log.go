@@ -1,0 +1,152 @@
+package state
+
+import (
+	"bytes"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// changeLog assigns positions to changes and records them for watchers and caches. The retention
+// limits are replicated state, so replicas trim alike even if their nodes are configured differently.
+type changeLog struct {
+	rows     shardRows
+	activity *view.Activity
+
+	timeline  uint64
+	pos       uint64             // last position assigned
+	floor     uint64             // changes up to this position are trimmed
+	retention codec.LogRetention // has no marks until the leader has proposed limits
+
+	records        codec.RowWriter // records of the current entry
+	unwritten      []kv.Row
+	unpublished    []graph.SlotPosition
+	storedFloor    uint64
+	retentionDirty bool
+}
+
+func newChangeLog(rows shardRows, activity *view.Activity) *changeLog {
+	return &changeLog{rows: rows, activity: activity, records: codec.RowWriter{WithPrev: true}}
+}
+
+// load reports whether the shard has ever written a batch.
+func (l *changeLog) load() (found bool, err error) {
+	var meta *codec.Meta
+	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil || meta == nil {
+		return false, err
+	}
+	l.timeline, l.pos, l.floor, l.storedFloor = meta.Timeline, meta.Position, meta.ChangeFloor, meta.ChangeFloor
+	err = loadRow(l.rows, codec.LocalRetention, &l.retention, codec.DecodeLogRetention)
+	l.retention.Written = meta.ChangeBytes
+	return true, err
+}
+
+func (l *changeLog) write(b kv.Batch) error {
+	defer reset(&l.unwritten)
+	meta := codec.Meta{Timeline: l.timeline, Position: l.pos, ChangeFloor: l.floor, ChangeBytes: l.retention.Written}
+	l.unwritten = append(l.unwritten, l.rows.row(codec.LocalMeta, meta.Encode()))
+	if l.retentionDirty {
+		l.retentionDirty = false
+		l.unwritten = append(l.unwritten, l.rows.row(codec.LocalRetention, l.retention.Encode()))
+	}
+	if err := setRows(b, l.unwritten); err != nil || l.floor == l.storedFloor {
+		return err
+	}
+	l.storedFloor = l.floor
+	return b.DeleteRange(kv.Span{Lower: l.key(0), Upper: l.key(l.floor + 1)})
+}
+
+func (l *changeLog) key(pos uint64) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
+
+// reserve returns a new position that does not change any slot, such as that of an outbox record.
+func (l *changeLog) reserve() uint64 {
+	l.pos++
+	return l.pos
+}
+
+// next returns a new position for a change of the slot.
+func (l *changeLog) next(slot graph.Slot) uint64 {
+	l.pos++
+	l.activity.AddWrite(slot)
+	l.touch(slot)
+	return l.pos
+}
+
+// touch makes the current position the last change of the slot.
+func (l *changeLog) touch(slot graph.Slot) {
+	if n := len(l.unpublished); n > 0 && l.unpublished[n-1].Slot == slot {
+		l.unpublished[n-1].Pos = l.pos
+		return
+	}
+	l.unpublished = append(l.unpublished, graph.SlotPosition{Slot: slot, Pos: l.pos})
+}
+
+// append logs a change of the slot and returns its position.
+func (l *changeLog) append(slot graph.Slot, rec codec.Record) uint64 {
+	rec.Pos = l.next(slot)
+	l.records.Add(&rec)
+	return rec.Pos
+}
+
+func (l *changeLog) publishPositions(views *view.Publisher) {
+	for _, p := range l.unpublished {
+		views.SetLastChange(p.Slot, p.Pos)
+	}
+	l.unpublished = l.unpublished[:0]
+}
+
+func (l *changeLog) finishEntry(now int64) {
+	l.finishRow()
+	if l.retention.Marks != nil && l.retention.Advance(l.pos, now) {
+		l.floor, l.retentionDirty = l.retention.Marks[0].Pos, true
+	}
+}
+
+func (l *changeLog) finishRow() {
+	if l.records.Empty() {
+		return
+	}
+	row := kv.Row{Key: l.key(l.records.Pos), Value: bytes.Clone(l.records.Buf)}
+	if l.retention.Marks != nil {
+		l.retention.Written += uint64(len(row.Key) + len(row.Value))
+	}
+	l.unwritten = append(l.unwritten, row)
+	l.records.Reset()
+}
+
+// applySetRetention sets the limits. Changes that precede the first limits count as new and empty.
+func (l *changeLog) applySetRetention(body []byte, now int64) error {
+	d := wire.Decoder{Rest: body}
+	limits := codec.DecodeRetention(&d)
+	if err := d.Finish(); err != nil {
+		return err
+	}
+	if l.retention.Marks == nil {
+		l.retention.Marks = []codec.LogMark{{Pos: l.floor, Time: now}}
+	}
+	l.retention.Bounds, l.retentionDirty = limits, true
+	return nil
+}
+
+// restartAt moves to the given position and trims the whole log.
+func (l *changeLog) restartAt(pos uint64, now int64) {
+	l.pos, l.floor = pos, pos
+	if l.retention.Marks != nil {
+		l.retention.Marks = []codec.LogMark{{Pos: pos, Time: now, Written: l.retention.Written}}
+		l.retentionDirty = true
+	}
+}
+
+// split logs that slots have moved to a child and returns the child's log. The child continues the
+// parent's positions, so tokens stay valid.
+func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
+	l.records.Add(&codec.Record{Pos: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
+	l.finishRow()
+	c := &changeLog{rows: child, timeline: l.timeline, storedFloor: l.pos, retention: l.retention}
+	c.retention.Written = 0
+	c.restartAt(l.pos, now)
+	return c
+}

@@ -1,0 +1,82 @@
+package state_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/store"
+)
+
+// digestOf hashes what a machine says now.
+func digestOf(t testing.TB, m *state.Machine) store.Digest {
+	t.Helper()
+	v, err := m.Views().Acquire()
+	graphtest.Must(t, err)
+	defer v.Release()
+	d, err := store.ComputeDigest(context.Background(), v)
+	graphtest.Must(t, err)
+	return d
+}
+
+// A digest changes with everything that is said, and with nothing else.
+func TestDigestTellsContentApart(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	seen := map[uint64]string{}
+	look := func(what string) {
+		t.Helper()
+		d := digestOf(t, m)
+		if old, ok := seen[d.Hash]; ok {
+			t.Errorf("after %s the digest is the one after %s", what, old)
+		}
+		seen[d.Hash] = what
+	}
+	edge := func(op graph.Op, time int64, props []byte) []byte {
+		return graphtest.MutateCommand(graph.Mutation{Op: op, Type: 1, Src: 1, Dst: 2, Time: time, Props: props})
+	}
+	props, err := graph.EncodeProps(map[string]string{"k": "v"})
+	graphtest.Must(t, err)
+	look("the schema")
+	graphtest.MustApply(t, m, 1, edge(graph.OpAdd, 5, nil))
+	look("an edge")
+	graphtest.MustApply(t, m, 2, edge(graph.OpUpdate, 6, nil))
+	look("another time")
+	graphtest.MustApply(t, m, 3, edge(graph.OpUpdate, 6, props))
+	look("properties")
+	graphtest.MustApply(t, m, 4, edge(graph.OpDelete, 0, nil))
+	look("a deletion")
+	graphtest.MustApply(t, m, 5, (&codec.Increments{RequestID: "a", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}}).Encode())
+	look("a counter and its request id")
+	graphtest.MustApply(t, m, 6, (&codec.Increments{RequestID: "b", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 0}}}).Encode())
+	look("another request id")
+}
+
+// The pages of a list, and that it is a tree, are no content.
+func TestDigestLeavesTheFormOut(t *testing.T) {
+	plain, tree := graphtest.NewMachine(t, 0, 1), graphtest.NewMachine(t, 0, 1)
+	defer plain.Close()
+	defer tree.Close()
+	tree.Config().Lists.SplitEntries, tree.Config().Lists.MaxChildren, tree.Config().Lists.MaxDeltas = 6, 4, 3
+	var digests []store.Digest
+	for _, m := range []*state.Machine{plain, tree} {
+		for i := range int64(200) {
+			graphtest.MustApply(t, m, i+1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))
+		}
+		d := digestOf(t, m)
+		digests = append(digests, d)
+	}
+	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 2}, Type: 1, Dir: graph.In}
+	v, err := tree.Views().Acquire()
+	graphtest.Must(t, err)
+	defer v.Release()
+	if marked, err := codec.HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !marked {
+		t.Fatalf("the list is no tree: %v", err)
+	}
+	if digests[0] != digests[1] {
+		t.Errorf("digests %x of a list and %x of the same as a tree", digests[0].Hash, digests[1].Hash)
+	}
+}

@@ -1,0 +1,230 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// maxExpiredRows limits the work of one expire command.
+const maxExpiredRows = 256
+
+// counterSet applies counter commands and logs their changes. A zero outcome in a result means that
+// the shard does not serve the slot or its schema does not have the metric.
+type counterSet struct {
+	store     kv.Store
+	cacheRows int
+	meta      *metadata
+	log       *changeLog
+
+	state   *counter.State     // nil until the shard owns slots
+	changed []graph.CounterRef // by the current entry; may contain duplicates
+	entries uint64             // number of entries applied; used to detect those duplicates
+	keyBuf  []byte
+}
+
+// open opens the counters of the shard's slots. There must be no unwritten changes.
+func (cs *counterSet) open() (err error) {
+	cfg := codec.CounterConfig(cs.meta.own)
+	cfg.CacheRows = cs.cacheRows
+	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
+		return fmt.Errorf("open counters: %w", err)
+	}
+	return nil
+}
+
+func (cs *counterSet) write(b kv.Batch) error {
+	if cs.state == nil {
+		return nil
+	}
+	return cs.state.WriteBatch(b)
+}
+
+func (cs *counterSet) committed() {
+	if cs.state != nil {
+		cs.state.BatchCommitted(cs.store)
+	}
+}
+
+// ref returns the location of a counter without allocating. It is valid until the next call.
+func (cs *counterSet) ref(c *graph.CounterRef) counter.Ref {
+	r := codec.AppendCounterRowRef(c, cs.keyBuf[:0])
+	cs.keyBuf = r.Row
+	return r
+}
+
+func (cs *counterSet) markChanged(c graph.CounterRef) {
+	if n := len(cs.changed); n == 0 || cs.changed[n-1] != c {
+		cs.changed = append(cs.changed, c)
+	}
+}
+
+// bounds returns the schema's limits for a counter, and whether clients may write it.
+func (cs *counterSet) bounds(c *graph.CounterRef) (b counter.Bounds, writable bool) {
+	if c.Key != "" {
+		return b, true
+	}
+	def, ok := cs.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
+	if !ok || def.Derived {
+		return b, false
+	}
+	return counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.HasMin(), HasMax: def.HasMax()}, true
+}
+
+func (cs *counterSet) applyIncrement(body []byte) (*codec.IncrementResult, error) {
+	cmd, err := codec.DecodeIncrements(body)
+	if err != nil {
+		return nil, err
+	}
+	res := &codec.IncrementResult{Items: make([]counter.Result, len(cmd.Items))}
+	for i := range cmd.Items {
+		in := &cmd.Items[i]
+		bounds, writable := cs.bounds(&in.Counter)
+		if !writable || !cs.meta.serves(in.Counter.Slot()) {
+			continue
+		}
+		r, err := cs.state.Incr(counter.Increment{
+			Ref: cs.ref(&in.Counter), Delta: in.Delta, Schema: bounds,
+			Caps:     counter.Bounds{Min: in.Min, Max: in.Max, HasMin: in.HasMin, HasMax: in.HasMax},
+			ExpireAt: in.ExpireAt, RequestID: cmd.RequestID, Ordinal: cmd.Ordinals[i],
+		}, cs.meta.clock)
+		if err != nil {
+			return nil, fmt.Errorf("increment %d: %w", i, err)
+		}
+		if r.Outcome == counter.Applied && !r.Repeated {
+			cs.markChanged(in.Counter)
+		}
+		res.Items[i] = r
+	}
+	return res, nil
+}
+
+func (cs *counterSet) applySet(body []byte) (res codec.SetResult, err error) {
+	d := wire.Decoder{Rest: body}
+	c, value, expireAt := codec.DecodeCounterRef(&d), d.Varint(), d.Varint()
+	if err := d.Finish(); err != nil {
+		return res, err
+	}
+	bounds, writable := cs.bounds(&c)
+	if !writable || !cs.meta.serves(c.Slot()) {
+		return res, nil
+	}
+	assignment := counter.Assignment{Ref: codec.CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt}
+	if res.Outcome, err = cs.state.Set(assignment, cs.meta.clock); res.Outcome == counter.Applied {
+		cs.markChanged(c)
+	}
+	return res, err
+}
+
+func (cs *counterSet) applyRemove(body []byte) (res codec.RemoveResult, err error) {
+	d := wire.Decoder{Rest: body}
+	c := codec.DecodeCounterRef(&d)
+	if err := d.Finish(); err != nil {
+		return res, err
+	}
+	if _, writable := cs.bounds(&c); !writable || !cs.meta.serves(c.Slot()) {
+		return codec.RemoveResult{Rejected: true}, nil
+	}
+	res.Existed, err = cs.remove(c)
+	return res, err
+}
+
+func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
+	if existed, err = cs.state.Delete(codec.CounterRowRef(&c), cs.meta.clock); existed {
+		cs.markChanged(c)
+	}
+	return existed, err
+}
+
+// removeMetrics removes the writable counters of a vertex. Derived counters follow its edges.
+func (cs *counterSet) removeMetrics(v graph.Vertex) error {
+	for _, def := range cs.meta.schema.Metrics(v.Type) {
+		if def.Derived {
+			continue
+		}
+		if _, err := cs.remove(graph.CounterRef{Vertex: v, Metric: def.ID}); err != nil {
+			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
+		}
+	}
+	return nil
+}
+
+func (cs *counterSet) applyEdits(body []byte) (*codec.EditsResult, error) {
+	d := wire.Decoder{Rest: body}
+	n := d.Count()
+	res := &codec.EditsResult{Items: make([]counter.EditResult, 0, min(n, graph.MaxBatch))}
+	for i := range n {
+		e := codec.DecodeEdit(&d)
+		if d.Err != nil {
+			break
+		}
+		item, err := cs.edit(&e)
+		if err != nil {
+			return nil, fmt.Errorf("edit %d: %w", i, err)
+		}
+		res.Items = append(res.Items, item)
+	}
+	return res, d.Finish()
+}
+
+func (cs *counterSet) edit(e *graph.CounterEdit) (counter.EditResult, error) {
+	bounds, allowed := cs.bounds(&e.Counter)
+	if e.Kind == counter.Read && e.Counter.Key == "" { // Derived counters may be read.
+		_, allowed = cs.meta.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
+	}
+	ref := cs.ref(&e.Counter)
+	if !allowed || !cs.meta.serves(graph.Slot(ref.Slot)) {
+		return counter.EditResult{}, nil
+	}
+	res, err := cs.state.Edit(counter.Edit{
+		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
+	}, cs.meta.clock)
+	if res.Changed {
+		cs.markChanged(e.Counter)
+	}
+	return res, err
+}
+
+func (cs *counterSet) applyExpire() error {
+	_, err := cs.state.Sweep(cs.meta.clock, maxExpiredRows)
+	return err
+}
+
+// addDerived adds to a derived counter of this shard.
+func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
+	if _, err := cs.state.ApplyDerived(codec.CounterRowRef(&c), delta); err != nil {
+		return fmt.Errorf("derived counter %v metric %d: %w", c.Vertex, c.Metric, err)
+	}
+	cs.markChanged(c)
+	return nil
+}
+
+// firstUse records a request ID and reports whether it is new within the deduplication window.
+func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
+	return cs.state.Once(uint16(slot), id, cs.meta.clock)
+}
+
+// finishEntry logs the final value of each counter that the entry has changed.
+func (cs *counterSet) finishEntry() error {
+	cs.entries++
+	for i := range cs.changed {
+		c := &cs.changed[i]
+		ref := cs.ref(c)
+		current, first, err := cs.state.GetAndMark(ref, cs.meta.clock.Now, cs.entries)
+		if err != nil {
+			return fmt.Errorf("counter %v metric %d: %w", c.Vertex, c.Metric, err)
+		}
+		if first {
+			cs.log.append(graph.Slot(ref.Slot), codec.Record{
+				Kind: codec.RecCounter, List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Key: c.Key,
+				Value: current.Value, Deleted: !current.Exists, Expires: current.ExpireAt != 0,
+			})
+		}
+	}
+	reset(&cs.changed)
+	return nil
+}

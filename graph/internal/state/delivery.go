@@ -1,0 +1,83 @@
+package state
+
+import (
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// applyDeliver applies the records of a delivery that come after the stream's cursor. It rejects a
+// delivery that would leave a gap. The result always carries the cursor, from which the sender resumes.
+func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
+	d, err := codec.DecodeDelivery(body)
+	if err != nil {
+		return codec.DeliverResult{}, err
+	}
+	s := m.streams.get(d.From)
+	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
+		return res, err
+	}
+	for _, row := range d.Rows {
+		for r := codec.ReadRow(row); r.Next(); {
+			if r.Rec.Pos <= s.Cursor {
+				continue
+			}
+			if err := m.applyRecord(&r.Rec); err != nil {
+				return codec.DeliverResult{}, err
+			}
+			s.setCursor(r.Rec.Pos)
+		}
+	}
+	s.setCursor(max(s.Cursor, d.UpTo))
+	return codec.DeliverResult{Cursor: s.Cursor}, nil
+}
+
+// validateDelivery decides whether a delivery is accepted. It returns an error if a row is malformed.
+func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverResult, error) {
+	res := codec.DeliverResult{Cursor: s.Cursor}
+	switch {
+	case d.Epoch != m.restore.epoch:
+		res.Rejected = "the sender and the receiver are on different sides of a restore"
+	case !s.HasCursor && m.streams.get(d.Predecessor.Shard).Cursor < d.Predecessor.Base:
+		res.Rejected = "records from the sender's parent shard have not arrived yet"
+	case d.After > s.Cursor:
+		res.Rejected = "earlier records have not arrived yet"
+	case d.SchemaVersion > m.meta.schema.Version:
+		res.Rejected = "the receiver does not have the sender's schema yet"
+	}
+	for i := 0; i < len(d.Rows) && res.Rejected == ""; i++ {
+		r := codec.ReadRow(d.Rows[i])
+		for r.Next() {
+			if r.Rec.Pos > s.Cursor && !m.meta.serves(graph.SlotOf(r.Rec.List.Vertex)) {
+				res.Rejected, res.Owners = "the receiver does not serve the slot of a record", m.meta.owners
+			}
+		}
+		if err := r.Err(); err != nil {
+			return res, err
+		}
+	}
+	return res, nil
+}
+
+func (m *Machine) applyRecord(rec *codec.Record) error {
+	switch rec.Kind {
+	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden, codec.RecSync:
+		return m.edges.applyInverse(rec)
+	case codec.RecRequestDelete, codec.RecRequestHide, codec.RecRequestShow:
+		return m.edges.applyRequest(rec)
+	case codec.RecDerived:
+		return m.counters.addDerived(graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}, rec.Value)
+	}
+	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)
+}
+
+// applyStreamEnd returns the last position of the stream to the owner of a slot. The query goes
+// through the log, so the result covers every write that was acknowledged before it.
+func (m *Machine) applyStreamEnd(body []byte) (codec.DeliverResult, error) {
+	slot, err := codec.DecodeStreamEnd(body)
+	if err != nil {
+		return codec.DeliverResult{}, err
+	}
+	owners := m.meta.owners
+	return codec.DeliverResult{Cursor: m.streams.get(owners.OfSlot(slot).Shard).Last, Owners: owners}, nil
+}

@@ -1,0 +1,220 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// derivedCounters keeps derived counters equal to the sums that they stand for. For example, the
+// likes that an author has received are the sum of the "like" edges (Sum) of all notes that the
+// author has a "published" edge (Over) to. The shard of the note computes each delta and sends it to
+// the shard of the author, who is called the note's owner here.
+//
+// A derived counter that is added to a schema with existing edges is backfilled. The shard visits its
+// vertices in key order and keeps a cursor. At every entry, it has sent the whole sum of each vertex
+// up to the cursor, and nothing for the vertices after it. Deltas commute, so backfill steps and
+// ordinary writes can interleave freely.
+type derivedCounters struct {
+	rows     shardRows
+	meta     *metadata
+	log      *changeLog
+	streams  *streamSet
+	lists    *listSet
+	counters *counterSet
+
+	backfills      codec.BackfillCursors // shared with views, so it is replaced and never modified
+	backfillsDirty bool
+
+	// These are the deltas of the current entry, and their counters in order of first use.
+	deltas map[graph.CounterRef]int64
+	order  []graph.CounterRef
+}
+
+func inList(v graph.Vertex, t graph.EdgeType) graph.ListKey {
+	return graph.ListKey{Vertex: v, Type: t, Dir: graph.In}
+}
+
+func (dc *derivedCounters) load() error {
+	return loadRow(dc.rows, codec.LocalBackfills, &dc.backfills, codec.DecodeBackfills)
+}
+
+func (dc *derivedCounters) write(b kv.Batch) error {
+	if !dc.backfillsDirty {
+		return nil
+	}
+	dc.backfillsDirty = false
+	if len(dc.backfills) == 0 {
+		return b.Delete(dc.rows.key(codec.LocalBackfills))
+	}
+	return b.Set(dc.rows.key(codec.LocalBackfills), dc.backfills.Encode())
+}
+
+// split returns the backfills of a child. Keys are ordered by slot, so a cursor is valid for both halves.
+func (dc *derivedCounters) split(child shardRows) *derivedCounters {
+	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
+}
+
+// edgeChanged accounts for an edge from peer that was added to a list (delta 1) or removed from it
+// (delta -1). It sees the effect of the earlier operations in the same entry.
+func (dc *derivedCounters) edgeChanged(l graph.ListKey, peer uint64, delta int64) error {
+	if l.Dir != graph.In || delta == 0 {
+		return nil
+	}
+	for _, d := range dc.meta.schema.DerivedBySum(l.Type) {
+		if !dc.lists.mayHave(d.Over, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
+			continue
+		}
+		if err := dc.lists.tolerate(inList(l.Vertex, d.Over), dc.addToOwners(d, l.Vertex, delta)); err != nil {
+			return err
+		}
+	}
+	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
+		if !dc.lists.mayHave(d.Sum, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
+			continue
+		}
+		n, err := dc.lists.count(inList(l.Vertex, d.Sum))
+		if err := dc.lists.tolerate(inList(l.Vertex, d.Sum), err); err != nil {
+			return err
+		}
+		if n > 0 {
+			dc.add(d, peer, delta*int64(n))
+		}
+	}
+	return nil
+}
+
+func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta int64) error {
+	owners, err := dc.lists.open(inList(v, d.Over))
+	if err != nil {
+		return err
+	}
+	it := owners.w.Iter(edgelist.Query{Order: edgelist.ByID})
+	for it.Next() {
+		dc.add(d, it.Edge().Peer, delta)
+	}
+	return owners.wrap(it.Err())
+}
+
+func (dc *derivedCounters) add(d *graph.Derived, owner uint64, delta int64) {
+	c := graph.CounterRef{Vertex: graph.Vertex{Type: d.Vertex, ID: owner}, Metric: d.Metric}
+	if _, ok := dc.deltas[c]; !ok {
+		dc.order = append(dc.order, c)
+	}
+	dc.deltas[c] += delta
+}
+
+// finishEntry applies or sends one delta per counter.
+func (dc *derivedCounters) finishEntry() error {
+	for _, c := range dc.order {
+		delta := dc.deltas[c]
+		if delta == 0 {
+			continue
+		}
+		if shard, local := dc.meta.shardOf(c.Vertex); !local {
+			dc.streams.send(shard, &codec.Record{
+				Kind: codec.RecDerived, Pos: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Value: delta,
+			})
+		} else if err := dc.counters.addDerived(c, delta); err != nil {
+			return err
+		}
+	}
+	dc.order = dc.order[:0]
+	clear(dc.deltas)
+	return nil
+}
+
+func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
+	dc.backfills, dc.backfillsDirty = b, true
+}
+
+// startBackfills starts a backfill for each derived counter that the schema has gained since old,
+// unless the shard lacks one of its two edge types.
+func (dc *derivedCounters) startBackfills(old *graph.Schema) {
+	next := slices.Clone(dc.backfills)
+	for _, d := range dc.meta.schema.DerivedAddedSince(old) {
+		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.lists.mayHave(d.Sum, graph.In) {
+			next = append(next, codec.BackfillCursor{DerivedName: codec.DerivedNameOf(d)})
+		}
+	}
+	slices.SortFunc(next, func(a, b codec.BackfillCursor) int {
+		return cmp.Or(cmp.Compare(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric))
+	})
+	dc.setBackfills(next)
+}
+
+// applyBackfill applies one step. A step that does not start at the cursor is a duplicate and is ignored.
+func (dc *derivedCounters) applyBackfill(body []byte) error {
+	step, err := codec.DecodeBackfillStep(body)
+	if err != nil {
+		return err
+	}
+	i := dc.backfills.Find(step.DerivedName)
+	if i < 0 || dc.meta.own == nil || dc.backfills[i].UpTo != step.From {
+		return nil
+	}
+	end := codec.AfterSlot(dc.meta.own.Last)
+	if step.To.Compare(end) > 0 {
+		step.To = end // The shard was split after the step was proposed.
+	}
+	advances := step.To.Compare(step.From) > 0
+	if advances {
+		if err := dc.sendSums(step); err != nil {
+			return err
+		}
+	}
+	next := slices.Clone(dc.backfills)
+	if next[i].UpTo = step.To; step.To == end || !advances {
+		next = slices.Delete(next, i, i+1)
+	}
+	dc.setBackfills(next)
+	return nil
+}
+
+// sendSums adds the whole sum of each vertex in the step's range to the counters of its owners.
+func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
+	d := codec.FindDerivedCounter(dc.meta.schema, step.DerivedName)
+	vertices, err := dc.ownedVertices(d, step.From.ClampTo(dc.meta.own), step.To)
+	if err != nil {
+		return err
+	}
+	for _, v := range vertices {
+		n, err := dc.lists.count(inList(v, d.Sum))
+		if n > 0 {
+			err = dc.addToOwners(d, v, int64(n))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ownedVertices returns the vertices in the range (from, to] that may have an owner, in key order. It
+// includes unwritten lists, so the sums do not depend on how a replica groups entries into batches.
+func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.VertexPrefix) ([]graph.Vertex, error) {
+	it, err := dc.rows.store.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(to)})
+	if err != nil {
+		return nil, err
+	}
+	defer it.Close()
+	var owned []graph.Vertex
+	over, _ := dc.meta.schema.EdgeTypeByID(d.Over)
+	scanner := codec.VertexScanner{Iter: it, Type: over}
+	for ok := scanner.SeekAfter(from); ok; ok = scanner.Next() {
+		if scanner.HasInEdges {
+			owned = append(owned, scanner.Vertex)
+		}
+	}
+	for l := range dc.lists.opened { // any order: sorted below
+		if p := codec.PrefixOf(l.Vertex); l == inList(l.Vertex, d.Over) && p.Compare(from) > 0 && p.Compare(to) <= 0 {
+			owned = append(owned, l.Vertex)
+		}
+	}
+	slices.SortFunc(owned, compareVertices)
+	return slices.Compact(owned), it.Error()
+}

@@ -1,0 +1,37 @@
+// Package state implements the replicated state machine of one shard.
+//
+// The state after a log entry depends only on the entries. The package does not use a clock,
+// randomness, map order, goroutines or the network. Readers see the state through package view, and
+// records for other shards leave through an [OutboxListener].
+//
+// # Components
+//
+// A [Machine] dispatches commands to components. Each component owns one part of the state, loads
+// it from the store, and writes its pending changes to the batch. A component uses only components
+// that come earlier in this table, and none refers to the Machine.
+//
+//	restoreState     progress of a restore, and the rows staged for it
+//	metadata         schema, slot owners, split history and log time
+//	changeLog        timeline, positions, change records and their retention
+//	streamSet        outbox rows for other shards, and cursors of the streams from them
+//	listSet          edge lists and edge totals
+//	markSet          vertices that are hidden or have a running job
+//	counterSet       counters
+//	derivedCounters  updates and backfills of derived counters
+//	edgeWriter       rules for forward, inverse and hidden edges
+//	jobRunner        rules for jobs that delete, hide or restore a vertex
+//
+// Splits, restores and recovery change most components at once, so the Machine coordinates them.
+// All components write to the batch that also holds the applied index. A restart therefore resumes
+// exactly after the last batch.
+//
+// # Positions and streams
+//
+// Every change takes the next position from a counter in the shard's state. The position becomes
+// the version of the changed list and the number of its record in the change log.
+//
+// The forward edge, in the shard of the source vertex, is the source of truth. The same batch that
+// changes it adds a record to the outbox stream to the shard of the destination. The receiver keeps
+// the last position that it has applied from each stream, so it applies every record exactly once
+// and in order.
+package state

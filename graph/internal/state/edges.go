@@ -1,0 +1,231 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// edgeWriter applies changes of forward and inverse edges. It has no state of its own.
+type edgeWriter struct {
+	meta    *metadata
+	log     *changeLog
+	streams *streamSet
+	lists   *listSet
+	marks   *markSet
+	derived *derivedCounters
+}
+
+// forwardEdge identifies an edge whose source is in this shard.
+type forwardEdge struct {
+	def      *graph.EdgeTypeDef
+	src, dst uint64
+}
+
+func (f forwardEdge) list() graph.ListKey        { return f.def.ForwardList(f.src) }
+func (f forwardEdge) inverseList() graph.ListKey { return f.def.InverseList(f.dst) }
+
+func edgeOf(rec *codec.Record) edgelist.Edge {
+	return edgelist.Edge{Peer: rec.Peer, Time: rec.Time, Props: rec.Props}
+}
+
+func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
+	d := wire.Decoder{Rest: body}
+	n := d.Count()
+	res := &codec.MutateResult{Outcomes: make([]graph.Outcome, n), InverseShards: make([]uint32, n)}
+	for i := range n {
+		mu := codec.DecodeMutation(&d)
+		if d.Err != nil {
+			break
+		}
+		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
+		if !ok {
+			res.Outcomes[i] = graph.Failed
+			continue
+		}
+		var err error
+		if res.Outcomes[i], err = ew.mutate(f, &mu); err != nil {
+			return nil, err
+		}
+		// A mutation that changed nothing waits too. It may be the retry of one whose inverse edge
+		// is still in the outbox.
+		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
+		if res.InverseShards[i] = shard; !local {
+			res.AddWait(shard, ew.streams.get(shard).Last)
+		}
+	}
+	return res, d.Finish()
+}
+
+// resolve returns false if the schema lacks the edge type or the shard does not serve the source.
+func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, bool) {
+	def, ok := ew.meta.schema.EdgeTypeByID(t)
+	f := forwardEdge{def, src, dst}
+	return f, ok && ew.meta.serves(graph.SlotOf(f.list().Vertex))
+}
+
+func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (graph.Outcome, error) {
+	e := edgelist.Edge{Peer: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
+	switch mu.Op {
+	case graph.OpAdd:
+		return ew.add(f, e)
+	case graph.OpDelete:
+		return ew.delete(f)
+	}
+	return ew.update(f, e)
+}
+
+func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
+	if outcome, err := ew.checkAdd(f); outcome != 0 || err != nil {
+		return outcome, err
+	}
+	l, err := ew.lists.open(f.list())
+	if err != nil {
+		return 0, err
+	}
+	if inserted, err := l.w.Insert(e); err != nil || !inserted {
+		return graph.Unchanged, l.wrap(err)
+	}
+	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecAdd, Time: e.Time, Props: e.Props})
+}
+
+func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
+	l, old, found, err := ew.lists.get(f.list(), f.dst)
+	if err != nil || !found {
+		return graph.Missing, err
+	}
+	if old.Time == e.Time && bytes.Equal(old.Props, e.Props) {
+		return graph.Unchanged, nil
+	}
+	if _, _, err := l.w.Update(e); err != nil {
+		return 0, l.wrap(err)
+	}
+	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props})
+}
+
+// delete deletes a forward edge, whether it is visible or hidden.
+func (ew *edgeWriter) delete(f forwardEdge) (graph.Outcome, error) {
+	l, err := ew.lists.open(f.list())
+	if err != nil {
+		return 0, err
+	}
+	old, found, err := l.w.Delete(f.dst)
+	if err != nil {
+		return 0, l.wrap(err)
+	}
+	if !found {
+		return ew.deleteHidden(f)
+	}
+	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecDelete, Time: old.Time})
+}
+
+func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) error {
+	rec.Peer = f.dst
+	rec.Pos = ew.logChange(l, rec)
+	return ew.sendInverse(f, rec)
+}
+
+// logChange logs a change of an open list and returns its position, which is the list's new version.
+func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
+	// Another replica may add an inverse edge blindly and so cannot log the previous version.
+	if rec.Kind != codec.RecAdd || l.key.Dir != graph.In {
+		rec.PrevVersion = l.w.Version()
+	}
+	rec.List = l.key
+	pos := ew.logRecord(&rec)
+	l.w.SetVersion(pos)
+	return pos
+}
+
+// logRecord logs a change, counts it in the totals, and returns its position in this shard.
+func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
+	ew.lists.totals.Add(rec.List, rec.Kind)
+	return ew.log.append(graph.SlotOf(rec.List.Vertex), *rec)
+}
+
+// sendInverse passes a change of a forward edge to the shard of its inverse edge.
+func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
+	rec.List, rec.Peer = f.inverseList(), f.src
+	shard, local := ew.meta.shardOf(rec.List.Vertex)
+	if local {
+		return ew.applyInverse(&rec)
+	}
+	ew.streams.send(shard, &rec)
+	return nil
+}
+
+// applyInverse applies a change of a forward edge to its inverse list. Records arrive exactly once and
+// in order, so the list normally is in the state that the record expects. If it is not, the list is
+// corrected, because stopping the shard on every node would not help.
+func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
+	switch {
+	case rec.Kind == codec.RecSync:
+		return ew.lists.tolerate(rec.List, ew.syncInverse(rec))
+	case rec.Kind >= codec.RecHide:
+		if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil || rec.Kind == codec.RecDeleteHidden {
+			return err
+		}
+		return ew.enforceMark(rec)
+	case ew.lists.canAddBlind(rec):
+		ew.lists.addBlind(rec, ew.logRecord(rec))
+	default:
+		matched, err := ew.writeInverse(rec)
+		if err == nil && !matched {
+			return ew.repairMismatch(rec)
+		}
+		if err != nil {
+			if err := ew.lists.tolerate(rec.List, err); err != nil {
+				return err
+			}
+			// Whether corruption is noticed depends on the cache, so it must not affect positions.
+			ew.logRecord(rec)
+		}
+	}
+	if err := ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind)); err != nil || rec.Kind != codec.RecAdd {
+		return err
+	}
+	return ew.enforceMark(rec)
+}
+
+// writeInverse adds, updates or deletes an inverse edge. It changes nothing and returns false if the
+// list is not in the state that the record expects.
+func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) {
+	l, err := ew.lists.open(rec.List)
+	if err != nil {
+		return false, err
+	}
+	switch rec.Kind {
+	case codec.RecAdd:
+		matched, err = l.w.Insert(edgeOf(rec))
+		if err == nil && !matched && rec.List.Dir == graph.In && len(rec.Props) == 0 {
+			// A replica that adds this edge blindly cannot notice the duplicate, and this one must
+			// reach the same state. A check corrects the totals later.
+			ew.lists.reportMismatch(rec)
+			_, _, err = l.w.Update(edgeOf(rec))
+			matched = true
+		}
+	case codec.RecUpdate:
+		_, matched, err = l.w.Update(edgeOf(rec))
+	case codec.RecDelete:
+		_, matched, err = l.w.Delete(rec.Peer)
+	}
+	if err == nil && matched {
+		ew.logChange(l, *rec)
+	}
+	return matched, l.wrap(err)
+}
+
+// visibleDelta returns how a record changes the number of visible edges.
+func visibleDelta(kind codec.RecordKind) int64 {
+	switch kind {
+	case codec.RecAdd, codec.RecShow:
+		return 1
+	case codec.RecDelete, codec.RecHide:
+		return -1
+	}
+	return 0
+}

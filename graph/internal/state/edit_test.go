@@ -1,0 +1,90 @@
+package state_test
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+func TestEditsComeBackAsTheyWereEncoded(t *testing.T) {
+	want := sampleEdits()
+	cmd := codec.EncodeEdits(want, []int{2, 0, 1})
+	d := wire.Decoder{Rest: cmd[1:]}
+	if n := d.Count(); n != 3 {
+		t.Fatalf("%d edits", n)
+	}
+	for _, i := range []int{2, 0, 1} {
+		if got := codec.DecodeEdit(&d); got != want[i] {
+			t.Errorf("edit %+v, want %+v", got, want[i])
+		}
+	}
+	graphtest.Must(t, d.Finish())
+}
+
+// An edit that this program does not know must stop the shard: another replica would apply it.
+func TestUnknownEditsAreCorruption(t *testing.T) {
+	good := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}
+	for name, change := range map[string]func([]byte){
+		"kind": func(b []byte) { b[5] = byte(counter.Expire) + 1 }, "no kind": func(b []byte) { b[5] = 0 },
+		"condition": func(b []byte) { b[6] = 0x80 }, "flag": func(b []byte) { b[7] = 2 },
+	} {
+		m := graphtest.NewMachine(t, 0, 1)
+		cmd := codec.EncodeEdits([]graph.CounterEdit{good}, []int{0})
+		change(cmd)
+		if _, err := graphtest.ApplyCommands(m, 5, cmd); err == nil {
+			t.Errorf("%s: applied", name)
+		}
+	}
+}
+
+func FuzzEdits(f *testing.F) {
+	f.Add(codec.EncodeEdits(sampleEdits(), []int{0, 1, 2})[1:])
+	f.Fuzz(func(t *testing.T, b []byte) {
+		d := wire.Decoder{Rest: b}
+		var es []graph.CounterEdit
+		var pick []int
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			pick, es = append(pick, len(es)), append(es, codec.DecodeEdit(&d))
+		}
+		if d.Finish() != nil {
+			return
+		}
+		back := wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}
+		back.Count()
+		for i := range es {
+			if got := codec.DecodeEdit(&back); got != es[i] {
+				t.Fatalf("edit %+v, want %+v", got, es[i])
+			}
+		}
+	})
+}
+
+// What edits change is in the change log, once an entry and counter, with what it came to.
+func TestEditsAreChanges(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 1)
+	before := m.Applied().Position
+	res := graphtest.MustApply(t, m, 5, codec.EncodeEdits([]graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1},
+		{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1},
+		{Counter: graph.CounterRef{Key: "b"}, Kind: counter.Read},
+		{Counter: graph.CounterRef{Key: "c"}, Kind: counter.Remove},
+	}, []int{0, 1, 2, 3}))
+	items := res[0].(*codec.EditsResult).Items
+	if len(items) != 4 || items[1].Before.Value != 1 || items[1].Value != 2 || items[3].Changed {
+		t.Errorf("results %+v", items)
+	}
+	if m.Applied().Position != before+1 {
+		t.Errorf("%d changes, want 1", m.Applied().Position-before)
+	}
+	row, err := m.Config().Store.Get(nil, codec.ChangeKey(nil, 0, m.Applied().Position))
+	graphtest.Must(t, err)
+	r := codec.ReadRow(row)
+	if !r.Next() || r.Rec.Kind != codec.RecCounter || r.Rec.Key != "a" || r.Rec.Value != 2 || bytes.Contains(row, []byte("b")) {
+		t.Errorf("change %+v", r.Rec)
+	}
+}

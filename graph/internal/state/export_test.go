@@ -1,0 +1,55 @@
+package state
+
+import (
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// Most tests are in package state_test, because they verify the store with packages that import this
+// one. These accessors show them the applied state, including what has not been written yet.
+
+const (
+	MaxUnwrittenChanges = maxUnwrittenChanges
+	MaxSwitchBytes      = maxSwitchBytes
+)
+
+func (m *Machine) Applied() *view.View                          { return m.newView() }
+func (m *Machine) Config() *Config                              { return &m.cfg }
+func (m *Machine) Counters() *counter.State                     { return m.counters.state }
+func (m *Machine) Recoveries() uint64                           { return m.meta.recoveries }
+func (m *Machine) Owns(s graph.Slot) bool                       { return m.meta.serves(s) }
+func (m *Machine) Stream(peer uint32) *codec.Stream             { return &m.streams.get(peer).Stream }
+func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }
+func (m *Machine) Marks() map[graph.Vertex]codec.Mark           { return m.marks.byVertex }
+func (m *Machine) VertexState(v graph.Vertex) graph.VertexState { return m.marks.state(v) }
+func (m *Machine) Epoch() uint64                                { return m.restore.epoch }
+func (m *Machine) RestorePhase() graph.RestorePhase             { return m.restore.phase }
+func (m *Machine) RestoreRow() []byte                           { return m.restore.encode() }
+func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }
+func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists.count(l) }
+
+// HasBlindAdds reports whether the current batch has added to a list without reading it.
+func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
+	l := m.lists.opened[key]
+	return l != nil && l.w == nil
+}
+
+// RestoreLastActive decodes the time of the last client activity from a restore row.
+func RestoreLastActive(row []byte) (int64, error) {
+	r, err := decodeRestore(row)
+	return r.lastActive, err
+}
+
+func decodeRestore(row []byte) (r restoreState, err error) {
+	err = r.decode(row)
+	return r, err
+}
+
+func (m *Machine) SetCursor(peer uint32, pos uint64) { m.streams.get(peer).setCursor(pos) }
+
+func (m *Machine) IsHidden(def *graph.EdgeTypeDef, src, dst uint64) (bool, error) {
+	_, _, found, err := m.edges.getHidden(forwardEdge{def, src, dst})
+	return found, err
+}

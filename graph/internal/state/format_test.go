@@ -1,0 +1,387 @@
+package state_test
+
+import (
+	"bytes"
+	"encoding/hex"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+
+// TestFormatsAreFrozen compares everything that is stored or logged with golden
+// bytes. A difference means that existing data directories would be misread: do not
+// rewrite the file, give the format a new version.
+func TestFormatsAreFrozen(t *testing.T) {
+	var b strings.Builder
+	line := func(name string, v []byte) { fmt.Fprintf(&b, "%-28s %s\n", name, hex.EncodeToString(v)) }
+
+	user, note := graph.Vertex{Type: 1, ID: 42}, graph.Vertex{Type: 2, ID: 1<<62 + 7}
+	l := graph.ListKey{Vertex: note, Type: 3, Dir: graph.In}
+	line("slots", []byte(fmt.Sprint(graph.SlotOf(user), graph.SlotOf(note), graph.SlotOfKey("hits"), graph.SlotOfKey(""))))
+	line("key head", codec.AppendHeadKey(nil, l))
+	line("key page", codec.AppendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, Num: 0x01020304}))
+	line("key counter row", codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: user, Metric: 1}))
+	line("key free counter", codec.AppendCounterKey(nil, &graph.CounterRef{Key: "hits"}))
+	line("key meta", codec.AppendLocalKey(nil, 3, codec.LocalMeta))
+	line("key change", codec.ChangeKey(nil, 3, 0x0102))
+	line("key outbox", codec.OutboxKey(nil, 3, 4, 0x0102))
+	line("key stream", codec.StreamKey(nil, 3, codec.LocalStreamIn, 4))
+	line("stream row", (&codec.Stream{Cursor: 2}).EncodeIncoming())
+
+	recs := sampleRecords()
+	for _, withPrev := range []bool{true, false} {
+		w := codec.RowWriter{WithPrev: withPrev}
+		for i := range recs {
+			w.Add(&recs[i])
+		}
+		line(fmt.Sprintf("row prev=%v", withPrev), w.Buf)
+	}
+	props, err := graph.EncodeProps(map[string]string{"b": "2", "a": "1"})
+	graphtest.Must(t, err)
+	line("props", props)
+	line("cmd mutate", codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}))
+	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
+	line("cmd deliver", d.Encode())
+	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}
+	line("cmd deliver after split", d.Encode())
+	line("cmd claims", codec.EncodeSetOwners(graph.InitialOwners(2)))
+	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
+	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
+	line("family", f.Encode())
+	line("stream out", (&codec.Stream{Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}).EncodeOutgoing())
+	line("cmd trim", codec.Trim{To: 1, Epoch: 2, Pos: 3}.Encode())
+	inc := sampleIncrements()
+	line("cmd increment", inc.Encode())
+	line("cmd set", codec.EncodeSetCounter(&graph.CounterRef{Key: "k"}, -5, 7))
+	line("cmd remove", codec.EncodeRemoveCounter(&graph.CounterRef{Vertex: user, Metric: 2}))
+	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
+	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
+	line("cmd backfill", codec.BackfillStep{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, From: codec.BeforeSlot(3), To: codec.AfterSlot(700)}.Encode())
+	line("backfills", codec.BackfillCursors{{codec.DerivedName{Vertex: 1, Metric: 2}, codec.PrefixOf(note)}, {codec.DerivedName{Vertex: 3, Metric: 4}, codec.VertexPrefix{}}}.Encode())
+	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
+	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Peer: 1 << 40}, Edges: 128}.Encode())
+	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
+	line("cmd given", codec.EncodeStreamEnd(4095))
+	line("key mark", codec.MarkKey(nil, note))
+	line("mark", sampleMark().Encode())
+	w := codec.RowWriter{}
+	for _, r := range hiddenRecords() {
+		w.Add(&r)
+	}
+	line("row of hidden edges", w.Buf)
+	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
+	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
+	line("cmd recover", store.RecoverCommand())
+	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
+	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Pos: 3, Time: 1000, Written: 7}, {Pos: 300, Time: 1001, Written: 60}}}
+	line("retained", log.Encode())
+	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
+	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
+	line("cmd tell", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
+	line("cmd amend", sampleAmendment().Encode())
+	line("cmd seal", codec.EncodeCheckpoint(300))
+	w = codec.RowWriter{}
+	for _, r := range mendRecords() {
+		w.Add(&r)
+	}
+	line("row of mends", w.Buf)
+	tok := sampleToken()
+	line("token", []byte(tok.Encode()))
+	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
+	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: "x"}.Encode(graphtest.PageKey, &q)))
+
+	golden(t, "formats.txt", b.String())
+}
+
+func golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("testdata", name)
+	if *rewrite {
+		graphtest.Must(t, os.WriteFile(path, []byte(got), 0o644))
+		return
+	}
+	want, err := os.ReadFile(path)
+	graphtest.Must(t, err)
+	if string(want) != got {
+		t.Errorf("%s differs; got:\n%s", path, got)
+	}
+}
+
+func sampleRecords() []codec.Record {
+	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
+	return []codec.Record{
+		{Pos: 1000, Kind: codec.RecAdd, List: l, Peer: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
+		{Pos: 1001, Kind: codec.RecDelete, List: l, Peer: 1 << 63, Time: 1_700_000_000_000_005, PrevVersion: 1000},
+		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, PrevVersion: 2},
+		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17},
+		{Pos: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
+		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
+		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, Expires: true},
+		{Pos: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
+	}
+}
+
+func sampleAmendment() *codec.Adjustment {
+	return &codec.Adjustment{ID: "mend:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
+}
+
+func mendRecords() []codec.Record {
+	at := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
+	return []codec.Record{
+		{Pos: 5, Kind: codec.RecSync, List: at, Peer: 9, Time: 44, Props: []byte("p"), Bits: codec.SyncVisible},
+		{Pos: 6, Kind: codec.RecSync, List: at, Peer: 9, Bits: codec.SyncAbsent},
+		{Pos: 7, Kind: codec.RecRepaired, List: at, Peer: 9, Time: 44},
+	}
+}
+
+func sampleMark() *codec.Mark {
+	return &codec.Mark{State: graph.VertexHiding, Job: 77, Began: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Peer: 9}, Scanned: true}
+}
+
+func hiddenRecords() []codec.Record {
+	at, to := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
+	return []codec.Record{
+		{Pos: 5, Kind: codec.RecRequestDelete, List: to, Peer: 7},
+		{Pos: 6, Kind: codec.RecRequestHide, List: to, Peer: 7},
+		{Pos: 7, Kind: codec.RecRequestShow, List: to, Peer: 7},
+		{Pos: 9, Kind: codec.RecHide, List: at, Peer: 9, Time: 1000, Bits: codec.HiddenBySource | codec.HiddenByDestination},
+		{Pos: 10, Kind: codec.RecShow, List: at, Peer: 9, Time: 1000, Props: []byte("p")},
+		{Pos: 300, Kind: codec.RecDeleteHidden, List: at, Peer: 9, Time: 1000},
+	}
+}
+
+func sampleMutations() []graph.Mutation {
+	return []graph.Mutation{
+		{Op: graph.OpAdd, Type: 1, Src: 1, Dst: graph.MaxID, Time: 5, Props: []byte("abc")},
+		{Op: graph.OpDelete, Type: 300, Src: 1 << 40, Dst: 2},
+		{Op: graph.OpUpdate, Type: 2, Src: 7, Dst: 8, Time: -1},
+	}
+}
+
+func sampleIncrements() codec.Increments {
+	return codec.Increments{RequestID: "id", Ordinals: []uint32{0, 7}, Items: []graph.Increment{
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Delta: -3, Min: -10, HasMin: true, Max: 9, HasMax: true, ExpireAt: 77},
+		{Counter: graph.CounterRef{Key: "free"}, Delta: 1},
+	}}
+}
+
+func sampleEdits() []graph.CounterEdit {
+	return []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "k\xff"}, Kind: counter.Add, Value: -2},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Kind: counter.Put, If: counter.IfAbsent, Value: 7, Keep: true},
+		{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Expire, If: counter.IfExpiring | counter.IfLater, ExpireAt: 99},
+	}
+}
+
+func sampleToken() graph.Token {
+	t := graph.Token{Timeline: 0x0123456789abcdef, Overflow: true}
+	t.Observe(1, 100)
+	t.Observe(4095, 1<<40)
+	t.AddPending(graph.PendingInverse{Src: 3, Pos: 9, Dst: 4})
+	return t
+}
+
+func TestRowsAndCommandsComeBackAsTheyWere(t *testing.T) {
+	recs := append(sampleRecords(), hiddenRecords()...)
+	for i := range hiddenRecords() {
+		recs[len(sampleRecords())+i].Pos += 2000
+	}
+	w := codec.RowWriter{WithPrev: true}
+	for i := range recs {
+		w.Add(&recs[i])
+	}
+	mk, err := codec.DecodeMark(sampleMark().Encode())
+	graphtest.Must(t, err)
+	if mk != *sampleMark() {
+		t.Errorf("mark: %+v, want %+v", mk, *sampleMark())
+	}
+	r := codec.ReadRow(w.Buf)
+	for i := range recs {
+		if !r.Next() {
+			t.Fatalf("record %d: %v", i, r.Err())
+		}
+		if got, want := fmt.Sprintf("%+v", r.Rec), fmt.Sprintf("%+v", recs[i]); got != want {
+			t.Errorf("record %d: %s, want %s", i, got, want)
+		}
+	}
+	if r.Next() || r.Err() != nil {
+		t.Errorf("after the last record: %v", r.Err())
+	}
+	inc := sampleIncrements()
+	back, err := codec.DecodeIncrements(inc.Encode()[1:])
+	graphtest.Must(t, err)
+	if got, want := fmt.Sprintf("%+v", *back), fmt.Sprintf("%+v", inc); got != want {
+		t.Errorf("increments: %s, want %s", got, want)
+	}
+	tok := sampleToken()
+	tb, err := graph.ParseToken(tok.Encode())
+	graphtest.Must(t, err)
+	if fmt.Sprintf("%+v", *tb) != fmt.Sprintf("%+v", tok) {
+		t.Errorf("token: %+v, want %+v", *tb, tok)
+	}
+	s := graph.DefaultSchema()
+	timeline, sb, shards, err := codec.DecodeInit(codec.EncodeInit(5, s, 3)[1:])
+	graphtest.Must(t, err)
+	if timeline != 5 || shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
+		t.Error("init differs")
+	}
+}
+
+func TestPropsComeBackAndAreSorted(t *testing.T) {
+	m := map[string]string{"z": "", "a": "x", "m": "\x00ü"}
+	b, err := graph.EncodeProps(m)
+	graphtest.Must(t, err)
+	back, err := graph.DecodeProps(b)
+	graphtest.Must(t, err)
+	if fmt.Sprint(back) != fmt.Sprint(m) {
+		t.Errorf("%v, want %v", back, m)
+	}
+	for _, bad := range []map[string]string{{"": "x"}, {"a": "\xff"}, {"a": strings.Repeat("x", graph.MaxProps)}} {
+		if _, err := graph.EncodeProps(bad); err == nil {
+			t.Errorf("%.20v was accepted", bad)
+		}
+	}
+	if _, err := graph.DecodeProps([]byte{1, 'b', 0, 1, 'a', 0}); err == nil {
+		t.Error("properties out of order were accepted")
+	}
+}
+
+// keySpaces: rows of different kinds never share a key, and a shard's data is
+// one span.
+func TestKeysSortBySlotThenVertex(t *testing.T) {
+	var keys [][]byte
+	for id := uint64(1); id < 200; id++ {
+		l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1}
+		keys = append(keys, codec.AppendHeadKey(nil, l), codec.AppendPageKey(nil, l, edgelist.PageID{Num: 1}),
+			codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: l.Vertex, Metric: 1}), codec.AppendCounterKey(nil, &graph.CounterRef{Key: fmt.Sprint(id)}))
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	for i := 1; i < len(keys); i++ {
+		if bytes.Equal(keys[i-1], keys[i]) {
+			t.Fatalf("key %x twice", keys[i])
+		}
+	}
+	lower, upper := codec.SlotSpan(0, graph.NumSlots-1)
+	for _, k := range keys {
+		if bytes.Compare(k, lower) < 0 || bytes.Compare(k, upper) >= 0 {
+			t.Fatalf("key %x lies outside of all slots", k)
+		}
+	}
+	if bytes.Compare(codec.AppendLocalKey(nil, 0, 'a'), upper) < 0 {
+		t.Fatal("local rows lie among the data")
+	}
+}
+
+func FuzzDecoders(f *testing.F) {
+	recs := sampleRecords()
+	w := codec.RowWriter{WithPrev: true}
+	for i := range recs {
+		w.Add(&recs[i])
+	}
+	inc := sampleIncrements()
+	d := codec.Delivery{From: 1, Rows: [][]byte{w.Buf}}
+	for _, seed := range [][]byte{w.Buf, inc.Encode(), d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5))} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r := codec.ReadRow(b)
+		for n := 0; r.Next(); n++ {
+			if n > len(b) {
+				t.Fatal("more records than bytes")
+			}
+		}
+		mu := wire.Decoder{Rest: b}
+		for n := mu.Count(); n > 0 && mu.Err == nil; n-- {
+			codec.DecodeMutation(&mu)
+		}
+		if v, err := codec.DecodeIncrements(b); err == nil {
+			if again, err := codec.DecodeIncrements(v.Encode()[1:]); err != nil || len(again.Items) != len(v.Items) {
+				t.Fatalf("increments do not come back: %v", err)
+			}
+		}
+		if v, err := codec.DecodeDelivery(b); err == nil {
+			cmd := v.Encode()
+			if again, err := codec.DecodeDelivery(cmd[1:]); err != nil || len(again.Rows) != len(v.Rows) || again.UpTo != v.UpTo {
+				t.Fatalf("delivery does not come back: %v", err)
+			}
+		}
+		_, _ = codec.DecodeTrim(b)
+		_, _ = codec.DecodeBackfills(b)
+		_, _ = codec.DecodeBackfillStep(b)
+		_, _ = codec.DecodeMark(b)
+		_, _ = codec.DecodeMarkCommand(b)
+		_, _ = codec.DecodeJobStep(b)
+		_, _ = codec.DecodeJobEnd(b)
+		_, _ = codec.DecodeTotals(b)
+		_, _ = codec.DecodeRepairInverse(b)
+		_, _ = codec.DecodeAdjustment(b)
+		_, _ = codec.DecodeSkip(b)
+		_, _, _, _ = codec.DecodeInit(b)
+		_, _ = codec.DecodeOwners(b)
+		_, _ = new(codec.Stream).DecodeIncoming(b), new(codec.Stream).DecodeOutgoing(b)
+		_, _ = codec.DecodeMeta(b)
+		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
+			if back, err := graph.EncodeProps(m); err == nil && len(back) > len(b) {
+				t.Fatal("properties grew")
+			}
+		}
+		_, _ = graph.ParseToken(string(b))
+		_, _ = graph.ParsePageCursor(graphtest.PageKey, &graph.ListQuery{PageToken: string(b)})
+	})
+}
+
+func FuzzSchema(f *testing.F) {
+	f.Add([]byte(graph.DefaultSchema().YAML()))
+	f.Add([]byte("vertices: [{name: a, id: 1}]\nedges: [{name: b, id: 1, from: a, to: a}]\n"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s, err := graph.ParseSchema(b)
+		if err != nil {
+			return
+		}
+		again, err := graph.ParseSchema([]byte(s.YAML()))
+		if err != nil || !bytes.Equal(again.Encode(), s.Encode()) {
+			t.Fatalf("a schema does not come back from its YAML: %v", err)
+		}
+		if err := s.Extends(s); err != nil {
+			t.Fatalf("a schema does not extend itself: %v", err)
+		}
+	})
+}
+
+// A command that no version of this program wrote stops the shard with an error
+// marked as corruption, never with a panic.
+func FuzzApply(f *testing.F) {
+	inc := sampleIncrements()
+	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), sampleAmendment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, cmd []byte) {
+		m := graphtest.NewMachine(t, 0, 1)
+		defer m.Close()
+		if _, err := graphtest.ApplyCommands(m, 1, cmd); err == nil {
+			b := m.Config().Store.NewBatch()
+			defer b.Close()
+			if err := m.WriteBatch(b); err != nil {
+				t.Fatal(err)
+			}
+			graphtest.Must(t, b.Commit(kv.NoSync))
+			m.Publish(2)
+		}
+	})
+}

@@ -1,0 +1,232 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// A hidden edge moves to separate lists at both ends, so reads and counts need no filter. The change
+// log reports it as deleted, and as added when it is restored. In the hidden forward list, the first
+// byte of its properties says which of its two vertices hide it. The hidden inverse edge has no
+// properties.
+//
+// Only the shard of the source changes a forward edge. The shard of the destination sends it requests.
+// A request names the edge and the desired state, so it is harmless if it arrives late or twice.
+
+// getHidden looks up a hidden forward edge.
+func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, found bool, err error) {
+	if !ew.lists.mayHave(f.def.ID, graph.HiddenOut) {
+		return nil, e, false, nil
+	}
+	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
+}
+
+// checkAdd returns the outcome of an add that involves a hidden edge or a marked vertex. It returns 0
+// if the add may proceed.
+func (ew *edgeWriter) checkAdd(f forwardEdge) (graph.Outcome, error) {
+	src, dst := ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex)
+	if src == graph.VertexDeleting || dst == graph.VertexDeleting {
+		return graph.RejectedDeleting, nil
+	}
+	if _, _, found, err := ew.getHidden(f); found || err != nil {
+		return graph.Unchanged, err
+	}
+	if !src.HidesEdges() && !dst.HidesEdges() {
+		return 0, nil
+	}
+	if _, _, found, err := ew.lists.get(f.list(), f.dst); found || err != nil {
+		return graph.Unchanged, err // The job has not reached this edge yet.
+	}
+	return graph.RejectedHidden, nil
+}
+
+func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
+	hidden, old, found, err := ew.getHidden(f)
+	if err != nil || !found {
+		return graph.Unchanged, err
+	}
+	if _, _, err := hidden.w.Delete(f.dst); err != nil {
+		return 0, hidden.wrap(err)
+	}
+	pos := ew.countHiddenChange(hidden, codec.RecDelete)
+	return graph.Changed, ew.sendInverse(f, codec.Record{Kind: codec.RecDeleteHidden, Pos: pos, Time: old.Time})
+}
+
+// countHiddenChange assigns a position to a change of a hidden list. The change is not logged.
+func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint64 {
+	pos := ew.log.next(graph.SlotOf(l.key.Vertex))
+	l.w.SetVersion(pos)
+	ew.lists.totals.Add(l.key, kind)
+	return pos
+}
+
+// setHiddenBits sets and clears the bits that hide a forward edge. The mark of the source vertex takes
+// precedence over the arguments.
+func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
+	switch state := ew.marks.state(f.list().Vertex); {
+	case state == graph.VertexDeleting:
+		// The job scans hidden edges first, so it would miss an edge that is hidden now.
+		_, err := ew.delete(f)
+		return err
+	case state.HidesEdges():
+		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
+	}
+	_, e, visible, err := ew.lists.get(f.list(), f.dst)
+	if err != nil || visible && set&^unset == 0 {
+		return err
+	}
+	if !visible {
+		return ew.updateHiddenBits(f, set, unset)
+	}
+	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: set &^ unset}
+	e.Props = append([]byte{rec.Bits}, e.Props...)
+	if rec.Pos, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, e); err != nil {
+		return err
+	}
+	return ew.sendInverse(f, rec)
+}
+
+// updateHiddenBits is setHiddenBits for an edge that is not visible.
+func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
+	hidden, e, found, err := ew.getHidden(f)
+	if err != nil || !found {
+		return err
+	}
+	if len(e.Props) == 0 {
+		return hidden.wrap(kv.Corruptionf("the hidden edge to %d has no flags", f.dst))
+	}
+	bits := (e.Props[0] | set) &^ unset
+	if bits == e.Props[0] {
+		return nil
+	}
+	if bits == 0 {
+		rec := codec.Record{Kind: codec.RecShow, Peer: f.dst, Time: e.Time, Props: slices.Clone(e.Props[1:])}
+		if rec.Pos, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, edgeOf(&rec)); err != nil {
+			return err
+		}
+		return ew.sendInverse(f, rec)
+	}
+	e.Props = append([]byte{bits}, e.Props[1:]...)
+	if _, _, err := hidden.w.Update(e); err != nil {
+		return hidden.wrap(err)
+	}
+	pos := ew.countHiddenChange(hidden, codec.RecUpdate)
+	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
+		return nil
+	}
+	// The destination may have been restored since it sent its request. This record makes it check
+	// its mark again and withdraw the request if necessary.
+	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Pos: pos, Time: e.Time})
+}
+
+// move moves an edge from a visible list to its hidden counterpart (RecHide) or back (RecShow). It
+// stores e in the target list and returns the position of the change.
+func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (uint64, error) {
+	visible, err := ew.lists.open(key)
+	if err != nil {
+		return 0, err
+	}
+	hidden, err := ew.lists.open(key.WithDir(hiddenDir))
+	if err != nil {
+		return 0, err
+	}
+	from, to, hiddenChange := visible, hidden, codec.RecAdd
+	change := codec.Record{Kind: codec.RecDelete, Peer: e.Peer, Time: e.Time}
+	if kind == codec.RecShow {
+		from, to, hiddenChange = hidden, visible, codec.RecDelete
+		change.Kind, change.Props = codec.RecAdd, e.Props
+	}
+	if _, _, err := from.w.Delete(e.Peer); err != nil {
+		return 0, from.wrap(err)
+	}
+	if inserted, err := to.w.Insert(e); err != nil || !inserted {
+		return 0, to.wrap(cmp.Or(err, kv.Corruptionf("the edge to %d is both visible and hidden", e.Peer)))
+	}
+	pos := ew.logChange(visible, change)
+	hidden.w.SetVersion(pos)
+	ew.lists.totals.Add(hidden.key, hiddenChange)
+	return pos, nil
+}
+
+// moveInverse hides or restores an inverse edge, or deletes a hidden one.
+func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
+	_, _, isVisible, err := ew.lists.get(rec.List, rec.Peer)
+	if err != nil {
+		return err
+	}
+	hidden, _, isHidden, err := ew.lists.get(rec.List.WithDir(graph.HiddenIn), rec.Peer)
+	if err != nil {
+		return err
+	}
+	if wantVisible := rec.Kind == codec.RecHide; isVisible != wantVisible || isHidden == wantVisible {
+		return ew.repairMismatch(rec)
+	}
+	if rec.Kind == codec.RecDeleteHidden {
+		if _, _, err := hidden.w.Delete(rec.Peer); err != nil {
+			return hidden.wrap(err)
+		}
+		ew.countHiddenChange(hidden, codec.RecDelete)
+		return nil
+	}
+	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
+		return err
+	}
+	return ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind))
+}
+
+// enforceMark requests the change that the destination's mark requires of an edge that has just arrived
+// or been hidden. Because of this, a job has to scan each list only once.
+func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
+	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
+	switch state := ew.marks.state(rec.List.Vertex); {
+	case state == graph.VertexDeleting:
+		return ew.request(codec.RecRequestDelete, rec.List, rec.Peer)
+	case state.HidesEdges() && !hiddenByDst:
+		return ew.request(codec.RecRequestHide, rec.List, rec.Peer)
+	case !state.HidesEdges() && (hiddenByDst || rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden):
+		// The vertex may have been restored while its request to hide the edge was in flight.
+		return ew.request(codec.RecRequestShow, rec.List, rec.Peer)
+	}
+	return nil
+}
+
+// request sends a request for the forward edge that corresponds to an edge in the inverse list l.
+func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
+	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
+	rec := codec.Record{Kind: kind, Pos: ew.log.reserve(), List: def.ForwardList(src), Peer: l.Vertex.ID}
+	if mark, ok := ew.marks.byVertex[l.Vertex]; ok {
+		mark.LastRequest = rec.Pos
+		ew.marks.set(l.Vertex, mark)
+	}
+	shard, local := ew.meta.shardOf(rec.List.Vertex)
+	if local {
+		return ew.applyRequest(&rec)
+	}
+	ew.streams.send(shard, &rec)
+	return nil
+}
+
+func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
+	def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type)
+	if !ok {
+		return kv.Corruptionf("record %d has unknown edge type %d", rec.Pos, rec.List.Type)
+	}
+	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Peer})
+}
+
+// changeOnBehalfOf deletes, hides or restores a forward edge for the vertex that bit stands for.
+func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f forwardEdge) error {
+	switch request {
+	case codec.RecRequestHide:
+		return ew.setHiddenBits(f, bit, 0)
+	case codec.RecRequestShow:
+		return ew.setHiddenBits(f, 0, bit)
+	}
+	_, err := ew.delete(f)
+	return err
+}

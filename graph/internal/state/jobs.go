@@ -1,0 +1,204 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+const (
+	maxStepEdges   = 512  // per step of a job
+	maxRunningJobs = 1000 // per shard
+)
+
+// jobRunner applies the commands of the jobs that delete, hide or restore all edges of a vertex.
+//
+// A mark command starts a job. Step commands then scan each list of the vertex once. A step changes
+// forward edges directly and sends requests for the others. It names the cursor from which it
+// continues, so a duplicate step does nothing. An end command finishes the job once all lists are
+// scanned and all requests are applied.
+type jobRunner struct {
+	meta     *metadata
+	log      *changeLog
+	streams  *streamSet
+	lists    *listSet
+	marks    *markSet
+	counters *counterSet
+	edges    *edgeWriter
+}
+
+// applyMark starts a job, unless the vertex is already in the requested state or on the way to it.
+func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
+	cmd, err := codec.DecodeMarkCommand(body)
+	if err != nil {
+		return res, err
+	}
+	v, schema := cmd.Vertex, jr.meta.schema
+	if !schema.HasVertexType(v.Type) || !jr.meta.serves(graph.SlotOf(v)) {
+		return codec.MarkResult{NotOwned: true}, nil
+	}
+	old := jr.marks.byVertex[v]
+	next, rejected := nextVertexState(old.State, cmd.Op)
+	if rejected != nil {
+		rejected = fmt.Errorf("%s %d: %w", schema.VertexTypeName(v.Type), v.ID, rejected)
+	}
+	if next == old.State {
+		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
+	}
+	if _, running := jr.marks.running[v]; !running && len(jr.marks.running) >= maxRunningJobs {
+		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w", jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
+		return res, nil
+	}
+	mark := codec.Mark{State: next, Job: jr.log.reserve(), Began: jr.meta.clock.Now, LastRequest: old.LastRequest}
+	for _, l := range listsToScan(schema, v, next) {
+		n, err := jr.lists.count(l)
+		if err != nil {
+			return res, err
+		}
+		mark.Total += n
+	}
+	if next == graph.VertexDeleting {
+		err = jr.counters.removeMetrics(v)
+	}
+	jr.marks.set(v, mark)
+	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState, error) {
+	switch {
+	case op == graph.VertexDelete:
+		return graph.VertexDeleting, nil
+	case s == graph.VertexDeleting:
+		return s, graph.ErrDeleting
+	case op == graph.VertexHide && !s.HidesEdges():
+		return graph.VertexHiding, nil
+	case op == graph.VertexRestore && s.HidesEdges():
+		return graph.VertexRestoring, nil
+	}
+	return s, nil
+}
+
+// listsToScan returns the lists of a job in scan order. The hidden lists of each edge type come first,
+// so that a job does not revisit the edges that it hides.
+func listsToScan(schema *graph.Schema, v graph.Vertex, state graph.VertexState) (lists []graph.ListKey) {
+	for _, def := range schema.EdgeTypes() {
+		add := func(dir graph.Direction, include bool) {
+			if include {
+				lists = append(lists, graph.ListKey{Vertex: v, Type: def.ID, Dir: dir})
+			}
+		}
+		isSrc, isDst := def.From == v.Type, def.To == v.Type
+		add(graph.HiddenOut, isSrc)
+		add(graph.HiddenIn, isDst)
+		if state != graph.VertexRestoring {
+			add(graph.Out, isSrc)
+			add(graph.In, isDst && !def.Symmetric)
+		}
+	}
+	return lists
+}
+
+func (jr *jobRunner) applyStep(body []byte) error {
+	step, err := codec.DecodeJobStep(body)
+	if err != nil {
+		return err
+	}
+	mark, ok := jr.marks.byVertex[step.Vertex]
+	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
+		return nil
+	}
+	remaining := int(min(step.Edges, maxStepEdges))
+	mark.Scanned = true
+	for _, l := range listsToScan(jr.meta.schema, step.Vertex, mark.State) {
+		if !mark.Cursor.HasNotPassed(l) {
+			continue
+		}
+		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
+			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
+		}
+		peers, err := jr.peersAfter(l, mark.Cursor.Peer, remaining)
+		if err != nil {
+			return err
+		}
+		for _, peer := range peers {
+			if err := jr.processEdge(l, peer, mark.State); err != nil {
+				return fmt.Errorf("list %v, peer %d: %w", l, peer, err)
+			}
+			mark.Cursor.Peer = peer
+			mark.Done++
+		}
+		if remaining -= len(peers); remaining == 0 {
+			mark.Scanned = false
+			break
+		}
+	}
+	mark.LastRequest = jr.marks.byVertex[step.Vertex].LastRequest // The step may have sent requests.
+	jr.marks.set(step.Vertex, mark)
+	return nil
+}
+
+// peersAfter returns up to limit peers of a list that are greater than after, in ascending order.
+func (jr *jobRunner) peersAfter(key graph.ListKey, after uint64, limit int) (peers []uint64, err error) {
+	l, err := jr.lists.open(key)
+	if err != nil {
+		return nil, err
+	}
+	q := edgelist.Query{Order: edgelist.ByID}
+	if after > 0 {
+		q.From = &edgelist.Key{ID: after}
+	}
+	it := l.w.Iter(q)
+	for len(peers) < limit && it.Next() {
+		peers = append(peers, it.Edge().Peer)
+	}
+	return peers, l.wrap(it.Err())
+}
+
+func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.VertexState) error {
+	request := codec.RecRequestShow
+	switch state {
+	case graph.VertexDeleting:
+		request = codec.RecRequestDelete
+	case graph.VertexHiding:
+		request = codec.RecRequestHide
+	}
+	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
+	// The forward edge of a symmetric type is stored at the smaller ID.
+	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= peer {
+		return jr.edges.request(request, l, peer)
+	}
+	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, request, forwardEdge{def, l.Vertex.ID, peer})
+}
+
+// applyEnd finishes a job if it is complete. A deleted vertex must have no edges left, and a hidden
+// vertex must have no visible ones.
+func (jr *jobRunner) applyEnd(body []byte) error {
+	cmd, err := codec.DecodeJobEnd(body)
+	if err != nil {
+		return err
+	}
+	mark, ok := jr.marks.byVertex[cmd.Vertex]
+	if !ok || mark.Job != cmd.Job || !mark.Running() || !mark.Scanned || !jr.streams.trimmedUpTo(mark.LastRequest) {
+		return nil
+	}
+	for _, l := range listsToScan(jr.meta.schema, cmd.Vertex, mark.State) {
+		if mark.State != graph.VertexDeleting && l.Dir > graph.In {
+			continue
+		}
+		if n, err := jr.lists.count(l); err != nil || n > 0 {
+			return err
+		}
+	}
+	switch mark.State {
+	case graph.VertexHiding:
+		mark.State = graph.VertexHidden
+	case graph.VertexDeleting:
+		mark, err = codec.Mark{}, jr.counters.removeMetrics(cmd.Vertex)
+	default:
+		mark = codec.Mark{}
+	}
+	jr.marks.set(cmd.Vertex, mark)
+	return err
+}

@@ -1,0 +1,364 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/statemachine"
+)
+
+// Config configures a Machine. The callbacks may be nil. They must not block.
+type Config struct {
+	ID    uint32
+	Store kv.Store
+	Lists edgelist.Options
+	// CounterRows limits the cache of decoded counter rows. Zero selects the default.
+	CounterRows int
+	// Activity, if non-nil, collects the statistics that the replicas of a node share.
+	Activity *view.Activity
+
+	// OnOwnersChanged is called when a view with new slot owners has been published.
+	OnOwnersChanged func(graph.Owners)
+	// OnSplit is called when the initial state of a child shard has been written.
+	OnSplit func(child uint32)
+	// OnTimeline is called with the current timeline before a view is published.
+	OnTimeline func(timeline uint64)
+	// OnCorrupt is called when the replica finds a fault. It reports whether it stopped the replica.
+	OnCorrupt func(error) (stopped bool)
+	// OnMismatch is called for each delivered record that did not match its inverse list.
+	OnMismatch func(error)
+	// OtherReplicas returns the slot ranges of the node's replicas, except for the given shard.
+	OtherReplicas func(except uint32) []graph.ShardDescriptor
+}
+
+// Machine is the state machine of one shard. It implements statemachine.Machine. Only Views, Parts,
+// ValidateKey, IsSplitCommand and Close may be called concurrently with other methods.
+type Machine struct {
+	cfg    Config
+	cache  *pagecache.Cache
+	views  *view.Publisher
+	outbox OutboxListener
+
+	// load replaces all components, so nothing survives the installation of a snapshot.
+	restore  *restoreState
+	meta     *metadata
+	log      *changeLog
+	streams  *streamSet
+	lists    *listSet
+	marks    *markSet
+	counters *counterSet
+	derived  *derivedCounters
+	edges    *edgeWriter
+	jobs     *jobRunner
+
+	entry          entryState
+	batch          batchState
+	overlayVersion uint64 // number of views that were published without a write
+}
+
+// entryState holds what the commands of one log entry defer to its end.
+type entryState struct {
+	owners    graph.Owners // newer slot owners, or nil
+	split     *codec.Split
+	recovered bool // the entry recovers the shard from the loss of its quorum
+	effects   statemachine.Effects
+}
+
+// batchState describes the entries that were applied after the last write.
+type batchState struct {
+	startPos     uint64
+	startTime    int64
+	countersOnly bool
+	checkpoint   uint64      // ID under which the next view is pinned, or 0
+	child        *childShard // shard that was split off, or nil
+	lostSlots    bool
+}
+
+// Open loads the state of a shard and publishes its first view. A shard without rows is empty until
+// it applies an init command.
+func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
+	if cfg.Activity == nil {
+		cfg.Activity = new(view.Activity)
+	}
+	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
+	m.views = view.NewPublisher(cfg.ID, cache, cfg.Activity, cfg.OnCorrupt)
+	if err := m.load(counter.Clock{}); err != nil {
+		return nil, fmt.Errorf("shard %d: %w", cfg.ID, codec.MarkCorruption(err))
+	}
+	return m, m.RenewView()
+}
+
+// load creates the components and reads their rows.
+func (m *Machine) load(clock counter.Clock) error {
+	rows := shardRows{store: m.cfg.Store, shard: m.cfg.ID}
+	m.batch = batchState{}
+	m.restore = &restoreState{rows: rows}
+	m.meta = &metadata{rows: rows, restore: m.restore, clock: clock}
+	m.log = newChangeLog(rows, m.cfg.Activity)
+	m.streams = &streamSet{rows: rows}
+	m.lists = newListSet(rows, &m.cfg, m.cache, m.views)
+	m.marks = newMarkSet()
+	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, meta: m.meta, log: m.log}
+	m.derived = &derivedCounters{
+		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
+		deltas: map[graph.CounterRef]int64{},
+	}
+	m.edges = &edgeWriter{meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, derived: m.derived}
+	m.jobs = &jobRunner{
+		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
+	}
+	if found, err := m.log.load(); err != nil || !found {
+		return err
+	}
+	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load()); err != nil {
+		return err
+	}
+	return m.openSlots()
+}
+
+// openSlots loads the state that is stored under the shard's slots.
+func (m *Machine) openSlots() error {
+	own := m.meta.own
+	if own == nil {
+		return nil
+	}
+	for s := own.First; s <= own.Last; s++ {
+		m.views.SetLastChange(s, m.log.pos)
+	}
+	return errors.Join(m.counters.open(), m.marks.load(m.cfg.Store, own))
+}
+
+// Views returns the publisher through which the state is read.
+func (m *Machine) Views() *view.Publisher { return m.views }
+
+// SetOutboxListener sets the listener. It must be called before the first entry is applied.
+func (m *Machine) SetOutboxListener(l OutboxListener) { m.outbox = l }
+
+// Close stops the outbox listener and closes the publisher.
+func (m *Machine) Close() {
+	m.outbox.Stop()
+	m.views.Close()
+}
+
+// SetLeader implements statemachine.Machine.
+func (m *Machine) SetLeader(leader bool) {
+	m.views.SetLeader(leader)
+	m.outbox.Stop()
+	if leader {
+		m.outbox.Start(m.restore.epoch, m.streams.states())
+	}
+}
+
+// Apply implements statemachine.Machine.
+func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
+	m.meta.clock, m.entry = counter.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
+	results := make([]any, len(e.Commands))
+	for i, cmd := range e.Commands {
+		var err error
+		if results[i], err = m.applyCommand(cmd); err != nil {
+			return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d, command %d: %w", m.cfg.ID, e.Index, i, err))
+		}
+	}
+	if err := m.finishEntry(); err != nil {
+		return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d: %w", m.cfg.ID, e.Index, err))
+	}
+	return results, nil
+}
+
+func (m *Machine) applyCommand(cmd []byte) (any, error) {
+	if len(cmd) == 0 {
+		return nil, kv.Corruptionf("empty command")
+	}
+	kind := cmd[0]
+	m.batch.countersOnly = m.batch.countersOnly && changesOnlyCounters(kind)
+	switch {
+	case m.restore.closed() && ignoredDuringRestore(kind):
+		return nil, nil
+	case m.meta.schema != nil || kind == codec.CmdInit || kind == codec.CmdRecover:
+		return m.dispatch(kind, cmd[1:])
+	case kind == codec.CmdSetOwners:
+		return nil, nil // Recovery also sends this to shards that were never initialized.
+	}
+	return nil, kv.Corruptionf("command kind %d precedes the init command", kind)
+}
+
+func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
+	switch kind {
+	case codec.CmdInit:
+		return nil, m.applyInit(body)
+	case codec.CmdMutate:
+		return m.edges.applyMutate(body)
+	case codec.CmdDeliver:
+		return m.applyDeliver(body)
+	case codec.CmdTrim:
+		return nil, m.streams.applyTrim(body, m.restore.epoch)
+	case codec.CmdStreamEnd:
+		return m.applyStreamEnd(body)
+	case codec.CmdSetRetention:
+		return nil, m.log.applySetRetention(body, m.meta.clock.Now)
+	case codec.CmdIncrement:
+		return m.counters.applyIncrement(body)
+	case codec.CmdSetCounter:
+		return m.counters.applySet(body)
+	case codec.CmdRemoveCounter:
+		return m.counters.applyRemove(body)
+	case codec.CmdEdit:
+		return m.counters.applyEdits(body)
+	case codec.CmdExpire:
+		return nil, m.counters.applyExpire()
+	case codec.CmdBackfill:
+		return nil, m.derived.applyBackfill(body)
+	case codec.CmdMark:
+		return m.jobs.applyMark(body)
+	case codec.CmdJobStep:
+		return nil, m.jobs.applyStep(body)
+	case codec.CmdJobEnd:
+		return nil, m.jobs.applyEnd(body)
+	case codec.CmdRepairInverse:
+		return m.repairResult(m.edges.applyRepairInverse(body))
+	case codec.CmdClearList:
+		return m.repairResult(m.edges.applyClearList(body))
+	case codec.CmdAdjust:
+		return m.repairResult(m.applyAdjust(body))
+	case codec.CmdCheckpoint:
+		return m.applyCheckpoint(body)
+	case codec.CmdSetOwners:
+		return nil, m.applySetOwners(body)
+	case codec.CmdSplit:
+		return m.applySplit(body)
+	case codec.CmdRestore:
+		return m.applyRestore(body)
+	case codec.CmdRecover:
+		m.applyRecover()
+		return nil, nil
+	case codec.CmdSkip:
+		return m.applySkip(body)
+	}
+	return nil, codec.ErrUnknownCommand(kind)
+}
+
+// applyInit applies the first command of a shard. The same command installs each later schema.
+func (m *Machine) applyInit(body []byte) error {
+	timeline, schema, shards, err := codec.DecodeInit(body)
+	old := m.meta.schema
+	if err != nil || old != nil && schema.Version <= old.Version {
+		return err
+	}
+	m.meta.setSchema(schema)
+	if old != nil {
+		m.derived.startBackfills(old)
+		return nil
+	}
+	owners := graph.InitialOwners(shards)
+	own := owners.OfShard(m.cfg.ID)
+	if own == nil {
+		return kv.Corruptionf("shard %d is not one of the %d initial shards", m.cfg.ID, shards)
+	}
+	// A new replica of a shard that has been split normally starts from a snapshot. If it replayed
+	// the log instead, it would overwrite the data of a child shard on the same node.
+	for _, other := range m.otherReplicas() {
+		if other.First <= own.Last && other.Last >= own.First {
+			return fmt.Errorf("the log begins before a split: slots %d to %d belong to shard %d on this node",
+				other.First, other.Last, other.Shard)
+		}
+	}
+	m.log.timeline = timeline
+	m.meta.setOwners(owners)
+	return m.openSlots()
+}
+
+// finishEntry turns the records of the entry into rows. There is one row per entry, not per batch, so
+// that replicas write the same rows however they group entries.
+func (m *Machine) finishEntry() error {
+	if err := m.derived.finishEntry(); err != nil {
+		return err
+	}
+	if err := m.counters.finishEntry(); err != nil {
+		return err
+	}
+	m.log.finishEntry(m.meta.clock.Now)
+	m.streams.finishEntry()
+	// A checkpoint and the next step of a restore both read the store.
+	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
+	if m.entry.owners != nil {
+		if err := m.adoptOwners(m.entry.owners); err != nil {
+			return err
+		}
+	}
+	if m.entry.split != nil {
+		m.split(*m.entry.split)
+	}
+	return nil
+}
+
+// AfterEntry implements statemachine.Splitter.
+func (m *Machine) AfterEntry() statemachine.Effects { return m.entry.effects }
+
+// WriteBatch implements statemachine.Machine.
+func (m *Machine) WriteBatch(b kv.Batch) error {
+	m.views.BeginWrite()
+	// A restore must come first because it deletes key ranges. A split must come last because it
+	// moves rows that the others write.
+	for _, write := range [...]func(kv.Batch) error{
+		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.log.write, m.streams.write,
+		m.derived.write, m.meta.write, m.writeChild,
+	} {
+		if err := write(b); err != nil {
+			return m.views.Fail(fmt.Errorf("shard %d: write batch: %w", m.cfg.ID, err))
+		}
+	}
+	return nil
+}
+
+// Commit writes and publishes everything that was applied, without a sync. It is for a machine that
+// runs without a Raft group.
+func (m *Machine) Commit() error {
+	b := m.cfg.Store.NewBatch()
+	defer b.Close()
+	if err := m.WriteBatch(b); err != nil {
+		return err
+	}
+	if err := b.Commit(kv.NoSync); err != nil {
+		return m.views.Fail(err)
+	}
+	m.Publish(0)
+	return nil
+}
+
+// Parts implements statemachine.Machine.
+func (m *Machine) Parts() kv.SpanSet {
+	if v := m.views.Peek(); v != nil {
+		return codec.ShardParts(m.cfg.ID, v.Descriptor)
+	}
+	return codec.ShardParts(m.cfg.ID, nil)
+}
+
+// ValidateKey implements statemachine.KeyValidator.
+func (m *Machine) ValidateKey(key []byte) error {
+	if !codec.IsKnownKey(key) {
+		return kv.Corruptionf("row of an unknown kind: key %x", key)
+	}
+	return nil
+}
+
+// BeforeReplace implements statemachine.ReplaceObserver.
+func (m *Machine) BeforeReplace() { m.views.Invalidate() }
+
+// Restore implements statemachine.Machine.
+func (m *Machine) Restore() error {
+	m.views.Invalidate()
+	for from := range uint32(graph.MaxShards) {
+		m.views.SetReceived(from, 0)
+	}
+	if err := m.load(m.meta.clock); err != nil {
+		return m.views.Fail(fmt.Errorf("shard %d: %w", m.cfg.ID, err))
+	}
+	return nil
+}

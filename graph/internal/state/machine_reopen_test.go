@@ -1,0 +1,293 @@
+package state_test
+
+import (
+	"fmt"
+	"math/rand"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/statemachine"
+)
+
+// Two sets of state machines apply the same random log. One set keeps running, and the other is
+// reopened from its store after every entry. Their results, their state in memory and their stored
+// rows must be equal.
+func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
+	seeds := int64(12)
+	if graphtest.RaceEnabled {
+		seeds = 3
+	}
+	if os.Getenv("LIANA_LONG") != "" {
+		seeds = 400
+	}
+	applied, ran := map[byte]bool{}, int64(0)
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := newReopenTest(t, seed, applied)
+			for range 3 {
+				r.steps(60)
+				r.backupAndRestore()
+			}
+			r.steps(100)
+			r.compareStores()
+			ran++
+		})
+	}
+	if ran < seeds {
+		return
+	}
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	for kind := range byte(255) {
+		_, err := m.ApplyCommand([]byte{kind})
+		if known := err == nil || err.Error() != codec.ErrUnknownCommand(kind).Error(); known && !applied[kind] {
+			t.Errorf("command kind %#x was never applied; add it to reopenTest.randomCommand", kind)
+		}
+	}
+}
+
+type reopenTest struct {
+	t                 *testing.T
+	rng               *rand.Rand
+	running, reopened *shards
+	restores          uint64
+	restoring         bool
+}
+
+func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest {
+	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed))}
+	r.running, r.reopened = newLots(t, 2).shards, newLots(t, 2).shards
+	for _, s := range []*shards{r.running, r.reopened} {
+		s.small = seed%2 == 0
+		for _, m := range s.machines {
+			s.shrink(m)
+		}
+	}
+	r.running.applied = func(id uint32, e statemachine.Entry, want []any) {
+		for _, cmd := range e.Commands {
+			applied[cmd[0]] = true
+		}
+		r.replay(id, e, want)
+	}
+	return r
+}
+
+// replay applies an entry to the second set of machines, reopens the machine and compares it.
+func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
+	running, s := r.running.machines[id], r.reopened
+	s.ahead = r.running.ahead
+	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {
+		r.t.Fatalf("shard %d, entry %d (%.40x): the reopened machine returned %+v, want %+v", id, e.Index, e.Commands, got, want)
+	}
+	s.machines[id].Close()
+	s.open(id)
+	// Repair commands at random make inverse records that do not match their lists.
+	running.Config().OnMismatch, s.machines[id].Config().OnMismatch = nil, nil
+	if running.AfterEntry().Write || running.Applied().Restoring {
+		return // The running machine completes a split or a restore when it writes its batch.
+	}
+	r.compare(fmt.Sprintf("shard %d after entry %d (%.40x)", id, e.Index, e.Commands), replicatedState(s.machines[id]), replicatedState(running))
+}
+
+// replicatedState formats the fields that must survive a restart.
+func replicatedState(m *state.Machine) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n", m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
+	fmt.Fprintf(&b, "totals %x\nfamily %v\nbirth %v\nretained %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
+	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
+	for _, s := range m.Streams() {
+		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
+			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
+		}
+	}
+	return b.String()
+}
+
+func (r *reopenTest) compare(what, reopened, running string) {
+	got, want := strings.Split(reopened, "\n"), strings.Split(running, "\n")
+	for i := range min(len(got), len(want)) {
+		if got[i] != want[i] {
+			r.t.Fatalf("%s:\nreopened: %s\nrunning:  %s", what, got[i], want[i])
+		}
+	}
+}
+
+func (r *reopenTest) compareStores() {
+	for _, s := range []*shards{r.running, r.reopened} {
+		for range 2 { // The second pass gives every view the rows of all shards.
+			for _, m := range s.machines {
+				graphtest.Commit(r.t, m)
+			}
+		}
+	}
+	for id, m := range r.running.machines {
+		r.compare(fmt.Sprintf("rows of shard %d", id), contents(r.t, r.reopened.machines[id]), contents(r.t, m))
+	}
+}
+
+func (r *reopenTest) steps(n int) {
+	s := r.running
+	for range n {
+		ids := s.ids()
+		m, peer := s.machines[ids[r.rng.Intn(len(ids))]], ids[r.rng.Intn(len(ids))]
+		s.ahead += r.rng.Int63n(3 * time.Second.Microseconds())
+		if r.rng.Intn(4) == 0 {
+			graphtest.Commit(r.t, m)
+			if d := s.next(m.Config().ID, peer, 1+r.rng.Intn(9)); d != nil && peer != m.Config().ID {
+				s.deliver(peer, d, true)
+			}
+			continue
+		}
+		var cmds [][]byte
+		for want := 1 + r.rng.Intn(3); len(cmds) < want; {
+			if cmd := r.randomCommand(m, peer); cmd != nil {
+				cmds = append(cmds, cmd)
+			}
+		}
+		s.apply(m, r.rng.Intn(2) == 0, cmds...)
+	}
+}
+
+// randomCommand returns a command for m, or nil if the kind it drew is not applicable now.
+func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
+	rng, s, view := r.rng, r.running, m.Views().Peek()
+	vertex := graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(1 + rng.Intn(12))}
+	ref := graph.CounterRef{Key: fmt.Sprint("key", rng.Intn(4))}
+	if rng.Intn(2) == 0 {
+		ref = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: vertex.ID}, Metric: 1}
+	}
+	expiry := rng.Int63n(2) * (s.ahead + rng.Int63n(time.Minute.Microseconds()))
+	switch rng.Intn(28) {
+	case 0:
+		inc := codec.Increments{RequestID: fmt.Sprint(rng.Intn(5)), Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: ref, Delta: 1, ExpireAt: expiry}}}
+		return inc.Encode()
+	case 1:
+		return codec.EncodeSetCounter(&ref, rng.Int63n(9), expiry)
+	case 2:
+		return codec.EncodeRemoveCounter(&ref)
+	case 3:
+		return codec.EncodeEdits([]graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: -2}}, []int{0})
+	case 4:
+		return []byte{codec.CmdExpire}
+	case 5:
+		return codec.Trim{To: peer, Epoch: m.Epoch(), Pos: s.acked[[2]uint32{m.Config().ID, peer}]}.Encode()
+	case 6:
+		return codec.EncodeSetOwners(s.machines[peer].Applied().Owners)
+	case 7:
+		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
+			return codec.Split{Child: uint32(len(s.machines)), At: (m.Applied().Descriptor.First + m.Applied().Descriptor.Last) / 2}.Encode()
+		}
+	case 8:
+		return codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(3)), Vertex: vertex}.Encode()
+	case 9, 10, 11:
+		if len(view.Jobs) > 0 {
+			j := view.Jobs[rng.Intn(len(view.Jobs))]
+			if j.Scanned {
+				return codec.JobEnd{Vertex: j.Vertex, Job: j.Job}.Encode()
+			}
+			return codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4}.Encode()
+		}
+	case 12:
+		return codec.EncodeInit(77, withFriendsAndFavorites(r.t), 2)
+	case 13:
+		step, ok, err := view.NextBackfill(2, 100)
+		if graphtest.Must(r.t, err); ok {
+			return step.Encode()
+		}
+	case 14:
+		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
+	case 15:
+		return codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(1 + rng.Intn(12))}})
+	case 16:
+		return (&codec.Adjustment{ID: fmt.Sprint(rng.Intn(9)), Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: vertex.ID}, Metric: 1}, Delta: 1}).Encode()
+	case 17:
+		return codec.EncodeCheckpoint(1 + uint64(rng.Intn(9)))
+	case 18:
+		return codec.EncodeClearList(graphtest.LikesOfNote(vertex.ID))
+	case 19:
+		return codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
+	case 20:
+		if rng.Intn(4) == 0 {
+			return store.RecoverCommand()
+		}
+	case 21:
+		if peer != m.Config().ID {
+			return codec.Skip{From: peer, Epoch: m.Epoch(), To: 1}.Encode()
+		}
+	default:
+		var ms []graph.Mutation
+		for range 12 {
+			if mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType}); mu.Type != graphtest.FriendType || mu.Src < mu.Dst {
+				ms = append(ms, mu)
+			}
+		}
+		return graphtest.MutateCommand(ms...)
+	}
+	return nil
+}
+
+func withFriendsAndFavorites(t *testing.T) *graph.Schema {
+	const version = 3
+	s, err := graphtest.ExtendedSchema(version, true, true)
+	graphtest.Must(t, err)
+	return s
+}
+
+// backupAndRestore restores the current data rows, with other commands between the phases. One
+// restore in four is canceled.
+func (r *reopenTest) backupAndRestore() {
+	s := r.running
+	s.settle()
+	r.compareStores()
+	rows, position := map[uint32][]byte{}, uint64(0)
+	for id, m := range s.machines {
+		rows[id], position = restorableRows(r.t, s.store, m.Applied().Descriptor), max(position, m.Applied().Position)
+	}
+	schema := s.machines[0].Applied().Schema.Encode()
+	phases := []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpClose, codec.RestoreOpSwitch, codec.RestoreOpOpen}
+	if r.rng.Intn(4) == 0 {
+		phases = []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpAbort}
+	}
+	r.restores++
+	r.restoring = true
+	for _, op := range phases {
+		for _, id := range s.ids() {
+			c := codec.RestoreCommand{Op: op, ID: r.restores, Position: position, Schema: schema, Last: true, Rows: rows[id]}
+			if refused := s.restoreStep(id, c); refused != "" {
+				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, refused)
+			}
+		}
+		if op == codec.RestoreOpSwitch {
+			clear(s.acked)
+		}
+		r.steps(3)
+	}
+	r.restoring = false
+}
+
+func restorableRows(t *testing.T, store kv.Reader, own *graph.ShardDescriptor) []byte {
+	it, err := store.NewIter(codec.DataSpan(own))
+	graphtest.Must(t, err)
+	defer it.Close()
+	var b backup.Builder
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.Value()
+		graphtest.Must(t, err)
+		if codec.InBackup(it.Key()) {
+			b.Add(it.Key(), value)
+		}
+	}
+	graphtest.Must(t, it.Error())
+	return b.Content
+}

@@ -1,0 +1,99 @@
+package state_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// A view shows counters as they were when it was taken, whether they were cut since, before, or
+// not at all.
+func TestViewsShowCountersAsTheyWere(t *testing.T) {
+	seed := rand.Int63()
+	t.Logf("seed %d", seed)
+	rng := rand.New(rand.NewSource(seed))
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	refs := []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}}
+	for i := range 5 {
+		refs = append(refs, graph.CounterRef{Key: fmt.Sprint("key ", i)})
+	}
+	type held struct {
+		*view.View
+		values map[graph.CounterRef]int64
+	}
+	var views []held
+	values, shown := map[graph.CounterRef]int64{}, 0
+	for step := range 2000 {
+		e := graph.CounterEdit{Counter: refs[rng.Intn(len(refs))], Kind: counter.Add, Value: 1}
+		if rng.Intn(4) == 0 {
+			e.Kind = counter.Remove
+		}
+		res, err := graphtest.ApplyCommands(m, int64(step), codec.EncodeEdits([]graph.CounterEdit{e}, []int{0}))
+		graphtest.Must(t, err)
+		values[e.Counter] = res[0].(*codec.EditsResult).Items[0].Value
+		if rng.Intn(20) == 0 {
+			graphtest.Commit(t, m)
+		} else if !m.PublishUnwritten(uint64(step)) {
+			t.Fatalf("step %d: a change of a counter alone is not shown", step)
+		} else {
+			shown++
+		}
+		v, err := m.Views().Acquire()
+		graphtest.Must(t, err)
+		if views = append(views, held{v, maps.Clone(values)}); len(views) > 50 {
+			i := rng.Intn(len(views))
+			views[i].Release()
+			views = append(views[:i], views[i+1:]...)
+		}
+		for _, h := range views {
+			for i := range refs {
+				got, err := h.Counter(&refs[i])
+				graphtest.Must(t, err)
+				if want := h.values[refs[i]]; got.Value != want || got.Exists != (want != 0) {
+					t.Fatalf("step %d: %+v in the view of position %d, want %d", step, got, h.Position, want)
+				}
+			}
+		}
+	}
+	for _, h := range views {
+		h.Release()
+	}
+	if shown == 0 {
+		t.Error("nothing was shown")
+	}
+	_, err := graphtest.ApplyCommands(m, 3000, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	graphtest.Must(t, err)
+	if m.PublishUnwritten(3000) {
+		t.Error("an edge is shown without a cut")
+	}
+}
+
+// Increments of one counter share its changes, and each leaves its answer to be written: these
+// count too.
+func TestOneHotCounterIsCutBeforeMuchIsLeft(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	left := 0
+	for entry := uint64(1); entry == 1 || m.PublishUnwritten(entry); entry++ {
+		var cmds [][]byte
+		for range 1000 {
+			left++
+			one := codec.Increments{RequestID: fmt.Sprint("request ", left), Items: []graph.Increment{{Counter: graph.CounterRef{Key: "hot"}, Delta: 1}}, Ordinals: []uint32{0}}
+			cmds = append(cmds, one.Encode())
+		}
+		_, err := graphtest.ApplyCommands(m, int64(entry), cmds...)
+		graphtest.Must(t, err)
+		if left > 2*state.MaxUnwrittenChanges {
+			t.Fatalf("%d increments wait to be cut", left)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package state
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// markSet holds the marks of the vertices that are hidden or have a running job. A mark is stored
+// under the slot of its vertex, so a split does not have to move it.
+type markSet struct {
+	byVertex map[graph.Vertex]codec.Mark
+	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous
+	dirty    map[graph.Vertex]struct{}
+}
+
+func newMarkSet() *markSet {
+	return &markSet{map[graph.Vertex]codec.Mark{}, map[graph.Vertex]struct{}{}, map[graph.Vertex]struct{}{}}
+}
+
+func (ms *markSet) state(v graph.Vertex) graph.VertexState {
+	if len(ms.byVertex) == 0 {
+		return graph.VertexActive
+	}
+	return ms.byVertex[v].State
+}
+
+// set sets the mark of a vertex. The zero mark removes it.
+func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
+	delete(ms.running, v)
+	ms.dirty[v] = struct{}{}
+	if mark.State == graph.VertexActive {
+		delete(ms.byVertex, v)
+		return
+	}
+	if ms.byVertex[v] = mark; mark.Running() {
+		ms.running[v] = struct{}{}
+	}
+}
+
+// runningJobs returns the running jobs in key order.
+func (ms *markSet) runningJobs() (jobs []codec.RunningJob) {
+	if len(ms.running) == 0 {
+		return nil
+	}
+	for _, v := range slices.SortedFunc(maps.Keys(ms.running), compareVertices) {
+		jobs = append(jobs, codec.RunningJob{Vertex: v, Mark: ms.byVertex[v]})
+	}
+	return jobs
+}
+
+func compareVertices(a, b graph.Vertex) int { return codec.PrefixOf(a).Compare(codec.PrefixOf(b)) }
+
+func (ms *markSet) write(b kv.Batch) (err error) {
+	for v := range ms.dirty { // any order: the keys are distinct
+		if mark, ok := ms.byVertex[v]; ok {
+			err = cmp.Or(err, b.Set(codec.MarkKey(nil, v), mark.Encode()))
+		} else {
+			err = cmp.Or(err, b.Delete(codec.MarkKey(nil, v)))
+		}
+	}
+	clear(ms.dirty)
+	return err
+}
+
+func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
+	it, err := r.NewIter(codec.DataSpan(own))
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	for slot := own.First; slot <= own.Last; slot++ {
+		prefix := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, uint16(slot)), codec.TypeMark)
+		for ok := it.SeekGE(prefix); ok; ok = it.Next() {
+			v, isMark := codec.ParseMarkKey(it.Key())
+			if !isMark || graph.SlotOf(v) != slot {
+				break
+			}
+			row, err := it.Value()
+			if err != nil {
+				return err
+			}
+			mark, err := codec.DecodeMark(row)
+			if err != nil {
+				return fmt.Errorf("mark of vertex %v: %w", v, err)
+			}
+			ms.set(v, mark)
+		}
+	}
+	clear(ms.dirty)
+	return it.Error()
+}
+
+// retain forgets the marks outside the shard's slots. Their rows now belong to another shard.
+func (ms *markSet) retain(own *graph.ShardDescriptor) {
+	for v := range ms.byVertex { // any order: the marks are independent
+		if !own.Owns(graph.SlotOf(v)) {
+			delete(ms.byVertex, v)
+			delete(ms.running, v)
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package state
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// metadata is the part of the state that describes the shard. It rarely changes, so all of its rows
+// are written together.
+type metadata struct {
+	rows    shardRows
+	restore *restoreState
+	clock   counter.Clock // time of the last entry; the Raft layer stores it
+
+	// These fields are nil before the first init command.
+	schema *graph.Schema
+	owners graph.Owners
+	own    *graph.ShardDescriptor
+
+	lineage    *codec.Lineage     // nil if the shard has never been part of a split
+	origin     *graph.SplitOrigin // nil if the shard was created at bootstrap
+	recoveries uint64             // number of recoveries from a lost quorum
+
+	dirty           bool
+	ownersPublished bool
+}
+
+func (md *metadata) load() error {
+	err := errors.Join(
+		loadRow(md.rows, codec.LocalSchema, &md.schema, graph.DecodeSchema),
+		loadRow(md.rows, codec.LocalOwners, &md.owners, codec.DecodeOwners),
+		loadRow(md.rows, codec.LocalLineage, &md.lineage, codec.DecodeLineage),
+		loadRow(md.rows, codec.LocalSplitOrigin, &md.origin, codec.DecodeSplitOrigin),
+		loadRow(md.rows, codec.LocalRecoveries, &md.recoveries, decodeRecoveries),
+	)
+	if err == nil && md.schema != nil && md.owners == nil {
+		return kv.Corruptionf("the row of slot owners is missing")
+	}
+	md.own = md.owners.OfShard(md.rows.shard)
+	return err
+}
+
+func (md *metadata) write(b kv.Batch) error {
+	if !md.dirty {
+		return nil
+	}
+	md.dirty = false
+	var rows []kv.Row
+	if md.schema != nil {
+		rows = append(rows,
+			md.rows.row(codec.LocalSchema, md.schema.Encode()),
+			md.rows.row(codec.LocalOwners, codec.EncodeOwners(md.owners)))
+	}
+	if md.origin != nil {
+		rows = append(rows, md.rows.row(codec.LocalSplitOrigin, codec.EncodeSplitOrigin(*md.origin)))
+	}
+	if md.recoveries > 0 {
+		rows = append(rows, md.rows.row(codec.LocalRecoveries, encodeRecoveries(md.recoveries)))
+	}
+	if md.lineage != nil {
+		rows = append(rows, md.rows.row(codec.LocalLineage, md.lineage.Encode()))
+	} else if err := b.Delete(md.rows.key(codec.LocalLineage)); err != nil {
+		return err
+	}
+	return setRows(b, rows)
+}
+
+// serves reports whether commands may change the slot now.
+func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.restore.closed() }
+
+// shardOf returns the shard that owns a vertex, and whether it is this shard.
+func (md *metadata) shardOf(v graph.Vertex) (shard uint32, local bool) {
+	shard = md.owners.OfSlot(graph.SlotOf(v)).Shard
+	return shard, shard == md.rows.shard
+}
+
+func (md *metadata) setSchema(s *graph.Schema) { md.schema, md.dirty = s, true }
+
+func (md *metadata) setLineage(l *codec.Lineage) { md.lineage, md.dirty = l, true }
+
+func (md *metadata) countRecovery() { md.recoveries, md.dirty = md.recoveries+1, true }
+
+func (md *metadata) setOwners(o graph.Owners) {
+	md.owners, md.own = o, o.OfShard(md.rows.shard)
+	md.dirty, md.ownersPublished = true, false
+}
+
+// publishOwners publishes the slot owners if they have changed, and reports whether it did.
+func (md *metadata) publishOwners(views *view.Publisher) bool {
+	if md.ownersPublished || md.owners == nil {
+		return false
+	}
+	md.ownersPublished = true
+	views.SetRoutes(md.owners)
+	return true
+}
+
+// split gives the slots from at upward to a child and returns the child's metadata. pos is the
+// position of the split, and totals are the edge totals that the child inherits.
+func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals codec.Totals) *metadata {
+	own := md.own
+	if md.lineage == nil {
+		md.lineage = &codec.Lineage{Root: own.Shard, First: own.First, Last: own.Last}
+	}
+	md.setOwners(md.owners.Merge([]graph.ShardDescriptor{
+		{First: own.First, Last: at - 1, Shard: own.Shard, Gen: own.Gen + 1},
+		{First: at, Last: own.Last, Shard: child.shard, Gen: own.Gen + 1},
+	}))
+	lineage := *md.lineage
+	lineage.Base = totals
+	return &metadata{
+		rows: child, schema: md.schema, owners: md.owners, lineage: &lineage, recoveries: md.recoveries,
+		origin: &graph.SplitOrigin{Parent: own.Shard, Base: pos}, dirty: true,
+	}
+}
+
+// The row that counts recoveries is: version [1] | count [8].
+const recoveriesVersion = 1
+
+func encodeRecoveries(n uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte{recoveriesVersion}, n)
+}
+
+func decodeRecoveries(row []byte) (uint64, error) {
+	if len(row) != 9 || row[0] != recoveriesVersion {
+		return 0, kv.Corruptionf("invalid recovery count row of %d bytes", len(row))
+	}
+	return binary.BigEndian.Uint64(row[1:]), nil
+}

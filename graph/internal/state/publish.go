@@ -1,0 +1,99 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// Entries that change only counters are published from memory, on top of the last snapshot. A hot
+// counter is therefore written only occasionally, and a restart replays the unwritten entries.
+// These limits bound the memory and the duration of the eventual write.
+const (
+	maxUnwrittenChanges = 1 << 15
+	maxUnwrittenTime    = time.Second
+)
+
+func changesOnlyCounters(kind byte) bool {
+	switch kind {
+	case codec.CmdIncrement, codec.CmdSetCounter, codec.CmdRemoveCounter, codec.CmdEdit, codec.CmdExpire:
+		return true
+	}
+	return false
+}
+
+// PublishUnwritten implements statemachine.DeferredWriter.
+func (m *Machine) PublishUnwritten(uint64) bool {
+	counters := m.counters.state
+	if !m.batch.countersOnly || counters == nil || counters.CacheFull() || m.views.Peek() == nil ||
+		max(m.log.pos-m.batch.startPos, uint64(counters.PendingRows())) >= maxUnwrittenChanges ||
+		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds() {
+		return false
+	}
+	m.overlayVersion++
+	v := m.newView()
+	v.Overlay, v.OverlayVersion = counters.PublishOverlay(m.overlayVersion), m.overlayVersion
+	m.log.publishPositions(m.views)
+	m.views.PublishOverlay(v)
+	m.views.Notify()
+	return true
+}
+
+// Publish implements statemachine.Machine.
+func (m *Machine) Publish(uint64) {
+	m.lists.updateCache()
+	m.log.publishPositions(m.views)
+	m.counters.committed()
+	err := m.finishSplit()
+	if err == nil && m.restore.needsReload {
+		err = m.reload()
+	}
+	if err == nil {
+		err = m.RenewView()
+	}
+	if err != nil {
+		// Readers keep the previous view, and health checks report the fault.
+		_ = m.views.Fail(fmt.Errorf("shard %d: publish: %w", m.cfg.ID, err))
+	}
+	m.lists.finishBatch()
+	m.streams.notify(m.outbox, m.views.Routes())
+	m.batch = batchState{startPos: m.log.pos, startTime: m.meta.clock.Now, countersOnly: err == nil}
+	m.views.Notify()
+}
+
+// RenewView publishes a view on a new snapshot. Everything applied must have been written.
+func (m *Machine) RenewView() error {
+	snap, err := m.cfg.Store.NewSnapshot()
+	if err != nil {
+		return err
+	}
+	if m.cfg.OnTimeline != nil && m.meta.schema != nil {
+		m.cfg.OnTimeline(m.log.timeline)
+	}
+	m.views.Publish(m.newView(), snap, m.batch.checkpoint)
+	if m.meta.publishOwners(m.views) && m.cfg.OnOwnersChanged != nil {
+		m.cfg.OnOwnersChanged(m.meta.owners)
+	}
+	m.streams.publishCursors(m.views)
+	return nil
+}
+
+func (m *Machine) newView() *view.View {
+	v := &view.View{
+		Restoring: m.restore.closed(), RestoreID: m.restore.id,
+		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
+		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
+		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
+		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills,
+		MarkCount: len(m.marks.byVertex), Jobs: m.marks.runningJobs(),
+		NextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+	}
+	if counters := m.counters.state; counters != nil {
+		v.NextExpiry, v.NextRequestIDExpiry = counters.NextExpiry(), counters.NextDedupeExpiry()
+	}
+	return v
+}

@@ -1,0 +1,88 @@
+package state
+
+import (
+	"errors"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// applyRecover is the first command after a shard has lost its quorum and continues from one replica.
+// That replica may lack the last entries, which breaks two assumptions of the streams:
+//
+//   - Receivers may have applied positions that the replica would assign again. They would drop the
+//     new records as duplicates, so the shard skips codec.RecoveryGap positions.
+//   - Senders may have trimmed records that the replica has lost. It would reject all later
+//     deliveries, so senders may move its cursor forward with a skip command.
+//
+// The lost changes stay missing at one end of their edges until a check repairs them.
+func (m *Machine) applyRecover() {
+	m.meta.countRecovery()
+	m.entry.recovered = true
+	// Watchers and caches may have seen the lost changes, so they must start over.
+	m.log.restartAt(m.log.pos+codec.RecoveryGap, m.meta.clock.Now)
+	for s := range graph.Slot(graph.NumSlots) {
+		if m.meta.serves(s) {
+			m.log.touch(s)
+		}
+	}
+	m.extendAllStreams()
+}
+
+// extendAllStreams moves the end of every outgoing stream to the current position. After a recovery,
+// a receiver's cursor may be past the end that this replica knows. Such a stream could never be
+// trimmed, which would block vertex jobs and backups.
+func (m *Machine) extendAllStreams() {
+	for _, owner := range m.meta.owners {
+		if owner.Shard != m.cfg.ID {
+			m.streams.get(owner.Shard).extendTo(m.log.pos)
+		}
+	}
+}
+
+// applySkip moves a cursor over records that the sender no longer has. It ignores an outdated command.
+// A shard that was never recovered has lost nothing, so it ignores every skip.
+func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
+	skip, err := codec.DecodeSkip(body)
+	if err != nil {
+		return codec.DeliverResult{}, err
+	}
+	s := m.streams.get(skip.From)
+	if m.meta.recoveries > 0 && m.restore.epoch == skip.Epoch && s.Cursor == skip.Cursor && skip.To > skip.Cursor {
+		s.setCursor(skip.To)
+	}
+	return codec.DeliverResult{Cursor: s.Cursor}, nil
+}
+
+// ForEachUnappliedRecord calls fn with each record of a delivery command that is addressed to this
+// shard and has not been applied yet. It is for offline recovery only.
+func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) error {
+	d, err := codec.DecodeDelivery(cmd[1:])
+	if err != nil || d.Epoch != m.restore.epoch {
+		return err
+	}
+	for _, row := range d.Rows {
+		err = errors.Join(err, codec.ForEachRecordAfter(m.streams.get(d.From).Cursor, row, func(rec *codec.Record) {
+			if m.meta.serves(graph.SlotOf(rec.List.Vertex)) {
+				fn(rec)
+			}
+		}))
+	}
+	return err
+}
+
+// ReplaceList replaces the content of a list outside the log. It is for offline recovery only.
+func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
+	l, err := m.lists.openEmpty(key)
+	if err != nil {
+		return err
+	}
+	for _, e := range edges {
+		if _, err := l.w.Insert(e); err != nil {
+			return err
+		}
+	}
+	l.w.SetVersion(m.log.pos)
+	return nil
+}

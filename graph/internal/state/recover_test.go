@@ -1,0 +1,66 @@
+package state_test
+
+import (
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+)
+
+// Nobody skips anything in a shard that lost nothing.
+func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 2)
+	defer m.Close()
+	k := codec.Skip{From: 1, Cursor: 0, To: 9}
+	res, err := graphtest.ApplyCommands(m, 1, k.Encode())
+	graphtest.Must(t, err)
+	if got := res[0].(codec.DeliverResult).Cursor; got != 0 {
+		t.Errorf("cursor %d", got)
+	}
+	res, err = graphtest.ApplyCommands(m, 2, store.RecoverCommand(), k.Encode(), k.Encode())
+	graphtest.Must(t, err)
+	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
+		t.Errorf("cursor %d after a recovery", got)
+	}
+	res, err = graphtest.ApplyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(), codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
+	graphtest.Must(t, err)
+	if got := res[1].(codec.DeliverResult).Cursor; got != 9 {
+		t.Errorf("cursor %d after skips that were overtaken", got)
+	}
+}
+
+// A recovered shard has forgotten records that its receiver has.
+func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
+	s := newLots(t, 2)
+	x, n := graphtest.DistantPair()
+	s.put(s.like(graph.OpAdd, x, n), true)
+	s.settle()
+	in := s.machines[1].Stream(0)
+	s.machines[1].SetCursor(0, in.Cursor+5) // of records that are lost
+	s.acked[[2]uint32{0, 1}] = in.Cursor
+	s.apply(s.machines[0], true, store.RecoverCommand())
+	near := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
+	s.put(s.like(graph.OpAdd, x, near), true)
+	s.ask(graph.VertexHide, graph.Vertex{Type: 2, ID: near}, true)
+	s.finish()
+}
+
+// The log of what is left may end before the shard had anything.
+func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
+	m, err := state.Open(state.Config{Store: kv.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+	graphtest.Must(t, err)
+	defer m.Close()
+	_, err = graphtest.ApplyCommands(m, 1, store.RecoverCommand(), store.RecoverOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
+	graphtest.Must(t, err)
+	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
+	graphtest.Must(t, err)
+	if !m.Owns(0) {
+		t.Error("it has no slots")
+	}
+}

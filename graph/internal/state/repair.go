@@ -1,0 +1,158 @@
+package state
+
+import (
+	"bytes"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// Repairs are log commands, so they can run concurrently with writes:
+//
+//   - To repair an inverse edge, the shard of the forward edge sends that edge's current state on the
+//     ordinary stream. The record is ordered with all other changes of the edge, so it is always safe.
+//   - Writes do not change the error of a derived counter or an edge total. The difference that a check
+//     has measured can therefore be added later, but only once.
+//   - A corrupt inverse list is cleared. The next check finds its edges missing and repairs them.
+
+func (m *Machine) repairResult(err error) (codec.DeliverResult, error) {
+	return codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}, err
+}
+
+// applyCheckpoint pins the view after this entry, so that all replicas compute their checksums on the
+// same state.
+func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err error) {
+	m.batch.checkpoint, err = codec.DecodeCheckpoint(body)
+	return codec.DeliverResult{Cursor: m.log.pos}, err
+}
+
+// applyAdjust corrects a derived counter or the totals of an edge type.
+func (m *Machine) applyAdjust(body []byte) error {
+	a, err := codec.DecodeAdjustment(body)
+	if err != nil || m.restore.closed() {
+		return err
+	}
+	if c := a.Counter; c != (graph.CounterRef{}) {
+		def, ok := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
+		if !ok || !def.Derived || !m.meta.serves(c.Slot()) {
+			return nil
+		}
+		if first, err := m.counters.firstUse(c.Slot(), a.ID); err != nil || !first {
+			return err
+		}
+		return m.counters.addDerived(c, a.Delta)
+	}
+	total := m.lists.totals.Of(a.Type)
+	edges := total.Edges
+	for dir, delta := range a.TotalDeltas {
+		if int64(edges[dir])+delta < 0 {
+			return nil // The adjustment is out of date.
+		}
+		edges[dir] += uint64(delta)
+	}
+	first, err := m.counters.firstUse(m.meta.own.First, a.ID)
+	if first {
+		total.Edges = edges
+	}
+	return err
+}
+
+// applyClearList empties an inverse list. Totals and derived counters keep counting its edges, because
+// the repair adds them back.
+func (ew *edgeWriter) applyClearList(body []byte) error {
+	key, err := codec.DecodeClearList(body)
+	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) {
+		return err
+	}
+	l, err := ew.lists.openEmpty(key)
+	if err != nil {
+		return err
+	}
+	l.w.SetVersion(ew.log.append(graph.SlotOf(key.Vertex), codec.Record{Kind: codec.RecRepaired, List: key}))
+	return nil
+}
+
+func (ew *edgeWriter) applyRepairInverse(body []byte) error {
+	edges, err := codec.DecodeRepairInverse(body)
+	for i := 0; i < len(edges) && err == nil; i++ {
+		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok {
+			err = ew.sendSync(f)
+		}
+	}
+	return err
+}
+
+// sendSync sends the current state of a forward edge: visible, hidden or absent.
+func (ew *edgeWriter) sendSync(f forwardEdge) error {
+	_, e, found, err := ew.lists.get(f.list(), f.dst)
+	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncVisible, Props: bytes.Clone(e.Props)}
+	if err == nil && !found {
+		rec.Bits = codec.SyncAbsent
+		if _, e, found, err = ew.getHidden(f); found {
+			rec.Bits = codec.SyncHidden
+		}
+	}
+	if err != nil {
+		return err
+	}
+	rec.Pos, rec.Time = ew.log.reserve(), e.Time
+	return ew.sendInverse(f, rec)
+}
+
+// repairMismatch puts an inverse edge into the state that should follow a record that did not match.
+func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
+	ew.lists.reportMismatch(rec)
+	want := *rec
+	want.Kind, want.Bits = codec.RecSync, codec.SyncVisible
+	switch rec.Kind {
+	case codec.RecDelete, codec.RecDeleteHidden:
+		want.Bits = codec.SyncAbsent
+	case codec.RecHide:
+		want.Bits = codec.SyncHidden
+	}
+	return ew.syncInverse(&want)
+}
+
+// syncInverse makes the visible and hidden inverse lists agree with a RecSync record. It leaves totals
+// and derived counters alone, because they usually count the edge correctly already.
+func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
+	changed, err := ew.syncList(rec.List, edgeOf(rec), rec.Bits == codec.SyncVisible)
+	if err != nil {
+		return err
+	}
+	if hidden := rec.Bits == codec.SyncHidden; hidden || ew.lists.mayHave(rec.List.Type, graph.HiddenIn) {
+		hiddenChanged, err := ew.syncList(rec.List.WithDir(graph.HiddenIn), edgeOf(rec), hidden)
+		if err != nil {
+			return err
+		}
+		changed = changed || hiddenChanged
+	}
+	if changed {
+		// The record makes caches drop what they read while the list was wrong.
+		ew.log.append(graph.SlotOf(rec.List.Vertex), codec.Record{Kind: codec.RecRepaired, List: rec.List, Peer: rec.Peer, Time: rec.Time})
+	}
+	if rec.Bits == codec.SyncAbsent {
+		return nil
+	}
+	return ew.enforceMark(rec)
+}
+
+// syncList makes a list contain e if want is true, and removes e otherwise.
+func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (changed bool, err error) {
+	l, old, found, err := ew.lists.get(key, e.Peer)
+	switch {
+	case err != nil:
+		return false, err
+	case found && !want:
+		_, _, err = l.w.Delete(e.Peer)
+	case !found && want:
+		_, err = l.w.Insert(e)
+	case found && (old.Time != e.Time || !bytes.Equal(old.Props, e.Props)):
+		_, _, err = l.w.Update(e)
+	default:
+		return false, nil
+	}
+	l.w.SetVersion(ew.log.pos + 1) // syncInverse logs the change at this position.
+	return true, l.wrap(err)
+}

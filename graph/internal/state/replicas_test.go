@@ -1,0 +1,205 @@
+package state_test
+
+import (
+	"fmt"
+	"math/rand"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/statemachine"
+)
+
+// applied is an entry of the log of a shard, what it answered, and the counters behind it; nil:
+// nobody looked.
+type applied struct {
+	shard    uint32
+	entry    statemachine.Entry
+	answers  []any
+	counters []graph.CounterValue
+}
+
+// The same logs give the same answers, and the same state, however entries are grouped into cuts
+// or shown without one, whatever thresholds and caches there are, and where a replica is killed
+// (P11).
+func TestReplicasAgree(t *testing.T) {
+	seeds := int64(30)
+	if graphtest.RaceEnabled {
+		seeds = 5
+	}
+	if os.Getenv("LIANA_LONG") != "" {
+		seeds = 2000
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { replicasAgree(t, seed) })
+	}
+}
+
+func replicasAgree(t *testing.T, seed int64) {
+	rng := rand.New(rand.NewSource(seed))
+	founding := 1 + rng.Intn(3)
+	s := newLots(t, founding)
+	var log []applied
+	s.applied = func(id uint32, e statemachine.Entry, res []any) {
+		log = append(log, applied{shard: id, entry: e, answers: res})
+	}
+	for range 400 {
+		m := s.pick(rng)
+		switch n := rng.Intn(20); {
+		case n < 11:
+			s.anything(rng)
+		case n == 11:
+			s.ahead += int64(rng.Intn(200e6)) // minutes, so that requests are forgotten
+		case n == 12 && rng.Intn(4) == 0:
+			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
+		default:
+			s.apply(m, true, randomCounting(rng, int64(s.index)+s.ahead), randomCounting(rng, int64(s.index)+s.ahead))
+			log[len(log)-1].counters = countersOf(t, m)
+		}
+	}
+	want := s.contents()
+	for range 2 {
+		r := replica{lots: newLots(t, founding), rng: rng, rows: 1 + rng.Intn(50), since: map[uint32][]*applied{}}
+		r.small = rng.Intn(2) == 0
+		for _, id := range r.ids() {
+			r.restart(id)
+		}
+		for i := range log {
+			r.follow(&log[i])
+		}
+		if got := r.contents(); got != want {
+			t.Fatalf("the state differs:\n%s\nwant\n%s", got, want)
+		}
+	}
+}
+
+// contents are those of all machines, cut.
+func (s *shards) contents() (out string) {
+	s.t.Helper()
+	for _, id := range slices.Repeat(s.ids(), 2) { // the first is to show what the last has cut, too
+		graphtest.Commit(s.t, s.machines[id])
+	}
+	for _, id := range s.ids() {
+		out += fmt.Sprintf("shard %d: digest %x\n%s", id, digestOf(s.t, s.machines[id]).Hash, contents(s.t, s.machines[id]))
+	}
+	return out
+}
+
+// replica applies logs in its own way.
+type replica struct {
+	*lots
+	rng   *rand.Rand
+	rows  int                   // of counters that are kept decoded
+	since map[uint32][]*applied // by shard, what is not cut
+}
+
+func (r *replica) restart(id uint32) {
+	r.t.Helper()
+	if m := r.machines[id]; m != nil {
+		m.Close()
+	}
+	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.rows}, pagecache.New(1<<20))
+	graphtest.Must(r.t, err)
+	r.machines[id] = m
+	r.shrink(m)
+}
+
+func (r *replica) follow(a *applied) {
+	r.t.Helper()
+	r.apply(a)
+	if r.rng.Intn(40) > 0 {
+		return
+	}
+	again := r.since[a.shard]
+	r.since[a.shard] = nil
+	r.restart(a.shard) // killed
+	for _, a := range again {
+		r.apply(a)
+	}
+}
+
+// apply applies an entry, and has readers see it now or later.
+func (r *replica) apply(a *applied) {
+	r.t.Helper()
+	m := r.machines[a.shard]
+	got, err := m.Apply(a.entry)
+	graphtest.Must(r.t, err)
+	if !reflect.DeepEqual(got, a.answers) {
+		r.t.Fatalf("shard %d, entry %d: %+v, want %+v", a.shard, a.entry.Index, got, a.answers)
+	}
+	r.since[a.shard] = append(r.since[a.shard], a)
+	due, seen := m.AfterEntry(), false
+	if due.Write || r.rng.Intn(6) == 0 {
+		graphtest.Commit(r.t, m)
+		r.since[a.shard], seen = nil, true
+	} else if r.rng.Intn(2) == 0 {
+		seen = m.PublishUnwritten(a.entry.Index)
+	}
+	if due.Split {
+		r.restart(due.Child)
+	}
+	if seen && a.counters != nil {
+		if got := countersOf(r.t, m); !reflect.DeepEqual(got, a.counters) {
+			r.t.Fatalf("shard %d, entry %d: counters %+v, want %+v", a.shard, a.entry.Index, got, a.counters)
+		}
+	}
+}
+
+// countersOf are the counters that randomCounting may change, and derived ones, as readers of a
+// shard see them.
+func countersOf(t *testing.T, m *state.Machine) []graph.CounterValue {
+	t.Helper()
+	v, err := m.Views().Acquire()
+	graphtest.Must(t, err)
+	defer v.Release()
+	out := []graph.CounterValue{}
+	for n := range uint64(20) {
+		for _, c := range []graph.CounterRef{{Key: fmt.Sprint(n)}, {Vertex: graph.Vertex{Type: 2, ID: 1 + n/3}, Metric: graph.Metric(1 + n%3)}, {Vertex: graph.Vertex{Type: 1, ID: n + 1}, Metric: 1}} {
+			if v.Descriptor.Owns(c.Slot()) {
+				value, err := v.Counter(&c)
+				graphtest.Must(t, err)
+				out = append(out, value)
+			}
+		}
+	}
+	return out
+}
+
+// randomCounting is a command on some of few counters, at a log time.
+func randomCounting(rng *rand.Rand, now int64) []byte {
+	one := func() graph.CounterRef {
+		if rng.Intn(2) == 0 {
+			return graph.CounterRef{Key: fmt.Sprint(rng.Intn(4))}
+		}
+		return graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(4))}, Metric: graph.Metric(1 + rng.Intn(3))}
+	}
+	expiry := [...]int64{0, 0, max(0, now-5+int64(rng.Intn(40))), now + int64(rng.Intn(100e6))}[rng.Intn(4)]
+	c, value := one(), int64(rng.Intn(9)-3)
+	switch rng.Intn(8) {
+	case 0:
+		return codec.EncodeSetCounter(&c, value, expiry)
+	case 1:
+		return codec.EncodeRemoveCounter(&c)
+	case 2:
+		return []byte{codec.CmdExpire}
+	case 3, 4:
+		es := []graph.CounterEdit{{Counter: c, Kind: counter.Read}, {
+			Counter: one(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
+			Value: value, ExpireAt: expiry, Keep: rng.Intn(2) == 0,
+		}}
+		return codec.EncodeEdits(es, []int{0, 1})
+	}
+	inc := codec.Increments{Ordinals: []uint32{0, 1}, Items: []graph.Increment{{Counter: c, Delta: value, ExpireAt: expiry}, {Counter: one(), Delta: 5, HasMax: true, Max: 20}}}
+	if rng.Intn(2) == 0 {
+		inc.RequestID = fmt.Sprint(rng.Intn(20))
+	}
+	return inc.Encode()
+}

@@ -1,0 +1,173 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// maxSwitchBytes limits the data that one command moves, because it blocks the apply loop.
+const maxSwitchBytes = 4 << 20
+
+// applyRestore applies one step of a restore. Every step is idempotent.
+//
+// A restore is a two-phase commit among all shards. Each shard goes through these phases:
+//
+//	staging    The rows of the backup arrive. The shard still serves its old data.
+//	staged     All rows have arrived.
+//	closed     The shard has voted to commit and serves nothing.
+//	switching  The old data is deleted, and the staged rows move into place.
+//	switched   The new data is complete.
+//
+// No shard switches before all have closed, and none serves again before all have switched. A client
+// therefore never sees a mix of old and new data. The new data is on a new timeline, which invalidates
+// old tokens and cache entries, and in a new epoch, which invalidates deliveries in flight.
+//
+// The cursor of the result holds the phase in its low byte and the number of staged parts above it.
+func (m *Machine) applyRestore(body []byte) (res codec.DeliverResult, err error) {
+	cmd, err := codec.DecodeRestoreCommand(body)
+	if err != nil {
+		return res, err
+	}
+	r := m.restore
+	switch {
+	case cmd.Op == codec.RestoreOpStatus:
+	case cmd.Op == codec.RestoreOpBegin:
+		res.Rejected = r.begin(&cmd, m.meta.schema)
+	case r.id == cmd.ID && r.phase == graph.RestoreNone && cmd.Op >= codec.RestoreOpOpen: // It has already ended.
+	case r.id != cmd.ID || r.phase == graph.RestoreNone:
+		res.Rejected = "the restore is unknown to the shard or was canceled"
+	case cmd.Op == codec.RestoreOpStage:
+		res.Rejected = r.stage(&cmd, m.meta.own)
+	case !cmd.Op.AppliesTo(r.phase):
+	case cmd.Op == codec.RestoreOpClose:
+		r.setPhase(graph.RestoreClosed)
+	case cmd.Op == codec.RestoreOpSwitch:
+		err = m.switchRows()
+	case cmd.Op == codec.RestoreOpOpen:
+		r.setPhase(graph.RestoreNone)
+		r.lastDone = r.id
+	default:
+		r.abort()
+	}
+	if r.id == cmd.ID {
+		r.touch(m.meta.clock.Now)
+		res.Cursor = r.parts<<8 | uint64(r.phase)
+	}
+	if r.lastDone == cmd.ID {
+		res.Cursor = uint64(graph.RestoreEnded)
+	}
+	res.Owners = m.meta.owners
+	return res, err
+}
+
+// switchRows moves the next staged rows into place.
+func (m *Machine) switchRows() error {
+	r := m.restore
+	if r.phase == graph.RestoreClosed {
+		m.deleteOldData()
+	}
+	r.setPhase(graph.RestoreSwitching)
+	prefix := r.rows.key(codec.LocalStaged)
+	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(prefix))
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	more := it.SeekGE(append(slices.Concat(prefix, r.cursor), 0))
+	for size := 0; more && size < maxSwitchBytes; more = it.Next() {
+		value, err := it.Value()
+		if err != nil {
+			return err
+		}
+		r.cursor = bytes.Clone(it.Key()[len(prefix):])
+		if err := m.installRow(r.cursor, bytes.Clone(value)); err != nil {
+			return fmt.Errorf("restored row %x: %w", r.cursor, err)
+		}
+		size += len(r.cursor) + len(value)
+	}
+	if err := it.Error(); err != nil || more {
+		return err
+	}
+	return m.startNewTimeline()
+}
+
+func (m *Machine) deleteOldData() {
+	r := m.restore
+	r.deletes = append(r.deletes, codec.DataSpan(m.meta.own))
+	r.deleteFamilies(codec.LocalTree, codec.LocalChange, codec.LocalOutbox, codec.LocalStreamOut, codec.LocalStreamIn)
+	m.streams.discard()
+	m.lists.totals = nil
+	m.derived.setBackfills(nil)
+	// No position may be reused, and no restored list may have a version ahead of the shard.
+	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
+	if l := m.meta.lineage; l != nil {
+		// The totals are counted from the restored rows, so nothing in them is inherited.
+		m.meta.setLineage(&codec.Lineage{Root: l.Root, First: l.First, Last: l.Last})
+	}
+}
+
+// installRow writes one restored row and updates what the shard derives from it.
+func (m *Machine) installRow(key, value []byte) error {
+	r := m.restore
+	if _, isMark := codec.ParseMarkKey(key); isMark {
+		mark, err := codec.DecodeMark(value)
+		if err != nil {
+			return err
+		}
+		if mark.Running() { // The ID of a job must be a position of its new shard.
+			mark.Job, mark.LastRequest = m.log.reserve(), 0
+			value = mark.Encode()
+		}
+	} else if l, page, isList := codec.ParseListKey(key); isList && len(page) == 0 {
+		list, err := codec.OpenHead(value)
+		if err != nil {
+			return err
+		}
+		m.lists.totals.Of(l.Type).Edges[l.Dir] += list.Count()
+		if list.IsTree() && l.Dir == graph.In {
+			r.unwritten = append(r.unwritten, kv.Row{Key: treeKey(r.rows, l)})
+		}
+	}
+	r.unwritten = append(r.unwritten, kv.Row{Key: key, Value: value})
+	return nil
+}
+
+func (m *Machine) startNewTimeline() error {
+	backupSchema, err := graph.DecodeSchema(m.restore.schema)
+	if err != nil {
+		return kv.Corruptionf("schema of the restore: %w", err)
+	}
+	m.derived.startBackfills(backupSchema)
+	m.restore.finishSwitch()
+	m.log.timeline = graph.NextTimeline(m.log.timeline)
+	m.log.restartAt(m.log.pos, m.meta.clock.Now)
+	// A late command of the old epoch may have created a stream during the switch.
+	m.streams.discard()
+	m.restore.deleteFamilies(codec.LocalStreamOut, codec.LocalStreamIn)
+	return nil
+}
+
+// reload loads the restored data. The outbox of the old data is not delivered.
+func (m *Machine) reload() error {
+	m.outbox.Stop()
+	if err := m.Restore(); err != nil {
+		return err
+	}
+	m.SetLeader(m.views.IsLeader())
+	return nil
+}
+
+// ignoredDuringRestore reports whether a closed shard ignores a command. These commands have no
+// result, and their proposers repeat them.
+func ignoredDuringRestore(kind byte) bool {
+	switch kind {
+	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdJobStep, codec.CmdJobEnd:
+		return true
+	}
+	return false
+}

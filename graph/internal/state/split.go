@@ -1,0 +1,197 @@
+package state
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/statemachine"
+)
+
+// A split or a change of slot owners takes effect at the end of its entry, and the batch is written
+// immediately. The parent therefore never holds unwritten changes for slots that it has given away.
+// Lists, counters and marks are keyed by slot and stay where they are.
+
+// childShard is the initial state of a shard that the current batch splits off.
+type childShard struct {
+	rows       shardRows
+	firstSlot  graph.Slot
+	components []interface{ write(kv.Batch) error }
+}
+
+// IsSplitCommand implements statemachine.Splitter.
+func (m *Machine) IsSplitCommand(cmd []byte) bool { return len(cmd) > 0 && cmd[0] == codec.CmdSplit }
+
+// WasSplit implements statemachine.Splitter.
+func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Gen > 0 }
+
+// applySplit validates a split and schedules it for the end of the entry.
+func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
+	s, err := codec.DecodeSplit(body)
+	if err != nil {
+		return res, err
+	}
+	switch own, child := m.meta.own, m.meta.owners.OfShard(s.Child); {
+	case child != nil && child.First == s.At: // The split has already happened.
+	case child != nil:
+		res.Rejected = fmt.Sprintf("shard %d already exists and starts at slot %d", s.Child, child.First)
+	case s.Child >= graph.MaxShards:
+		res.Rejected = fmt.Sprintf("shard ID %d must be less than %d", s.Child, graph.MaxShards)
+	case own == nil || s.At <= own.First || s.At > own.Last:
+		res.Rejected = fmt.Sprintf("a split at slot %d would leave one of the two shards without slots", s.At)
+	case m.entry.split != nil:
+		res.Rejected = "another split of the shard is in progress"
+	case m.restore.blocksSplit(m.meta.clock.Now):
+		res.Rejected = fmt.Sprintf("a backup is being restored; retry when `liana restore` has finished, "+
+			"or %.0f minutes after it was interrupted", restoreIdleTimeout.Minutes())
+	default:
+		if m.restore.phase != graph.RestoreNone {
+			m.restore.abort()
+		}
+		m.entry.split = &s
+	}
+	return res, nil
+}
+
+func (m *Machine) split(s codec.Split) {
+	rows := shardRows{store: m.cfg.Store, shard: s.Child}
+	log := m.log.split(rows, s.At, m.meta.clock.Now)
+	// Dividing the totals would require reading every list, so both shards keep them as upper bounds.
+	totals := slices.Clone(m.lists.totals)
+	child := &childShard{rows: rows, firstSlot: s.At}
+	child.components = append(child.components,
+		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals},
+		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows))
+	m.batch.child, m.batch.lostSlots = child, true
+	m.entry.effects = statemachine.Effects{Write: true, Split: true, Child: s.Child}
+}
+
+func (m *Machine) writeChild(b kv.Batch) error {
+	child := m.batch.child
+	if child == nil {
+		return nil
+	}
+	for _, c := range child.components {
+		if err := c.write(b); err != nil {
+			return err
+		}
+	}
+	return m.lists.blind.moveTrees(b, child.rows, child.firstSlot)
+}
+
+// finishSplit drops the in-memory state of the slots that the committed batch has given away.
+func (m *Machine) finishSplit() error {
+	if !m.batch.lostSlots {
+		return nil
+	}
+	m.marks.retain(m.meta.own)
+	if err := m.counters.open(); err != nil {
+		return err
+	}
+	if m.batch.child != nil && m.cfg.OnSplit != nil {
+		m.cfg.OnSplit(m.batch.child.rows.shard)
+	}
+	return nil
+}
+
+// applySetOwners schedules newer slot owners for the end of the entry.
+func (m *Machine) applySetOwners(body []byte) error {
+	owners, err := codec.DecodeOwners(body)
+	if err != nil {
+		return err
+	}
+	if m.entry.owners != nil {
+		owners = m.entry.owners.Merge(owners)
+	}
+	m.entry.owners = owners
+	return nil
+}
+
+// adoptOwners records the splits of other shards and reroutes the outbox records for the moved slots.
+func (m *Machine) adoptOwners(owners graph.Owners) error {
+	if !m.meta.owners.OlderThan(owners) {
+		return nil
+	}
+	next := m.meta.owners.Merge(owners)
+	own := next.OfShard(m.cfg.ID)
+	// Only a shard's own log splits it. The exception is a recovery, which may have lost that entry.
+	if own == nil || m.meta.own == nil || *own != *m.meta.own && !m.entry.recovered {
+		return nil
+	}
+	children := childrenByParent(m.meta.owners, next)
+	delete(children, m.cfg.ID)
+	parents := slices.Sorted(maps.Keys(children))
+	for _, parent := range parents {
+		// A shard never gains slots. If a supposed child is already in use, the owners are inconsistent.
+		if slices.ContainsFunc(children[parent], func(id uint32) bool { return m.streams.get(id).Last > 0 }) {
+			return nil
+		}
+	}
+	for _, parent := range parents {
+		if err := m.streams.reroute(parent, children[parent], next); err != nil {
+			return fmt.Errorf("outbox to shard %d: %w", parent, err)
+		}
+	}
+	if *own != *m.meta.own {
+		// The totals predate the lost split, so they no longer add up with those of related shards.
+		// Without a lineage, a check compares them with this shard's lists and repairs them.
+		m.meta.setLineage(nil)
+		m.batch.lostSlots = true
+	}
+	m.meta.setOwners(next)
+	if m.entry.recovered {
+		m.extendAllStreams()
+	}
+	m.entry.effects.Write = true
+	return nil
+}
+
+// childrenByParent maps each shard that has lost slots to the shards that own them now.
+func childrenByParent(before, after graph.Owners) map[uint32][]uint32 {
+	children := map[uint32][]uint32{}
+	for s := range graph.Slot(graph.NumSlots) {
+		parent, child := before.OfSlot(s).Shard, after.OfSlot(s).Shard
+		if parent != child && !slices.Contains(children[parent], child) {
+			children[parent] = append(children[parent], child)
+		}
+	}
+	return children
+}
+
+// PartsToReplace implements statemachine.Splitter. An incoming snapshot replaces its own slots and the
+// replica's current ones, but never those of another replica on this node. A snapshot that overlaps
+// another replica predates a split. It is rejected, and the leader sends a newer one.
+func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
+	if len(in.Data.Lower) != 2 || len(in.Data.Upper) != 2 {
+		return in, nil // The snapshot has no slots.
+	}
+	first, end := graph.Slot(binary.BigEndian.Uint16(in.Data.Lower)), graph.Slot(binary.BigEndian.Uint16(in.Data.Upper))
+	lo, hi := first, end
+	if own := m.meta.own; own != nil {
+		lo, hi = min(lo, own.First), max(hi, own.Last+1)
+	}
+	for _, other := range m.otherReplicas() {
+		switch {
+		case other.First >= end:
+			hi = min(hi, other.First)
+		case other.Last < first:
+			lo = max(lo, other.Last+1)
+		default:
+			return in, fmt.Errorf("shard %d: the snapshot of slots %d to %d overlaps slots %d to %d of shard %d on this node",
+				m.cfg.ID, first, end-1, other.First, other.Last, other.Shard)
+		}
+	}
+	in.Data = codec.DataSpan(&graph.ShardDescriptor{First: lo, Last: hi - 1})
+	return in, nil
+}
+
+func (m *Machine) otherReplicas() []graph.ShardDescriptor {
+	if m.cfg.OtherReplicas == nil {
+		return nil
+	}
+	return m.cfg.OtherReplicas(m.cfg.ID)
+}
