@@ -15,76 +15,74 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// aheadBlocks is how many blocks of a transfer are read ahead of the tables.
-const aheadBlocks = 4
+// readAheadBlocks is the number of blocks buffered between the network and the table writer.
+const readAheadBlocks = 4
 
-// ticketTime is how long what has arrived waits to be restored, where the connection
-// does not end before.
-const ticketTime = 5 * time.Minute
+// installTimeout is how long a received snapshot waits to be installed.
+const installTimeout = 5 * time.Minute
 
-// arrival is a state that another replica sends.
+// Incoming is a snapshot that is being received or is waiting to be installed.
 type arrival struct {
 	transferHead
-	parts kv.SpanSet // as they were when it began
-	rows  kv.Replacement
-	reads func(key []byte) error // nil: all
-	conn  net.Conn
-	// Guarded by arrivals.mu:
+	parts       kv.SpanSet // the spans to replace, as of the start of the transfer
+	rows        kv.Replacement
+	validateKey func(key []byte) error
+	conn        net.Conn
+	// These fields are guarded by Receiver.mu.
 	ready, taken bool
 }
 
-// arrivals are the states on their way to a replica. Only the newest counts: it is of
-// the newest leader, or of a new attempt of the same.
+// Receiver receives the snapshots for one replica. It keeps only the latest attempt of the latest
+// leader. The zero value is ready to use.
 type arrivals struct {
 	mu     sync.Mutex
 	newest *arrival
 }
 
-// begin makes a the newest. What it takes the place of is broken off.
-func (s *arrivals) begin(a *arrival) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if old := s.newest; old != nil {
-		if old.term > a.term {
-			return fmt.Errorf("a leader of term %d sends the state already", old.term)
+// start registers a snapshot and aborts the one that it supersedes.
+func (r *arrivals) start(in *arrival) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if old := r.newest; old != nil {
+		if old.term > in.term {
+			return fmt.Errorf("the leader of term %d is already sending a snapshot", old.term)
 		}
 		_ = old.conn.Close()
 	}
-	s.newest = a
+	r.newest = in
 	return nil
 }
 
-func (s *arrivals) ready(a *arrival) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	a.ready = true
+func (r *arrivals) markReady(in *arrival) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in.ready = true
 }
 
-// take returns the arrival that a ticket is for, nil where there is none. It is the
-// caller's then.
-func (s *arrivals) take(number uint64) *arrival {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	a := s.newest
-	if a == nil || !a.ready || a.number != number {
+// Take returns the complete snapshot with the given ID, or nil. The caller must close its Rows.
+func (r *arrivals) take(id uint64) *arrival {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in := r.newest
+	if in == nil || !in.ready || in.number != id {
 		return nil
 	}
-	s.newest, a.taken = nil, true
-	return a
+	r.newest, in.taken = nil, true
+	return in
 }
 
-// drop discards what was not taken.
-func (s *arrivals) drop(a *arrival) error {
-	s.mu.Lock()
-	if s.newest == a {
-		s.newest = nil
+// discard deletes a snapshot unless it was taken.
+func (r *arrivals) discard(in *arrival) error {
+	r.mu.Lock()
+	if r.newest == in {
+		r.newest = nil
 	}
-	taken := a.taken
-	s.mu.Unlock()
+	taken := in.taken
+	r.mu.Unlock()
 	if taken {
 		return nil
 	}
-	return a.rows.Close()
+	return in.rows.Close()
 }
 
 // receive takes the state that a leader sends, and keeps it until it is taken or the
@@ -96,29 +94,29 @@ func (s *fsm) receive(conn net.Conn, term func() uint64) error {
 	}
 	if err != nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(helloTime))
-		_, _ = conn.Write(transferRefused.encode(err.Error())) // it may be gone
+		_, _ = conn.Write(codeRejected.encode(err.Error())) // it may be gone
 		return fmt.Errorf("shard %d: receive the state: %w", s.shard, err)
 	}
 	return nil
 }
 
 func (s *fsm) receiving(conn net.Conn, term func() uint64) error {
-	h, err := readTransferHead(conn)
+	h, err := readHeader(conn)
 	if err != nil {
 		return err
 	}
-	applied := s.reached.Load()
+	applied := s.appliedIndex.Load()
 	switch now := term(); {
 	case h.term < now:
-		return fmt.Errorf("it is of term %d, this is term %d", h.term, now)
+		return fmt.Errorf("snapshot is from term %d, but the current term is %d", h.term, now)
 	case h.position.index < applied:
-		return fmt.Errorf("it stands at entry %d, applied are %d", h.position.index, applied)
+		return fmt.Errorf("snapshot index %d is below applied index %d", h.position.index, applied)
 	case h.position.index == applied:
-		return awaitEnd(conn, transferHeld)
+		return respondAndWait(conn, codeUpToDate)
 	}
 	a := &arrival{transferHead: h, conn: conn}
 	if m, ok := s.machine.(statemachine.KeyValidator); ok {
-		a.reads = m.ValidateKey
+		a.validateKey = m.ValidateKey
 	}
 	if a.parts, err = s.givesWay(h.data); err != nil {
 		return err
@@ -126,18 +124,18 @@ func (s *fsm) receiving(conn net.Conn, term func() uint64) error {
 	if a.rows, err = s.store.Replace(a.parts); err != nil {
 		return err
 	}
-	err = s.arrivals.begin(a)
+	err = s.receiver.start(a)
 	if err == nil {
-		err = a.build()
+		err = a.receiveRows()
 	}
 	if err == nil {
-		s.arrivals.ready(a)
-		err = awaitEnd(conn, transferReady)
+		s.receiver.markReady(a)
+		err = respondAndWait(conn, codeReceived)
 	}
-	return errors.Join(err, s.arrivals.drop(a))
+	return errors.Join(err, s.receiver.discard(a))
 }
 
-func readTransferHead(conn net.Conn) (h transferHead, err error) {
+func readHeader(conn net.Conn) (h transferHead, err error) {
 	if err := conn.SetReadDeadline(time.Now().Add(stallTime)); err != nil {
 		return h, err
 	}
@@ -145,22 +143,22 @@ func readTransferHead(conn net.Conn) (h transferHead, err error) {
 	if err != nil {
 		return h, err
 	}
-	return decodeTransferHead(b)
+	return decodeHeader(b)
 }
 
-// awaitEnd says c and waits for the sender to end the stream.
-func awaitEnd(conn net.Conn, c transferCode) error {
-	if err := say(conn, c); err != nil {
+// respondAndWait sends a response and waits for the sender to close the connection.
+func respondAndWait(conn net.Conn, c responseCode) error {
+	if err := respond(conn, c); err != nil {
 		return err
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(ticketTime)) // an error is an end too
+	_ = conn.SetReadDeadline(time.Now().Add(installTimeout)) // If this fails, so does the read.
 	if n, _ := conn.Read(make([]byte, 1)); n > 0 {
-		return errors.New("bytes behind the end")
+		return errors.New("unexpected data after the end of the snapshot")
 	}
 	return nil
 }
 
-func say(conn net.Conn, c transferCode) error {
+func respond(conn net.Conn, c responseCode) error {
 	if err := conn.SetWriteDeadline(time.Now().Add(helloTime)); err != nil {
 		return err
 	}
@@ -168,25 +166,25 @@ func say(conn net.Conn, c transferCode) error {
 	return err
 }
 
-// build fills the replacement, while the next blocks are read.
-func (a *arrival) build() error {
-	if err := say(a.conn, transferSend); err != nil {
+// receiveRows writes the rows to tables while another goroutine reads ahead.
+func (in *arrival) receiveRows() error {
+	if err := respond(in.conn, codeSendRows); err != nil {
 		return err
 	}
-	full, empty := make(chan []byte, aheadBlocks), make(chan []byte, aheadBlocks)
-	for range aheadBlocks {
+	full, empty := make(chan []byte, readAheadBlocks), make(chan []byte, readAheadBlocks)
+	for range readAheadBlocks {
 		empty <- nil
 	}
-	var readErr error // once full is closed
+	var readErr error // valid once full is closed
 	go func() {
 		defer close(full)
-		readErr = readBlocks(a.conn, full, empty)
+		readErr = readBlocks(in.conn, full, empty)
 	}()
 	var err error
 	for block := range full {
 		if err == nil {
-			if err = a.add(block); err != nil {
-				_ = a.conn.SetReadDeadline(time.Unix(1, 0)) // no more
+			if err = in.addBlock(block); err != nil {
+				_ = in.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt the reader.
 			}
 		}
 		empty <- block
@@ -197,14 +195,14 @@ func (a *arrival) build() error {
 	return readErr
 }
 
-// readBlocks reads up to the end.
+// readBlocks reads until the empty block that ends the stream.
 func readBlocks(conn net.Conn, full chan<- []byte, empty <-chan []byte) error {
 	for {
 		block := <-empty
 		if err := conn.SetReadDeadline(time.Now().Add(stallTime)); err != nil {
 			return err
 		}
-		block, err := readBlock(conn, block, maxBlock)
+		block, err := readBlock(conn, block, maxBlockBytes)
 		if err != nil || len(block) == 0 {
 			return err
 		}
@@ -212,18 +210,17 @@ func readBlocks(conn net.Conn, full chan<- []byte, empty <-chan []byte) error {
 	}
 }
 
-// add adds the rows of a block.
-func (a *arrival) add(block []byte) error {
+func (in *arrival) addBlock(block []byte) error {
 	for rest := block; len(rest) > 0; {
 		var key, value []byte
 		var err error
-		if key, value, rest, err = cutRow(rest); err == nil && a.reads != nil {
-			if why := a.reads(key); why != nil {
-				err = fmt.Errorf("%w: %w", errUnknownRow, why)
+		if key, value, rest, err = cutRow(rest); err == nil && in.validateKey != nil {
+			if reason := in.validateKey(key); reason != nil {
+				err = fmt.Errorf("%w: %w", errUnknownRow, reason)
 			}
 		}
 		if err == nil {
-			err = a.rows.Set(key, value)
+			err = in.rows.Set(key, value)
 		}
 		if err != nil {
 			return err

@@ -18,12 +18,12 @@ import (
 type receiving struct {
 	t *testing.T
 	*fsm
-	m *sums
+	m *counterMachine
 }
 
 func newReceiving(t *testing.T) receiving {
 	s, m := testFSM(t, kv.NewMem(nil))
-	s.installed = func(installedRow) error { return nil }
+	s.onInstall = func(installedRow) error { return nil }
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
 	return receiving{t, s, m}
 }
@@ -32,76 +32,75 @@ func newReceiving(t *testing.T) receiving {
 func (r receiving) send(number, term uint64) (net.Conn, chan error) {
 	r.t.Helper()
 	a, b := newPipe(r.t)
-	ended := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
-		ended <- r.receive(b, func() uint64 { return 1 })
+		done <- r.receive(b, func() uint64 { return 1 })
 		b.Close()
 	}()
 	key := append(r.m.prefix(), 'z')
-	all := transferOf(r.t, transferHead{ticket{number, testPosition()}, term, testSpan()}, kv.Row{Key: key, Value: binary.BigEndian.AppendUint64(nil, 7)})
+	all := encodeTransfer(r.t, transferHead{ticket{number, testPosition()}, term, testSpan()}, kv.Row{Key: key, Value: binary.BigEndian.AppendUint64(nil, 7)})
 	go func() { _, _ = a.Write(all) }() // the other end may not read it all
-	return a, ended
+	return a, done
 }
 
 func (r receiving) restore(number uint64) error {
 	return r.Restore(io.NopCloser(bytes.NewReader(ticket{number, testPosition()}.encode())))
 }
 
-// unchanged fails the test where anything has reached the state.
+// checkUnchanged fails the test if the state was modified.
 func (r receiving) unchanged() {
 	r.t.Helper()
 	if again, m := testFSM(r.t, r.store); r.fault.get() != nil || r.applied.index != 2 || again.applied.index != 2 || m.values["z"] != 0 {
-		r.t.Errorf("fault %v, applied %d, %v", r.fault.get(), again.applied.index, m.values)
+		r.t.Errorf("got fault %v, applied index %d, values %v; want the original state", r.fault.get(), again.applied.index, m.values)
 	}
 }
 
 func (r receiving) ready(conn net.Conn) {
 	r.t.Helper()
-	for _, c := range []transferCode{transferSend, transferReady} {
-		if _, err := hear(conn, c); err != nil {
+	for _, c := range []responseCode{codeSendRows, codeReceived} {
+		if _, err := readResponse(conn, c); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 }
 
-func TestAStateThatHasArrivedIsTakenOnce(t *testing.T) {
+func TestRestoreRequiresMatchingHandle(t *testing.T) {
 	r := newReceiving(t)
 	if err := r.restore(7); !errors.Is(err, errNotArrived) {
-		t.Errorf("before it came: %v", err)
+		t.Errorf("Restore before the transfer = %v, want ErrNotReceived", err)
 	}
-	conn, ended := r.send(7, 1)
+	conn, done := r.send(7, 1)
 	r.ready(conn)
 	if err := r.restore(8); !errors.Is(err, errNotArrived) {
-		t.Errorf("by another ticket: %v", err)
+		t.Errorf("Restore with another handle = %v, want ErrNotReceived", err)
 	}
 	r.unchanged()
 	if err := r.restore(7); err != nil || r.applied.index != 300 || r.m.get("z") != 7 || r.m.get("a") != 0 {
-		t.Errorf("%v, applied %d, %v", err, r.applied.index, r.m.values)
+		t.Errorf("Restore = %v, applied index %d, values %v; want the snapshot at 300", err, r.applied.index, r.m.values)
 	}
 	conn.Close()
-	if err := <-ended; err != nil {
+	if err := <-done; err != nil {
 		t.Error(err)
 	}
 }
 
-// RULES A5: what arrived and was not restored is discarded.
-func TestRuleA5_WhatArrivedGoesWithItsSender(t *testing.T) {
+func TestSnapshotIsDiscardedWhenSenderDisconnects(t *testing.T) {
 	r := newReceiving(t)
-	conn, ended := r.send(7, 1)
+	conn, done := r.send(7, 1)
 	r.ready(conn)
 	conn.Close()
-	if err := <-ended; err != nil {
+	if err := <-done; err != nil {
 		t.Error(err)
 	}
 	if err := r.restore(7); !errors.Is(err, errNotArrived) {
-		t.Errorf("restored: %v", err)
+		t.Errorf("Restore = %v, want ErrNotReceived", err)
 	}
 	r.unchanged()
 }
 
-// A deposed leader may still send when the next begins: the newer term counts, in
-// either order. Of one term the newer attempt counts.
-func TestTheStateOfTheNewerLeaderCounts(t *testing.T) {
+// A deposed leader may still be sending when its successor starts. The higher term wins, and within
+// a term the later attempt wins.
+func TestNewerSnapshotSupersedesOlder(t *testing.T) {
 	r := newReceiving(t)
 	first, firstEnded := r.send(1, 3)
 	r.ready(first)
@@ -111,14 +110,14 @@ func TestTheStateOfTheNewerLeaderCounts(t *testing.T) {
 		t.Error(err)
 	}
 	older, olderEnded := r.send(3, 2)
-	if _, err := hear(older, transferSend); !errors.Is(err, errTransfer) {
+	if _, err := readResponse(older, codeSendRows); !errors.Is(err, errTransfer) {
 		t.Errorf("an older leader hears %v", err)
 	}
 	if err := <-olderEnded; err == nil {
 		t.Error("an older leader is heard")
 	}
 	stale, staleEnded := r.send(4, 0)
-	if _, err := hear(stale, transferSend); !errors.Is(err, errTransfer) {
+	if _, err := readResponse(stale, codeSendRows); !errors.Is(err, errTransfer) {
 		t.Errorf("a leader of a term that is over hears %v", err)
 	}
 	<-staleEnded
@@ -134,42 +133,39 @@ func TestTheStateOfTheNewerLeaderCounts(t *testing.T) {
 	}
 }
 
-// moved is a machine whose state lies elsewhere than before.
-type moved struct{ *sums }
+// movedMachine reports different spans than the machine that it wraps.
+type movedMachine struct{ *counterMachine }
 
-func (moved) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte{9})} }
+func (movedMachine) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte{9})} }
 
-// A state that began to arrive before the machine's bounds changed replaces nothing.
-func TestAStateOfOtherBoundsIsRefused(t *testing.T) {
+func TestSnapshotIsRejectedAfterSpansChange(t *testing.T) {
 	r := newReceiving(t)
-	conn, ended := r.send(7, 1)
+	conn, done := r.send(7, 1)
 	r.ready(conn)
-	r.machine = moved{r.m}
+	r.machine = movedMachine{r.m}
 	if err := r.restore(7); !errors.Is(err, errNotArrived) {
-		t.Errorf("restored: %v", err)
+		t.Errorf("Restore = %v, want ErrNotReceived", err)
 	}
 	r.unchanged()
 	conn.Close()
-	<-ended
+	<-done
 }
 
-// A sender whose own state is replaced meanwhile may have lost rows under its view
-// (RULES 8): it does not send the ticket.
-func TestRuleA6_8_AViewReplacedWhileItIsSentIsNotSent(t *testing.T) {
-	from, _ := filled(t, 40)
-	to, _ := filled(t, 9)
-	err := copyOf(t, from, to, func(b []byte) []byte { from.replacing.Add(1); return b })
+// Installing a snapshot removes rows even from the store snapshot that is being sent.
+func TestTransferFailsIfSenderStateIsReplaced(t *testing.T) {
+	from, _ := newFilledFSM(t, 40)
+	to, _ := newFilledFSM(t, 9)
+	err := sendSnapshot(t, from, to, func(b []byte) []byte { from.installsStarted.Add(1); return b })
 	if !errors.Is(err, errReplaced) || to.applied.index != 9 {
-		t.Errorf("%v, applied %d", err, to.applied.index)
+		t.Errorf("got %v, applied index %d; want ErrReplaced, 9", err, to.applied.index)
 	}
 }
 
-// A replica that has the state already is not sent it again, and says yes.
-func TestRuleA5_AStateThatIsHeldIsNotSentAgain(t *testing.T) {
-	from, _ := filled(t, 40)
-	to, _ := filled(t, 40)
-	to.installed = func(installedRow) error { t.Error("installed"); return nil }
-	if err := copyOf(t, from, to, func([]byte) []byte { t.Error("rows are sent"); return nil }); err != nil {
+func TestUpToDateReceiverSkipsRows(t *testing.T) {
+	from, _ := newFilledFSM(t, 40)
+	to, _ := newFilledFSM(t, 40)
+	to.onInstall = func(installedRow) error { t.Error("installed"); return nil }
+	if err := sendSnapshot(t, from, to, func([]byte) []byte { t.Error("rows were sent to an up-to-date replica"); return nil }); err != nil {
 		t.Error(err)
 	}
 }

@@ -54,8 +54,8 @@ type lines struct {
 	to map[string]*line
 }
 
-func newLines(clock Clock, patience time.Duration, dial func(context.Context, string) (net.Conn, error)) *lines {
-	l := &lines{dial: dial, clock: clock, patience: patience, to: make(map[string]*line)}
+func newLines(clock Clock, timeout time.Duration, dial func(context.Context, string) (net.Conn, error)) *lines {
+	l := &lines{dial: dial, clock: clock, patience: timeout, to: make(map[string]*line)}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	return l
 }
@@ -63,12 +63,12 @@ func newLines(clock Clock, patience time.Duration, dial func(context.Context, st
 // ask puts a question to each of the replicas, and returns the channel that brings as
 // many answers, failed ones too. It never blocks.
 func (l *lines) ask(replicas []string) <-chan answer {
-	answers := make(chan answer, len(replicas))
+	responses := make(chan answer, len(replicas))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range replicas {
 		if l.ctx.Err() != nil {
-			answers <- answer{replica: r, err: kv.ErrStopped}
+			responses <- answer{replica: r, err: kv.ErrStopped}
 			continue
 		}
 		n := l.to[r]
@@ -78,9 +78,9 @@ func (l *lines) ask(replicas []string) <-chan answer {
 			l.to[r] = n
 			l.wg.Go(n.run)
 		}
-		n.ask(answers)
+		n.ask(responses)
 	}
-	return answers
+	return responses
 }
 
 // forget ends the lines to replicas that are gone.
@@ -114,7 +114,7 @@ type line struct {
 	mu    sync.Mutex
 	asked []chan<- answer // each with room for the answer
 
-	// Of the goroutine run:
+	// These fields are owned by the run goroutine.
 	conn   net.Conn
 	number uint64
 	resume time.Time // no call before
@@ -248,7 +248,7 @@ func (s *Shard) answer(r *raft.Raft, conn net.Conn) {
 			return
 		}
 		wall, _ := s.node.cfg.Clock()
-		a := answer{term: r.CurrentTerm(), open: s.proposer.openTerm.Load(), applied: s.fsm.reached.Load(), last: s.lastEntry()}
+		a := answer{term: r.CurrentTerm(), open: s.proposer.openTerm.Load(), applied: s.fsm.appliedIndex.Load(), last: s.lastEntry()}
 		b := a.encode(binary.BigEndian.Uint64(q[:]), wall)
 		if _, err := conn.Write(b); err != nil {
 			return

@@ -13,10 +13,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// answering is the other end of a line, answered by hand.
-type answering struct{ conn net.Conn }
+// fakePeer lets a test respond to probes manually.
+type fakePeer struct{ conn net.Conn }
 
-func (a answering) question(t *testing.T) [questionBytes]byte {
+func (a fakePeer) readRequest(t *testing.T) [questionBytes]byte {
 	t.Helper()
 	var q [questionBytes]byte
 	if _, err := io.ReadFull(a.conn, q[:]); err != nil {
@@ -25,7 +25,7 @@ func (a answering) question(t *testing.T) [questionBytes]byte {
 	return q
 }
 
-func (a answering) say(t *testing.T, q [questionBytes]byte, term uint64) {
+func (a fakePeer) respond(t *testing.T, q [questionBytes]byte, term uint64) {
 	t.Helper()
 	b := append(append([]byte{}, q[:]...), make([]byte, answerBytes-questionBytes)...)
 	binary.BigEndian.PutUint64(b[questionBytes:], term)
@@ -34,43 +34,43 @@ func (a answering) say(t *testing.T, q [questionBytes]byte, term uint64) {
 	}
 }
 
-func testLines(t *testing.T, dial func(context.Context) (net.Conn, error)) *lines {
+func newTestProber(t *testing.T, dial func(context.Context) (net.Conn, error)) *lines {
 	l := newLines(SystemClock(), time.Minute, func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) })
 	t.Cleanup(l.close)
 	return l
 }
 
-// RULES 10: an answer that was given before a reader came says nothing to it.
-func TestRuleA7_10_AnAnswerIsToAQuestionPutAfterTheCall(t *testing.T) {
+// A response to a request that was sent before the call cannot confirm leadership for that call.
+func TestProbeNeverReusesEarlierRequest(t *testing.T) {
 	here, there := net.Pipe()
-	l := testLines(t, func(context.Context) (net.Conn, error) { return here, nil })
-	other := answering{there}
+	l := newTestProber(t, func(context.Context) (net.Conn, error) { return here, nil })
+	other := fakePeer{there}
 	first := l.ask([]string{"a"})
-	q := other.question(t)
+	q := other.readRequest(t)
 	second := l.ask([]string{"a"})
 	third := l.ask([]string{"a"})
-	other.say(t, q, 5)
+	other.respond(t, q, 5)
 	if a := <-first; a.term != 5 || a.replica != "a" {
 		t.Fatalf("%+v", a)
 	}
-	q = other.question(t)
+	q = other.readRequest(t)
 	select {
 	case a := <-second:
-		t.Fatalf("answered before its question was: %+v", a)
+		t.Fatalf("got %+v before the peer responded to the second request", a)
 	default:
 	}
-	other.say(t, q, 6)
+	other.respond(t, q, 6)
 	if a, b := <-second, <-third; a.term != 6 || b.term != 6 {
 		t.Fatalf("%+v, %+v", a, b)
 	}
 }
 
-func TestALineTriesAgainWhereItsConnectionDied(t *testing.T) {
-	var ends []answering
+func TestProbeReconnects(t *testing.T) {
+	var ends []fakePeer
 	dialed := make(chan struct{}, 9)
-	l := testLines(t, func(context.Context) (net.Conn, error) {
+	l := newTestProber(t, func(context.Context) (net.Conn, error) {
 		here, there := net.Pipe()
-		ends = append(ends, answering{there})
+		ends = append(ends, fakePeer{there})
 		dialed <- struct{}{}
 		return here, nil
 	})
@@ -78,7 +78,7 @@ func TestALineTriesAgainWhereItsConnectionDied(t *testing.T) {
 		c := l.ask([]string{"a"})
 		<-dialed
 		end := ends[i]
-		end.say(t, end.question(t), uint64(i+1))
+		end.respond(t, end.readRequest(t), uint64(i+1))
 		if a := <-c; a.err != nil || a.term != uint64(i+1) {
 			t.Fatalf("%d: %+v", i, a)
 		}
@@ -86,11 +86,11 @@ func TestALineTriesAgainWhereItsConnectionDied(t *testing.T) {
 	}
 }
 
-func TestALineGivesUp(t *testing.T) {
+func TestProbeTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, there := net.Pipe()
 		calls := 0
-		l := testLines(t, func(context.Context) (net.Conn, error) {
+		l := newTestProber(t, func(context.Context) (net.Conn, error) {
 			calls++
 			if calls > 1 {
 				return nil, errors.New("gone")
@@ -98,38 +98,38 @@ func TestALineGivesUp(t *testing.T) {
 			return here, nil
 		})
 		c := l.ask([]string{"a"})
-		answering{there}.question(t) // and no answer
-		begun := time.Now()
-		if a := <-c; a.err == nil || time.Since(begun) > l.patience {
-			t.Fatalf("%+v after %v", a, time.Since(begun))
+		fakePeer{there}.readRequest(t) // Never respond.
+		start := time.Now()
+		if a := <-c; a.err == nil || time.Since(start) > l.patience {
+			t.Fatalf("got %+v after %v, want an error within the timeout", a, time.Since(start))
 		}
-		for range 100 { // it is not called again at once
+		for range 100 { // The prober must not redial immediately.
 			if a := <-l.ask([]string{"a"}); a.err == nil {
-				t.Fatal("an answer")
+				t.Fatal("a successful response")
 			}
 		}
 		if calls > 1 {
-			t.Errorf("called %d times", calls)
+			t.Errorf("dialed %d times, want 1", calls)
 		}
 		l.close()
 		if a := <-l.ask([]string{"a"}); !errors.Is(a.err, kv.ErrStopped) {
-			t.Errorf("after close: %v", a.err)
+			t.Errorf("Probe after Close = %v, want ErrStopped", a.err)
 		}
 	})
 }
 
-func TestAnAnswerTellsTheClock(t *testing.T) {
-	h := newHandClock()
+func TestProbeMeasuresClockOffset(t *testing.T) {
+	h := newManualClock()
 	here, there := net.Pipe()
 	l := newLines(h.read, time.Minute, func(context.Context, string) (net.Conn, error) { return here, nil })
 	defer l.close()
 	c := l.ask([]string{"a"})
-	other := answering{there}
-	q := other.question(t)
-	h.pass(200 * time.Millisecond) // the way there and back
+	other := fakePeer{there}
+	q := other.readRequest(t)
+	h.advance(200 * time.Millisecond) // the round-trip time
 	wall, mono := h.read()
 	b := append(append([]byte{}, q[:]...), make([]byte, answerBytes-questionBytes)...)
-	// Read half way, on a clock an hour ahead.
+	// The peer's clock is an hour ahead and is read halfway through the round trip.
 	theirs := wall.Add(time.Hour - 100*time.Millisecond)
 	binary.BigEndian.PutUint64(b[answerBytes-8:], uint64(theirs.UnixMicro()))
 	if _, err := there.Write(b); err != nil {

@@ -12,55 +12,54 @@ import (
 	"time"
 )
 
-// RULES 15: a transfer that outlives the log makes the next one necessary, for ever. A
-// follower that was away for many writes catches up while they go on, in at most two,
-// though the log behind the first transfer grows past its bound again and again.
-func TestRuleA3_15_AFollowerAwayForLongCatchesUpUnderLoad(t *testing.T) {
+// A follower must catch up with at most two snapshots, even though the log exceeds its size limit
+// several times during a transfer.
+func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	writes, counters := int64(30_000), 50_000
 	if os.Getenv("LIANA_LONG") == "1" {
 		writes, counters = 500_000, 500_000
 	}
-	f := newFleet(t, 3, func(c *NodeConfig) {
+	tc := newCluster(t, 3, func(c *NodeConfig) {
 		c.PeerHeartbeat = 500 * time.Millisecond
 		c.Limits.LogBytes, c.Limits.KeepEntries = 128<<10, 64
-	}).form()
-	f.add("a")
-	f.agree()
-	f.isolate(true, 3)
+	}).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	tc.isolate(true, 3)
 
-	w := startWriters(f, counters)
-	defer w.end()
+	w := startWriters(tc, counters)
+	defer w.close()
 	w.await(writes)
-	f.slow.Store(int64(100 * time.Millisecond)) // the log's bound is written several times meanwhile
-	back := f.rigs[2].shards[1]
-	if first := f.leader().Status().FirstLog; first <= back.Status().LastLog+1 {
-		t.Fatalf("the log still begins at %d: no transfer is needed", first)
+	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the transfer outlast several truncations.
+	lagging := tc.nodes[2].shards[1]
+	if first := tc.leader().Status().FirstLog; first <= lagging.Status().LastLog+1 {
+		t.Fatalf("setup: the log starts at %d, so no snapshot is needed", first)
 	}
-	w.await(w.done.Load() + 1) // the load goes on
-	begun, before := time.Now(), w.done.Load()
-	f.isolate(false, 3)
+	w.await(w.done.Load() + 1) // Check that the writers are still running.
+	start, before := time.Now(), w.done.Load()
+	tc.isolate(false, 3)
 	eventuallyIn(t, 2*time.Minute, "the follower to catch up under load", func() bool {
-		return back.Status().SnapshotsInstalled > 0 && back.Status().Applied+promoteLag/4 > f.leader().Status().Applied
+		return lagging.Status().SnapshotsInstalled > 0 && lagging.Status().Applied+maxPromoteLag/4 > tc.leader().Status().Applied
 	})
-	t.Logf("caught up in %v under %d writes, with %d transfers", time.Since(begun), w.done.Load()-before, back.Status().SnapshotsInstalled)
-	if got := back.Status().SnapshotsInstalled; got > 2 {
-		t.Errorf("%d transfers", got)
+	t.Logf("caught up in %v under %d writes, with %d transfers", time.Since(start), w.done.Load()-before, lagging.Status().SnapshotsInstalled)
+	if got := lagging.Status().SnapshotsInstalled; got > 2 {
+		t.Errorf("installed %d snapshots, want at most 2", got)
 	}
-	w.end()
-	f.agree()
+	w.close()
+	tc.waitForConvergence()
 }
 
-// writers add to counters until they end.
+// writers increments counters in the background until it is closed.
 type writers struct {
-	f    *fleet
-	done atomic.Int64
-	stop chan struct{}
-	once sync.Once
-	wg   sync.WaitGroup
+	cluster *testCluster
+	done    atomic.Int64
+	stop    chan struct{}
+	once    sync.Once
+	wg      sync.WaitGroup
 }
 
-func startWriters(f *fleet, counters int) *writers {
-	w := &writers{f: f, stop: make(chan struct{})}
+func startWriters(tc *testCluster, counters int) *writers {
+	w := &writers{cluster: tc, stop: make(chan struct{})}
 	for i := range 64 {
 		w.wg.Go(func() {
 			for n := i; ; n += 64 {
@@ -76,9 +75,9 @@ func startWriters(f *fleet, counters int) *writers {
 	return w
 }
 
-// write adds through whoever leads; what becomes of one write does not matter.
+// write proposes an increment to the current leader and ignores failures.
 func (w *writers) write(name []byte) {
-	for _, r := range w.f.rigs {
+	for _, r := range w.cluster.nodes {
 		s := r.shards[1]
 		if s.proposer.openTerm.Load() == 0 {
 			continue
@@ -94,107 +93,102 @@ func (w *writers) write(name []byte) {
 }
 
 func (w *writers) await(n int64) {
-	w.f.t.Helper()
-	eventuallyIn(w.f.t, 5*time.Minute, fmt.Sprintf("%d writes", n), func() bool { return w.done.Load() >= n })
+	w.cluster.t.Helper()
+	eventuallyIn(w.cluster.t, 5*time.Minute, fmt.Sprintf("%d writes", n), func() bool { return w.done.Load() >= n })
 }
 
-func (w *writers) end() {
+func (w *writers) close() {
 	w.once.Do(func() { close(w.stop) })
 	w.wg.Wait()
 }
 
-// To apply a long log takes many times the processor that it takes to copy what it made: a
-// replica that joins is sent the state, also where the log is whole. Another member that
-// is a little behind still finds its entries.
-func TestAJoiningReplicaIsSentTheStateOfALongLog(t *testing.T) {
-	f := newFleet(t, 3, calm)
-	for _, r := range f.rigs {
-		f.open(r)
+// A new replica receives a snapshot even though the log is complete. Existing members must not need
+// one as a result.
+func TestNewReplicaReceivesSnapshotIfLogIsLong(t *testing.T) {
+	tc := newCluster(t, 3, withLongTimeouts)
+	for _, r := range tc.nodes {
+		tc.open(r)
 	}
-	f.rigs[0].startShard(1)
-	f.join(f.rigs[1])
+	tc.nodes[0].startShard(1)
+	tc.join(tc.nodes[1])
 	name := strings.Repeat("x", 2000)
 	for range joinEntries + joinBytes/len(name) {
-		f.add(name)
+		tc.add(name)
 	}
-	if first := f.leader().Status().FirstLog; first > 2 {
-		t.Fatalf("the log begins at %d already", first)
+	if first := tc.leader().Status().FirstLog; first > 2 {
+		t.Fatalf("setup: the log was already truncated to %d", first)
 	}
-	f.join(f.rigs[2])
-	f.add("a")
-	f.agree()
+	tc.join(tc.nodes[2])
+	tc.add("a")
+	tc.waitForConvergence()
 	for i, want := range []uint64{0, 0, 1} {
-		if got := f.rigs[i].shards[1].Status().SnapshotsInstalled; got != want {
-			t.Errorf("replica %d was sent the state %d times, want %d", i+1, got, want)
+		if got := tc.nodes[i].shards[1].Status().SnapshotsInstalled; got != want {
+			t.Errorf("replica %d installed %d snapshots, want %d", i+1, got, want)
 		}
 	}
 }
 
-// A short log is sent as it is: nothing is flushed for it.
-func TestAJoiningReplicaIsSentAShortLog(t *testing.T) {
-	f := newFleet(t, 2, nil).form()
-	f.add("a")
-	f.agree()
-	if got := f.rigs[1].shards[1].Status().SnapshotsInstalled; got != 0 {
-		t.Errorf("the replica was sent the state %d times", got)
+func TestNewReplicaReplaysShortLog(t *testing.T) {
+	tc := newCluster(t, 2, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	if got := tc.nodes[1].shards[1].Status().SnapshotsInstalled; got != 0 {
+		t.Errorf("installed %d snapshots, want 0", got)
 	}
 }
 
-// A leader has cut its log up to the last entry that is committed, and the one behind it is on
-// no other replica yet. To send that it has to name the one before it, with its term: without
-// it, it sent the state again and again, which stands where the follower is already, and
-// nothing was ever committed.
-func TestTheEntryThatTheStateStandsAtStaysInTheLog(t *testing.T) {
-	f := newFleet(t, 3, func(c *NodeConfig) { oneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).form()
-	f.write("a")
-	f.agree()
-	f.close(f.rigs[2]) // the other two are needed
-	l, other := f.rigs[0], f.rigs[1].shards[1]
-	eventuallyIn(t, time.Minute, "an entry that only the first has", func() bool {
-		f.first()
-		f.isolate(true, 2)
+// The leader truncates its log while its last entry is unreplicated. To send that entry, Raft needs
+// the term of the previous one. Without it, Raft would send useless snapshots forever.
+func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
+	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).bootstrap()
+	tc.write("a")
+	tc.waitForConvergence()
+	tc.close(tc.nodes[2]) // The quorum now needs both remaining nodes.
+	l, other := tc.nodes[0], tc.nodes[1].shards[1]
+	eventuallyIn(t, time.Minute, "an entry that only n1 has", func() bool {
+		tc.makeFirstLeader()
+		tc.isolate(true, 2)
 		if p, err := l.shards[1].ProposeAsync([]byte("a"), Client); err == nil {
-			_, _ = p.Wait(ctx(t)) // until it leads no more
+			_, _ = p.Wait(ctx(t)) // This returns when n1 steps down.
 		}
 		term := other.raft().CurrentTerm()
-		other.instance.Load().transport.forget(term + 1) // from then on it takes nothing of this one
+		other.instance.Load().transport.forget(term + 1) // Make n2 reject retries from the old term.
 		_, last := l.shards[1].log.bounds()
 		if last == other.lastEntry()+1 && last == l.shards[1].Status().Applied+1 {
 			return true
 		}
-		f.isolate(false, 2)
+		tc.isolate(false, 2)
 		return false
 	})
-	f.must(l.node.Truncate(true))
-	f.isolate(false, 2)
-	f.write("a")
-	f.agree()
+	tc.must(l.node.Truncate(true))
+	tc.isolate(false, 2)
+	tc.write("a")
+	tc.waitForConvergence()
 }
 
-// A replica that comes back far behind is sent the state. It is not handed the leadership
-// meanwhile: that refuses every write until it has all.
-func TestTheLeadershipIsNotHandedToAReplicaFarBehind(t *testing.T) {
-	f := newFleet(t, 3, func(c *NodeConfig) { oneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).form()
-	f.write("a")
-	f.agree()
-	f.isolate(true, 3)
-	for i := range 4 * leadLag {
-		f.write(fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1900))) // some blocks of rows
+// A transfer to a replica that needs a snapshot would block writes until the snapshot is installed.
+func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
+	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).bootstrap()
+	tc.write("a")
+	tc.waitForConvergence()
+	tc.isolate(true, 3)
+	for i := range 4 * maxTransferLag {
+		tc.write(fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1900))) // Fill several snapshot blocks.
 	}
-	for _, r := range f.rigs[:2] {
-		f.must(r.node.Truncate(true))
+	for _, r := range tc.nodes[:2] {
+		tc.must(r.node.Truncate(true))
 	}
-	f.slow.Store(int64(time.Second))
-	f.isolate(false, 3)
-	back := f.rigs[2].shards[1]
+	tc.blockDelay.Store(int64(time.Second))
+	tc.isolate(false, 3)
+	lagging := tc.nodes[2].shards[1]
 	for range 3 {
-		err := f.leader().TransferLeadership(ctx(t), back.replica)
-		if !errors.Is(err, ErrLagging) && back.Status().SnapshotsInstalled == 0 {
-			t.Errorf("handed over: %v", err)
+		err := tc.leader().TransferLeadership(ctx(t), lagging.replica)
+		if !errors.Is(err, ErrLagging) && lagging.Status().SnapshotsInstalled == 0 {
+			t.Errorf("TransferLeadership = %v, want ErrLagging", err)
 		}
-		f.write("b")
+		tc.write("b")
 	}
-	f.slow.Store(0)
-	f.agree()
-	f.hand(back)
+	tc.blockDelay.Store(0)
+	tc.waitForConvergence()
+	tc.makeLeader(lagging)
 }

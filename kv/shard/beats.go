@@ -120,7 +120,7 @@ type beatLine struct {
 	mu      sync.Mutex
 	waiting []*beat
 
-	// Of the goroutine run:
+	// These fields are owned by the run goroutine.
 	conn net.Conn
 	mark uint64 // of the newest answer on conn; 0: none
 }
@@ -176,7 +176,7 @@ func (l *beatLine) run() {
 }
 
 func (l *beatLine) tell(sent []*beat) {
-	answers, err := l.exchange(sent)
+	responses, err := l.exchange(sent)
 	if err != nil {
 		l.drop()
 		err = fmt.Errorf("heartbeat to node %s: %w", l.to, err)
@@ -185,7 +185,7 @@ func (l *beatLine) tell(sent []*beat) {
 		if err != nil {
 			one.answered <- beatAnswer{err: err}
 		} else {
-			one.answered <- answers[i]
+			one.answered <- responses[i]
 		}
 	}
 }
@@ -208,9 +208,9 @@ func (l *beatLine) exchange(sent []*beat) ([]beatAnswer, error) {
 	if err != nil {
 		return nil, err
 	}
-	mark, answers, err := decodeBeatAnswers(b, len(sent))
+	mark, responses, err := decodeBeatAnswers(b, len(sent))
 	l.mark = mark
-	return answers, err
+	return responses, err
 }
 
 func (l *beatLine) connect(ctx context.Context) error {
@@ -290,8 +290,8 @@ func (b *beats) answerOnce(conn net.Conn) ([]*beat, error) {
 	if err != nil {
 		return nil, err
 	}
-	answers := b.node.takeBeats(b.node.pulse.at(mark), got)
-	return got, writeFrame(conn, encodeBeatAnswers(uint64(b.node.pulse.now()), answers))
+	responses := b.node.takeBeats(b.node.pauses.at(mark), got)
+	return got, writeFrame(conn, encodeBeatAnswers(uint64(b.node.pauses.now()), responses))
 }
 
 // takeBeats hands heartbeats to their replicas. marked is a time before their leaders
@@ -301,9 +301,9 @@ func (b *beats) answerOnce(conn net.Conn) ([]*beat, error) {
 // which a follower stands for election.
 func (n *Node) takeBeats(marked time.Time, got []*beat) []beatAnswer {
 	for _, one := range got {
-		_, i, why := n.meant(hello{forRaft, n.cfg.ClusterID, one.shard, one.replica})
-		if why != "" {
-			one.answered <- beatAnswer{err: errors.New(why)}
+		_, i, reason := n.meant(hello{forRaft, n.cfg.ClusterID, one.shard, one.replica})
+		if reason != "" {
+			one.answered <- beatAnswer{err: errors.New(reason)}
 			continue
 		}
 		switch t := i.transport; {
@@ -317,19 +317,19 @@ func (n *Node) takeBeats(marked time.Time, got []*beat) []beatAnswer {
 	}
 	ctx, cancel := context.WithTimeout(n.beats.ctx, n.cfg.PeerHeartbeat/4)
 	defer cancel()
-	answers := make([]beatAnswer, len(got))
+	responses := make([]beatAnswer, len(got))
 	for i, one := range got {
 		select {
-		case answers[i] = <-one.answered:
+		case responses[i] = <-one.answered:
 		case <-ctx.Done():
 			select { // it may be there all the same
-			case answers[i] = <-one.answered:
+			case responses[i] = <-one.answered:
 			default:
-				answers[i] = beatAnswer{err: errors.New("the replica is busy")}
+				responses[i] = beatAnswer{err: errors.New("the replica is busy")}
 			}
 		}
 	}
-	return answers
+	return responses
 }
 
 // beat sends a heartbeat of Raft.
@@ -389,7 +389,7 @@ func (p *peerTransport) takeBeat(marked time.Time, one *beat, handle func(raft.R
 		}
 		if a.success && a.term == one.term {
 			if one.standing.open && !marked.IsZero() {
-				p.fresh.told(freshMark{one.standing.applied, marked})
+				p.fresh.addMark(freshnessMark{one.standing.applied, marked})
 			}
 			r := p.raft.Load()
 			a.behind = r != nil && r.CommitIndex() < one.standing.committed

@@ -72,12 +72,12 @@ func decodeBeats(b []byte) (mark uint64, got []*beat, err error) {
 	return mark, got, nil
 }
 
-func encodeBeatAnswers(mark uint64, answers []beatAnswer) []byte {
+func encodeBeatAnswers(mark uint64, responses []beatAnswer) []byte {
 	b := binary.AppendUvarint(nil, mark)
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err != nil {
-			why := a.err.Error()
-			b = appendText(append(b, 1), why[:min(len(why), maxHelloText)])
+			reason := a.err.Error()
+			b = appendText(append(b, 1), reason[:min(len(reason), maxHelloText)])
 			continue
 		}
 		b = binary.AppendUvarint(binary.AppendUvarint(append(b, 0), a.term), a.last)
@@ -86,12 +86,12 @@ func encodeBeatAnswers(mark uint64, answers []beatAnswer) []byte {
 	return b
 }
 
-func decodeBeatAnswers(b []byte, n int) (mark uint64, answers []beatAnswer, err error) {
-	answers = make([]beatAnswer, n)
+func decodeBeatAnswers(b []byte, n int) (mark uint64, responses []beatAnswer, err error) {
+	responses = make([]beatAnswer, n)
 	d := decoder{rest: b}
 	mark = d.uvarint()
-	for i := range answers {
-		a := &answers[i]
+	for i := range responses {
+		a := &responses[i]
 		if refused := d.flag(); refused {
 			a.err = errors.New(string(d.bytes(maxHelloText)))
 			continue
@@ -101,5 +101,5 @@ func decodeBeatAnswers(b []byte, n int) (mark uint64, answers []beatAnswer, err 
 	if d.bad || len(d.rest) > 0 {
 		return 0, nil, errBadBeats
 	}
-	return mark, answers, nil
+	return mark, responses, nil
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// diskRig is a node on Pebble on the real disk, wired as in production.
-func diskRig(b testing.TB, dir string, cfg func(*NodeConfig)) *rig {
+// newDiskNode starts a node that uses Pebble on disk, as in production.
+func newDiskNode(b testing.TB, dir string, cfg func(*NodeConfig)) *testNode {
 	b.Helper()
-	var r *rig
+	var r *testNode
 	var node atomic.Pointer[Node]
 	state, err := pebblekv.Open(filepath.Join(dir, "state"), pebblekv.Options{OnFlush: func() {
 		if n := node.Load(); n != nil {
@@ -39,34 +39,33 @@ func diskRig(b testing.TB, dir string, cfg func(*NodeConfig)) *rig {
 			b.Error(err)
 		}
 	})
-	r = newRig(b, state, log, func(c *NodeConfig) {
+	r = newTestNode(b, state, log, func(c *NodeConfig) {
 		c.Heartbeat = 50 * time.Millisecond
 		if cfg != nil {
 			cfg(c)
 		}
 	})
 	r.stable = filepath.Join(dir, "raft.db")
-	r.start(1) // found
+	r.start(1)
 	node.Store(r.node)
 	return r
 }
 
-// BenchmarkPropose measures durable commands of 64 bytes, each caller waiting
-// for its answer, on Pebble on disk. The yardstick raw is as many callers that
-// commit one such key each, synced, to the log's engine: no Raft, no state.
+// BenchmarkPropose measures synchronous 64-byte proposals with Pebble on disk. The "raw" baseline
+// commits synced keys directly to the log store, without Raft.
 func BenchmarkPropose(b *testing.B) {
 	for _, callers := range []int{1, 64, 1024} {
 		b.Run(fmt.Sprintf("raw/callers=%d", callers), func(b *testing.B) { benchRaw(b, callers) })
 		for _, groups := range []int{1, 4} {
 			b.Run(fmt.Sprintf("groups=%d/callers=%d", groups, callers), func(b *testing.B) {
-				benchPropose(b, diskRig(b, b.TempDir(), nil), groups, callers)
+				benchPropose(b, newDiskNode(b, b.TempDir(), nil), groups, callers)
 			})
 		}
 	}
 }
 
-// share lets callers do b.N operations between them.
-func share(b *testing.B, callers int, op func(caller int) error) {
+// runCallers distributes b.N operations over concurrent callers.
+func runCallers(b *testing.B, callers int, op func(caller int) error) {
 	var left atomic.Int64
 	left.Store(int64(b.N))
 	b.ReportAllocs()
@@ -88,20 +87,20 @@ func share(b *testing.B, callers int, op func(caller int) error) {
 }
 
 func benchRaw(b *testing.B, callers int) {
-	r := diskRig(b, b.TempDir(), nil)
-	share(b, callers, func(i int) error {
+	r := newDiskNode(b, b.TempDir(), nil)
+	runCallers(b, callers, func(i int) error {
 		return setSync(r.log, fmt.Appendf(nil, "raw%d", i), make([]byte, 64))
 	})
 }
 
-// BenchmarkGather is BenchmarkPropose on memory with a sync of 0.45 ms, the same
-// whatever the disk does: for comparing ways to gather.
+// BenchmarkGather is like BenchmarkPropose, but uses memory stores with a fixed sync time of 0.45
+// ms. It compares batching strategies independently of the disk.
 func BenchmarkGather(b *testing.B) {
 	for _, callers := range []int{64, 1024} {
 		for _, groups := range []int{1, 4} {
-			for _, flying := range []int{1, 2, 3} {
-				b.Run(fmt.Sprintf("callers=%d/groups=%d/flying=%d", callers, groups, flying), func(b *testing.B) {
-					r := newRig(b, kv.NewMem(nil), slowSync{kv.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = flying })
+			for _, inflight := range []int{1, 2, 3} {
+				b.Run(fmt.Sprintf("callers=%d/groups=%d/flying=%d", callers, groups, inflight), func(b *testing.B) {
+					r := newTestNode(b, kv.NewMem(nil), slowSync{kv.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = inflight })
 					benchPropose(b, r.start(1), groups, callers)
 				})
 			}
@@ -116,7 +115,7 @@ func (s slowSync) NewBatch() kv.Batch { return slowBatch{s.Store.NewBatch()} }
 type slowBatch struct{ kv.Batch }
 
 func (b slowBatch) Commit(d kv.Durability) error {
-	if d == kv.Sync { // not time.Sleep, which rounds up to a millisecond
+	if d == kv.Sync { // time.Sleep would round up to a millisecond.
 		if err := syscall.Nanosleep(&syscall.Timespec{Nsec: 450_000}, nil); err != nil && err != syscall.EINTR {
 			return err
 		}
@@ -124,7 +123,7 @@ func (b slowBatch) Commit(d kv.Durability) error {
 	return b.Batch.Commit(kv.NoSync)
 }
 
-func benchPropose(b *testing.B, r *rig, groups, callers int) {
+func benchPropose(b *testing.B, r *testNode, groups, callers int) {
 	for id := uint32(2); id <= uint32(groups); id++ {
 		r.startShard(id)
 		if err := r.shards[id].WaitForLeadership(ctx(b)); err != nil {
@@ -132,7 +131,7 @@ func benchPropose(b *testing.B, r *rig, groups, callers int) {
 		}
 	}
 	c := ctx(b)
-	share(b, callers, func(i int) error {
+	runCallers(b, callers, func(i int) error {
 		_, err := r.shards[uint32(i%groups)+1].Propose(c, fmt.Appendf(nil, "%064d", i))
 		return err
 	})

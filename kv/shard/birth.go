@@ -16,32 +16,32 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// birth is a replica of a child to be written with the next cut.
-type birth struct {
+// pendingChild is a child replica that the next batch creates.
+type pendingChild struct {
 	child uint32
 	at    position
 }
 
-// due does what the entry just applied asks for.
-func (s *fsm) due() error {
+// handleEffects performs the actions that the last applied entry requested.
+func (s *fsm) handleEffects() error {
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
 		return nil
 	}
 	d := sp.AfterEntry()
 	if d.Split {
-		s.births = append(s.births, birth{d.Child, s.applied})
+		s.children = append(s.children, pendingChild{d.Child, s.applied})
 	}
 	if !d.Write && !d.Split {
 		return nil
 	}
-	return s.cutNow()
+	return s.writeBatch()
 }
 
 // wholeLog reports whether a replica that joins may be sent the log from its first entry.
 // Of a shard that was split it is sent the state: what the log says of slots which the
 // child has would be written over the child's rows, where the node has a replica of it.
-func (s *Shard) wholeLog() bool { return !s.fsm.split.Load() }
+func (s *Shard) wholeLog() bool { return !s.fsm.wasSplit.Load() }
 
 // behindItsTerm reports whether this replica leads, has not applied all that the log held
 // when it was elected, and may find there that its shard was split. Until it knows, it
@@ -53,18 +53,18 @@ func (s *Shard) behindItsTerm() bool {
 	return i != nil && i.raft.State() == raft.Leader && s.proposer.openTerm.Load() == 0 && s.mayYetSplit()
 }
 
-// maxUnread bounds the entries that mayYetSplit reads.
-const maxUnread = 4096
+// maxSplitScan limits the number of entries that MaySplit reads.
+const maxSplitScan = 4096
 
-// mayYetSplit reports whether an entry of the log may split the shard that is not applied, or
-// not cut: only then is it known whether the shard was split.
+// MaySplit reports whether log may hold a split that WasSplit does not reflect yet. It returns true
+// if it cannot tell.
 func (s *Shard) mayYetSplit() bool {
 	sp, ok := s.fsm.machine.(statemachine.Splitter)
 	if !ok {
 		return false
 	}
-	cut, last := s.fsm.cut.Load().index, s.lastEntry()
-	if last > cut+maxUnread {
+	cut, last := s.fsm.written.Load().index, s.lastEntry()
+	if last > cut+maxSplitScan {
 		return true
 	}
 	for index := cut + 1; index <= last; index++ {
@@ -83,17 +83,16 @@ func (s *Shard) mayYetSplit() bool {
 	return false
 }
 
-// noteSplit looks whether the shard was split.
-func (s *fsm) noteSplit() {
+func (s *fsm) updateWasSplit() {
 	if sp, ok := s.machine.(statemachine.Splitter); ok {
-		s.split.Store(sp.WasSplit())
+		s.wasSplit.Store(sp.WasSplit())
 	}
 }
 
-// bear writes the rows of a child's replica on this node: where the parent stands, with
-// the parent's members under the ids that they have in the child. They lie in the batch
-// of the split. The row `installed` says that no log leads here (RULES A4).
-func (s *fsm) bear(b kv.Batch, c birth) error {
+// writeChild adds the metadata of a child replica to the batch that contains the split. The child
+// starts at the parent's position, on the same nodes. It has no log yet, so it is marked as if it
+// had installed a snapshot.
+func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	number, err := numberOf(s.replica)
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", s.shard, err)
@@ -103,8 +102,8 @@ func (s *fsm) bear(b kv.Batch, c birth) error {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
 		return fmt.Errorf("shard %d: child %d: %w", s.shard, c.child, err)
 	case err == nil && !bytes.Equal(have, row):
-		// The node was so far behind that the group has given this replica up, and another was made
-		// here. That one is sent the state.
+		// This node lagged for so long that the child's group removed the replica and created a new
+		// one here. Keep the new one, which will receive a snapshot.
 		return nil
 	}
 	at := c.at
@@ -123,15 +122,16 @@ func (s *fsm) bear(b kv.Batch, c birth) error {
 	return nil
 }
 
-// childNumber is the number of the replica of a child beside that of its parent. All
-// replicas of the parent know it of each other, and nobody else draws it.
+// childNumber derives a child's replica number from its parent's, so that all members compute the
+// same IDs without communicating.
 func childNumber(parent uint64, child uint32) uint64 {
 	b := binary.BigEndian.AppendUint64([]byte("child"), parent)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint32(b, child))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// childConfiguration has the members of a configuration under their ids in a child.
+// childConfiguration translates the replica IDs in the parent's encoded configuration to those of
+// the child.
 func childConfiguration(b []byte, child uint32) ([]byte, error) {
 	c, err := decodeConfiguration(b)
 	if err != nil {
@@ -172,9 +172,9 @@ func raiseTerm(stable raft.StableStore, term uint64) error {
 	return stable.SetUint64(key, term)
 }
 
-// replaces is what gives way to an installed state whose data lies in a span; s.mu is
-// held.
-func (s *fsm) replaces(data kv.Span) (kv.SpanSet, error) {
+// partsToReplace returns the spans that a snapshot of the given data span replaces. The caller must
+// hold s.mu.
+func (s *fsm) partsToReplace(data kv.Span) (kv.SpanSet, error) {
 	own := s.machine.Parts()
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {

@@ -21,34 +21,34 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// halves is a sums whose shard can be split: the first command "split" gives birth to
-// shard theChild, which begins with all values of its parent.
-type halves struct {
-	*sums
-	due   statemachine.Effects
-	child bool // is to be cut
+// splitMachine is a counterMachine whose first "split" command creates childShard with a copy of
+// all values.
+type splitMachine struct {
+	*counterMachine
+	effects      statemachine.Effects
+	childPending bool // whether the next batch must write the child's rows
 }
 
-const theChild = 2
+const childShard = 2
 
-func (m *halves) Apply(e statemachine.Entry) ([]any, error) {
+func (m *splitMachine) Apply(e statemachine.Entry) ([]any, error) {
 	before := m.values["split"]
-	results, err := m.sums.Apply(e)
-	m.due = statemachine.Effects{}
+	results, err := m.counterMachine.Apply(e)
+	m.effects = statemachine.Effects{}
 	if err == nil && before == 0 && m.values["split"] > 0 {
-		m.due, m.child = statemachine.Effects{Split: true, Child: theChild}, true
+		m.effects, m.childPending = statemachine.Effects{Split: true, Child: childShard}, true
 	}
 	return results, err
 }
 
-func (m *halves) AfterEntry() statemachine.Effects { return m.due }
+func (m *splitMachine) AfterEntry() statemachine.Effects { return m.effects }
 
-func (m *halves) WriteBatch(b kv.Batch) error {
-	if err := m.sums.WriteBatch(b); err != nil || !m.child {
+func (m *splitMachine) WriteBatch(b kv.Batch) error {
+	if err := m.counterMachine.WriteBatch(b); err != nil || !m.childPending {
 		return err
 	}
-	m.child = false
-	prefix := (&sums{shard: theChild}).prefix()
+	m.childPending = false
+	prefix := (&counterMachine{shard: childShard}).prefix()
 	for name, v := range m.values {
 		if err := b.Set(append(slices.Clone(prefix), name...), binary.BigEndian.AppendUint64(nil, uint64(v))); err != nil {
 			return err
@@ -57,166 +57,165 @@ func (m *halves) WriteBatch(b kv.Batch) error {
 	return nil
 }
 
-func (m *halves) IsSplitCommand(command []byte) bool { return string(command) == "split" }
+func (m *splitMachine) IsSplitCommand(command []byte) bool { return string(command) == "split" }
 
-func (m *halves) WasSplit() bool { return m.values["split"] > 0 }
+func (m *splitMachine) WasSplit() bool { return m.values["split"] > 0 }
 
-func (m *halves) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) { return in, nil }
+func (m *splitMachine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) { return in, nil }
 
-// nursery is a fleet on disks that lose power, whose shard 1 is split.
-type nursery struct {
-	*fleet
-	disks []*nurseryDisk
+// splitCluster is a test cluster with a splittable shard 1 and disks that can lose power.
+type splitCluster struct {
+	*testCluster
+	disks []*nodeDisk
 	rng   *rand.Rand
 }
 
-// nurseryDisk is the disk of a node.
-type nurseryDisk struct {
+type nodeDisk struct {
 	state, log *pebblekv.CrashFS
 	open       [2]*pebblekv.Store
 	node       atomic.Pointer[Node]
 }
 
-// newNursery makes a fleet of three, some of which are members of the shard.
-func newNursery(t *testing.T, seed uint64, members int, change ...func(*NodeConfig)) *nursery {
-	n := &nursery{fleet: newFleet(t, 3, func(c *NodeConfig) {
+// newSplitCluster creates three nodes and places shard 1 on the first members of them.
+func newSplitCluster(t *testing.T, seed uint64, members int, change ...func(*NodeConfig)) *splitCluster {
+	tc := &splitCluster{testCluster: newCluster(t, 3, func(c *NodeConfig) {
 		for _, f := range change {
 			f(c)
 		}
 	}), rng: rand.New(rand.NewPCG(seed, 0))}
-	for _, r := range n.rigs {
-		d := &nurseryDisk{state: pebblekv.NewCrashFS(), log: pebblekv.NewCrashFS()}
-		n.disks = append(n.disks, d)
-		n.mount(r, d)
+	for _, r := range tc.nodes {
+		d := &nodeDisk{state: pebblekv.NewCrashFS(), log: pebblekv.NewCrashFS()}
+		tc.disks = append(tc.disks, d)
+		tc.mount(r, d)
 	}
 	t.Cleanup(func() {
-		for i := range n.rigs {
-			n.unmount(i)
+		for i := range tc.nodes {
+			tc.unmount(i)
 		}
 	})
-	t.Cleanup(n.tell)
-	n.open(n.rigs[0])
-	n.start(n.rigs[0], false)
-	for _, r := range n.rigs[1:members] {
-		n.joinParent(r)
+	t.Cleanup(tc.logStatusOnFailure)
+	tc.open(tc.nodes[0])
+	tc.start(tc.nodes[0], false)
+	for _, r := range tc.nodes[1:members] {
+		tc.joinParent(r)
 	}
-	return n
+	return tc
 }
 
-func (n *nursery) joinParent(r *rig) {
-	n.t.Helper()
-	n.open(r)
+func (tc *splitCluster) joinParent(r *testNode) {
+	tc.t.Helper()
+	tc.open(r)
 	id, err := r.node.NewReplica(1)
-	n.must(err)
-	n.start(r, true)
-	n.addVoter(id)
+	tc.must(err)
+	tc.start(r, true)
+	tc.addVoter(id)
 }
 
-// tell says where all replicas stand if the test has failed.
-func (n *nursery) tell() {
-	if !n.t.Failed() {
+func (tc *splitCluster) logStatusOnFailure() {
+	if !tc.t.Failed() {
 		return
 	}
-	for _, r := range n.rigs {
+	for _, r := range tc.nodes {
 		for id, s := range r.shards {
-			n.t.Logf("%s: shard %d: %+v, members %v", s.replica, id, s.Status(), s.Members())
+			tc.t.Logf("%s: shard %d: %+v, members %v", s.replica, id, s.Status(), s.Members())
 		}
 	}
 }
 
-func (n *nursery) mount(r *rig, d *nurseryDisk) {
-	n.t.Helper()
+func (tc *splitCluster) mount(r *testNode, d *nodeDisk) {
+	tc.t.Helper()
 	var err error
 	d.open[0], err = pebblekv.Open("state", pebblekv.Options{FS: d.state.FS(), MemTableBytes: 64 << 10, OnFlush: func() {
 		if node := d.node.Load(); node != nil {
 			node.StateFlushed()
 		}
 	}})
-	n.must(err)
+	tc.must(err)
 	d.open[1], err = pebblekv.Open("log", pebblekv.Options{FS: d.log.FS(), Profile: pebblekv.Log, MemTableBytes: 64 << 10})
-	n.must(err)
+	tc.must(err)
 	r.state, r.log = d.open[0], d.open[1]
 }
 
 // unmount stops a node and closes its disk.
-func (n *nursery) unmount(i int) {
-	n.t.Helper()
-	if n.rigs[i].node != nil {
-		n.close(n.rigs[i])
+func (tc *splitCluster) unmount(i int) {
+	tc.t.Helper()
+	if tc.nodes[i].node != nil {
+		tc.close(tc.nodes[i])
 	}
-	n.disks[i].node.Store(nil)
-	n.must(errors.Join(n.disks[i].open[0].Close(), n.disks[i].open[1].Close()))
+	tc.disks[i].node.Store(nil)
+	tc.must(errors.Join(tc.disks[i].open[0].Close(), tc.disks[i].open[1].Close()))
 }
 
 // start starts a node's replica of the parent.
-func (n *nursery) start(r *rig, join bool) {
-	n.t.Helper()
-	n.disks[slices.Index(n.rigs, r)].node.Store(r.node)
-	m := &halves{sums: newSums(n.t, r.state, 1)}
+func (tc *splitCluster) start(r *testNode, join bool) {
+	tc.t.Helper()
+	tc.disks[slices.Index(tc.nodes, r)].node.Store(r.node)
+	m := &splitMachine{counterMachine: newCounterMachine(tc.t, r.state, 1)}
 	s, err := r.node.StartShard(Config{ID: 1, Machine: m, Join: join})
-	n.must(err)
-	r.shards[1], r.machines[1] = s, m.sums
+	tc.must(err)
+	r.shards[1], r.machines[1] = s, m.counterMachine
 }
 
-// losePower takes the power of nodes at once, with any part of what was not synced
-// surviving, and starts them again. A node hears and says nothing behind the moment that
-// its disk is left in.
-func (n *nursery) losePower(nodes ...int) {
-	n.t.Helper()
-	n.lose(func() int { return n.rng.IntN(3) * 50 }, nodes...)
+// losePower simulates a simultaneous power loss on the given nodes and restarts them. A random part
+// of the unsynced data survives. The nodes are isolated first, so that they acknowledge nothing
+// afterward.
+func (tc *splitCluster) losePower(nodes ...int) {
+	tc.t.Helper()
+	tc.losePowerKeeping(func() int { return tc.rng.IntN(3) * 50 }, nodes...)
 }
 
-// lose is losePower with a percentage of what was not synced that survives on each.
-func (n *nursery) lose(keeps func() int, nodes ...int) {
-	n.t.Helper()
+// losePowerKeeping is like losePower, but keeps returns the percentage of unsynced data that
+// survives.
+func (tc *splitCluster) losePowerKeeping(keeps func() int, nodes ...int) {
+	tc.t.Helper()
 	for _, i := range nodes {
-		n.isolate(true, i+1)
+		tc.isolate(true, i+1)
 	}
 	for _, i := range nodes {
-		n.close(n.rigs[i])
-		d := n.disks[i]
+		tc.close(tc.nodes[i])
+		d := tc.disks[i]
 		keep := keeps()
-		next := &nurseryDisk{state: d.state.PowerLoss(n.rng.Uint64(), keep), log: d.log.PowerLoss(n.rng.Uint64(), keep)}
-		n.unmount(i)
-		n.disks[i] = next
-		n.mount(n.rigs[i], next)
+		next := &nodeDisk{state: d.state.PowerLoss(tc.rng.Uint64(), keep), log: d.log.PowerLoss(tc.rng.Uint64(), keep)}
+		tc.unmount(i)
+		tc.disks[i] = next
+		tc.mount(tc.nodes[i], next)
 	}
 	for _, i := range nodes {
-		n.isolate(false, i+1)
+		tc.isolate(false, i+1)
 	}
 	for _, i := range nodes {
-		n.open(n.rigs[i])
-		n.start(n.rigs[i], true)
+		tc.open(tc.nodes[i])
+		tc.start(tc.nodes[i], true)
 	}
 }
 
-// born starts the replicas of the child that are there, and returns how many run.
-func (n *nursery) born() (running int) {
-	n.t.Helper()
-	for _, r := range n.rigs {
+// startChildren starts the child replicas that exist and returns the number running.
+func (tc *splitCluster) startChildren() (running int) {
+	tc.t.Helper()
+	for _, r := range tc.nodes {
 		if r.node == nil {
 			continue
 		}
-		if r.shards[theChild] == nil && slices.Contains(r.replicas(), theChild) {
-			m := newSums(n.t, r.state, theChild)
-			s, err := r.node.StartShard(Config{ID: theChild, Machine: m, Join: true})
-			n.must(err)
-			r.shards[theChild], r.machines[theChild] = s, m
+		if r.shards[childShard] == nil && slices.Contains(r.replicas(), childShard) {
+			m := newCounterMachine(tc.t, r.state, childShard)
+			s, err := r.node.StartShard(Config{ID: childShard, Machine: m, Join: true})
+			tc.must(err)
+			r.shards[childShard], r.machines[childShard] = s, m
 		}
-		if r.shards[theChild] != nil {
+		if r.shards[childShard] != nil {
 			running++
 		}
 	}
 	return running
 }
 
-// ask proposes a command to whoever leads a shard until it is answered, and returns how
-// often its outcome was unknown before.
-func (n *nursery) ask(shard uint32, name string) (unknown int64) {
-	n.t.Helper()
-	eventually(n.t, name+" is answered", func() bool {
-		n.born()
-		for _, r := range n.rigs {
+// propose retries a command until it succeeds, and returns the number of attempts with an unknown
+// outcome.
+func (tc *splitCluster) propose(shard uint32, name string) (unknown int64) {
+	tc.t.Helper()
+	eventually(tc.t, name+" to be acknowledged", func() bool {
+		tc.startChildren()
+		for _, r := range tc.nodes {
 			s := r.shards[shard]
 			if s == nil {
 				continue
@@ -236,13 +235,13 @@ func (n *nursery) ask(shard uint32, name string) (unknown int64) {
 	return unknown
 }
 
-// values are those of a shard, once all replicas show the same.
-func (n *nursery) values(shard uint32) (values map[string]int64) {
-	n.t.Helper()
-	eventually(n.t, "replicas that agree", func() bool {
-		n.born()
+// values waits until the replicas of a shard converge and returns their counters.
+func (tc *splitCluster) values(shard uint32) (values map[string]int64) {
+	tc.t.Helper()
+	eventually(tc.t, "the replicas to converge", func() bool {
+		tc.startChildren()
 		values = nil
-		for _, r := range n.rigs {
+		for _, r := range tc.nodes {
 			m := r.machines[shard]
 			if m == nil {
 				return false
@@ -262,287 +261,277 @@ func (n *nursery) values(shard uint32) (values map[string]int64) {
 	return values
 }
 
-// victims are one node or all.
-func (n *nursery) victims() []int {
-	if n.rng.IntN(2) == 0 {
+// victims randomly picks one node or all nodes.
+func (tc *splitCluster) victims() []int {
+	if tc.rng.IntN(2) == 0 {
 		return []int{0, 1, 2}
 	}
-	return []int{n.rng.IntN(3)}
+	return []int{tc.rng.IntN(3)}
 }
 
-// Power is lost on one node or on all, while a shard is split and again while its child
-// works. The child comes on each node, once, with what its parent had applied at the split;
-// nothing that either has acknowledged is missing, and replicas agree (RULES D2, F2). Where
-// the batch of the birth is lost, the parent applies its entry again, and the child finds
-// the log and the vote that it had.
-func TestRuleF2_ABirthSurvivesLossOfPower(t *testing.T) {
+// Nodes lose power during a split and again afterward. Each node must create the child exactly
+// once, with the parent's state at the split, and no acknowledged write may be lost.
+func TestSplitSurvivesPowerLoss(t *testing.T) {
 	rounds := 6
 	if os.Getenv("LIANA_LONG") == "1" {
 		rounds = 100
 	}
 	seed := rand.Uint64()
-	for round := range uint64(rounds) { // each ends its nodes before the next
-		t.Run(fmt.Sprint(seed+round), func(t *testing.T) { bear(t, seed+round) })
+	for round := range uint64(rounds) { // Subtests close their nodes before the next round.
+		t.Run(fmt.Sprint(seed+round), func(t *testing.T) { runSplitWithPowerLoss(t, seed+round) })
 	}
 }
 
-func bear(t *testing.T, seed uint64) {
-	n := newNursery(t, seed, 3)
-	before, unsure := int64(n.rng.IntN(20)), int64(0)
+func runSplitWithPowerLoss(t *testing.T, seed uint64) {
+	tc := newSplitCluster(t, seed, 3)
+	before, unknownBefore := int64(tc.rng.IntN(20)), int64(0)
 	for range before {
-		unsure += n.ask(1, "a")
+		unknownBefore += tc.propose(1, "a")
 	}
 	split := make(chan struct{})
-	leader := n.leader()
-	go func() { // its outcome does not matter: it is asked for again
+	leader := tc.leader()
+	go func() { // The outcome does not matter, because the split is retried below.
 		defer close(split)
 		c, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, _ = leader.Propose(c, []byte("split"))
 	}()
-	time.Sleep(time.Duration(n.rng.IntN(5000)) * time.Microsecond)
-	n.losePower(n.victims()...)
+	time.Sleep(time.Duration(tc.rng.IntN(5000)) * time.Microsecond)
+	tc.losePower(tc.victims()...)
 	<-split
-	n.ask(1, "split")
-	sure, lost := int64(0), int64(0)
+	tc.propose(1, "split")
+	acked, lost := int64(0), int64(0)
 	for range 2 {
-		for range 1 + n.rng.IntN(20) {
-			lost += n.ask(theChild, "b")
-			sure++
+		for range 1 + tc.rng.IntN(20) {
+			lost += tc.propose(childShard, "b")
+			acked++
 		}
-		n.losePower(n.victims()...)
+		tc.losePower(tc.victims()...)
 	}
-	lost += n.ask(theChild, "b")
-	sure++
-	n.ask(1, "c")
-	parent, child := n.values(1), n.values(theChild)
-	if got := child["b"]; got < sure || got > sure+lost {
-		t.Errorf("the child has b = %d, %d were acknowledged and %d are unknown", got, sure, lost)
+	lost += tc.propose(childShard, "b")
+	acked++
+	tc.propose(1, "c")
+	parent, child := tc.values(1), tc.values(childShard)
+	if got := child["b"]; got < acked || got > acked+lost {
+		t.Errorf("the child has b = %d, %d were acknowledged and %d are unknown", got, acked, lost)
 	}
-	if got := child["a"]; got < before || got > before+unsure || got != parent["a"] {
-		t.Errorf("the child has a = %d, its parent %d; %d were acknowledged and %d are unknown", got, parent["a"], before, unsure)
+	if got := child["a"]; got < before || got > before+unknownBefore || got != parent["a"] {
+		t.Errorf("the child has a = %d, its parent %d; %d were acknowledged and %d are unknown", got, parent["a"], before, unknownBefore)
 	}
 	if child["split"] != 1 || child["c"] != 0 || parent["b"] != 0 || parent["c"] == 0 {
 		t.Errorf("the child has %v, its parent %v", child, parent)
 	}
 	ids := map[string]bool{}
-	for _, m := range n.rigs[0].shards[theChild].Members() {
+	for _, m := range tc.nodes[0].shards[childShard].Members() {
 		ids[m.Replica] = m.Voter
 	}
-	for _, r := range n.rigs {
-		if s := r.shards[theChild]; !ids[s.replica] {
-			t.Errorf("replica %s of the child is no voter of %v", s.replica, ids)
+	for _, r := range tc.nodes {
+		if s := r.shards[childShard]; !ids[s.replica] {
+			t.Errorf("child replica %s is not a voter in %v", s.replica, ids)
 		}
 	}
 }
 
-// A replica joins a shard that was split, whose log holds all since the founding. It is
-// sent the state: the log would write to the child's slots, and give birth to a replica of
-// the child that is no member of it, over one that may be on the node already. So also
-// after the leader was started again, and from another leader.
-func TestAReplicaThatJoinsAfterASplitIsSentTheState(t *testing.T) {
+// A new replica must not replay a log that contains a split, even after the leader restarts. Doing
+// so would overwrite the child's rows and create a child replica that is not a member.
+func TestReplicaAddedAfterSplitReceivesSnapshot(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
-		n := newNursery(t, 1, 2)
+		tc := newSplitCluster(t, 1, 2)
 		for range 5 {
-			n.ask(1, "a")
+			tc.propose(1, "a")
 		}
-		n.ask(1, "split")
-		n.ask(theChild, "b")
+		tc.propose(1, "split")
+		tc.propose(childShard, "b")
 		if restarted {
-			n.losePower(0, 1)
+			tc.losePower(0, 1)
 		}
-		n.ask(1, "a")
-		if first, _ := n.leader().log.bounds(); first != 1 {
-			t.Fatalf("the log begins at %d: the test is wrong", first)
+		tc.propose(1, "a")
+		if first, _ := tc.leader().log.bounds(); first != 1 {
+			t.Fatalf("setup: the log starts at %d, want 1", first)
 		}
-		r := n.rigs[2]
-		n.joinParent(r)
-		n.ask(1, "a")
-		if got := n.values(1)["a"]; got < 7 {
+		r := tc.nodes[2]
+		tc.joinParent(r)
+		tc.propose(1, "a")
+		if got := tc.values(1)["a"]; got < 7 {
 			t.Errorf("a = %d, want 7 or more", got)
 		}
 		if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-			t.Errorf("the replica that joins has installed %d states", got)
+			t.Errorf("the new replica installed %d snapshots, want 1", got)
 		}
 		if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-			t.Errorf("its node has replicas of %v", got)
+			t.Errorf("the new node has shards %v, want [1]", got)
 		}
-		n.losePower(2) // and goes on from there
-		n.ask(1, "a")
-		n.values(1)
+		tc.losePower(2) // The new replica must also survive a restart.
+		tc.propose(1, "a")
+		tc.values(1)
 	}
 }
 
-// A leader that has not applied a split which it has in its log is asked by a replica that
-// was added behind the split. From the first entry of its log, or from the state that it
-// has, that replica would apply the split too, and give birth to a replica of the child
-// that is none of its members. It is sent nothing until the leader has applied all that
-// its log held when it was elected, and the state then.
-func TestALeaderThatHasNotAppliedASplitSendsNothingOfBefore(t *testing.T) {
-	release, hang := make(chan struct{}), &faulty{prefix: []byte{1}}
-	n := newNursery(t, 1, 2, func(c *NodeConfig) {
-		calm(c)
+// A new leader has a split in its log that it has not applied. Both its log and its state would
+// make a new replica replay the split, so it must send neither until it has caught up.
+func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
+	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{1}}
+	tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
+		withLongTimeouts(c)
 		if c.NodeID == "n2" {
 			hang.Store, c.State = c.State, hang
 		}
 	})
-	end := sync.OnceFunc(func() { close(release) })
-	defer end()
+	unblock := sync.OnceFunc(func() { close(release) })
+	defer unblock()
 	for range 5 {
-		n.ask(1, "a")
+		tc.propose(1, "a")
 	}
-	first, second, r := n.rigs[0].shards[1], n.rigs[1].shards[1], n.rigs[2]
-	n.open(r)
+	first, second, r := tc.nodes[0].shards[1], tc.nodes[1].shards[1], tc.nodes[2]
+	tc.open(r)
 	id, err := r.node.NewReplica(1)
-	n.must(err)
-	n.start(r, true)
-	n.isolate(true, 3)
-	eventually(t, "the first leads, and the second has all", func() bool {
+	tc.must(err)
+	tc.start(r, true)
+	tc.isolate(true, 3)
+	eventually(t, "n1 to lead and n2 to catch up", func() bool {
 		if second.proposer.openTerm.Load() != 0 {
 			_ = second.TransferLeadership(ctx(t), first.replica)
 		}
-		return first.proposer.openTerm.Load() != 0 && second.fsm.reached.Load() == first.fsm.reached.Load()
+		return first.proposer.openTerm.Load() != 0 && second.fsm.appliedIndex.Load() == first.fsm.appliedIndex.Load()
 	})
-	hang.set(func(f *faulty) { f.setWait = release })
+	hang.set(func(f *faultyStore) { f.setWait = release })
 	_, err = first.Propose(ctx(t), []byte("split"))
-	n.must(err)
-	n.must(first.AddLearner(ctx(t), id))
-	eventually(t, "the second is elected", func() bool {
+	tc.must(err)
+	tc.must(first.AddLearner(ctx(t), id))
+	eventually(t, "n2 to be elected", func() bool {
 		if second.raft().State() != raft.Leader {
-			_ = first.TransferLeadership(ctx(t), second.replica) // a busy machine may need more than one
+			_ = first.TransferLeadership(ctx(t), second.replica) // A transfer can time out on a busy machine.
 		}
 		return second.raft().State() == raft.Leader
 	})
-	n.isolate(false, 3)
-	for range 40 { // as long as nothing comes, though it is asked
+	tc.isolate(false, 3)
+	for range 40 { // Give the leader time to send something.
 		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().SnapshotsInstalled)
+			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
 	if second.proposer.openTerm.Load() != 0 {
-		t.Fatal("the second has applied the split: the test is wrong")
+		t.Fatal("setup: n2 has already applied the split")
 	}
-	end()
-	n.ask(1, "a")
-	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
-	n.must(n.leader().Promote(ctx(t), id))
-	n.ask(1, "a")
-	n.values(1)
+	unblock()
+	tc.propose(1, "a")
+	eventually(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	tc.must(tc.leader().Promote(ctx(t), id))
+	tc.propose(1, "a")
+	tc.values(1)
 	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-		t.Errorf("its node has replicas of %v", got)
+		t.Errorf("the new node has shards %v, want [1]", got)
 	}
 }
 
-// Who founded the shard has its whole log, and may have lost all that it had applied. It
-// leads again before it has applied the split anew, and a replica that joins asks for the
-// beginning.
-func TestAFounderThatLostItsStateSendsNothingOfBeforeASplit(t *testing.T) {
-	release, hang := make(chan struct{}), &faulty{prefix: []byte{logEntries}}
-	n := newNursery(t, 1, 2, func(c *NodeConfig) {
+// The replica that bootstrapped the shard has the whole log but loses its state in a crash. It is
+// elected before it has replayed the split, while a new replica is waiting for entry 1.
+func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
+	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{logEntries}}
+	tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
 		c.PeerHeartbeat = time.Second
 		if c.NodeID == "n2" {
 			hang.Store, c.Log = c.Log, hang
 		}
 	})
-	end := sync.OnceFunc(func() { close(release) })
-	defer end()
+	unblock := sync.OnceFunc(func() { close(release) })
+	defer unblock()
 	for range 5 {
-		n.ask(1, "a")
+		tc.propose(1, "a")
 	}
-	r := n.rigs[2]
-	n.open(r)
+	r := tc.nodes[2]
+	tc.open(r)
 	id, err := r.node.NewReplica(1)
-	n.must(err)
-	n.start(r, true)
-	n.isolate(true, 3)
-	n.ask(1, "split")
-	n.lead("add a learner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
-	eventually(t, "the second has the whole log", func() bool {
-		return n.rigs[1].shards[1].lastEntry() == n.rigs[0].shards[1].lastEntry()
+	tc.must(err)
+	tc.start(r, true)
+	tc.isolate(true, 3)
+	tc.propose(1, "split")
+	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
+	eventually(t, "n2 to have the whole log", func() bool {
+		return tc.nodes[1].shards[1].lastEntry() == tc.nodes[0].shards[1].lastEntry()
 	})
-	hang.set(func(f *faulty) { f.setWait = release }) // so nothing is committed
-	n.lose(func() int { return 0 }, 0, 1)
-	founder := n.rigs[0].shards[1]
-	founder.instance.Load().transport.standNow()
-	eventually(t, "the founder is elected", func() bool { return founder.raft().State() == raft.Leader })
-	n.isolate(false, 3)
-	for range 40 { // as long as nothing comes, though it is asked
+	hang.set(func(f *faultyStore) { f.setWait = release }) // Prevent commits.
+	tc.losePowerKeeping(func() int { return 0 }, 0, 1)
+	bootstrapper := tc.nodes[0].shards[1]
+	bootstrapper.instance.Load().transport.standNow()
+	eventually(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
+	tc.isolate(false, 3)
+	for range 40 { // Give the leader time to send something.
 		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the replica that joins was sent entries up to %d, and %d states", last, r.shards[1].Status().SnapshotsInstalled)
+			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	if founder.raft().State() != raft.Leader || founder.fsm.reached.Load() != 0 {
-		t.Fatalf("the founder is no leader that has applied nothing: %+v: the test is wrong", founder.Status())
+	if bootstrapper.raft().State() != raft.Leader || bootstrapper.fsm.appliedIndex.Load() != 0 {
+		t.Fatalf("setup: got %+v, want a leader that has applied nothing", bootstrapper.Status())
 	}
-	end()
-	n.ask(1, "a")
-	eventually(t, "the replica has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	unblock()
+	tc.propose(1, "a")
+	eventually(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-		t.Errorf("its node has replicas of %v", got)
+		t.Errorf("the new node has shards %v, want [1]", got)
 	}
 }
 
 // The child is led soon, where its parent is: nobody has to wait for the silence of a
 // leader that never was.
-func TestAChildIsLedSoonWhereItsParentIs(t *testing.T) {
+func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
 	quickly(t, 2*time.Second, "the child's first write (an election by silence takes 3 s and more)", func() time.Duration {
-		n := newNursery(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
-		n.ask(1, "a")
-		n.ask(1, "split")
-		begun := time.Now()
-		eventually(t, "the child is born", func() bool { return n.born() == 3 })
-		at := slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().IsLeader })
-		child := n.rigs[at].shards[theChild]
+		tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
+		tc.propose(1, "a")
+		tc.propose(1, "split")
+		start := time.Now()
+		eventually(t, "the child is born", func() bool { return tc.startChildren() == 3 })
+		at := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })
+		child := tc.nodes[at].shards[childShard]
 		child.Campaign(ctx(t))
-		n.must(child.WaitForLeadership(ctx(t)))
+		tc.must(child.WaitForLeadership(ctx(t)))
 		_, err := child.Propose(ctx(t), []byte("b"))
-		n.must(err)
-		took := time.Since(begun)
+		tc.must(err)
+		elapsed := time.Since(start)
 		child.Campaign(ctx(t)) // of no use, and no harm
 		if !child.Status().IsLeader {
 			t.Error("it does not lead any more")
 		}
-		return took
+		return elapsed
 	})
 }
 
-// Who stands alone waits: a term that it cannot win helps nobody.
-func TestAChildDoesNotStandWithoutTheOthers(t *testing.T) {
-	n := newNursery(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
-	n.ask(1, "split")
-	r := n.rigs[slices.IndexFunc(n.rigs, func(r *rig) bool { return r.shards[1].Status().IsLeader })]
-	m := newSums(t, r.state, theChild)
-	s, err := r.node.StartShard(Config{ID: theChild, Machine: m, Join: true})
-	n.must(err)
-	r.shards[theChild], r.machines[theChild] = s, m
+// A replica must not increment its term for an election that it cannot win.
+func TestChildDoesNotCampaignWithoutQuorum(t *testing.T) {
+	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
+	tc.propose(1, "split")
+	r := tc.nodes[slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })]
+	m := newCounterMachine(t, r.state, childShard)
+	s, err := r.node.StartShard(Config{ID: childShard, Machine: m, Join: true})
+	tc.must(err)
+	r.shards[childShard], r.machines[childShard] = s, m
 	before := s.Status().Term
 	c, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
 	s.Campaign(c)
 	if after := s.Status().Term; after != before {
-		t.Errorf("it stood in term %d, alone", after)
+		t.Errorf("the term rose to %d without a quorum", after)
 	}
-	n.ask(theChild, "b")
+	tc.propose(childShard, "b")
 }
 
-// A node is without a replica of the child for so long, since it is behind, that the group gives
-// that one up and another is made there. Then the node applies the split: the other one stays,
-// also over a restart.
-func TestABirthLeavesAReplicaThatWasMadeMeanwhile(t *testing.T) {
-	n := newNursery(t, 1, 3)
-	n.ask(1, "a")
-	n.isolate(true, 3)
-	n.ask(1, "split")
-	n.ask(theChild, "b")
+// A node lags for so long that the child's group replaces the replica that the node has yet to
+// create. When the node finally applies the split, it must keep the replacement.
+func TestLateSplitKeepsReplacementChild(t *testing.T) {
+	tc := newSplitCluster(t, 1, 3)
+	tc.propose(1, "a")
+	tc.isolate(true, 3)
+	tc.propose(1, "split")
+	tc.propose(childShard, "b")
 	lead := func(what string, do func(l *Shard) error) {
 		t.Helper()
 		eventually(t, what, func() bool {
-			return slices.ContainsFunc(n.rigs[:2], func(r *rig) bool { return do(r.shards[theChild]) == nil })
+			return slices.ContainsFunc(tc.nodes[:2], func(r *testNode) bool { return do(r.shards[childShard]) == nil })
 		})
 	}
-	lead("it is given up", func(l *Shard) error {
+	lead("removal of the child replica", func(l *Shard) error {
 		for _, m := range l.Members() {
 			if m.Node == "n3" {
 				return l.RemoveReplica(ctx(t), m.Replica)
@@ -550,27 +539,27 @@ func TestABirthLeavesAReplicaThatWasMadeMeanwhile(t *testing.T) {
 		}
 		return nil
 	})
-	r := n.rigs[2]
-	id, err := r.node.NewReplica(theChild)
-	n.must(err)
-	n.born()
-	n.isolate(false, 3)
-	eventually(t, "the node applies the split", func() bool { return r.machines[1].get("split") == 1 })
+	r := tc.nodes[2]
+	id, err := r.node.NewReplica(childShard)
+	tc.must(err)
+	tc.startChildren()
+	tc.isolate(false, 3)
+	eventually(t, "n3 to apply the split", func() bool { return r.machines[1].get("split") == 1 })
 	for _, again := range []bool{false, true} {
 		if again {
-			n.lose(func() int { return 100 }, 2)
-			n.born()
+			tc.losePowerKeeping(func() int { return 100 }, 2)
+			tc.startChildren()
 		}
-		if got := r.shards[theChild].replica; got != id {
-			t.Fatalf("after a restart (%v) its replica of the child is %s, was %s", again, got, id)
+		if got := r.shards[childShard].replica; got != id {
+			t.Fatalf("restarted=%v: child replica = %s, want %s", again, got, id)
 		}
 		if !again {
-			lead("it is added", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
-			lead("it is promoted", func(l *Shard) error { return l.Promote(ctx(t), id) })
+			lead("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
+			lead("Promote", func(l *Shard) error { return l.Promote(ctx(t), id) })
 		}
-		n.ask(theChild, "b")
-		if got := n.values(theChild); got["a"] != 1 || got["b"] < 2 {
-			t.Errorf("the child has %v", got)
+		tc.propose(childShard, "b")
+		if got := tc.values(childShard); got["a"] != 1 || got["b"] < 2 {
+			t.Errorf("child values = %v, want a = 1 and b >= 2", got)
 		}
 	}
 }
@@ -578,12 +567,12 @@ func TestABirthLeavesAReplicaThatWasMadeMeanwhile(t *testing.T) {
 // A membership change that directly follows a split must not create the child a second time. That
 // would overwrite the child's applied index and members with those of its parent.
 func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
-	n := newNursery(t, 1, 1)
-	n.ask(1, "split")
-	n.ask(theChild, "a")
-	n.joinParent(n.rigs[1])
-	at, err := readPosition(n.rigs[0].state.Get, theChild)
-	n.must(err)
+	tc := newSplitCluster(t, 1, 1)
+	tc.propose(1, "split")
+	tc.propose(childShard, "a")
+	tc.joinParent(tc.nodes[1])
+	at, err := readPosition(tc.nodes[0].state.Get, childShard)
+	tc.must(err)
 	if c, err := decodeConfiguration(at.configuration); err != nil || len(c.Servers) != 1 {
 		t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)
 	}
@@ -591,13 +580,13 @@ func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
 
 // Offline recovery does not replay the parent's log, so it must find a running child on disk.
 func TestStartedChildIsDurable(t *testing.T) {
-	n := newNursery(t, 1, 1)
-	n.ask(1, "split")
-	n.ask(theChild, "a")
-	state, err := pebblekv.Open("state", pebblekv.Options{FS: n.disks[0].state.PowerLoss(1, 0).FS()})
-	n.must(err)
+	tc := newSplitCluster(t, 1, 1)
+	tc.propose(1, "split")
+	tc.propose(childShard, "a")
+	state, err := pebblekv.Open("state", pebblekv.Options{FS: tc.disks[0].state.PowerLoss(1, 0).FS()})
+	tc.must(err)
 	defer state.Close()
-	if _, err := state.Get(nil, stateRowKey(stateReplica, theChild)); err != nil {
+	if _, err := state.Get(nil, stateRowKey(stateReplica, childShard)); err != nil {
 		t.Errorf("the child's replica row after a power loss: %v", err)
 	}
 }

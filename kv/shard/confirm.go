@@ -10,29 +10,29 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// confirmer runs the rounds in which a leader asks its voters whether it still
-// leads. A round serves all calls that arrived before it began.
-type confirmer struct {
+// readIndexer batches leadership checks into rounds. A round serves only calls that arrived before
+// it started.
+type readIndexer struct {
 	mu     sync.Mutex
 	wg     sync.WaitGroup
-	closed error  // why no round begins any more
-	busy   bool   // the goroutine of the rounds runs
-	next   *round // gathers calls for the round that is not begun yet
+	closed error           // if non-nil, new calls fail with this error
+	busy   bool            // whether run is active
+	next   *readIndexRound // the round that new calls join; it has not started yet
 	rounds atomic.Uint64
 }
 
-type round struct {
+type readIndexRound struct {
 	done chan struct{}
 	err  error // set before done is closed
 }
 
-// ReadIndex returns nil when this replica led, with its own term open, at some
-// moment after the call: every write acknowledged before the call is then
-// applied and visible here. It costs a round trip to a majority, shared by
-// concurrent calls. Errors: ErrNotLeader, ErrStopped, ErrReplicaFailed, or ctx's.
+// ReadIndex returns nil if this replica was the leader at some point during the call. Every write
+// acknowledged before the call is then visible on this replica. Concurrent calls share one round
+// trip to a majority. The error is kv.ErrNotLeader, kv.ErrStopped, kv.ErrReplicaFailed or that of
+// ctx.
 func (s *Shard) ReadIndex(ctx context.Context) error {
-	called := s.node.pulse.now()
-	r, err := s.confirm.join(s.verify)
+	called := s.node.pauses.now()
+	r, err := s.readIndex.join(s.checkLeadership)
 	if err == nil {
 		select {
 		case <-r.done:
@@ -42,22 +42,22 @@ func (s *Shard) ReadIndex(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("shard %d: confirm: %w", s.id, err)
+		return fmt.Errorf("shard %d: read index: %w", s.id, err)
 	}
-	for old := s.confirmed.Load(); old < called && !s.confirmed.CompareAndSwap(old, called); {
-		old = s.confirmed.Load()
+	for old := s.verifiedAt.Load(); old < called && !s.verifiedAt.CompareAndSwap(old, called); {
+		old = s.verifiedAt.Load()
 	}
 	return nil
 }
 
-func (c *confirmer) join(verify func() error) (*round, error) {
+func (c *readIndexer) join(verify func() error) (*readIndexRound, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed != nil {
 		return nil, c.closed
 	}
 	if c.next == nil {
-		c.next = &round{done: make(chan struct{})}
+		c.next = &readIndexRound{done: make(chan struct{})}
 	}
 	if !c.busy {
 		c.busy = true
@@ -66,7 +66,7 @@ func (c *confirmer) join(verify func() error) (*round, error) {
 	return c.next, nil
 }
 
-func (c *confirmer) run(verify func() error) {
+func (c *readIndexer) run(verify func() error) {
 	for {
 		c.mu.Lock()
 		r := c.next
@@ -82,27 +82,21 @@ func (c *confirmer) run(verify func() error) {
 	}
 }
 
-func (c *confirmer) close(reason error) {
+func (c *readIndexer) close(reason error) {
 	c.mu.Lock()
 	c.closed = reason
 	c.mu.Unlock()
 }
 
-func (c *confirmer) running() bool {
+func (c *readIndexer) running() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.busy
 }
 
-// verify is one round: a majority of the voters says, asked now, that it has voted in
-// no later term. So no other leader can have been elected before, and nothing can have
-// been acknowledged that this replica does not know. It does not wait for the commit
-// index: what this leader acknowledged is applied here already, and what earlier
-// leaders did was applied before the term was open.
-//
-// Raft's VerifyLeader will not do: it counts answers to heartbeats that were sent, and
-// answered, before it began, and those of replicas that do not vote.
-func (s *Shard) verify() error {
+// checkLeadership runs one round. It need not wait for the commit index. This leader applies writes
+// before it acknowledges them, and it applied those of earlier leaders before it opened its term.
+func (s *Shard) checkLeadership() error {
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)
 	}
@@ -123,13 +117,13 @@ func (s *Shard) verify() error {
 // majority asks the other voters until enough of them stand at term or before.
 func (s *Shard) majority(term uint64) error {
 	others, need := s.voters()
-	answers := s.lines.ask(others)
+	responses := s.lines.ask(others)
 	failed := errors.New("too few voters")
 	for left := len(others); need > 0; left-- {
 		if left < need {
 			return fmt.Errorf("%w: no majority answers: %w", kv.ErrNotLeader, failed)
 		}
-		switch a := <-answers; { // each line answers within its patience
+		switch a := <-responses; { // each line answers within its patience
 		case a.err != nil:
 			failed = a.err
 		case a.term > term:

@@ -19,9 +19,8 @@ type crashDisk struct {
 	stable     string
 }
 
-// image takes the disk as loss of power (or, with keep 100, the end of the
-// process) at this moment leaves it. Both stores stand for one moment: applying
-// is held up, and a truncation between the two images only follows the state.
+// image returns the disk contents after a power loss, or after a process kill if keep is 100. It
+// blocks applies and copies the log first, so that both stores are consistent.
 func (d crashDisk) image(t *testing.T, c *crashNode, seed uint64, keep int) crashDisk {
 	t.Helper()
 	c.shard.fsm.mu.Lock()
@@ -44,7 +43,7 @@ type crashNode struct {
 	state, log *pebblekv.Store
 	node       *Node
 	shard      *Shard
-	machine    *sums
+	machine    *counterMachine
 }
 
 func (d crashDisk) open(t *testing.T) *crashNode {
@@ -71,7 +70,7 @@ func (d crashDisk) open(t *testing.T) *crashNode {
 		t.Fatal(err)
 	}
 	node.Store(c.node)
-	c.machine = newSums(t, c.state, 1)
+	c.machine = newCounterMachine(t, c.state, 1)
 	c.shard, err = c.node.StartShard(Config{ID: 1, Machine: c.machine})
 	if err != nil {
 		t.Fatal(err)
@@ -89,10 +88,8 @@ func (c *crashNode) close(t *testing.T) {
 	}
 }
 
-// Power is lost, or the process killed, at random moments under load, with any
-// part of what was not synced surviving: what was acknowledged before that
-// moment is there, once.
-func TestRuleA1_AcknowledgedCommandsSurviveLossOfPower(t *testing.T) {
+// The node crashes at random times under load, and a random part of the unsynced data survives.
+func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 	rounds := 12
 	if os.Getenv("LIANA_LONG") == "1" {
 		rounds = 300
@@ -130,12 +127,12 @@ func TestRuleA1_AcknowledgedCommandsSurviveLossOfPower(t *testing.T) {
 		}
 		time.Sleep(time.Duration(rng.IntN(40)) * time.Millisecond)
 		if rng.IntN(2) == 0 {
-			_, last := c.shard.log.bounds() // it grows meanwhile
+			_, last := c.shard.log.bounds() // Read this first, because the log keeps growing.
 			if err := c.node.Truncate(true); err != nil {
 				t.Fatal(err)
 			}
 			if first, _ := c.shard.log.bounds(); last > 20 && first == 1 {
-				t.Fatal("the log was not cut")
+				t.Fatal("the log was not truncated")
 			}
 		}
 		at = highest.Load()

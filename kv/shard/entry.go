@@ -6,12 +6,12 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Bounds of a log entry. They are part of the format: a decoder refuses more.
+// These limits are part of the entry format. The decoder rejects entries that exceed them.
 const (
-	// MaxCommandBytes is the size of the largest command, in bytes. It leaves room
-	// for a full gRPC message of the default limit (4 MiB).
+	// MaxCommandBytes is the maximum size of a command. It leaves room for a gRPC message of the
+	// default maximum size, 4 MiB.
 	MaxCommandBytes = 8 << 20
-	// MaxEntryCommands is the largest number of commands in one entry.
+	// MaxEntryCommands is the maximum number of commands in one entry.
 	MaxEntryCommands = 4096
 )
 
@@ -25,14 +25,13 @@ const (
 	kindTick     entryKind = 3
 )
 
-// logEntry is a decoded log entry.
+// logEntry is the decoded payload of a Raft command entry.
 type logEntry struct {
 	kind entryKind
-	// term is the term whose leader stamped the entry. A replica that loses
-	// and regains leadership while an entry is on its way may append it in a
-	// later term, where its inTerm means nothing.
+	// term is the term in which the timestamps were assigned. A replica that loses and regains
+	// leadership may append the entry in a later term, in which inTerm is meaningless.
 	term     uint64
-	wall     int64 // µs since 1970, of the leader
+	wall     int64 // log time, in µs since the Unix epoch
 	inTerm   int64 // µs since the term opened
 	commands [][]byte
 }
@@ -62,7 +61,7 @@ func (e logEntry) encode() []byte {
 // decodeEntry decodes an entry whose commands share memory with b.
 func decodeEntry(b []byte) (logEntry, error) {
 	if len(b) < 2 || b[0] != entryVersion {
-		return logEntry{}, kv.Corruptionf("log entry of %d bytes: unknown version", len(b))
+		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an unknown version", len(b))
 	}
 	e := logEntry{kind: entryKind(b[1])}
 	d := decoder{rest: b[2:]}
@@ -72,11 +71,11 @@ func decodeEntry(b []byte) (logEntry, error) {
 	count := d.uvarint()
 	switch {
 	case d.bad:
-		return logEntry{}, kv.Corruptionf("log entry of %d bytes: cut short", len(b))
+		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an invalid header", len(b))
 	case e.kind == kindCommands && (count < 1 || count > MaxEntryCommands),
 		(e.kind == kindOpenTerm || e.kind == kindTick) && count != 0,
 		e.kind < kindCommands || e.kind > kindTick:
-		return logEntry{}, kv.Corruptionf("log entry of kind %d with %d commands", e.kind, count)
+		return logEntry{}, kv.Corruptionf("log entry of kind %d cannot have %d commands", e.kind, count)
 	}
 	if count > 0 {
 		e.commands = make([][]byte, 0, count)
@@ -85,7 +84,7 @@ func decodeEntry(b []byte) (logEntry, error) {
 		e.commands = append(e.commands, d.bytes(MaxCommandBytes))
 	}
 	if d.bad || len(d.rest) != 0 {
-		return logEntry{}, kv.Corruptionf("log entry of %d bytes: commands do not fill it", len(b))
+		return logEntry{}, kv.Corruptionf("log entry of %d bytes has invalid command lengths", len(b))
 	}
 	return e, nil
 }

@@ -10,51 +10,50 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Errors of Propose, Tick and Confirm. They are wrapped with the shard's
-// number; test them with errors.Is.
+// Errors returned for proposals. In both cases nothing was proposed.
 var (
-	// ErrBusy: the queue is full or congested. Nothing was proposed; retry later.
+	// ErrBusy means that the proposal queue is full or congested. The caller may retry later.
 	ErrBusy = errors.New("too many proposals waiting")
-	// ErrTooLarge: the command is over MaxCommandBytes bytes, or empty. Nothing was
-	// proposed; a retry fails in the same way.
+	// ErrTooLarge means that the command is empty or larger than MaxCommandBytes.
 	ErrTooLarge = errors.New("command size out of bounds")
 )
 
-// Errors of changes of a shard's members. Nothing was changed.
+// Errors returned for membership changes. In both cases nothing was changed.
 var (
-	// ErrLagging: the learner does not answer or is too far behind; retry later.
+	// ErrLagging means that the replica is unreachable or too far behind. The caller may retry
+	// later.
 	ErrLagging = errors.New("the replica has not caught up")
-	// ErrNoQuorum: after the change the group would not have a majority.
-	ErrNoQuorum = errors.New("too few voters would be left")
+	// ErrNoQuorum means that the change would leave the group without a reachable majority.
+	ErrNoQuorum = errors.New("too few reachable voters would remain")
 )
 
-// Errors of OpenNode, StartShard and DestroyReplica.
+// Errors returned by OpenNode, StartShard and DestroyReplica.
 var (
-	// ErrRunning: the replica runs, or did and a store call of it has not returned. Nothing
-	// was changed.
-	ErrRunning = errors.New("the replica has not ended")
-	// ErrForeignStore: a store carries no stamp or that of another node, so it does
-	// not belong with the other two.
+	// ErrRunning means that the replica is running, or was closed but is still blocked in a store
+	// call.
+	ErrRunning = errors.New("the replica is still running")
+	// ErrForeignStore means that the state, log and stable stores do not all belong to the same
+	// node.
 	ErrForeignStore = errors.New("store does not belong to this node")
-	// ErrLogLost: the log lacks entries that the state or the group's founding
-	// prove were there. The replica must not vote again.
+	// ErrLogLost means that entries are missing from the log. The replica must not vote again.
 	ErrLogLost = errors.New("the log has lost entries")
-	// ErrStableCorrupt means that the stable store is unreadable. It comes with kv.ErrCorruption.
+	// ErrStableCorrupt means that the stable store is unreadable. Such errors also match
+	// kv.ErrCorruption.
 	ErrStableCorrupt = errors.New("the file of Raft terms and votes is corrupt")
-	// ErrNoReplica: a replica that is to join has no rows on this node. Where it had
-	// some, they are lost with the data; it joins anew under another id.
-	ErrNoReplica = errors.New("no replica of the shard was made on this node")
+	// ErrNoReplica means that Config.Join is set but this node has no such replica. A replica that
+	// lost its data must rejoin under a new ID.
+	ErrNoReplica = errors.New("this node has no replica of the shard")
 )
 
-// IsCorrupt reports whether an error says that what a replica has stored is wrong or lost:
-// it is no use any more, and another is made from the leader's state. Rows that only a
-// newer program can read are not damaged: they would come again.
+// IsCorrupt reports whether err means that a replica's data is corrupt or lost, so that the replica
+// must be rebuilt from the leader. Rows written by a newer version do not count, because a rebuild
+// would receive them again.
 func IsCorrupt(err error) bool {
 	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, errUnknownRow) || errors.Is(err, ErrLogLost)
 }
 
-// proposalError says what an error of Raft means for a proposed command: safe
-// to retry where Raft certainly did not append it, unknown otherwise.
+// proposalError maps a Raft error to kv.ErrNotLeader if the entry was certainly not appended, and
+// to kv.ErrOutcomeUnknown otherwise.
 func proposalError(err error) error {
 	switch {
 	case err == nil:
@@ -66,8 +65,8 @@ func proposalError(err error) error {
 		errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: %w", kv.ErrNotLeader, err)
 	default:
-		// ErrLeadershipLost, ErrRaftShutdown, ErrAbortedByRestore and errors
-		// of StoreLogs: the entry may be in the log of a later leader.
+		// After ErrLeadershipLost, ErrRaftShutdown, ErrAbortedByRestore or a store error, a later
+		// leader may still commit the entry.
 		return fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// RULES B5: only what Raft certainly did not append may be sent again.
-func TestRuleB5_WhatRaftSaysIsMappedToWhatARetryMayDo(t *testing.T) {
+// A command may be retried only if Raft certainly did not append it.
+func TestProposalError(t *testing.T) {
 	for _, c := range []struct{ in, want error }{
 		{raft.ErrNotLeader, kv.ErrNotLeader},
 		{raft.ErrEnqueueTimeout, kv.ErrNotLeader},
@@ -24,14 +24,14 @@ func TestRuleB5_WhatRaftSaysIsMappedToWhatARetryMayDo(t *testing.T) {
 	} {
 		got := proposalError(c.in)
 		if !errors.Is(got, c.want) || !errors.Is(got, c.in) {
-			t.Errorf("%v became %v, want %v", c.in, got, c.want)
+			t.Errorf("proposalError(%v) = %v, want %v", c.in, got, c.want)
 		}
 		if c.want == kv.ErrOutcomeUnknown && errors.Is(got, kv.ErrNotLeader) || c.want == kv.ErrNotLeader && errors.Is(got, kv.ErrOutcomeUnknown) {
-			t.Errorf("%v became both: %v", c.in, got)
+			t.Errorf("proposalError(%v) = %v, which matches both errors", c.in, got)
 		}
 	}
 	if proposalError(nil) != nil || confirmError(nil) != nil {
-		t.Error("success became an error")
+		t.Error("proposalError(nil) is not nil")
 	}
 	for in, want := range map[error]error{
 		raft.ErrLeadershipLost: kv.ErrNotLeader, raft.ErrRaftShutdown: kv.ErrStopped, context.Canceled: context.Canceled,
@@ -42,7 +42,7 @@ func TestRuleB5_WhatRaftSaysIsMappedToWhatARetryMayDo(t *testing.T) {
 	}
 }
 
-func TestDamageIsWhatAnotherReplicaMends(t *testing.T) {
+func TestIsCorrupt(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want bool

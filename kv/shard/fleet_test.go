@@ -17,201 +17,200 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// fleet is some nodes that reach each other, with one shard.
-type fleet struct {
-	t    testing.TB
-	rigs []*rig
+// testCluster is a set of nodes that replicate shard 1 over in-memory connections.
+type testCluster struct {
+	t     testing.TB
+	nodes []*testNode
 
-	mu  sync.Mutex
-	cut map[[2]string]bool // links that carry nothing, from → to
-	up  map[string]*Node
+	mu      sync.Mutex
+	blocked map[[2]string]bool // keyed by source and destination node
+	up      map[string]*Node
 
 	links []link
 
-	slow atomic.Int64 // ns that a block of a transfer takes on its way
+	blockDelay atomic.Int64 // delay per snapshot block, in nanoseconds
 }
 
-func newFleet(t testing.TB, n int, change func(*NodeConfig)) *fleet {
+func newCluster(t testing.TB, n int, change func(*NodeConfig)) *testCluster {
 	t.Helper()
-	f := &fleet{t: t, cut: map[[2]string]bool{}, up: map[string]*Node{}}
+	tc := &testCluster{t: t, blocked: map[[2]string]bool{}, up: map[string]*Node{}}
 	for i := range n {
 		id := fmt.Sprintf("n%d", i+1)
-		f.rigs = append(f.rigs, memRig(t, func(c *NodeConfig) {
+		tc.nodes = append(tc.nodes, newMemNode(t, func(c *NodeConfig) {
 			c.NodeID, c.ClusterID = id, "one"
 			c.PeerHeartbeat = 100 * time.Millisecond
-			c.Dial = func(_ context.Context, to string) (net.Conn, error) { return f.dial(id, to) }
+			c.Dial = func(_ context.Context, to string) (net.Conn, error) { return tc.dial(id, to) }
 			if change != nil {
 				change(c)
 			}
 		}))
 	}
-	return f
+	return tc
 }
 
-// link is a connection that ends when its link is cut.
+// link is a connection that fails once its direction is blocked.
 type link struct {
 	net.Conn
-	f    *fleet
-	from string
-	to   string
+	cluster *testCluster
+	from    string
+	to      string
 }
 
 func (l link) Write(b []byte) (int, error) {
-	if l.f.isCut(l.from, l.to) {
+	if l.cluster.isBlocked(l.from, l.to) {
 		_ = l.Close()
-		return 0, errors.New("link is cut")
+		return 0, errors.New("link is blocked")
 	}
 	if len(b) >= blockBytes {
-		time.Sleep(time.Duration(l.f.slow.Load()))
+		time.Sleep(time.Duration(l.cluster.blockDelay.Load()))
 	}
 	return l.Conn.Write(b)
 }
 
-func (f *fleet) isCut(from, to string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.cut[[2]string{from, to}]
+func (tc *testCluster) isBlocked(from, to string) bool {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	return tc.blocked[[2]string{from, to}]
 }
 
-func (f *fleet) setCut(cut bool, from, to int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.cut[[2]string{fmt.Sprintf("n%d", from), fmt.Sprintf("n%d", to)}] = cut
+func (tc *testCluster) setBlocked(blocked bool, from, to int) {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.blocked[[2]string{fmt.Sprintf("n%d", from), fmt.Sprintf("n%d", to)}] = blocked
 }
 
-// isolate cuts a node off from all others, or joins it again.
-func (f *fleet) isolate(cut bool, node int) {
-	for other := range f.rigs {
-		f.setCut(cut, node, other+1)
-		f.setCut(cut, other+1, node)
+// isolate disconnects a node from all others, or reconnects it. Nodes are numbered from 1.
+func (tc *testCluster) isolate(blocked bool, node int) {
+	for other := range tc.nodes {
+		tc.setBlocked(blocked, node, other+1)
+		tc.setBlocked(blocked, other+1, node)
 	}
 }
 
-func (f *fleet) dial(from, to string) (net.Conn, error) {
-	if f.isCut(from, to) {
-		return nil, errors.New("link is cut")
+func (tc *testCluster) dial(from, to string) (net.Conn, error) {
+	if tc.isBlocked(from, to) {
+		return nil, errors.New("link is blocked")
 	}
-	f.mu.Lock()
-	n := f.up[to]
-	f.mu.Unlock()
+	tc.mu.Lock()
+	n := tc.up[to]
+	tc.mu.Unlock()
 	if n == nil {
 		return nil, fmt.Errorf("node is down: %w", syscall.ECONNREFUSED)
 	}
 	a, b := net.Pipe()
-	here, there := link{a, f, from, to}, link{b, f, to, from}
-	f.mu.Lock()
-	f.links = append(f.links, here, there)
-	f.mu.Unlock()
+	here, there := link{a, tc, from, to}, link{b, tc, to, from}
+	tc.mu.Lock()
+	tc.links = append(tc.links, here, there)
+	tc.mu.Unlock()
 	go n.Accept(there)
 	return here, nil
 }
 
-// kill ends what a node has open and lets it answer no call any more, as the end of its
-// process does.
-func (f *fleet) kill(r *rig) {
+// kill closes a node's connections and rejects new ones, as if its process had exited.
+func (tc *testCluster) kill(r *testNode) {
 	id := r.node.ID()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.up, id)
-	for other := range f.up {
-		f.cut[[2]string{id, other}] = true
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	delete(tc.up, id)
+	for other := range tc.up {
+		tc.blocked[[2]string{id, other}] = true
 	}
-	for _, l := range f.links {
+	for _, l := range tc.links {
 		if l.from == id || l.to == id {
 			_ = l.Close()
 		}
 	}
 }
 
-// open opens the node of r without shards, close closes it.
-func (f *fleet) open(r *rig) {
-	f.t.Helper()
+// open opens a node without shards and makes it reachable.
+func (tc *testCluster) open(r *testNode) {
+	tc.t.Helper()
 	r.open()
-	f.mu.Lock()
-	f.up[r.node.ID()] = r.node
-	f.mu.Unlock()
+	tc.mu.Lock()
+	tc.up[r.node.ID()] = r.node
+	tc.mu.Unlock()
 }
 
-func (f *fleet) close(r *rig) {
-	f.t.Helper()
-	f.mu.Lock()
-	delete(f.up, r.node.ID())
-	f.mu.Unlock()
+func (tc *testCluster) close(r *testNode) {
+	tc.t.Helper()
+	tc.mu.Lock()
+	delete(tc.up, r.node.ID())
+	tc.mu.Unlock()
 	r.close()
 }
 
-// disband closes all nodes but the leader's. Where that goes before the others, the next one may not
-// have opened its term when they go, and its end waits for a majority that is not there any more.
-func (f *fleet) disband() {
-	f.t.Helper()
-	leader := f.leader()
-	for _, r := range f.rigs {
+// closeFollowers closes all nodes except the leader's. Closing the leader first would be slow,
+// because its successor could be left waiting for a quorum.
+func (tc *testCluster) closeFollowers() {
+	tc.t.Helper()
+	leader := tc.leader()
+	for _, r := range tc.nodes {
 		if r.shards[1] != leader {
 			r.close()
 		}
 	}
 }
 
-// form founds the shard on the first node and adds the others as voters.
-func (f *fleet) form() *fleet {
-	f.t.Helper()
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	for _, r := range f.rigs[1:] {
-		f.open(r)
-		f.join(r)
+// bootstrap creates the shard on the first node and adds the others as voters.
+func (tc *testCluster) bootstrap() *testCluster {
+	tc.t.Helper()
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	for _, r := range tc.nodes[1:] {
+		tc.open(r)
+		tc.join(r)
 	}
-	return f
+	return tc
 }
 
-func (f *fleet) join(r *rig) {
-	f.t.Helper()
+func (tc *testCluster) join(r *testNode) {
+	tc.t.Helper()
 	id, err := r.node.NewReplica(1)
-	f.must(err)
-	f.startJoined(r)
-	f.addVoter(id)
+	tc.must(err)
+	tc.startJoined(r)
+	tc.addVoter(id)
 }
 
-// addVoter adds a replica that waits for it, and makes it a voter once it has caught up.
-func (f *fleet) addVoter(id string) {
-	f.t.Helper()
-	f.lead("add a learner", func(l *Shard) error { return l.AddLearner(ctx(f.t), id) })
-	f.lead("promote it", func(l *Shard) error { return l.Promote(ctx(f.t), id) })
+// addVoter adds a running replica as a learner and promotes it.
+func (tc *testCluster) addVoter(id string) {
+	tc.t.Helper()
+	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(tc.t), id) })
+	tc.retryOnLeader("Promote", func(l *Shard) error { return l.Promote(ctx(tc.t), id) })
 }
 
-// lead lets whoever leads do something, until it is done.
-func (f *fleet) lead(what string, do func(l *Shard) error) {
-	f.t.Helper()
-	eventually(f.t, what, func() bool {
-		err := do(f.leader())
+// retryOnLeader calls do with the current leader until it succeeds.
+func (tc *testCluster) retryOnLeader(what string, do func(l *Shard) error) {
+	tc.t.Helper()
+	eventually(tc.t, what, func() bool {
+		err := do(tc.leader())
 		if err != nil && !errors.Is(err, kv.ErrNotLeader) && !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
-			f.t.Fatal(err)
+			tc.t.Fatal(err)
 		}
 		return err == nil
 	})
 }
 
-func (f *fleet) startJoined(r *rig) {
-	f.t.Helper()
-	m := newSums(f.t, r.state, 1)
+func (tc *testCluster) startJoined(r *testNode) {
+	tc.t.Helper()
+	m := newCounterMachine(tc.t, r.state, 1)
 	s, err := r.node.StartShard(Config{ID: 1, Machine: m, Join: true})
-	f.must(err)
+	tc.must(err)
 	r.shards[1], r.machines[1] = s, m
 }
 
-func (f *fleet) must(err error) {
-	f.t.Helper()
+func (tc *testCluster) must(err error) {
+	tc.t.Helper()
 	if err != nil {
-		f.t.Fatal(err)
+		tc.t.Fatal(err)
 	}
 }
 
-// leader waits for a replica that leads and can prove it.
-func (f *fleet) leader() *Shard {
-	f.t.Helper()
+// leader waits for a replica on which ReadIndex succeeds.
+func (tc *testCluster) leader() *Shard {
+	tc.t.Helper()
 	var found *Shard
-	eventually(f.t, "a leader", func() bool {
-		for _, r := range f.rigs {
+	eventually(tc.t, "a leader", func() bool {
+		for _, r := range tc.nodes {
 			if r.node == nil || r.shards[1] == nil || r.shards[1].proposer.openTerm.Load() == 0 {
 				continue
 			}
@@ -228,15 +227,15 @@ func (f *fleet) leader() *Shard {
 	return found
 }
 
-// add adds 1 to name through whoever leads, and returns its value. Nobody else adds to it:
-// where the outcome is unknown since the leader has changed, the next one knows it.
-func (f *fleet) add(name string) int64 {
-	f.t.Helper()
+// add increments a counter exactly once and returns its value. It resolves an unknown outcome by
+// reading the counter on the next leader, so there must be no concurrent writers.
+func (tc *testCluster) add(name string) int64 {
+	tc.t.Helper()
 	key, _, _ := strings.Cut(name, " ")
 	var v int64
 	unknown, before := false, int64(0)
-	eventually(f.t, "an answer", func() bool {
-		l := f.leader()
+	eventually(tc.t, "a successful response", func() bool {
+		l := tc.leader()
 		m, counts := l.fsm.machine.(interface{ get(string) int64 })
 		if counts {
 			if v = m.get(key); unknown && v > before {
@@ -244,26 +243,26 @@ func (f *fleet) add(name string) int64 {
 			}
 			before = v
 		}
-		answer, err := l.Propose(ctx(f.t), []byte(name))
+		result, err := l.Propose(ctx(tc.t), []byte(name))
 		switch {
 		case err == nil:
-			v = answer.(int64)
+			v = result.(int64)
 		case errors.Is(err, kv.ErrOutcomeUnknown) && counts:
 			unknown = true
 		case !errors.Is(err, kv.ErrNotLeader):
-			f.t.Fatal(err)
+			tc.t.Fatal(err)
 		}
 		return err == nil
 	})
 	return v
 }
 
-// agree waits until all replicas show the same.
-func (f *fleet) agree() {
-	f.t.Helper()
-	eventually(f.t, "replicas that agree", func() bool {
+// waitForConvergence waits until all running replicas have published the same values.
+func (tc *testCluster) waitForConvergence() {
+	tc.t.Helper()
+	eventually(tc.t, "the replicas to converge", func() bool {
 		var want map[string]int64
-		for _, r := range f.rigs {
+		for _, r := range tc.nodes {
 			if r.node == nil || r.machines[1] == nil {
 				continue
 			}
@@ -282,189 +281,185 @@ func (f *fleet) agree() {
 	})
 }
 
-func TestThreeReplicasFollowAndFailOver(t *testing.T) {
-	f := newFleet(t, 3, calm).form()
+func TestReplicationAndFailover(t *testing.T) {
+	tc := newCluster(t, 3, withLongTimeouts).bootstrap()
 	for range 20 {
-		f.add("a")
+		tc.add("a")
 	}
-	f.agree()
-	if got := len(f.leader().Members()); got != 3 {
-		t.Fatalf("%d members", got)
+	tc.waitForConvergence()
+	if got := len(tc.leader().Members()); got != 3 {
+		t.Fatalf("unexpected member count %d", got)
 	}
-	if node, _ := f.rigs[2].shards[1].Leader(); node != "n1" {
-		t.Errorf("n3 is led by %q", node)
+	if node, _ := tc.nodes[2].shards[1].Leader(); node != "n1" {
+		t.Errorf("n3 reports leader %q, want n1", node)
 	}
-	if _, err := f.rigs[1].shards[1].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("a follower takes proposals: %v", err)
+	if _, err := tc.nodes[1].shards[1].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("Propose on a follower = %v, want ErrNotLeader", err)
 	}
-	f.isolate(true, 1)
-	begun := time.Now()
-	if got := f.add("a"); got != 21 {
-		t.Errorf("after the failover a = %d", got)
+	tc.isolate(true, 1)
+	start := time.Now()
+	if got := tc.add("a"); got != 21 {
+		t.Errorf("a = %d after failover, want 21", got)
 	}
-	t.Logf("failover took %v at a heartbeat of 1 s", time.Since(begun))
-	// The old leader comes back as a follower, with its replica of before.
-	f.close(f.rigs[0])
-	f.isolate(false, 1)
-	f.open(f.rigs[0])
-	f.startJoined(f.rigs[0])
-	f.add("a")
-	f.agree()
+	t.Logf("failover took %v at a heartbeat of 1 s", time.Since(start))
+	// The old leader rejoins as a follower with its existing replica.
+	tc.close(tc.nodes[0])
+	tc.isolate(false, 1)
+	tc.open(tc.nodes[0])
+	tc.startJoined(tc.nodes[0])
+	tc.add("a")
+	tc.waitForConvergence()
 }
 
-// RULES 13: a leader whose log hangs sends heartbeats for ever, unless its streams are
-// closed. Another replica takes over.
-func TestRuleA9_ALeaderWithAHangingLogGivesWay(t *testing.T) {
-	hang := &faulty{prefix: []byte{logEntries}}
-	f := newFleet(t, 3, func(c *NodeConfig) {
+// A leader whose log is stuck would send heartbeats forever unless it is disconnected.
+func TestLeaderWithStalledLogIsReplaced(t *testing.T) {
+	hang := &faultyStore{prefix: []byte{logEntries}}
+	tc := newCluster(t, 3, func(c *NodeConfig) {
 		c.Limits.StoreTimeout, c.PeerHeartbeat = time.Second, 300*time.Millisecond
 		if c.NodeID == "n1" {
 			hang.Store = c.Log
 			c.Log = hang
 		}
-	}).form()
-	f.add("a")
-	f.first()
+	}).bootstrap()
+	tc.add("a")
+	tc.makeFirstLeader()
 	release := make(chan struct{})
 	t.Cleanup(func() { close(release) })
-	hang.set(func(h *faulty) { h.setWait = release })
-	begun := time.Now()
+	hang.set(func(h *faultyStore) { h.setWait = release })
+	start := time.Now()
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Errorf("the hanging leader answers %v", err)
+	if _, err := tc.nodes[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
+		t.Errorf("Propose on the stalled leader = %v, want ErrOutcomeUnknown", err)
 	}
-	f.write("b")
-	if l := f.leader().replica; l == f.rigs[0].shards[1].replica {
-		t.Error("the hanging leader leads")
+	tc.write("b")
+	if l := tc.leader().replica; l == tc.nodes[0].shards[1].replica {
+		t.Error("the stalled replica is still the leader")
 	}
-	t.Logf("another leader answered after %v", time.Since(begun))
+	t.Logf("failover took %v", time.Since(start))
 }
 
-func TestLeadershipIsHandedOver(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	f.hand(f.rigs[2].shards[1])
-	f.add("a")
-	f.lead("remove the old", func(l *Shard) error { return l.RemoveReplica(ctx(t), f.rigs[0].shards[1].replica) })
-	if got := len(f.leader().Members()); got != 2 {
-		t.Errorf("%d members after a removal", got)
+func TestTransferLeadership(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	tc.makeLeader(tc.nodes[2].shards[1])
+	tc.add("a")
+	tc.retryOnLeader("removal of the old replica", func(l *Shard) error { return l.RemoveReplica(ctx(t), tc.nodes[0].shards[1].replica) })
+	if got := len(tc.leader().Members()); got != 2 {
+		t.Errorf("got %d members after the removal, want 2", got)
 	}
-	f.add("a")
+	tc.add("a")
 }
 
-// Raft's transfer to a peer that is gone hangs at the second attempt, and refuses writes
-// meanwhile: it is not begun.
-func TestATransferToAPeerThatIsGoneDoesNotStopTheShard(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	at := slices.IndexFunc(f.rigs, func(r *rig) bool { return r.shards[1] != f.leader() })
-	gone := f.rigs[at].shards[1].replica
-	f.close(f.rigs[at])
-	f.add("a") // what is sent to it again and again
+// In Raft, a second transfer to an unreachable peer hangs and blocks writes, so it must not be
+// started.
+func TestTransferToStoppedPeerDoesNotBlockWrites(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	at := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1] != tc.leader() })
+	target := tc.nodes[at].shards[1].replica
+	tc.close(tc.nodes[at])
+	tc.add("a") // The leader keeps resending this entry.
 	for range 4 {
-		if err := f.leader().TransferLeadership(ctx(t), gone); err == nil {
-			t.Error("handed over")
+		if err := tc.leader().TransferLeadership(ctx(t), target); err == nil {
+			t.Error("the transfer to a stopped peer succeeded")
 		}
 		time.Sleep(600 * time.Millisecond)
 	}
 	c, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for {
-		_, err := f.leader().Propose(c, []byte("a"))
+		_, err := tc.leader().Propose(c, []byte("a"))
 		if err == nil {
 			break
 		}
 		if c.Err() != nil {
-			t.Fatalf("no write comes through: %v", err)
+			t.Fatalf("writes are still blocked: %v", err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-// A voter whose log hangs answers, and does not take what it is sent: Raft's second transfer to it
-// waits for the end of the first, as long as it is away, and refuses writes meanwhile.
-func TestTransfersToAVoterThatTakesNothingDoNotStopTheShard(t *testing.T) {
-	hang := &faulty{prefix: []byte{logEntries}}
-	f := newFleet(t, 3, func(c *NodeConfig) {
+// A voter whose log is stuck responds to probes but accepts no entries. Repeated transfers to it
+// would block writes for as long as it is stuck.
+func TestTransferToStalledVoterDoesNotBlockWrites(t *testing.T) {
+	hang := &faultyStore{prefix: []byte{logEntries}}
+	tc := newCluster(t, 3, func(c *NodeConfig) {
 		if c.NodeID == "n3" {
 			hang.Store = c.Log
 			c.Log = hang
 		}
-	}).form()
-	f.first()
-	f.add("a")
-	f.agree()
+	}).bootstrap()
+	tc.makeFirstLeader()
+	tc.add("a")
+	tc.waitForConvergence()
 	release := make(chan struct{})
 	t.Cleanup(func() { close(release) })
-	hang.set(func(h *faulty) { h.setWait = release })
+	hang.set(func(h *faultyStore) { h.setWait = release })
 	for range 6 {
-		f.write("a")
-		_ = f.leader().TransferLeadership(ctx(t), f.rigs[2].shards[1].replica) // it cannot take it
+		tc.write("a")
+		_ = tc.leader().TransferLeadership(ctx(t), tc.nodes[2].shards[1].replica) // This is expected to fail.
 	}
-	f.isolate(true, 3)
-	f.write("a")
+	tc.isolate(true, 3)
+	tc.write("a")
 }
 
-// A replica too far behind for the log is sent the state, and goes on from there; also
-// one that joins a shard whose log does not reach back.
-func TestReplicasFarBehindAreSentTheState(t *testing.T) {
-	f := newFleet(t, 3, oneEntry).form()
-	f.add("a")
-	f.agree()
-	f.isolate(true, 3)
+func TestLaggingReplicaReceivesSnapshot(t *testing.T) {
+	tc := newCluster(t, 3, keepOneEntry).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	tc.isolate(true, 3)
 	for range 200 {
-		f.add("b")
+		tc.add("b")
 	}
-	for _, r := range f.rigs[:2] {
-		f.must(r.node.Truncate(true))
+	for _, r := range tc.nodes[:2] {
+		tc.must(r.node.Truncate(true))
 	}
-	if first := f.leader().Status().FirstLog; first < 100 {
-		t.Fatalf("the log begins at %d", first)
+	if first := tc.leader().Status().FirstLog; first < 100 {
+		t.Fatalf("setup: the log starts at %d, want at least 100", first)
 	}
-	f.isolate(false, 3)
-	f.add("a")
-	f.agree()
-	r := f.rigs[2]
+	tc.isolate(false, 3)
+	tc.add("a")
+	tc.waitForConvergence()
+	r := tc.nodes[2]
 	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-		t.Errorf("n3 has installed %d snapshots", got)
+		t.Errorf("n3 installed %d snapshots, want 1", got)
 	}
-	f.add("a")
-	f.agree()
+	tc.add("a")
+	tc.waitForConvergence()
 	if row, err := readInstalled(r.state, 1); err != nil || row != (installedRow{}) {
 		t.Errorf("the installed row is still there: %v, %v", row, err)
 	}
-	// Its log and state survive restarts, also one after its log was cut behind the
-	// entry that the snapshot stood at.
+	// The replica survives restarts, including one after its log was truncated past the snapshot.
 	for range 2 {
-		f.close(r)
-		f.open(r)
-		f.startJoined(r)
-		f.add("a")
-		f.agree()
+		tc.close(r)
+		tc.open(r)
+		tc.startJoined(r)
+		tc.add("a")
+		tc.waitForConvergence()
 		for range 20 {
-			f.add("a")
+			tc.add("a")
 		}
-		f.agree()
-		f.must(r.node.Truncate(true))
+		tc.waitForConvergence()
+		tc.must(r.node.Truncate(true))
 	}
 }
 
-// RULES 11: what was to join and lost its data founds no group of its own.
-func TestRuleA8_AReplicaWithoutRowsDoesNotFoundAGroup(t *testing.T) {
-	r := memRig(t, nil)
+// A joining replica that has lost its data must not create a second group.
+func TestJoinNeverBootstraps(t *testing.T) {
+	r := newMemNode(t, nil)
 	r.open()
-	_, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1), Join: true})
+	_, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1), Join: true})
 	if !errors.Is(err, ErrNoReplica) || len(r.replicas()) != 0 {
-		t.Errorf("%v, replicas %v", err, r.replicas())
+		t.Errorf("got %v and replicas %v, want ErrNoReplica and none", err, r.replicas())
 	}
 }
 
-// RULES 11, 12: a replica is known by its id, not by its address.
-func TestRuleA8_StreamsForAnotherReplicaAreRefused(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	r := f.rigs[2]
+// A replica is identified by its ID, not by its node's address.
+func TestConnectionsForOtherReplicasAreRejected(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	r := tc.nodes[2]
 	for name, h := range map[string]hello{
 		"another cluster": {forRaft, "two", 1, r.shards[1].replica},
 		"another replica": {forQuestions, "one", 1, "n3-0000000000000001"},
@@ -478,59 +473,57 @@ func TestRuleA8_StreamsForAnotherReplicaAreRefused(t *testing.T) {
 		}
 		a.Close()
 	}
-	// The data of n3 is lost: what comes up under its name is another replica, which
-	// gets no votes' worth of trust before it is added.
+	// After n3 loses its data, its new replica must not be mistaken for the old member.
 	old := r.shards[1].replica
-	f.close(r)
+	tc.close(r)
 	r.state, r.log, r.stable = kv.NewMem(nil), kv.NewMem(nil), t.TempDir()+"/raft.db"
-	f.open(r)
+	tc.open(r)
 	id, err := r.node.NewReplica(1)
-	f.must(err)
-	f.startJoined(r)
+	tc.must(err)
+	tc.startJoined(r)
 	if id == old {
 		t.Fatal("the wiped replica has its old id")
 	}
-	f.add("a")
+	tc.add("a")
 	time.Sleep(200 * time.Millisecond)
 	if got := r.shards[1].Status().Applied; got != 0 {
-		t.Errorf("the new replica has applied %d entries though nobody added it", got)
+		t.Errorf("the new replica applied %d entries before it was added", got)
 	}
-	f.lead("remove the old", func(l *Shard) error { return l.RemoveReplica(ctx(t), old) })
-	f.addVoter(id)
-	f.agree()
+	tc.retryOnLeader("removal of the old replica", func(l *Shard) error { return l.RemoveReplica(ctx(t), old) })
+	tc.addVoter(id)
+	tc.waitForConvergence()
 }
 
-func TestADestroyedReplicaLeavesNothing(t *testing.T) {
-	f := newFleet(t, 2, nil).form()
-	f.add("a")
-	f.agree()
-	r := f.rigs[1]
+func TestDestroyReplicaDeletesAllData(t *testing.T) {
+	tc := newCluster(t, 2, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	r := tc.nodes[1]
 	s := r.shards[1]
-	f.lead("remove it", func(l *Shard) error { return l.RemoveReplica(ctx(t), s.replica) })
-	f.must(s.Close())
-	f.must(r.node.DestroyReplica(1, r.machines[1].Parts(), false))
+	tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), s.replica) })
+	tc.must(s.Close())
+	tc.must(r.node.DestroyReplica(1, r.machines[1].Parts(), false))
 	if got := r.replicas(); len(got) != 0 {
-		t.Errorf("replicas %v", got)
+		t.Errorf("unexpected replicas %v", got)
 	}
 	it, err := r.state.NewIter(kv.PrefixSpan(r.machines[1].prefix()))
-	f.must(err)
+	tc.must(err)
 	defer it.Close()
 	if it.First() {
-		t.Errorf("left over: %x", it.Key())
+		t.Errorf("key %x was not deleted", it.Key())
 	}
-	f.join(r)
-	f.add("a")
-	f.agree()
+	tc.join(r)
+	tc.add("a")
+	tc.waitForConvergence()
 }
 
-// Under partitions and restarts of single nodes nothing acknowledged is lost, and
-// nothing is applied twice where it was certain.
-func TestNothingAcknowledgedIsLostUnderPartitions(t *testing.T) {
-	f := newFleet(t, 3, func(c *NodeConfig) { oneEntry(c) }).form()
+// Under partitions, every acknowledged command is applied exactly once.
+func TestAcknowledgedCommandsSurvivePartitions(t *testing.T) {
+	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c) }).bootstrap()
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	var sure, unknown [4]atomic.Int64
-	for w := range sure {
+	var acked, unknown [4]atomic.Int64
+	for w := range acked {
 		wg.Go(func() {
 			name := []byte(fmt.Sprintf("w%d", w))
 			for {
@@ -539,7 +532,7 @@ func TestNothingAcknowledgedIsLostUnderPartitions(t *testing.T) {
 					return
 				default:
 				}
-				for _, r := range f.rigs {
+				for _, r := range tc.nodes {
 					s := r.shards[1]
 					if s.proposer.openTerm.Load() == 0 {
 						continue
@@ -549,7 +542,7 @@ func TestNothingAcknowledgedIsLostUnderPartitions(t *testing.T) {
 					cancel()
 					switch {
 					case err == nil:
-						sure[w].Add(1)
+						acked[w].Add(1)
 					case errors.Is(err, kv.ErrOutcomeUnknown):
 						unknown[w].Add(1)
 					}
@@ -561,80 +554,78 @@ func TestNothingAcknowledgedIsLostUnderPartitions(t *testing.T) {
 	for round := range 8 {
 		node := round%3 + 1
 		if round%2 == 0 {
-			f.isolate(true, node)
+			tc.isolate(true, node)
 		} else {
-			f.setCut(true, node, node%3+1) // one way
+			tc.setBlocked(true, node, node%3+1) // Block one direction only.
 		}
 		time.Sleep(300 * time.Millisecond)
-		for _, r := range f.rigs {
-			f.must(r.node.Truncate(true))
+		for _, r := range tc.nodes {
+			tc.must(r.node.Truncate(true))
 		}
-		f.isolate(false, node)
+		tc.isolate(false, node)
 		time.Sleep(150 * time.Millisecond)
 	}
 	close(stop)
 	wg.Wait()
-	f.write("end") // a machine short of processors may lose its leader once more
-	f.agree()
-	for w := range sure {
-		got, least := f.rigs[0].machines[1].get(fmt.Sprintf("w%d", w)), sure[w].Load()
-		if got < least || got > least+unknown[w].Load() {
-			t.Errorf("w%d: %d applied, %d acknowledged, %d unknown", w, got, least, unknown[w].Load())
+	tc.write("end") // This retries, because a busy machine may cause another election.
+	tc.waitForConvergence()
+	for w := range acked {
+		got, minimum := tc.nodes[0].machines[1].get(fmt.Sprintf("w%d", w)), acked[w].Load()
+		if got < minimum || got > minimum+unknown[w].Load() {
+			t.Errorf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
 		}
-		t.Logf("w%d: %d applied, %d acknowledged, %d unknown", w, got, least, unknown[w].Load())
+		t.Logf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
 	}
 }
 
-// A follower that comes back while nothing is written learns what is committed: its
-// leader does not take what it told the process before for told.
-func TestARestartedFollowerOfAnIdleLeaderCatchesUp(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	f.agree()
+// A restarted follower has forgotten the commit index, so a quiesced leader must send it again.
+func TestRestartedFollowerOfIdleLeaderCatchesUp(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
 	for range 5 {
-		f.add("b")
+		tc.add("b")
 	}
-	f.agree()
-	time.Sleep(300 * time.Millisecond) // all is told
-	for _, r := range f.rigs {
-		if r.shards[1] == f.leader() {
+	tc.waitForConvergence()
+	time.Sleep(300 * time.Millisecond) // Let the group quiesce.
+	for _, r := range tc.nodes {
+		if r.shards[1] == tc.leader() {
 			continue
 		}
-		f.mu.Lock()
-		delete(f.up, r.node.ID())
-		f.mu.Unlock()
-		r.crash(powerLoss) // its state is behind its log
-		f.open(r)
-		f.startJoined(r)
-		f.agree()
+		tc.mu.Lock()
+		delete(tc.up, r.node.ID())
+		tc.mu.Unlock()
+		r.crash(powerLoss) // The state is now behind the log.
+		tc.open(r)
+		tc.startJoined(r)
+		tc.waitForConvergence()
 	}
 }
 
-// Replicas come and go while a shard lives on: what led to one that is gone goes too, on a
-// follower that once led as well.
-func TestNothingLeadsToAReplicaThatIsGone(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	f.agree()
-	gone := f.rigs[2].shards[1].replica
-	is := func(replica string) bool { return replica == gone }
+// Both the current and a former leader must close their connections to a removed replica.
+func TestConnectionsToRemovedReplicaAreClosed(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	target := tc.nodes[2].shards[1].replica
+	is := func(replica string) bool { return replica == target }
 	asks := func(s *Shard) bool {
 		s.lines.mu.Lock()
 		defer s.lines.mu.Unlock()
-		return s.lines.to[gone] != nil
+		return s.lines.to[target] != nil
 	}
-	f.first()
-	old := f.rigs[0].shards[1]
+	tc.makeFirstLeader()
+	old := tc.nodes[0].shards[1]
 	if !asks(old) || !old.instance.Load().streams.leadTo(is) {
 		t.Fatal("nothing led there: the test is wrong")
 	}
-	f.hand(f.rigs[1].shards[1])
-	f.lead("remove it", func(l *Shard) error { return l.RemoveReplica(ctx(t), gone) })
-	for _, r := range f.rigs[:2] {
+	tc.makeLeader(tc.nodes[1].shards[1])
+	tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), target) })
+	for _, r := range tc.nodes[:2] {
 		eventually(t, "nothing leads there", func() bool {
-			r.node.hangUp()
+			r.node.closeUnusedConns()
 			return !asks(r.shards[1]) && !r.shards[1].instance.Load().streams.leadTo(is)
 		})
 	}
-	f.add("a")
+	tc.add("a")
 }

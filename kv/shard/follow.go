@@ -6,60 +6,56 @@ import (
 	"time"
 )
 
-// freshness is how old the state of a replica that follows can be. That it hears of
-// its leader says nothing about it: heartbeats go past the log, and come while the
-// replica is still busy with what it missed. So they tell how far the leader has applied,
-// and since when at least it has, and a replica is as fresh as the newest of these that it
-// has reached.
+// freshness bounds the staleness of a follower. The time of the last heartbeat is no such bound,
+// because heartbeats also reach a follower that is far behind. Heartbeats therefore carry the
+// leader's applied index, and a follower is as fresh as the latest of these indexes that it has
+// reached.
 type freshness struct {
-	since atomic.Pointer[time.Time] // the state holds all that was acknowledged before
+	since atomic.Pointer[time.Time] // all writes acknowledged before this time are applied
 
 	mu      sync.Mutex
 	applied uint64
-	marks   []freshMark // not reached yet, oldest first
+	marks   []freshnessMark // marks not reached yet, oldest first
 }
 
-// freshMark says that all that was acknowledged before a time is in the state at an
-// entry.
-type freshMark struct {
+// freshnessMark states that an applied index covers all writes acknowledged before a given time.
+type freshnessMark struct {
 	applied uint64
 	before  time.Time
 }
 
-// maxFreshMarks bounds the marks of a replica that lags; it reaches the oldest first.
-const maxFreshMarks = 64
+// maxFreshnessMarks limits the marks that a lagging replica keeps. Newer marks are dropped.
+const maxFreshnessMarks = 64
 
-// told takes what the leader says.
-func (f *freshness) told(m freshMark) {
+func (f *freshness) addMark(m freshnessMark) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.marks) < maxFreshMarks {
+	if len(f.marks) < maxFreshnessMarks {
 		f.marks = append(f.marks, m)
 	}
-	f.look()
+	f.advance()
 }
 
-// reached takes how far the state has come.
-func (f *freshness) reached(applied uint64) {
+func (f *freshness) setApplied(applied uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.applied = applied
-	f.look()
+	f.advance()
 }
 
-func (f *freshness) look() {
+func (f *freshness) advance() {
 	n := 0
 	for n < len(f.marks) && f.marks[n].applied <= f.applied {
 		n++
 	}
 	if n > 0 {
-		before := f.marks[n-1].before // a copy: the marks move up
+		before := f.marks[n-1].before // Copy the time, because the slice is shifted below.
 		f.since.Store(&before)
 		f.marks = append(f.marks[:0], f.marks[n:]...)
 	}
 }
 
-// age returns how old the state can be.
+// age returns an upper bound on the staleness of the state.
 func (f *freshness) age() time.Duration {
 	if t := f.since.Load(); t != nil {
 		return time.Since(*t)

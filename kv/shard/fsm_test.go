@@ -13,9 +13,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func testFSM(t testing.TB, store kv.Store) (*fsm, *sums) {
+func testFSM(t testing.TB, store kv.Store) (*fsm, *counterMachine) {
 	t.Helper()
-	m := newSums(t, store, 1)
+	m := newCounterMachine(t, store, 1)
 	s, err := newFSM(1, store, m, newFault())
 	if err != nil {
 		t.Fatal(err)
@@ -43,25 +43,25 @@ func openLog(index, term uint64, wall int64) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: logEntry{kind: kindOpenTerm, wall: wall}.encode()}
 }
 
-func TestFSMAppliesABatchAndItsPositionTogether(t *testing.T) {
+func TestFSMWritesPositionWithBatch(t *testing.T) {
 	store := kv.NewMem(nil)
 	s, m := testFSM(t, store)
 	got := s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), openLog(3, 2, 500), commandLog(4, 2, "a", "b", "a")})
-	if r := got[2].(response); !reflect.DeepEqual(r.results, []any{int64(1), int64(1), int64(2)}) || r.err != nil {
+	if r := got[2].(applyResult); !reflect.DeepEqual(r.results, []any{int64(1), int64(1), int64(2)}) || r.err != nil {
 		t.Errorf("response %+v", r)
 	}
 	p, err := readPosition(store.Get, 1)
 	if err != nil || p.index != 4 || p.term != 2 || p.now != 4000 || p.configurationIndex != 1 || len(p.configuration) == 0 {
 		t.Errorf("applied row %+v, %v", p, err)
 	}
-	if m.at != 4 || m.get("a") != 2 {
-		t.Errorf("published %d at %d", m.get("a"), m.at)
+	if m.publishedIndex != 4 || m.get("a") != 2 {
+		t.Errorf("published %d at %d", m.get("a"), m.publishedIndex)
 	}
 }
 
-// RULES 1: with batching, Raft never hands a configuration to a
-// ConfigurationStore. After a truncation and a restart it would be gone.
-func TestRuleA2_1_TheConfigurationSurvivesTruncationAndRestart(t *testing.T) {
+// Raft does not call ConfigurationStore on a batching FSM, so the FSM must store the configuration
+// itself.
+func TestFSMPersistsConfiguration(t *testing.T) {
 	store := kv.NewMem(nil)
 	s, _ := testFSM(t, store)
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
@@ -77,15 +77,15 @@ func TestRuleA2_1_TheConfigurationSurvivesTruncationAndRestart(t *testing.T) {
 	}
 }
 
-// RULES 14: a snapshot at 0 would make Raft refuse to bootstrap.
-func TestRule14_TheListOfSnapshotsIsEmptyBeforeTheFirstEntry(t *testing.T) {
+// Raft does not bootstrap a group that has a snapshot, even one at index 0.
+func TestNoSnapshotBeforeFirstEntry(t *testing.T) {
 	s, _ := testFSM(t, kv.NewMem(nil))
 	if metas, err := snapshotsOf(s).List(); err != nil || len(metas) != 0 {
 		t.Errorf("%v, %v", metas, err)
 	}
 }
 
-func TestRuleA2_EntriesAppliedBeforeAreSkipped(t *testing.T) {
+func TestFSMSkipsAppliedEntries(t *testing.T) {
 	store := kv.NewMem(nil)
 	s, _ := testFSM(t, store)
 	logs := []*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a"), commandLog(5, 1, "a")}
@@ -98,13 +98,13 @@ func TestRuleA2_EntriesAppliedBeforeAreSkipped(t *testing.T) {
 	}
 }
 
-func TestRuleA2_AFaultAnswersEverythingAfterItAndDoesNotAdvance(t *testing.T) {
+func TestFSMStopsAfterFailure(t *testing.T) {
 	for name, bad := range map[string]*raft.Log{
-		"machine refuses":   commandLog(3, 1, "a", "corrupt"),
-		"machine panics":    commandLog(3, 1, "panic"),
-		"entry in ruin":     {Index: 3, Term: 1, Type: raft.LogCommand, Data: []byte{9}},
-		"type unknown":      {Index: 3, Term: 1, Type: raft.LogBarrier},
-		"configuration bad": {Index: 3, Term: 1, Type: raft.LogConfiguration, Data: []byte{0xc1}},
+		"machine error":         commandLog(3, 1, "a", "corrupt"),
+		"machine panics":        commandLog(3, 1, "panic"),
+		"corrupt entry":         {Index: 3, Term: 1, Type: raft.LogCommand, Data: []byte{9}},
+		"unknown type":          {Index: 3, Term: 1, Type: raft.LogBarrier},
+		"corrupt configuration": {Index: 3, Term: 1, Type: raft.LogConfiguration, Data: []byte{0xc1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := kv.NewMem(nil)
@@ -113,12 +113,12 @@ func TestRuleA2_AFaultAnswersEverythingAfterItAndDoesNotAdvance(t *testing.T) {
 			got := s.ApplyBatch([]*raft.Log{commandLog(2, 1, "a"), bad, commandLog(4, 1, "a")})
 			got = append(got, s.ApplyBatch([]*raft.Log{commandLog(5, 1, "a")})...)
 			for i, r := range got {
-				if err := r.(response).err; !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
+				if err := r.(applyResult).err; !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}
-			if p, err := readPosition(store.Get, 1); err != nil || p.index != 1 || s.reached.Load() != 1 {
-				t.Errorf("applied row at %d, reached %d, %v; want 1", p.index, s.reached.Load(), err)
+			if p, err := readPosition(store.Get, 1); err != nil || p.index != 1 || s.appliedIndex.Load() != 1 {
+				t.Errorf("written index %d, applied index %d, %v; want 1", p.index, s.appliedIndex.Load(), err)
 			}
 			if s.fault.get() == nil || m.get("a") != 1 {
 				t.Errorf("fault %v, a = %d", s.fault.get(), m.get("a"))
@@ -131,17 +131,17 @@ func TestRuleA2_AFaultAnswersEverythingAfterItAndDoesNotAdvance(t *testing.T) {
 	}
 }
 
-func TestAFailedCommitIsAFaultAndPublishesNothing(t *testing.T) {
-	store := &faulty{Store: kv.NewMem(nil), prefix: []byte{stateSpace}}
+func TestFailedCommitPublishesNothing(t *testing.T) {
+	store := &faultyStore{Store: kv.NewMem(nil), prefix: []byte{statePrefix}}
 	s, m := testFSM(t, store)
-	store.set(func(f *faulty) { f.setErr = errors.New("disk") })
-	r := s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})[0].(response)
+	store.set(func(f *faultyStore) { f.setErr = errors.New("disk") })
+	r := s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})[0].(applyResult)
 	if !errors.Is(r.err, kv.ErrOutcomeUnknown) || m.get("a") != 0 {
 		t.Errorf("%v, a = %d", r.err, m.get("a"))
 	}
 }
 
-func TestRuleE1_ClocksNeverRunBackwardsAndForeignTermsDoNotCount(t *testing.T) {
+func TestLogClocksAreMonotonicAcrossTerms(t *testing.T) {
 	s, m := testFSM(t, kv.NewMem(nil))
 	entry := func(index, term, stampTerm uint64, wall, inTerm int64) *raft.Log {
 		e := logEntry{kind: kindTick, term: stampTerm, wall: wall, inTerm: inTerm}
@@ -150,20 +150,19 @@ func TestRuleE1_ClocksNeverRunBackwardsAndForeignTermsDoNotCount(t *testing.T) {
 	s.ApplyBatch([]*raft.Log{
 		openLog(1, 1, 1000), entry(2, 1, 1, 1500, 500), entry(3, 1, 1, 1400, 400),
 		openLog(4, 2, 900), entry(5, 2, 2, 1600, 100),
-		entry(6, 2, 1, 1700, 900_000), // stamped in term 1, appended in term 2
+		entry(6, 2, 1, 1700, 900_000), // timestamp from term 1, appended in term 2
 		entry(7, 2, 2, 1800, 300),
 	})
 	want := [][2]int64{{1000, 0}, {1500, 500}, {1500, 500}, {1500, 500}, {1600, 600}, {1700, 600}, {1800, 800}}
-	for i, e := range m.trail {
+	for i, e := range m.history {
 		if e.Now != want[i][0] || e.Elapsed != want[i][1] {
 			t.Errorf("entry %d: log time %d, dedupe clock %d, want %v", e.Index, e.Now, e.Elapsed, want[i])
 		}
 	}
 }
 
-// The same log gives the same state whatever Raft's grouping, however often the
-// state is cut, and wherever the node is killed or loses power.
-func TestTheStateDependsOnTheLogAlone(t *testing.T) {
+// The same log must produce the same state regardless of batching, deferred writes and crashes.
+func TestStateDependsOnlyOnLog(t *testing.T) {
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var logs []*raft.Log
@@ -174,7 +173,7 @@ func TestTheStateDependsOnTheLogAlone(t *testing.T) {
 			logs = append(logs, openLog(i, term, rng.Int64N(1_000_000)))
 		case rng.IntN(20) == 0:
 			logs = append(logs, configLog(i, term, names(1+rng.IntN(3))...))
-		case rng.IntN(20) == 0: // an entry of Raft that never comes here
+		case rng.IntN(20) == 0: // Leave a gap for a no-op, which the FSM never sees.
 		default:
 			logs = append(logs, commandLog(i, term, names(1+rng.IntN(5))...))
 		}
@@ -190,8 +189,8 @@ func TestTheStateDependsOnTheLogAlone(t *testing.T) {
 	for round := range 60 {
 		store := kv.NewMem(nil)
 		s, m := testFSM(t, store)
-		s.policy = cutPolicy{entries: 1 + rng.IntN(40), shown: rng.IntN(100)}
-		m.shows = func() bool { return rng.IntN(4) > 0 }
+		s.policy = writePolicy{minEntries: 1 + rng.IntN(40), maxDeferred: rng.IntN(100)}
+		m.deferWrite = func() bool { return rng.IntN(4) > 0 }
 		for next := 0; next < len(logs); {
 			n := min(1+rng.IntN(60), len(logs)-next)
 			s.ApplyBatch(logs[next : next+n])
@@ -210,15 +209,15 @@ func TestTheStateDependsOnTheLogAlone(t *testing.T) {
 			default:
 				store = store.AfterPowerLoss()
 			}
-			policy, shows := s.policy, m.shows
+			policy, deferWrite := s.policy, m.deferWrite
 			s, m = testFSM(t, store)
-			s.policy, m.shows = policy, shows
-			next = 0 // Raft may begin anywhere up to the applied row
+			s.policy, m.deferWrite = policy, deferWrite
+			next = 0 // Raft may replay from any entry up to the applied index.
 			for logs[next].Index <= s.applied.index && rng.IntN(100) > 0 {
 				next++
 			}
 		}
-		if err := s.cutNow(); err != nil {
+		if err := s.writeBatch(); err != nil {
 			t.Fatal(err)
 		}
 		got, err := store.Get(nil, stateRowKey(stateApplied, 1))

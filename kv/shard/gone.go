@@ -32,7 +32,7 @@ func (b *beats) missed(node string) {
 	}
 	n := b.node
 	n.mu.Lock()
-	shards := n.list()
+	shards := n.runningShards()
 	n.mu.Unlock()
 	for _, s := range shards {
 		b.wg.Go(func() { s.succeed(b, node, 0) }) // within a goroutine of wg
@@ -45,7 +45,7 @@ func (b *beats) missed(node string) {
 func (b *beats) onSilence(node string) {
 	n, timeout := b.node, b.node.cfg.PeerHeartbeat
 	n.mu.Lock()
-	shards := n.list()
+	shards := n.runningShards()
 	n.mu.Unlock()
 	for _, s := range shards {
 		b.beside(func() {

@@ -13,66 +13,65 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// patient makes Raft's own timeouts longer than any test waits.
-func patient(c *NodeConfig) { c.PeerHeartbeat = time.Minute }
+// withoutTimeouts makes Raft's timeouts longer than any test waits.
+func withoutTimeouts(c *NodeConfig) { c.PeerHeartbeat = time.Minute }
 
-// calm makes them so long that a busy machine changes no leader.
-func calm(c *NodeConfig) { c.PeerHeartbeat = time.Second }
+// withLongTimeouts prevents a busy machine from causing elections.
+func withLongTimeouts(c *NodeConfig) { c.PeerHeartbeat = time.Second }
 
-// beaten waits until the leader's heartbeats have reached all others.
-func (f *fleet) beaten(leader *Shard) {
-	f.t.Helper()
-	for _, r := range f.rigs {
+// sendHeartbeats waits until the leader's heartbeats have reached all others.
+func (tc *testCluster) sendHeartbeats(leader *Shard) {
+	tc.t.Helper()
+	for _, r := range tc.nodes {
 		if r.node == leader.node {
 			continue
 		}
 		here, there := net.Pipe()
-		f.must(r.node.beats.serve(there))
+		tc.must(r.node.beats.serve(there))
 		from := leader.node.ID()
-		line := &beatLine{beats: leader.node.beats, to: r.node.ID(), wake: make(chan struct{}, 1), conn: link{here, f, from, r.node.ID()}}
-		f.mu.Lock()
-		f.links = append(f.links, link{here, f, from, r.node.ID()})
-		f.mu.Unlock()
+		line := &beatLine{beats: leader.node.beats, to: r.node.ID(), wake: make(chan struct{}, 1), conn: link{here, tc, from, r.node.ID()}}
+		tc.mu.Lock()
+		tc.links = append(tc.links, link{here, tc, from, r.node.ID()})
+		tc.mu.Unlock()
 		one := &beat{
 			shard: 1, term: leader.raft().CurrentTerm(), replica: r.shards[1].replica, leader: leader.replica,
 			stands: leader.instance.Load().transport.stands, answered: make(chan beatAnswer, 1),
 		}
 		line.tell([]*beat{one})
 		if a := <-one.answered; a.err != nil || !a.success {
-			f.t.Fatalf("a heartbeat to %s: %+v", r.node.ID(), a)
+			tc.t.Fatalf("a heartbeat to %s: %+v", r.node.ID(), a)
 		}
 	}
 }
 
-// The end of a leader's process is noticed by the end of its connections and by its port,
-// long before a heartbeat timeout has passed.
-func TestTheNextLeaderIsElectedAtOnceWhenANodeIsGone(t *testing.T) {
+// Followers detect the exit of the leader's process from its closed connections and port.
+func TestKilledLeaderIsReplacedWithoutTimeout(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			f := newFleet(t, nodes, patient).form()
-			if got := f.add("a"); got != 1 {
+			tc := newCluster(t, nodes, withoutTimeouts).bootstrap()
+			if got := tc.add("a"); got != 1 {
 				t.Fatal(got)
 			}
-			f.agree()
-			old := f.leader()
-			f.beaten(old)
-			dead := f.rigs[0]
+			tc.waitForConvergence()
+			old := tc.leader()
+			tc.sendHeartbeats(old)
+			dead := tc.nodes[0]
 			if dead.shards[1] != old {
-				t.Fatal("another leads than who founded the group")
+				t.Fatal("setup: n1 is not the leader")
 			}
-			f.kill(dead)
+			tc.kill(dead)
 			dead.shards[1] = nil
-			if got := f.add("a"); got != 2 {
-				t.Errorf("a = %d after the leader's end, want 2", got)
+			if got := tc.add("a"); got != 2 {
+				t.Errorf("a = %d after failover, want 2", got)
 			}
-			f.disband()
+			tc.closeFollowers()
 		})
 	}
 }
 
-// A leader that lives and only cannot be reached by one follower is left alone: the
-// others still hear it, and the term does not rise.
-func TestALeaderThatOthersHearIsNotDeposed(t *testing.T) {
+// One follower wrongly concludes that the leader is down. The other rejects its pre-vote, so the
+// term does not change.
+func TestOneFollowerCannotDeposeReachableLeader(t *testing.T) {
 	refusing := func(c *NodeConfig) {
 		dial, from := c.Dial, c.NodeID
 		c.Dial = func(ctx context.Context, to string) (net.Conn, error) {
@@ -83,18 +82,18 @@ func TestALeaderThatOthersHearIsNotDeposed(t *testing.T) {
 			return conn, err
 		}
 	}
-	f := newFleet(t, 3, func(c *NodeConfig) { patient(c); refusing(c) }).form()
-	f.add("a")
-	f.agree()                               // else the leader goes on sending what one lacks, which reminds it of the leader
-	leader, cutOff := f.leader(), f.rigs[2] // whose turn is the first
-	f.beaten(leader)
+	tc := newCluster(t, 3, func(c *NodeConfig) { withoutTimeouts(c); refusing(c) }).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()                         // Pending entries would remind the follower of the leader.
+	leader, partitioned := tc.leader(), tc.nodes[2] // n3 campaigns first.
+	tc.sendHeartbeats(leader)
 	term := leader.raft().CurrentTerm()
-	f.setCut(true, 3, 1)
-	s := cutOff.shards[1]
-	eventually(t, "a follower that has forgotten the leader", func() bool {
+	tc.setBlocked(true, 3, 1)
+	s := partitioned.shards[1]
+	eventually(t, "the follower to forget the leader", func() bool {
 		_, id := s.raft().LeaderWithID()
-		if id != "" { // what the leader said before the cut may come behind the first call
-			cutOff.node.beats.missed("n1")
+		if id != "" { // A message that was in flight may restore the leader.
+			partitioned.node.beats.missed("n1")
 		}
 		return id == ""
 	})
@@ -102,11 +101,11 @@ func TestALeaderThatOthersHearIsNotDeposed(t *testing.T) {
 	voter := slices.DeleteFunc(others, func(r string) bool { return NodeOf(r) == "n1" })
 	for range 3 {
 		if s.instance.Load().transport.canvass(term+1, s.lastPosition(), voter, need) {
-			t.Error("another would vote for it while it hears the leader")
+			t.Error("a follower that knows the leader granted a pre-vote")
 		}
 	}
 	time.Sleep(5 * canvassAgain)
-	for _, r := range f.rigs {
+	for _, r := range tc.nodes {
 		if got := r.shards[1].raft().CurrentTerm(); got != term {
 			t.Errorf("%s: term %d, was %d", r.node.ID(), got, term)
 		}
@@ -118,26 +117,26 @@ func TestALeaderThatOthersHearIsNotDeposed(t *testing.T) {
 
 // A paused leader does not refuse connections. Its followers must not depend on the randomized
 // timers of Raft, which this test disables.
-func TestASilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
-	f := newFleet(t, 3, calm).form()
-	f.add("a")
-	f.agree()
-	old := f.leader()
-	silent := slices.IndexFunc(f.rigs, func(r *rig) bool { return r.shards[1] == old })
-	followers := slices.Delete(slices.Clone(f.rigs), silent, silent+1)
+func TestSilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
+	tc := newCluster(t, 3, withLongTimeouts).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	old := tc.leader()
+	silent := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1] == old })
+	followers := slices.Delete(slices.Clone(tc.nodes), silent, silent+1)
 	for _, r := range followers {
 		conf := r.shards[1].raft().ReloadableConfig()
 		conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour
-		f.must(r.shards[1].raft().ReloadConfig(conf))
+		tc.must(r.shards[1].raft().ReloadConfig(conf))
 	}
 	term := old.raft().CurrentTerm()
-	f.beaten(old)
-	f.isolate(true, silent+1)
+	tc.sendHeartbeats(old)
+	tc.isolate(true, silent+1)
 	eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
 	for _, r := range followers { // A split vote and the shutdown need the timers.
-		f.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
+		tc.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
 	}
-	f.isolate(false, silent+1)
-	f.add("a")
-	f.disband()
+	tc.isolate(false, silent+1)
+	tc.add("a")
+	tc.closeFollowers()
 }

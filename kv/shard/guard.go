@@ -61,16 +61,16 @@ type guard struct {
 }
 
 func newGuard(s *Shard) *guard {
-	return &guard{fault: s.fault, shard: s.id, disk: s.node.disk, works: &s.works, release: make(chan struct{})}
+	return &guard{fault: s.fault, shard: s.id, disk: s.node.disk, works: &s.timers, release: make(chan struct{})}
 }
 
 // call does a call to a store that waits for the disk. One that takes longer than the
 // patience with it fails the shard.
 func (g *guard) call(w *work, what string, do func() error) error {
-	began := g.disk.begin(w)
+	start := g.disk.begin(w)
 	defer g.disk.end(w)
-	defer g.disk.watch(w, began, func() {
-		g.fault.set(fmt.Errorf("shard %d: %s takes longer than %v", g.shard, what, g.disk.patience))
+	defer g.disk.watch(w, start, func() {
+		g.fault.set(fmt.Errorf("shard %d: %s timed out after %v", g.shard, what, g.disk.patience))
 	}).Stop()
 	return do()
 }
@@ -149,10 +149,10 @@ func (l guardedLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.L
 
 func (l guardedLog) StoreLogs(logs []*raft.Log) error {
 	l.enter()
-	begun := l.disk.now()
+	start := l.disk.now()
 	err := l.call(&l.works.log, "storing log entries", func() error { return l.logStore.StoreLogs(logs) })
 	if err == nil {
-		l.disk.stored(time.Duration(l.disk.now() - begun))
+		l.disk.stored(time.Duration(l.disk.now() - start))
 	}
 	if err := l.pass(err); err != nil {
 		return err

@@ -10,62 +10,61 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A replica is stopped while a store call of it hangs. It is neither started anew nor
-// destroyed before that call has returned: what the call writes late would be in the log
-// or the state of the next one. Then it is, by itself.
-func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
+// A replica is closed while a store call is stuck. Until the call returns, it could overwrite the
+// data of a new replica.
+func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 	for name, hang := range map[string]struct {
 		prefix []byte
-		in     func(r *rig, f *faulty)
+		in     func(r *testNode, f *faultyStore)
 	}{
-		"a hanging log":   {[]byte{logEntries}, func(r *rig, f *faulty) { f.Store, r.log = r.log, f }},
-		"a hanging state": {[]byte{1}, func(r *rig, f *faulty) { f.Store, r.state = r.state, f }},
+		"log":   {[]byte{logEntries}, func(r *testNode, f *faultyStore) { f.Store, r.log = r.log, f }},
+		"state": {[]byte{1}, func(r *testNode, f *faultyStore) { f.Store, r.state = r.state, f }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := memRig(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 2 * time.Second })
-			f := &faulty{prefix: hang.prefix}
+			r := newMemNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 2 * time.Second })
+			f := &faultyStore{prefix: hang.prefix}
 			hang.in(r, f)
 			r.start(1)
 			r.add(1, "a")
 			s, release := r.shards[1], make(chan struct{})
-			end := sync.OnceFunc(func() {
-				f.set(func(f *faulty) { f.setWait = nil })
+			unblock := sync.OnceFunc(func() {
+				f.set(func(f *faultyStore) { f.setWait = nil })
 				close(release)
 			})
-			defer end()
-			f.set(func(f *faulty) { f.setWait = release })
+			defer unblock()
+			f.set(func(f *faultyStore) { f.setWait = release })
 			p, err := s.ProposeAsync([]byte("a"), Client)
 			if err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "a store call is under way", func() bool {
-				return s.works.log.began.Load()+s.works.apply.began.Load() != 0
+			eventually(t, "the store call to start", func() bool {
+				return s.timers.log.began.Load()+s.timers.apply.began.Load() != 0
 			})
-			for range 3 { // they wait behind it
+			for range 3 { // These queue up behind the stuck call.
 				if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(20 * time.Millisecond)
 			}
 			if err := s.Close(); err == nil {
-				t.Fatal("a stop that hangs is no error")
+				t.Fatal("Close succeeded despite a stuck store call")
 			}
 			if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
-				t.Errorf("the write under way: %v", err)
+				t.Errorf("in-flight proposal = %v, want ErrOutcomeUnknown", err)
 			}
 			parts := r.machines[1].Parts()
 			if err := r.node.DestroyReplica(1, parts, true); !errors.Is(err, ErrRunning) {
-				t.Errorf("destroyed under a store call: %v", err)
+				t.Errorf("DestroyReplica = %v, want ErrRunning", err)
 			}
-			if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrRunning) {
-				t.Errorf("started beside a store call: %v", err)
+			if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); !errors.Is(err, ErrRunning) {
+				t.Errorf("StartShard = %v, want ErrRunning", err)
 			}
 			if got := r.replicas(); len(got) != 1 {
-				t.Errorf("replicas %v", got)
+				t.Errorf("unexpected replicas %v", got)
 			}
-			end()
-			eventually(t, "the replica is destroyed", func() bool {
+			unblock()
+			eventually(t, "DestroyReplica to succeed", func() bool {
 				err := r.node.DestroyReplica(1, parts, true)
 				if err != nil && !errors.Is(err, ErrRunning) {
 					t.Fatal(err)
@@ -78,9 +77,9 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 			}
 			defer it.Close()
 			if it.First() || len(r.replicas()) != 0 {
-				t.Errorf("left over: %x, replicas %v", it.Key(), r.replicas())
+				t.Errorf("got key %x and replicas %v, want none", it.Key(), r.replicas())
 			}
-			r.startShard(1) // and another one in its place
+			r.startShard(1) // A new replica can take its place.
 			if err := r.shards[1].WaitForLeadership(ctx(t)); err != nil {
 				t.Fatal(err)
 			}
@@ -89,72 +88,71 @@ func TestAReplicaWhoseStopHangsIsNotDestroyedUnderIt(t *testing.T) {
 	}
 }
 
-// A replica is made on a disk that hangs. Heartbeats need no disk: those for other shards are
-// answered.
-func TestHeartbeatsDoNotWaitForAReplicaToBeMade(t *testing.T) {
-	state := &faulty{prefix: stateRowKey(stateReplica, 2)}
-	f := newFleet(t, 2, func(c *NodeConfig) {
+// Heartbeats for other shards must be served while NewReplica is stuck on the disk.
+func TestReplicaCreationDoesNotBlockHeartbeats(t *testing.T) {
+	state := &faultyStore{prefix: stateRowKey(stateReplica, 2)}
+	tc := newCluster(t, 2, func(c *NodeConfig) {
 		if c.NodeID == "n2" {
 			state.Store = c.State
 			c.State = state
 		}
-	}).form()
-	f.add("a")
-	n, s := f.rigs[1].node, f.rigs[1].shards[1]
+	}).bootstrap()
+	tc.add("a")
+	n, s := tc.nodes[1].node, tc.nodes[1].shards[1]
 	release, made := make(chan struct{}), make(chan error, 1)
-	state.set(func(s *faulty) { s.setWait = release })
+	state.set(func(s *faultyStore) { s.setWait = release })
 	go func() {
 		_, err := n.NewReplica(2)
 		made <- err
 	}()
-	eventually(t, "it is being made", func() bool {
-		if n.making.TryLock() {
-			n.making.Unlock()
+	eventually(t, "NewReplica to start", func() bool {
+		if n.replicaMu.TryLock() {
+			n.replicaMu.Unlock()
 			return false
 		}
 		return true
 	})
 	answered := make(chan string, 1)
 	go func() {
-		_, _, why := n.meant(hello{forRaft, "one", 1, s.replica})
-		answered <- why
+		_, _, reason := n.meant(hello{forRaft, "one", 1, s.replica})
+		answered <- reason
 	}()
 	select {
-	case why := <-answered:
-		if why != "" {
-			t.Error(why)
+	case reason := <-answered:
+		if reason != "" {
+			t.Error(reason)
 		}
 	case <-time.After(30 * time.Second):
-		t.Error("who it is for is not known before the replica is made")
+		t.Error("NewReplica blocks the replica lookup")
 	}
 	close(release)
-	f.must(<-made)
+	tc.must(<-made)
 }
 
-// The time for a change of members is over before it comes to Raft, which is busy: it is not
-// begun, and its caller does not wait.
-func TestAChangeOfMembersWithoutTimeIsNotBegun(t *testing.T) {
-	r := memRig(t, func(c *NodeConfig) { c.Limits.StoreTimeout = time.Minute })
-	log := &faulty{Store: r.log, prefix: []byte{logEntries}}
+// Raft treats a timeout of zero or less as no timeout, so an expired call would block while Raft is
+// busy.
+func TestExpiredMembershipChangeIsNotStarted(t *testing.T) {
+	r := newMemNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = time.Minute })
+	log := &faultyStore{Store: r.log, prefix: []byte{logEntries}}
 	r.log = log
 	r.start(1)
 	s, release := r.shards[1], make(chan struct{})
-	log.set(func(l *faulty) { l.setWait = release })
+	log.set(func(l *faultyStore) { l.setWait = release })
 	if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "Raft is busy", func() bool { return s.works.log.began.Load() != 0 })
-	late, cancel := context.WithDeadline(context.Background(), time.Now())
+	eventually(t, "Raft to block in the log store", func() bool { return s.timers.log.began.Load() != 0 })
+	timer, cancel := context.WithDeadline(context.Background(), time.Now())
 	defer cancel()
-	ended := make(chan error, 1)
-	go func() { ended <- s.AddLearner(late, "n2-0000000000000001") }()
+	done := make(chan error, 1)
+	go func() { done <- s.AddLearner(timer, "n2-0000000000000001") }()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("it waits for Raft")
+		t.Error("AddLearner blocked despite its expired context")
 	}
 	close(release)
 }

@@ -28,28 +28,28 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// sums is a Machine of counters: the command "name", or "name ballast", adds 1
-// to name and returns the new value; "seq n" must come as the n-th. Two names are special: "corrupt" is an unknown command,
-// "panic" a bug.
-type sums struct {
-	shard uint32
-	store kv.Store
-	block chan struct{} // when not nil, Apply waits for it to be closed
-	shows func() bool   // when not nil, says whether Show shows
+// counterMachine is a state machine of counters. The command "name", optionally followed by a space
+// and padding, increments a counter and returns its value. "seq n" fails unless it is the nth such
+// command. "corrupt" returns an error, and "panic" panics.
+type counterMachine struct {
+	shard      uint32
+	store      kv.Store
+	block      chan struct{} // when not nil, Apply waits for it to be closed
+	deferWrite func() bool   // if non-nil, decides the result of PublishUnwritten
 
 	values, dirty map[string]int64
-	trail         []statemachine.Entry // what Apply saw, without the commands
+	history       []statemachine.Entry // applied entries, without their commands
 
-	mu        sync.Mutex
-	published map[string]int64
-	at        uint64
-	leads     []bool
+	mu             sync.Mutex
+	published      map[string]int64
+	publishedIndex uint64
+	leaderChanges  []bool
 }
 
-// newSums loads a machine from a state store.
-func newSums(t testing.TB, state kv.Store, shard uint32) *sums {
+// newCounterMachine loads a machine from a state store.
+func newCounterMachine(t testing.TB, state kv.Store, shard uint32) *counterMachine {
 	t.Helper()
-	m := &sums{shard: shard, store: state, values: map[string]int64{}, dirty: map[string]int64{}}
+	m := &counterMachine{shard: shard, store: state, values: map[string]int64{}, dirty: map[string]int64{}}
 	if err := m.load(state); err != nil {
 		t.Fatal(err)
 	}
@@ -57,9 +57,9 @@ func newSums(t testing.TB, state kv.Store, shard uint32) *sums {
 	return m
 }
 
-func (m *sums) prefix() []byte { return binary.BigEndian.AppendUint32([]byte{1}, m.shard) }
+func (m *counterMachine) prefix() []byte { return binary.BigEndian.AppendUint32([]byte{1}, m.shard) }
 
-func (m *sums) load(state kv.Store) error {
+func (m *counterMachine) load(state kv.Store) error {
 	it, err := state.NewIter(kv.PrefixSpan(m.prefix()))
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (m *sums) load(state kv.Store) error {
 	return errors.Join(it.Error(), it.Close())
 }
 
-func (m *sums) Apply(e statemachine.Entry) ([]any, error) {
+func (m *counterMachine) Apply(e statemachine.Entry) ([]any, error) {
 	if m.block != nil {
 		<-m.block
 	}
@@ -84,7 +84,7 @@ func (m *sums) Apply(e statemachine.Entry) ([]any, error) {
 		case "corrupt":
 			return nil, kv.Corruptionf("unknown command")
 		case "panic":
-			panic("as told")
+			panic("requested by the test")
 		}
 		name, rest, _ := strings.Cut(string(c), " ")
 		if name == "seq" {
@@ -98,11 +98,11 @@ func (m *sums) Apply(e statemachine.Entry) ([]any, error) {
 		results = append(results, m.values[name])
 	}
 	e.Commands = nil
-	m.trail = append(m.trail, e)
+	m.history = append(m.history, e)
 	return results, nil
 }
 
-func (m *sums) WriteBatch(b kv.Batch) error {
+func (m *counterMachine) WriteBatch(b kv.Batch) error {
 	for name, v := range m.dirty {
 		if err := b.Set(append(m.prefix(), name...), binary.BigEndian.AppendUint64(nil, uint64(v))); err != nil {
 			return err
@@ -111,29 +111,28 @@ func (m *sums) WriteBatch(b kv.Batch) error {
 	return nil
 }
 
-func (m *sums) Publish(applied uint64) {
+func (m *counterMachine) Publish(applied uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.Copy(m.published, m.dirty)
 	clear(m.dirty)
-	m.at = applied
+	m.publishedIndex = applied
 }
 
-// PublishUnwritten implements Shower.
-func (m *sums) PublishUnwritten(applied uint64) bool {
-	if m.shows == nil || !m.shows() {
+func (m *counterMachine) PublishUnwritten(applied uint64) bool {
+	if m.deferWrite == nil || !m.deferWrite() {
 		return false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.Copy(m.published, m.dirty)
-	m.at = applied
+	m.publishedIndex = applied
 	return true
 }
 
-func (m *sums) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan(m.prefix())} }
+func (m *counterMachine) Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan(m.prefix())} }
 
-func (m *sums) Restore() error {
+func (m *counterMachine) Restore() error {
 	m.values, m.dirty = map[string]int64{}, map[string]int64{}
 	if err := m.load(m.store); err != nil {
 		return err
@@ -144,20 +143,20 @@ func (m *sums) Restore() error {
 	return nil
 }
 
-func (m *sums) SetLeader(leading bool) {
+func (m *counterMachine) SetLeader(leading bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.leads = append(m.leads, leading)
+	m.leaderChanges = append(m.leaderChanges, leading)
 }
 
-func (m *sums) get(name string) int64 {
+func (m *counterMachine) get(name string) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.published[name]
 }
 
-// rig is a node on stores that survive its crashes.
-type rig struct {
+// testNode is a node whose stores survive restarts.
+type testNode struct {
 	t          testing.TB
 	state, log kv.Store
 	stable     string
@@ -165,22 +164,22 @@ type rig struct {
 
 	node     *Node
 	shards   map[uint32]*Shard
-	machines map[uint32]*sums
+	machines map[uint32]*counterMachine
 }
 
-func newRig(t testing.TB, state, log kv.Store, cfg func(*NodeConfig)) *rig {
+func newTestNode(t testing.TB, state, log kv.Store, cfg func(*NodeConfig)) *testNode {
 	t.Helper()
-	r := &rig{t: t, state: state, log: log, stable: filepath.Join(t.TempDir(), "raft.db"), cfg: cfg}
+	r := &testNode{t: t, state: state, log: log, stable: filepath.Join(t.TempDir(), "raft.db"), cfg: cfg}
 	t.Cleanup(r.close)
 	return r
 }
 
-func memRig(t testing.TB, cfg func(*NodeConfig)) *rig {
+func newMemNode(t testing.TB, cfg func(*NodeConfig)) *testNode {
 	t.Helper()
-	return newRig(t, kv.NewMem(nil), kv.NewMem(nil), cfg)
+	return newTestNode(t, kv.NewMem(nil), kv.NewMem(nil), cfg)
 }
 
-func (r *rig) config() NodeConfig {
+func (r *testNode) config() NodeConfig {
 	cfg := NodeConfig{State: r.state, Log: r.log, StablePath: r.stable, NodeID: "n1", Heartbeat: 10 * time.Millisecond}
 	if r.cfg != nil {
 		r.cfg(&cfg)
@@ -189,17 +188,17 @@ func (r *rig) config() NodeConfig {
 }
 
 // open opens the node without shards.
-func (r *rig) open() {
+func (r *testNode) open() {
 	r.t.Helper()
 	n, err := OpenNode(r.config())
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.node, r.shards, r.machines = n, map[uint32]*Shard{}, map[uint32]*sums{}
+	r.node, r.shards, r.machines = n, map[uint32]*Shard{}, map[uint32]*counterMachine{}
 }
 
 // start opens the node with shards 1..n and waits until they lead.
-func (r *rig) start(n uint32) *rig {
+func (r *testNode) start(n uint32) *testNode {
 	r.t.Helper()
 	r.open()
 	for id := uint32(1); id <= n; id++ {
@@ -213,9 +212,9 @@ func (r *rig) start(n uint32) *rig {
 	return r
 }
 
-func (r *rig) startShard(id uint32) {
+func (r *testNode) startShard(id uint32) {
 	r.t.Helper()
-	m := newSums(r.t, r.state, id)
+	m := newCounterMachine(r.t, r.state, id)
 	s, err := r.node.StartShard(Config{ID: id, Machine: m})
 	if err != nil {
 		r.t.Fatal(err)
@@ -223,7 +222,7 @@ func (r *rig) startShard(id uint32) {
 	r.shards[id], r.machines[id] = s, m
 }
 
-func (r *rig) replicas() []uint32 {
+func (r *testNode) replicas() []uint32 {
 	r.t.Helper()
 	ids, err := r.node.Replicas()
 	if err != nil {
@@ -232,7 +231,7 @@ func (r *rig) replicas() []uint32 {
 	return ids
 }
 
-func (r *rig) close() {
+func (r *testNode) close() {
 	if r.node != nil {
 		if err := r.node.Close(); err != nil {
 			r.t.Error(err)
@@ -241,11 +240,10 @@ func (r *rig) close() {
 	}
 }
 
-// crash takes the stores as after gives them and a copy of the stable store, all
-// at this moment, and leaves the running node to its fate.
-func (r *rig) crash(after func(kv.Store) kv.Store) {
+// crash closes the node and replaces its stores with the crash images that after returns.
+func (r *testNode) crash(after func(kv.Store) kv.Store) {
 	r.t.Helper()
-	// The order state, log keeps state ≤ log although the node goes on.
+	// Copy the state first, so that it is not ahead of the log while the node keeps running.
 	state := after(r.state)
 	log := after(r.log)
 	b, err := os.ReadFile(r.stable)
@@ -262,7 +260,7 @@ func (r *rig) crash(after func(kv.Store) kv.Store) {
 
 func powerLoss(s kv.Store) kv.Store { return s.(*kv.Mem).AfterPowerLoss() }
 
-func (r *rig) add(shard uint32, name string) int64 {
+func (r *testNode) add(shard uint32, name string) int64 {
 	r.t.Helper()
 	v, err := r.shards[shard].Propose(ctx(r.t), []byte(name))
 	if err != nil {
@@ -271,7 +269,7 @@ func (r *rig) add(shard uint32, name string) int64 {
 	return v.(int64)
 }
 
-// ctx is a context for what should take milliseconds.
+// ctx returns a context with a generous timeout.
 func ctx(t testing.TB) context.Context {
 	c, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
@@ -287,7 +285,7 @@ func eventuallyIn(t testing.TB, within time.Duration, what string, ok func() boo
 	t.Helper()
 	for end := time.Now().Add(within); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", within, what)
+			t.Fatalf("timed out after %v waiting for %s", within, what)
 		}
 	}
 }
@@ -298,33 +296,33 @@ func quickly(t *testing.T, most time.Duration, what string, attempt func() time.
 	t.Helper()
 	var all []time.Duration
 	for range 4 {
-		took := attempt()
-		if took <= most {
+		elapsed := attempt()
+		if elapsed <= most {
 			return
 		}
-		all = append(all, took)
+		all = append(all, elapsed)
 	}
 	t.Errorf("%s took %v, want %v at most", what, all, most)
 }
 
-// faulty is a Store that can be told to fail.
-type faulty struct {
+// faultyStore injects errors and delays for the keys with a given prefix.
+type faultyStore struct {
 	kv.Store
-	mu      sync.Mutex
-	prefix  []byte        // keys the failures are for
-	getErr  error         // of Get
-	setErr  error         // of a commit that sets such a key
-	setWait chan struct{} // a commit that sets such a key waits for it
-	setTime time.Duration // it takes that long
+	mu       sync.Mutex
+	prefix   []byte
+	getErr   error         // returned by Get
+	setErr   error         // returned by Commit
+	setWait  chan struct{} // if non-nil, Commit waits until it is closed
+	setDelay time.Duration // added to each Commit
 }
 
-func (f *faulty) set(change func(f *faulty)) {
+func (f *faultyStore) set(change func(f *faultyStore)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(f)
 }
 
-func (f *faulty) Get(dst, key []byte) ([]byte, error) {
+func (f *faultyStore) Get(dst, key []byte) ([]byte, error) {
 	f.mu.Lock()
 	err := f.getErr
 	hit := bytes.HasPrefix(key, f.prefix)
@@ -335,11 +333,11 @@ func (f *faulty) Get(dst, key []byte) ([]byte, error) {
 	return f.Store.Get(dst, key)
 }
 
-func (f *faulty) NewBatch() kv.Batch { return &faultyBatch{Batch: f.Store.NewBatch(), store: f} }
+func (f *faultyStore) NewBatch() kv.Batch { return &faultyBatch{Batch: f.Store.NewBatch(), store: f} }
 
 type faultyBatch struct {
 	kv.Batch
-	store *faulty
+	store *faultyStore
 	hit   bool
 }
 
@@ -353,9 +351,9 @@ func (b *faultyBatch) Set(key, value []byte) error {
 func (b *faultyBatch) Commit(d kv.Durability) error {
 	if b.hit {
 		b.store.mu.Lock()
-		err, wait, took := b.store.setErr, b.store.setWait, b.store.setTime
+		err, wait, elapsed := b.store.setErr, b.store.setWait, b.store.setDelay
 		b.store.mu.Unlock()
-		time.Sleep(took)
+		time.Sleep(elapsed)
 		if wait != nil {
 			<-wait
 		}

@@ -13,9 +13,9 @@ import (
 // part of every start and failover, so it is information here; what it informs
 // of is for debugging; what it debugs is dropped. Once Raft is ended its connections
 // fail under it, which is no error.
-func raftLogger(l *slog.Logger, closing <-chan struct{}, ended func() bool) hclog.Logger {
+func raftLogger(l *slog.Logger, closing <-chan struct{}, done func() bool) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
-	logger.RegisterSink(&slogSink{l, closing, ended})
+	logger.RegisterSink(&slogSink{l, closing, done})
 	return logger
 }
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// errorLog keeps the texts of the errors that are logged.
+// errorLog is a slog.Handler that records messages at level ERROR.
 type errorLog struct {
 	slog.Handler
 	mu   *sync.Mutex
@@ -37,17 +37,17 @@ func (e errorLog) texts() []string {
 }
 
 // A node that is stopped logs no errors for the connections that end with it.
-func TestAStopLogsNoErrors(t *testing.T) {
+func TestShutdownLogsNoErrors(t *testing.T) {
 	logs := map[string]errorLog{}
-	f := newFleet(t, 3, func(c *NodeConfig) {
+	tc := newCluster(t, 3, func(c *NodeConfig) {
 		logs[c.NodeID] = newErrorLog()
 		c.Logger = slog.New(logs[c.NodeID])
-	}).form()
-	f.add("a")
-	f.agree()
-	stopped := logs[f.rigs[0].node.ID()]
+	}).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	stopped := logs[tc.nodes[0].node.ID()]
 	before := len(stopped.texts())
-	f.close(f.rigs[0])
+	tc.close(tc.nodes[0])
 	if got := stopped.texts()[before:]; len(got) > 0 {
 		t.Errorf("errors logged in a stop: %q", got)
 	}

@@ -10,88 +10,87 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// maxNodeID is the size of the longest node id, in bytes.
+// maxNodeID is the maximum length of a node ID in bytes.
 const maxNodeID = 64
 
-// maxClusterID is the size of the longest cluster id, in bytes.
+// maxClusterID is the maximum length of a cluster ID in bytes.
 const maxClusterID = 64
 
-const stableStampKey = "stamp"
+const stableIdentityKey = "stamp"
 
-// identify returns the stamp of a node's three stores and founds the node
-// where all three are new. The stable store is stamped last: with its stamp the
-// founding is complete, without it nothing but stamps can be there.
-func identify(state, log kv.Store, stable *stableStore, wanted string) (stamp, error) {
-	b, err := stable.Get([]byte(stableStampKey))
+// loadIdentity returns the identity that the three stores share, or creates one if they are all
+// new. The stable store is written last, so its identity record marks a complete initialization.
+func loadIdentity(state, log kv.Store, stable *stableStore, wanted string) (identity, error) {
+	b, err := stable.Get([]byte(stableIdentityKey))
 	if errors.Is(err, errStableKeyNotFound) {
-		return found(state, log, stable, wanted)
+		return createIdentity(state, log, stable, wanted)
 	}
 	if err != nil {
-		return stamp{}, fmt.Errorf("stable store: stamp: %w", err)
+		return identity{}, fmt.Errorf("stable store: node identity: %w", err)
 	}
-	own, err := decodeStamp(b)
+	own, err := decodeIdentity(b)
 	if err != nil {
-		return stamp{}, fmt.Errorf("stable store: %w", err)
+		return identity{}, fmt.Errorf("stable store: %w", err)
 	}
 	if wanted != "" && wanted != own.nodeID {
-		return stamp{}, fmt.Errorf("%w: the data belongs to node %q, this node is configured as %q: "+
-			"start with the right node id or another data directory", ErrForeignStore, own.nodeID, wanted)
+		return identity{}, fmt.Errorf("%w: the data belongs to node %q, but this node is configured as %q; "+
+			"correct the node ID or use another data directory", ErrForeignStore, own.nodeID, wanted)
 	}
-	if err := checkStamp("state", state, stateStampKey(), own); err != nil {
-		return stamp{}, err
+	if err := checkIdentity("state", state, stateIdentityKey(), own); err != nil {
+		return identity{}, err
 	}
-	return own, checkStamp("log", log, logStampKey(), own)
+	return own, checkIdentity("log", log, logIdentityKey(), own)
 }
 
-func checkStamp(name string, store kv.Store, key []byte, own stamp) error {
+func checkIdentity(name string, store kv.Store, key []byte, own identity) error {
 	b, err := store.Get(nil, key)
 	switch {
 	case errors.Is(err, kv.ErrNotFound):
-		return fmt.Errorf("%w: the %s store carries no stamp, the stable store that of node %q (%x): "+
-			"bring the %s store back, or remove all three and let the node join anew",
+		return fmt.Errorf("%w: the %s store has no node identity, but the stable store belongs to node %q (%x); "+
+			"restore the %s store, or delete the data directory and rejoin the cluster",
 			ErrForeignStore, name, own.nodeID, own.incarnation, name)
 	case err != nil:
-		return fmt.Errorf("%s store: stamp: %w", name, err)
+		return fmt.Errorf("%s store: node identity: %w", name, err)
 	}
-	got, err := decodeStamp(b)
+	got, err := decodeIdentity(b)
 	if err != nil {
 		return fmt.Errorf("%s store: %w", name, err)
 	}
 	if got != own {
-		return fmt.Errorf("%w: the %s store is of node %q (%x), the stable store of node %q (%x): "+
-			"bring the stores of one node together, or remove all three and let the node join anew",
+		return fmt.Errorf("%w: the %s store belongs to node %q (%x), but the stable store belongs to node %q (%x); "+
+			"restore the matching stores, or delete the data directory and rejoin the cluster",
 			ErrForeignStore, name, got.nodeID, got.incarnation, own.nodeID, own.incarnation)
 	}
 	return nil
 }
 
-func found(state, log kv.Store, stable *stableStore, nodeID string) (stamp, error) {
+func createIdentity(state, log kv.Store, stable *stableStore, nodeID string) (identity, error) {
 	for _, s := range []struct {
 		name  string
 		store kv.Store
 		key   []byte
-	}{{"state", state, stateStampKey()}, {"log", log, logStampKey()}} {
+	}{{"state", state, stateIdentityKey()}, {"log", log, logIdentityKey()}} {
 		fresh, err := holdsOnly(s.store, s.key)
 		if err != nil {
-			return stamp{}, fmt.Errorf("%s store: %w", s.name, err)
+			return identity{}, fmt.Errorf("%s store: %w", s.name, err)
 		}
 		if !fresh {
-			return stamp{}, fmt.Errorf("%w: the %s store holds data, but the stable store carries no stamp: "+
-				"bring the stable store back, or remove all three and let the node join anew", ErrForeignStore, s.name)
+			return identity{}, fmt.Errorf("%w: the %s store holds data, but the stable store has no node identity; "+
+				"restore the stable store, or delete the data directory and rejoin the cluster", ErrForeignStore, s.name)
 		}
 	}
-	own := stamp{nodeID: nodeID, incarnation: [8]byte(randomBytes())}
+	own := identity{nodeID: nodeID, incarnation: [8]byte(randomBytes())}
 	if own.nodeID == "" {
 		own.nodeID = hex.EncodeToString(randomBytes())
 	}
-	if err := setSync(state, stateStampKey(), own.encode()); err != nil {
-		return stamp{}, fmt.Errorf("state store: stamp: %w", err)
+	if err := setSync(state, stateIdentityKey(), own.encode()); err != nil {
+		return identity{}, fmt.Errorf("state store: node identity: %w", err)
 	}
-	if err := setSync(log, logStampKey(), own.encode()); err != nil {
-		return stamp{}, fmt.Errorf("log store: stamp: %w", err)
+	if err := setSync(log, logIdentityKey(), own.encode()); err != nil {
+		return identity{}, fmt.Errorf("log store: node identity: %w", err)
 	}
-	if err := stable.Set([]byte(stableStampKey), own.encode()); err != nil {
-		return stamp{}, fmt.Errorf("stable store: stamp: %w", err)
+	if err := stable.Set([]byte(stableIdentityKey), own.encode()); err != nil {
+		return identity{}, fmt.Errorf("stable store: node identity: %w", err)
 	}
 	return own, nil
 }

@@ -13,16 +13,15 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// Restore takes over a state that has arrived (RULES A4 to A6). Raft brings only the
-// ticket to it. A state that is older than what was applied is refused, one as old is
-// taken for done.
+// Restore implements raft.FSM. r holds only the handle of a snapshot that was already received.
+// Restore rejects a snapshot older than the applied index and skips one at exactly that index.
 func (s *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	b, err := io.ReadAll(io.LimitReader(r, maxTicket))
 	if err != nil {
 		return fmt.Errorf("shard %d: restore: %w", s.shard, err)
 	}
-	t, err := decodeTicket(b)
+	h, err := decodeTicket(b)
 	if err != nil {
 		return fmt.Errorf("shard %d: restore: %w", s.shard, err)
 	}
@@ -31,66 +30,65 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	if err := s.fault.get(); err != nil {
 		return err
 	}
-	switch p := t.position; {
+	switch p := h.position; {
 	case p.index < s.applied.index:
-		return fmt.Errorf("shard %d: restore: the snapshot stands at entry %d, applied are %d", s.shard, p.index, s.applied.index)
+		return fmt.Errorf("shard %d: restore: snapshot index %d is below applied index %d", s.shard, p.index, s.applied.index)
 	case p.index == s.applied.index:
-		return s.cutRest() // Raft may let go of the log up to here
+		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}
-	if err := s.install(t); err != nil {
-		return fmt.Errorf("shard %d: install the snapshot of entry %d: %w", s.shard, t.position.index, err)
+	if err := s.install(h); err != nil {
+		return fmt.Errorf("shard %d: install snapshot at index %d: %w", s.shard, h.position.index, err)
 	}
-	return s.takeOver(t.position)
+	return s.reload(h.position)
 }
 
-// install replaces the state in the store by the one that a ticket is for.
-func (s *fsm) install(t ticket) error {
-	a := s.arrivals.take(t.number)
-	if a == nil {
+// install atomically replaces the stored state with a received snapshot.
+func (s *fsm) install(h ticket) error {
+	in := s.receiver.take(h.number)
+	if in == nil {
 		return errNotArrived
 	}
-	defer a.rows.Close()
-	parts, err := s.replaces(a.data)
+	defer in.rows.Close()
+	parts, err := s.partsToReplace(in.data)
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(a.position.encode(), t.position.encode()) || !sameParts(a.parts, parts) {
-		return errNotArrived // the state's bounds are others than when it began to arrive
+	if !bytes.Equal(in.position.encode(), h.position.encode()) || !sameParts(in.parts, parts) {
+		return errNotArrived // A split may have changed the spans during the transfer.
 	}
-	s.replacing.Add(1)
+	s.installsStarted.Add(1)
 	if v, ok := s.machine.(statemachine.ReplaceObserver); ok {
 		v.BeforeReplace()
 	}
-	return a.rows.Commit([]kv.Row{
-		{Key: stateRowKey(stateApplied, s.shard), Value: t.position.encode()},
-		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{t.position.index, t.position.term}.encode()},
+	return in.rows.Commit([]kv.Row{
+		{Key: stateRowKey(stateApplied, s.shard), Value: h.position.encode()},
+		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.position.index, h.position.term}.encode()},
 	})
 }
 
-// takeOver goes on from what was installed. A failure from here on is a fault: the
-// store is at another place than the machine.
-func (s *fsm) takeOver(p position) error {
-	s.applied, s.pending = p, 0
+// reload resumes from an installed snapshot. Any error fails the replica, because the machine no
+// longer matches the store.
+func (s *fsm) reload(p position) error {
+	s.applied, s.unwritten = p, 0
 	s.installedAt = installedRow{p.index, p.term}
-	s.cut.Store(&p)
-	s.reached.Store(p.index)
+	s.written.Store(&p)
+	s.appliedIndex.Store(p.index)
 	s.installs.Add(1)
 	err := s.machine.Restore()
 	if err == nil {
 		s.machine.Publish(p.index)
-		s.noteSplit()
-		s.fresh.reached(p.index)
-		err = s.installed(s.installedAt)
+		s.updateWasSplit()
+		s.freshness.setApplied(p.index)
+		err = s.onInstall(s.installedAt)
 	}
 	if err != nil {
-		s.fault.set(fmt.Errorf("shard %d: after an install: %w", s.shard, err))
+		s.fault.set(fmt.Errorf("shard %d: load installed snapshot: %w", s.shard, err))
 	}
 	return err
 }
 
-// installedRow names the entry that an installed snapshot stands at. It lies in the
-// state until an entry behind it is cut: while it does, the log may be empty, or of a
-// branch that the snapshot has made void.
+// installedRow records the last entry of an installed snapshot until a later entry is written.
+// While the row exists, the log may be empty or may conflict with the snapshot.
 type installedRow struct{ index, term uint64 }
 
 func (r installedRow) encode() []byte {
@@ -115,13 +113,13 @@ func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
 
 func decodeInstalled(b []byte) (installedRow, error) {
 	if len(b) != 17 || b[0] != rowVersion {
-		return installedRow{}, kv.Corruptionf("installed row of %d bytes: unknown version", len(b))
+		return installedRow{}, kv.Corruptionf("installed row of %d bytes has an unknown format", len(b))
 	}
 	return installedRow{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:])}, nil
 }
 
-// discardStale deletes a log that an installed snapshot made void: one that does not
-// hold the entry the snapshot stands at, and does not follow it (RULES A4).
+// DiscardStale deletes the log unless it contains or directly follows the last entry of an
+// installed snapshot. It also returns the last index before the deletion.
 func (l *logStore) discardStale(r installedRow) (discarded bool, last uint64, err error) {
 	first, last := l.bounds()
 	if r.index == 0 || last == 0 || first == r.index+1 {
@@ -146,12 +144,12 @@ func (l *logStore) discardStale(r installedRow) (discarded bool, last uint64, er
 func (l *logStore) sync() error {
 	b := l.store.NewBatch()
 	defer b.Close()
-	// A batch without content would not be written.
+	// An empty batch would not be synced.
 	if err := b.Delete(l.key(0)); err != nil {
-		return l.fail("sync", err)
+		return l.wrapError("sync", err)
 	}
 	if err := b.Commit(kv.Sync); err != nil {
-		return l.fail("sync", err)
+		return l.wrapError("sync", err)
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// copyOf sends the state of a shard to another machine as Raft does, with the bytes
-// changed by change.
-func copyOf(t *testing.T, from *fsm, to *fsm, change func([]byte) []byte) error {
+// sendSnapshot transfers and installs a snapshot the way Raft does. If change is non-nil, it
+// modifies the first block of rows.
+func sendSnapshot(t *testing.T, from *fsm, to *fsm, change func([]byte) []byte) error {
 	t.Helper()
 	sender, receiver := snapshotsOf(from), snapshotsOf(to)
 	meta, r, err := sender.Open(snapshotID)
@@ -25,15 +25,15 @@ func copyOf(t *testing.T, from *fsm, to *fsm, change func([]byte) []byte) error 
 	}
 	defer r.Close()
 	near, b := newPipe(t)
-	a := newEager(near)
+	a := newBufferedConn(near)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer a.Close()
 	wg.Go(func() {
-		_ = to.receive(b, func() uint64 { return meta.Term }) // the sender hears why not
+		_ = to.receive(b, func() uint64 { return meta.Term }) // The sender reports the error.
 		b.Close()
 	})
-	ticket, err := r.(*outgoing).send(&changing{Conn: a, change: change}, meta.Term)
+	ticket, err := r.(*outgoing).send(&tamperingConn{Conn: a, change: change}, meta.Term)
 	if err != nil {
 		return err
 	}
@@ -54,23 +54,23 @@ func copyOf(t *testing.T, from *fsm, to *fsm, change func([]byte) []byte) error 
 	return to.Restore(in)
 }
 
-// eager lets its writer go on before what it wrote is read, as a socket does: who refuses
-// a state in its middle does not read the rest of it.
-type eager struct {
+// bufferedConn buffers writes like a socket. A receiver that rejects a snapshot stops reading,
+// which would block a plain pipe.
+type bufferedConn struct {
 	net.Conn
-	rest chan []byte
-	end  chan struct{}
-	once sync.Once
+	pending chan []byte
+	closed  chan struct{}
+	once    sync.Once
 }
 
-func newEager(c net.Conn) *eager {
-	e := &eager{Conn: c, rest: make(chan []byte, 64), end: make(chan struct{})}
+func newBufferedConn(c net.Conn) *bufferedConn {
+	e := &bufferedConn{Conn: c, pending: make(chan []byte, 64), closed: make(chan struct{})}
 	go func() {
 		for {
 			select {
-			case b := <-e.rest:
-				_, _ = c.Write(b) // who is to read it may be gone
-			case <-e.end:
+			case b := <-e.pending:
+				_, _ = c.Write(b) // The reader may have closed the pipe.
+			case <-e.closed:
 				return
 			}
 		}
@@ -78,28 +78,28 @@ func newEager(c net.Conn) *eager {
 	return e
 }
 
-func (e *eager) Write(b []byte) (int, error) {
+func (e *bufferedConn) Write(b []byte) (int, error) {
 	select {
-	case <-e.end:
+	case <-e.closed:
 		return 0, net.ErrClosed
-	case e.rest <- bytes.Clone(b):
+	case e.pending <- bytes.Clone(b):
 		return len(b), nil
 	}
 }
 
-func (e *eager) Close() error {
-	e.once.Do(func() { close(e.end) })
+func (e *bufferedConn) Close() error {
+	e.once.Do(func() { close(e.closed) })
 	return e.Conn.Close()
 }
 
-// changing changes the first block of rows.
-type changing struct {
+// tamperingConn modifies the first block of rows.
+type tamperingConn struct {
 	net.Conn
 	writes int
 	change func([]byte) []byte
 }
 
-func (c *changing) Write(b []byte) (int, error) {
+func (c *tamperingConn) Write(b []byte) (int, error) {
 	if c.writes++; c.writes != 2 || c.change == nil {
 		return c.Conn.Write(b)
 	}
@@ -115,7 +115,7 @@ func snapshotsOf(s *fsm) *snapshots {
 	return &snapshots{fsm: s, pins: new(pins), behind: func() bool { return false }}
 }
 
-func filled(t *testing.T, entries uint64) (*fsm, *sums) {
+func newFilledFSM(t *testing.T, entries uint64) (*fsm, *counterMachine) {
 	s, m := testFSM(t, kv.NewMem(nil))
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x", "y")})
 	for i := uint64(2); i <= entries; i++ {
@@ -124,12 +124,12 @@ func filled(t *testing.T, entries uint64) (*fsm, *sums) {
 	return s, m
 }
 
-func TestRuleA6_AnInstalledStateIsThatOfItsSender(t *testing.T) {
-	from, want := filled(t, 40)
-	to, got := filled(t, 9)
+func TestInstalledSnapshotMatchesSender(t *testing.T) {
+	from, want := newFilledFSM(t, 40)
+	to, got := newFilledFSM(t, 9)
 	installs := []installedRow{}
-	to.installed = func(r installedRow) error { installs = append(installs, r); return nil }
-	if err := copyOf(t, from, to, nil); err != nil {
+	to.onInstall = func(r installedRow) error { installs = append(installs, r); return nil }
+	if err := sendSnapshot(t, from, to, nil); err != nil {
 		t.Fatal(err)
 	}
 	if to.applied.index != 40 || !maps.Equal(got.values, want.values) || !maps.Equal(got.published, want.values) {
@@ -144,7 +144,7 @@ func TestRuleA6_AnInstalledStateIsThatOfItsSender(t *testing.T) {
 	if row, err := readInstalled(to.store, 1); err != nil || row != (installedRow{40, 1}) {
 		t.Errorf("installed row %v, %v", row, err)
 	}
-	// The next entry goes on from there, and a restart too.
+	// The replica continues from the snapshot, also after a restart.
 	to.ApplyBatch([]*raft.Log{commandLog(41, 1, "c0")})
 	again, m := testFSM(t, to.store)
 	if again.applied.index != 41 || m.values["c0"] != want.values["c0"]+1 {
@@ -152,91 +152,90 @@ func TestRuleA6_AnInstalledStateIsThatOfItsSender(t *testing.T) {
 	}
 }
 
-// viewed is a sums that looks at its rows when they are about to vanish.
-type viewed struct {
-	*sums
-	look func()
+// observingMachine implements statemachine.ReplaceObserver with a callback.
+type observingMachine struct {
+	*counterMachine
+	beforeReplace func()
 }
 
-func (v viewed) BeforeReplace() { v.look() }
+func (v observingMachine) BeforeReplace() { v.beforeReplace() }
 
-// RULES 8: who reads an old view hears that its rows vanish before they do.
-func TestRule8_AMachineHearsOfAnInstallBefore(t *testing.T) {
-	from, _ := filled(t, 40)
-	to, m := filled(t, 9)
+// Readers of an old view must be notified before its rows are removed.
+func TestBeforeReplacePrecedesInstall(t *testing.T) {
+	from, _ := newFilledFSM(t, 40)
+	to, m := newFilledFSM(t, 9)
 	var at uint64
-	to.machine = viewed{m, func() {
+	to.machine = observingMachine{m, func() {
 		p, err := readPosition(to.store.Get, to.shard)
 		if err != nil {
 			t.Error(err)
 		}
 		at = p.index
 	}}
-	to.installed = func(installedRow) error { return nil }
-	if err := copyOf(t, from, to, nil); err != nil || at != 9 {
-		t.Errorf("%v; the store stood at entry %d, want 9", err, at)
+	to.onInstall = func(installedRow) error { return nil }
+	if err := sendSnapshot(t, from, to, nil); err != nil || at != 9 {
+		t.Errorf("got %v and stored index %d in BeforeReplace, want 9", err, at)
 	}
 }
 
-// RULES 4: a late snapshot must not take the state back.
-func TestRuleA5_ALateSnapshotIsRefused(t *testing.T) {
-	from, _ := filled(t, 20)
-	to, m := filled(t, 30)
+// A delayed snapshot must not roll the state back.
+func TestOldSnapshotIsRejected(t *testing.T) {
+	from, _ := newFilledFSM(t, 20)
+	to, m := newFilledFSM(t, 30)
 	before := maps.Clone(m.values)
-	to.installed = func(installedRow) error { t.Error("installed"); return nil }
-	if err := copyOf(t, from, to, nil); err == nil {
+	to.onInstall = func(installedRow) error { t.Error("installed"); return nil }
+	if err := sendSnapshot(t, from, to, nil); err == nil {
 		t.Error("taken")
 	}
-	same, _ := filled(t, 30)
-	if err := copyOf(t, same, to, nil); err != nil {
-		t.Errorf("one as old as the state: %v", err)
+	same, _ := newFilledFSM(t, 30)
+	if err := sendSnapshot(t, same, to, nil); err != nil {
+		t.Errorf("snapshot at the applied index: %v", err)
 	}
 	if to.applied.index != 30 || !maps.Equal(m.values, before) || to.fault.get() != nil {
 		t.Errorf("applied %d, %v, %v", to.applied.index, m.values, to.fault.get())
 	}
 }
 
-func TestDamagedSnapshotsChangeNothing(t *testing.T) {
-	from, _ := filled(t, 40)
+func TestCorruptSnapshotChangesNothing(t *testing.T) {
+	from, _ := newFilledFSM(t, 40)
 	for name, change := range map[string]func([]byte) []byte{
 		"cut":     func(b []byte) []byte { return b[:len(b)-9] },
 		"altered": func(b []byte) []byte { b[len(b)-12] ^= 1; return b },
 		"empty":   func(b []byte) []byte { return b[:1] },
 	} {
-		to, m := filled(t, 9)
+		to, m := newFilledFSM(t, 9)
 		before := maps.Clone(m.values)
-		if err := copyOf(t, from, to, change); err == nil {
-			t.Errorf("%s: taken", name)
+		if err := sendSnapshot(t, from, to, change); err == nil {
+			t.Errorf("%s: the snapshot was accepted", name)
 		}
 		if to.applied.index != 9 || !maps.Equal(m.values, before) || to.fault.get() != nil {
 			t.Errorf("%s: applied %d, fault %v", name, to.applied.index, to.fault.get())
 		}
 		if reread, _ := testFSM(t, to.store); reread.applied.index != 9 {
-			t.Errorf("%s: the store stands at %d", name, reread.applied.index)
+			t.Errorf("%s: stored index = %d, want 9", name, reread.applied.index)
 		}
 	}
 }
 
-// picky is a sums that does not know the counters c5.
-type picky struct{ *sums }
+// validatingMachine rejects the key of counter c5.
+type validatingMachine struct{ *counterMachine }
 
-func (picky) ValidateKey(key []byte) error {
+func (validatingMachine) ValidateKey(key []byte) error {
 	if bytes.HasSuffix(key, []byte("c5")) {
 		return kv.Corruptionf("counter %q", key)
 	}
 	return nil
 }
 
-// CASES 46: a state with a row in its middle that this program cannot read is refused as
-// a whole, and the shard stops here and says why. One without is taken.
-func TestCase46_AStateWithUnknownRowsIsRefusedAndMarked(t *testing.T) {
-	from, want := filled(t, 40)
-	to, m := filled(t, 3)
-	to.machine = picky{m}
+// One row from a newer version causes the whole snapshot to be rejected and stops the replica.
+func TestSnapshotWithUnknownRowsFailsReplica(t *testing.T) {
+	from, want := newFilledFSM(t, 40)
+	to, m := newFilledFSM(t, 3)
+	to.machine = validatingMachine{m}
 	before := maps.Clone(m.values)
-	err := copyOf(t, from, to, nil)
+	err := sendSnapshot(t, from, to, nil)
 	if !errors.Is(err, errTransfer) || !strings.Contains(err.Error(), "cannot read") {
-		t.Errorf("the sender hears %v", err)
+		t.Errorf("sender error = %v, want a rejection for unreadable rows", err)
 	}
 	if to.applied.index != 3 || !maps.Equal(m.values, before) {
 		t.Errorf("applied %d, %v", to.applied.index, m.values)
@@ -244,18 +243,17 @@ func TestCase46_AStateWithUnknownRowsIsRefusedAndMarked(t *testing.T) {
 	if err := to.fault.get(); !errors.Is(err, errUnknownRow) || !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("fault %v", err)
 	}
-	again, m := testFSM(t, to.store) // a program that knows them goes on
+	again, m := testFSM(t, to.store) // An upgraded binary accepts the snapshot.
 	if again.applied.index != 3 || !maps.Equal(m.values, before) {
 		t.Fatalf("after a restart: applied %d, %v", again.applied.index, m.values)
 	}
-	again.installed = func(installedRow) error { return nil }
-	if err := copyOf(t, from, again, nil); err != nil || !maps.Equal(m.values, want.values) {
+	again.onInstall = func(installedRow) error { return nil }
+	if err := sendSnapshot(t, from, again, nil); err != nil || !maps.Equal(m.values, want.values) {
 		t.Errorf("%v, %v", err, m.values)
 	}
 }
 
-// RULES 2: what a log holds of another branch, behind or past a snapshot, is void.
-func TestRuleA4_AStaleLogIsDiscarded(t *testing.T) {
+func TestDiscardStale(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		first, last uint64
@@ -263,10 +261,10 @@ func TestRuleA4_AStaleLogIsDiscarded(t *testing.T) {
 		discarded   bool
 	}{
 		{"nothing", 0, 0, 1, false},
-		{"what follows", 41, 45, 2, false},
-		{"the same branch", 30, 45, 2, false},
-		{"another branch", 30, 45, 1, true},
-		{"another branch that ends before", 30, 35, 2, true},
+		{"follows the snapshot", 41, 45, 2, false},
+		{"contains the snapshot entry", 30, 45, 2, false},
+		{"conflicts with the snapshot", 30, 45, 1, true},
+		{"ends before the snapshot", 30, 35, 2, true},
 	} {
 		l, _ := openTestLog(t, kv.NewMem(nil))
 		for i := c.first; i > 0 && i <= c.last; i++ {

@@ -9,100 +9,99 @@ import (
 )
 
 const (
-	// journalBytes bounds what groups store together; what is over it goes with the next.
-	journalBytes = 16 << 20
-	// journalYields is how often the processor is yielded to whoever may come along, since
-	// the last came, and journalWait for how long at most: others may want it for long.
-	journalYields = 6
-	journalWait   = 100 * time.Microsecond
-	// journalPatience is how long a sync keeps the others waiting. Then they write beside it.
-	journalPatience = time.Second
+	// maxBatchBytes limits one batch. Further writes go into the next one.
+	maxBatchBytes = 16 << 20
+	// A batch waits for more writes for at most maxYields yields after the latest write, and for at
+	// most maxGatherTime in total.
+	maxYields     = 6
+	maxGatherTime = 100 * time.Microsecond
+	// maxSyncWait is how long a sync may block other writers before they proceed concurrently.
+	maxSyncWait = time.Second
 )
 
-// journal stores the log entries of all groups of a node. One batch is synced at a time. What
-// groups hand over meanwhile is the next one, and an entry that would only wait for that is
-// formed when the sync ends: so all groups share each sync, and their entries hold all that
-// came during the last.
+// Committer implements group commit for all logs of a node. It syncs one batch at a time, and the
+// writes that arrive during a sync form the next batch.
 type journal struct {
 	store kv.Store
 
 	mu      sync.Mutex
-	busy    bool   // someone gathers a batch, or syncs it
-	syncing uint64 // number of the batch that is being synced, 0 if none is
+	busy    bool   // whether a writer is gathering or syncing a batch
+	syncing uint64 // number of the batch being synced, or 0
 	last    uint64 // number of the last batch
-	waiting []*writing
-	held    []*queue // of proposers that wait for the end of the sync
+	waiting []*pendingWrite
+	wakeups []*queue // called when the current sync ends
 }
 
-// writing is what one group stores at a time.
-type writing struct {
+// pendingWrite holds the rows of one StoreLogs call.
+type pendingWrite struct {
 	keys, values [][]byte
 	size         int
-	// turn tells, of capacity 1: true to write all that waits, false that it is done.
+	// turn receives true if this writer must commit the next batch, and false when its write is
+	// done.
 	turn chan bool
 	err  error
 }
 
-func (w *writing) set(key, value []byte) {
+func (w *pendingWrite) set(key, value []byte) {
 	w.keys, w.values = append(w.keys, key), append(w.values, value)
 	w.size += len(key) + len(value)
 }
 
 // write returns once w is stored and synced.
-func (j *journal) write(w *writing) error {
+func (c *journal) write(w *pendingWrite) error {
 	w.turn = make(chan bool, 1)
-	j.mu.Lock()
-	j.waiting = append(j.waiting, w)
-	first := !j.busy
-	j.busy = true
-	j.mu.Unlock()
+	c.mu.Lock()
+	c.waiting = append(c.waiting, w)
+	first := !c.busy
+	c.busy = true
+	c.mu.Unlock()
 	if first || <-w.turn {
-		j.writeAll()
+		c.commitNext()
 		<-w.turn
 	}
 	return w.err
 }
 
-// writeAll stores what waits and whatever is about to.
-func (j *journal) writeAll() {
-	j.settle()
-	batch, number := j.take()
-	late := time.AfterFunc(journalPatience, func() { j.release(number) })
-	err := j.commit(batch)
-	late.Stop()
-	j.release(number)
-	for _, w := range batch { // never tried again: a sync that failed may seem to succeed then
+// commitNext gathers and commits one batch on behalf of all its writers.
+func (c *journal) commitNext() {
+	c.gather()
+	batch, number := c.take()
+	timer := time.AfterFunc(maxSyncWait, func() { c.release(number) })
+	err := c.commit(batch)
+	timer.Stop()
+	c.release(number)
+	for _, w := range batch { // Never retry, because a sync can falsely succeed after a failed one.
 		w.err = err
 		w.turn <- false
 	}
 }
 
-// release lets the others go on after a sync, or beside one that hangs.
-func (j *journal) release(number uint64) {
-	j.mu.Lock()
-	if j.syncing != number {
-		j.mu.Unlock()
+// release lets the next batch start once the given sync has finished or timed out.
+func (c *journal) release(number uint64) {
+	c.mu.Lock()
+	if c.syncing != number {
+		c.mu.Unlock()
 		return
 	}
-	held := j.held
-	j.syncing, j.held = 0, nil
-	j.busy = len(j.waiting) > 0
-	if j.busy {
-		j.waiting[0].turn <- true
+	held := c.wakeups
+	c.syncing, c.wakeups = 0, nil
+	c.busy = len(c.waiting) > 0
+	if c.busy {
+		c.waiting[0].turn <- true
 	}
-	j.mu.Unlock()
+	c.mu.Unlock()
 	for _, q := range held {
-		q.poke()
+		q.wakeProposer()
 	}
 }
 
-// settle yields the processor as long as more comes.
-func (j *journal) settle() {
-	begun := time.Now()
-	for n, yields := 0, 0; yields < journalYields && time.Since(begun) < journalWait; yields++ {
-		j.mu.Lock()
-		now := len(j.waiting)
-		j.mu.Unlock()
+// gather yields the CPU while more writes keep arriving.
+func (c *journal) gather() {
+	start := time.Now()
+	for n, yields := 0, 0; yields < maxYields && time.Since(start) < maxGatherTime; yields++ {
+		c.mu.Lock()
+		now := len(c.waiting)
+		c.mu.Unlock()
 		if now > n {
 			n, yields = now, 0
 		}
@@ -110,26 +109,26 @@ func (j *journal) settle() {
 	}
 }
 
-// take takes what the next batch holds, at least one, and numbers it.
-func (j *journal) take() (batch []*writing, number uint64) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	n, size := 1, j.waiting[0].size
-	for n < len(j.waiting) && size+j.waiting[n].size <= journalBytes {
-		size += j.waiting[n].size
+// take dequeues and numbers the next batch, which has at least one write.
+func (c *journal) take() (batch []*pendingWrite, number uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, size := 1, c.waiting[0].size
+	for n < len(c.waiting) && size+c.waiting[n].size <= maxBatchBytes {
+		size += c.waiting[n].size
 		n++
 	}
-	batch = append(batch, j.waiting[:n]...)
-	rest := copy(j.waiting, j.waiting[n:])
-	clear(j.waiting[rest:])
-	j.waiting = j.waiting[:rest]
-	j.last++
-	j.syncing = j.last
-	return batch, j.last
+	batch = append(batch, c.waiting[:n]...)
+	rest := copy(c.waiting, c.waiting[n:])
+	clear(c.waiting[rest:])
+	c.waiting = c.waiting[:rest]
+	c.last++
+	c.syncing = c.last
+	return batch, c.last
 }
 
-func (j *journal) commit(batch []*writing) error {
-	b := j.store.NewBatch()
+func (c *journal) commit(batch []*pendingWrite) error {
+	b := c.store.NewBatch()
 	defer b.Close()
 	for _, w := range batch {
 		for i, key := range w.keys {
@@ -141,19 +140,20 @@ func (j *journal) commit(batch []*writing) error {
 	return b.Commit(kv.Sync)
 }
 
-// hold reports whether an entry would only wait for the sync under way: it is formed after
-// that, when q is poked. since is the caller's, 0 at first: the sync it waits for. It waits
-// for one and no more.
-func (j *journal) hold(q *queue, since *uint64) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+// ShouldWait reports whether a proposer should delay its next entry until the current sync ends,
+// which lets the entry collect more commands at no cost. If so, wake is called when the sync ends.
+// The caller keeps *awaited, initially 0, between calls, so that it never waits for two syncs in a
+// row.
+func (c *journal) hold(q *queue, awaited *uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	switch {
-	case j.syncing == 0 || *since != 0 && *since != j.syncing:
-		*since = 0
+	case c.syncing == 0 || *awaited != 0 && *awaited != c.syncing:
+		*awaited = 0
 		return false
-	case *since == 0:
-		*since = j.syncing
-		j.held = append(j.held, q)
+	case *awaited == 0:
+		*awaited = c.syncing
+		c.wakeups = append(c.wakeups, q)
 	}
 	return true
 }

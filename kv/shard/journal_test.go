@@ -10,38 +10,37 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// gatedStore lets one commit pass for each value of gate, and fails it with that.
+// gatedStore blocks each commit until it receives its result from gate.
 type gatedStore struct {
 	kv.Store
-	began chan int // writes in a batch whose commit began
-	gate  chan error
+	started chan int // receives the size of each batch when its commit starts
+	gate    chan error
 }
 
 type gatedBatch struct {
 	kv.Batch
-	of *gatedStore
+	store *gatedStore
 }
 
 func (s *gatedStore) NewBatch() kv.Batch { return gatedBatch{s.Store.NewBatch(), s} }
 
 func (b gatedBatch) Commit(d kv.Durability) error {
-	b.of.began <- b.Count()
-	if err := <-b.of.gate; err != nil {
+	b.store.started <- b.Count()
+	if err := <-b.store.gate; err != nil {
 		return err
 	}
 	return b.Batch.Commit(d)
 }
 
-// What several groups store while a sync is under way shares the next one, and all of them
-// hear how that went.
+// Writes that arrive during a sync share the next sync and its result.
 func TestGroupsShareASync(t *testing.T) {
-	s := &gatedStore{Store: kv.NewMem(nil), began: make(chan int), gate: make(chan error)}
+	s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
 	j := &journal{store: s}
 	var wg sync.WaitGroup
 	var failed atomic.Int32
 	write := func(i int) {
 		wg.Go(func() {
-			w := &writing{}
+			w := &pendingWrite{}
 			w.set(fmt.Appendf(nil, "key %d", i), []byte("value"))
 			if err := j.write(w); err != nil {
 				failed.Add(1)
@@ -50,8 +49,8 @@ func TestGroupsShareASync(t *testing.T) {
 	}
 	broken := errors.New("broken")
 	write(0)
-	if n := <-s.began; n != 1 {
-		t.Errorf("%d writes in the first batch", n)
+	if n := <-s.started; n != 1 {
+		t.Errorf("%d writes in the first batch, want 1", n)
 	}
 	for i := range 5 {
 		write(1 + i)
@@ -62,60 +61,58 @@ func TestGroupsShareASync(t *testing.T) {
 		return len(j.waiting) == 5
 	})
 	s.gate <- nil
-	if n := <-s.began; n != 5 {
+	if n := <-s.started; n != 5 {
 		t.Errorf("%d writes in the second batch, want 5", n)
 	}
 	s.gate <- broken
 	wg.Wait()
 	if n := failed.Load(); n != 5 {
-		t.Errorf("%d groups heard of the failure, want 5", n)
+		t.Errorf("%d writes failed, want 5", n)
 	}
 }
 
-// An entry that would only wait for the sync under way is formed after it; but it waits for one
-// and no more, however quick other groups are.
-func TestAnEntryIsHeldForOneSync(t *testing.T) {
-	s := &gatedStore{Store: kv.NewMem(nil), began: make(chan int), gate: make(chan error)}
+// Faster groups must not be able to starve a proposer.
+func TestProposerWaitsForAtMostOneSync(t *testing.T) {
+	s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
 	j, q := &journal{store: s}, newQueue(1, 1, 1)
 	var since uint64
 	if j.hold(q, &since) {
-		t.Error("held while nothing is synced")
+		t.Error("ShouldWait = true with no sync in progress")
 	}
 	var wg sync.WaitGroup
 	begin := func() {
 		wg.Go(func() {
-			w := &writing{}
+			w := &pendingWrite{}
 			w.set([]byte("k"), nil)
 			if err := j.write(w); err != nil {
 				t.Error(err)
 			}
 		})
-		<-s.began
+		<-s.started
 	}
 	begin()
-	for range 3 { // whatever wakes the proposer meanwhile
+	for range 3 { // Spurious wake-ups must not end the wait.
 		if !j.hold(q, &since) {
-			t.Error("not held during a sync")
+			t.Error("ShouldWait = false during a sync")
 		}
 	}
 	s.gate <- nil
 	<-q.wake
-	begin() // another group was quicker
+	begin() // Another group starts the next sync first.
 	if j.hold(q, &since) {
-		t.Error("held for a second sync")
+		t.Error("ShouldWait = true for a second sync")
 	}
 	s.gate <- nil
 	wg.Wait()
 }
 
-// A sync that hangs keeps no other group from writing.
-func TestASyncThatHangsIsPassedBy(t *testing.T) {
-	s := &gatedStore{Store: kv.NewMem(nil), began: make(chan int), gate: make(chan error)}
+func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
+	s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
 	j, q := &journal{store: s}, newQueue(1, 1, 1)
 	var wg sync.WaitGroup
 	write := func(key string) {
 		wg.Go(func() {
-			w := &writing{}
+			w := &pendingWrite{}
 			w.set([]byte(key), nil)
 			if err := j.write(w); err != nil {
 				t.Error(err)
@@ -123,19 +120,19 @@ func TestASyncThatHangsIsPassedBy(t *testing.T) {
 		})
 	}
 	write("hangs")
-	<-s.began
+	<-s.started
 	var since uint64
 	if !j.hold(q, &since) {
-		t.Error("not held during a sync")
+		t.Error("ShouldWait = false during a sync")
 	}
 	write("waits")
-	<-s.began // beside the first
+	<-s.started // The second commit runs concurrently with the first.
 	<-q.wake
 	s.gate <- nil
 	s.gate <- nil
 	wg.Wait()
 	write("later")
-	<-s.began
+	<-s.started
 	s.gate <- nil
 	wg.Wait()
 }

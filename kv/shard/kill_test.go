@@ -22,8 +22,8 @@ import (
 
 const killDirEnv = "LIANA_SHARD_KILL_DIR"
 
-// openDisk opens a node on Pebble in dir, wired as in production, with small
-// memtables so that flushes and truncations happen. done closes it all.
+// openDisk opens a node on Pebble in dir. Its small memtables cause frequent flushes and
+// truncations. done closes the node and its stores.
 func openDisk(dir string) (n *Node, state kv.Store, done func() error, err error) {
 	var node atomic.Pointer[Node]
 	st, err := pebblekv.Open(filepath.Join(dir, "state"), pebblekv.Options{MemTableBytes: 256 << 10, OnFlush: func() {
@@ -49,9 +49,9 @@ func openDisk(dir string) (n *Node, state kv.Store, done func() error, err error
 	return n, st, func() error { return errors.Join(n.Close(), log.Close(), st.Close()) }, nil
 }
 
-// serveUntilKilled is the process that is killed: it sends two shards numbered
-// commands and prints each answer, "shard value", once it has it. The machine
-// refuses a number that is missing or comes twice, also in what is applied again.
+// serveUntilKilled runs in the child process. It proposes numbered commands to two shards and
+// prints "shard value" for each result. The machine fails on a missing or repeated number, also
+// during replay.
 func serveUntilKilled(dir string) {
 	fail := func(err error) {
 		if err != nil {
@@ -59,12 +59,12 @@ func serveUntilKilled(dir string) {
 			os.Exit(1)
 		}
 	}
-	began := time.Now()
+	start := time.Now()
 	n, state, _, err := openDisk(dir)
 	fail(err)
 	out := make(chan string, 1024)
 	for id := uint32(1); id <= 2; id++ {
-		m := &sums{shard: id, values: map[string]int64{}, dirty: map[string]int64{}, published: map[string]int64{}}
+		m := &counterMachine{shard: id, values: map[string]int64{}, dirty: map[string]int64{}, published: map[string]int64{}}
 		fail(m.load(state))
 		maps.Copy(m.published, m.values)
 		s, err := n.StartShard(Config{ID: id, Machine: m})
@@ -73,7 +73,7 @@ func serveUntilKilled(dir string) {
 			c, stop := testContext()
 			defer stop()
 			fail(s.WaitForLeadership(c))
-			out <- fmt.Sprintf("ready %d", time.Since(began).Milliseconds())
+			out <- fmt.Sprintf("ready %d", time.Since(start).Milliseconds())
 			next := m.get("seq")
 			for {
 				var ps []*Proposal
@@ -96,9 +96,7 @@ func serveUntilKilled(dir string) {
 	}
 }
 
-// CASES 17: killed at random moments, no acknowledged increment is lost and
-// none is applied twice.
-func TestCase17_KilledAtRandomMomentsCountsStayExact(t *testing.T) {
+func TestCommandsApplyExactlyOnceAcrossKills(t *testing.T) {
 	rounds := 6
 	if os.Getenv("LIANA_LONG") == "1" {
 		rounds = 200
@@ -119,8 +117,7 @@ func TestCase17_KilledAtRandomMomentsCountsStayExact(t *testing.T) {
 			t.Fatal(err)
 		}
 		kill := func() { cmd.Process.Kill() }
-		// While it opens, or once both shards have begun to answer: that takes long on a
-		// machine with other work.
+		// Kill the process either during startup or shortly after both shards are ready.
 		killer, ready := time.AfterFunc(20*time.Second, kill), 0
 		if round%3 == 2 {
 			killer.Reset(time.Duration(rand.Int64N(int64(120 * time.Millisecond))))
@@ -137,7 +134,7 @@ func TestCase17_KilledAtRandomMomentsCountsStayExact(t *testing.T) {
 					killer.Reset(50*time.Millisecond + time.Duration(rand.Int64N(int64(200*time.Millisecond))))
 				}
 			case v <= acked[shard]:
-				t.Fatalf("round %d: shard %s answered %d after %d was acknowledged", round, shard, v, acked[shard])
+				t.Fatalf("round %d: shard %s returned %d after %d was acknowledged", round, shard, v, acked[shard])
 			default:
 				acked[shard] = v
 			}
@@ -152,8 +149,7 @@ func TestCase17_KilledAtRandomMomentsCountsStayExact(t *testing.T) {
 	t.Logf("acknowledged %v in %d kills; slowest start until both shards lead: %d ms", acked, rounds, slowest)
 }
 
-// checkDisk opens what the killed process left. A counter may stand above the
-// last answer that was printed, never below.
+// checkDisk verifies that no counter in dir is below its last acknowledged value.
 func checkDisk(t *testing.T, dir string, acked map[string]int64) {
 	n, state, done, err := openDisk(dir)
 	if err != nil {
@@ -165,7 +161,7 @@ func checkDisk(t *testing.T, dir string, acked map[string]int64) {
 		}
 	}()
 	for id := uint32(1); id <= 2; id++ {
-		m := newSums(t, state, id)
+		m := newCounterMachine(t, state, id)
 		s, err := n.StartShard(Config{ID: id, Machine: m})
 		if err != nil {
 			t.Fatal(err)

@@ -1,69 +1,68 @@
 package shard
 
-// logSizeStep is the grain, in bytes, in which the size of a log is known.
-const logSizeStep = 256 << 10
+// sizeStep is the granularity of size estimates, in bytes.
+const sizeStep = 256 << 10
 
-// logSize estimates how many bytes the entries of a log take, and where in the
-// log they lie, from marks one step apart.
-type logSize struct {
+// sizeEstimate tracks the approximate size of a log with one mark per sizeStep.
+type sizeEstimate struct {
 	end   int64 // bytes ever added
-	begin int64 // of these, bytes dropped at the front
-	marks []logMark
+	start int64 // bytes truncated from the front
+	marks []sizeMark
 }
 
-// logMark says that the entries up to index end at that many bytes.
-type logMark struct {
+// sizeMark records the byte offset at which an entry ends.
+type sizeMark struct {
 	index uint64
 	end   int64
 }
 
-// add counts bytes whose last entry is index, and returns them.
-func (s *logSize) add(index uint64, bytes int64) int64 {
+// add accounts for appended entries that end at index, and returns the change in size.
+func (s *sizeEstimate) add(index uint64, bytes int64) int64 {
 	s.end += bytes
-	last := s.begin
+	last := s.start
 	if n := len(s.marks); n > 0 {
 		last = s.marks[n-1].end
 	}
-	if s.end-last >= logSizeStep {
+	if s.end-last >= sizeStep {
 		s.mark(index)
 	}
 	return bytes
 }
 
-func (s *logSize) mark(index uint64) { s.marks = append(s.marks, logMark{index, s.end}) }
+func (s *sizeEstimate) mark(index uint64) { s.marks = append(s.marks, sizeMark{index, s.end}) }
 
-// dropTo forgets the entries up to index and returns the change of the size.
-func (s *logSize) dropTo(index uint64) int64 {
-	before := s.begin
+// dropTo removes the entries up to index and returns the change in size.
+func (s *sizeEstimate) dropTo(index uint64) int64 {
+	before := s.start
 	n := 0
 	for n < len(s.marks) && s.marks[n].index <= index {
-		s.begin = s.marks[n].end
+		s.start = s.marks[n].end
 		n++
 	}
 	s.marks = s.marks[n:]
-	return before - s.begin
+	return before - s.start
 }
 
-// dropMarks forgets what is known of entries beyond index, but not their size:
-// a replaced tail is small, and its size goes with the next truncation.
-func (s *logSize) dropMarks(index uint64) {
+// dropMarks removes the marks after index. The bytes stay counted until the next truncation, which
+// is acceptable because a replaced suffix is small.
+func (s *sizeEstimate) dropMarks(index uint64) {
 	for n := len(s.marks); n > 0 && s.marks[n-1].index > index; n-- {
 		s.marks = s.marks[:n-1]
 	}
 }
 
-func (s *logSize) dropAll() int64 {
-	change := s.begin - s.end
-	*s = logSize{}
+func (s *sizeEstimate) dropAll() int64 {
+	change := s.start - s.end
+	*s = sizeEstimate{}
 	return change
 }
 
-// boundary returns an index beyond which the entries take at most keep bytes,
-// give or take one step; 0 if the whole log does.
-func (s *logSize) boundary(keep int64) uint64 {
+// boundary returns an index after which the entries occupy about keep bytes. It returns 0 if the
+// whole log fits.
+func (s *sizeEstimate) boundary(keep int64) uint64 {
 	for _, m := range s.marks {
 		if s.end-m.end <= keep {
-			if s.end-s.begin <= keep {
+			if s.end-s.start <= keep {
 				return 0
 			}
 			return m.index

@@ -12,33 +12,32 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// logStore is the raft.LogStore of one replica: a span of the node's log
-// store. What is stored is synced, by the journal that all groups share.
+// Log is the raft.LogStore of one replica. It occupies a key span in the node's log store.
 type logStore struct {
-	shard   uint32
-	store   kv.Store
-	journal *journal
-	prefix  []byte
-	total   *atomic.Int64 // bytes of all logs of the node
-	grown   func()        // called, outside the lock, after the log has grown
+	shard     uint32
+	store     kv.Store
+	committer *journal
+	prefix    []byte
+	total     *atomic.Int64 // total size of the node's logs in bytes
+	onAppend  func()        // called without mu after each append
 
 	mu sync.Mutex
 	// first and last are 0 when the log is empty. Invariant: every index
 	// between them is stored.
 	first, last uint64
-	size        logSize
-	recent      recentLog
+	size        sizeEstimate
+	cache       entryCache
 }
 
 var _ raft.LogStore = (*logStore)(nil)
 
-func openLogStore(j *journal, shard uint32, replica uint64, total *atomic.Int64, grown func()) (*logStore, error) {
-	store := j.store
-	l := &logStore{shard: shard, store: store, journal: j, prefix: logPrefix(shard, replica), total: total, grown: grown}
+func openLogStore(c *journal, shard uint32, replica uint64, total *atomic.Int64, onAppend func()) (*logStore, error) {
+	store := c.store
+	l := &logStore{shard: shard, store: store, committer: c, prefix: logPrefix(shard, replica), total: total, onAppend: onAppend}
 	span := kv.PrefixSpan(l.prefix)
 	it, err := store.NewIter(span)
 	if err != nil {
-		return nil, l.fail("open", err)
+		return nil, l.wrapError("open", err)
 	}
 	if it.First() {
 		l.first, err = l.index(it.Key())
@@ -47,18 +46,18 @@ func openLogStore(j *journal, shard uint32, replica uint64, total *atomic.Int64,
 		l.last, err = l.index(it.Key())
 	}
 	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
-		return nil, l.fail("open", err)
+		return nil, l.wrapError("open", err)
 	}
 	disk, err := store.EstimateDiskUsage(span)
 	if err != nil {
-		return nil, l.fail("size", err)
+		return nil, l.wrapError("size", err)
 	}
 	l.total.Add(l.size.add(l.last, int64(disk)))
 	l.size.mark(l.last)
 	return l, nil
 }
 
-func (l *logStore) fail(what string, err error) error {
+func (l *logStore) wrapError(what string, err error) error {
 	return fmt.Errorf("shard %d: log: %s: %w", l.shard, what, err)
 }
 
@@ -68,7 +67,7 @@ func (l *logStore) key(index uint64) []byte {
 
 func (l *logStore) index(key []byte) (uint64, error) {
 	if len(key) != len(l.prefix)+8 {
-		return 0, kv.Corruptionf("key %x is not an entry's", key)
+		return 0, kv.Corruptionf("invalid entry key %x", key)
 	}
 	return binary.BigEndian.Uint64(key[len(l.prefix):]), nil
 }
@@ -91,19 +90,18 @@ func (l *logStore) bounds() (first, last uint64) {
 	return l.first, l.last
 }
 
-// GetLog reads an entry. Outside of the log's bounds it returns
-// raft.ErrLogNotFound itself, which Raft compares with ==; an entry missing
-// inside of them is corruption.
+// GetLog reads an entry. For an index out of bounds it returns raft.ErrLogNotFound unwrapped,
+// because Raft compares it with ==. A missing entry within the bounds is corruption.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	l.mu.Lock()
-	known := l.recent.get(index, log)
+	known := l.cache.get(index, log)
 	l.mu.Unlock()
 	if known {
 		return nil
 	}
 	b, err := l.store.Get(nil, l.key(index))
 	if errors.Is(err, kv.ErrNotFound) {
-		// Truncation may have passed by since the read: look at bounds now.
+		// Check the bounds after the read, because truncation runs concurrently.
 		if first, last := l.bounds(); index < first || index > last || last == 0 {
 			return raft.ErrLogNotFound
 		}
@@ -113,7 +111,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 		err = decodeLog(b, index, log)
 	}
 	if err != nil {
-		return l.fail(fmt.Sprintf("entry %d", index), err)
+		return l.wrapError(fmt.Sprintf("entry %d", index), err)
 	}
 	return nil
 }
@@ -121,53 +119,53 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 // StoreLog stores one entry.
 func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs stores entries, synced, all or none.
+// StoreLogs appends entries atomically and durably.
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	w := writing{keys: make([][]byte, 0, len(logs)), values: make([][]byte, 0, len(logs))}
+	w := pendingWrite{keys: make([][]byte, 0, len(logs)), values: make([][]byte, 0, len(logs))}
 	for _, log := range logs {
 		w.set(l.key(log.Index), appendLog(make([]byte, 0, len(log.Data)+len(log.Extensions)+24), log))
 	}
-	if err := l.journal.write(&w); err != nil {
-		return l.fail(fmt.Sprintf("storing entry %d", logs[0].Index), err)
+	if err := l.committer.write(&w); err != nil {
+		return l.wrapError(fmt.Sprintf("storing entry %d", logs[0].Index), err)
 	}
 	l.mu.Lock()
 	if l.first == 0 {
 		l.first = logs[0].Index
 	}
 	l.last = logs[len(logs)-1].Index
-	l.recent.add(logs)
+	l.cache.add(logs)
 	l.total.Add(l.size.add(l.last, int64(w.size)))
 	l.mu.Unlock()
-	l.grown()
+	l.onAppend()
 	return nil
 }
 
-// DeleteRange deletes the entries min..max. Raft calls it for a tail that
-// another leader's entries replace; prefixes go by truncate.
+// DeleteRange deletes the entries from min to max inclusive. Raft calls it only to remove a
+// conflicting suffix.
 func (l *logStore) DeleteRange(min, max uint64) error {
 	b := l.store.NewBatch()
 	defer b.Close()
 	if err := b.DeleteRange(kv.Span{Lower: l.key(min), Upper: l.key(max + 1)}); err != nil {
-		return l.fail(fmt.Sprintf("deleting %d..%d", min, max), err)
+		return l.wrapError(fmt.Sprintf("deleting %d..%d", min, max), err)
 	}
-	// The bounds first: a reader that misses an entry inside of them takes it for lost.
-	l.forget(min, max)
-	// Unsynced: nothing is promised that it could break, and what Raft stores
-	// next is synced behind it in the same log.
+	// Shrink the bounds first, or a concurrent reader would report a deleted entry as corruption.
+	l.shrinkBounds(min, max)
+	// No sync is needed. The next append makes the deletion durable, and nothing relies on it
+	// before that.
 	if err := b.Commit(kv.NoSync); err != nil {
-		return l.fail(fmt.Sprintf("deleting %d..%d", min, max), err)
+		return l.wrapError(fmt.Sprintf("deleting %d..%d", min, max), err)
 	}
 	return nil
 }
 
-// forget takes the entries min..max out of the bounds of the log.
-func (l *logStore) forget(min, max uint64) {
+// shrinkBounds removes the entries from min to max from the in-memory state.
+func (l *logStore) shrinkBounds(min, max uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.recent.forget(min, max)
+	l.cache.remove(min, max)
 	switch {
 	case min <= l.first && max >= l.last:
 		l.first, l.last = 0, 0
@@ -181,12 +179,12 @@ func (l *logStore) forget(min, max uint64) {
 	}
 }
 
-// truncate deletes the entries up to durable, but always keeps the last one
-// and, within keepBytes, the last keepEntries. It returns how many it deleted.
+// Truncate deletes the entries up to and including durable, and returns their number. It keeps the
+// last keepEntries entries as far as they fit in keepBytes, and always keeps the last entry.
 func (l *logStore) truncate(durable, keepEntries uint64, keepBytes int64) (uint64, error) {
 	l.mu.Lock()
 	first, last := l.first, l.last
-	to := l.size.boundary(keepBytes) // what lies beyond takes at most keepBytes
+	to := l.size.boundary(keepBytes)
 	l.mu.Unlock()
 	if last == 0 {
 		return 0, nil
@@ -201,7 +199,7 @@ func (l *logStore) truncate(durable, keepEntries uint64, keepBytes int64) (uint6
 	return to - first + 1, l.DeleteRange(first, to)
 }
 
-// clearLogs deletes what a founding that was cut off may have left.
+// Clear deletes the logs of all replicas of a shard that have existed on this node.
 func clearLogs(store kv.Store, shard uint32) error {
 	b := store.NewBatch()
 	defer b.Close()
@@ -216,8 +214,8 @@ func clearLogs(store kv.Store, shard uint32) error {
 	return nil
 }
 
-// appendLog appends the stored form of an entry. The time it was appended is
-// not kept: nothing but a metric of Raft reads it.
+// appendEntry appends the encoding of an entry. It omits AppendedAt, which Raft uses only for a
+// metric.
 func appendLog(b []byte, log *raft.Log) []byte {
 	b = append(b, rowVersion, byte(log.Type))
 	b = binary.AppendUvarint(b, log.Term)
@@ -226,12 +224,11 @@ func appendLog(b []byte, log *raft.Log) []byte {
 	return append(b, log.Data...)
 }
 
-// decodeLog decodes b into log, which shares its memory. It refuses what Raft
-// would end the process on: a type it does not know and a configuration that
-// does not decode.
+// decodeEntry decodes b into log, which then aliases b. It rejects unknown types and invalid
+// configurations, on which Raft would panic.
 func decodeLog(b []byte, index uint64, log *raft.Log) error {
 	if len(b) < 2 || b[0] != rowVersion {
-		return kv.Corruptionf("%d bytes of an unknown version", len(b))
+		return kv.Corruptionf("value of %d bytes has an unknown version", len(b))
 	}
 	d := decoder{rest: b[2:]}
 	*log = raft.Log{Index: index, Type: raft.LogType(b[1]), Term: d.uvarint()}
@@ -241,12 +238,12 @@ func decodeLog(b []byte, index uint64, log *raft.Log) error {
 	log.Data = d.rest
 	switch {
 	case d.bad || log.Term == 0:
-		return kv.Corruptionf("%d bytes cut short", len(b))
+		return kv.Corruptionf("value of %d bytes has an invalid header", len(b))
 	case log.Type == raft.LogConfiguration:
 		_, err := decodeConfiguration(log.Data)
 		return err
 	case log.Type != raft.LogCommand && log.Type != raft.LogNoop && log.Type != raft.LogBarrier:
-		return kv.Corruptionf("type %d", log.Type)
+		return kv.Corruptionf("unknown entry type %d", log.Type)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func openTestLog(t *testing.T, store kv.Store) (*logStore, *atomic.Int64) {
 	return l, &total
 }
 
-// fill stores the entries from..to, of size bytes each, in one batch an entry.
+// fill stores an inclusive range of entries of the given size, one per batch.
 func fill(t *testing.T, l *logStore, from, to uint64, size int) {
 	t.Helper()
 	for i := from; i <= to; i++ {
@@ -59,7 +59,7 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 	if err := l.GetLog(10, &out); err != nil || !reflect.DeepEqual(in, out) {
 		t.Fatalf("%+v, %v", out, err)
 	}
-	if err := l.DeleteRange(8, 10); err != nil { // a tail that is replaced
+	if err := l.DeleteRange(8, 10); err != nil { // Delete a conflicting suffix.
 		t.Fatal(err)
 	}
 	wantBounds(t, l, 5, 7)
@@ -77,8 +77,8 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 	wantBounds(t, other, 1, 3)
 }
 
-// RULES 14: Raft compares with ==.
-func TestRule14_AMissingEntryIsExactlyErrLogNotFound(t *testing.T) {
+// Raft compares the error with ==.
+func TestGetLogDistinguishesMissingFromCorrupt(t *testing.T) {
 	store := kv.NewMem(nil)
 	l, _ := openTestLog(t, store)
 	fill(t, l, 5, 9, 1)
@@ -94,7 +94,7 @@ func TestRule14_AMissingEntryIsExactlyErrLogNotFound(t *testing.T) {
 	if err := errors.Join(b.Delete(l.key(7)), b.Commit(kv.Sync), b.Close()); err != nil {
 		t.Fatal(err)
 	}
-	l.recent = recentLog{} // it is read from the store
+	l.cache = entryCache{} // Force a read from the store.
 	if err := l.GetLog(7, &out); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("a hole in the log: %v, want corruption", err)
 	}
@@ -119,8 +119,7 @@ func (b afterCommitBatch) Commit(d kv.Durability) error {
 	return err
 }
 
-// A reader for a follower meets the truncation: an entry just deleted is not a hole.
-func TestAnEntryDeletedUnderAReaderIsNotFound(t *testing.T) {
+func TestConcurrentTruncationIsNotCorruption(t *testing.T) {
 	l, _ := openTestLog(t, kv.NewMem(nil))
 	fill(t, l, 1, 9, 1)
 	read := 0
@@ -138,7 +137,7 @@ func TestAnEntryDeletedUnderAReaderIsNotFound(t *testing.T) {
 
 // RULES 14: Raft compares the text.
 func TestRule14_AStableMissHasTheTextNotFound(t *testing.T) {
-	r := memRig(t, nil)
+	r := newMemNode(t, nil)
 	r.open()
 	s := guardedStable{stable: r.node.stable, prefix: "x/", guard: newGuard(&Shard{fault: newFault(), node: &Node{disk: newDisk(time.Minute)}})}
 	s.started.Store(true)
@@ -153,12 +152,12 @@ func TestRule14_AStableMissHasTheTextNotFound(t *testing.T) {
 	}
 }
 
-func TestLogRefusesWhatWouldEndTheProcess(t *testing.T) {
+func TestDecodeRejectsEntriesThatPanicRaft(t *testing.T) {
 	for name, log := range map[string]raft.Log{
-		"old kind of entry":     {Type: raft.LogAddPeerDeprecated, Term: 1},
+		"deprecated type":       {Type: raft.LogAddPeerDeprecated, Term: 1},
 		"unknown type":          {Type: 77, Term: 1},
 		"no term":               {Type: raft.LogCommand},
-		"configuration in ruin": {Type: raft.LogConfiguration, Term: 1, Data: []byte{0xc1, 2, 3}},
+		"corrupt configuration": {Type: raft.LogConfiguration, Term: 1, Data: []byte{0xc1, 2, 3}},
 	} {
 		var out raft.Log
 		if err := decodeLog(appendLog(nil, &log), 1, &out); !errors.Is(err, kv.ErrCorruption) {
@@ -167,18 +166,18 @@ func TestLogRefusesWhatWouldEndTheProcess(t *testing.T) {
 	}
 }
 
-func TestTruncationKeepsWhatIsAskedFor(t *testing.T) {
+func TestTruncate(t *testing.T) {
 	for _, c := range []struct {
 		name               string
 		durable, keep      uint64
 		keepBytes          int64
 		wantFirst, entries uint64
 	}{
-		{"not beyond what is durable", 40, 1, 1 << 30, 41, 100},
-		{"at least the last entry", 100, 0, 0, 100, 100},
-		{"so many entries", 100, 30, 1 << 30, 71, 100},
-		{"all, if there are no more", 100, 1000, 1 << 30, 1, 100},
-		{"fewer entries where they are large", 100, 1000, 3 << 20, 71, 100},
+		{"stops at the durable index", 40, 1, 1 << 30, 41, 100},
+		{"keeps the last entry", 100, 0, 0, 100, 100},
+		{"entry limit", 100, 30, 1 << 30, 71, 100},
+		{"short log", 100, 1000, 1 << 30, 1, 100},
+		{"byte limit", 100, 1000, 3 << 20, 71, 100},
 		{"nothing durable", 0, 1, 0, 1, 100},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -191,7 +190,7 @@ func TestTruncationKeepsWhatIsAskedFor(t *testing.T) {
 			first, last := l.bounds()
 			slack := int64(0)
 			if c.keepBytes == 3<<20 {
-				slack = 3 // sizes are known in steps of three such entries
+				slack = 3 // One size step covers three entries.
 			}
 			if d := int64(first) - int64(c.wantFirst); d < -slack || d > slack || last != c.entries {
 				t.Errorf("log begins at %d, want %d", first, c.wantFirst)

@@ -13,25 +13,25 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Member is one replica of a shard, as this replica knows the configuration.
+// Member is a replica in a shard's Raft configuration.
 type Member struct {
 	Replica, Node string
 	Voter         bool
-	LastIndex     uint64 // the last entry that it has, where it was asked (Progress) and answered
+	LastIndex     uint64 // set only by Progress; 0 if the replica did not respond
 }
 
 const (
-	// membersTime bounds a change of members where the context does not.
-	membersTime = 10 * time.Second
-	// promoteLag is how many entries a learner may lack when it becomes a voter: about
-	// what a log keeps in any case.
-	promoteLag = 1024
-	// leadLag is how many entries a voter may lack that is handed the leadership: until it has
-	// them, nobody takes writes.
-	leadLag = 128
+	// membershipTimeout limits a membership change whose context has no deadline.
+	membershipTimeout = 10 * time.Second
+	// maxPromoteLag is the number of entries by which a learner may lag when it is promoted. It
+	// equals the default of Limits.KeepEntries.
+	maxPromoteLag = 1024
+	// maxTransferLag is the number of entries by which the target of a leadership transfer may lag.
+	// The shard rejects writes until the target has caught up.
+	maxTransferLag = 128
 )
 
-// Members returns the replicas of the shard as this one knows them.
+// Members returns the latest configuration that this replica knows.
 func (s *Shard) Members() []Member {
 	f := s.raft().GetConfiguration()
 	if f.Error() != nil {
@@ -40,25 +40,24 @@ func (s *Shard) Members() []Member {
 	return membersOf(f.Configuration())
 }
 
-// Progress returns the members with the entries that they have, as far as they tell
-// before ctx ends.
+// Progress is like Members, but also sets LastIndex for the replicas that respond before ctx ends.
 func (s *Shard) Progress(ctx context.Context) []Member {
 	members := s.Members()
 	var others []string
-	at := map[string]*Member{}
+	byID := map[string]*Member{}
 	for i := range members {
 		m := &members[i]
 		if m.Replica == s.replica {
 			m.LastIndex = s.lastEntry()
 			continue
 		}
-		others, at[m.Replica] = append(others, m.Replica), m
+		others, byID[m.Replica] = append(others, m.Replica), m
 	}
-	answers := s.lines.ask(others)
+	responses := s.lines.ask(others)
 	for range others {
 		select {
-		case a := <-answers:
-			at[a.replica].LastIndex = a.last
+		case resp := <-responses:
+			byID[resp.replica].LastIndex = resp.last
 		case <-ctx.Done():
 			return members
 		}
@@ -70,27 +69,27 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 // born with, its log is empty until the next one.
 func (s *Shard) lastEntry() uint64 {
 	_, last := s.log.bounds()
-	return max(last, s.fsm.reached.Load())
+	return max(last, s.fsm.appliedIndex.Load())
 }
 
-// AddLearner adds a replica that follows and does not vote. Adding it again changes
-// nothing. One that is new is sent the state rather than a long log, or the log of a shard
-// that was split; so what is in the log is applied first.
+// AddLearner adds a non-voting replica. It is idempotent. The learner receives a snapshot if the
+// log is long or the shard was split. To find out about a split, the leader first applies its whole
+// log.
 func (s *Shard) AddLearner(ctx context.Context, replica string) error {
-	err := s.reconfigure(ctx, "apply all before adding", replica, func(t time.Duration) raft.Future { return s.raft().Barrier(t) })
+	err := s.reconfigure(ctx, "apply the log before adding", replica, func(t time.Duration) raft.Future { return s.raft().Barrier(t) })
 	if err != nil {
 		return err
 	}
-	if err := s.shorten(ctx, replica); err != nil {
-		return fmt.Errorf("shard %d: cut the log before %s is added: %w", s.id, replica, err)
+	if err := s.truncateForJoin(ctx, replica); err != nil {
+		return fmt.Errorf("shard %d: truncate the log before adding %s: %w", s.id, replica, err)
 	}
 	return s.reconfigure(ctx, "add", replica, func(t time.Duration) raft.Future {
 		return s.raft().AddNonvoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
 	})
 }
 
-// Promote makes a learner a voter. One that does not answer, or lacks more than about
-// a thousand entries, is ErrLagging: as a voter it could take the group its majority.
+// Promote makes a learner a voter. It returns ErrLagging if the learner is unreachable or more than
+// 1,024 entries behind, because such a voter could cost the group its quorum.
 func (s *Shard) Promote(ctx context.Context, replica string) error {
 	var m *Member
 	members := s.Progress(ctx)
@@ -102,11 +101,11 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	_, last := s.log.bounds()
 	switch {
 	case m == nil:
-		return fmt.Errorf("shard %d: promote %s: it is no member", s.id, replica)
+		return fmt.Errorf("shard %d: promote %s: not a member", s.id, replica)
 	case m.LastIndex == 0:
-		return fmt.Errorf("shard %d: promote %s: %w: it does not answer", s.id, replica, ErrLagging)
-	case m.LastIndex+promoteLag < last:
-		return fmt.Errorf("shard %d: promote %s: %w: it has entries up to %d of %d", s.id, replica, ErrLagging, m.LastIndex, last)
+		return fmt.Errorf("shard %d: promote %s: %w: no response", s.id, replica, ErrLagging)
+	case m.LastIndex+maxPromoteLag < last:
+		return fmt.Errorf("shard %d: promote %s: %w: it is at index %d of %d", s.id, replica, ErrLagging, m.LastIndex, last)
 	}
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		promoted := s.raft().AddVoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
@@ -118,24 +117,24 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	})
 }
 
-// RemoveReplica takes a replica out of the group. Removing it again changes nothing.
-// Where the voters that are left and answer would be no majority, it is ErrNoQuorum.
+// RemoveReplica removes a replica from the group. It is idempotent. It returns ErrNoQuorum unless a
+// majority of the remaining voters is reachable.
 func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
-	voters, answer := 0, 0
+	voters, reachable := 0, 0
 	for _, m := range s.Progress(ctx) {
 		if !m.Voter || m.Replica == replica {
 			continue
 		}
 		voters++
 		if m.LastIndex > 0 {
-			answer++
+			reachable++
 		}
 	}
-	if answer <= voters/2 {
-		return fmt.Errorf("shard %d: remove %s: %w: %d of %d voters answer", s.id, replica, ErrNoQuorum, answer, voters)
+	if reachable <= voters/2 {
+		return fmt.Errorf("shard %d: remove %s: %w: %d of %d voters responded", s.id, replica, ErrNoQuorum, reachable, voters)
 	}
-	// An earlier promotion may wait for its answer still (Promote).
-	err := s.reconfigure(ctx, "apply all before removing", replica, func(t time.Duration) raft.Future { return s.raft().Barrier(t) })
+	// The barrier commits any earlier promotion that is still stuck. See override.Raft.Promote.
+	err := s.reconfigure(ctx, "apply the log before removing", replica, func(t time.Duration) raft.Future { return s.raft().Barrier(t) })
 	if err != nil {
 		return err
 	}
@@ -157,42 +156,41 @@ func (s *Shard) hangUp() {
 	}
 }
 
-// TransferLeadership hands the leadership to a voter; "" is the one that has come furthest. One
-// that does not answer, or has not kept up, is ErrLagging.
+// TransferLeadership makes another voter the leader. If replica is empty, it picks the most
+// up-to-date voter. It returns ErrLagging if the target is unreachable or too far behind.
 func (s *Shard) TransferLeadership(ctx context.Context, replica string) error {
 	others, _ := s.voters()
 	if replica == "" {
-		replica = s.nextLeader(ctx)
+		replica = s.pickSuccessor(ctx)
 	}
 	if !slices.Contains(others, replica) {
-		return fmt.Errorf("shard %d: hand the leadership to %q: it is no other voter", s.id, replica)
+		return fmt.Errorf("shard %d: transfer leadership to %q: the target must be another voter", s.id, replica)
 	}
-	if err := s.keepsUp(ctx, replica); err != nil {
-		return fmt.Errorf("shard %d: hand the leadership to %s: %w", s.id, replica, err)
+	if err := s.checkTransferTarget(ctx, replica); err != nil {
+		return fmt.Errorf("shard %d: transfer leadership to %s: %w", s.id, replica, err)
 	}
-	return s.reconfigure(ctx, "hand the leadership to", replica, func(time.Duration) raft.Future { return s.transferTo(replica) })
+	return s.reconfigure(ctx, "transfer leadership to", replica, func(time.Duration) raft.Future { return s.transferTo(replica) })
 }
 
-// keepsUp returns why a voter cannot be handed the leadership now. Raft would begin, and refuse
-// every write until the other has all entries, however long that takes: while it is sent the
-// state, or for ever where it is gone.
-func (s *Shard) keepsUp(ctx context.Context, replica string) error {
+// checkTransferTarget returns ErrLagging if a voter cannot take over promptly. Raft rejects all
+// writes while it waits for the target to catch up.
+func (s *Shard) checkTransferTarget(ctx context.Context, replica string) error {
 	if s.instance.Load().transport.follower(raft.ServerAddress(replica)).unsettled() {
-		return fmt.Errorf("%w: it has not taken what it was sent when the leadership was to be handed to it last", ErrLagging)
+		return fmt.Errorf("%w: an earlier transfer to it failed recently", ErrLagging)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.heartbeat())
 	defer cancel()
 	select {
-	case a := <-s.lines.ask([]string{replica}):
+	case resp := <-s.lines.ask([]string{replica}):
 		switch first, last := s.log.bounds(); {
-		case a.err != nil:
-			return fmt.Errorf("%w: it does not answer: %w", ErrLagging, a.err)
-		case a.last < first || a.last+leadLag < last:
-			return fmt.Errorf("%w: it has entries up to %d of %d", ErrLagging, a.last, last)
+		case resp.err != nil:
+			return fmt.Errorf("%w: no response: %w", ErrLagging, resp.err)
+		case resp.last < first || resp.last+maxTransferLag < last:
+			return fmt.Errorf("%w: it is at index %d of %d", ErrLagging, resp.last, last)
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: it does not answer", ErrLagging)
+		return fmt.Errorf("%w: no response", ErrLagging)
 	}
 }
 
@@ -200,20 +198,20 @@ func (s *Shard) reconfigure(ctx context.Context, what, replica string, change fu
 	if s.proposer.openTerm.Load() == 0 {
 		return fmt.Errorf("shard %d: %s %s: %w", s.id, what, replica, kv.ErrNotLeader)
 	}
-	patience := membersTime
+	timeout := membershipTimeout
 	if end, ok := ctx.Deadline(); ok {
-		patience = time.Until(end)
+		timeout = time.Until(end)
 	}
-	if patience <= 0 { // Raft would take it for no bound
+	if timeout <= 0 { // Raft would treat this as no timeout.
 		return fmt.Errorf("shard %d: %s %s: %w", s.id, what, replica, context.DeadlineExceeded)
 	}
-	if err := await(ctx, change(patience)); err != nil {
+	if err := await(ctx, change(timeout)); err != nil {
 		return fmt.Errorf("shard %d: %s %s: %w", s.id, what, replica, err)
 	}
 	return nil
 }
 
-// await waits for Raft's answer as long as ctx lasts.
+// await waits until future completes or ctx ends.
 func await(ctx context.Context, future raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()
@@ -228,11 +226,11 @@ func await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// NewReplica makes the rows of a replica of a shard on this node that is to join a
-// group, and returns its id. A replica that is there already keeps its id.
+// NewReplica creates an empty local replica that can join an existing group, and returns its ID. If
+// the replica already exists, it returns the existing ID.
 func (n *Node) NewReplica(shard uint32) (string, error) {
-	n.making.Lock()
-	defer n.making.Unlock()
+	n.replicaMu.Lock()
+	defer n.replicaMu.Unlock()
 	key := stateRowKey(stateReplica, shard)
 	b, err := n.cfg.State.Get(nil, key)
 	if err == nil {
@@ -240,25 +238,25 @@ func (n *Node) NewReplica(shard uint32) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("shard %d: %w", shard, err)
 		}
-		if row.form != replicaFounding {
-			return replicaID(n.stamp.nodeID, row.number), nil
+		if row.origin != replicaBootstrapping {
+			return replicaID(n.identity.nodeID, row.number), nil
 		}
 	} else if !errors.Is(err, kv.ErrNotFound) {
 		return "", fmt.Errorf("shard %d: replica row: %w", shard, err)
 	}
-	row := replicaRow{form: replicaJoined, number: randomNumber()}
+	row := replicaRow{origin: replicaJoined, number: randomNumber()}
 	if err := clearLogs(n.cfg.Log, shard); err != nil {
 		return "", err
 	}
 	if err := setSync(n.cfg.State, key, row.encode()); err != nil {
 		return "", fmt.Errorf("shard %d: replica row: %w", shard, err)
 	}
-	return replicaID(n.stamp.nodeID, row.number), nil
+	return replicaID(n.identity.nodeID, row.number), nil
 }
 
-// Replicas returns the shards that this node has replicas of, ascending.
+// Replicas returns the IDs of the shards that have a replica on this node, in ascending order.
 func (n *Node) Replicas() ([]uint32, error) {
-	it, err := n.cfg.State.NewIter(kv.PrefixSpan([]byte{stateSpace, stateReplica}))
+	it, err := n.cfg.State.NewIter(kv.PrefixSpan([]byte{statePrefix, stateReplica}))
 	if err != nil {
 		return nil, fmt.Errorf("replica rows: %w", err)
 	}
@@ -272,8 +270,7 @@ func (n *Node) Replicas() ([]uint32, error) {
 	return out, nil
 }
 
-// ReplicaOf returns the id of this node's replica of a shard, whether or not it runs; ""
-// where there is none.
+// ReplicaOf returns the ID of the local replica of a shard, running or not, or "" if there is none.
 func (n *Node) ReplicaOf(shard uint32) (string, error) {
 	b, err := n.cfg.State.Get(nil, stateRowKey(stateReplica, shard))
 	if errors.Is(err, kv.ErrNotFound) {
@@ -286,30 +283,30 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("shard %d: replica row: %w", shard, err)
 	}
-	return replicaID(n.stamp.nodeID, row.number), nil
+	return replicaID(n.identity.nodeID, row.number), nil
 }
 
-// DestroyReplica removes this node's replica of a shard for good: its state, its rows
-// and its log. parts are the spans of its state. One that runs, or has a store call under
-// way that was left behind, is ErrRunning. Data that is damaged is replaced by nothing: nobody
-// meets the damage any more, and compactions do not either. That flushes the store, which
-// costs those who read, so data that is well is deleted.
-func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, damaged bool) error {
-	n.making.Lock()
-	defer n.making.Unlock()
-	if err := n.free(shard); err != nil {
+// DestroyReplica deletes the state, metadata and log of a stopped replica. parts are the spans of
+// its state. It returns ErrRunning if the replica has not fully stopped.
+//
+// If corrupt is set, the spans are excised, so that not even compactions read them again. That
+// flushes the whole store, so healthy data is deleted normally.
+func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) error {
+	n.replicaMu.Lock()
+	defer n.replicaMu.Unlock()
+	if err := n.checkNotRunning(shard); err != nil {
 		return fmt.Errorf("shard %d: destroy: %w", shard, err)
 	}
-	replica, _ := n.ReplicaOf(shard) // if its row is corrupt, its term and vote stay behind
-	// State first: without the replica row nothing of it is ever used again.
+	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
+	// Delete the state first. Without the replica row, the rest is never used again.
 	parts.Local = slices.Clone(parts.Local)
 	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
 		key := stateRowKey(row, shard)
 		parts.Local = append(parts.Local, kv.Span{Lower: key, Upper: append(bytes.Clone(key), 0)})
 	}
 	remove := deleteParts
-	if damaged {
-		remove = replaceByNothing
+	if corrupt {
+		remove = exciseParts
 	}
 	if err := remove(n.cfg.State, parts); err != nil {
 		return fmt.Errorf("shard %d: destroy: %w", shard, err)
@@ -330,7 +327,7 @@ func deleteParts(store kv.Store, parts kv.SpanSet) error {
 	return errors.Join(err, b.Close())
 }
 
-func replaceByNothing(store kv.Store, parts kv.SpanSet) error {
+func exciseParts(store kv.Store, parts kv.SpanSet) error {
 	r, err := store.Replace(parts)
 	if err != nil {
 		return err

@@ -14,72 +14,68 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// NodeConfig is what the shards of a node share.
+// NodeConfig holds the resources and settings that the shards of a node share.
 type NodeConfig struct {
-	// State holds the state of all shards; this package's rows in it begin with
-	// 0xFE. Log holds their Raft logs and nothing else. The caller opens both,
-	// calls Node.StateFlushed whenever State has flushed, and closes them after
-	// Node.Close.
+	// State holds the state of all shards. This package reserves the key prefix 0xFE in it. Log
+	// holds only the Raft logs. The caller opens both stores, calls Node.StateFlushed after each
+	// flush of State, and closes them after Node.Close.
 	State, Log kv.Store
-	// StablePath is the stable store for terms and votes; it is made if absent.
+	// StablePath is the file for Raft terms and votes. It is created if it does not exist.
 	StablePath string
-	// NodeID names the node, at most 64 letters, digits, '.', '_' and '-'.
-	// Empty means the id the data carries, or a random one for new data.
+	// NodeID consists of at most 64 letters, digits, '.', '_' and '-'. If it is empty, the stored
+	// ID is used, or a random one for a new node.
 	NodeID string
-	// ClusterID names the cluster to whose replicas streams are opened, in at most 64
-	// bytes; streams of another are refused. It may be empty: a node alone.
+	// ClusterID has at most 64 bytes. Connections from other clusters are rejected. It may be empty
+	// for a standalone node.
 	ClusterID string
-	// Dial connects to the peer port of a node, whose owner hands connections that
-	// begin with HandshakeMagic to Node.Accept. nil: groups of one voter only. An error that is
-	// syscall.ECONNREFUSED says that no process listens there.
+	// Dial connects to the peer port of a node, which must pass connections that start with
+	// HandshakeMagic to Node.Accept. An error that matches syscall.ECONNREFUSED means that the node
+	// is down. If Dial is nil, every group has a single voter.
 	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
-	// Logger receives the events of the shards and of Raft. Default: none.
+	// Logger receives shard and Raft events. By default they are discarded.
 	Logger *slog.Logger
-	// Clock stamps entries. Default: SystemClock.
+	// Clock provides entry timestamps. The default is SystemClock.
 	Clock Clock
-	// Heartbeat is Raft's heartbeat, election and lease timeout. A replica that
-	// hears of no leader wins or loses an election after one to two of it, so a
-	// one-voter group leads that long after its start. Default 50 ms; at least 10 ms.
+	// Heartbeat is Raft's heartbeat, election and lease timeout if Dial is nil. A replica then
+	// becomes leader one to two timeouts after it starts. The default is 50 ms and the minimum 10
+	// ms.
 	Heartbeat time.Duration
-	// PeerHeartbeat is the same for groups with replicas on several nodes (1 s): an
-	// election begins after 1 to 2 s of silence, and none for a pause of the collector
-	// or the scheduler; at once where the leader's process has ended. At least Heartbeat.
+	// PeerHeartbeat replaces Heartbeat if Dial is set, and must not be smaller. The default of 1 s
+	// tolerates GC and scheduler pauses. A leader whose process exits is replaced without this
+	// wait.
 	PeerHeartbeat time.Duration
-	// OnFault is called once for a shard that fails on this node, from a
-	// goroutine of that shard. It must not close the shard or the node.
+	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
+	// must not close the shard or the node.
 	OnFault func(shard uint32, err error)
 	Limits  Limits
 }
 
-// Limits bounds what a node's shards hold and gather. Zero means the default.
+// Limits holds the resource limits of a node. A zero field selects the default, given in
+// parentheses.
 type Limits struct {
-	// EntryCommands and EntryBytes bound what is gathered into one log entry
-	// (4,096, which is also the most, and 1 MiB). One larger command makes an
-	// entry of its own.
+	// EntryCommands (4,096, also the maximum) and EntryBytes (1 MiB) limit one log entry. A larger
+	// command gets an entry of its own.
 	EntryCommands, EntryBytes int
-	// MaxInflight is how many entries of a shard may be on their way (2): while one
-	// is applied the next is synced.
+	// MaxInflight (2) limits the proposed but unapplied entries of a shard. With two, one entry is
+	// synced while the previous one is applied.
 	MaxInflight int
-	// QueueCommands and QueueBytes bound a shard's unanswered proposals
-	// (32,768 and 64 MiB).
+	// QueueCommands (32,768) and QueueBytes (64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
-	// LogBytes is the size of all logs of the node beyond which the state is
-	// flushed so that they can be cut (256 MiB).
+	// LogBytes (256 MiB) is the total log size at which the node flushes the state so that it can
+	// truncate the logs.
 	LogBytes int64
-	// KeepEntries and KeepBytes bound the entries a log keeps though the state
-	// does not need them, for followers that lag: the last 1,024 entries, but
-	// no more than 16 MiB a shard. The last entry is always kept.
+	// KeepEntries (1,024) and KeepBytes (16 MiB) limit the applied entries that each log keeps for
+	// lagging followers. The last entry is always kept.
 	KeepEntries uint64
 	KeepBytes   int64
-	// PinBytes is the size of a log beyond which it is cut though a replica that was
-	// sent a snapshot has not caught up (4 GiB). It will need another.
+	// PinBytes (4 GiB) is the size at which a log is truncated even if the recipient of a snapshot
+	// has not caught up. That replica then needs another snapshot.
 	PinBytes int64
-	// TransferBytes is how many bytes a second the node sends in all transfers of states
-	// together (0: no bound).
+	// TransferBytes (unlimited) limits the combined rate of outgoing snapshots, in bytes per
+	// second.
 	TransferBytes int64
-	// StoreTimeout is how long storing log entries, a term or a vote may take before the
-	// shard gives up (10 s). After half of it, or where storing entries takes a tenth of
-	// it for all of it, the node hands its leaderships over.
+	// StoreTimeout (10 s) is how long a write of log entries, a term or a vote may take before the
+	// replica fails. The thresholds for detecting a slow disk are derived from it.
 	StoreTimeout time.Duration
 }
 
@@ -117,55 +113,54 @@ func (c *NodeConfig) validate() error {
 	l := c.Limits
 	switch {
 	case c.State == nil || c.Log == nil || c.StablePath == "":
-		return errors.New("shard: a node needs State, Log and StablePath")
+		return errors.New("shard: State, Log and StablePath are required")
 	case len(c.NodeID) > maxNodeID || !regexp.MustCompile(`^[A-Za-z0-9._-]*$`).MatchString(c.NodeID):
-		return fmt.Errorf("shard: node id %q: at most %d letters, digits, '.', '_' and '-'", c.NodeID, maxNodeID)
+		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'", c.NodeID, maxNodeID)
 	case len(c.ClusterID) > maxClusterID:
-		return fmt.Errorf("shard: cluster id of %d bytes: at most %d", len(c.ClusterID), maxClusterID)
+		return fmt.Errorf("shard: cluster ID has %d bytes; the maximum is %d", len(c.ClusterID), maxClusterID)
 	case c.Heartbeat < 10*time.Millisecond, c.PeerHeartbeat < c.Heartbeat:
-		return fmt.Errorf("shard: heartbeat %v, with peers %v: at least 10ms, and no less with peers", c.Heartbeat, c.PeerHeartbeat)
+		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)", c.Heartbeat, c.PeerHeartbeat)
 	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
-		return fmt.Errorf("shard: %d commands an entry: 1 to %d", l.EntryCommands, MaxEntryCommands)
+		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d", l.EntryCommands, MaxEntryCommands)
 	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes) < 1,
 		l.LogBytes < 1, l.KeepBytes < 0, l.PinBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
-		return errors.New("shard: a limit is out of range")
+		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")
 	}
 	return nil
 }
 
-// Node owns the shards of one process, the stable store they share and the
-// truncation of their logs.
+// Node owns the replicas of one process and the resources that they share.
 type Node struct {
 	cfg       NodeConfig
-	stamp     stamp
+	identity  identity
 	stable    *stableStore
 	greetings greetings
-	throttle  throttle // of transfers
+	throttle  throttle
 	disk      *disk
-	journal   *journal
+	committer *journal
 	beats     *beats
-	pulse     *pulse
+	pauses    *pauseDetector
 
-	flushes  atomic.Uint64 // of the state, as far as they were told
-	logBytes atomic.Int64  // size of all logs
-	wake     chan struct{} // of capacity 1: the truncation has something to do
-	force    atomic.Bool   // the logs are over their bound
-	forceAt  atomic.Int64  // the bound, or what could not be cut and some more
-	stop     chan struct{}
-	wg       sync.WaitGroup
+	flushes        atomic.Uint64 // number of state flushes observed
+	logBytes       atomic.Int64  // size of all logs
+	wake           chan struct{} // wakes truncateLoop
+	flushNeeded    atomic.Bool   // whether the logs have exceeded flushThreshold
+	flushThreshold atomic.Int64  // Limits.LogBytes, or more while pins prevent truncation
+	stop           chan struct{}
+	wg             sync.WaitGroup
 
-	// making is held while a replica is made, started or destroyed: that waits for the disk, and
-	// heartbeats, which need mu, do not.
-	making sync.Mutex
+	// replicaMu is held while a replica is created, started or destroyed. It is separate from mu
+	// because these operations wait for the disk, and heartbeats must not.
+	replicaMu sync.Mutex
 
 	mu     sync.Mutex
 	closed bool
 	shards map[uint32]*Shard
 }
 
-// OpenNode opens the node whose rows the three stores hold, or founds one
-// where all are new. A store that belongs to another node, or lost its rows,
-// is ErrForeignStore. A stable store in use by another process is kv.ErrLocked.
+// OpenNode opens a node, or initializes one if all three stores are new. It returns ErrForeignStore
+// if the stores do not belong together, and kv.ErrLocked if another process is using the stable
+// store.
 func OpenNode(cfg NodeConfig) (*Node, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
@@ -175,35 +170,34 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stable store: %w", err)
 	}
-	own, err := identify(cfg.State, cfg.Log, stable, cfg.NodeID)
+	own, err := loadIdentity(cfg.State, cfg.Log, stable, cfg.NodeID)
 	if err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
 	n := &Node{
-		cfg: cfg, stamp: own, stable: stable, disk: newDisk(cfg.Limits.StoreTimeout), journal: &journal{store: cfg.Log}, throttle: throttle{rate: cfg.Limits.TransferBytes},
+		cfg: cfg, identity: own, stable: stable, disk: newDisk(cfg.Limits.StoreTimeout), committer: &journal{store: cfg.Log}, throttle: throttle{rate: cfg.Limits.TransferBytes},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), shards: make(map[uint32]*Shard),
 	}
 	n.beats = newBeats(n)
-	n.pulse = newPulse(cfg.PeerHeartbeat / 2)
-	n.forceAt.Store(cfg.Limits.LogBytes)
+	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)
+	n.flushThreshold.Store(cfg.Limits.LogBytes)
 	n.wg.Go(n.truncateLoop)
 	n.wg.Go(n.watchDisk)
-	n.wg.Go(func() { n.pulse.run(n.stop) })
+	n.wg.Go(func() { n.pauses.run(n.stop) })
 	return n, nil
 }
 
-// ID returns the node's id.
-func (n *Node) ID() string { return n.stamp.nodeID }
+// ID returns the node ID.
+func (n *Node) ID() string { return n.identity.nodeID }
 
-// Close stops the shards, answers what is on its way and returns when all
-// goroutines have ended. The stores can be closed then.
+// Close stops all shards and waits for their goroutines. The caller may then close the stores.
 func (n *Node) Close() error {
-	n.making.Lock()
+	n.replicaMu.Lock()
 	n.mu.Lock()
-	closed, shards := n.closed, n.list()
+	closed, shards := n.closed, n.runningShards()
 	n.closed = true
 	n.mu.Unlock()
-	n.making.Unlock()
+	n.replicaMu.Unlock()
 	if closed {
 		return nil
 	}
@@ -214,15 +208,15 @@ func (n *Node) Close() error {
 		wg.Go(func() { errs[i] = s.Close() })
 	}
 	wg.Wait()
-	n.greetings.close() // not before: who takes a leadership over may have to call for its vote
+	n.greetings.close() // Close this after the shards, because a new leader may connect to request a vote.
 	n.beats.close()
 	close(n.stop)
 	n.wg.Wait()
 	return errors.Join(append(errs, n.stable.Close())...)
 }
 
-// free returns nil where no replica of a shard runs, and one may be started.
-func (n *Node) free(shard uint32) error {
+// checkNotRunning returns an error if the shard is running or the node is closed.
+func (n *Node) checkNotRunning(shard uint32) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
@@ -234,8 +228,8 @@ func (n *Node) free(shard uint32) error {
 	return nil
 }
 
-// list returns the shards; n.mu is held.
-func (n *Node) list() []*Shard {
+// runningShards returns the shards that have been started and not closed.
+func (n *Node) runningShards() []*Shard {
 	shards := make([]*Shard, 0, len(n.shards))
 	for _, s := range n.shards {
 		shards = append(shards, s)

@@ -18,7 +18,7 @@ type pastDeadline struct{ context.Context }
 func (pastDeadline) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
 
 func TestExpiredCommandIsNotProposed(t *testing.T) {
-	s := memRig(t, nil).start(1).shards[1]
+	s := newMemNode(t, nil).start(1).shards[1]
 	_, err := s.Propose(pastDeadline{t.Context()}, []byte("a"))
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("error %v, want only DeadlineExceeded", err)
@@ -26,7 +26,7 @@ func TestExpiredCommandIsNotProposed(t *testing.T) {
 	if v, err := s.Propose(ctx(t), []byte("a")); err != nil || v.(int64) != 1 {
 		t.Errorf("got %v, %v: the expired command was applied", v, err)
 	}
-	eventually(t, "all slots are free", s.queue.empty)
+	eventually(t, "the queue to drain", s.queue.empty)
 }
 
 func TestQueueRejectsClientsWhenLongAndSlow(t *testing.T) {
@@ -61,15 +61,15 @@ func (d *disk) advance(by time.Duration) {
 
 func TestSlowApplyIsNotASlowDisk(t *testing.T) {
 	const timeout = time.Hour
-	s, _ := blocked(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
-	eventually(t, "the apply to begin", func() bool { return s.works.apply.began.Load() != 0 })
+	s, _ := newBlockedShard(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
+	eventually(t, "the apply to begin", func() bool { return s.timers.apply.began.Load() != 0 })
 	d := s.node.disk
 	d.advance(2 * timeout)
-	if why, _ := d.look([]*Shard{s}); why != "" {
-		t.Errorf("a slow apply is reported as a disk fault: %s", why)
+	if reason, _ := d.look([]*Shard{s}); reason != "" {
+		t.Errorf("a slow apply is reported as a disk fault: %s", reason)
 	}
 	d.advance(2 * timeout)
-	if why, stalled := d.look([]*Shard{s}); !stalled || !strings.Contains(why, "applying") {
-		t.Errorf("an apply that hangs is reported as %q, stalled %v", why, stalled)
+	if reason, stalled := d.look([]*Shard{s}); !stalled || !strings.Contains(reason, "applying") {
+		t.Errorf("an apply that hangs is reported as %q, stalled %v", reason, stalled)
 	}
 }

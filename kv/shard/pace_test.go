@@ -19,16 +19,16 @@ func (c *countedPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.Append
 	return nil, nil
 }
 
-// rested reports whether do rests, and how it ends then. It is called in a bubble of synctest.
-func rested(do func()) (bool, chan struct{}) {
-	ended := make(chan struct{})
-	go func() { defer close(ended); do() }()
+// blocks reports whether do rests, and how it ends then. It is called in a bubble of synctest.
+func blocks(do func()) (bool, chan struct{}) {
+	done := make(chan struct{})
+	go func() { defer close(done); do() }()
 	synctest.Wait()
 	select {
-	case <-ended:
-		return false, ended
+	case <-done:
+		return false, done
 	default:
-		return true, ended
+		return true, done
 	}
 }
 
@@ -54,10 +54,10 @@ func TestWhoSendsRestsOnlyWhereThereIsNothingToTell(t *testing.T) {
 			pipe := &countedPipeline{}
 			b := &boundPipeline{AppendPipeline: pipe, told: 9, heard: &p.heard, to: &follower{}, pacer: p.pacer}
 			b.to.lacking.Store(c.lacks)
-			got, ended := rested(func() { _, _ = b.AppendEntries(&c.args, nil) })
+			got, done := blocks(func() { _, _ = b.AppendEntries(&c.args, nil) })
 			if got {
 				p.pacer.ring() // the log grows
-				<-ended
+				<-done
 			}
 			if got != c.rests || (pipe.sent == 1) != c.sends {
 				t.Errorf("%s: rested %v, sent %d", name, got, pipe.sent)
@@ -70,12 +70,12 @@ func TestARestEndsWithTheTransport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stop := make(chan struct{})
 		p := &pacer{rest: time.Minute, stop: stop}
-		got, ended := rested(func() { p.pause(func() bool { return true }) })
+		got, done := blocks(func() { p.pause(func() bool { return true }) })
 		if !got {
 			t.Error("no rest")
 		}
 		close(stop)
-		<-ended
+		<-done
 	})
 }
 
@@ -85,28 +85,27 @@ func TestALaterTermEndsARest(t *testing.T) {
 		p := &peerTransport{pacer: &pacer{rest: time.Minute, last: func() uint64 { return 9 }, stop: make(chan struct{})}}
 		pipe := &countedPipeline{}
 		b := &boundPipeline{AppendPipeline: pipe, told: 9, heard: &p.heard, to: &follower{}, pacer: p.pacer}
-		got, ended := rested(func() {
+		got, done := blocks(func() {
 			_, _ = b.AppendEntries(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9, LeaderCommitIndex: 9}, nil)
 		})
 		p.heard.Store(3)
 		p.pacer.ring()
-		<-ended
+		<-done
 		if !got || pipe.sent != 1 {
 			t.Errorf("rested %v, sent %d", got, pipe.sent)
 		}
 	})
 }
 
-// However long a group was idle, what comes then goes out at once.
-func TestAnEntryAfterARestGoesOutAtOnce(t *testing.T) {
-	f := newFleet(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 2 * time.Second }).form()
-	f.add("a")
-	f.agree()
-	quickly(t, time.Second, "a write after a rest", func() time.Duration {
+func TestQuiescedGroupReplicatesImmediately(t *testing.T) {
+	tc := newCluster(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 2 * time.Second }).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	quickly(t, time.Second, "a write to a quiesced group", func() time.Duration {
 		time.Sleep(100 * time.Millisecond)
-		begun := time.Now()
-		f.add("a")
-		f.agree() // the followers learn that it is committed, too
-		return time.Since(begun)
+		start := time.Now()
+		tc.add("a")
+		tc.waitForConvergence() // The followers must also learn the commit index.
+		return time.Since(start)
 	})
 }

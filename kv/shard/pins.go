@@ -5,77 +5,75 @@ import (
 	"time"
 )
 
-// pinTime is how long the log is kept for a replica that was sent a snapshot and comes
-// no further (RULES A3).
-const pinTime = 60 * time.Second
+// pinTimeout is how long a pin lasts after a transfer if the recipient makes no progress.
+const pinTimeout = 60 * time.Second
 
-// pins are what the log is kept for: snapshots on their way, and the replicas that
-// got them until they have caught up. Otherwise a log that is cut while a snapshot
-// travels makes the next snapshot necessary.
+// Pins prevents log truncation from passing a snapshot until its recipient has caught up.
+// Otherwise, each slow transfer would make another one necessary. The zero value is ready to use.
 type pins struct {
 	mu  sync.Mutex
 	set map[*pin]struct{}
 }
 
-// pin keeps the log from an entry on.
+// Pin retains the log from one entry onward.
 type pin struct {
-	of *pins
+	pins *pins
 
-	// Guarded by of.mu:
-	index   uint64
-	replica string // "" until it is known who is sent the snapshot
-	held    bool   // the snapshot is on its way
-	moved   time.Time
+	// The remaining fields are guarded by pins.mu.
+	index        uint64
+	replica      string // the recipient, or "" if it is not known yet
+	sending      bool   // whether the transfer is in progress
+	lastProgress time.Time
 }
 
-// add keeps the log from index on.
+// Add pins the log from index onward.
 func (p *pins) add(index uint64) *pin {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.set == nil {
 		p.set = make(map[*pin]struct{})
 	}
-	n := &pin{of: p, index: index, held: true, moved: time.Now()}
+	n := &pin{pins: p, index: index, sending: true, lastProgress: time.Now()}
 	p.set[n] = struct{}{}
 	return n
 }
 
-// sentTo names the replica. A pin of an earlier snapshot to it goes.
+// SetRecipient assigns the pin to a replica and removes any earlier pin for that replica.
 func (n *pin) sentTo(replica string) {
-	n.of.mu.Lock()
-	defer n.of.mu.Unlock()
-	for other := range n.of.set {
+	n.pins.mu.Lock()
+	defer n.pins.mu.Unlock()
+	for other := range n.pins.set {
 		if other.replica == replica {
-			delete(n.of.set, other)
+			delete(n.pins.set, other)
 		}
 	}
 	n.replica = replica
 }
 
 func (n *pin) touch() {
-	n.of.mu.Lock()
-	defer n.of.mu.Unlock()
-	n.moved = time.Now()
+	n.pins.mu.Lock()
+	defer n.pins.mu.Unlock()
+	n.lastProgress = time.Now()
 }
 
-// release says that the snapshot has arrived, or will not.
+// release records that the transfer has ended, successfully or not.
 func (n *pin) release() {
-	n.of.mu.Lock()
-	defer n.of.mu.Unlock()
-	n.held, n.moved = false, time.Now()
+	n.pins.mu.Lock()
+	defer n.pins.mu.Unlock()
+	n.sending, n.lastProgress = false, time.Now()
 	if n.replica == "" {
-		delete(n.of.set, n) // nobody was sent it
+		delete(n.pins.set, n) // The snapshot was never sent.
 	}
 }
 
-// clear keeps nothing any more: the log has grown too long.
+// Clear removes all pins.
 func (p *pins) clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	clear(p.set)
 }
 
-// replicas returns those that the log is kept for.
+// Recipients returns the replicas for which the log is pinned.
 func (p *pins) replicas() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,33 +86,33 @@ func (p *pins) replicas() []string {
 	return out
 }
 
-// follow moves the pin of a replica to the last entry it has. One that has caught up
-// with the log, but for as many entries as are kept in any case, needs no pin.
+// Advance moves the pin of a replica to its last index. It removes the pin once the replica is
+// within kept entries of the end of the log.
 func (p *pins) follow(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for n := range p.set {
-		if n.replica != replica || n.held || last <= n.index {
+		if n.replica != replica || n.sending || last <= n.index {
 			continue
 		}
-		n.index, n.moved = last, time.Now()
+		n.index, n.lastProgress = last, time.Now()
 		if last+kept >= end {
 			delete(p.set, n)
 		}
 	}
 }
 
-// limit returns the index up to which the log may be cut: durable, or less.
+// Limit returns the highest index, at most durable, up to which the log may be truncated.
 func (p *pins) limit(durable uint64, now time.Time) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for n := range p.set {
-		if !n.held && now.Sub(n.moved) > pinTime {
+		if !n.sending && now.Sub(n.lastProgress) > pinTimeout {
 			delete(p.set, n)
 			continue
 		}
-		// The entry itself stays: Raft names it, and its term, ahead of the next. Without it the
-		// next cannot be sent, but the state again and again.
+		// Keep the pinned entry itself. Raft needs its term to send the next entry, and would
+		// otherwise send snapshots forever.
 		durable = min(durable, max(n.index, 1)-1)
 	}
 	return durable

@@ -13,84 +13,83 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// reopenAfter is how long a leader waits before it tries again to open its
-// term, where Raft refused the entry though the replica still leads.
-const reopenAfter = 20 * time.Millisecond
+// openTermRetryDelay is how long a leader waits after a failed attempt to open its term.
+const openTermRetryDelay = 20 * time.Millisecond
 
-// worthAnother is how many commands are worth an entry while one is on its way to other
-// replicas. There an entry costs, in messages, syncs and wake-ups, as much as dozens of commands.
-const worthAnother = 64
+// minPipelinedCommands is the minimum size of a second in-flight entry in a replicated group.
+// There, the messages and syncs for one entry cost as much as dozens of commands.
+const minPipelinedCommands = 64
 
-// proposer owns the way from the queue into the log. One goroutine (run)
-// follows leadership, gathers, stamps and hands entries to Raft; a short-lived
-// goroutine for each entry on its way waits for Raft's answer.
+// proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership and
+// builds entries. A short-lived goroutine per entry waits for the result.
 type proposer struct {
-	shard  uint32
-	limits Limits
-	raft   func() *raft.Raft // the one that runs
-	queue  *queue
-	fsm    *fsm
-	log    *journal
-	clock  Clock
+	shard     uint32
+	limits    Limits
+	raft      func() *raft.Raft // returns the current instance
+	queue     *queue
+	fsm       *fsm
+	committer *journal
+	clock     Clock
 
-	clocks func() (int64, error) // a look at the clocks of the voters
+	sampleClocks func() (int64, error)
 
-	notify   chan bool       // leadership, from Raft
-	looks    chan look       // answers to looks at the clocks
-	opened   chan openedTerm // answers to the entry that opens a term
-	finished chan *flight    // an entry was answered
+	notify   chan bool // leadership changes from Raft
+	samples  chan clockSample
+	opened   chan openTermResult
+	finished chan *inflightEntry
 	stop     chan struct{}
 
-	// Of the goroutine run:
-	attempt uint64       // counts gains and losses of leadership
-	leading bool         // Raft says so
-	term    *leaderClock // of the term that is being opened, or open
-	open    bool         // the term's first entry is applied
-	number  uint64       // the open term
-	flying  int          // entries on their way
-	storing []*flight    // of these, the ones not in the log yet, oldest first
-	retry   *time.Timer  // set while a refused opening waits
-	scratch []*Proposal
-	held    uint64 // the sync whose end an entry waits for
+	// These fields are owned by the run goroutine.
+	epoch       uint64       // incremented on each leadership change
+	isLeader    bool         // as last reported by Raft
+	termClock   *leaderClock // non-nil once the term is being opened
+	open        bool         // whether the term's first entry has been applied
+	currentTerm uint64       // the open term
+	numInflight int
+	storing     []*inflightEntry // in-flight entries that are not in the local log yet, oldest first
+	retry       *time.Timer      // schedules the next attempt to open the term
+	scratch     []*Proposal
+	awaitedSync uint64 // see raftlog.Committer.ShouldWait
 
-	stored   atomic.Int64  // entries that came into the log and run has not seen
-	openTerm atomic.Uint64 // the open term, 0 if none: for readers
+	stored   atomic.Int64  // entries appended to the log since run last checked
+	openTerm atomic.Uint64 // the open term or 0, for other goroutines
 
-	inflight inflight
+	inflight inflightSet
 	awaiting sync.WaitGroup
-	futures  atomic.Int64 // of Raft, being waited for
+	futures  atomic.Int64 // number of Raft futures being awaited
 
-	sent, gathered atomic.Uint64 // entries, and commands in them
-	took           times         // of entries
+	entriesProposed, commandsProposed atomic.Uint64
+	latency                           latencyRecorder
 }
 
-// openedTerm is the answer to the entry that opens a term.
-type openedTerm struct {
-	attempt uint64
-	term    uint64
-	now     int64
-	err     error
+// openTermResult is the outcome of the entry that opens a term.
+type openTermResult struct {
+	epoch uint64
+	term  uint64
+	now   int64
+	err   error
 }
 
-// flight is a log entry on its way, with the proposals in it.
-type flight struct{ proposals []*Proposal }
+// inflightEntry is a log entry that was passed to Raft and has no result yet.
+type inflightEntry struct{ proposals []*Proposal }
 
-// inflight are the entries on their way. Whoever removes one answers it.
-type inflight struct {
+// inflightSet holds the in-flight entries. The goroutine that removes an entry must complete its
+// proposals.
+type inflightSet struct {
 	mu  sync.Mutex
-	set map[*flight]struct{}
+	set map[*inflightEntry]struct{}
 }
 
-func (f *inflight) add(e *flight) {
+func (f *inflightSet) add(e *inflightEntry) {
 	f.mu.Lock()
 	if f.set == nil {
-		f.set = make(map[*flight]struct{})
+		f.set = make(map[*inflightEntry]struct{})
 	}
 	f.set[e] = struct{}{}
 	f.mu.Unlock()
 }
 
-func (f *inflight) remove(e *flight) bool {
+func (f *inflightSet) remove(e *inflightEntry) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, ok := f.set[e]
@@ -98,10 +97,10 @@ func (f *inflight) remove(e *flight) bool {
 	return ok
 }
 
-func (f *inflight) removeAll() []*flight {
+func (f *inflightSet) removeAll() []*inflightEntry {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var all []*flight
+	var all []*inflightEntry
 	for e := range f.set {
 		all = append(all, e)
 	}
@@ -117,24 +116,24 @@ func (p *proposer) run() {
 		select {
 		case leading := <-p.notify:
 			if leading {
-				p.win()
+				p.becomeLeader()
 			} else {
-				p.lose()
+				p.stepDown()
 			}
-		case l := <-p.looks:
-			p.looked(l)
-		case o := <-p.opened:
-			p.opening(o)
+		case sample := <-p.samples:
+			p.handleClockSample(sample)
+		case result := <-p.opened:
+			p.handleOpenTerm(result)
 		case <-p.retry.C:
-			if p.leading && !p.open {
-				p.win()
+			if p.isLeader && !p.open {
+				p.becomeLeader()
 			}
 		case <-p.queue.wake:
 		case f := <-p.finished:
-			p.flying--
-			p.storing = slices.DeleteFunc(p.storing, func(s *flight) bool { return s == f })
+			p.numInflight--
+			p.storing = slices.DeleteFunc(p.storing, func(s *inflightEntry) bool { return s == f })
 		case <-p.stop:
-			p.lose()
+			p.stepDown()
 			return
 		}
 		if n := int(p.stored.Swap(0)); n > 0 {
@@ -144,111 +143,106 @@ func (p *proposer) run() {
 	}
 }
 
-// logged is called after n commands came into the log, by Raft's main
-// goroutine. It may count an entry of another term; then the next entry is
-// sent a little early.
-func (p *proposer) logged(n int) {
+// onStored is called by Raft's main goroutine after it has stored n command entries. If that
+// includes an entry of another term, the next entry is merely sent a little early.
+func (p *proposer) onStored(n int) {
 	p.stored.Add(int64(n))
-	p.queue.poke()
+	p.queue.wakeProposer()
 }
 
-// win begins to open the term this replica has won: with a look at the clocks.
-func (p *proposer) win() {
-	p.attempt++
-	p.leading, p.open, p.term = true, false, nil
-	p.look()
+// becomeLeader starts to open a term. The first step is to sample the clocks.
+func (p *proposer) becomeLeader() {
+	p.epoch++
+	p.isLeader, p.open, p.termClock = true, false, nil
+	p.startClockSample()
 }
 
-// look asks the voters for their clocks.
-func (p *proposer) look() {
-	l := look{attempt: p.attempt}
+func (p *proposer) startClockSample() {
+	sample := clockSample{epoch: p.epoch}
 	p.awaiting.Go(func() {
-		l.offset, l.err = p.clocks()
+		sample.offset, sample.err = p.sampleClocks()
 		select {
-		case p.looks <- l:
+		case p.samples <- sample:
 		case <-p.stop:
 		}
 	})
 }
 
-// looked opens the term, or corrects the clock of one that is open. Without a majority
-// of clocks the first waits, as it has to for the majority itself.
-func (p *proposer) looked(l look) {
+// handleClockSample opens the term, or corrects the clock if the term is already open.
+func (p *proposer) handleClockSample(sample clockSample) {
 	switch {
-	case l.attempt != p.attempt || !p.leading:
-	case l.err != nil && p.term == nil:
-		p.retry.Reset(reopenAfter)
-	case l.err != nil: // the next look is in a minute
-	case p.term != nil:
-		p.term.anchor(l.offset)
+	case sample.epoch != p.epoch || !p.isLeader:
+	case sample.err != nil && p.termClock == nil:
+		p.retry.Reset(openTermRetryDelay)
+	case sample.err != nil: // The next sample follows in a minute.
+	case p.termClock != nil:
+		p.termClock.observe(sample.offset)
 	default:
-		p.openUp(l.offset)
+		p.proposeOpenTerm(sample.offset)
 	}
 }
 
-// openUp proposes the entry that opens the term. Until it is applied here, the state
-// may lack acknowledged writes of earlier terms.
-func (p *proposer) openUp(offset int64) {
-	p.term = openClock(p.clock, offset)
-	wall, _ := p.term.stamp()
-	// The term it will be appended in is not known for sure; the fsm does not
-	// ask for it in this kind.
+// proposeOpenTerm proposes the entry that opens the term. Until it is applied, the state may lack
+// acknowledged writes from earlier terms.
+func (p *proposer) proposeOpenTerm(offset int64) {
+	p.termClock = newLeaderClock(p.clock, offset)
+	wall, _ := p.termClock.timestamp()
+	// The term is not known for certain yet, and the FSM does not need it for this kind of entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
-	attempt, future := p.attempt, p.raft().Apply(data, 0)
-	p.await(future, func(r response, err error) {
-		o := openedTerm{attempt: attempt, term: r.term, now: r.now, err: err}
+	epoch, future := p.epoch, p.raft().Apply(data, 0)
+	p.await(future, func(r applyResult, err error) {
+		result := openTermResult{epoch: epoch, term: r.term, now: r.now, err: err}
 		select {
-		case p.opened <- o:
+		case p.opened <- result:
 		case <-p.stop:
 		}
 	})
 }
 
-func (p *proposer) opening(o openedTerm) {
-	if o.attempt != p.attempt || p.term == nil {
+func (p *proposer) handleOpenTerm(result openTermResult) {
+	if result.epoch != p.epoch || p.termClock == nil {
 		return
 	}
-	if o.err != nil {
-		p.retry.Reset(reopenAfter)
+	if result.err != nil {
+		p.retry.Reset(openTermRetryDelay)
 		return
 	}
-	p.term.raise(o.now)
-	p.open, p.number = true, o.term
-	p.fsm.lead(true)
+	p.termClock.advanceTo(result.now)
+	p.open, p.currentTerm = true, result.term
+	p.fsm.setLeader(true)
 	p.queue.open()
-	p.openTerm.Store(o.term) // last: who sees it may propose (Ready)
+	p.openTerm.Store(result.term) // Do this last, because callers that see it expect the queue to be open.
 }
 
-func (p *proposer) lose() {
-	p.attempt++
-	p.leading, p.term, p.open = false, nil, false
+func (p *proposer) stepDown() {
+	p.epoch++
+	p.isLeader, p.termClock, p.open = false, nil, false
 	p.openTerm.Store(0)
 	p.queue.close(kv.ErrNotLeader)
-	p.fsm.lead(false)
+	p.fsm.setLeader(false)
 }
 
-// dispatch gathers what waits into an entry and sends it, unless an earlier
-// one is still being stored or too many are on their way. So an entry holds
-// what came while the last was synced, and is synced while that is applied. Entries of
-// other groups count: they share the syncs.
+// dispatch batches queued commands into an entry, unless a sync is in progress or too many entries
+// are in flight. An entry thus holds the commands that arrived during the previous sync, which all
+// groups share.
 func (p *proposer) dispatch() {
-	p.queue.listen(true)
+	p.queue.setWakeOnPush(true)
 	for p.open {
-		if len(p.storing) > 0 || p.flying >= p.limits.MaxInflight {
-			p.queue.listen(false) // these wake this goroutine
+		if len(p.storing) > 0 || p.numInflight >= p.limits.MaxInflight {
+			p.queue.setWakeOnPush(false) // Progress on those entries wakes the proposer.
 			return
 		}
 		if p.queue.length() == 0 {
 			return
 		}
-		if p.log.hold(p.queue, &p.held) {
-			p.queue.listen(false) // so does the end of the sync
+		if p.committer.hold(p.queue, &p.awaitedSync) {
+			p.queue.setWakeOnPush(false) // The end of the sync wakes the proposer.
 			return
 		}
-		if p.flying > 0 && p.queue.length() < worthAnother && len(p.raft().GetConfiguration().Configuration().Servers) > 1 {
+		if p.numInflight > 0 && p.queue.length() < minPipelinedCommands && len(p.raft().GetConfiguration().Configuration().Servers) > 1 {
 			return
 		}
-		p.queue.settle(p.limits.EntryCommands)
+		p.queue.gather(p.limits.EntryCommands)
 		p.scratch = p.queue.take(p.scratch[:0], p.limits.EntryCommands, p.limits.EntryBytes)
 		if len(p.scratch) == 0 {
 			return
@@ -259,29 +253,29 @@ func (p *proposer) dispatch() {
 }
 
 func (p *proposer) send(proposals []*Proposal) {
-	e := logEntry{kind: kindTick, term: p.number}
+	e := logEntry{kind: kindTick, term: p.currentTerm}
 	for _, c := range proposals {
 		if c.cmd != nil {
 			e.kind = kindCommands
 			e.commands = append(e.commands, c.cmd)
 		}
 	}
-	if p.term.due() {
-		p.look()
+	if p.termClock.sampleDue() {
+		p.startClockSample()
 	}
-	e.wall, e.inTerm = p.term.stamp()
-	f := &flight{proposals: append([]*Proposal(nil), proposals...)}
+	e.wall, e.inTerm = p.termClock.timestamp()
+	f := &inflightEntry{proposals: append([]*Proposal(nil), proposals...)}
 	p.inflight.add(f)
-	p.flying++
+	p.numInflight++
 	p.storing = append(p.storing, f)
-	p.sent.Add(1)
-	p.gathered.Add(uint64(len(e.commands)))
-	began := time.Now()
+	p.entriesProposed.Add(1)
+	p.commandsProposed.Add(uint64(len(e.commands)))
+	start := time.Now()
 	future := p.raft().Apply(e.encode(), 0)
-	p.await(future, func(r response, err error) {
-		p.took.add(time.Since(began))
+	p.await(future, func(r applyResult, err error) {
+		p.latency.add(time.Since(start))
 		if p.inflight.remove(f) {
-			p.answer(f, r.results, proposalError(err))
+			p.complete(f, r.results, proposalError(err))
 		}
 		select {
 		case p.finished <- f:
@@ -290,12 +284,12 @@ func (p *proposer) send(proposals []*Proposal) {
 	})
 }
 
-// await calls done, in a goroutine, with what Raft answers.
-func (p *proposer) await(future raft.ApplyFuture, done func(r response, err error)) {
+// await calls done in a new goroutine when future completes.
+func (p *proposer) await(future raft.ApplyFuture, done func(r applyResult, err error)) {
 	p.futures.Add(1)
 	p.awaiting.Go(func() {
 		err := future.Error()
-		r, _ := future.Response().(response)
+		r, _ := future.Response().(applyResult)
 		if err == nil {
 			err = r.err
 		}
@@ -304,8 +298,8 @@ func (p *proposer) await(future raft.ApplyFuture, done func(r response, err erro
 	})
 }
 
-// answer answers the proposals of an entry that is no longer on its way.
-func (p *proposer) answer(f *flight, results []any, err error) {
+// complete delivers the results of an entry to its proposals.
+func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 	p.queue.release(f.proposals)
 	if err != nil {
 		err = fmt.Errorf("shard %d: %w", p.shard, err)
@@ -317,23 +311,22 @@ func (p *proposer) answer(f *flight, results []any, err error) {
 			result = results[next]
 			next++
 		}
-		c.answer(result, err)
+		c.complete(result, err)
 	}
 }
 
-// abandon answers everything on its way with an unknown outcome.
+// abandon fails all in-flight proposals with kv.ErrOutcomeUnknown.
 func (p *proposer) abandon(reason error) {
 	for _, f := range p.inflight.removeAll() {
-		p.answer(f, nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, reason))
+		p.complete(f, nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, reason))
 	}
 }
 
-// Propose replicates cmd (1 to MaxCommandBytes bytes) and returns the machine's
-// answer once it is applied here and visible to readers. Concurrent commands
-// share log entries. The caller must not change cmd before Propose returns;
-// where it returns before the answer (ErrOutcomeUnknown), never.
+// Propose replicates cmd, which has 1 to MaxCommandBytes bytes, and returns the machine's result
+// once it is visible to local readers. Concurrent commands share log entries. The caller must not
+// modify cmd during the call, or at all after kv.ErrOutcomeUnknown.
 //
-// When ctx ends first, the error tells what became of the command: see Wait.
+// See Proposal.Wait for the errors returned if ctx ends first.
 func (s *Shard) Propose(ctx context.Context, cmd []byte) (any, error) {
 	p, err := s.Submit(ctx, cmd, Client)
 	if err != nil {
@@ -342,9 +335,9 @@ func (s *Shard) Propose(ctx context.Context, cmd []byte) (any, error) {
 	return p.Wait(ctx)
 }
 
-// ProposeAsync is Propose without the wait: it never blocks. Commands are
-// applied in the order of the calls that proposed them, but one that fails
-// does not stop those behind it. cmd must not be changed any more.
+// ProposeAsync is like Propose but never blocks. Commands are applied in the order in which they
+// were proposed. A failed command does not cancel later ones. The caller must not modify cmd
+// afterward.
 func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 	return s.Submit(context.Background(), cmd, class)
 }
@@ -353,13 +346,13 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 // entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
-		return nil, fmt.Errorf("shard %d: %w: %d bytes, may be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommandBytes)
+		return nil, fmt.Errorf("shard %d: %w: got %d bytes, must be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
 }
 
-// Tick replicates an entry without commands: the log time moves, so what is
-// due at that time is done. It returns once the entry is applied here.
+// Tick replicates an empty entry and waits until it is applied. This advances the log time, which
+// triggers time-based work such as expiry.
 func (s *Shard) Tick(ctx context.Context) error {
 	p, err := s.queue.push(ctx, nil, System)
 	if err != nil {

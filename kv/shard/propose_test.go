@@ -9,11 +9,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// blocked starts a shard whose machine holds at the next entry, and fills its
-// way: one command is being applied, nothing else is on its way.
-func blocked(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
+// newBlockedShard starts a shard that is blocked applying one command. The returned function
+// unblocks it.
+func newBlockedShard(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
 	t.Helper()
-	r := memRig(t, func(c *NodeConfig) {
+	r := newMemNode(t, func(c *NodeConfig) {
 		c.Limits.MaxInflight = 1
 		if cfg != nil {
 			cfg(c)
@@ -27,53 +27,53 @@ func blocked(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
 	if _, err := s.ProposeAsync([]byte("first"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first command is on its way", func() bool { return s.Status().Queued == 0 })
-	open := func() {
+	eventually(t, "the first command to leave the queue", func() bool { return s.Status().Queued == 0 })
+	unblock := func() {
 		select {
 		case <-gate:
 		default:
 			close(gate)
 		}
 	}
-	t.Cleanup(open)
-	return s, open
+	t.Cleanup(unblock)
+	return s, unblock
 }
 
-func TestAContextThatEndsInTheQueueWithdrawsTheCommand(t *testing.T) {
-	s, open := blocked(t, nil)
+func TestCancelWithdrawsQueuedCommand(t *testing.T) {
+	s, unblock := newBlockedShard(t, nil)
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
 	_, err := s.Propose(c, []byte("second"))
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Fatalf("error %v, want the context's alone", err)
+		t.Fatalf("got %v, want only DeadlineExceeded", err)
 	}
-	open()
+	unblock()
 	if v, err := s.Propose(ctx(t), []byte("second")); err != nil || v.(int64) != 1 {
 		t.Fatalf("%v, %v: the withdrawn command was applied", v, err)
 	}
 }
 
-func TestAContextThatEndsOnTheWayLeavesTheOutcomeUnknown(t *testing.T) {
-	s, open := blocked(t, func(c *NodeConfig) { c.Limits.MaxInflight = 2 })
+func TestCancelInFlightReturnsOutcomeUnknown(t *testing.T) {
+	s, unblock := newBlockedShard(t, func(c *NodeConfig) { c.Limits.MaxInflight = 2 })
 	c, cancel := context.WithCancel(context.Background())
 	p, err := s.ProposeAsync([]byte("second"), Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the second command is on its way", func() bool { return s.Status().Queued == 0 })
+	eventually(t, "the second command to leave the queue", func() bool { return s.Status().Queued == 0 })
 	cancel()
 	if _, err := p.Wait(c); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
-		t.Fatalf("error %v, want ErrOutcomeUnknown and the context's", err)
+		t.Fatalf("got %v, want ErrOutcomeUnknown and Canceled", err)
 	}
-	open()
+	unblock()
 	if v, err := p.Wait(ctx(t)); err != nil || v.(int64) != 1 {
-		t.Fatalf("%v, %v: the answer is lost", v, err)
+		t.Fatalf("Wait = %v, %v; want 1", v, err)
 	}
 }
 
-func TestAFullQueueRefusesClientsAndTakesTheSystem(t *testing.T) {
-	s, open := blocked(t, func(c *NodeConfig) { c.Limits.QueueCommands = 3 })
-	for range 2 { // the first is one of the three
+func TestFullQueueAcceptsOnlySystemCommands(t *testing.T) {
+	s, unblock := newBlockedShard(t, func(c *NodeConfig) { c.Limits.QueueCommands = 3 })
+	for range 2 { // The blocked command also counts toward the limit.
 		if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 			t.Fatal(err)
 		}
@@ -83,26 +83,26 @@ func TestAFullQueueRefusesClientsAndTakesTheSystem(t *testing.T) {
 	}
 	p, err := s.ProposeAsync([]byte("a"), System)
 	if err != nil {
-		t.Fatalf("a system command was refused: %v", err)
+		t.Fatalf("a system command was rejected: %v", err)
 	}
-	open()
+	unblock()
 	if v, err := p.Wait(ctx(t)); err != nil || v.(int64) != 3 {
 		t.Fatalf("%v, %v", v, err)
 	}
-	eventually(t, "all slots are free", s.queue.empty)
+	eventually(t, "the queue to drain", s.queue.empty)
 	if st := s.Status(); st.Rejected != 1 {
-		t.Errorf("%d refused, want 1", st.Rejected)
+		t.Errorf("Rejected = %d, want 1", st.Rejected)
 	}
 }
 
-func TestTheQueueIsBoundedInBytesButTakesOneCommandOfAnySize(t *testing.T) {
+func TestQueueByteLimitExemptsFirstCommand(t *testing.T) {
 	q := newQueue(1, 100, 10)
 	q.open()
 	if _, err := q.push(t.Context(), make([]byte, 50), Client); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := q.push(t.Context(), []byte("a"), Client); !errors.Is(err, ErrBusy) {
-		t.Fatalf("over the bound: %v", err)
+		t.Fatalf("push over the limit = %v, want ErrBusy", err)
 	}
 	q.close(kv.ErrNotLeader)
 	q.open()
@@ -113,7 +113,7 @@ func TestTheQueueIsBoundedInBytesButTakesOneCommandOfAnySize(t *testing.T) {
 	}
 }
 
-func TestGatheringKeepsTheOrderAndTheBounds(t *testing.T) {
+func TestQueueTakeRespectsOrderAndLimits(t *testing.T) {
 	q := newQueue(1, 100, 1000)
 	q.open()
 	var all []*Proposal
@@ -125,7 +125,7 @@ func TestGatheringKeepsTheOrderAndTheBounds(t *testing.T) {
 		all = append(all, p)
 	}
 	if !q.withdraw(all[4], context.Canceled) || q.withdraw(all[4], context.Canceled) {
-		t.Fatal("a waiting command is withdrawn once")
+		t.Fatal("withdraw must succeed exactly once")
 	}
 	for _, want := range [][]*Proposal{all[:2], all[2:3], {all[3], all[5]}, all[6:], nil} {
 		got := q.take(nil, 2, 12)
@@ -139,14 +139,14 @@ func TestGatheringKeepsTheOrderAndTheBounds(t *testing.T) {
 		}
 		q.release(got)
 	}
-	if !q.empty() || q.size != 0 || q.waiting != 0 {
-		t.Fatalf("slots %d, size %d, waiting %d at the end", q.slots, q.size, q.waiting)
+	if !q.empty() || q.pendingBytes != 0 || q.queued != 0 {
+		t.Fatalf("got %d pending, %d bytes, %d queued; want an empty queue", q.pending, q.pendingBytes, q.queued)
 	}
 }
 
-func TestCommandsOutOfBoundsAreRefused(t *testing.T) {
-	s, open := blocked(t, nil)
-	defer open()
+func TestInvalidCommandSizeIsRejected(t *testing.T) {
+	s, unblock := newBlockedShard(t, nil)
+	defer unblock()
 	for _, size := range []int{0, MaxCommandBytes + 1} {
 		if _, err := s.ProposeAsync(make([]byte, size), Client); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%d bytes: %v", size, err)
@@ -154,8 +154,8 @@ func TestCommandsOutOfBoundsAreRefused(t *testing.T) {
 	}
 }
 
-func TestOneCallerKeepsManyCommandsInFlightInOrder(t *testing.T) {
-	r := memRig(t, nil).start(1)
+func TestAsyncProposalsApplyInOrder(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
 	var ps []*Proposal
 	for range 5000 {
 		p, err := r.shards[1].ProposeAsync([]byte("a"), Client)
@@ -171,30 +171,30 @@ func TestOneCallerKeepsManyCommandsInFlightInOrder(t *testing.T) {
 	}
 }
 
-// Leadership is injected: a one-voter group never loses it by itself.
-func TestLossOfLeadershipRefusesWhatWaitsAndLeadsAlternate(t *testing.T) {
-	s, open := blocked(t, nil)
+// The test injects leadership changes, because a sole voter never loses leadership.
+func TestLosingAndRegainingLeadership(t *testing.T) {
+	s, unblock := newBlockedShard(t, nil)
 	p, err := s.ProposeAsync([]byte("waiting"), Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	open()
+	unblock()
 	if _, err := p.Wait(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
-	m := s.fsm.machine.(*sums)
-	leads := func() []bool {
+	m := s.fsm.machine.(*counterMachine)
+	leaderChanges := func() []bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return append([]bool(nil), m.leads...)
+		return append([]bool(nil), m.leaderChanges...)
 	}
 	s.proposer.notify <- false
-	eventually(t, "leading ends", func() bool { return len(leads()) == 2 })
+	eventually(t, "the leadership to end", func() bool { return len(leaderChanges()) == 2 })
 	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Propose: %v", err)
 	}
 	if err := s.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("Confirm: %v", err)
+		t.Errorf("ReadIndex: %v", err)
 	}
 	s.proposer.notify <- true
 	if err := s.WaitForLeadership(ctx(t)); err != nil {
@@ -203,16 +203,16 @@ func TestLossOfLeadershipRefusesWhatWaitsAndLeadsAlternate(t *testing.T) {
 	if _, err := s.Propose(ctx(t), []byte("a")); err != nil {
 		t.Error(err)
 	}
-	if got := leads(); len(got) != 3 || !got[0] || got[1] || !got[2] {
-		t.Errorf("Lead was called with %v", got)
+	if got := leaderChanges(); len(got) != 3 || !got[0] || got[1] || !got[2] {
+		t.Errorf("unexpected SetLeader calls %v", got)
 	}
 }
 
-func TestATickMovesLogTimeWithoutCommands(t *testing.T) {
-	h := newHandClock()
-	r := memRig(t, func(c *NodeConfig) { c.Clock = h.read }).start(1)
+func TestTickAdvancesLogTime(t *testing.T) {
+	h := newManualClock()
+	r := newMemNode(t, func(c *NodeConfig) { c.Clock = h.read }).start(1)
 	before := r.shards[1].Status().Now
-	h.pass(3 * time.Second)
+	h.advance(3 * time.Second)
 	if err := r.shards[1].Tick(ctx(t)); err != nil {
 		t.Fatal(err)
 	}

@@ -5,53 +5,52 @@ import (
 	"time"
 )
 
-// pulse notices that the process stood still: it was stopped, or had no processor. A
-// leader that wakes from that may have been followed by another, and does not know it
-// before its Raft has looked: what it has may be as old as the pause was long.
-type pulse struct {
-	begun time.Time
-	limit time.Duration // a longer pause counts
-	beat  atomic.Int64  // the last, since begun
-	woke  atomic.Int64  // end of the last pause, since begun; 0: there was none
+// pauseDetector detects that the process was suspended or starved of CPU. After a pause, a leader
+// may have been replaced without knowing it yet.
+type pauseDetector struct {
+	start     time.Time
+	limit     time.Duration // a longer gap between ticks is a pause
+	lastTick  atomic.Int64  // in nanoseconds since start
+	resumedAt atomic.Int64  // end of the last pause in nanoseconds since start, or 0
 }
 
-func newPulse(limit time.Duration) *pulse { return &pulse{begun: time.Now(), limit: limit} }
+func newPauseDetector(limit time.Duration) *pauseDetector {
+	return &pauseDetector{start: time.Now(), limit: limit}
+}
 
-func (p *pulse) now() int64 { return int64(time.Since(p.begun)) }
+func (p *pauseDetector) now() int64 { return int64(time.Since(p.start)) }
 
 // at returns the time of a mark that now gave; none for 0 and for what lies ahead.
-func (p *pulse) at(mark uint64) time.Time {
+func (p *pauseDetector) at(mark uint64) time.Time {
 	if mark == 0 || mark > uint64(p.now()) {
 		return time.Time{}
 	}
-	return p.begun.Add(time.Duration(mark))
+	return p.start.Add(time.Duration(mark))
 }
 
-// run beats until stop is closed.
-func (p *pulse) run(stop <-chan struct{}) {
+func (p *pauseDetector) run(stop <-chan struct{}) {
 	t := time.NewTicker(p.limit / 5)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			p.look()
-			p.beat.Store(p.now()) // after the pause is noted
+			p.lastPause()
+			p.lastTick.Store(p.now()) // This must follow the check above.
 		case <-stop:
 			return
 		}
 	}
 }
 
-// look returns when the last pause ended. The first to look after a pause may be a
-// reader: it notes it.
-func (p *pulse) look() int64 {
-	if now := p.now(); now-p.beat.Load() > int64(p.limit) {
-		p.woke.Store(now)
+// lastPause returns the time at which the last pause ended. It detects pauses itself, because a
+// reader may run before the ticker does.
+func (p *pauseDetector) lastPause() int64 {
+	if now := p.now(); now-p.lastTick.Load() > int64(p.limit) {
+		p.resumedAt.Store(now)
 	}
-	return p.woke.Load()
+	return p.resumedAt.Load()
 }
 
-// WasPaused reports whether the process stood still since this replica last confirmed
-// that it leads. What it has may then be older than it knows. It is cheap enough for
-// every read.
-func (s *Shard) WasPaused() bool { return s.confirmed.Load() < s.node.pulse.look() }
+// WasPaused reports whether the process has paused since the last successful ReadIndex. If so, the
+// age that Leader returns cannot be trusted. It is cheap enough to call for every read.
+func (s *Shard) WasPaused() bool { return s.verifiedAt.Load() < s.node.pauses.lastPause() }

@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-// A pause is noticed by whoever looks first, and stays noticed after the next beat.
-func TestAPauseIsNoticed(t *testing.T) {
-	p := newPulse(time.Minute)
-	p.beat.Store(p.now())
-	if p.look() != 0 {
-		t.Error("a pause without one")
+// A reader detects a pause before the next tick, and only ReadIndex clears it.
+func TestPauseIsDetected(t *testing.T) {
+	p := newPauseDetector(time.Minute)
+	p.lastTick.Store(p.now())
+	if p.lastPause() != 0 {
+		t.Error("detected a pause that did not happen")
 	}
-	p.begun = p.begun.Add(-time.Hour) // as if an hour had passed since the beat
-	s := &Shard{node: &Node{pulse: p}}
+	p.start = p.start.Add(-time.Hour) // Simulate an hour without a tick.
+	s := &Shard{node: &Node{pauses: p}}
 	if !s.WasPaused() {
-		t.Error("the pause was not noticed")
+		t.Error("WasPaused = false after a pause")
 	}
-	p.beat.Store(p.now())
+	p.lastTick.Store(p.now())
 	if !s.WasPaused() {
-		t.Error("the pause was forgotten with the next beat")
+		t.Error("WasPaused = false after the next tick")
 	}
-	s.confirmed.Store(p.now())
+	s.verifiedAt.Store(p.now())
 	if s.WasPaused() {
-		t.Error("what was confirmed after the pause is doubted")
+		t.Error("WasPaused = true after leadership was verified")
 	}
 }
 
-func TestAPulseThatBeatsSeesNoPause(t *testing.T) {
-	p := newPulse(10 * time.Second)
+func TestRunningProcessIsNotPaused(t *testing.T) {
+	p := newPauseDetector(10 * time.Second)
 	stop, done := make(chan struct{}), make(chan struct{})
 	p.limit = 5 * time.Second
 	go func() {
@@ -37,7 +37,7 @@ func TestAPulseThatBeatsSeesNoPause(t *testing.T) {
 	}()
 	close(stop)
 	<-done
-	if p.look() != 0 {
-		t.Error("a pause without one")
+	if p.lastPause() != 0 {
+		t.Error("detected a pause that did not happen")
 	}
 }

@@ -18,41 +18,39 @@ const (
 	congestedDelay = time.Second
 )
 
-// Class says whether a proposal may be refused for want of space.
+// Class determines whether a proposal is subject to the queue limits.
 type Class uint8
 
 const (
-	// Client proposals are refused with ErrBusy when the queue is full or congested.
+	// Client proposals are rejected with ErrBusy if the queue is full or congested.
 	Client Class = iota
-	// System proposals keep the shards going (deliveries, trims, job steps).
-	// They are never refused for space: their number is bounded by their makers.
+	// System proposals, such as outbox deliveries and job steps, bypass the limits. Their producers
+	// must bound their number.
 	System
 )
 
-// Proposal is a command on its way. It is made by Submit or ProposeAsync.
+// Proposal is a pending command, returned by Submit or ProposeAsync.
 type Proposal struct {
 	queue  *queue
-	cmd    []byte // nil for a tick: an entry without a command
+	cmd    []byte // nil for a tick
 	class  Class
 	ctx    context.Context // if it ends while the command is queued, the command is dropped
 	queued time.Time
-	taken  bool // in an entry, or answered; guarded by queue.mu
+	taken  bool // whether it has left the queue; guarded by queue.mu
 
 	done   chan struct{}
 	result any // result and err are set before done is closed
 	err    error
 }
 
-// Done is closed when the proposal has its answer.
+// Done returns a channel that is closed when the result is available.
 func (p *Proposal) Done() <-chan struct{} { return p.done }
 
-// Result returns the machine's answer, or an error as Propose does. It is
-// valid after Done is closed.
+// Result returns the same values as Propose. It must be called only after Done is closed.
 func (p *Proposal) Result() (any, error) { return p.result, p.err }
 
-// Wait returns the answer, or the end of ctx. A command that is not in a log
-// entry by then is withdrawn: the error is ctx's, and nothing was proposed.
-// Otherwise it is ErrOutcomeUnknown (wrapping ctx's).
+// Wait waits for the result. If ctx ends while the command is still queued, Wait withdraws it and
+// returns the context's error. If it ends later, the error also matches kv.ErrOutcomeUnknown.
 func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	select {
 	case <-p.done:
@@ -63,7 +61,7 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 		return nil, p.err
 	}
 	select {
-	case <-p.done: // answered meanwhile
+	case <-p.done:
 		return p.result, p.err
 	default:
 		return nil, fmt.Errorf("shard %d: %w: %w", p.queue.shard, kv.ErrOutcomeUnknown, ctx.Err())
@@ -79,46 +77,44 @@ func (p *Proposal) expired(now time.Time) error {
 	return p.ctx.Err()
 }
 
-func (p *Proposal) answer(result any, err error) {
+func (p *Proposal) complete(result any, err error) {
 	p.result, p.err = result, err
 	close(p.done)
 }
 
-// queue holds the proposals that are not in a log entry yet. It is closed,
-// with the reason, whenever the shard does not lead.
+// queue holds the proposals that are not in a log entry yet. It is open only while the replica is
+// the leader.
 type queue struct {
-	shard    uint32
-	commands int           // most slots taken by proposals when a Client's is accepted
-	bytes    int           // most bytes taken by them
-	wake     chan struct{} // of capacity 1: something was pushed
+	shard       uint32
+	maxCommands int
+	maxBytes    int
+	wake        chan struct{} // wakes the proposer
 
 	mu     sync.Mutex
 	closed error
 	items  []*Proposal
-	// slots and size count proposals from push to answer: waiting ones and
-	// those in entries on their way.
-	slots, size  int
-	waiting      int
-	waitingBytes int
-	refused      uint64
-	deaf         bool // nobody has to be woken for what is pushed
+	// pending and pendingBytes count both queued and in-flight proposals.
+	pending, pendingBytes int
+	queued                int
+	queuedBytes           int
+	rejected              uint64
+	suppressWake          bool // if set, push does not wake the proposer
 }
 
 func newQueue(shard uint32, commands, bytes int) *queue {
 	return &queue{
-		shard: shard, commands: commands, bytes: bytes,
+		shard: shard, maxCommands: commands, maxBytes: bytes,
 		wake: make(chan struct{}, 1), closed: kv.ErrNotLeader,
 	}
 }
 
-// push queues a command, or says why it cannot be proposed.
 func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	p := &Proposal{queue: q, cmd: cmd, class: class, ctx: ctx, queued: time.Now(), done: make(chan struct{})}
 	q.mu.Lock()
 	err := q.closed
-	if err == nil && class == Client && q.slots > 0 &&
-		(q.slots >= q.commands || q.size+len(cmd) > q.bytes || q.congested(p.queued)) {
-		q.refused++
+	if err == nil && class == Client && q.pending > 0 &&
+		(q.pending >= q.maxCommands || q.pendingBytes+len(cmd) > q.maxBytes || q.congested(p.queued)) {
+		q.rejected++
 		err = ErrBusy
 	}
 	if err != nil {
@@ -126,41 +122,40 @@ func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, e
 		return nil, fmt.Errorf("shard %d: %w", q.shard, err)
 	}
 	q.items = append(q.items, p)
-	q.waiting++
-	q.waitingBytes += len(cmd)
-	q.slots++
-	q.size += len(cmd)
-	deaf := q.deaf
+	q.queued++
+	q.queuedBytes += len(cmd)
+	q.pending++
+	q.pendingBytes += len(cmd)
+	suppressWake := q.suppressWake
 	q.mu.Unlock()
-	if !deaf {
-		q.poke()
+	if !suppressWake {
+		q.wakeProposer()
 	}
 	return p, nil
 }
 
 // congested reports whether the queue is both long and slow. The caller must hold q.mu.
 func (q *queue) congested(now time.Time) bool {
-	return q.waitingBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
+	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }
 
-// listen says whether the proposer is to be woken for what is pushed. While it waits for
-// something else, to be woken for each command would cost it as much as the command.
-func (q *queue) listen(on bool) {
+// setWakeOnPush controls whether push wakes the proposer. A needless wake-up costs about as much as
+// processing a command.
+func (q *queue) setWakeOnPush(on bool) {
 	q.mu.Lock()
-	q.deaf = !on
+	q.suppressWake = !on
 	q.mu.Unlock()
 }
 
-// poke makes the proposer look.
-func (q *queue) poke() {
+func (q *queue) wakeProposer() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
 }
 
-// take removes the first proposals, at most count and bytes of them but at
-// least one if any waits, and appends them to dst. It drops those that have expired.
+// take dequeues proposals up to the given limits, but at least one if there is any, and appends
+// them to dst. It drops expired proposals.
 func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -169,28 +164,28 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 		if err := p.expired(now); err != nil {
 			q.withdrawLocked(p, err)
 		}
-		if !p.taken { // otherwise withdrawn
+		if !p.taken { // Skip withdrawn proposals.
 			if len(dst) > 0 && (len(dst) >= count || bytes < len(p.cmd)) {
 				break
 			}
 			bytes -= len(p.cmd)
 			p.taken = true
-			q.waiting--
-			q.waitingBytes -= len(p.cmd)
+			q.queued--
+			q.queuedBytes -= len(p.cmd)
 			dst = append(dst, p)
 		}
 		q.items[n] = nil
 		n++
 	}
 	if n == len(q.items) {
-		q.items = q.items[:0] // its space serves again
+		q.items = q.items[:0] // Reuse the array.
 	} else {
 		q.items = q.items[n:]
 	}
 	return dst
 }
 
-// withdraw answers a proposal that is still waiting with err.
+// withdraw fails p with err if it is still queued, and reports whether it did.
 func (q *queue) withdraw(p *Proposal, err error) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -202,27 +197,27 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 		return false
 	}
 	p.taken = true
-	q.waiting--
-	q.waitingBytes -= len(p.cmd)
-	q.slots--
-	q.size -= len(p.cmd)
-	p.answer(nil, fmt.Errorf("shard %d: withdrawn before it was proposed: %w", q.shard, err))
+	q.queued--
+	q.queuedBytes -= len(p.cmd)
+	q.pending--
+	q.pendingBytes -= len(p.cmd)
+	p.complete(nil, fmt.Errorf("shard %d: withdrawn before it was proposed: %w", q.shard, err))
 	return true
 }
 
-// release frees the slots of proposals that were taken and are answered now.
+// release frees the queue capacity used by completed proposals.
 func (q *queue) release(ps []*Proposal) {
 	size := 0
 	for _, p := range ps {
 		size += len(p.cmd)
 	}
 	q.mu.Lock()
-	q.slots -= len(ps)
-	q.size -= size
+	q.pending -= len(ps)
+	q.pendingBytes -= size
 	q.mu.Unlock()
 }
 
-// open lets proposals in, unless the queue was closed for good.
+// open starts accepting proposals, unless the queue was closed permanently.
 func (q *queue) open() {
 	q.mu.Lock()
 	if q.closed == kv.ErrNotLeader {
@@ -231,8 +226,8 @@ func (q *queue) open() {
 	q.mu.Unlock()
 }
 
-// close refuses proposals from now on, and those that wait, with reason. Any
-// reason but ErrNotLeader is for good.
+// close fails queued and future proposals with reason. Any reason other than kv.ErrNotLeader is
+// permanent.
 func (q *queue) close(reason error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -242,33 +237,32 @@ func (q *queue) close(reason error) {
 	for _, p := range q.items {
 		if !p.taken {
 			p.taken = true
-			q.slots--
-			q.size -= len(p.cmd)
-			p.answer(nil, fmt.Errorf("shard %d: %w", q.shard, q.closed))
+			q.pending--
+			q.pendingBytes -= len(p.cmd)
+			p.complete(nil, fmt.Errorf("shard %d: %w", q.shard, q.closed))
 		}
 	}
-	q.items, q.waiting, q.waitingBytes = nil, 0, 0
+	q.items, q.queued, q.queuedBytes = nil, 0, 0
 }
 
-// empty reports whether every proposal has its answer.
+// empty reports whether no proposal is queued or in flight.
 func (q *queue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.slots == 0
+	return q.pending == 0
 }
 
-// length is how many proposals wait.
+// length returns the number of queued proposals.
 func (q *queue) length() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.waiting
+	return q.queued
 }
 
-// settle yields the processor as long as the queue grows, up to count. Callers
-// that were just answered come back before an entry is formed without most of
-// them: with 64 callers that about doubles the size of an entry. It never
-// sleeps, so a lone caller pays one yield.
-func (q *queue) settle(count int) {
+// gather yields the CPU while the queue keeps growing, up to count proposals. This lets callers
+// that just received a result join the next entry. It never sleeps, so a lone caller pays for only
+// one yield.
+func (q *queue) gather(count int) {
 	for last := 0; ; {
 		n := q.length()
 		if n == last || n >= count {

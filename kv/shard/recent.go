@@ -6,64 +6,64 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Bounds of the entries that a log keeps in memory: Raft reads each of the newest
-// several times, to send it, to apply it and, while the group is idle, to say what the
-// next would follow.
+// These constants limit the entry cache. Raft reads each recent entry several times: to send it, to
+// apply it and to look up its term.
 const (
-	recentEntries = 64
-	recentBytes   = 256 << 10
+	maxCachedEntries = 64
+	maxCachedBytes   = 256 << 10
 )
 
-// recentLog is the newest entries of a log, without a gap, oldest first. Their data is
-// shared with Raft, which changes none.
-type recentLog struct {
+// entryCache holds a contiguous suffix of the log. It shares entry data with Raft, which does not
+// modify it.
+type entryCache struct {
 	entries []raft.Log
 	bytes   int
 }
 
-// get copies an entry to log, or returns false.
-func (r *recentLog) get(index uint64, log *raft.Log) bool {
-	if len(r.entries) == 0 || index < r.entries[0].Index || index-r.entries[0].Index >= uint64(len(r.entries)) {
+// get copies the entry at index to log and reports whether it was cached.
+func (c *entryCache) get(index uint64, log *raft.Log) bool {
+	if len(c.entries) == 0 || index < c.entries[0].Index || index-c.entries[0].Index >= uint64(len(c.entries)) {
 		return false
 	}
-	*log = r.entries[index-r.entries[0].Index]
+	*log = c.entries[index-c.entries[0].Index]
 	return true
 }
 
-// add takes entries that were stored.
-func (r *recentLog) add(logs []*raft.Log) {
+// add caches newly stored entries and evicts the oldest ones.
+func (c *entryCache) add(logs []*raft.Log) {
 	for _, log := range logs {
-		if n := len(r.entries); n > 0 && r.entries[n-1].Index+1 != log.Index {
-			r.drop(0, n)
+		if n := len(c.entries); n > 0 && c.entries[n-1].Index+1 != log.Index {
+			c.drop(0, n)
 		}
-		r.entries = append(r.entries, *log)
-		r.bytes += recentSize(log)
+		c.entries = append(c.entries, *log)
+		c.bytes += entrySize(log)
 	}
 	n := 0
-	for bytes := r.bytes; len(r.entries)-n > recentEntries || bytes > recentBytes; n++ {
-		bytes -= recentSize(&r.entries[n])
+	for bytes := c.bytes; len(c.entries)-n > maxCachedEntries || bytes > maxCachedBytes; n++ {
+		bytes -= entrySize(&c.entries[n])
 	}
-	r.drop(0, n)
+	c.drop(0, n)
 }
 
-// forget takes out the entries from..to, and with a gap all before it.
-func (r *recentLog) forget(from, to uint64) {
-	if len(r.entries) == 0 || to < r.entries[0].Index || from > r.entries[len(r.entries)-1].Index {
+// remove evicts an inclusive range of entries. If that would leave a gap, it also evicts all
+// earlier entries.
+func (c *entryCache) remove(from, to uint64) {
+	if len(c.entries) == 0 || to < c.entries[0].Index || from > c.entries[len(c.entries)-1].Index {
 		return
 	}
-	first, last := r.entries[0].Index, r.entries[len(r.entries)-1].Index
+	first, last := c.entries[0].Index, c.entries[len(c.entries)-1].Index
 	if to >= last && from > first {
-		r.drop(int(from-first), len(r.entries))
+		c.drop(int(from-first), len(c.entries))
 		return
 	}
-	r.drop(0, int(min(to, last)-first)+1)
+	c.drop(0, int(min(to, last)-first)+1)
 }
 
-func (r *recentLog) drop(from, to int) {
-	for i := range r.entries[from:to] {
-		r.bytes -= recentSize(&r.entries[from+i])
+func (c *entryCache) drop(from, to int) {
+	for i := range c.entries[from:to] {
+		c.bytes -= entrySize(&c.entries[from+i])
 	}
-	r.entries = slices.Delete(r.entries, from, to)
+	c.entries = slices.Delete(c.entries, from, to)
 }
 
-func recentSize(log *raft.Log) int { return len(log.Data) + len(log.Extensions) }
+func entrySize(log *raft.Log) int { return len(log.Data) + len(log.Extensions) }

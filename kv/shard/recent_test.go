@@ -7,11 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What is kept in memory of a log is what the log holds, whatever is added and deleted.
-func TestRecentEntriesAgreeWithTheLog(t *testing.T) {
+func TestEntryCacheMatchesModel(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		var r recentLog
+		var r entryCache
 		model := map[uint64]uint64{} // index → term
 		next, term := uint64(1), uint64(1)
 		for step := range 400 {
@@ -24,21 +23,21 @@ func TestRecentEntriesAgreeWithTheLog(t *testing.T) {
 					next++
 				}
 				r.add(logs)
-			case k == 7 && next > 1: // a tail that another leader replaces
+			case k == 7 && next > 1: // a new leader replaces a suffix
 				from := next - 1 - min(next-2, uint64(rng.IntN(80)))
-				r.forget(from, next-1)
+				r.remove(from, next-1)
 				for i := from; i < next; i++ {
 					delete(model, i)
 				}
 				next, term = from, term+1
 			case k == 8 && next > 1: // truncation
 				to := uint64(rng.IntN(int(next)))
-				r.forget(1, to)
+				r.remove(1, to)
 				for i := uint64(1); i <= to; i++ {
 					delete(model, i)
 				}
-			case k == 9 && rng.IntN(10) == 0: // an install behind the log
-				r.forget(1, next)
+			case k == 9 && rng.IntN(10) == 0: // a snapshot replaces the log
+				r.remove(1, next)
 				clear(model)
 				next += uint64(rng.IntN(100))
 			}
@@ -53,7 +52,7 @@ func TestRecentEntriesAgreeWithTheLog(t *testing.T) {
 					}
 				}
 			}
-			if found != len(r.entries) || bytes != r.bytes || found > recentEntries || bytes > recentBytes {
+			if found != len(r.entries) || bytes != r.bytes || found > maxCachedEntries || bytes > maxCachedBytes {
 				t.Fatalf("seed %d, step %d: %d of %d entries found, %d of %d bytes", seed, step, found, len(r.entries), bytes, r.bytes)
 			}
 		}

@@ -9,26 +9,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Recovery is for groups whose majority is lost for good. What is left of one is
-// compared while its nodes are stopped (Remains); the replica with the newest log is
-// made the only voter of the group (Recover) and goes on by itself; the others are
-// destroyed. Entries that only the lost replicas had are lost, and entries at the end
-// of the log that no majority ever had are applied: their callers never knew.
+// This file implements offline recovery for groups that have permanently lost their quorum. The
+// caller compares the surviving replicas, makes the one with the newest log the only voter, and
+// destroys the others. Entries that only the lost replicas had are lost. Uncommitted entries in the
+// surviving log are applied.
 
-// StoredReplica is what a stopped node has of a shard.
+// StoredReplica describes a replica that is not running.
 type StoredReplica struct {
 	Shard   uint32
 	Replica string
-	// Term and Last are of the last entry in its log, or where that is empty of the
-	// last one applied. The replica for which they are greatest has the newest log.
+	// Term and LastIndex identify the last log entry, or the last applied entry if the log is
+	// empty. The replica with the greatest pair has the newest log.
 	Term, LastIndex uint64
 	Applied         Applied
-	// Members are those of the newest configuration in the log.
+	// Members is the latest configuration in the log.
 	Members []Member
 }
 
-// StoredReplicas tells what the node has of its shards, none of which may run. A replica whose
-// log lost entries is ErrLogLost.
+// StoredReplicas describes all replicas on the node, none of which may be running. It returns
+// ErrLogLost if a log has lost entries.
 func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	ids, err := n.Replicas()
 	if err != nil {
@@ -36,9 +35,9 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	}
 	var out []StoredReplica
 	for _, id := range ids {
-		r, err := n.openRemains(id)
+		r, err := n.openOffline(id)
 		if errors.Is(err, ErrNoReplica) {
-			continue // its founding was cut off
+			continue // Its bootstrap was interrupted.
 		}
 		if err != nil {
 			return nil, err
@@ -48,13 +47,13 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	return out, nil
 }
 
-// remains is a Remain with what it was read from.
-type remains struct {
+// offlineReplica is a stopped replica whose log is open.
+type offlineReplica struct {
 	StoredReplica
 	log *logStore
 }
 
-func (n *Node) openRemains(id uint32) (*remains, error) {
+func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	n.mu.Lock()
 	running := n.shards[id] != nil
 	n.mu.Unlock()
@@ -73,27 +72,27 @@ func (n *Node) openRemains(id uint32) (*remains, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &remains{}
-	if r.log, err = openLogStore(n.journal, id, row.number, new(atomic.Int64), func() {}); err != nil {
+	r := &offlineReplica{}
+	if r.log, err = openLogStore(n.committer, id, row.number, new(atomic.Int64), func() {}); err != nil {
 		return nil, err
 	}
-	if _, _, err := r.log.discardStale(installed); err != nil { // as a start does
+	if _, _, err := r.log.discardStale(installed); err != nil { // StartShard does the same.
 		return nil, err
 	}
-	if err := checkLog(id, r.log, row.form, at, installed); err != nil {
+	if err := checkLog(id, r.log, row.origin, at, installed); err != nil {
 		return nil, err
 	}
 	r.StoredReplica = StoredReplica{
-		Shard: id, Replica: replicaID(n.stamp.nodeID, row.number), Term: at.term, LastIndex: at.index,
+		Shard: id, Replica: replicaID(n.identity.nodeID, row.number), Term: at.term, LastIndex: at.index,
 		Applied: Applied{Index: at.index, Term: at.term, Now: at.now, Elapsed: at.elapsed},
 	}
 	return r, r.readLog(at)
 }
 
-// readLog reads what follows the applied state: the last entry, and configurations.
-func (r *remains) readLog(at position) error {
+// readLog finds the last entry and the latest configuration.
+func (r *offlineReplica) readLog(at position) error {
 	newest := at.configuration
-	err := r.unapplied(func(entry *raft.Log) error {
+	err := r.forEachEntry(func(entry *raft.Log) error {
 		r.Term, r.LastIndex = entry.Term, entry.Index
 		if entry.Type == raft.LogConfiguration {
 			newest = entry.Data
@@ -108,8 +107,8 @@ func (r *remains) readLog(at position) error {
 	return err
 }
 
-// unapplied calls do with the entries that follow the applied state.
-func (r *remains) unapplied(do func(entry *raft.Log) error) error {
+// forEachEntry calls do for each unapplied entry.
+func (r *offlineReplica) forEachEntry(do func(entry *raft.Log) error) error {
 	first, last := r.log.bounds()
 	for i := max(first, r.Applied.Index+1); i <= last && last > 0; i++ {
 		var entry raft.Log
@@ -123,14 +122,13 @@ func (r *remains) unapplied(do func(entry *raft.Log) error) error {
 	return nil
 }
 
-// ForEachUnapplied calls do with the commands in the log of a shard that its state does not have
-// yet. The shard must not run.
+// ForEachUnapplied calls do for each unapplied command in the log of a stopped replica.
 func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error {
-	r, err := n.openRemains(id)
+	r, err := n.openOffline(id)
 	if err != nil {
 		return err
 	}
-	return r.unapplied(func(entry *raft.Log) error {
+	return r.forEachEntry(func(entry *raft.Log) error {
 		if entry.Type != raft.LogCommand {
 			return nil
 		}
@@ -142,15 +140,15 @@ func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error 
 	})
 }
 
-// TruncateApplied deletes from the log of a shard, which must not run, what its state has already. It
-// is for a state that is then changed beside the log: who joins the shard is sent that, and
-// never the entries that led to another one.
+// TruncateApplied deletes the applied entries from the log of a stopped replica. Call it before
+// modifying the state outside Raft, so that new replicas receive a snapshot instead of replaying
+// the log.
 func (n *Node) TruncateApplied(id uint32) error {
-	r, err := n.openRemains(id)
+	r, err := n.openOffline(id)
 	if err != nil {
 		return err
 	}
-	if err := n.cfg.State.Flush(); err != nil { // nothing but the log has what is not durable
+	if err := n.cfg.State.Flush(); err != nil { // The state must be durable before its log is deleted.
 		return err
 	}
 	if _, err := r.log.truncate(max(r.Applied.Index, 1)-1, 0, 0); err != nil {
@@ -159,11 +157,11 @@ func (n *Node) TruncateApplied(id uint32) error {
 	return n.cfg.Log.Flush()
 }
 
-// Recover makes this node's replica of a shard, which must not run, the only member of
-// its group, and has it apply commands before any other. It reports false where the
-// replica is the only member already, and does nothing then.
+// Recover makes a stopped replica the only member of its group and appends commands to its log. If
+// the replica is already the only member, Recover does nothing and returns false. Unlike
+// raft.RecoverCluster, it does not replay the log.
 func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
-	r, err := n.openRemains(id)
+	r, err := n.openOffline(id)
 	if err != nil {
 		return false, err
 	}
@@ -171,7 +169,7 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		return false, nil
 	}
 	if r.LastIndex == 0 {
-		return false, fmt.Errorf("shard %d: replica %s has nothing to go on from", id, r.Replica)
+		return false, fmt.Errorf("shard %d: replica %s has no data to recover from", id, r.Replica)
 	}
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
@@ -179,22 +177,21 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
-		// Of no term: the clocks stand still.
+		// The entry has no timestamp term, so it does not advance the clocks.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
-	// The row `installed` may stay: what follows the snapshot is no stale log, and where there is
-	// no log yet, the row alone says so.
+	// Keep the installed row. If this write fails, the row is still needed to explain an empty log.
 	return true, r.log.StoreLogs(logs)
 }
 
 // RecoverLog makes a stopped sole voter usable after the end of its log or its term was lost,
 // and has it apply commands before any new ones. It fails if the shard has other voters.
 func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
-	r, err := n.openRemains(id)
+	r, err := n.openOffline(id)
 	if errors.Is(err, ErrLogLost) {
 		if err = n.adoptStateAsSnapshot(id); err == nil {
-			r, err = n.openRemains(id)
+			r, err = n.openOffline(id)
 		}
 	}
 	if err != nil {
@@ -223,7 +220,7 @@ func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	if err != nil {
 		return err
 	}
-	log, err := openLogStore(n.journal, id, row.number, new(atomic.Int64), func() {})
+	log, err := openLogStore(n.committer, id, row.number, new(atomic.Int64), func() {})
 	if err != nil {
 		return err
 	}
@@ -246,17 +243,17 @@ func membersOf(c raft.Configuration) []Member {
 	return out
 }
 
-// HasQuorum reports whether some nodes are a majority of the voters among members.
+// HasQuorum reports whether nodes host a majority of the voters in members.
 func HasQuorum(members []Member, nodes []string) bool {
-	voters, there := 0, 0
+	voters, present := 0, 0
 	for _, m := range members {
 		if !m.Voter {
 			continue
 		}
 		voters++
 		if slices.Contains(nodes, m.Node) {
-			there++
+			present++
 		}
 	}
-	return there > voters/2
+	return present > voters/2
 }

@@ -13,48 +13,45 @@ import (
 
 const rowVersion = 1
 
-// First bytes of the rows; doc.go draws them.
+// These are the key prefixes. The package comment shows the row layouts.
 const (
-	stateSpace = 0xfe // first byte of every row of this package in the state
+	statePrefix = 0xfe // prefix of this package's rows in the state store
 
-	stateStamp   = 0x00
-	stateReplica = 0x01
-	stateApplied = 0x02
-	// stateInstalled stands while a log may still hold what an installed snapshot
-	// made void (RULES A4).
+	stateIdentity  = 0x00
+	stateReplica   = 0x01
+	stateApplied   = 0x02
 	stateInstalled = 0x03
 
-	logStamp   = 0x00
-	logEntries = 0x01
+	logIdentity = 0x00
+	logEntries  = 0x01
 )
 
-func stateStampKey() []byte { return []byte{stateSpace, stateStamp} }
+func stateIdentityKey() []byte { return []byte{statePrefix, stateIdentity} }
 
 func stateRowKey(row byte, shard uint32) []byte {
-	return binary.BigEndian.AppendUint32([]byte{stateSpace, row}, shard)
+	return binary.BigEndian.AppendUint32([]byte{statePrefix, row}, shard)
 }
 
-// shardOfRow is the shard in a key that stateRowKey has made.
+// shardOfRow returns the shard ID in a key built by stateRowKey.
 func shardOfRow(key []byte) uint32 { return binary.BigEndian.Uint32(key[2:]) }
 
-func logStampKey() []byte { return []byte{logStamp} }
+func logIdentityKey() []byte { return []byte{logIdentity} }
 
 func logPrefix(shard uint32, replica uint64) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{logEntries}, shard)
 	return binary.BigEndian.AppendUint64(b, replica)
 }
 
-// position is the content of a shard's applied row: how far the state has
-// come in the log, and all that Raft and the clocks need to go on from there.
-// The zero position stands before the first entry.
+// Position identifies the last entry applied to a state, and holds what Raft and the log clocks
+// need to continue from there. The zero value precedes the first entry.
 type position struct {
 	index, term uint64
 	now         int64 // log time, µs
-	elapsed     int64 // dedupe clock, µs
-	termBase    int64 // dedupe clock when the current term opened, µs
+	elapsed     int64 // deduplication clock, µs
+	termBase    int64 // Elapsed when the current term opened
 
-	// configuration is the newest of the group, as raft.EncodeConfiguration
-	// gives it and the log holds it; empty before the first.
+	// Configuration is the latest applied configuration in the format of raft.EncodeConfiguration.
+	// It is empty before the first one.
 	configuration      []byte
 	configurationIndex uint64
 }
@@ -71,49 +68,49 @@ func (p position) encode() []byte {
 
 func decodePosition(b []byte) (position, error) {
 	if len(b) == 0 || b[0] != rowVersion {
-		return position{}, kv.Corruptionf("applied row of %d bytes: unknown version", len(b))
+		return position{}, kv.Corruptionf("applied row of %d bytes has an unknown version", len(b))
 	}
 	d := decoder{rest: b[1:]}
 	p := position{index: d.uint64(), term: d.uint64()}
 	p.now, p.elapsed, p.termBase = int64(d.uint64()), int64(d.uint64()), int64(d.uint64())
 	p.configurationIndex = d.uint64()
 	if d.bad || min(p.now, p.elapsed, p.termBase) < 0 {
-		return position{}, kv.Corruptionf("applied row of %d bytes: fields out of range", len(b))
+		return position{}, kv.Corruptionf("applied row of %d bytes is truncated or has a negative time", len(b))
 	}
 	p.configuration = d.rest
 	_, err := decodeConfiguration(p.configuration)
 	return p, err
 }
 
-// decodeConfiguration is raft.DecodeConfiguration with an error for bad bytes,
-// where that one panics, and no servers for no bytes.
+// DecodeConfiguration is like raft.DecodeConfiguration, but returns an error instead of panicking.
+// Empty input yields an empty configuration.
 func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	if len(b) == 0 {
 		return c, nil
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			err = kv.Corruptionf("configuration of %d bytes: %v", len(b), p)
+			err = kv.Corruptionf("invalid configuration of %d bytes: %v", len(b), p)
 		}
 	}()
 	return raft.DecodeConfiguration(b), nil
 }
 
-// Applied says how far the state of a shard has come.
+// Applied describes the last entry applied to a shard's state.
 type Applied struct {
 	Index, Term uint64
-	Now         int64 // log time of the last entry, µs since 1970
-	Elapsed     int64 // dedupe clock at the last entry, µs
+	Now         int64 // log time, in µs since the Unix epoch
+	Elapsed     int64 // deduplication clock, in µs
 }
 
-// ReadApplied returns the applied row of a shard as r shows it; zero where the
-// shard has applied nothing yet.
+// ReadApplied reads a shard's applied row from r. It returns the zero value if nothing has been
+// applied.
 func ReadApplied(r kv.Reader, shard uint32) (Applied, error) {
 	p, err := readPosition(r.Get, shard)
 	return Applied{Index: p.index, Term: p.term, Now: p.now, Elapsed: p.elapsed}, err
 }
 
-// readPosition reads an applied row by get, a Get or a GetDurable.
+// readPosition reads the applied row using get, which is a store's Get or GetDurable.
 func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (position, error) {
 	b, err := get(nil, stateRowKey(stateApplied, shard))
 	if errors.Is(err, kv.ErrNotFound) {
@@ -129,52 +126,52 @@ func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (posi
 	return p, nil
 }
 
-// replicaRow names the replica of a shard on this node.
+// replicaRow identifies the local replica of a shard.
 type replicaRow struct {
-	form   replicaForm
+	origin replicaOrigin
 	number uint64
 }
 
-// replicaForm is how a replica came to be.
-type replicaForm byte
+// replicaOrigin records how a replica was created.
+type replicaOrigin byte
 
 const (
-	replicaFounding replicaForm = 1 // its founding was cut off, if it is found so
-	replicaFounded  replicaForm = 2 // the group's first configuration is in its log
-	replicaJoined   replicaForm = 3 // it waits, or waited, for a leader to add it
+	replicaBootstrapping replicaOrigin = 1 // bootstrap is in progress or was interrupted
+	replicaBootstrapped  replicaOrigin = 2 // the replica wrote the group's first configuration
+	replicaJoined        replicaOrigin = 3 // the replica was created by NewReplica or a split
 )
 
 func (r replicaRow) encode() []byte {
-	return binary.BigEndian.AppendUint64([]byte{rowVersion, byte(r.form)}, r.number)
+	return binary.BigEndian.AppendUint64([]byte{rowVersion, byte(r.origin)}, r.number)
 }
 
 func decodeReplicaRow(b []byte) (replicaRow, error) {
-	if len(b) != 10 || b[0] != rowVersion || b[1] < byte(replicaFounding) || b[1] > byte(replicaJoined) {
-		return replicaRow{}, kv.Corruptionf("replica row of %d bytes: unknown form", len(b))
+	if len(b) != 10 || b[0] != rowVersion || b[1] < byte(replicaBootstrapping) || b[1] > byte(replicaJoined) {
+		return replicaRow{}, kv.Corruptionf("replica row of %d bytes has an unknown format", len(b))
 	}
-	return replicaRow{form: replicaForm(b[1]), number: binary.BigEndian.Uint64(b[2:])}, nil
+	return replicaRow{origin: replicaOrigin(b[1]), number: binary.BigEndian.Uint64(b[2:])}, nil
 }
 
-// stamp ties the three stores of a node together.
-type stamp struct {
-	incarnation [8]byte // random, made when the node was founded
+// identity is written to all three stores of a node, to detect stores that do not belong together.
+type identity struct {
+	incarnation [8]byte // chosen at random when the node is initialized
 	nodeID      string
 }
 
-func (s stamp) encode() []byte {
+func (s identity) encode() []byte {
 	return append(append([]byte{rowVersion}, s.incarnation[:]...), s.nodeID...)
 }
 
-func decodeStamp(b []byte) (stamp, error) {
+func decodeIdentity(b []byte) (identity, error) {
 	if len(b) < 10 || b[0] != rowVersion {
-		return stamp{}, kv.Corruptionf("stamp of %d bytes: unknown version", len(b))
+		return identity{}, kv.Corruptionf("node identity of %d bytes has an unknown format", len(b))
 	}
-	s := stamp{nodeID: string(b[9:])}
+	s := identity{nodeID: string(b[9:])}
 	copy(s.incarnation[:], b[1:])
 	return s, nil
 }
 
-// holdsOnly reports whether store holds no key but, perhaps, key.
+// holdsOnly reports whether store has no keys other than key.
 func holdsOnly(store kv.Store, key []byte) (bool, error) {
 	it, err := store.NewIter(kv.Span{})
 	if err != nil {

@@ -13,13 +13,12 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// oneEntry makes logs keep one entry only, so that truncation shows.
-func oneEntry(c *NodeConfig) { c.Limits.KeepEntries, c.Limits.KeepBytes = 1, 1<<30 }
+// keepOneEntry makes truncation delete as much as possible.
+func keepOneEntry(c *NodeConfig) { c.Limits.KeepEntries, c.Limits.KeepBytes = 1, 1<<30 }
 
-// RULES 1: after a truncation the log holds no configuration; a restart takes
-// it from the applied row.
-func TestRule1_AGroupLeadsAgainAfterItsConfigurationLeftTheLog(t *testing.T) {
-	r := memRig(t, oneEntry).start(1)
+// After truncation, only the applied row holds the configuration.
+func TestRestartAfterConfigurationIsTruncated(t *testing.T) {
+	r := newMemNode(t, keepOneEntry).start(1)
 	for range 10 {
 		r.add(1, "a")
 	}
@@ -36,11 +35,10 @@ func TestRule1_AGroupLeadsAgainAfterItsConfigurationLeftTheLog(t *testing.T) {
 	}
 }
 
-// RULES 5: barriers and no-ops move Raft's indexes but never reach the state
-// machine. Deleting the log by Raft's count leaves a gap behind the state, and
-// the next start ends the process.
-func TestRuleA3_5_BarriersDoNotCarryTruncationPastTheState(t *testing.T) {
-	r := memRig(t, oneEntry).start(1)
+// Barriers and no-ops advance Raft's indexes but never reach the state machine. Truncating by those
+// indexes would leave a gap between the state and the log.
+func TestBarriersDoNotAdvanceTruncation(t *testing.T) {
+	r := newMemNode(t, keepOneEntry).start(1)
 	for range 10 {
 		r.add(1, "a")
 		if err := r.shards[1].raft().Barrier(time.Second).Error(); err != nil {
@@ -66,9 +64,9 @@ func TestRuleA3_5_BarriersDoNotCarryTruncationPastTheState(t *testing.T) {
 	}
 }
 
-// RULES 6: the applied row as the store shows it may be lost with the power.
-func TestRuleA3_6_TruncationStopsAtWhatIsDurable(t *testing.T) {
-	r := memRig(t, oneEntry).start(1)
+// An applied index that has not been flushed can be lost in a power failure.
+func TestTruncationStopsAtDurableIndex(t *testing.T) {
+	r := newMemNode(t, keepOneEntry).start(1)
 	for range 10 {
 		r.add(1, "a")
 	}
@@ -83,7 +81,7 @@ func TestRuleA3_6_TruncationStopsAtWhatIsDurable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st := r.shards[1].Status(); st.FirstLog != durable || st.Durable != durable || st.Written <= durable {
-		t.Fatalf("log begins at %d, durable %d (was %d), cut %d", st.FirstLog, st.Durable, durable, st.Written)
+		t.Fatalf("log starts at %d, durable %d (was %d), written %d", st.FirstLog, st.Durable, durable, st.Written)
 	}
 	r.crash(powerLoss)
 	r.start(1)
@@ -92,22 +90,22 @@ func TestRuleA3_6_TruncationStopsAtWhatIsDurable(t *testing.T) {
 	}
 }
 
-func TestRuleA3_ALogOverItsBoundForcesAFlush(t *testing.T) {
-	r := memRig(t, func(c *NodeConfig) { oneEntry(c); c.Limits.LogBytes = 1 << 20 }).start(1)
+func TestOversizedLogForcesFlush(t *testing.T) {
+	r := newMemNode(t, func(c *NodeConfig) { keepOneEntry(c); c.Limits.LogBytes = 1 << 20 }).start(1)
 	big := "a " + strings.Repeat("x", 100<<10)
 	for range 30 {
 		r.add(1, big)
 	}
-	eventually(t, "the log is short again", func() bool { return r.shards[1].Status().LogBytes < 1<<20 })
+	eventually(t, "the log to be truncated", func() bool { return r.shards[1].Status().LogBytes < 1<<20 })
 	if got := r.add(1, big); got != 31 {
 		t.Errorf("%d, want 31", got)
 	}
 }
 
-// RULES 9: after an election the commit index stands on Raft's no-op, which is
-// never applied. A read must not wait for it.
-func TestRuleA7_9_AnIdleLeaderConfirmsAtOnce(t *testing.T) {
-	r := memRig(t, nil).start(1)
+// The commit index can point to a no-op or barrier, which is never applied. A read must not wait
+// for it.
+func TestReadIndexOnIdleSoleVoter(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
 	r.close()
 	r.start(1)
 	s := r.shards[1]
@@ -116,32 +114,32 @@ func TestRuleA7_9_AnIdleLeaderConfirmsAtOnce(t *testing.T) {
 	}
 	before := s.Status()
 	if before.Commit <= before.Applied {
-		t.Fatalf("commit %d, applied %d: the schedule is not met", before.Commit, before.Applied)
+		t.Fatalf("setup: commit index %d is not above applied index %d", before.Commit, before.Applied)
 	}
 	if err := s.ReadIndex(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestRuleA7_ConcurrentConfirmsShareRoundsBegunAfterThem(t *testing.T) {
-	var c confirmer
+func TestReadIndexCallsShareNextRound(t *testing.T) {
+	var c readIndexer
 	var mu sync.Mutex
-	begun := 0
+	start := 0
 	gate := make(chan struct{})
 	verify := func() error {
 		mu.Lock()
-		begun++
+		start++
 		mu.Unlock()
 		<-gate
 		return nil
 	}
-	rounds := func() int { mu.Lock(); defer mu.Unlock(); return begun }
+	rounds := func() int { mu.Lock(); defer mu.Unlock(); return start }
 	first, _ := c.join(verify)
-	eventually(t, "the first round has begun", func() bool { return rounds() == 1 })
+	eventually(t, "the first round to start", func() bool { return rounds() == 1 })
 	second, _ := c.join(verify)
 	third, _ := c.join(verify)
 	if second == first || second != third {
-		t.Fatal("later calls must share a round that is not begun yet")
+		t.Fatal("later calls must share a round that has not started yet")
 	}
 	close(gate)
 	<-third.done
@@ -151,10 +149,8 @@ func TestRuleA7_ConcurrentConfirmsShareRoundsBegunAfterThem(t *testing.T) {
 	}
 }
 
-// RULES 13: one bad block in the log of group 2 stops group 2 alone, at each
-// start.
-func TestRuleA9_13_ABadLogStopsItsOwnShardOnly(t *testing.T) {
-	r := memRig(t, nil).start(2)
+func TestCorruptLogAffectsOnlyItsShard(t *testing.T) {
+	r := newMemNode(t, nil).start(2)
 	for range 5 {
 		r.add(1, "a")
 		r.add(2, "a")
@@ -167,7 +163,7 @@ func TestRuleA9_13_ABadLogStopsItsOwnShardOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.open()
-	_, err := r.node.StartShard(Config{ID: 2, Machine: newSums(t, r.state, 2)})
+	_, err := r.node.StartShard(Config{ID: 2, Machine: newCounterMachine(t, r.state, 2)})
 	if !errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "shard 2") {
 		t.Fatalf("start of shard 2: %v", err)
 	}
@@ -180,9 +176,9 @@ func TestRuleA9_13_ABadLogStopsItsOwnShardOnly(t *testing.T) {
 	}
 }
 
-// RULES 13, at start: Raft panics where it cannot read what lies behind the state.
-func TestRuleA9_13_ABadEntryBehindTheStateIsAnErrorOfTheStart(t *testing.T) {
-	r := memRig(t, nil).start(1)
+// Raft panics at startup if it cannot read an unapplied entry.
+func TestCorruptUnappliedEntryFailsStart(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
 	if err := r.state.Flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -196,17 +192,17 @@ func TestRuleA9_13_ABadEntryBehindTheStateIsAnErrorOfTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.open()
-	if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); err == nil || !strings.Contains(err.Error(), "unknown version") {
+	if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); err == nil || !strings.Contains(err.Error(), "unknown version") {
 		t.Fatalf("start: %v", err)
 	}
 }
 
-// faultRig is a node with two shards whose log store fails for shard 2 on demand.
-func faultRig(t *testing.T, cfg func(*NodeConfig)) (*rig, *faulty, chan error) {
+// newFaultyNode starts a node with two shards whose log store can fail for shard 2.
+func newFaultyNode(t *testing.T, cfg func(*NodeConfig)) (*testNode, *faultyStore, chan error) {
 	t.Helper()
-	log := &faulty{Store: kv.NewMem(nil), prefix: logPrefix(2, 0)[:5]}
+	log := &faultyStore{Store: kv.NewMem(nil), prefix: logPrefix(2, 0)[:5]}
 	faults := make(chan error, 4)
-	r := newRig(t, kv.NewMem(nil), log, func(c *NodeConfig) {
+	r := newTestNode(t, kv.NewMem(nil), log, func(c *NodeConfig) {
 		c.OnFault = func(shard uint32, err error) {
 			if shard == 2 {
 				faults <- err
@@ -219,13 +215,13 @@ func faultRig(t *testing.T, cfg func(*NodeConfig)) (*rig, *faulty, chan error) {
 	return r.start(2), log, faults
 }
 
-func TestRuleA9_AFailingAppendStopsItsShardWithTheOutcomeUnknown(t *testing.T) {
-	r, log, faults := faultRig(t, nil)
+func TestFailedAppendStopsReplica(t *testing.T) {
+	r, log, faults := newFaultyNode(t, nil)
 	r.add(2, "a")
 	disk := errors.New("disk on fire")
-	log.set(func(f *faulty) { f.setErr = disk })
+	log.set(func(f *faultyStore) { f.setErr = disk })
 	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, disk) {
-		t.Errorf("the command on its way: %v", err)
+		t.Errorf("in-flight command: unexpected error %v", err)
 	}
 	if err := <-faults; !errors.Is(err, disk) {
 		t.Errorf("OnFault: %v", err)
@@ -234,7 +230,7 @@ func TestRuleA9_AFailingAppendStopsItsShardWithTheOutcomeUnknown(t *testing.T) {
 		t.Errorf("the next command: %v", err)
 	}
 	if err := r.shards[2].ReadIndex(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
-		t.Errorf("Confirm: %v", err)
+		t.Errorf("ReadIndex: %v", err)
 	}
 	if got := r.add(1, "a"); got != 1 {
 		t.Errorf("shard 1: %d", got)
@@ -242,63 +238,63 @@ func TestRuleA9_AFailingAppendStopsItsShardWithTheOutcomeUnknown(t *testing.T) {
 	if err := r.shards[2].Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
-	if got := r.machines[2].leads; len(got) != 2 || got[1] {
-		t.Errorf("Lead was called with %v", got)
+	if got := r.machines[2].leaderChanges; len(got) != 2 || got[1] {
+		t.Errorf("unexpected SetLeader calls %v", got)
 	}
-	log.set(func(f *faulty) { f.setErr = nil })
-	r.startShard(2) // a restart of the shard heals it
+	log.set(func(f *faultyStore) { f.setErr = nil })
+	r.startShard(2) // A restart clears the failure.
 	if err := r.shards[2].WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
 	r.add(2, "a")
 }
 
-func TestRuleA9_AnAppendThatHangsStopsItsShard(t *testing.T) {
-	// The patience is the node's: on a busy machine the other shard must not run out of it.
-	r, log, faults := faultRig(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 5 * time.Second })
+func TestStalledAppendStopsReplica(t *testing.T) {
+	// The timeout also applies to the healthy shard, so it must allow for a busy machine.
+	r, log, faults := newFaultyNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 5 * time.Second })
 	wait := make(chan struct{})
-	log.set(func(f *faulty) { f.setWait = wait })
+	log.set(func(f *faultyStore) { f.setWait = wait })
 	p, err := r.shards[2].ProposeAsync([]byte("a"), Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "takes longer") {
-		t.Errorf("the command on its way: %v", err)
+	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
+		t.Errorf("in-flight command: unexpected error %v", err)
 	}
 	<-faults
 	if got := r.add(1, "a"); got != 1 {
 		t.Errorf("shard 1: %d", got)
 	}
 	close(wait)
-	log.set(func(f *faulty) { f.setWait = nil })
+	log.set(func(f *faultyStore) { f.setWait = nil })
 }
 
 // A read of the log fails under a running Raft, on one of its goroutines.
 func TestRuleA9_AFailingReadEndsNoProcess(t *testing.T) {
-	r, log, faults := faultRig(t, nil)
+	r, log, faults := newFaultyNode(t, nil)
 	disk := errors.New("disk on fire")
-	log.set(func(f *faulty) { f.getErr = disk })
+	log.set(func(f *faultyStore) { f.getErr = disk })
 	l := r.shards[2].log
 	l.mu.Lock()
-	l.recent = recentLog{} // it is read from the store
+	l.cache = entryCache{} // Force a read from the store.
 	l.mu.Unlock()
 	g := guardedLog{logStore: l, guard: r.shards[2].instance.Load().guard, whole: func() bool { return true }}
-	ended := make(chan bool)
+	done := make(chan bool)
 	go func() { // as a goroutine of Raft would
-		defer close(ended)
+		defer close(done)
 		var out raft.Log
 		err := g.GetLog(1, &out)
 		t.Errorf("the call returned %v", err)
 	}()
-	<-ended
+	<-done
 	if err := <-faults; !errors.Is(err, disk) {
 		t.Errorf("OnFault: %v", err)
 	}
 }
 
-func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
+func TestMachineFailureAffectsOnlyItsShard(t *testing.T) {
 	for _, cmd := range []string{"corrupt", "panic"} {
-		r, _, faults := faultRig(t, nil)
+		r, _, faults := newFaultyNode(t, nil)
 		r.add(2, "a")
 		if _, err := r.shards[2].Propose(ctx(t), []byte(cmd)); !errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Errorf("%s: %v", cmd, err)
@@ -310,8 +306,8 @@ func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
 		r.add(1, "a")
 		r.close()
 		r.start(1)
-		// The entry is in the log: shard 2 fails again, and says so.
-		s, err := r.node.StartShard(Config{ID: 2, Machine: newSums(t, r.state, 2)})
+		// The entry is in the log, so shard 2 fails again.
+		s, err := r.node.StartShard(Config{ID: 2, Machine: newCounterMachine(t, r.state, 2)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -322,8 +318,8 @@ func TestAMachineThatFailsStopsItsShardOnly(t *testing.T) {
 	}
 }
 
-func TestRuleA8_StoresOfDifferentNodesAreRefused(t *testing.T) {
-	a, b := memRig(t, nil).start(1), memRig(t, nil).start(1)
+func TestMismatchedStoresAreRejected(t *testing.T) {
+	a, b := newMemNode(t, nil).start(1), newMemNode(t, nil).start(1)
 	a.add(1, "a")
 	a.close()
 	b.close()
@@ -331,11 +327,11 @@ func TestRuleA8_StoresOfDifferentNodesAreRefused(t *testing.T) {
 		change func(c *NodeConfig)
 		says   string
 	}{
-		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store is of node"},
-		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store is of node"},
-		"foreign stable": {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store is of node"},
-		"lost state":     {func(c *NodeConfig) { c.State = kv.NewMem(nil) }, "the state store carries no stamp"},
-		"lost log":       {func(c *NodeConfig) { c.Log = kv.NewMem(nil) }, "the log store carries no stamp"},
+		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store belongs to node"},
+		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store belongs to node"},
+		"foreign stable": {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store belongs to node"},
+		"lost state":     {func(c *NodeConfig) { c.State = kv.NewMem(nil) }, "the state store has no node identity"},
+		"lost log":       {func(c *NodeConfig) { c.Log = kv.NewMem(nil) }, "the log store has no node identity"},
 		"lost stable":    {func(c *NodeConfig) { c.StablePath += ".new" }, "the state store holds data"},
 		"other identity": {func(c *NodeConfig) { c.NodeID = "n2" }, "configured as"},
 	} {
@@ -355,14 +351,14 @@ func TestRuleA8_StoresOfDifferentNodesAreRefused(t *testing.T) {
 	}
 }
 
-func TestRuleA8_AFoundingCutOffAnywhereBeginsAnew(t *testing.T) {
-	r := memRig(t, nil)
-	for _, leave := range []string{"stamp of the state", "stamp of the log"} {
-		key, store := stateStampKey(), r.state
-		if leave == "stamp of the log" {
-			key, store = logStampKey(), r.log
+func TestInterruptedBootstrapStartsOver(t *testing.T) {
+	r := newMemNode(t, nil)
+	for _, leave := range []string{"state", "log"} {
+		key, store := stateIdentityKey(), r.state
+		if leave == "log" {
+			key, store = logIdentityKey(), r.log
 		}
-		if err := setSync(store, key, stamp{nodeID: "half"}.encode()); err != nil {
+		if err := setSync(store, key, identity{nodeID: "half"}.encode()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -370,7 +366,7 @@ func TestRuleA8_AFoundingCutOffAnywhereBeginsAnew(t *testing.T) {
 	r.add(1, "a")
 	old := r.shards[1].Status().Replica
 	r.close()
-	// The group's founding was cut off before its row said so.
+	// Simulate a crash before the replica row recorded the end of the bootstrap.
 	row, err := r.state.Get(nil, stateRowKey(stateReplica, 1))
 	if err != nil {
 		t.Fatal(err)
@@ -383,12 +379,12 @@ func TestRuleA8_AFoundingCutOffAnywhereBeginsAnew(t *testing.T) {
 	}
 	r.start(1)
 	if got := r.shards[1].Status().Replica; got == old || !strings.HasPrefix(got, "n1-") {
-		t.Errorf("replica %s, was %s: a new one needs a new id", got, old)
+		t.Errorf("replica ID = %s, want one other than %s", got, old)
 	}
 }
 
-func TestRuleA4_ALogThatLostEntriesIsRefused(t *testing.T) {
-	for name, ruin := range map[string]func(b kv.Batch, l *logStore, applied uint64) error{
+func TestLogWithLostEntriesIsRejected(t *testing.T) {
+	for name, corrupt := range map[string]func(b kv.Batch, l *logStore, applied uint64) error{
 		"all": func(b kv.Batch, l *logStore, _ uint64) error { return b.DeleteRange(kv.PrefixSpan(l.prefix)) },
 		"the tail": func(b kv.Batch, l *logStore, a uint64) error {
 			return b.DeleteRange(kv.Span{Lower: l.key(a), Upper: l.key(a + 9)})
@@ -397,25 +393,25 @@ func TestRuleA4_ALogThatLostEntriesIsRefused(t *testing.T) {
 			return b.Set(l.key(a), appendLog(nil, &raft.Log{Type: raft.LogCommand, Term: 99}))
 		},
 	} {
-		r := memRig(t, nil).start(1)
+		r := newMemNode(t, nil).start(1)
 		for range 5 {
 			r.add(1, "a")
 		}
 		l, applied := r.shards[1].log, r.shards[1].Status().Applied
 		r.close()
 		b := r.log.NewBatch()
-		if err := errors.Join(ruin(b, l, applied), b.Commit(kv.Sync), b.Close()); err != nil {
+		if err := errors.Join(corrupt(b, l, applied), b.Commit(kv.Sync), b.Close()); err != nil {
 			t.Fatal(err)
 		}
 		r.open()
-		if _, err := r.node.StartShard(Config{ID: 1, Machine: newSums(t, r.state, 1)}); !errors.Is(err, ErrLogLost) {
+		if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); !errors.Is(err, ErrLogLost) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestTheStableStoreIsLocked(t *testing.T) {
-	r := memRig(t, nil)
+func TestStableStoreIsLocked(t *testing.T) {
+	r := newMemNode(t, nil)
 	r.open()
 	if _, err := OpenNode(r.config()); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("second node on the file: %v", err)

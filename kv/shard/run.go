@@ -40,9 +40,9 @@ type instance struct {
 func (s *Shard) start(row replicaRow) error {
 	cfg := s.node.cfg
 	s.proposer = &proposer{
-		shard: s.id, limits: cfg.Limits, queue: s.queue, fsm: s.fsm, log: s.node.journal, clock: cfg.Clock, clocks: s.clocks,
-		raft: s.raft, notify: make(chan bool, 16), looks: make(chan look),
-		opened: make(chan openedTerm), finished: make(chan *flight), stop: make(chan struct{}),
+		shard: s.id, limits: cfg.Limits, queue: s.queue, fsm: s.fsm, committer: s.node.committer, clock: cfg.Clock, sampleClocks: s.sampleClocks,
+		raft: s.raft, notify: make(chan bool, 16), samples: make(chan clockSample),
+		opened: make(chan openTermResult), finished: make(chan *inflightEntry), stop: make(chan struct{}),
 	}
 	s.lines = newLines(cfg.Clock, 2*s.heartbeat(), func(ctx context.Context, replica string) (c net.Conn, err error) {
 		return s.instance.Load().streams.dial(ctx, replica, forQuestions)
@@ -59,7 +59,7 @@ func (s *Shard) run(row replicaRow) (err error) {
 	cfg := s.node.cfg
 	i := &instance{guard: newGuard(s)}
 	log := guardedLog{logStore: s.log, guard: i.guard, whole: s.wholeLog, logged: func(commands int) {
-		s.proposer.logged(commands)
+		s.proposer.onStored(commands)
 		if i.transport != nil {
 			i.transport.pacer.ring()
 		}
@@ -79,18 +79,18 @@ func (s *Shard) run(row replicaRow) (err error) {
 			_ = i.transport.Close()
 		}
 	}()
-	if row.form == replicaFounding {
+	if row.origin == replicaBootstrapping {
 		self := raft.Server{ID: raft.ServerID(s.replica), Address: raft.ServerAddress(s.replica)}
 		err := raft.BootstrapCluster(conf, log, stable, snaps, transport, raft.Configuration{Servers: []raft.Server{self}})
 		if err != nil {
 			return fmt.Errorf("shard %d: found the group: %w", s.id, err)
 		}
-		row.form = replicaFounded
+		row.origin = replicaBootstrapped
 		if err := setSync(cfg.State, stateRowKey(stateReplica, s.id), row.encode()); err != nil {
 			return fmt.Errorf("shard %d: replica row: %w", s.id, err)
 		}
 	}
-	if err := raiseTerm(stable, s.fsm.cut.Load().term); err != nil {
+	if err := raiseTerm(stable, s.fsm.written.Load().term); err != nil {
 		return fmt.Errorf("shard %d: term: %w", s.id, err)
 	}
 	if i.raft, err = raft.NewRaft(conf, s.fsm, log, stable, snaps, transport); err != nil {
@@ -123,7 +123,7 @@ func (s *Shard) openTransport(i *instance) raft.Transport {
 		MaxPool: transportPool, Timeout: transportTimeout, Logger: raftLogger(s.logger, s.closing, i.guard.ended),
 	})
 	t := i.transport
-	t.fresh, t.position, t.lease = &s.fsm.fresh, s.lastPosition, s.heartbeat()
+	t.fresh, t.position, t.lease = &s.fsm.freshness, s.lastPosition, s.heartbeat()
 	t.begins = func(term uint64) bool {
 		return (s.proposer.openTerm.Load() == term || !s.mayYetSplit()) && s.wholeLog()
 	}
@@ -131,14 +131,14 @@ func (s *Shard) openTransport(i *instance) raft.Transport {
 		if first, _ := s.log.bounds(); first > 0 {
 			return first - 1
 		}
-		return s.fsm.cut.Load().index
+		return s.fsm.written.Load().index
 	}
 	t.stands = func(term uint64) standing {
 		r := t.raft.Load()
 		if r == nil {
 			return standing{}
 		}
-		return standing{s.proposer.openTerm.Load() == term, s.fsm.reached.Load(), r.CommitIndex()}
+		return standing{s.proposer.openTerm.Load() == term, s.fsm.appliedIndex.Load(), r.CommitIndex()}
 	}
 	return i.transport
 }
@@ -154,7 +154,7 @@ func (s *Shard) heartbeat() time.Duration {
 
 // alone reports whether this replica is the only member of its group.
 func (s *Shard) alone(row replicaRow) bool {
-	if row.form == replicaFounding {
+	if row.origin == replicaBootstrapping {
 		return true
 	}
 	c, err := decodeConfiguration(s.fsm.applied.configuration)
@@ -181,11 +181,11 @@ func raftConfig(replica string, heartbeat time.Duration, notify chan<- bool) *ra
 func (i *instance) shutdown() {
 	i.guard.free()
 	i.ending.Do(func() { // Raft lets only the first caller wait
-		ended := i.raft.Shutdown()
+		done := i.raft.Shutdown()
 		if i.transport != nil {
 			i.transport.breakOff() // Raft waits for answers otherwise
 		}
-		_ = ended.Error()
+		_ = done.Error()
 	})
 }
 
@@ -197,7 +197,7 @@ func (s *Shard) supervise() {
 	wg.Go(s.proposer.run)
 	reason := s.serve()
 	s.queue.close(reason)
-	s.confirm.close(reason)
+	s.readIndex.close(reason)
 	if s.fault.get() == nil {
 		s.drain()
 		s.handOver()
@@ -214,20 +214,20 @@ func (s *Shard) supervise() {
 	s.drain() // Raft answers its futures while it still runs
 
 	go func() {
-		defer close(s.ended)
+		defer close(s.exited)
 		s.awaitState()
 		s.instance.Load().shutdown()
-		_ = s.fsm.settle(func() {}) // or the next start has to apply it again
+		_ = s.fsm.flush(func() {}) // or the next start has to apply it again
 		close(s.proposer.stop)
 		s.lines.close()
 		wg.Wait()
 		s.proposer.awaiting.Wait()
-		s.confirm.wg.Wait()
+		s.readIndex.wg.Wait()
 	}()
 	select {
-	case <-s.ended:
-	case <-time.After(s.patience()):
-		s.closeErr = fmt.Errorf("shard %d: a store call has not returned for %v; left behind", s.id, s.patience())
+	case <-s.exited:
+	case <-time.After(s.storeTimeout()):
+		s.closeErr = fmt.Errorf("shard %d: a store call has not returned for %v; left behind", s.id, s.storeTimeout())
 	}
 	s.proposer.abandon(reason)
 }
@@ -235,7 +235,7 @@ func (s *Shard) supervise() {
 // awaitState waits for a call that hangs in the state store, and for the answers that Raft gives
 // behind it. Once Raft is ended it gives none, and whoever waits for one would wait for ever.
 func (s *Shard) awaitState() {
-	hangs := func() bool { return s.works.apply.began.Load() != 0 && s.proposer.futures.Load() != 0 }
+	hangs := func() bool { return s.timers.apply.began.Load() != 0 && s.proposer.futures.Load() != 0 }
 	if !hangs() {
 		return
 	}
@@ -256,7 +256,7 @@ func (s *Shard) serve() error {
 			return kv.ErrStopped
 		case <-s.fault.ch:
 			return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, s.fault.err)
-		case index := <-s.stale:
+		case index := <-s.restartAt:
 			if err := s.restart(index); err != nil {
 				s.fault.set(err)
 			}
@@ -271,18 +271,18 @@ func (s *Shard) restart(index uint64) error {
 	for end := time.Now().Add(time.Second); old.raft.AppliedIndex() < index && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		old.shutdown()
 	}()
 	select {
-	case <-ended:
-	case <-time.After(s.patience()):
-		return fmt.Errorf("shard %d: after an install: Raft has not ended within %v", s.id, s.patience())
+	case <-done:
+	case <-time.After(s.storeTimeout()):
+		return fmt.Errorf("shard %d: after an install: Raft has not ended within %v", s.id, s.storeTimeout())
 	}
 	s.logger.Info("the log ended on another branch than the snapshot; Raft begins anew", "index", index)
-	return s.run(replicaRow{form: replicaJoined})
+	return s.run(replicaRow{origin: replicaJoined})
 }
 
 // handOver gives the leadership to another voter, so that none has to find out by
@@ -291,7 +291,7 @@ func (s *Shard) handOver() {
 	if s.proposer.openTerm.Load() == 0 {
 		return
 	}
-	next := s.nextLeader(context.Background())
+	next := s.pickSuccessor(context.Background())
 	if next == "" {
 		return
 	}
@@ -311,13 +311,13 @@ func (s *Shard) handOver() {
 	s.logger.Info("the leadership was not handed over in time", "to", next)
 }
 
-// patience is how long the shard waits for its stores.
-func (s *Shard) patience() time.Duration { return s.node.cfg.Limits.StoreTimeout }
+// storeTimeout is how long the shard waits for its stores.
+func (s *Shard) storeTimeout() time.Duration { return s.node.cfg.Limits.StoreTimeout }
 
 // drain waits until nothing is on its way, no longer than a part of the patience.
 func (s *Shard) drain() {
-	for end := time.Now().Add(s.patience() / drainPart); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if s.queue.empty() && s.proposer.futures.Load() == 0 && !s.confirm.running() {
+	for end := time.Now().Add(s.storeTimeout() / drainPart); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if s.queue.empty() && s.proposer.futures.Load() == 0 && !s.readIndex.running() {
 			return
 		}
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// Config is what one shard needs.
+// Config configures one replica.
 type Config struct {
 	ID uint32
-	// Machine has loaded its state from the node's state store as it stands;
-	// the entries behind the applied row follow by Apply.
+	// Machine must already have loaded its state from NodeConfig.State. The shard applies the
+	// entries after the stored applied index.
 	Machine statemachine.Machine
-	// Join: this replica founds no group. Node.NewReplica has made its rows; it waits
-	// empty for a leader to add it.
+	// Join prevents the replica from bootstrapping a new group. The replica must already exist, for
+	// example through Node.NewReplica.
 	Join bool
 }
 
@@ -33,51 +33,49 @@ type Shard struct {
 	node    *Node
 	logger  *slog.Logger
 
-	instance atomic.Pointer[instance]
-	log      *logStore
-	fsm      *fsm
-	queue    *queue
-	proposer *proposer
-	confirm  confirmer
-	fault    *fault
+	instance  atomic.Pointer[instance]
+	log       *logStore
+	fsm       *fsm
+	queue     *queue
+	proposer  *proposer
+	readIndex readIndexer
+	fault     *fault
 
-	caughtUp  atomic.Bool
-	confirmed atomic.Int64 // when the newest round began that confirmed it, as pulse.now
+	caughtUp   atomic.Bool
+	verifiedAt atomic.Int64 // start of the last successful ReadIndex, from pauseDetector.now
 
 	lines *lines
 	pins  pins
 
-	durable   atomic.Pointer[knownDurable]
-	works     works
+	durable   atomic.Pointer[cachedDurableIndex]
+	timers    works
 	givingWay atomic.Bool
 	gaveWay   atomic.Int64 // when it was last handed over for the disk
 	handovers atomic.Uint64
 
-	stale    chan uint64   // Raft is to begin anew, behind this entry
-	closing  chan struct{} // closed by Close
-	closer   sync.Once
-	done     chan struct{} // closed when everything has stopped, or is left behind
-	closeErr error         // set before done is closed
-	ended    chan struct{} // closed when everything has stopped
-	leaver   sync.Once
+	restartAt      chan uint64   // requests a Raft restart after the snapshot at this index
+	closing        chan struct{} // closed by Close
+	closeOnce      sync.Once
+	done           chan struct{} // closed when shutdown has finished or timed out
+	closeErr       error         // set before done is closed
+	exited         chan struct{} // closed when all goroutines have exited
+	unregisterOnce sync.Once
 }
 
-// StartShard starts this node's replica of shard cfg.ID and returns before it
-// leads (see Ready). The first start founds a group with this replica as its
-// one voter. A log that lacks entries is ErrLogLost; stored bytes that cannot
-// be right are kv.ErrCorruption. Neither touches the node's other shards. Where a replica
-// runs, or has not ended, it is ErrRunning.
+// StartShard starts the local replica of a shard and returns without waiting for an election.
+// Unless cfg.Join is set, the first start bootstraps a group with this replica as its only voter.
+// Errors such as ErrLogLost, kv.ErrCorruption and ErrRunning do not affect other shards.
 func (n *Node) StartShard(cfg Config) (*Shard, error) {
-	n.making.Lock()
-	defer n.making.Unlock()
-	if err := n.free(cfg.ID); err != nil {
+	n.replicaMu.Lock()
+	defer n.replicaMu.Unlock()
+	if err := n.checkNotRunning(cfg.ID); err != nil {
 		return nil, fmt.Errorf("shard %d: start: %w", cfg.ID, err)
 	}
 	s := &Shard{
 		id: cfg.ID, node: n, fault: newFault(),
-		queue: newQueue(cfg.ID, n.cfg.Limits.QueueCommands, n.cfg.Limits.QueueBytes),
-		stale: make(chan uint64, 1), closing: make(chan struct{}),
-		done: make(chan struct{}), ended: make(chan struct{}),
+		queue:     newQueue(cfg.ID, n.cfg.Limits.QueueCommands, n.cfg.Limits.QueueBytes),
+		restartAt: make(chan uint64, 1), closing: make(chan struct{}),
+		done: make(chan struct{}), exited: make(chan struct{}),
 	}
 	if err := s.open(cfg); err != nil {
 		if s.log != nil {
@@ -96,22 +94,22 @@ func (s *Shard) open(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	s.replica = replicaID(s.node.stamp.nodeID, row.number)
+	s.replica = replicaID(s.node.identity.nodeID, row.number)
 	s.logger = s.node.cfg.Logger.With("shard", s.id)
 	if s.fsm, err = newFSM(s.id, s.node.cfg.State, cfg.Machine, s.fault); err != nil {
 		return err
 	}
-	s.log, err = openLogStore(s.node.journal, s.id, row.number, &s.node.logBytes, s.node.logGrown)
+	s.log, err = openLogStore(s.node.committer, s.id, row.number, &s.node.logBytes, s.node.checkLogSize)
 	if err != nil {
 		return err
 	}
-	s.fsm.installed, s.fsm.replica = s.installed, s.replica
-	s.fsm.applying = callTimer{s.node.disk, &s.works.apply}
-	s.fsm.committing = callTimer{s.node.disk, &s.works.commit}
+	s.fsm.onInstall, s.fsm.replica = s.onInstall, s.replica
+	s.fsm.applying = callTimer{s.node.disk, &s.timers.apply}
+	s.fsm.committing = callTimer{s.node.disk, &s.timers.commit}
 	if _, _, err := s.log.discardStale(s.fsm.installedAt); err != nil {
 		return err
 	}
-	if err := checkLog(s.id, s.log, row.form, s.fsm.applied, s.fsm.installedAt); err != nil {
+	if err := checkLog(s.id, s.log, row.origin, s.fsm.applied, s.fsm.installedAt); err != nil {
 		return err
 	}
 	if s.fsm.installedAt != (installedRow{}) {
@@ -138,14 +136,14 @@ func (n *Node) replica(shard uint32, join bool) (replicaRow, error) {
 		if err != nil {
 			return row, fmt.Errorf("shard %d: %w", shard, err)
 		}
-		if row.form != replicaFounding {
+		if row.origin != replicaBootstrapping {
 			return row, nil
 		}
 	}
 	if join {
 		return replicaRow{}, fmt.Errorf("shard %d: %w", shard, ErrNoReplica)
 	}
-	row := replicaRow{form: replicaFounding, number: randomNumber()}
+	row := replicaRow{origin: replicaBootstrapping, number: randomNumber()}
 	if err := clearLogs(n.cfg.Log, shard); err != nil {
 		return row, err
 	}
@@ -155,18 +153,17 @@ func (n *Node) replica(shard uint32, join bool) (replicaRow, error) {
 	return row, nil
 }
 
-// checkLog makes sure that the log holds what the state proves was in it. A
-// replica that lost entries must not vote or lead: it may have acknowledged
-// what it lost.
-func checkLog(id uint32, log *logStore, form replicaForm, at position, installed installedRow) error {
+// checkLog verifies that the log is consistent with the applied state. A replica that lost entries
+// must not vote or lead, because it may have acknowledged them.
+func checkLog(id uint32, log *logStore, origin replicaOrigin, at position, installed installedRow) error {
 	first, last := log.bounds()
 	switch {
-	case form == replicaFounding, form == replicaJoined && last == 0 && at.index == 0,
-		last == 0 && at.index == installed.index && at.index > 0: // nothing came after the install
+	case origin == replicaBootstrapping, origin == replicaJoined && last == 0 && at.index == 0,
+		last == 0 && at.index == installed.index && at.index > 0: // No entry has followed the snapshot yet.
 		return nil
 	case last == 0 || last < at.index || first > at.index+1:
-		return fmt.Errorf("shard %d: %w: it holds entries %d to %d, the state has applied %d: "+
-			"bring the log back, or remove this replica and let it be rebuilt", id, ErrLogLost, first, last, at.index)
+		return fmt.Errorf("shard %d: %w: it holds entries %d to %d, but the applied index is %d; "+
+			"restore the log, or remove this replica so that it is rebuilt", id, ErrLogLost, first, last, at.index)
 	case at.index < first:
 		return nil
 	}
@@ -175,81 +172,82 @@ func checkLog(id uint32, log *logStore, form replicaForm, at position, installed
 		return err
 	}
 	if entry.Term != at.term {
-		return fmt.Errorf("shard %d: %w: entry %d is of term %d, the state applied it in term %d",
+		return fmt.Errorf("shard %d: %w: entry %d has term %d, but the applied entry had term %d",
 			id, ErrLogLost, at.index, entry.Term, at.term)
 	}
 	return nil
 }
 
-// installed brings the log in line with a snapshot that was installed. Where Raft goes
+// onInstall brings the log in line with a snapshot that was installed. Where Raft goes
 // on with the end of the log it knew, it has to begin anew.
-func (s *Shard) installed(r installedRow) error {
+func (s *Shard) onInstall(r installedRow) error {
 	discarded, last, err := s.log.discardStale(r)
 	if err == nil && discarded && last >= r.index {
 		s.instance.Load().guard.retire()
-		s.stale <- r.index // of capacity 1, and Raft installs one snapshot
+		s.restartAt <- r.index // of capacity 1, and Raft installs one snapshot
 	}
 	return err
 }
 
-// Close stops the replica. Entries on their way are waited for; what could not
-// be answered is ErrOutcomeUnknown. It returns when all goroutines have ended; an error
-// says that a store call hangs and was left behind. Until that call has returned, the
-// replica is neither started anew nor destroyed: it could change what is the next one's.
+// Close stops the replica and waits for its goroutines. In-flight proposals that do not finish in
+// time fail with kv.ErrOutcomeUnknown.
+//
+// An error means that a store call is stuck. The replica cannot be restarted or destroyed until
+// that call returns, because the call could overwrite the data of its successor.
 func (s *Shard) Close() error {
-	s.closer.Do(func() { close(s.closing) })
+	s.closeOnce.Do(func() { close(s.closing) })
 	<-s.done
 	if s.closeErr == nil {
-		s.leaver.Do(s.leave)
+		s.unregisterOnce.Do(s.unregister)
 	} else {
-		s.leaver.Do(func() {
+		s.unregisterOnce.Do(func() {
 			go func() {
-				<-s.ended
-				s.leave()
+				<-s.exited
+				s.unregister()
 			}()
 		})
 	}
 	return s.closeErr
 }
 
-// leave takes the replica off its node.
-func (s *Shard) leave() {
+// unregister removes the replica from its node.
+func (s *Shard) unregister() {
 	s.node.mu.Lock()
 	defer s.node.mu.Unlock()
 	delete(s.node.shards, s.id)
 	s.node.logBytes.Add(-s.log.bytes())
 }
 
-// Fail stops the replica for damage to its state that its owner has found.
+// Fail stops the replica with err. The caller uses it after finding corruption in the state.
 func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %d: %w", s.id, err)) }
 
-// Flush has all that was applied here written to the state store, and calls do before
-// anything else is applied. do must not wait. Where a store call hangs it gives up, with
-// ErrStopped: who reads all the time would hold up the end of the process.
+// Flush writes all applied entries to the state store and calls do before anything else is applied.
+// do must not block. If the store is stuck, Flush returns kv.ErrStopped after Limits.StoreTimeout,
+// so that readers cannot block process shutdown.
 func (s *Shard) Flush(do func()) error {
-	var decided atomic.Bool // do was begun, or is not to be any more
-	ended := make(chan error, 1)
+	var decided atomic.Bool // set by whichever comes first, do or the timeout
+	done := make(chan error, 1)
 	go func() {
-		ended <- s.fsm.settle(func() {
+		done <- s.fsm.flush(func() {
 			if !decided.Swap(true) {
 				do()
 			}
 		})
 	}()
-	late := time.NewTimer(s.patience())
-	defer late.Stop()
+	timer := time.NewTimer(s.storeTimeout())
+	defer timer.Stop()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return err
-	case <-late.C:
+	case <-timer.C:
 	}
 	if decided.Swap(true) {
-		return <-ended
+		return <-done
 	}
-	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, kv.ErrStopped, s.patience())
+	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, kv.ErrStopped, s.storeTimeout())
 }
 
-// WaitForLeadership returns nil once this replica leads with its term open.
+// WaitForLeadership waits until this replica is the leader and accepts proposals.
 func (s *Shard) WaitForLeadership(ctx context.Context) error {
 	t := time.NewTicker(time.Millisecond)
 	defer t.Stop()
@@ -261,7 +259,7 @@ func (s *Shard) WaitForLeadership(ctx context.Context) error {
 		case <-s.done:
 			return fmt.Errorf("shard %d: %w", s.id, kv.ErrStopped)
 		case <-ctx.Done():
-			return fmt.Errorf("shard %d: not leading: %w", s.id, ctx.Err())
+			return fmt.Errorf("shard %d: wait for leadership: %w", s.id, ctx.Err())
 		}
 	}
 	return nil

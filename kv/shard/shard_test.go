@@ -8,16 +8,16 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func TestProposeAnswersAppliesAndSurvivesRestart(t *testing.T) {
-	r := memRig(t, nil).start(2)
+func TestProposeSurvivesRestart(t *testing.T) {
+	r := newMemNode(t, nil).start(2)
 	for i := int64(1); i <= 20; i++ {
 		if got := r.add(1, "a"); got != i {
-			t.Fatalf("answer %d, want %d", got, i)
+			t.Fatalf("got %d, want %d", got, i)
 		}
 	}
 	r.add(2, "a")
 	if got := r.machines[1].get("a"); got != 20 {
-		t.Fatalf("published %d, want 20: an answer must be visible", got)
+		t.Fatalf("published %d, want 20: acknowledged writes must be visible", got)
 	}
 	r.close()
 	r.start(2)
@@ -29,8 +29,8 @@ func TestProposeAnswersAppliesAndSurvivesRestart(t *testing.T) {
 	}
 }
 
-func TestConcurrentCommandsShareEntriesAndEachHasItsAnswer(t *testing.T) {
-	r := memRig(t, nil).start(1)
+func TestConcurrentCommandsShareEntries(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
 	const callers, each = 64, 50
 	var mu sync.Mutex
 	seen := map[int64]bool{}
@@ -45,7 +45,7 @@ func TestConcurrentCommandsShareEntriesAndEachHasItsAnswer(t *testing.T) {
 				}
 				mu.Lock()
 				if seen[v.(int64)] {
-					t.Errorf("answer %d given twice", v)
+					t.Errorf("result %d was returned twice", v)
 				}
 				seen[v.(int64)] = true
 				mu.Unlock()
@@ -55,27 +55,27 @@ func TestConcurrentCommandsShareEntriesAndEachHasItsAnswer(t *testing.T) {
 	wg.Wait()
 	st := r.shards[1].Status()
 	if len(seen) != callers*each || st.Commands != callers*each {
-		t.Fatalf("%d answers, %d commands, want %d", len(seen), st.Commands, callers*each)
+		t.Fatalf("%d results, %d commands, want %d", len(seen), st.Commands, callers*each)
 	}
 	if st.Entries >= st.Commands {
-		t.Errorf("%d commands took %d entries: nothing was gathered", st.Commands, st.Entries)
+		t.Errorf("%d commands used %d entries, want fewer", st.Commands, st.Entries)
 	}
 	if err := r.shards[1].ReadIndex(ctx(t)); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestCloseRefusesWithItsOwnError(t *testing.T) {
-	r := memRig(t, nil).start(1)
+func TestClosedShardReturnsErrStopped(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
 	s := r.shards[1]
 	r.close()
 	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrStopped) {
 		t.Errorf("Propose after Close: %v", err)
 	}
 	if err := s.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrStopped) {
-		t.Errorf("Confirm after Close: %v", err)
+		t.Errorf("ReadIndex after Close: %v", err)
 	}
-	if got := r.machines[1].leads; len(got) != 2 || !got[0] || got[1] {
-		t.Errorf("Lead was called with %v, want [true false]", got)
+	if got := r.machines[1].leaderChanges; len(got) != 2 || !got[0] || got[1] {
+		t.Errorf("SetLeader calls = %v, want [true false]", got)
 	}
 }

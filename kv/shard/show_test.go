@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// cutAt is where the state store says that the state stands.
-func cutAt(t testing.TB, store kv.Reader) uint64 {
+// writtenIndex returns the applied index in the state store.
+func writtenIndex(t testing.TB, store kv.Reader) uint64 {
 	t.Helper()
 	p, err := readPosition(store.Get, 1)
 	if err != nil {
@@ -22,30 +22,29 @@ func cutAt(t testing.TB, store kv.Reader) uint64 {
 	return p.index
 }
 
-// What a machine shows is answered without a cut. A cut comes where it has to, and has all of it.
-func TestWhatIsShownIsCutLater(t *testing.T) {
+func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 	store := kv.NewMem(nil)
 	s, m := testFSM(t, store)
-	m.shows = func() bool { return true }
-	s.policy.shown = 3
-	want := func(value int64, cut uint64) {
+	m.deferWrite = func() bool { return true }
+	s.policy.maxDeferred = 3
+	want := func(value int64, written uint64) {
 		t.Helper()
-		if got, at := m.get("a"), cutAt(t, store); got != value || at != cut || m.at != s.applied.index {
-			t.Fatalf("readers see %d as of entry %d, and entry %d is cut: want %d and %d", got, m.at, at, value, cut)
+		if got, at := m.get("a"), writtenIndex(t, store); got != value || at != written || m.publishedIndex != s.applied.index {
+			t.Fatalf("got value %d at index %d, written index %d; want value %d, written index %d", got, m.publishedIndex, at, value, written)
 		}
 	}
-	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")}) // members are cut
+	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")}) // A configuration forces a write.
 	want(1, 2)
 	for i := uint64(3); i <= 5; i++ {
 		s.ApplyBatch([]*raft.Log{commandLog(i, 1, "a")})
 		want(int64(i)-1, 2)
 	}
-	s.ApplyBatch([]*raft.Log{commandLog(6, 1, "a")}) // as many as may be shown were
+	s.ApplyBatch([]*raft.Log{commandLog(6, 1, "a")}) // This exceeds maxDeferred.
 	want(5, 6)
 
 	s.ApplyBatch([]*raft.Log{commandLog(7, 1, "a")})
 	want(6, 6)
-	if err := s.settle(func() { want(6, 7) }); err != nil {
+	if err := s.flush(func() { want(6, 7) }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -53,45 +52,43 @@ func TestWhatIsShownIsCutLater(t *testing.T) {
 	killed := store.AfterKill()
 	s, m = testFSM(t, killed)
 	if s.applied.index != 7 {
-		t.Fatalf("after a kill the state stands at entry %d", s.applied.index)
+		t.Fatalf("applied index after a kill = %d, want 7", s.applied.index)
 	}
 	s.ApplyBatch([]*raft.Log{commandLog(7, 1, "a"), commandLog(8, 1, "a")})
 	store = killed
 	want(7, 8)
 }
 
-// Raft takes a snapshot of the entry that was applied last for done, and the log may go: so all
-// has to be in the store.
-func TestASnapshotOfWhatIsOnlyShownIsCut(t *testing.T) {
+// After a restore at the applied index, Raft assumes that the state is stored up to that index.
+func TestRestoreFlushesDeferredEntries(t *testing.T) {
 	store := kv.NewMem(nil)
 	s, m := testFSM(t, store)
-	m.shows = func() bool { return true }
+	m.deferWrite = func() bool { return true }
 	s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})
-	if at := cutAt(t, store); at != 0 {
-		t.Fatalf("entry %d is cut", at)
+	if at := writtenIndex(t, store); at != 0 {
+		t.Fatalf("unexpected written index %d", at)
 	}
 	if err := s.Restore(io.NopCloser(bytes.NewReader(ticket{position: s.applied}.encode()))); err != nil {
 		t.Fatal(err)
 	}
-	if at := cutAt(t, store); at != 1 {
-		t.Errorf("entry %d is cut", at)
+	if at := writtenIndex(t, store); at != 1 {
+		t.Errorf("unexpected written index %d", at)
 	}
 }
 
-// A shard that is closed leaves nothing for the next start to apply.
-func TestAClosedShardIsCut(t *testing.T) {
-	r := memRig(t, nil).start(1)
-	r.machines[1].shows = func() bool { return true }
+func TestCloseFlushesDeferredEntries(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
+	r.machines[1].deferWrite = func() bool { return true }
 	for range 5 {
 		r.add(1, "a")
 	}
-	if at, reached := cutAt(t, r.state), r.shards[1].Status().Applied; at >= reached {
-		t.Fatalf("entry %d is cut, %d applied", at, reached)
+	if at, reached := writtenIndex(t, r.state), r.shards[1].Status().Applied; at >= reached {
+		t.Fatalf("setup: written index %d is not below applied index %d", at, reached)
 	}
 	reached := r.shards[1].Status().Applied
 	r.close()
-	if at := cutAt(t, r.state); at != reached {
-		t.Errorf("entry %d is cut, %d were applied", at, reached)
+	if at := writtenIndex(t, r.state); at != reached {
+		t.Errorf("written index = %d, want %d", at, reached)
 	}
 	r.start(1)
 	if n := r.add(1, "a"); n != 6 {
@@ -99,18 +96,17 @@ func TestAClosedShardIsCut(t *testing.T) {
 	}
 }
 
-// Who reads the store all the time does not hang with it.
-func TestSettlingEndsWhereTheStoreHangs(t *testing.T) {
-	r := memRig(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 2 * time.Second })
-	f := &faulty{prefix: []byte{1}}
+func TestFlushTimesOutOnStalledStore(t *testing.T) {
+	r := newMemNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 2 * time.Second })
+	f := &faultyStore{prefix: []byte{1}}
 	f.Store, r.state = r.state, f
 	r.start(1)
-	r.machines[1].shows = func() bool { return true }
+	r.machines[1].deferWrite = func() bool { return true }
 	r.add(1, "a")
 	release := make(chan struct{})
 	defer close(release)
-	f.set(func(f *faulty) { f.setWait = release })
-	if err := r.shards[1].Flush(func() { t.Error("it was settled") }); !errors.Is(err, kv.ErrStopped) {
+	f.set(func(f *faultyStore) { f.setWait = release })
+	if err := r.shards[1].Flush(func() { t.Error("the callback ran after the timeout") }); !errors.Is(err, kv.ErrStopped) {
 		t.Errorf("%v, want %v", err, kv.ErrStopped)
 	}
 }

@@ -56,8 +56,8 @@ type disk struct {
 	sick      atomic.Pointer[string]
 }
 
-func newDisk(patience time.Duration) *disk {
-	return &disk{patience: patience, base: time.Now().Add(-1)}
+func newDisk(timeout time.Duration) *disk {
+	return &disk{patience: timeout, base: time.Now().Add(-1)}
 }
 
 // now is the time of the disk's clock, more than 0. The clock stands where the process stood still,
@@ -74,10 +74,10 @@ func (d *disk) now() int64 {
 	return max(1, int64(now-d.stood)) // 0 means that no call is under way
 }
 
-func (d *disk) begin(w *work) (began int64) {
-	began = d.now()
-	w.began.Store(began)
-	return began
+func (d *disk) begin(w *work) (start int64) {
+	start = d.now()
+	w.began.Store(start)
+	return start
 }
 
 func (d *disk) end(w *work) { w.began.Store(0) }
@@ -101,33 +101,33 @@ func (t callTimer) end() {
 }
 
 // watch calls failed once a call that began then takes longer than the patience with it.
-func (d *disk) watch(w *work, began int64, failed func()) *time.Timer {
+func (d *disk) watch(w *work, start int64, failed func()) *time.Timer {
 	return time.AfterFunc(d.patience/watchPart, func() {
 		switch {
-		case w.began.Load() != began: // it has returned
-		case time.Duration(d.now()-began) >= d.patience:
+		case w.began.Load() != start: // it has returned
+		case time.Duration(d.now()-start) >= d.patience:
 			failed()
 		default:
-			d.watch(w, began, failed)
+			d.watch(w, start, failed)
 		}
 	})
 }
 
 // stored takes how long storing entries took: it is a sync of the disk.
-func (d *disk) stored(took time.Duration) {
+func (d *disk) stored(elapsed time.Duration) {
 	now := d.now()
 	d.lastSync.Store(now)
-	d.syncTime.Store(int64(took))
+	d.syncTime.Store(int64(elapsed))
 	switch slow := d.patience / slowPart; {
-	case took >= slow:
-		d.slowSince.CompareAndSwap(0, now-int64(took))
-	case took < slow/2:
+	case elapsed >= slow:
+		d.slowSince.CompareAndSwap(0, now-int64(elapsed))
+	case elapsed < slow/2:
 		d.slowSince.Store(0)
 	}
 }
 
 // stalled returns the longest of the calls that have exceeded their limit, or "" if none has.
-func (d *disk) stalled(shards []*Shard) (what string, took time.Duration) {
+func (d *disk) stalled(shards []*Shard) (what string, elapsed time.Duration) {
 	now, ioLimit := d.now(), d.patience/stallPart
 	for _, s := range shards {
 		for _, w := range []struct {
@@ -135,24 +135,24 @@ func (d *disk) stalled(shards []*Shard) (what string, took time.Duration) {
 			name  string
 			limit time.Duration
 		}{
-			{&s.works.log, "storing log entries", ioLimit},
-			{&s.works.stable, "storing a term or vote", ioLimit},
-			{&s.works.commit, "writing the state after applying entries", ioLimit},
-			{&s.works.apply, "applying an entry", applyTimes * d.patience},
+			{&s.timers.log, "storing log entries", ioLimit},
+			{&s.timers.stable, "storing a term or vote", ioLimit},
+			{&s.timers.commit, "writing the state after applying entries", ioLimit},
+			{&s.timers.apply, "applying an entry", applyTimes * d.patience},
 		} {
-			if began := w.began.Load(); began > 0 && time.Duration(now-began) >= max(took, w.limit) {
-				what, took = fmt.Sprintf("%s of shard %d", w.name, s.id), time.Duration(now-began)
+			if start := w.began.Load(); start > 0 && time.Duration(now-start) >= max(elapsed, w.limit) {
+				what, elapsed = fmt.Sprintf("%s of shard %d", w.name, s.id), time.Duration(now-start)
 			}
 		}
 	}
-	return what, took
+	return what, elapsed
 }
 
 // look finds out whether the disk is sick, and how: stalled is true where a call hangs.
-func (d *disk) look(shards []*Shard) (why string, stalled bool) {
+func (d *disk) look(shards []*Shard) (reason string, stalled bool) {
 	now := d.now()
-	if what, took := d.stalled(shards); what != "" {
-		return fmt.Sprintf("%s has not returned for %v", what, took.Round(time.Millisecond)), true
+	if what, elapsed := d.stalled(shards); what != "" {
+		return fmt.Sprintf("%s has not returned for %v", what, elapsed.Round(time.Millisecond)), true
 	}
 	if now-d.lastSync.Load() > int64(forgetTimes*d.patience) {
 		d.slowSince.Store(0)
@@ -177,70 +177,70 @@ func (n *Node) watchDisk() {
 			return
 		}
 		n.mu.Lock()
-		shards := n.list()
+		shards := n.runningShards()
 		n.mu.Unlock()
-		why, stalled := n.disk.look(shards)
-		n.tell(why)
-		if why == "" {
+		reason, stalled := n.disk.look(shards)
+		n.tell(reason)
+		if reason == "" {
 			continue
 		}
 		for _, s := range shards {
-			giving.Go(func() { s.giveWay(why, stalled) })
+			giving.Go(func() { s.giveWay(reason, stalled) })
 		}
 	}
 }
 
 // tell keeps why the disk is sick, and logs a change.
-func (n *Node) tell(why string) {
-	old := n.disk.sick.Swap(&why)
+func (n *Node) tell(reason string) {
+	old := n.disk.sick.Swap(&reason)
 	switch was := old != nil && *old != ""; {
-	case why != "" && !was:
-		n.cfg.Logger.Error("the disk is sick; leaderships are handed over", "why", why)
-	case why == "" && was:
+	case reason != "" && !was:
+		n.cfg.Logger.Error("the disk is sick; leaderships are handed over", "why", reason)
+	case reason == "" && was:
 		n.cfg.Logger.Info("the disk is well again", "was", *old)
 	}
 }
 
 // DiskProblem returns what is wrong with the disk, "" where nothing is known to be.
 func (n *Node) DiskProblem() string {
-	if why := n.disk.sick.Load(); why != nil {
-		return *why
+	if reason := n.disk.sick.Load(); reason != nil {
+		return *reason
 	}
 	return ""
 }
 
 // giveWay hands the leadership of a shard over because of a sick disk, where this
 // replica has it and there is somebody else.
-func (s *Shard) giveWay(why string, stalled bool) {
+func (s *Shard) giveWay(reason string, stalled bool) {
 	if s.raft().State() != raft.Leader || s.fault.get() != nil || !s.givingWay.CompareAndSwap(false, true) {
 		return
 	}
 	defer s.givingWay.Store(false)
 	now, last := s.node.disk.now(), s.gaveWay.Load()
 	switch {
-	case stalled && (s.works.log.began.Load() > 0 || s.works.stable.began.Load() > 0):
+	case stalled && (s.timers.log.began.Load() > 0 || s.timers.stable.began.Load() > 0):
 		return // Raft is in that call itself, and the shard fails unless it returns
 	case !stalled && last > 0 && now-last < int64(restTimes*s.node.disk.patience):
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.node.disk.patience)
 	defer cancel()
-	to := s.nextLeader(ctx)
-	if to == "" || s.keepsUp(ctx, to) != nil {
+	to := s.pickSuccessor(ctx)
+	if to == "" || s.checkTransferTarget(ctx, to) != nil {
 		return
 	}
 	if err := await(ctx, s.transferTo(to)); err != nil {
-		s.logger.Warn("the leadership was not handed over", "why", why, "err", err)
+		s.logger.Warn("the leadership was not handed over", "why", reason, "err", err)
 		return
 	}
 	s.gaveWay.Store(now)
 	s.handovers.Add(1)
-	s.logger.Warn("the leadership was handed over: the disk is sick", "why", why)
+	s.logger.Warn("the leadership was handed over: the disk is sick", "why", reason)
 }
 
-// nextLeader returns the voter that has come furthest of those that answer, "" where
+// pickSuccessor returns the voter that has come furthest of those that answer, "" where
 // none does.
-func (s *Shard) nextLeader(ctx context.Context) (replica string) {
+func (s *Shard) pickSuccessor(ctx context.Context) (replica string) {
 	if others, _ := s.voters(); len(others) == 0 {
 		return ""
 	}

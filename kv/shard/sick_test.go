@@ -14,81 +14,78 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// sickTime stands for StoreTimeout, 10 s, in these tests: a leader gives way within
-// three of it, where the machine is not busy with other tests.
-const sickTime = time.Second
+const testStoreTimeout = time.Second
 
-// sickFleet is three nodes with shard 1 on all, led by the first, whose log and state
-// can be made to fail; the first has shard 2 alone.
-func sickFleet(t *testing.T) (f *fleet, log, state *faulty) {
-	log = &faulty{prefix: []byte{logEntries}}
-	state = &faulty{prefix: []byte{1, 0, 0, 0, 1}}
-	f = newFleet(t, 3, func(c *NodeConfig) {
-		c.Limits.StoreTimeout, c.PeerHeartbeat = sickTime, 300*time.Millisecond
+// newFaultyCluster starts three nodes with shard 1, led by n1, and returns the stores of n1. Only
+// n1 has shard 2.
+func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
+	log = &faultyStore{prefix: []byte{logEntries}}
+	state = &faultyStore{prefix: []byte{1, 0, 0, 0, 1}}
+	tc = newCluster(t, 3, func(c *NodeConfig) {
+		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout, 300*time.Millisecond
 		if c.NodeID == "n1" {
 			log.Store, state.Store = c.Log, c.State
 			c.Log, c.State = log, state
 		}
-	}).form()
-	f.rigs[0].startShard(2)
-	if err := f.rigs[0].shards[2].WaitForLeadership(ctx(t)); err != nil {
+	}).bootstrap()
+	tc.nodes[0].startShard(2)
+	if err := tc.nodes[0].shards[2].WaitForLeadership(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
-	f.first()
-	f.write("a")
-	return f, log, state
+	tc.makeFirstLeader()
+	tc.write("a")
+	return tc, log, state
 }
 
-// write adds through whoever leads until one is acknowledged.
-func (f *fleet) write(name string) {
-	f.t.Helper()
-	eventually(f.t, "a write", func() bool {
+// write retries an increment until it is acknowledged. It may be applied more than once.
+func (tc *testCluster) write(name string) {
+	tc.t.Helper()
+	eventually(tc.t, "a write", func() bool {
 		c, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_, err := f.leader().Propose(c, []byte(name))
+		_, err := tc.leader().Propose(c, []byte(name))
 		return err == nil
 	})
 }
 
-// another waits until another than the first leads and serves.
-func (f *fleet) another() {
-	f.t.Helper()
-	begun := time.Now()
-	eventually(f.t, "another leader", func() bool { return f.leader() != f.rigs[0].shards[1] })
-	f.write("b")
-	f.t.Logf("another leads after %v of %v", time.Since(begun), 3*sickTime)
+// waitForOtherLeader waits until a node other than n1 accepts writes.
+func (tc *testCluster) waitForOtherLeader() {
+	tc.t.Helper()
+	start := time.Now()
+	eventually(tc.t, "another leader", func() bool { return tc.leader() != tc.nodes[0].shards[1] })
+	tc.write("b")
+	tc.t.Logf("the leader changed after %v (expected within %v)", time.Since(start), 3*testStoreTimeout)
 }
 
-// first makes the first node lead shard 1.
-func (f *fleet) first() {
-	f.t.Helper()
-	f.hand(f.rigs[0].shards[1])
+// makeFirstLeader makes n1 the leader of shard 1.
+func (tc *testCluster) makeFirstLeader() {
+	tc.t.Helper()
+	tc.makeLeader(tc.nodes[0].shards[1])
 }
 
-// hand makes a replica lead: a busy machine may need more than one transfer.
-func (f *fleet) hand(to *Shard) {
-	f.t.Helper()
-	f.lead("hand the leadership to "+to.replica, func(l *Shard) error {
+// makeLeader retries leadership transfers until the given replica is the leader.
+func (tc *testCluster) makeLeader(to *Shard) {
+	tc.t.Helper()
+	tc.retryOnLeader("a leadership transfer to "+to.replica, func(l *Shard) error {
 		if l == to {
 			return nil
 		}
-		if err := l.TransferLeadership(ctx(f.t), to.replica); err != nil {
+		if err := l.TransferLeadership(ctx(tc.t), to.replica); err != nil {
 			return err
 		}
-		return kv.ErrNotLeader // yet
+		return kv.ErrNotLeader // Retry to check the result.
 	})
 }
 
-// load proposes to the first node as clients do, each waiting for its answer no longer
-// than a while.
-func load(f *fleet) (end func()) {
+// startLoad proposes commands to n1 in the background, each with a short timeout.
+func startLoad(tc *testCluster) (stopLoad func()) {
 	c, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for c.Err() == nil {
 			one, stop := context.WithTimeout(c, 200*time.Millisecond)
-			if _, err := f.rigs[0].shards[1].Propose(one, []byte("load")); err != nil {
+			if _, err := tc.nodes[0].shards[1].Propose(one, []byte("load")); err != nil {
 				time.Sleep(time.Millisecond)
 			}
 			stop()
@@ -97,109 +94,106 @@ func load(f *fleet) (end func()) {
 	return func() { cancel(); <-done }
 }
 
-func TestALeaderOnASlowDiskGivesWay(t *testing.T) {
-	f, log, _ := sickFleet(t)
-	end := load(f)
-	defer end()
-	log.set(func(l *faulty) { l.setTime = sickTime / 5 }) // 2 s of 10 s
-	f.another()
-	st := f.rigs[0].shards[1].Status()
+func TestSlowDiskTransfersLeadership(t *testing.T) {
+	tc, log, _ := newFaultyCluster(t)
+	stopLoad := startLoad(tc)
+	defer stopLoad()
+	log.set(func(l *faultyStore) { l.setDelay = testStoreTimeout / 5 }) // twice the threshold for a slow disk
+	tc.waitForOtherLeader()
+	st := tc.nodes[0].shards[1].Status()
 	if st.Fault != nil || st.SlowDiskTransfers > 1 {
-		t.Errorf("fault %v, gave way %d times, sick: %q", st.Fault, st.SlowDiskTransfers, st.DiskProblem)
+		t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer", st.Fault, st.SlowDiskTransfers, st.DiskProblem)
 	}
-	eventually(t, "the node to say so", func() bool { f.write("c"); return strings.Contains(f.rigs[0].node.DiskProblem(), "slow") })
-	log.set(func(l *faulty) { l.setTime = 0 })
-	eventually(t, "the disk to be well", func() bool { f.write("c"); return f.rigs[0].node.DiskProblem() == "" })
-	end()
-	f.agree()
+	eventually(t, "the node to report a slow disk", func() bool { tc.write("c"); return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow") })
+	log.set(func(l *faultyStore) { l.setDelay = 0 })
+	eventually(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
+	stopLoad()
+	tc.waitForConvergence()
 }
 
-// Where all disks are slow one has to do: the leadership does not go round.
-func TestSlowDisksEverywhereDoNotTossTheLeadership(t *testing.T) {
-	f := newFleet(t, 3, func(c *NodeConfig) {
-		c.Limits.StoreTimeout, c.PeerHeartbeat = sickTime/2, 300*time.Millisecond
-		c.Log = &faulty{Store: c.Log, prefix: []byte{logEntries}, setTime: sickTime / 16}
-	}).form()
-	end := load(f)
-	for until := time.Now().Add(5 * sickTime); time.Now().Before(until); {
-		f.write("a")
+func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout/2, 300*time.Millisecond
+		c.Log = &faultyStore{Store: c.Log, prefix: []byte{logEntries}, setDelay: testStoreTimeout / 16}
+	}).bootstrap()
+	stopLoad := startLoad(tc)
+	for until := time.Now().Add(5 * testStoreTimeout); time.Now().Before(until); {
+		tc.write("a")
 	}
-	end()
-	handovers := uint64(0)
-	for _, r := range f.rigs {
-		handovers += r.shards[1].Status().SlowDiskTransfers
+	stopLoad()
+	transfers := uint64(0)
+	for _, r := range tc.nodes {
+		transfers += r.shards[1].Status().SlowDiskTransfers
 	}
-	if handovers == 0 || handovers > 3 {
-		t.Errorf("handed over %d times", handovers)
+	if transfers == 0 || transfers > 3 {
+		t.Errorf("got %d transfers, want 1 to 3", transfers)
 	}
-	f.agree()
+	tc.waitForConvergence()
 }
 
-// What hangs is the state, behind the log: heartbeats and the log go on.
-func TestALeaderWhoseStateHangsGivesWay(t *testing.T) {
-	f, _, state := sickFleet(t)
-	end := load(f)
-	defer end()
+// Only the state store is stuck. Heartbeats and log writes continue.
+func TestStalledStateStoreTransfersLeadership(t *testing.T) {
+	tc, _, state := newFaultyCluster(t)
+	stopLoad := startLoad(tc)
+	defer stopLoad()
 	release := make(chan struct{})
-	state.set(func(s *faulty) { s.setWait = release })
-	f.another()
-	st := f.rigs[0].shards[1].Status()
+	state.set(func(s *faultyStore) { s.setWait = release })
+	tc.waitForOtherLeader()
+	st := tc.nodes[0].shards[1].Status()
 	if st.Fault != nil || !strings.Contains(st.DiskProblem, "applying") {
-		t.Errorf("fault %v, sick: %q", st.Fault, st.DiskProblem)
+		t.Errorf("got fault %v, disk problem %q; want only a stalled apply", st.Fault, st.DiskProblem)
 	}
-	state.set(func(s *faulty) { s.setWait = nil })
+	state.set(func(s *faultyStore) { s.setWait = nil })
 	close(release)
-	end()
-	f.agree()
-	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.DiskProblem() == "" })
+	stopLoad()
+	tc.waitForConvergence()
+	eventually(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
 }
 
-// A shard that stores nothing does not notice that the disk hangs, and its first write
-// would. It gives way when another shard of the node has found out.
-func TestIdleLeadersGiveWayWhenTheDiskHangs(t *testing.T) {
-	f, log, _ := sickFleet(t)
+// An idle shard cannot notice a stall itself. It must move when another shard on the node does.
+func TestDiskStallTransfersIdleShards(t *testing.T) {
+	tc, log, _ := newFaultyCluster(t)
 	release := make(chan struct{})
-	log.set(func(l *faulty) { l.prefix, l.setWait = logPrefix(2, 0)[:5], release })
-	p, err := f.rigs[0].shards[2].ProposeAsync([]byte("a"), Client)
+	log.set(func(l *faultyStore) { l.prefix, l.setWait = logPrefix(2, 0)[:5], release })
+	p, err := tc.nodes[0].shards[2].ProposeAsync([]byte("a"), Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.another()
+	tc.waitForOtherLeader()
 	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Errorf("what hangs is answered with %v", err)
+		t.Errorf("stalled proposal = %v, want ErrOutcomeUnknown", err)
 	}
-	if st := f.rigs[0].shards[1].Status(); st.Fault != nil {
-		t.Errorf("fault %v, gave way %d times", st.Fault, st.SlowDiskTransfers)
+	if st := tc.nodes[0].shards[1].Status(); st.Fault != nil {
+		t.Errorf("the idle shard failed with %v after %d transfers", st.Fault, st.SlowDiskTransfers)
 	}
-	if fault := f.rigs[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "takes longer") {
-		t.Errorf("the shard that hangs: %v", fault)
+	if fault := tc.nodes[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "timed out") {
+		t.Errorf("fault of the stalled shard = %v, want a timeout", fault)
 	}
-	log.set(func(l *faulty) { l.setWait = nil })
+	log.set(func(l *faultyStore) { l.setWait = nil })
 	close(release)
 }
 
-// A disk that refuses stops the shards that meet it, and others lead.
-func TestRuleA9_ALeaderWhoseDiskFailsGivesWay(t *testing.T) {
-	for name, fail := range map[string]func(log, state *faulty, err error){
-		"log": func(log, _ *faulty, err error) {
-			log.set(func(l *faulty) { l.prefix, l.setErr = logPrefix(1, 0)[:5], err })
+func TestLeaderWithFailingDiskIsReplaced(t *testing.T) {
+	for name, fail := range map[string]func(log, state *faultyStore, err error){
+		"log": func(log, _ *faultyStore, err error) {
+			log.set(func(l *faultyStore) { l.prefix, l.setErr = logPrefix(1, 0)[:5], err })
 		},
-		"state": func(_, state *faulty, err error) { state.set(func(s *faulty) { s.setErr = err }) },
+		"state": func(_, state *faultyStore, err error) { state.set(func(s *faultyStore) { s.setErr = err }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, log, state := sickFleet(t)
+			tc, log, state := newFaultyCluster(t)
 			eio := errors.New("input/output error")
 			fail(log, state, eio)
 			c, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
-			if _, err := f.rigs[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
+			if _, err := tc.nodes[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Errorf("%v", err)
 			}
-			f.another()
-			if fault := f.rigs[0].shards[1].Fault(); !errors.Is(fault, eio) {
+			tc.waitForOtherLeader()
+			if fault := tc.nodes[0].shards[1].Fault(); !errors.Is(fault, eio) {
 				t.Errorf("fault %v", fault)
 			}
-			if got := f.rigs[0].add(2, "a"); got != 1 { // the other shard of the node goes on
+			if got := tc.nodes[0].add(2, "a"); got != 1 { // The node's other shard is unaffected.
 				t.Errorf("shard 2: %d", got)
 			}
 		})
@@ -210,40 +204,40 @@ func TestRuleA9_AVoteThatHangsFailsTheShard(t *testing.T) {
 	s := &Shard{id: 7, fault: newFault(), node: &Node{disk: newDisk(20 * time.Millisecond)}}
 	g := newGuard(s)
 	release := make(chan struct{})
-	go func() { _ = g.call(&s.works.stable, "storing a vote", func() error { <-release; return nil }) }()
+	go func() { _ = g.call(&s.timers.stable, "storing a vote", func() error { <-release; return nil }) }()
 	<-s.fault.ch
-	if err := s.fault.get(); !strings.Contains(err.Error(), "shard 7: storing a vote takes longer than 20ms") {
+	if err := s.fault.get(); !strings.Contains(err.Error(), "shard 7: storing a vote timed out after 20ms") {
 		t.Error(err)
 	}
-	if why, stalled := s.node.disk.look([]*Shard{s}); !stalled || !strings.Contains(why, "of shard 7") {
-		t.Errorf("%q, %v", why, stalled)
+	if reason, stalled := s.node.disk.look([]*Shard{s}); !stalled || !strings.Contains(reason, "of shard 7") {
+		t.Errorf("%q, %v", reason, stalled)
 	}
 	close(release)
-	eventually(t, "the call to end", func() bool { why, _ := s.node.disk.look([]*Shard{s}); return why == "" })
+	eventually(t, "the call to end", func() bool { reason, _ := s.node.disk.look([]*Shard{s}); return reason == "" })
 }
 
 // A machine that was paused for long wakes with calls to the store under way: they had no time.
 func TestAPauseIsNoSickDisk(t *testing.T) {
 	s := &Shard{id: 7, fault: newFault(), node: &Node{disk: newDisk(time.Minute)}}
-	d, w := s.node.disk, &s.works.log
+	d, w := s.node.disk, &s.timers.log
 	d.base = d.base.Add(-time.Hour) // before its first call
-	began := d.begin(w)
+	start := d.begin(w)
 	defer d.end(w)
-	if began == 0 {
+	if start == 0 {
 		t.Error("a call is under way, and counts as none")
 	}
 	d.base = d.base.Add(-time.Hour)
-	if why, _ := d.look([]*Shard{s}); why != "" {
-		t.Errorf("after the pause: %s", why)
+	if reason, _ := d.look([]*Shard{s}); reason != "" {
+		t.Errorf("after the pause: %s", reason)
 	}
-	if took := time.Duration(d.now() - began); took > time.Minute/2 {
-		t.Errorf("the call has taken %v", took)
+	if elapsed := time.Duration(d.now() - start); elapsed > time.Minute/2 {
+		t.Errorf("the call has taken %v", elapsed)
 	}
 }
 
-// A full disk under the state: flushes fail and are tried again, memtables fill, and in
-// the end commits wait. Nothing tells Raft, whose log has room.
-func TestALeaderWhoseStateHasNoRoomGivesWay(t *testing.T) {
+// If the state's disk is full, flushes fail, memtables fill up and commits eventually block. Raft
+// does not notice, because the log still has space.
+func TestFullStateDiskTransfersLeadership(t *testing.T) {
 	var full atomic.Bool
 	store, err := pebblekv.Open(filepath.Join(t.TempDir(), "state"), pebblekv.Options{
 		MemTableBytes: 64 << 10,
@@ -262,23 +256,23 @@ func TestALeaderWhoseStateHasNoRoomGivesWay(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	f := newFleet(t, 3, func(c *NodeConfig) { c.Limits.StoreTimeout, c.PeerHeartbeat = sickTime, 300*time.Millisecond })
-	f.rigs[0].state = store
-	f.form()
-	f.first()
-	f.write("a")
+	tc := newCluster(t, 3, func(c *NodeConfig) { c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout, 300*time.Millisecond })
+	tc.nodes[0].state = store
+	tc.bootstrap()
+	tc.makeFirstLeader()
+	tc.write("a")
 	full.Store(true)
-	w := startWriters(f, 20_000)
-	defer w.end()
-	first := f.rigs[0].shards[1]
-	eventuallyIn(t, time.Minute, "the disk to be sick", func() bool { return strings.Contains(first.Status().DiskProblem, "applying") })
-	f.another()
+	w := startWriters(tc, 20_000)
+	defer w.close()
+	first := tc.nodes[0].shards[1]
+	eventuallyIn(t, time.Minute, "a disk problem", func() bool { return strings.Contains(first.Status().DiskProblem, "applying") })
+	tc.waitForOtherLeader()
 	if fault, failed := first.Fault(), store.Stats().BackgroundErrors; fault != nil || failed == 0 {
 		t.Errorf("fault %v, %d failed flushes", fault, failed)
 	}
 	w.await(w.done.Load() + 1000)
 	full.Store(false)
-	eventually(t, "the disk to be well", func() bool { return f.rigs[0].node.DiskProblem() == "" })
-	w.end()
-	f.agree()
+	eventually(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
+	w.close()
+	tc.waitForConvergence()
 }

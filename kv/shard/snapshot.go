@@ -33,7 +33,7 @@ var _ raft.SnapshotStore = (*snapshots)(nil)
 // List returns the position of the state as it was last cut. It is empty
 // before the first entry: Raft refuses to bootstrap a group with a snapshot.
 func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
-	p := *s.fsm.cut.Load()
+	p := *s.fsm.written.Load()
 	if p.index == 0 {
 		return nil, nil
 	}

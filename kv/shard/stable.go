@@ -21,12 +21,11 @@ import (
 var errStableKeyNotFound = errors.New("not found")
 
 const (
-	stableHeader   = "LIANARFT\x01" // magic and format version
+	recordHeader   = "LIANARFT\x01" // magic and format version
 	currentTermKey = "CurrentTerm"  // as Raft calls it
 )
 
-// stableStore is the raft.StableStore of a node. It keeps the terms and votes of all replicas
-// in one checksummed record of a bolt file, because bbolt does not checksum its data pages.
+// Store is a raft.StableStore that all replicas of a node share.
 type stableStore struct {
 	bolt *raftboltdb.BoltStore
 
@@ -38,24 +37,24 @@ type stableStore struct {
 	version uint64
 }
 
-// openStable opens the store at path. A missing file is an empty store. It copies the verified
-// record to a new file, so that corruption elsewhere in the old one cannot break a later write.
+// Open opens the store at path. A missing file is an empty store. Open copies the verified record
+// to a new file, so that corruption elsewhere in the old one cannot break a later write.
 func openStable(path string) (*stableStore, error) {
 	values := map[string]string{}
-	if err := readStable(path, values); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := readRecord(path, values); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	bolt, err := createBolt(path, encodeStable(values))
+	bolt, err := createBolt(path, encodeRecord(values))
 	if err != nil {
 		return nil, err
 	}
 	return &stableStore{bolt: bolt, values: values}, nil
 }
 
-func readStable(path string, into map[string]string) error {
+func readRecord(path string, into map[string]string) error {
 	b, err := readBolt(path)
 	if err == nil {
-		err = decodeStable(b, into)
+		err = decodeRecord(b, into)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -63,24 +62,24 @@ func readStable(path string, into map[string]string) error {
 	return nil
 }
 
-func stableChecksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-func encodeStable(values map[string]string) []byte {
-	b := []byte(stableHeader)
+func encodeRecord(values map[string]string) []byte {
+	b := []byte(recordHeader)
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		for _, field := range []string{key, values[key]} {
 			b = append(binary.AppendUvarint(b, uint64(len(field))), field...)
 		}
 	}
-	return binary.BigEndian.AppendUint32(b, stableChecksum(b))
+	return binary.BigEndian.AppendUint32(b, checksum(b))
 }
 
-func decodeStable(b []byte, into map[string]string) error {
+func decodeRecord(b []byte, into map[string]string) error {
 	end := len(b) - crc32.Size
-	if end < len(stableHeader) || stableChecksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
+	if end < len(recordHeader) || checksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
 		return kv.Corruptionf("%w: checksum mismatch", ErrStableCorrupt)
 	}
-	rest, ok := bytes.CutPrefix(b[:end], []byte(stableHeader))
+	rest, ok := bytes.CutPrefix(b[:end], []byte(recordHeader))
 	if !ok {
 		return errors.New("unknown format; start the version that wrote this data directory")
 	}
@@ -98,7 +97,7 @@ func decodeStable(b []byte, into map[string]string) error {
 	return nil
 }
 
-// Get returns the value of key, or errStableKeyNotFound.
+// Get returns the value of key, or raftboltdb.ErrKeyNotFound.
 func (s *stableStore) Get(key []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,9 +122,9 @@ func (s *stableStore) Set(key, value []byte) error {
 		return nil
 	}
 	s.mu.Lock()
-	content, version := encodeStable(s.values), s.version
+	content, version := encodeRecord(s.values), s.version
 	s.mu.Unlock()
-	if err := s.bolt.Set([]byte(stableRecordKey), content); err != nil {
+	if err := s.bolt.Set([]byte(recordKey), content); err != nil {
 		return err
 	}
 	s.saved = version
@@ -149,7 +148,7 @@ func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
-// dropReplica deletes the keys of a destroyed replica. The next write saves the deletion.
+// DropReplica deletes the keys of a destroyed replica. The next write saves the deletion.
 func (s *stableStore) dropReplica(replica string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,16 +159,16 @@ func (s *stableStore) dropReplica(replica string) {
 func (s *stableStore) Close() error { return s.bolt.Close() }
 
 // VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
-func VerifyStable(path string) error { return readStable(path, map[string]string{}) }
+func VerifyStable(path string) error { return readRecord(path, map[string]string{}) }
 
 // ResetStable replaces the stable store at path with one that belongs to state and has no terms
 // or votes. That is safe only for sole voters, and Node.RecoverLog must follow for each.
 func ResetStable(path string, state kv.Reader) error {
-	stamp, err := state.Get(nil, stateStampKey())
+	stamp, err := state.Get(nil, stateIdentityKey())
 	if err != nil {
-		return fmt.Errorf("state store: stamp: %w", err)
+		return fmt.Errorf("state store: node identity: %w", err)
 	}
-	bolt, err := createBolt(path, encodeStable(map[string]string{stableStampKey: string(stamp)}))
+	bolt, err := createBolt(path, encodeRecord(map[string]string{stableIdentityKey: string(stamp)}))
 	if err != nil {
 		return err
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// stableRecordKey is the key of the record in the bolt file.
-const stableRecordKey = "record"
+// recordKey is the key of the record in the bolt file.
+const recordKey = "record"
 
 // createBolt atomically replaces the file at path with a bolt file that holds record.
 func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
@@ -38,7 +38,7 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 	// bbolt copies a bucket of less than a quarter page to the heap, where a corrupt length would
 	// make it read other objects. The padding keeps the bucket in the memory map.
 	padding := make([]byte, os.Getpagesize()/4)
-	if err = errors.Join(bolt.Set([]byte("padding"), padding), bolt.Set([]byte(stableRecordKey), record)); err == nil {
+	if err = errors.Join(bolt.Set([]byte("padding"), padding), bolt.Set([]byte(recordKey), record)); err == nil {
 		err = errors.Join(os.Rename(temp, path), dir.Sync())
 	}
 	if err != nil {
@@ -67,10 +67,10 @@ func readBolt(path string) (record []byte, err error) {
 		return nil, err
 	}
 	defer bolt.Close()
-	if record, err = bolt.Get([]byte(stableRecordKey)); !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+	if record, err = bolt.Get([]byte(recordKey)); !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return record, err
 	}
-	if _, err := bolt.Get([]byte(stableStampKey)); err == nil {
+	if _, err := bolt.Get([]byte(stableIdentityKey)); err == nil {
 		return nil, errors.New("an earlier version wrote this data directory; back it up with that version and restore it with this one")
 	}
 	return nil, kv.Corruptionf("%w: the record is missing", ErrStableCorrupt)

@@ -13,11 +13,11 @@ import (
 
 // A corrupt or truncated file must either be rejected or still yield the latest terms and votes.
 func TestCorruptStableStoreIsNeverMisread(t *testing.T) {
-	r := memRig(t, nil).start(1)
+	r := newMemNode(t, nil).start(1)
 	r.close()
 	want := map[string]string{}
 	good, err := os.ReadFile(r.stable)
-	if err := errors.Join(err, readStable(r.stable, want)); err != nil {
+	if err := errors.Join(err, readRecord(r.stable, want)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range good {
@@ -31,7 +31,7 @@ func TestCorruptStableStoreIsNeverMisread(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := map[string]string{}
-			if err := readStable(r.stable, got); !errors.Is(err, ErrStableCorrupt) && (err != nil || !maps.Equal(got, want)) {
+			if err := readRecord(r.stable, got); !errors.Is(err, ErrStableCorrupt) && (err != nil || !maps.Equal(got, want)) {
 				t.Fatalf("offset %d, %d of %d bytes: got %q, %v, want corruption or %q", i, len(content), len(good), got, err, want)
 			}
 		}
@@ -49,8 +49,8 @@ func TestStableStoreSavesEachConcurrentWriteBeforeItReturns(t *testing.T) {
 		wg.Go(func() {
 			key, saved := fmt.Sprint(i), map[string]string{}
 			setErr := s.Set([]byte(key), []byte("v"))
-			record, err := s.bolt.Get([]byte(stableRecordKey))
-			if err := errors.Join(setErr, err, decodeStable(record, saved)); err != nil || saved[key] != "v" {
+			record, err := s.bolt.Get([]byte(recordKey))
+			if err := errors.Join(setErr, err, decodeRecord(record, saved)); err != nil || saved[key] != "v" {
 				t.Errorf("key %s: got %q, %v", key, saved[key], err)
 			}
 		})
@@ -60,7 +60,7 @@ func TestStableStoreSavesEachConcurrentWriteBeforeItReturns(t *testing.T) {
 
 func TestStableStoreFormat(t *testing.T) {
 	golden, err := os.ReadFile("testdata/stable.v1")
-	got := encodeStable(map[string]string{"a/vote": "b", "a/term": "\x00\x00\x00\x00\x00\x00\x00\x07"})
+	got := encodeRecord(map[string]string{"a/vote": "b", "a/term": "\x00\x00\x00\x00\x00\x00\x00\x07"})
 	if err != nil || !bytes.Equal(got, golden) {
 		t.Errorf("got %x, want %x, %v", got, golden, err)
 	}

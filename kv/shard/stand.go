@@ -60,7 +60,7 @@ func (s *Shard) lastPosition() raft.Log {
 	if _, at := s.log.bounds(); at > 0 && s.log.GetLog(at, &last) == nil {
 		return last
 	}
-	cut := s.fsm.cut.Load()
+	cut := s.fsm.written.Load()
 	return raft.Log{Index: cut.index, Term: cut.term}
 }
 

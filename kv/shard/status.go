@@ -6,66 +6,65 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Status is a shard's state at one moment, for health and metrics. The
-// positions are read one after the other, so under load they need not agree.
+// Status describes a replica for health checks and metrics. The fields are not read atomically, so
+// they may be slightly inconsistent under load.
 type Status struct {
 	Shard   uint32
-	Replica string // replica id: node id and random number
-	Leader  string // replica id of the known leader, "" if unknown
-	// Age is how old the state here can be, 0 where this replica leads.
+	Replica string // replica ID
+	Leader  string // replica ID of the leader, or "" if unknown
+	// Age is an upper bound on the staleness of the replica. It is 0 on the leader.
 	Age time.Duration
 
-	IsLeader bool // this replica leads and its term is open
-	// CaughtUp: it has had all that was acknowledged at some moment since its start.
+	IsLeader bool // whether this replica is the leader and accepts proposals
+	// CaughtUp is the result of Shard.CaughtUp.
 	CaughtUp bool
 	Term     uint64
 
 	Durable, Written, Applied, Commit uint64
 	FirstLog, LastLog                 uint64
 	LogBytes                          int64 // estimate
-	Now                               int64 // log time at Cut, µs since 1970
+	Now                               int64 // log time at Written, in µs since the Unix epoch
 
 	Queued             int              // proposals not in an entry yet
-	Pending            int              // proposals not answered yet
-	Rejected           uint64           // proposals refused with ErrBusy
+	Pending            int              // proposals that are queued or in flight
+	Rejected           uint64           // proposals rejected with ErrBusy
 	Entries            uint64           // entries proposed by this replica
-	Commands           uint64           // commands in them
-	Latency            LatencyHistogram // of these entries
-	EntriesApplied     uint64           // entries applied since the start, of any leader
-	ReadIndexRounds    uint64           // rounds of Confirm
-	SnapshotsInstalled uint64           // snapshots of other replicas installed since the start
+	Commands           uint64           // commands in those entries
+	Latency            LatencyHistogram // latency of those entries
+	EntriesApplied     uint64           // entries applied since startup
+	ReadIndexRounds    uint64           // leadership checks run for ReadIndex
+	SnapshotsInstalled uint64           // snapshots installed since startup
 
-	// DiskProblem says what is wrong with the disk under this replica, "" where nothing is known
-	// to be; SlowDiskTransfers counts the leaderships handed over because of it.
+	// DiskProblem is the result of Node.DiskProblem. SlowDiskTransfers counts the leadership
+	// transfers that such problems caused.
 	DiskProblem       string
 	SlowDiskTransfers uint64
 
-	Fault error // why the shard stopped on this node, nil while it runs
+	Fault error // the error that stopped the replica, or nil
 }
 
-// ID returns the shard's number.
+// ID returns the shard ID.
 func (s *Shard) ID() uint32 { return s.id }
 
-// Fault returns why the shard stopped on this node, nil while it runs.
+// Fault returns the error that stopped the replica, or nil if it has not failed.
 func (s *Shard) Fault() error { return s.fault.get() }
 
-// HasLeader reports whether this replica leads and its term is open, or knows of another
-// that leads.
+// HasLeader reports whether this replica accepts proposals or knows of another leader.
 func (s *Shard) HasLeader() bool {
 	_, leader := s.raft().LeaderWithID()
 	return leader != "" && (string(leader) != s.replica || s.proposer.openTerm.Load() != 0)
 }
 
-// CaughtUp reports whether this replica has had, since it was started, all that was
-// acknowledged at some moment since then: before, what it lacks is not known.
+// CaughtUp reports whether the replica has been up to date at some point since it started. Until
+// then, its staleness is unknown.
 func (s *Shard) CaughtUp() bool {
-	if !s.caughtUp.Load() && (s.proposer.openTerm.Load() != 0 || s.fsm.fresh.since.Load() != nil) {
+	if !s.caughtUp.Load() && (s.proposer.openTerm.Load() != 0 || s.fsm.freshness.since.Load() != nil) {
 		s.caughtUp.Store(true)
 	}
 	return s.caughtUp.Load()
 }
 
-// Status returns the shard's state.
+// Status returns the current status of the replica.
 func (s *Shard) Status() Status {
 	st := Status{
 		Shard: s.id, Replica: s.replica,
@@ -74,11 +73,11 @@ func (s *Shard) Status() Status {
 		Term:               s.raft().CurrentTerm(),
 		Commit:             s.raft().CommitIndex(),
 		LogBytes:           s.log.bytes(),
-		Entries:            s.proposer.sent.Load(),
-		Commands:           s.proposer.gathered.Load(),
-		Latency:            s.proposer.took.all(),
+		Entries:            s.proposer.entriesProposed.Load(),
+		Commands:           s.proposer.commandsProposed.Load(),
+		Latency:            s.proposer.latency.histogram(),
 		EntriesApplied:     s.fsm.entries.Load(),
-		ReadIndexRounds:    s.confirm.rounds.Load(),
+		ReadIndexRounds:    s.readIndex.rounds.Load(),
 		SnapshotsInstalled: s.fsm.installs.Load(),
 		DiskProblem:        s.node.DiskProblem(),
 		SlowDiskTransfers:  s.handovers.Load(),
@@ -88,28 +87,29 @@ func (s *Shard) Status() Status {
 	_, leader = s.raft().LeaderWithID()
 	st.Leader = string(leader)
 	_, st.Age = s.Leader()
-	cut := s.fsm.cut.Load()
-	st.Durable, st.Written, st.Now = s.durableIndex(), cut.index, cut.now
-	st.Applied = s.fsm.reached.Load()
+	written := s.fsm.written.Load()
+	st.Durable, st.Written, st.Now = s.durableIndex(), written.index, written.now
+	st.Applied = s.fsm.appliedIndex.Load()
 	st.FirstLog, st.LastLog = s.log.bounds()
 	s.queue.mu.Lock()
-	st.Queued, st.Pending, st.Rejected = s.queue.waiting, s.queue.slots, s.queue.refused
+	st.Queued, st.Pending, st.Rejected = s.queue.queued, s.queue.pending, s.queue.rejected
 	s.queue.mu.Unlock()
 	return st
 }
 
-// knownDurable is how far the state was durable after so many flushes.
-type knownDurable struct{ flushes, index uint64 }
+// cachedDurableIndex is the durable index as of a given number of flushes.
+type cachedDurableIndex struct{ flushes, index uint64 }
 
-// durableIndex reads how far the state is durable, once after each flush.
+// durableIndex returns the applied index that would survive a power loss. It reads the store once
+// per flush.
 func (s *Shard) durableIndex() uint64 {
 	flushes := s.node.flushes.Load()
 	if known := s.durable.Load(); known != nil && known.flushes == flushes {
 		return known.index
 	}
 	p, err := readPosition(s.node.cfg.State.GetDurable, s.id)
-	if err == nil { // a store that fails here fails its next write too
-		s.durable.Store(&knownDurable{flushes, p.index})
+	if err == nil { // Ignore errors. The next write will report them.
+		s.durable.Store(&cachedDurableIndex{flushes, p.index})
 	}
 	return p.index
 }
@@ -117,5 +117,5 @@ func (s *Shard) durableIndex() uint64 {
 func (l *logStore) bytes() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.size.end - l.size.begin
+	return l.size.end - l.size.start
 }

@@ -254,12 +254,12 @@ func greet(conn net.Conn, deadline time.Time, h hello) error {
 	if _, err := conn.Write(h.encode()); err != nil {
 		return err
 	}
-	why, err := readText(conn)
+	reason, err := readText(conn)
 	if err != nil {
 		return err
 	}
-	if why != "" {
-		return fmt.Errorf("%w: %s", errForeignHello, why)
+	if reason != "" {
+		return fmt.Errorf("%w: %s", errForeignHello, reason)
 	}
 	return conn.SetDeadline(time.Time{})
 }
@@ -326,9 +326,9 @@ func (n *Node) welcome(conn net.Conn) error {
 	if h.purpose == forHeartbeats {
 		return n.welcomeBeats(h, conn)
 	}
-	s, i, why := n.meant(h)
-	if why != "" {
-		return turnAway(conn, why)
+	s, i, reason := n.meant(h)
+	if reason != "" {
+		return turnAway(conn, reason)
 	}
 	c, err := i.streams.know(conn, "")
 	if err != nil {
@@ -357,10 +357,10 @@ func (n *Node) welcome(conn net.Conn) error {
 }
 
 // turnAway says why a connection is not taken.
-func turnAway(conn net.Conn, why string) error {
-	why = why[:min(len(why), maxHelloText)]
-	_, err := conn.Write(append([]byte{byte(len(why))}, why...))
-	return errors.Join(fmt.Errorf("%w: %s", errForeignHello, why), err)
+func turnAway(conn net.Conn, reason string) error {
+	reason = reason[:min(len(reason), maxHelloText)]
+	_, err := conn.Write(append([]byte{byte(len(reason))}, reason...))
+	return errors.Join(fmt.Errorf("%w: %s", errForeignHello, reason), err)
 }
 
 // welcomeBeats takes a connection for heartbeats.

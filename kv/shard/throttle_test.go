@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAThrottleLetsSoManyBytesThrough(t *testing.T) {
+func TestThrottle(t *testing.T) {
 	p := throttle{rate: 1000}
 	now := time.Unix(0, 0)
 	for i, c := range []struct {
@@ -35,30 +35,29 @@ func TestAThrottleLetsSoManyBytesThrough(t *testing.T) {
 	}
 }
 
-// A replica that is sent the state is sent it at the rate of the node.
-func TestTransfersKeepTheThrottleOfTheNode(t *testing.T) {
+func TestSnapshotsAreThrottled(t *testing.T) {
 	const rate = 100 << 10
-	f := newFleet(t, 3, func(c *NodeConfig) {
-		oneEntry(c)
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		keepOneEntry(c)
 		c.Limits.TransferBytes = rate
-	}).form()
-	f.agree()
-	f.isolate(true, 3)
+	}).bootstrap()
+	tc.waitForConvergence()
+	tc.isolate(true, 3)
 	for i := range 100 {
-		f.add(fmt.Sprintf("%01900d", i))
+		tc.add(fmt.Sprintf("%01900d", i))
 	}
-	for _, r := range f.rigs[:2] {
-		f.must(r.node.Truncate(true))
+	for _, r := range tc.nodes[:2] {
+		tc.must(r.node.Truncate(true))
 	}
-	f.isolate(false, 3)
-	begun := time.Now()
-	f.add("a")
-	f.agree()
-	if f.rigs[2].shards[1].Status().SnapshotsInstalled == 0 {
-		t.Fatal("the state was not sent")
+	tc.isolate(false, 3)
+	start := time.Now()
+	tc.add("a")
+	tc.waitForConvergence()
+	if tc.nodes[2].shards[1].Status().SnapshotsInstalled == 0 {
+		t.Fatal("no snapshot was sent")
 	}
-	// 190 kB: the end comes when they are accounted for.
-	if took, least := time.Since(begun), 1500*time.Millisecond; took < least {
-		t.Errorf("190 kB at %d bytes a second took %v", rate, took)
+	// The snapshot has about 190 kB.
+	if elapsed, minimum := time.Since(start), 1500*time.Millisecond; elapsed < minimum {
+		t.Errorf("190 kB at %d bytes per second took only %v", rate, elapsed)
 	}
 }

@@ -5,47 +5,46 @@ import (
 	"time"
 )
 
-// LatencyBounds are the upper bounds of the times that Times tells apart.
+// LatencyBounds returns the upper bounds of the buckets of a LatencyHistogram.
 func LatencyBounds() []time.Duration {
-	out := make([]time.Duration, timeBounds)
+	out := make([]time.Duration, latencyBuckets)
 	for i := range out {
-		out[i] = leastBound << i
+		out[i] = minLatencyBound << i
 	}
 	return out
 }
 
 const (
-	timeBounds = 16
-	leastBound = 250 * time.Microsecond // the last is 8 s
+	latencyBuckets  = 16
+	minLatencyBound = 250 * time.Microsecond // The largest bound is about 8 s.
 )
 
-// LatencyHistogram are how long entries took from their way into the log to their answer, failed ones
-// too.
+// LatencyHistogram describes the time from proposing an entry to its result, including failures.
 type LatencyHistogram struct {
 	Count      uint64
 	Sum        time.Duration
-	Cumulative [timeBounds]uint64 // those that took no longer than each bound
+	Cumulative [latencyBuckets]uint64 // entries at or below each of LatencyBounds
 }
 
-// times gathers them.
-type times struct {
+// latencyRecorder builds a LatencyHistogram and is safe for concurrent use.
+type latencyRecorder struct {
 	sum     atomic.Int64
-	buckets [timeBounds + 1]atomic.Uint64
+	buckets [latencyBuckets + 1]atomic.Uint64
 }
 
-func (t *times) add(d time.Duration) {
+func (t *latencyRecorder) add(d time.Duration) {
 	i := 0
-	for i < timeBounds && d > leastBound<<i {
+	for i < latencyBuckets && d > minLatencyBound<<i {
 		i++
 	}
 	t.buckets[i].Add(1)
 	t.sum.Add(int64(d))
 }
 
-func (t *times) all() (out LatencyHistogram) {
+func (t *latencyRecorder) histogram() (out LatencyHistogram) {
 	for i := range t.buckets {
 		out.Count += t.buckets[i].Load()
-		if i < timeBounds {
+		if i < latencyBuckets {
 			out.Cumulative[i] = out.Count
 		}
 	}

@@ -19,22 +19,23 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// still is a Machine whose state lies in the store and never changes.
-type still struct{ shard uint32 }
+// staticMachine is a state machine whose stored rows never change.
+type staticMachine struct{ shard uint32 }
 
-func (m still) span() kv.Span {
+func (m staticMachine) span() kv.Span {
 	return kv.PrefixSpan(binary.BigEndian.AppendUint32([]byte{2}, m.shard))
 }
-func (m still) Apply(e statemachine.Entry) ([]any, error) { return make([]any, len(e.Commands)), nil }
-func (m still) WriteBatch(kv.Batch) error                 { return nil }
-func (m still) Publish(uint64)                            {}
-func (m still) Parts() kv.SpanSet                         { return kv.SpanSet{Data: m.span()} }
-func (m still) Restore() error                            { return nil }
-func (m still) SetLeader(bool)                            {}
+func (m staticMachine) Apply(e statemachine.Entry) ([]any, error) {
+	return make([]any, len(e.Commands)), nil
+}
+func (m staticMachine) WriteBatch(kv.Batch) error { return nil }
+func (m staticMachine) Publish(uint64)            {}
+func (m staticMachine) Parts() kv.SpanSet         { return kv.SpanSet{Data: m.span()} }
+func (m staticMachine) Restore() error            { return nil }
+func (m staticMachine) SetLeader(bool)            {}
 
-// fillLikes writes rows as a shard of likes holds them, until they have the given size:
-// nine small lists in ten, of 2 to 20 edges, and pages of 100 to 512 edges; an edge is
-// 8 scattered bytes of id and 5 of time.
+// fillLikes writes size bytes of rows that resemble edge lists. Nine in ten have 2 to 20 edges, and
+// the rest 100 to 512. An edge has a random 8-byte ID and a 5-byte time.
 func fillLikes(t testing.TB, store kv.Store, span kv.Span, size int) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -92,7 +93,7 @@ func copyTables(t testing.TB, from, to string) (size int64) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Not io.Copy of the files themselves, which may let the file system share blocks.
+		// Hide the file types, or io.Copy might let the file system share blocks.
 		n, err := io.CopyBuffer(struct{ io.Writer }{out}, struct{ io.Reader }{in}, make([]byte, 1<<20))
 		if err == nil {
 			err = out.Sync()
@@ -107,22 +108,21 @@ func copyTables(t testing.TB, from, to string) (size int64) {
 	return size
 }
 
-// BenchmarkTransfer sends the state of a shard to a new replica on another node, on
-// Pebble and over TCP, beside a plain, synced copy of the sender's tables. Each
-// iteration does both. LIANA_TRANSFER_MB sets the size (256).
+// BenchmarkTransfer sends a snapshot between two Pebble nodes over TCP, and compares that with a
+// synced copy of the sender's tables. LIANA_TRANSFER_MB sets the size (default 256).
 func BenchmarkTransfer(b *testing.B) {
 	mb := 256
 	if s := os.Getenv("LIANA_TRANSFER_MB"); s != "" {
 		mb, _ = strconv.Atoi(s)
 	}
-	p := newPair(b, mb<<20)
+	p := newTransferBench(b, mb<<20)
 	var copied, sent time.Duration
 	var size int64
 	for range b.N {
 		dir := b.TempDir()
-		begun := time.Now()
+		start := time.Now()
 		size = copyTables(b, filepath.Join(p.dir, "n1", "state"), dir)
-		copied += time.Since(begun)
+		copied += time.Since(start)
 		if err := os.RemoveAll(dir); err != nil {
 			b.Fatal(err)
 		}
@@ -135,8 +135,8 @@ func BenchmarkTransfer(b *testing.B) {
 	b.ReportMetric(copied.Seconds()/sent.Seconds(), "of-a-copy")
 }
 
-// pair is a node with a shard, and what the second needs to be sent it again and again.
-type pair struct {
+// transferBench holds a leader that repeatedly sends its snapshot to new nodes.
+type transferBench struct {
 	b      testing.TB
 	dir    string
 	leader *Node
@@ -145,12 +145,12 @@ type pair struct {
 	nodes  map[string]func(context.Context) (net.Conn, error)
 }
 
-func newPair(b testing.TB, size int) *pair {
-	p := &pair{b: b, dir: b.TempDir(), nodes: map[string]func(context.Context) (net.Conn, error){}}
+func newTransferBench(b testing.TB, size int) *transferBench {
+	p := &transferBench{b: b, dir: b.TempDir(), nodes: map[string]func(context.Context) (net.Conn, error){}}
 	var state kv.Store
 	p.leader, state = p.node("n1")
-	fillLikes(b, state, still{1}.span(), size)
-	s, err := p.leader.StartShard(Config{ID: 1, Machine: still{1}})
+	fillLikes(b, state, staticMachine{1}.span(), size)
+	s, err := p.leader.StartShard(Config{ID: 1, Machine: staticMachine{1}})
 	p.must(err)
 	p.shard = s
 	p.must(s.WaitForLeadership(ctx(b)))
@@ -162,15 +162,15 @@ func newPair(b testing.TB, size int) *pair {
 	return p
 }
 
-func (p *pair) must(err error) {
+func (p *transferBench) must(err error) {
 	p.b.Helper()
 	if err != nil {
 		p.b.Fatal(err)
 	}
 }
 
-// node opens a node that listens.
-func (p *pair) node(id string) (*Node, kv.Store) {
+// node opens a node that listens on a TCP port.
+func (p *transferBench) node(id string) (*Node, kv.Store) {
 	dir := filepath.Join(p.dir, id)
 	state, err := pebblekv.Open(filepath.Join(dir, "state"), pebblekv.Options{})
 	p.must(err)
@@ -212,25 +212,25 @@ func (p *pair) node(id string) (*Node, kv.Store) {
 	return n, state
 }
 
-// transfer adds a replica on a new node and takes the time until it has the state.
-func (p *pair) transfer() time.Duration {
+// transfer adds a replica on a new node and returns the time until it has installed the snapshot.
+func (p *transferBench) transfer() time.Duration {
 	p.rounds++
 	id := "m" + strconv.Itoa(p.rounds)
 	n, state := p.node(id)
 	replica, err := n.NewReplica(1)
 	p.must(err)
-	s, err := n.StartShard(Config{ID: 1, Machine: still{1}, Join: true})
+	s, err := n.StartShard(Config{ID: 1, Machine: staticMachine{1}, Join: true})
 	p.must(err)
-	begun := time.Now()
+	start := time.Now()
 	p.must(p.shard.AddLearner(ctx(p.b), replica))
 	for s.Status().SnapshotsInstalled == 0 {
-		if time.Since(begun) > 5*time.Minute {
+		if time.Since(start) > 5*time.Minute {
 			p.b.Fatal("no snapshot after 5 minutes")
 		}
 		time.Sleep(time.Millisecond)
 	}
-	took := time.Since(begun)
-	it, err := state.NewIter(still{1}.span())
+	elapsed := time.Since(start)
+	it, err := state.NewIter(staticMachine{1}.span())
 	p.must(err)
 	if !it.First() {
 		p.b.Error("nothing arrived")
@@ -241,5 +241,5 @@ func (p *pair) transfer() time.Duration {
 	if left, err := filepath.Glob(filepath.Join(p.dir, "*", "snapshot-*")); err != nil || len(left) > 0 {
 		p.b.Error("left over:", strings.Join(left, " "), err)
 	}
-	return took
+	return elapsed
 }

@@ -6,13 +6,12 @@ import (
 	"time"
 )
 
-// forceEvery is the least time between two flushes forced by the logs' size.
-// One flush may not be enough while a shard lags, and many make small tables.
-const forceEvery = time.Second
+// minFlushInterval is the minimum time between flushes forced by log size. Frequent flushes would
+// create many small tables.
+const minFlushInterval = time.Second
 
-// StateFlushed tells the node that the state store has flushed: the logs may
-// be cut up to what is durable now. It never blocks and is wired to the
-// engine's flush event.
+// StateFlushed notifies the node that the state store has flushed, so that the logs can be
+// truncated. It never blocks.
 func (n *Node) StateFlushed() {
 	n.flushes.Add(1)
 	select {
@@ -21,69 +20,66 @@ func (n *Node) StateFlushed() {
 	}
 }
 
-// lookEvery is how often logs are cut that nothing flushed: those that were kept for
-// a replica which has caught up or is gone.
-const lookEvery = 30 * time.Second
+// maintenanceInterval is how often the node closes unused connections and truncates logs whose pins
+// are no longer needed.
+const maintenanceInterval = 30 * time.Second
 
-// logGrown is called after a log has grown.
-func (n *Node) logGrown() {
-	if n.logBytes.Load() > n.forceAt.Load() && !n.force.Swap(true) {
+// checkLogSize requests a flush if the logs have grown too large.
+func (n *Node) checkLogSize() {
+	if n.logBytes.Load() > n.flushThreshold.Load() && !n.flushNeeded.Swap(true) {
 		n.StateFlushed()
 	}
 }
 
 func (n *Node) truncateLoop() {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(maintenanceInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-n.wake:
-		case <-look.C:
-			n.hangUp()
+		case <-ticker.C:
+			n.closeUnusedConns()
 		case <-n.stop:
 			return
 		}
-		forced := n.force.Load()
+		forced := n.flushNeeded.Load()
 		if err := n.Truncate(forced); err != nil {
 			n.cfg.Logger.Error("log truncation failed", "err", err)
 		}
 		left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
 		switch {
 		case left <= bound:
-			n.forceAt.Store(bound)
-		case forced: // what is kept for a replica asks for no more flushes
-			n.forceAt.Store(left + bound/2)
+			n.flushThreshold.Store(bound)
+		case forced: // The rest is pinned, so flushing again would not help.
+			n.flushThreshold.Store(left + bound/2)
 		}
 		if !forced {
 			continue
 		}
 		select {
-		case <-time.After(forceEvery):
+		case <-time.After(minFlushInterval):
 		case <-n.stop:
 			return
 		}
-		n.force.Store(false)
-		n.logGrown() // it may have grown while nobody looked
+		n.flushNeeded.Store(false)
+		n.checkLogSize() // The logs may have grown during the wait.
 	}
 }
 
-// hangUp ends connections that nobody uses any more.
-func (n *Node) hangUp() {
+// closeUnusedConns closes the connections to replicas that have left their groups.
+func (n *Node) closeUnusedConns() {
 	n.mu.Lock()
-	shards := n.list()
+	shards := n.runningShards()
 	n.mu.Unlock()
 	for _, s := range shards {
 		s.hangUp()
 	}
 }
 
-// Truncate deletes from each log what the state no longer needs: entries before
-// the applied row as it is durable, less what Limits keep. With flush, the
-// state is flushed first.
+// Truncate deletes the log entries before each shard's durable index, except those that Limits
+// keeps for followers. If flush is set, it flushes the state first.
 func (n *Node) Truncate(flush bool) error {
 	if flush {
-		// All that is applied but the last moments is in the store, and a flush makes it
-		// durable.
 		if err := n.cfg.State.Flush(); err != nil {
 			return err
 		}
@@ -103,10 +99,10 @@ func (n *Node) ShrinkLogs() error {
 
 func (n *Node) truncateLogs(keepBytes int64) error {
 	n.mu.Lock()
-	shards := n.list()
+	shards := n.runningShards()
 	n.mu.Unlock()
 	l := n.cfg.Limits
-	// What all shards keep for followers may fill half of the bound at most.
+	// Entries kept for followers may use at most half of LogBytes.
 	keep := min(keepBytes, l.LogBytes/2/int64(max(1, len(shards))))
 	var errs []error
 	for _, s := range shards {
@@ -117,17 +113,17 @@ func (n *Node) truncateLogs(keepBytes int64) error {
 
 func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 	if s.fault.get() != nil {
-		return nil // its log may be needed to find out why
+		return nil // Keep the log of a failed replica for diagnosis.
 	}
 	p, err := readPosition(s.node.cfg.State.GetDurable, s.id)
 	if err != nil {
 		return err
 	}
-	to := max(p.index, 1) - 1 // the entry that the state stands at stays: see pins.limit
+	to := max(p.index, 1) - 1 // Keep the last applied entry. Raft needs its term to send the next one.
 	if s.log.bytes() > s.node.cfg.Limits.PinBytes {
 		s.pins.clear()
 	} else {
-		s.followPins(keepEntries)
+		s.advancePins(keepEntries)
 		to = s.pins.limit(to, time.Now())
 	}
 	deleted, err := s.log.truncate(to, keepEntries, keepBytes)
@@ -137,17 +133,16 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 	return err
 }
 
-// What a log keeps when a replica is to join. To apply entries takes many times the
-// processor that it takes to copy what they have made, so a joining replica that was sent all
-// of the log would hold up reads and writes for longer.
+// These constants limit the log when a replica joins. Replaying a long log costs much more CPU than
+// copying a snapshot.
 const (
-	joinBytes   = 1 << 20 // a log of less is sent
+	joinBytes   = 1 << 20 // A smaller log is sent as it is.
 	joinEntries = 128
 )
 
-// shorten cuts a long log for a replica that is no member yet, down to what the others
-// may need.
-func (s *Shard) shorten(ctx context.Context, joining string) error {
+// truncateForJoin truncates a long log to what the current members need, so that a new replica
+// receives a snapshot.
+func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	if s.log.bytes() < joinBytes {
 		return nil
 	}
@@ -157,12 +152,12 @@ func (s *Shard) shorten(ctx context.Context, joining string) error {
 		if m.Replica == joining {
 			return nil
 		}
-		if m.LastIndex > 0 && m.LastIndex < last { // it answers
+		if m.LastIndex > 0 && m.LastIndex < last { // Ignore unreachable members.
 			keep = max(keep, last-m.LastIndex+joinEntries)
 		}
 	}
 	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)
-	if err == nil && durable.index+keep < last { // shards that move together share a flush
+	if err == nil && durable.index+keep < last { // Shards that move together can share one flush.
 		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()
 		}
@@ -173,14 +168,14 @@ func (s *Shard) shorten(ctx context.Context, joining string) error {
 	return s.truncate(keep, joinBytes)
 }
 
-// followPins asks the replicas that the log is kept for how far they have come.
-func (s *Shard) followPins(kept uint64) {
+// advancePins probes the recipients of snapshots and moves their pins forward.
+func (s *Shard) advancePins(kept uint64) {
 	replicas := s.pins.replicas()
-	answers := s.lines.ask(replicas)
+	responses := s.lines.ask(replicas)
 	for range replicas {
-		if a := <-answers; a.err == nil {
+		if resp := <-responses; resp.err == nil {
 			_, end := s.log.bounds()
-			s.pins.follow(a.replica, a.last, end, kept/2)
+			s.pins.follow(resp.replica, resp.last, end, kept/2)
 		}
 	}
 }

@@ -29,11 +29,11 @@ func CountUnapplied(state, log kv.Store) (count int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		r := remains{StoredReplica: StoredReplica{Applied: Applied{Index: at.index}}}
+		r := offlineReplica{StoredReplica: StoredReplica{Applied: Applied{Index: at.index}}}
 		if r.log, err = openLogStore(&journal{store: log}, id, row.number, new(atomic.Int64), func() {}); err != nil {
 			return 0, err
 		}
-		err = r.unapplied(func(entry *raft.Log) error {
+		err = r.forEachEntry(func(entry *raft.Log) error {
 			if entry.Type != raft.LogCommand {
 				return nil
 			}

@@ -18,353 +18,349 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// RULES 10 and beyond: a deposed leader that does not know it yet confirms nothing,
-// though a replica without a vote answers it and its lease has not run out.
-func TestRuleA7_ADeposedLeaderIsNotConfirmedByALearner(t *testing.T) {
-	f := newFleet(t, 4, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
-	for _, r := range f.rigs {
-		f.open(r)
+// ReadIndex must fail on a deposed leader, even if its lease is still valid and a learner still
+// responds.
+func TestReadIndexIgnoresLearners(t *testing.T) {
+	tc := newCluster(t, 4, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
+	for _, r := range tc.nodes {
+		tc.open(r)
 	}
-	f.rigs[0].startShard(1)
-	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
-	for _, r := range f.rigs[1:3] {
-		f.join(r)
+	tc.nodes[0].startShard(1)
+	tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+	for _, r := range tc.nodes[1:3] {
+		tc.join(r)
 	}
-	learner, err := f.rigs[3].node.NewReplica(1)
-	f.must(err)
-	f.startJoined(f.rigs[3])
-	old := f.leader()
-	f.must(old.AddLearner(ctx(t), learner))
-	f.add("a")
-	f.agree()
+	learner, err := tc.nodes[3].node.NewReplica(1)
+	tc.must(err)
+	tc.startJoined(tc.nodes[3])
+	old := tc.leader()
+	tc.must(old.AddLearner(ctx(t), learner))
+	tc.add("a")
+	tc.waitForConvergence()
 
 	for _, voter := range []int{2, 3} { // n1 and n4 on one side, n2 and n3 on the other
 		for _, lost := range []int{1, 4} {
-			f.setCut(true, lost, voter)
-			f.setCut(true, voter, lost)
+			tc.setBlocked(true, lost, voter)
+			tc.setBlocked(true, voter, lost)
 		}
 	}
-	next := f.rigs[1].shards[1]
+	next := tc.nodes[1].shards[1]
 	next.instance.Load().transport.standNow()
-	f.must(next.WaitForLeadership(ctx(t)))
+	tc.must(next.WaitForLeadership(ctx(t)))
 	if v, err := next.Propose(ctx(t), []byte("a")); err != nil || v != int64(2) {
 		t.Fatal(v, err)
 	}
 	if old.raft().State() != raft.Leader {
-		t.Fatal("the old leader has noticed: the schedule is not met")
+		t.Fatal("setup: the old leader has already stepped down")
 	}
 	if err := old.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("the old leader is confirmed: %v; it shows a = %d", err, f.rigs[0].machines[1].get("a"))
+		t.Errorf("ReadIndex on the old leader = %v with a = %d, want ErrNotLeader", err, tc.nodes[0].machines[1].get("a"))
 	}
 	if err := next.ReadIndex(ctx(t)); err != nil {
-		t.Errorf("the new leader is not: %v", err)
+		t.Errorf("ReadIndex on the new leader: %v", err)
 	}
 }
 
-// RULES 9 with several voters: an idle leader confirms at once.
-func TestRuleA7_9_AnIdleLeaderOfSeveralConfirms(t *testing.T) {
-	f := newFleet(t, 3, calm).form()
-	f.close(f.rigs[0])
-	l := f.leader()
-	f.must(l.raft().Barrier(time.Second).Error())
+func TestReadIndexOnIdleGroup(t *testing.T) {
+	tc := newCluster(t, 3, withLongTimeouts).bootstrap()
+	tc.close(tc.nodes[0])
+	l := tc.leader()
+	tc.must(l.raft().Barrier(time.Second).Error())
 	st := l.Status()
 	if st.Commit <= st.Applied {
-		t.Fatalf("commit %d, applied %d: the schedule is not met", st.Commit, st.Applied)
+		t.Fatalf("setup: commit index %d is not above applied index %d", st.Commit, st.Applied)
 	}
-	f.must(l.ReadIndex(ctx(t)))
+	tc.must(l.ReadIndex(ctx(t)))
 }
 
-// RULES 36: the clock of one voter is wrong, and it leads. Log time is that of the
-// others, when the term opens and after.
-func TestRuleE1_36_AWrongClockOfTheLeaderMovesNothing(t *testing.T) {
-	clocks := map[string]*handClock{}
-	f := newFleet(t, 3, func(c *NodeConfig) {
-		h := newHandClock()
+// Log time follows the majority of the clocks, both at the start of a term and during it.
+func TestWrongLeaderClockIsOutvoted(t *testing.T) {
+	clocks := map[string]*manualClock{}
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		h := newManualClock()
 		clocks[c.NodeID] = h
 		c.Clock = h.read
 	})
-	f.form()
-	f.add("a")
-	f.agree()
+	tc.bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
 	right, _ := clocks["n2"].read()
-	f.first()
-	clocks["n1"].set(time.Hour)
+	tc.makeFirstLeader()
+	clocks["n1"].jump(time.Hour)
 	pass := func(d time.Duration) {
 		for _, h := range clocks {
-			h.pass(d)
+			h.advance(d)
 		}
 		right = right.Add(d)
 	}
 	check := func(when string) {
 		t.Helper()
-		f.add("a")
-		if got := f.leader().Status().Now - right.UnixMicro(); got < -5_000_000 || got > 5_000_000 {
+		tc.add("a")
+		if got := tc.leader().Status().Now - right.UnixMicro(); got < -5_000_000 || got > 5_000_000 {
 			t.Errorf("%s: log time is %v off", when, time.Duration(got)*time.Microsecond)
 		}
 	}
-	for range 5 { // more looks than it takes to believe a clock
+	for range 5 { // This is more than clockJumpSamples.
 		pass(61 * time.Second)
-		f.add("a")
-		time.Sleep(20 * time.Millisecond) // a look takes its time
+		tc.add("a")
+		time.Sleep(20 * time.Millisecond) // Sampling is asynchronous.
 	}
-	check("in the term")
-	f.hand(f.rigs[1].shards[1])
+	check("in the same term")
+	tc.makeLeader(tc.nodes[1].shards[1])
 	check("under another leader")
-	f.first()
-	check("in a term that it opened")
+	tc.makeFirstLeader()
+	check("after reelection")
 }
 
-// P5: heartbeats come long before a replica has caught up. It does not pass for fresh.
-func TestAReplicaThatLagsKnowsIt(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	f.agree()
-	r := f.rigs[2]
+// A replica that receives heartbeats but does not apply entries must not appear fresh.
+func TestLaggingReplicaReportsStaleness(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	r := tc.nodes[2]
 	s := r.shards[1]
 	age := func() time.Duration { _, age := s.Leader(); return age }
 	eventually(t, "a fresh follower", func() bool { return age() < 400*time.Millisecond })
 
 	block := make(chan struct{})
-	s.fsm.mu.Lock() // the machine is not at work
+	s.fsm.mu.Lock() // Synchronize with Apply.
 	r.machines[1].block = block
 	s.fsm.mu.Unlock()
-	f.add("a")
+	tc.add("a")
 	written := time.Now()
 	eventually(t, "a heartbeat 0.7 s after the write", func() bool {
 		return s.raft().LastContact().Sub(written) > 700*time.Millisecond
 	})
 	if got := age(); got < 500*time.Millisecond {
-		t.Errorf("it lacks an entry for 0.7 s and says its state is %v old", got)
+		t.Errorf("age = %v after lagging for 0.7 s", got)
 	}
 	close(block)
 	eventually(t, "a fresh follower again", func() bool { return age() < 400*time.Millisecond })
 	if got := r.machines[1].get("a"); got != 2 {
 		t.Errorf("a = %d", got)
 	}
-	if node, age := f.leader().Leader(); node != f.leader().node.ID() || age != 0 {
-		t.Errorf("the leader is %q and %v old", node, age)
+	if node, age := tc.leader().Leader(); node != tc.leader().node.ID() || age != 0 {
+		t.Errorf("Leader on the leader = %q, %v; want its own node and 0", node, age)
 	}
 }
 
-// longTail leaves entries in the log of a leader that nobody else has.
-func longTail(t *testing.T, f *fleet, l *Shard, n int) {
+// appendUncommitted appends n entries to the log of a leader that has no quorum.
+func appendUncommitted(t *testing.T, tc *testCluster, l *Shard, n int) {
 	t.Helper()
 	before := l.Status().LastLog
 	for i := range n {
 		e := logEntry{kind: kindCommands, term: l.raft().CurrentTerm(), wall: 1, commands: [][]byte{fmt.Appendf(nil, "lost%d", i)}}
 		l.raft().Apply(e.encode(), 0)
 	}
-	eventually(t, "a tail", func() bool { return l.Status().LastLog >= before+uint64(n) })
+	eventually(t, "the entries to be stored", func() bool { return l.Status().LastLog >= before+uint64(n) })
 }
 
-// RULES 3: the snapshot stands below the end of a divergent log. One install is enough,
-// without a restart of the process. RULES 2: what the log held is not served after.
-func TestRuleA4_2_3_ADivergentTailPastTheSnapshotIsDiscarded(t *testing.T) {
-	f := newFleet(t, 4, func(c *NodeConfig) { oneEntry(c); c.PeerHeartbeat = 500 * time.Millisecond })
-	for _, r := range f.rigs {
-		f.open(r)
+// A replica receives a snapshot that ends before its divergent log does. It must recover without a
+// process restart and never apply the divergent entries.
+func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
+	tc := newCluster(t, 4, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 500 * time.Millisecond })
+	for _, r := range tc.nodes {
+		tc.open(r)
 	}
-	f.rigs[0].startShard(1)
-	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
-	f.join(f.rigs[1])
-	f.join(f.rigs[2])
-	learner, err := f.rigs[3].node.NewReplica(1)
-	f.must(err)
-	f.startJoined(f.rigs[3])
-	f.must(f.leader().AddLearner(ctx(t), learner))
-	f.add("a")
-	f.agree()
+	tc.nodes[0].startShard(1)
+	tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+	tc.join(tc.nodes[1])
+	tc.join(tc.nodes[2])
+	learner, err := tc.nodes[3].node.NewReplica(1)
+	tc.must(err)
+	tc.startJoined(tc.nodes[3])
+	tc.must(tc.leader().AddLearner(ctx(t), learner))
+	tc.add("a")
+	tc.waitForConvergence()
 
-	f.first()
-	old := f.rigs[0].shards[1]
+	tc.makeFirstLeader()
+	old := tc.nodes[0].shards[1]
 	for _, voter := range []int{2, 3} { // n1 keeps the learner
 		for _, lost := range []int{1, 4} {
-			f.setCut(true, lost, voter)
-			f.setCut(true, voter, lost)
+			tc.setBlocked(true, lost, voter)
+			tc.setBlocked(true, voter, lost)
 		}
 	}
-	longTail(t, f, old, 400)
-	eventually(t, "the learner has some of it", func() bool { return f.rigs[3].shards[1].Status().LastLog > 100 })
-	eventually(t, "another leader", func() bool { return f.leader().node.ID() != "n1" })
+	appendUncommitted(t, tc, old, 400)
+	eventually(t, "the learner to receive divergent entries", func() bool { return tc.nodes[3].shards[1].Status().LastLog > 100 })
+	eventually(t, "another leader", func() bool { return tc.leader().node.ID() != "n1" })
 	for range 40 {
-		f.add("b")
+		tc.add("b")
 	}
-	for _, r := range f.rigs[1:3] {
-		f.must(r.node.Truncate(true))
+	for _, r := range tc.nodes[1:3] {
+		tc.must(r.node.Truncate(true))
 	}
-	// A leader that is new does not know where the others are, and begins at its end.
-	second := f.leader()
-	for f.leader() == second {
+	// A new leader does not know the followers' positions and probes from the end of its log.
+	second := tc.leader()
+	for tc.leader() == second {
 		_ = second.TransferLeadership(ctx(t), "")
 	}
-	f.add("b")
-	f.must(f.leader().node.Truncate(true))
-	time.Sleep(2 * retryLast) // what the one before tried to send is given up
-	first := []*instance{f.rigs[0].shards[1].instance.Load(), f.rigs[3].shards[1].instance.Load()}
-	st := f.leader().Status()
+	tc.add("b")
+	tc.must(tc.leader().node.Truncate(true))
+	time.Sleep(2 * retryLast) // Let the previous leader stop retrying.
+	first := []*instance{tc.nodes[0].shards[1].instance.Load(), tc.nodes[3].shards[1].instance.Load()}
+	st := tc.leader().Status()
 	if tail := old.Status(); st.FirstLog <= tail.Applied+1 || st.LastLog >= tail.LastLog {
-		t.Fatalf("the leader's log is %d to %d, the tail ends at %d: the schedule is not met", st.FirstLog, st.LastLog, tail.LastLog)
+		t.Fatalf("setup: the leader's log is %d to %d, and the divergent log ends at %d", st.FirstLog, st.LastLog, tail.LastLog)
 	}
-	for node := range f.rigs {
-		f.isolate(false, node+1)
+	for node := range tc.nodes {
+		tc.isolate(false, node+1)
 	}
-	f.add("c")
-	f.agree()
-	for i, r := range []*rig{f.rigs[0], f.rigs[3]} {
+	tc.add("c")
+	tc.waitForConvergence()
+	for i, r := range []*testNode{tc.nodes[0], tc.nodes[3]} {
 		s := r.shards[1]
-		eventually(t, r.node.ID()+": Raft begins anew", func() bool { return s.instance.Load() != first[i] })
+		eventually(t, r.node.ID()+" to restart Raft", func() bool { return s.instance.Load() != first[i] })
 		if got := s.Status().SnapshotsInstalled; got < 1 || got > 2 {
 			t.Errorf("%s: %d installs", r.node.ID(), got)
 		}
-		f.must(s.Fault())
+		tc.must(s.Fault())
 	}
-	// The one with the tail leads again, and the others lack nothing.
-	f.hand(old)
-	f.add("c")
-	f.agree()
-	for name, v := range f.rigs[3].machines[1].published {
+	// The formerly divergent replica must work as a leader too.
+	tc.makeLeader(old)
+	tc.add("c")
+	tc.waitForConvergence()
+	for name, v := range tc.nodes[3].machines[1].published {
 		if len(name) > 4 && name[:4] == "lost" {
 			t.Fatalf("%s = %d was never committed", name, v)
 		}
 	}
-	f.close(f.rigs[0])
-	f.open(f.rigs[0])
-	f.startJoined(f.rigs[0])
-	f.add("c")
-	f.agree()
+	tc.close(tc.nodes[0])
+	tc.open(tc.nodes[0])
+	tc.startJoined(tc.nodes[0])
+	tc.add("c")
+	tc.waitForConvergence()
 }
 
-// CASES 22: a replica removed while it was away upsets no election when it is back. On a busy
-// machine the others may elect without its help, but not each time that one looks.
-func TestCase22_ARemovedReplicaThatComesBackUpsetsNothing(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
-	f.add("a")
-	f.isolate(true, 3)
-	gone := f.rigs[2].shards[1]
-	f.lead("remove it", func(l *Shard) error { return l.RemoveReplica(ctx(t), gone.replica) })
-	f.isolate(false, 3)
+// A replica that missed its own removal must not cause elections. The test retries, because a busy
+// machine can cause unrelated elections.
+func TestRemovedReplicaDoesNotDisruptGroup(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
+	tc.add("a")
+	tc.isolate(true, 3)
+	removed := tc.nodes[2].shards[1]
+	tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), removed.replica) })
+	tc.isolate(false, 3)
 	for try := 1; ; try++ {
-		l := f.leader()
+		l := tc.leader()
 		term := l.Status().Term
 		for range 20 {
 			time.Sleep(50 * time.Millisecond)
-			f.add("a")
+			tc.add("a")
 		}
-		now := f.leader()
+		now := tc.leader()
 		if now == l && now.Status().Term == term {
 			break
 		}
 		if try == 4 {
-			t.Fatalf("again and again another term: %d became %d", term, now.Status().Term)
+			t.Fatalf("the term keeps changing, most recently from %d to %d", term, now.Status().Term)
 		}
 	}
-	if _, err := gone.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("the removed replica answers %v", err)
+	if _, err := removed.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("Propose on the removed replica = %v, want ErrNotLeader", err)
 	}
-	if err := gone.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("the removed replica confirms: %v", err)
+	if err := removed.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("ReadIndex on the removed replica = %v, want ErrNotLeader", err)
 	}
-	if _, age := gone.Leader(); age < 500*time.Millisecond {
-		t.Errorf("the removed replica says its state is %v old", age)
+	if _, age := removed.Leader(); age < 500*time.Millisecond {
+		t.Errorf("age of the removed replica = %v, want at least 500ms", age)
 	}
 }
 
-func TestMembershipChangesThatWouldCostTheMajorityAreRefused(t *testing.T) {
-	f := newFleet(t, 3, calm)
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	f.open(f.rigs[1])
-	f.open(f.rigs[2])
-	f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
-	l := f.leader()
-	away, err := f.rigs[2].node.NewReplica(1)
-	f.must(err)
-	f.must(l.AddLearner(ctx(t), away)) // and it is not there
-	if err := l.Promote(ctx(t), away); !errors.Is(err, ErrLagging) {
-		t.Errorf("promote one that is not there: %v", err)
+func TestMembershipChangesPreserveQuorum(t *testing.T) {
+	tc := newCluster(t, 3, withLongTimeouts)
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	tc.open(tc.nodes[1])
+	tc.open(tc.nodes[2])
+	tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+	l := tc.leader()
+	offline, err := tc.nodes[2].node.NewReplica(1)
+	tc.must(err)
+	tc.must(l.AddLearner(ctx(t), offline)) // The replica is not running.
+	if err := l.Promote(ctx(t), offline); !errors.Is(err, ErrLagging) {
+		t.Errorf("Promote of a stopped learner = %v, want ErrLagging", err)
 	}
 	if err := l.Promote(ctx(t), "n9-0000000000000001"); err == nil {
-		t.Error("promote a stranger: done")
+		t.Error("Promote of a non-member succeeded")
 	}
-	f.must(l.RemoveReplica(ctx(t), away))
+	tc.must(l.RemoveReplica(ctx(t), offline))
 	if err := l.RemoveReplica(ctx(t), l.replica); !errors.Is(err, ErrNoQuorum) {
-		t.Errorf("remove the last: %v", err)
+		t.Errorf("removing the last voter = %v, want ErrNoQuorum", err)
 	}
-	f.join(f.rigs[1])
-	if err := f.leader().TransferLeadership(ctx(t), away); err == nil {
-		t.Error("hand the leadership to a stranger: done")
+	tc.join(tc.nodes[1])
+	if err := tc.leader().TransferLeadership(ctx(t), offline); err == nil {
+		t.Error("TransferLeadership to a non-member succeeded")
 	}
-	f.startJoined(f.rigs[2])
-	f.addVoter(away)
-	f.close(f.rigs[2])
-	// With one of three away, none of the others may go.
-	l = f.leader()
-	other := f.rigs[0].shards[1]
+	tc.startJoined(tc.nodes[2])
+	tc.addVoter(offline)
+	tc.close(tc.nodes[2])
+	// While one of three voters is down, neither of the others may be removed.
+	l = tc.leader()
+	other := tc.nodes[0].shards[1]
 	if other == l {
-		other = f.rigs[1].shards[1]
+		other = tc.nodes[1].shards[1]
 	}
 	if err := l.RemoveReplica(ctx(t), other.replica); !errors.Is(err, ErrNoQuorum) {
-		t.Errorf("remove one of two that are left: %v", err)
+		t.Errorf("removing a reachable voter = %v, want ErrNoQuorum", err)
 	}
-	f.must(l.RemoveReplica(ctx(t), away))
-	if got := len(f.leader().Members()); got != 2 {
-		t.Errorf("%d members", got)
+	tc.must(l.RemoveReplica(ctx(t), offline))
+	if got := len(tc.leader().Members()); got != 2 {
+		t.Errorf("unexpected member count %d", got)
 	}
 }
 
-// A replica that stops hands the leadership over: nobody waits for its silence.
-func TestAStoppingLeaderHandsOver(t *testing.T) {
-	quickly(t, 4*time.Second, "a write after the leader's end (an election by silence takes 5 to 10 s)", func() time.Duration {
-		f := newFleet(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 5 * time.Second })
-		f.open(f.rigs[0])
-		f.rigs[0].startShard(1)
-		f.must(f.rigs[0].shards[1].WaitForLeadership(ctx(t)))
-		for _, r := range f.rigs[1:] {
-			f.open(r)
-			f.join(r)
+func TestCloseTransfersLeadership(t *testing.T) {
+	quickly(t, 4*time.Second, "a write after closing the leader (an election timeout is at least 5 s)", func() time.Duration {
+		tc := newCluster(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 5 * time.Second })
+		tc.open(tc.nodes[0])
+		tc.nodes[0].startShard(1)
+		tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+		for _, r := range tc.nodes[1:] {
+			tc.open(r)
+			tc.join(r)
 		}
-		f.add("a")
-		f.agree()
-		begun := time.Now()
-		f.close(f.rigs[0])
-		if got := f.add("a"); got != 2 {
+		tc.add("a")
+		tc.waitForConvergence()
+		start := time.Now()
+		tc.close(tc.nodes[0])
+		if got := tc.add("a"); got != 2 {
 			t.Errorf("a = %d", got)
 		}
-		return time.Since(begun)
+		return time.Since(start)
 	})
 }
 
-// Who is handed the leadership may never have called the node that stops, and calls it for its
-// vote. Where nobody is let in any more, the stop waits until a heartbeat tells of the new term.
-func TestAStoppingLeaderHearsOfTheNext(t *testing.T) {
-	quickly(t, 10*time.Second, "the stop of an idle leader (heartbeats take 15 s and more)", func() time.Duration {
-		f := newFleet(t, 3, patient).form()
-		f.add("a")
-		f.agree()
-		time.Sleep(300 * time.Millisecond) // all is told: what is sent later would bring the news too
-		begun := time.Now()
-		f.rigs[0].close()
-		took := time.Since(begun)
-		f.disband()
-		return took
+// The successor may need a new connection to request the closing leader's vote. If that were
+// rejected, Close would wait until a heartbeat revealed the new term.
+func TestClosingLeaderAcceptsVoteRequest(t *testing.T) {
+	quickly(t, 10*time.Second, "closing an idle leader (a heartbeat takes at least 15 s)", func() time.Duration {
+		tc := newCluster(t, 3, withoutTimeouts).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		time.Sleep(300 * time.Millisecond) // Let the group quiesce, so that no append reveals the new term.
+		start := time.Now()
+		tc.nodes[0].close()
+		elapsed := time.Since(start)
+		tc.closeFollowers()
+		return elapsed
 	})
 }
 
-// A follower that comes back is sent entries at once. Raft would wait longer after each
-// attempt while it was away, and writes would stop if the other follower went.
-func TestAFollowerThatComesBackIsServedAtOnce(t *testing.T) {
-	f := newFleet(t, 3, nil).form()
+// Raft's own backoff would delay a follower that was unreachable for a while.
+func TestReconnectedFollowerCatchesUpPromptly(t *testing.T) {
+	tc := newCluster(t, 3, nil).bootstrap()
 	quickly(t, 1500*time.Millisecond, "catching up", func() time.Duration {
-		f.add("a")
-		f.isolate(true, 3)
-		for range 27 { // 2.7 s: by then Raft would wait for 2.5 s more
-			f.add("a")
+		tc.add("a")
+		tc.isolate(true, 3)
+		for range 27 { // After 2.7 s, Raft would back off for another 2.5 s.
+			tc.add("a")
 			time.Sleep(100 * time.Millisecond)
 		}
-		f.isolate(false, 3)
-		begun := time.Now()
-		f.agree()
-		return time.Since(begun)
+		tc.isolate(false, 3)
+		start := time.Now()
+		tc.waitForConvergence()
+		return time.Since(start)
 	})
 }
 
@@ -391,13 +387,13 @@ func (c countedView) NewIter(s kv.Span) (kv.Iterator, error) {
 
 func TestTheStateIsNotCopiedForAReplicaThatIsAway(t *testing.T) {
 	copies := make(chan struct{}, 1000)
-	f := newFleet(t, 3, func(c *NodeConfig) { c.State = viewCounter{c.State, copies} }).form()
-	f.add("a")
-	f.agree()
-	f.isolate(true, 3)
-	i, to := f.leader().instance.Load(), f.rigs[2].shards[1].replica
-	meta, out, err := snapshotsOf(f.leader().fsm).Open(snapshotID)
-	f.must(err)
+	tc := newCluster(t, 3, func(c *NodeConfig) { c.State = viewCounter{c.State, copies} }).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	tc.isolate(true, 3)
+	i, to := tc.leader().instance.Load(), tc.nodes[2].shards[1].replica
+	meta, out, err := snapshotsOf(tc.leader().fsm).Open(snapshotID)
+	tc.must(err)
 	done := make(chan error, 1)
 	go func() {
 		req := raft.InstallSnapshotRequest{
@@ -411,21 +407,21 @@ func TestTheStateIsNotCopiedForAReplicaThatIsAway(t *testing.T) {
 	if n := len(copies); n != 0 {
 		t.Errorf("copied %d times for nobody", n)
 	}
-	f.isolate(false, 3)
+	tc.isolate(false, 3)
 	if err := <-done; err != nil && !errors.Is(err, errTransfer) { // it has the state by its log
 		t.Error(err)
 	}
 	if n := len(copies); n > 1 {
 		t.Errorf("copied %d times", n)
 	}
-	f.must(out.Close())
+	tc.must(out.Close())
 }
 
 // Connections that say nothing, or come in masses, are bounded and end with the node.
 func TestConnectionsAreBounded(t *testing.T) {
-	f := newFleet(t, 2, nil).form()
-	f.add("a")
-	r := f.rigs[1]
+	tc := newCluster(t, 2, nil).bootstrap()
+	tc.add("a")
+	r := tc.nodes[1]
 	var refused atomic.Int64
 	for range maxGreetings + 20 {
 		_, b := newPipe(t)
@@ -435,7 +431,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	if n := refused.Load(); n > 20 {
 		t.Errorf("%d of %d refused, before any greeting can have timed out", n, maxGreetings+20)
 	}
-	f.close(r) // and with it all of them, or goleak tells
+	tc.close(r) // and with it all of them, or goleak tells
 }
 
 func newPipe(t *testing.T) (a, b net.Conn) {
@@ -445,59 +441,58 @@ func newPipe(t *testing.T) (a, b net.Conn) {
 	return x, y
 }
 
-// learnerOfState has a replica join the one on the first node, by its state: its log is empty.
-func (f *fleet) learnerOfState(r *rig) *Shard {
-	f.t.Helper()
+// addLearnerBySnapshot adds a learner that has a snapshot and an empty log.
+func (tc *testCluster) addLearnerBySnapshot(r *testNode) *Shard {
+	tc.t.Helper()
 	for range 20 {
-		f.add("a")
+		tc.add("a")
 	}
-	f.open(r)
+	tc.open(r)
 	id, err := r.node.NewReplica(1)
-	f.must(err)
-	f.startJoined(r)
-	f.isolate(true, 2)
-	l := f.leader()
-	f.must(l.AddLearner(ctx(f.t), id))
-	eventually(f.t, "all is applied", func() bool { _, last := l.log.bounds(); return l.fsm.reached.Load() == last })
-	f.must(f.rigs[0].node.Truncate(true)) // but for the last entry
-	f.isolate(false, 2)
-	eventually(f.t, "the learner has the state", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	tc.must(err)
+	tc.startJoined(r)
+	tc.isolate(true, 2)
+	l := tc.leader()
+	tc.must(l.AddLearner(ctx(tc.t), id))
+	eventually(tc.t, "the leader to apply its log", func() bool { _, last := l.log.bounds(); return l.fsm.appliedIndex.Load() == last })
+	tc.must(tc.nodes[0].node.Truncate(true)) // This keeps only the last entry.
+	tc.isolate(false, 2)
+	eventually(tc.t, "the learner to install the snapshot", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	if first, _ := r.shards[1].log.bounds(); first != 0 {
-		f.t.Fatalf("its log begins at %d: the test is wrong", first)
+		tc.t.Fatalf("setup: the learner's log starts at %d, want an empty log", first)
 	}
 	return r.shards[1]
 }
 
-// A learner is sent the state of a shard to which nothing is written any more: no entry
-// follows, so its log is empty. It is up to date, is promoted, and counts as one that
-// answers.
-func TestALearnerWithAnEmptyLogIsPromoted(t *testing.T) {
-	f := newFleet(t, 2, oneEntry)
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	r := f.rigs[1]
-	id := f.learnerOfState(r).replica
-	l := f.leader()
+// A learner that receives a snapshot of an idle shard has an empty log, but must count as reachable
+// and up to date.
+func TestPromoteLearnerWithEmptyLog(t *testing.T) {
+	tc := newCluster(t, 2, keepOneEntry)
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	r := tc.nodes[1]
+	id := tc.addLearnerBySnapshot(r).replica
+	l := tc.leader()
 	for _, m := range l.Progress(ctx(t)) {
-		if m.LastIndex != l.fsm.reached.Load() {
-			t.Errorf("%s has entries up to %d of %d", m.Replica, m.LastIndex, l.fsm.reached.Load())
+		if m.LastIndex != l.fsm.appliedIndex.Load() {
+			t.Errorf("%s has entries up to %d of %d", m.Replica, m.LastIndex, l.fsm.appliedIndex.Load())
 		}
 	}
-	f.lead("promote it", func(l *Shard) error { return l.Promote(ctx(t), id) })
-	f.add("a")
-	f.agree()
+	tc.retryOnLeader("Promote", func(l *Shard) error { return l.Promote(ctx(t), id) })
+	tc.add("a")
+	tc.waitForConvergence()
 }
 
-// The answer to the first entries behind a state that was sent is lost, and they are sent
-// again: the entry before them is in no log here, but in the state. That may have gone on by then.
-func TestEntriesBehindAnInstalledStateAreTakenTwice(t *testing.T) {
-	f := newFleet(t, 2, oneEntry)
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	r := f.rigs[1]
-	s := f.learnerOfState(r)
-	f.close(f.rigs[0])
-	at, term := s.fsm.cut.Load(), s.raft().CurrentTerm()
+// If the response to the first append after a snapshot is lost, the leader resends it. The previous
+// entry is then only in the snapshot, not in the log.
+func TestAppendAfterSnapshotIsIdempotent(t *testing.T) {
+	tc := newCluster(t, 2, keepOneEntry)
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	r := tc.nodes[1]
+	s := tc.addLearnerBySnapshot(r)
+	tc.close(tc.nodes[0])
+	at, term := s.fsm.written.Load(), s.raft().CurrentTerm()
 	e := logEntry{kind: kindCommands, term: term, wall: 1, commands: [][]byte{[]byte("b")}}
 	send := func(committed uint64) {
 		t.Helper()
@@ -513,45 +508,42 @@ func TestEntriesBehindAnInstalledStateAreTakenTwice(t *testing.T) {
 	}
 	send(at.index)
 	send(at.index + 1)
-	eventually(t, "the entry is applied", func() bool { return s.fsm.cut.Load().index > at.index })
+	eventually(t, "the entry to be applied", func() bool { return s.fsm.written.Load().index > at.index })
 	send(at.index + 1)
 	if got := r.machines[1].get("b"); got != 1 {
-		t.Errorf("applied %d times", got)
+		t.Errorf("applied %d times, want 1", got)
 	}
 }
 
-// A learner of a group of one, whose rows have the longest keys there are in practice, is
-// sent them and promoted.
-func TestALearnerOfOneVoterIsSentLargeKeys(t *testing.T) {
-	f := newFleet(t, 2, oneEntry)
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	l, long := f.leader(), strings.Repeat("k", 1992)
+func TestSnapshotWithLargeKeys(t *testing.T) {
+	tc := newCluster(t, 2, keepOneEntry)
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	l, long := tc.leader(), strings.Repeat("k", 1992)
 	for i := range 1000 {
 		_, err := l.Propose(ctx(t), fmt.Appendf(nil, "%s%08d", long, i))
-		f.must(err)
+		tc.must(err)
 	}
-	f.must(f.rigs[0].node.Truncate(true))
-	r := f.rigs[1]
-	f.open(r)
-	begun := time.Now()
-	f.join(r)
-	f.agree()
+	tc.must(tc.nodes[0].node.Truncate(true))
+	r := tc.nodes[1]
+	tc.open(r)
+	start := time.Now()
+	tc.join(r)
+	tc.waitForConvergence()
 	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-		t.Errorf("%d states installed", got)
+		t.Errorf("installed %d snapshots, want 1", got)
 	}
-	t.Logf("promoted and equal after %v", time.Since(begun))
+	t.Logf("promoted and converged after %v", time.Since(start))
 }
 
-// A follower has an entry of a leader that was deposed, and a later leader tells it by a
-// message without entries how much is committed by now: it does not take its own entry for
-// that. Raft fixes what it sends before it reads what is committed, so such messages come.
-func TestWhatAMessageDoesNotProveIsNotCommitted(t *testing.T) {
-	f := newFleet(t, 2, nil).form()
-	f.add("a")
-	f.agree()
-	f.isolate(true, 1)
-	r := f.rigs[1]
+// A follower has an uncommitted entry from a deposed leader. The new leader sends an empty append
+// whose commit index covers that position. The follower must not commit its own entry.
+func TestUnverifiedEntryIsNotCommitted(t *testing.T) {
+	tc := newCluster(t, 2, nil).bootstrap()
+	tc.add("a")
+	tc.waitForConvergence()
+	tc.isolate(true, 1)
+	r := tc.nodes[1]
 	s := r.shards[1]
 	last, term := s.lastPosition(), s.raft().CurrentTerm()
 	entry := func(term uint64, name string) []*raft.Log {
@@ -573,26 +565,26 @@ func TestWhatAMessageDoesNotProveIsNotCommitted(t *testing.T) {
 	tell(term+1, last.Index+1, nil)
 	tell(term+1, last.Index+1, entry(term+1, "b"))
 	m := r.machines[1]
-	eventually(t, "an entry behind the last", func() bool { return m.get("lost")+m.get("b") > 0 })
+	eventually(t, "the next entry to be applied", func() bool { return m.get("lost")+m.get("b") > 0 })
 	if m.get("lost") != 0 {
-		t.Error("what was never committed is applied")
+		t.Error("an uncommitted entry was applied")
 	}
 }
 
-// afterSending is called by a leader that has sent an entry out, before it does anything else: Raft
-// measures then how long that took.
-type afterSending struct {
+// dispatchHook uses a Raft metric to run code on the leader's main goroutine just after it has
+// dispatched an entry.
+type dispatchHook struct {
 	metrics.BlackholeSink
 	do func()
 }
 
-func (s *afterSending) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+func (s *dispatchHook) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
 	if slices.Equal(key, []string{"raft", "leader", "dispatchLog"}) {
 		s.do()
 	}
 }
 
-// observeRaft sets the sink of Raft's own measures for the time of a test.
+// observeRaft sets Raft's global metrics sink for the duration of a test.
 func observeRaft(t *testing.T, sink metrics.MetricSink) {
 	t.Helper()
 	set := func(sink metrics.MetricSink) {
@@ -604,96 +596,95 @@ func observeRaft(t *testing.T, sink metrics.MetricSink) {
 	t.Cleanup(func() { set(&metrics.BlackholeSink{}) })
 }
 
-// formWithLearner forms a group of all nodes, of which the last is a learner that has all.
-func (f *fleet) formWithLearner() (learner string) {
-	f.t.Helper()
-	f.open(f.rigs[0])
-	f.rigs[0].startShard(1)
-	last := len(f.rigs) - 1
-	for _, r := range f.rigs[1:last] {
-		f.open(r)
-		f.join(r)
+// bootstrapWithLearner is like bootstrap, but leaves the last node an up-to-date learner.
+func (tc *testCluster) bootstrapWithLearner() (learner string) {
+	tc.t.Helper()
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	last := len(tc.nodes) - 1
+	for _, r := range tc.nodes[1:last] {
+		tc.open(r)
+		tc.join(r)
 	}
-	joins := f.rigs[last]
-	f.open(joins)
-	id, err := joins.node.NewReplica(1)
-	f.must(err)
-	f.startJoined(joins)
-	f.lead("add a learner", func(l *Shard) error { return l.AddLearner(ctx(f.t), id) })
-	eventually(f.t, "all follow", func() bool {
-		return !slices.ContainsFunc(f.rigs, func(r *rig) bool { return r.shards[1].lastEntry() != f.rigs[0].shards[1].lastEntry() })
+	joining := tc.nodes[last]
+	tc.open(joining)
+	id, err := joining.node.NewReplica(1)
+	tc.must(err)
+	tc.startJoined(joining)
+	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(tc.t), id) })
+	eventually(tc.t, "all replicas to catch up", func() bool {
+		return !slices.ContainsFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].lastEntry() != tc.nodes[0].shards[1].lastEntry() })
 	})
 	return id
 }
 
-// A learner answers the entry that makes it a voter before the leader counts it as one, and before
-// another voter does. The third is lost, so its answer is needed; and nothing else may ever be
-// written to the shard, which a learner could answer again.
-func TestALearnerThatAnswersItsPromotionFirstCounts(t *testing.T) {
-	slow, release := &faulty{prefix: []byte{logEntries}}, make(chan struct{})
-	f := newFleet(t, 4, func(c *NodeConfig) {
-		calm(c)
+// A learner acknowledges its promotion before the leader counts it as a voter. One voter is down,
+// so the quorum needs that acknowledgment, and no other write follows.
+func TestPromotionCommitsAfterEarlyAcknowledgment(t *testing.T) {
+	slow, release := &faultyStore{prefix: []byte{logEntries}}, make(chan struct{})
+	tc := newCluster(t, 4, func(c *NodeConfig) {
+		withLongTimeouts(c)
 		if c.NodeID == "n2" {
 			slow.Store, c.Log = c.Log, slow
 		}
 	})
-	id := f.formWithLearner()
-	l, lost, joins := f.leader(), f.rigs[2], f.rigs[3]
+	id := tc.bootstrapWithLearner()
+	l, lost, joining := tc.leader(), tc.nodes[2], tc.nodes[3]
 	last := l.lastEntry()
-	f.isolate(true, 3)
+	tc.isolate(true, 3)
 
-	slow.set(func(h *faulty) { h.setWait = release })
+	slow.set(func(h *faultyStore) { h.setWait = release })
 	var once sync.Once
-	observeRaft(t, &afterSending{do: func() {
+	observeRaft(t, &dispatchHook{do: func() {
 		once.Do(func() {
-			eventually(t, "the learner has the entry", func() bool { return joins.shards[1].lastEntry() > last })
-			time.Sleep(50 * time.Millisecond) // its answer is on its way
+			eventually(t, "the learner to store the entry", func() bool { return joining.shards[1].lastEntry() > last })
+			time.Sleep(50 * time.Millisecond) // Let the acknowledgment arrive.
 			time.AfterFunc(50*time.Millisecond, func() { close(release) })
 		})
 	}})
 	within, cancel := context.WithTimeout(ctx(t), 20*time.Second)
 	defer cancel()
 	if err := l.Promote(within, id); err != nil {
-		t.Errorf("promote the fourth: %v", err)
+		t.Errorf("Promote: %v", err)
 	}
 	if err := l.RemoveReplica(within, lost.shards[1].replica); err != nil {
-		t.Errorf("remove the lost one: %v", err)
+		t.Errorf("RemoveReplica: %v", err)
 	}
 }
 
-// A voter is away while one of the others is replaced. It is back when the leader is lost, and does not know
-// the new voter, who alone has all entries. The two are a majority.
-func TestAVoterThatMissedAPromotionVotesForTheNewOne(t *testing.T) {
-	f := newFleet(t, 4, nil)
-	id := f.formWithLearner()
-	f.first()
-	f.isolate(true, 2)
-	f.lead("promote the fourth", func(l *Shard) error { return l.Promote(ctx(t), id) })
-	third := f.rigs[2].shards[1].replica
-	f.lead("remove the third", func(l *Shard) error { return l.RemoveReplica(ctx(t), third) })
-	f.close(f.rigs[2])
-	want := f.add("a")
-	eventually(t, "the fourth has all", func() bool { return f.rigs[3].machines[1].get("a") == want })
-	f.isolate(true, 1)
-	f.setCut(false, 2, 4)
-	f.setCut(false, 4, 2)
-	eventually(t, "the fourth leads", func() bool {
+// n2 is partitioned while n4 replaces n3. Then the leader fails. n2 and n4 are a majority, but n2
+// does not know that n4 is a voter.
+func TestVoterThatMissedPromotionGrantsVote(t *testing.T) {
+	tc := newCluster(t, 4, nil)
+	id := tc.bootstrapWithLearner()
+	tc.makeFirstLeader()
+	tc.isolate(true, 2)
+	tc.retryOnLeader("promotion of n4", func(l *Shard) error { return l.Promote(ctx(t), id) })
+	third := tc.nodes[2].shards[1].replica
+	tc.retryOnLeader("removal of n3", func(l *Shard) error { return l.RemoveReplica(ctx(t), third) })
+	tc.close(tc.nodes[2])
+	want := tc.add("a")
+	eventually(t, "n4 to catch up", func() bool { return tc.nodes[3].machines[1].get("a") == want })
+	tc.isolate(true, 1)
+	tc.setBlocked(false, 2, 4)
+	tc.setBlocked(false, 4, 2)
+	eventually(t, "n4 to lead", func() bool {
 		c, cancel := context.WithTimeout(ctx(t), time.Second)
 		defer cancel()
-		return f.rigs[3].shards[1].ReadIndex(c) == nil
+		return tc.nodes[3].shards[1].ReadIndex(c) == nil
 	})
-	if got := f.rigs[3].machines[1].get("a"); got != want {
+	if got := tc.nodes[3].machines[1].get("a"); got != want {
 		t.Errorf("a = %d, want %d", got, want)
 	}
 }
 
 // Raft takes no more answers after a refusal, and may go on to send. It does not wait for ever.
 func TestAPipelineWithoutAReaderEnds(t *testing.T) {
-	f := newFleet(t, 2, calm).form()
-	f.first()
-	to := f.rigs[1].shards[1].replica
-	pipe, err := f.rigs[0].shards[1].instance.Load().transport.AppendEntriesPipeline(raft.ServerID(to), raft.ServerAddress(to))
-	f.must(err)
+	tc := newCluster(t, 2, withLongTimeouts).bootstrap()
+	tc.makeFirstLeader()
+	to := tc.nodes[1].shards[1].replica
+	pipe, err := tc.nodes[0].shards[1].instance.Load().transport.AppendEntriesPipeline(raft.ServerID(to), raft.ServerAddress(to))
+	tc.must(err)
 	defer pipe.Close()
 	pipe.(*boundPipeline).stuck = 200 * time.Millisecond
 	for n := 0; err == nil; n++ {
@@ -711,41 +702,40 @@ func TestAPipelineWithoutAReaderEnds(t *testing.T) {
 	}
 }
 
-// A leader is closed while its log hangs. It gives up when it has failed, and does not keep the others
-// from electing.
-func TestALeaderThatIsClosedWhileItsLogHangsGoes(t *testing.T) {
-	hang, release := &faulty{prefix: []byte{logEntries}}, make(chan struct{})
-	f := newFleet(t, 3, func(c *NodeConfig) {
-		calm(c)
+// Close must return, and the stalled leader must not prevent an election.
+func TestCloseLeaderWithStalledLog(t *testing.T) {
+	hang, release := &faultyStore{prefix: []byte{logEntries}}, make(chan struct{})
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		withLongTimeouts(c)
 		c.Limits.StoreTimeout = 2 * time.Second
 		if c.NodeID == "n1" {
 			hang.Store, c.Log = c.Log, hang
 		}
-	}).form()
-	f.first()
-	hang.set(func(h *faulty) { h.setWait = release })
-	s := f.rigs[0].shards[1]
+	}).bootstrap()
+	tc.makeFirstLeader()
+	hang.set(func(h *faultyStore) { h.setWait = release })
+	s := tc.nodes[0].shards[1]
 	_, err := s.ProposeAsync([]byte("a"), Client)
-	f.must(err)
-	eventually(t, "the log hangs", func() bool { return s.works.log.began.Load() != 0 })
+	tc.must(err)
+	eventually(t, "the log write to block", func() bool { return s.timers.log.began.Load() != 0 })
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		_ = s.Close()
 	}()
-	eventually(t, "another leads", func() bool {
-		return f.rigs[1].shards[1].proposer.openTerm.Load()+f.rigs[2].shards[1].proposer.openTerm.Load() != 0
+	eventually(t, "another leader", func() bool {
+		return tc.nodes[1].shards[1].proposer.openTerm.Load()+tc.nodes[2].shards[1].proposer.openTerm.Load() != 0
 	})
 	select {
 	case <-closed:
 	case <-time.After(time.Minute):
-		t.Error("the end of the leader does not end")
+		t.Error("Close did not return")
 	}
-	hang.set(func(h *faulty) { h.setWait = nil })
+	hang.set(func(h *faultyStore) { h.setWait = nil })
 	close(release)
-	eventually(t, "the store call has returned", func() bool { return s.works.log.began.Load() == 0 })
-	f.rigs[0].shards[1] = nil
-	f.write("b")
+	eventually(t, "the store call to return", func() bool { return s.timers.log.began.Load() == 0 })
+	tc.nodes[0].shards[1] = nil
+	tc.write("b")
 }
 
 // A peer vanishes as it is handed the leadership. Raft takes no writes until the message has returned, so that
@@ -753,8 +743,8 @@ func TestALeaderThatIsClosedWhileItsLogHangsGoes(t *testing.T) {
 func TestAVanishedPeerIsNotWaitedForAtAHandover(t *testing.T) {
 	var vanished atomic.Bool
 	release := make(chan struct{})
-	f := newFleet(t, 2, func(c *NodeConfig) {
-		calm(c)
+	tc := newCluster(t, 2, func(c *NodeConfig) {
+		withLongTimeouts(c)
 		dial := c.Dial
 		c.Dial = func(ctx context.Context, to string) (net.Conn, error) {
 			if vanished.Load() {
@@ -762,9 +752,9 @@ func TestAVanishedPeerIsNotWaitedForAtAHandover(t *testing.T) {
 			}
 			return dial(ctx, to)
 		}
-	}).form()
-	f.first()
-	to, transport := f.rigs[1].shards[1].replica, f.rigs[0].shards[1].instance.Load().transport
+	}).bootstrap()
+	tc.makeFirstLeader()
+	to, transport := tc.nodes[1].shards[1].replica, tc.nodes[0].shards[1].instance.Load().transport
 	vanished.Store(true)
 	transport.CloseStreams() // or one that is open would do
 	returned := make(chan error, 1)

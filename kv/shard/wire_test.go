@@ -15,20 +15,20 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// said is a connection on which the other side has said all it will say.
-type said struct {
+// scriptedConn returns fixed input and records its output.
+type scriptedConn struct {
 	net.Conn // nil
 	io.Reader
-	heard bytes.Buffer
+	written bytes.Buffer
 }
 
-func newSaid(b []byte) *said                       { return &said{Reader: bytes.NewReader(b)} }
-func (c *said) Read(b []byte) (int, error)         { return c.Reader.Read(b) }
-func (c *said) Write(b []byte) (int, error)        { return c.heard.Write(b) }
-func (c *said) Close() error                       { return nil }
-func (c *said) SetDeadline(time.Time) error        { return nil }
-func (c *said) SetReadDeadline(time.Time) error    { return nil }
-func (c *said) SetWriteDeadline(t time.Time) error { return nil }
+func newScriptedConn(b []byte) *scriptedConn               { return &scriptedConn{Reader: bytes.NewReader(b)} }
+func (c *scriptedConn) Read(b []byte) (int, error)         { return c.Reader.Read(b) }
+func (c *scriptedConn) Write(b []byte) (int, error)        { return c.written.Write(b) }
+func (c *scriptedConn) Close() error                       { return nil }
+func (c *scriptedConn) SetDeadline(time.Time) error        { return nil }
+func (c *scriptedConn) SetReadDeadline(time.Time) error    { return nil }
+func (c *scriptedConn) SetWriteDeadline(t time.Time) error { return nil }
 
 func testSpan() kv.Span { return kv.Span{Lower: []byte{1, 2}, Upper: []byte{3}} }
 
@@ -37,29 +37,29 @@ func testPosition() position {
 		configurationIndex: 6, configuration: raft.EncodeConfiguration(testConfiguration())}
 }
 
-// transferOf is all that the sender of a state says.
-func transferOf(t testing.TB, h transferHead, rows ...kv.Row) []byte {
+// encodeTransfer returns the bytes that a sender writes for the given snapshot.
+func encodeTransfer(t testing.TB, h transferHead, rows ...kv.Row) []byte {
 	t.Helper()
-	c := newSaid(nil)
+	c := newScriptedConn(nil)
 	w := newBlockWriter(c, func() {})
 	w.buf = append(w.buf, h.encode()...)
 	err := w.flush()
 	for _, r := range rows {
-		err = errors.Join(err, w.row(r.Key, r.Value))
+		err = errors.Join(err, w.writeRow(r.Key, r.Value))
 	}
-	if err := errors.Join(err, w.end()); err != nil {
+	if err := errors.Join(err, w.finish()); err != nil {
 		t.Fatal(err)
 	}
-	return c.heard.Bytes()
+	return c.written.Bytes()
 }
 
 func TestWhatReplicasSayIsFrozen(t *testing.T) {
 	golden(t, "hello", hello{forState, "one", 7, "n1-00000000000000ff"}.encode())
 	golden(t, "answer", answer{term: 1, open: 2, applied: 3, last: 4}.encode(300, time.UnixMicro(1_700_000_000_000_000)))
 	h := transferHead{ticket{0x0102030405060708, testPosition()}, 9, testSpan()}
-	golden(t, "transfer", transferOf(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
+	golden(t, "transfer", encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
 	golden(t, "ticket", h.ticket.encode())
-	golden(t, "transfer_answer", transferRefused.encode("why"))
+	golden(t, "transfer_answer", codeRejected.encode("why"))
 }
 
 func TestWhatReplicasSayIsUnderstood(t *testing.T) {
@@ -73,17 +73,17 @@ func TestWhatReplicasSayIsUnderstood(t *testing.T) {
 		t.Errorf("%d, %d, %+v", n, wall, got)
 	}
 	h := transferHead{ticket{7, testPosition()}, 9, testSpan()}
-	if got, err := decodeTransferHead(h.encode()); err != nil || !reflect.DeepEqual(got, h) {
+	if got, err := decodeHeader(h.encode()); err != nil || !reflect.DeepEqual(got, h) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if got, err := decodeTicket(h.ticket.encode()); err != nil || !reflect.DeepEqual(got, h.ticket) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	long := strings.Repeat("why", 200)
-	if _, err := hear(bytes.NewReader(transferRefused.encode(long)), transferReady); !errors.Is(err, errTransfer) || !strings.Contains(err.Error(), long[:maxHelloText]) {
+	if _, err := readResponse(bytes.NewReader(codeRejected.encode(long)), codeReceived); !errors.Is(err, errTransfer) || !strings.Contains(err.Error(), long[:maxHelloText]) {
 		t.Error(err)
 	}
-	if _, err := hear(bytes.NewReader(transferSend.encode("")), transferReady); !errors.Is(err, errTransfer) {
+	if _, err := readResponse(bytes.NewReader(codeSendRows.encode("")), codeReceived); !errors.Is(err, errTransfer) {
 		t.Error(err)
 	}
 }
@@ -118,15 +118,15 @@ func FuzzDecodeTicket(f *testing.F) {
 	f.Add(h.encode())
 	f.Add(h.ticket.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		h, err1 := decodeTransferHead(b)
+		h, err1 := decodeHeader(b)
 		k, err2 := decodeTicket(b)
 		for _, err := range []error{err1, err2} {
 			if err != nil && !errors.Is(err, kv.ErrCorruption) {
-				t.Fatalf("unmarked error %v", err)
+				t.Fatalf("got %v, want a corruption error", err)
 			}
 		}
 		if err1 == nil && !bytes.Equal(h.encode(), b) || err2 == nil && !bytes.Equal(k.encode(), b) {
-			t.Fatalf("%x does not survive a second coding", b)
+			t.Fatalf("%x does not round-trip", b)
 		}
 	})
 }
@@ -136,20 +136,20 @@ func FuzzDecodeTicket(f *testing.F) {
 func FuzzReceive(f *testing.F) {
 	rows := []kv.Row{{Key: []byte("\x01\x00\x00\x00\x01a"), Value: make([]byte, 8)}, {Key: []byte("\x01\x00\x00\x00\x01b"), Value: make([]byte, 8)}}
 	h := transferHead{ticket{7, testPosition()}, 9, testSpan()}
-	f.Add(transferOf(f, h, rows...))
-	f.Add(transferOf(f, h, rows[1], rows[0]))
-	f.Add(transferOf(f, h, kv.Row{Key: []byte("\x00outside")}))
+	f.Add(encodeTransfer(f, h, rows...))
+	f.Add(encodeTransfer(f, h, rows[1], rows[0]))
+	f.Add(encodeTransfer(f, h, kv.Row{Key: []byte("\x00outside")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		store := kv.NewMem(nil)
 		s, _ := testFSM(t, store)
 		s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
-		c := newSaid(b)
+		c := newScriptedConn(b)
 		err := s.receive(c, func() uint64 { return 1 })
-		if ready := bytes.Contains(c.heard.Bytes(), transferReady.encode("")); ready != (err == nil) &&
-			!bytes.HasPrefix(c.heard.Bytes(), transferHeld.encode("")) {
-			t.Fatalf("%x answered with %x, %v", b, c.heard.Bytes(), err)
+		if ready := bytes.Contains(c.written.Bytes(), codeReceived.encode("")); ready != (err == nil) &&
+			!bytes.HasPrefix(c.written.Bytes(), codeUpToDate.encode("")) {
+			t.Fatalf("%x answered with %x, %v", b, c.written.Bytes(), err)
 		}
-		if s.arrivals.newest != nil {
+		if s.receiver.newest != nil {
 			t.Fatal("it is kept")
 		}
 		if again, m := testFSM(t, store); s.fault.get() != nil || again.applied.index != 2 || m.values["a"] != 1 || len(m.values) != 1 {

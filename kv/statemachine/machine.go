@@ -2,97 +2,93 @@ package statemachine
 
 import "github.com/lianadb/liana/kv"
 
-// Machine is the replicated state machine of one shard. The shard never calls
-// it concurrently, though not always from the same goroutine. Its state after
-// an entry depends on the entries alone: no clock, no randomness, no map order.
+// Machine is the replicated state machine of one shard. The shard never calls its methods
+// concurrently, but it may call them from different goroutines.
 type Machine interface {
-	// Apply changes the machine's working set only. results[i] answers
-	// e.Commands[i]; an entry without commands (a new term, a tick) moves the
-	// clock and has no results. An error means corruption or an unknown
-	// command: the shard stops on this node, and nothing of the batch being
-	// applied is cut. The commands may not be kept or changed.
+	// Apply applies e in memory. results[i] is the result of e.Commands[i]. An entry without
+	// commands only advances the clocks. Apply must not retain or modify the commands.
+	//
+	// An error means corruption or an unknown command. It stops the replica, and nothing applied
+	// since the last WriteBatch is written.
 	Apply(e Entry) (results []any, err error)
-	// WriteBatch writes everything applied since the last Cut into b. The shard adds
-	// its applied row to the same batch and commits it.
+	// WriteBatch adds everything applied since the previous call to b. The shard adds the applied
+	// index to the same batch and commits it.
 	WriteBatch(b kv.Batch) error
-	// Publish makes what was cut visible to readers. It is called after the
-	// batch was committed; applied is the index of the last entry in it.
+	// Publish makes the last batch visible to readers after it has been committed. applied is the
+	// index of the last entry in the batch.
 	Publish(applied uint64)
-	// Parts names the machine's state in the store: all of its rows and no others. They
-	// are copied to replicas that are too far behind, and replaced by theirs.
+	// Parts returns the key spans that hold exactly the machine's rows. A snapshot consists of
+	// these rows.
 	Parts() kv.SpanSet
-	// Restore takes over a state that was installed in the store: it drops what it has
-	// in memory and loads. Publish follows. It is called between entries.
+	// Restore discards the in-memory state and reloads it from the store after a snapshot was
+	// installed. Publish follows.
 	Restore() error
-	// SetLeader is called with true when this replica leads and has applied an
-	// entry of its own term, so its state holds every acknowledged write, and
-	// with false when it stops leading. Calls alternate. The first may come
-	// before StartShard has returned.
+	// SetLeader is called with true once this replica is the leader and has applied an entry of its
+	// own term, so that its state includes every acknowledged write. It is called with false when
+	// the leadership ends. The first call may happen before StartShard returns.
 	SetLeader(leading bool)
 }
 
-// DeferredWriter is what a Machine is beside that can show readers what it has applied without
-// a cut. What is not cut is in the log, and applied again after a restart: so a cut less
-// costs nothing but that. Shard.Settle has all of it cut, for who reads it in the store.
+// DeferredWriter is an optional Machine interface. It makes applied entries visible to readers
+// before they are written to the store. After a crash, unwritten entries are replayed from the log.
+// Code that reads the store directly must call Shard.Flush first.
 type DeferredWriter interface {
 	Machine
-	// PublishUnwritten is called in place of Cut and Publish. It makes everything applied visible to
-	// readers, or returns false and changes nothing: then a cut follows.
+	// PublishUnwritten makes all applied entries visible without writing them. If it returns false,
+	// it must have changed nothing, and the shard calls WriteBatch and Publish instead.
 	PublishUnwritten(applied uint64) bool
 }
 
-// ReplaceObserver is what a Machine is beside whose readers keep views of the store: where another state
-// takes the place of its rows, they vanish from these (RULES 8).
+// ReplaceObserver is an optional interface for a Machine whose readers hold store snapshots.
+// Installing a Raft snapshot removes the old rows even from store snapshots that are already open.
 type ReplaceObserver interface {
-	// BeforeReplace is called between entries, before the rows vanish. Restore follows, unless the
-	// state could not be put in their place.
+	// BeforeReplace is called just before the rows are removed. Restore follows unless the
+	// installation fails.
 	BeforeReplace()
 }
 
-// KeyValidator is what a Machine is beside that can tell its rows from those of a newer
-// program. A state with a row that it does not know is not taken: the shard stops on this
-// node, and says why (CASES 46).
+// KeyValidator is an optional Machine interface that detects rows written by a newer version. A
+// replica that receives such a row rejects the whole snapshot and stops.
 type KeyValidator interface {
-	// ValidateKey returns an error for a row of an unknown kind. It is called at any time.
+	// ValidateKey returns an error if key has an unknown type. It may be called concurrently with
+	// any other method.
 	ValidateKey(key []byte) error
 }
 
-// Entry is one entry of a shard's log as its machine sees it.
+// Entry is a committed log entry.
 type Entry struct {
 	Index, Term uint64
-	// Now is the log time: µs since 1970 UTC, stamped by the leader. It never
-	// runs backwards.
+	// Now is the log time, which the leader assigns, in microseconds since the Unix epoch. It never
+	// decreases.
 	Now int64
-	// Elapsed is the dedupe clock in µs. It counts time that passed under a
-	// leader and never runs faster than real time, whatever the wall clocks do.
+	// Elapsed is the deduplication clock in microseconds. It counts the time during which the shard
+	// had a leader. It ignores wall clocks and never runs faster than real time.
 	Elapsed int64
-	// Commands are in the order they were proposed.
+	// Commands holds the commands in the order in which they were proposed.
 	Commands [][]byte
 }
 
-// Splitter is what a Machine is beside whose shard can be split in two. The child
-// begins on every node that has a replica of the parent, as that one applies the entry
-// that splits (RULES D2, F2).
+// Splitter is an optional interface for a Machine whose shard can be split. Each replica of the
+// parent creates a replica of the child on its own node when it applies the split.
 type Splitter interface {
 	Machine
-	// AfterEntry is called once after each Apply. It returns what that entry requires of the shard.
+	// AfterEntry is called once after each Apply and returns the effects of that entry.
 	AfterEntry() Effects
-	// IsSplitCommand reports whether a command may split the shard where it is applied.
+	// IsSplitCommand reports whether applying command could split the shard.
 	IsSplitCommand(command []byte) bool
-	// WasSplit reports whether the state is of after a split. It is called between
-	// entries.
+	// WasSplit reports whether the current state is the result of a split.
 	WasSplit() bool
-	// PartsToReplace returns what gives way to a state with these parts that is to be
-	// installed, or why it may not be installed now.
+	// PartsToReplace returns the local spans that a snapshot with the given parts replaces. It
+	// returns an error if the snapshot cannot be installed now.
 	PartsToReplace(in kv.SpanSet) (kv.SpanSet, error)
 }
 
-// Effects is what an entry asks of its shard.
+// Effects lists the actions that the shard must take after an entry.
 type Effects struct {
-	// Write: what was applied is cut before the next entry.
+	// Write requests that the batch be written before the next entry is applied.
 	Write bool
-	// Split: Child was split off. The batch of the cut has its state, and the shard
-	// adds what the replica of Child on this node needs to begin. It implies Cut.
+	// Split reports that the entry created the shard Child. It implies Write. The machine adds the
+	// child's state to the batch, and the shard adds its Raft metadata.
 	Split bool
 	Child uint32
 }
