@@ -10,6 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/override"
 )
 
 // A follower must catch up with at most two snapshots, even though the log exceeds its size limit
@@ -152,9 +156,9 @@ func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
 			_, _ = p.Wait(ctx(t)) // This returns when n1 steps down.
 		}
 		term := other.raft().CurrentTerm()
-		other.instance.Load().transport.forget(term + 1) // Make n2 reject retries from the old term.
-		_, last := l.shards[1].log.bounds()
-		if last == other.lastEntry()+1 && last == l.shards[1].Status().Applied+1 {
+		tc.sendAppend(other, raft.AppendEntriesRequest{Term: term + 1}) // Make n2 reject retries from the old term.
+		_, last := l.shards[1].log.Bounds()
+		if last == other.raft().Status().LastIndex+1 && last == l.shards[1].Status().Applied+1 {
 			return true
 		}
 		tc.isolate(false, 2)
@@ -191,4 +195,241 @@ func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
 	tc.blockDelay.Store(0)
 	tc.waitForConvergence()
 	tc.makeLeader(lagging)
+}
+
+func TestQuiescedGroupReplicatesImmediately(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 2 * time.Second }).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		time.Sleep(100 * time.Millisecond)
+		checkDuration(t, "a write to a quiesced group", time.Second, func() {
+			tc.add("a")
+			tc.waitForConvergence() // The followers must also learn the commit index.
+		})
+	})
+}
+
+func TestSnapshotsAreThrottled(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		const rate = 100 << 10
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			keepOneEntry(c)
+			c.Limits.TransferBytes = rate
+		}).bootstrap()
+		tc.waitForConvergence()
+		tc.isolate(true, 3)
+		for i := range 100 {
+			tc.add(fmt.Sprintf("%01900d", i))
+		}
+		for _, r := range tc.nodes[:2] {
+			tc.must(r.node.Truncate(true))
+		}
+		tc.isolate(false, 3)
+		start := time.Now()
+		tc.add("a")
+		tc.waitForConvergence()
+		if tc.nodes[2].shards[1].Status().SnapshotsInstalled == 0 {
+			t.Fatal("no snapshot was sent")
+		}
+		// The snapshot has about 190 kB.
+		if elapsed, minimum := time.Since(start), 1500*time.Millisecond; elapsed < minimum {
+			t.Errorf("190 kB at %d bytes per second took only %v", rate, elapsed)
+		}
+	})
+}
+
+// appendUncommitted appends n entries to the log of a leader that has no quorum.
+func appendUncommitted(t *testing.T, tc *testCluster, l *Shard, n int) {
+	t.Helper()
+	before := l.Status().LastLog
+	for i := range n {
+		e := logEntry{kind: kindCommands, term: l.raft().CurrentTerm(), wall: 1, commands: [][]byte{fmt.Appendf(nil, "lost%d", i)}}
+		l.raft().Apply(e.encode(), 0)
+	}
+	eventually(t, "the entries to be stored", func() bool { return l.Status().LastLog >= before+uint64(n) })
+}
+
+// A replica receives a snapshot that ends before its divergent log does. It must recover without a
+// process restart and never apply the divergent entries.
+func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 4, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 500 * time.Millisecond })
+		for _, r := range tc.nodes {
+			tc.open(r)
+		}
+		tc.nodes[0].startShard(1)
+		tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+		tc.join(tc.nodes[1])
+		tc.join(tc.nodes[2])
+		learner, err := tc.nodes[3].node.NewReplica(1)
+		tc.must(err)
+		tc.startJoined(tc.nodes[3])
+		tc.must(tc.leader().AddLearner(ctx(t), learner))
+		tc.add("a")
+		tc.waitForConvergence()
+
+		tc.makeFirstLeader()
+		old := tc.nodes[0].shards[1]
+		for _, voter := range []int{2, 3} { // n1 keeps the learner
+			for _, lost := range []int{1, 4} {
+				tc.setBlocked(true, lost, voter)
+				tc.setBlocked(true, voter, lost)
+			}
+		}
+		appendUncommitted(t, tc, old, 400)
+		eventually(t, "the learner to receive divergent entries", func() bool { return tc.nodes[3].shards[1].Status().LastLog > 100 })
+		eventually(t, "another leader", func() bool { return tc.leader().node.ID() != "n1" })
+		for range 40 {
+			tc.add("b")
+		}
+		for _, r := range tc.nodes[1:3] {
+			tc.must(r.node.Truncate(true))
+		}
+		// A new leader does not know the followers' positions and probes from the end of its log.
+		second := tc.leader()
+		for tc.leader() == second {
+			_ = second.TransferLeadership(ctx(t), "")
+		}
+		tc.add("b")
+		tc.must(tc.leader().node.Truncate(true))
+		time.Sleep(400 * time.Millisecond) // Let the previous leader stop retrying.
+		first := []*override.Raft{tc.nodes[0].shards[1].raft(), tc.nodes[3].shards[1].raft()}
+		st := tc.leader().Status()
+		if tail := old.Status(); st.FirstLog <= tail.Applied+1 || st.LastLog >= tail.LastLog {
+			t.Fatalf("setup: the leader's log is %d to %d, and the divergent log ends at %d", st.FirstLog, st.LastLog, tail.LastLog)
+		}
+		for node := range tc.nodes {
+			tc.isolate(false, node+1)
+		}
+		tc.add("c")
+		tc.waitForConvergence()
+		for i, r := range []*testNode{tc.nodes[0], tc.nodes[3]} {
+			s := r.shards[1]
+			eventually(t, r.node.ID()+" to restart Raft", func() bool { return s.raft() != first[i] })
+			if got := s.Status().SnapshotsInstalled; got < 1 || got > 2 {
+				t.Errorf("%s: %d installs", r.node.ID(), got)
+			}
+			tc.must(s.Fault())
+		}
+		// The formerly divergent replica must work as a leader too.
+		tc.makeLeader(old)
+		tc.add("c")
+		tc.waitForConvergence()
+		for name, v := range tc.nodes[3].machines[1].published {
+			if len(name) > 4 && name[:4] == "lost" {
+				t.Fatalf("%s = %d was never committed", name, v)
+			}
+		}
+		tc.close(tc.nodes[0])
+		tc.open(tc.nodes[0])
+		tc.startJoined(tc.nodes[0])
+		tc.add("c")
+		tc.waitForConvergence()
+	})
+}
+
+// Raft's own backoff would delay a follower that was unreachable for a while.
+func TestReconnectedFollowerCatchesUpPromptly(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, nil).bootstrap()
+		tc.add("a")
+		tc.isolate(true, 3)
+		for range 27 { // After 2.7 s, Raft would back off for another 2.5 s.
+			tc.add("a")
+			time.Sleep(100 * time.Millisecond)
+		}
+		tc.isolate(false, 3)
+		checkDuration(t, "catching up", 500*time.Millisecond, tc.waitForConvergence)
+	})
+}
+
+// If the response to the first append after a snapshot is lost, the leader resends it. The previous
+// entry is then only in the snapshot, not in the log.
+func TestAppendAfterSnapshotIsIdempotent(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 2, keepOneEntry)
+		tc.open(tc.nodes[0])
+		tc.nodes[0].startShard(1)
+		r := tc.nodes[1]
+		s := tc.addLearnerBySnapshot(r)
+		tc.close(tc.nodes[0])
+		at, term := s.fsm.written.Load(), s.raft().CurrentTerm()
+		e := logEntry{kind: kindCommands, term: term, wall: 1, commands: [][]byte{[]byte("b")}}
+		send := func(committed uint64) {
+			t.Helper()
+			req := raft.AppendEntriesRequest{
+				Term:         term,
+				PrevLogEntry: at.Index, PrevLogTerm: at.Term, LeaderCommitIndex: committed,
+				Entries: []*raft.Log{{Index: at.Index + 1, Term: term, Type: raft.LogCommand, Data: e.encode()}},
+			}
+			if !tc.sendAppend(s, req) {
+				t.Fatalf("append %+v was rejected", req)
+			}
+		}
+		send(at.Index)
+		send(at.Index + 1)
+		eventually(t, "the entry to be applied", func() bool { return s.fsm.written.Load().Index > at.Index })
+		send(at.Index + 1)
+		if got := r.machines[1].get("b"); got != 1 {
+			t.Errorf("applied %d times, want 1", got)
+		}
+	})
+}
+
+func TestSnapshotWithLargeKeys(t *testing.T) {
+	tc := newCluster(t, 2, keepOneEntry)
+	tc.open(tc.nodes[0])
+	tc.nodes[0].startShard(1)
+	l, long := tc.leader(), strings.Repeat("k", 1992)
+	for i := range 1000 {
+		_, err := l.Propose(ctx(t), fmt.Appendf(nil, "%s%08d", long, i))
+		tc.must(err)
+	}
+	tc.must(tc.nodes[0].node.Truncate(true))
+	r := tc.nodes[1]
+	tc.open(r)
+	start := time.Now()
+	tc.join(r)
+	tc.waitForConvergence()
+	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
+		t.Errorf("installed %d snapshots, want 1", got)
+	}
+	t.Logf("promoted and converged after %v", time.Since(start))
+}
+
+// A follower has an uncommitted entry from a deposed leader. The new leader sends an empty append
+// whose commit index covers that position. The follower must not commit its own entry.
+func TestUnverifiedEntryIsNotCommitted(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 2, nil).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		tc.isolate(true, 1)
+		r := tc.nodes[1]
+		s := r.shards[1]
+		last, term := tc.lastEntry(s), s.raft().CurrentTerm()
+		entry := func(term uint64, name string) []*raft.Log {
+			e := logEntry{kind: kindCommands, term: term, wall: 1, commands: [][]byte{[]byte(name)}}
+			return []*raft.Log{{Index: last.Index + 1, Term: term, Type: raft.LogCommand, Data: e.encode()}}
+		}
+		send := func(term, committed uint64, entries []*raft.Log) {
+			t.Helper()
+			req := raft.AppendEntriesRequest{
+				Term:         term,
+				PrevLogEntry: last.Index, PrevLogTerm: last.Term, Entries: entries, LeaderCommitIndex: committed,
+			}
+			if !tc.sendAppend(s, req) {
+				t.Fatalf("append %+v was rejected", req)
+			}
+		}
+		send(term, last.Index, entry(term, "lost"))
+		send(term+1, last.Index+1, nil)
+		send(term+1, last.Index+1, entry(term+1, "b"))
+		m := r.machines[1]
+		eventually(t, "the next entry to be applied", func() bool { return m.get("lost")+m.get("b") > 0 })
+		if m.get("lost") != 0 {
+			t.Error("an uncommitted entry was applied")
+		}
+	})
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
 
 // Clock returns the wall time and a monotonic reading that is unaffected by changes to the wall
@@ -21,7 +23,7 @@ func SystemClock() Clock {
 
 const (
 	// maxMicroseconds is the upper bound of all times in the log.
-	maxMicroseconds = 1 << 58
+	maxMicroseconds = transport.MaxMicroseconds
 	// clockSampleInterval is how often a leader samples the voters' wall clocks, in µs.
 	clockSampleInterval = int64(time.Minute / time.Microsecond)
 	// maxClockStep is the largest wall clock change that is accepted immediately, in µs.
@@ -124,9 +126,9 @@ const clockStragglerWait = 20 * time.Millisecond
 // wrong clock has no effect. Of two middle values it takes the lower, because a clock that is ahead
 // would expire data early.
 func (s *Shard) sampleClocks() (int64, error) {
-	others, need := s.voters()
+	others, need := s.raft().OtherVoters()
 	offsets := []int64{localOffset(s.node.cfg.Clock)}
-	responses := s.lines.ask(others)
+	responses := s.raft().Probe(others...)
 	var failed error
 	var deadline <-chan time.Time
 	for range others {
@@ -137,11 +139,11 @@ func (s *Shard) sampleClocks() (int64, error) {
 		}
 		select {
 		case resp := <-responses:
-			if resp.err != nil {
-				failed = resp.err
+			if resp.Err != nil {
+				failed = resp.Err
 				continue
 			}
-			offsets = append(offsets, resp.offset)
+			offsets = append(offsets, resp.ClockOffset)
 			need--
 			continue
 		case <-deadline:

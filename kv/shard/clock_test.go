@@ -156,3 +156,44 @@ func TestDeduplicationClockIgnoresWrongWallTime(t *testing.T) {
 		t.Errorf("log time ahead of the clock moved %d µs in 10 s, want half", got)
 	}
 }
+
+// Log time follows the majority of the clocks, both at the start of a term and during it.
+func TestWrongLeaderClockIsOutvoted(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		clocks := map[string]*manualClock{}
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			h := newManualClock()
+			clocks[c.NodeID] = h
+			c.Clock = h.read
+		})
+		tc.bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		right, _ := clocks["n2"].read()
+		tc.makeFirstLeader()
+		clocks["n1"].jump(time.Hour)
+		pass := func(d time.Duration) {
+			for _, h := range clocks {
+				h.advance(d)
+			}
+			right = right.Add(d)
+		}
+		check := func(when string) {
+			t.Helper()
+			tc.add("a")
+			if got := tc.leader().Status().Now - right.UnixMicro(); got < -5_000_000 || got > 5_000_000 {
+				t.Errorf("%s: log time is %v off", when, time.Duration(got)*time.Microsecond)
+			}
+		}
+		for range 5 { // This is more than clockJumpSamples.
+			pass(61 * time.Second)
+			tc.add("a")
+			time.Sleep(20 * time.Millisecond) // Sampling is asynchronous.
+		}
+		check("in the same term")
+		tc.makeLeader(tc.nodes[1].shards[1])
+		check("under another leader")
+		tc.makeFirstLeader()
+		check("after reelection")
+	})
+}

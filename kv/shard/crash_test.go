@@ -127,11 +127,11 @@ func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 		}
 		time.Sleep(time.Duration(rng.IntN(40)) * time.Millisecond)
 		if rng.IntN(2) == 0 {
-			_, last := c.shard.log.bounds() // Read this first, because the log keeps growing.
+			_, last := c.shard.log.Bounds() // Read this first, because the log keeps growing.
 			if err := c.node.Truncate(true); err != nil {
 				t.Fatal(err)
 			}
-			if first, _ := c.shard.log.bounds(); last > 20 && first == 1 {
+			if first, _ := c.shard.log.Bounds(); last > 20 && first == 1 {
 				t.Fatal("the log was not truncated")
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
 // writtenIndex returns the applied index in the state store.
@@ -19,7 +20,7 @@ func writtenIndex(t testing.TB, store kv.Reader) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return p.index
+	return p.Index
 }
 
 func TestDeferredEntriesAreWrittenLater(t *testing.T) {
@@ -29,7 +30,7 @@ func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 	s.policy.maxDeferred = 3
 	want := func(value int64, written uint64) {
 		t.Helper()
-		if got, at := m.get("a"), writtenIndex(t, store); got != value || at != written || m.publishedIndex != s.applied.index {
+		if got, at := m.get("a"), writtenIndex(t, store); got != value || at != written || m.publishedIndex != s.applied.Index {
 			t.Fatalf("got value %d at index %d, written index %d; want value %d, written index %d", got, m.publishedIndex, at, value, written)
 		}
 	}
@@ -51,8 +52,8 @@ func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 	s.ApplyBatch([]*raft.Log{commandLog(8, 1, "a")})
 	killed := store.AfterKill()
 	s, m = testFSM(t, killed)
-	if s.applied.index != 7 {
-		t.Fatalf("applied index after a kill = %d, want 7", s.applied.index)
+	if s.applied.Index != 7 {
+		t.Fatalf("applied index after a kill = %d, want 7", s.applied.Index)
 	}
 	s.ApplyBatch([]*raft.Log{commandLog(7, 1, "a"), commandLog(8, 1, "a")})
 	store = killed
@@ -68,7 +69,7 @@ func TestRestoreFlushesDeferredEntries(t *testing.T) {
 	if at := writtenIndex(t, store); at != 0 {
 		t.Fatalf("unexpected written index %d", at)
 	}
-	if err := s.Restore(io.NopCloser(bytes.NewReader(ticket{position: s.applied}.encode()))); err != nil {
+	if err := s.Restore(io.NopCloser(bytes.NewReader(snapshot.Handle{Position: s.applied}.Encode()))); err != nil {
 		t.Fatal(err)
 	}
 	if at := writtenIndex(t, store); at != 1 {

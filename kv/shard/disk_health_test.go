@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 const testStoreTimeout = time.Second
@@ -19,7 +20,7 @@ const testStoreTimeout = time.Second
 // newFaultyCluster starts three nodes with shard 1, led by n1, and returns the stores of n1. Only
 // n1 has shard 2.
 func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
-	log = &faultyStore{prefix: []byte{logEntries}}
+	log = &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
 	state = &faultyStore{prefix: []byte{1, 0, 0, 0, 1}}
 	tc = newCluster(t, 3, func(c *NodeConfig) {
 		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout, 300*time.Millisecond
@@ -37,17 +38,6 @@ func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
 	return tc, log, state
 }
 
-// write retries an increment until it is acknowledged. It may be applied more than once.
-func (tc *testCluster) write(name string) {
-	tc.t.Helper()
-	eventually(tc.t, "a write", func() bool {
-		c, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		_, err := tc.leader().Propose(c, []byte(name))
-		return err == nil
-	})
-}
-
 // waitForOtherLeader waits until a node other than n1 accepts writes.
 func (tc *testCluster) waitForOtherLeader() {
 	tc.t.Helper()
@@ -55,26 +45,6 @@ func (tc *testCluster) waitForOtherLeader() {
 	eventually(tc.t, "another leader", func() bool { return tc.leader() != tc.nodes[0].shards[1] })
 	tc.write("b")
 	tc.t.Logf("the leader changed after %v (expected within %v)", time.Since(start), 3*testStoreTimeout)
-}
-
-// makeFirstLeader makes n1 the leader of shard 1.
-func (tc *testCluster) makeFirstLeader() {
-	tc.t.Helper()
-	tc.makeLeader(tc.nodes[0].shards[1])
-}
-
-// makeLeader retries leadership transfers until the given replica is the leader.
-func (tc *testCluster) makeLeader(to *Shard) {
-	tc.t.Helper()
-	tc.retryOnLeader("a leadership transfer to "+to.replica, func(l *Shard) error {
-		if l == to {
-			return nil
-		}
-		if err := l.TransferLeadership(ctx(tc.t), to.replica); err != nil {
-			return err
-		}
-		return kv.ErrNotLeader // Retry to check the result.
-	})
 }
 
 // startLoad proposes commands to n1 in the background, each with a short timeout.
@@ -114,18 +84,23 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
 	tc := newCluster(t, 3, func(c *NodeConfig) {
 		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout/2, 300*time.Millisecond
-		c.Log = &faultyStore{Store: c.Log, prefix: []byte{logEntries}, setDelay: testStoreTimeout / 16}
+		c.Log = &faultyStore{Store: c.Log, prefix: []byte{raftlog.KeyPrefix}, setDelay: testStoreTimeout / 16}
 	}).bootstrap()
 	stopLoad := startLoad(tc)
 	for until := time.Now().Add(5 * testStoreTimeout); time.Now().Before(until); {
 		tc.write("a")
 	}
+	var transfers uint64
+	eventually(t, "a leadership transfer", func() bool {
+		tc.write("a")
+		transfers = 0
+		for _, r := range tc.nodes {
+			transfers += r.shards[1].Status().SlowDiskTransfers
+		}
+		return transfers > 0
+	})
 	stopLoad()
-	transfers := uint64(0)
-	for _, r := range tc.nodes {
-		transfers += r.shards[1].Status().SlowDiskTransfers
-	}
-	if transfers == 0 || transfers > 3 {
+	if transfers > 3 {
 		t.Errorf("got %d transfers, want 1 to 3", transfers)
 	}
 	tc.waitForConvergence()
@@ -152,31 +127,33 @@ func TestStalledStateStoreTransfersLeadership(t *testing.T) {
 
 // An idle shard cannot notice a stall itself. It must move when another shard on the node does.
 func TestDiskStallTransfersIdleShards(t *testing.T) {
-	tc, log, _ := newFaultyCluster(t)
-	release := make(chan struct{})
-	log.set(func(l *faultyStore) { l.prefix, l.setWait = logPrefix(2, 0)[:5], release })
-	p, err := tc.nodes[0].shards[2].ProposeAsync([]byte("a"), Client)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tc.waitForOtherLeader()
-	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Errorf("stalled proposal = %v, want ErrOutcomeUnknown", err)
-	}
-	if st := tc.nodes[0].shards[1].Status(); st.Fault != nil {
-		t.Errorf("the idle shard failed with %v after %d transfers", st.Fault, st.SlowDiskTransfers)
-	}
-	if fault := tc.nodes[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "timed out") {
-		t.Errorf("fault of the stalled shard = %v, want a timeout", fault)
-	}
-	log.set(func(l *faultyStore) { l.setWait = nil })
-	close(release)
+	withFakeClock(t, func(t *testing.T) {
+		tc, log, _ := newFaultyCluster(t)
+		release := make(chan struct{})
+		log.set(func(l *faultyStore) { l.prefix, l.setWait = raftlog.ShardPrefix(2), release })
+		p, err := tc.nodes[0].shards[2].ProposeAsync([]byte("a"), Client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tc.waitForOtherLeader()
+		if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Errorf("stalled proposal = %v, want ErrOutcomeUnknown", err)
+		}
+		if st := tc.nodes[0].shards[1].Status(); st.Fault != nil {
+			t.Errorf("the idle shard failed with %v after %d transfers", st.Fault, st.SlowDiskTransfers)
+		}
+		if fault := tc.nodes[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "timed out") {
+			t.Errorf("fault of the stalled shard = %v, want a timeout", fault)
+		}
+		log.set(func(l *faultyStore) { l.setWait = nil })
+		close(release)
+	})
 }
 
 func TestLeaderWithFailingDiskIsReplaced(t *testing.T) {
 	for name, fail := range map[string]func(log, state *faultyStore, err error){
 		"log": func(log, _ *faultyStore, err error) {
-			log.set(func(l *faultyStore) { l.prefix, l.setErr = logPrefix(1, 0)[:5], err })
+			log.set(func(l *faultyStore) { l.prefix, l.setErr = raftlog.ShardPrefix(1), err })
 		},
 		"state": func(_, state *faultyStore, err error) { state.set(func(s *faultyStore) { s.setErr = err }) },
 	} {
@@ -197,41 +174,6 @@ func TestLeaderWithFailingDiskIsReplaced(t *testing.T) {
 				t.Errorf("shard 2: %d", got)
 			}
 		})
-	}
-}
-
-func TestRuleA9_AVoteThatHangsFailsTheShard(t *testing.T) {
-	s := &Shard{id: 7, fault: newFault(), node: &Node{disk: newDisk(20 * time.Millisecond)}}
-	g := newGuard(s)
-	release := make(chan struct{})
-	go func() { _ = g.call(&s.timers.stable, "storing a vote", func() error { <-release; return nil }) }()
-	<-s.fault.ch
-	if err := s.fault.get(); !strings.Contains(err.Error(), "shard 7: storing a vote timed out after 20ms") {
-		t.Error(err)
-	}
-	if reason, stalled := s.node.disk.look([]*Shard{s}); !stalled || !strings.Contains(reason, "of shard 7") {
-		t.Errorf("%q, %v", reason, stalled)
-	}
-	close(release)
-	eventually(t, "the call to end", func() bool { reason, _ := s.node.disk.look([]*Shard{s}); return reason == "" })
-}
-
-// A machine that was paused for long wakes with calls to the store under way: they had no time.
-func TestAPauseIsNoSickDisk(t *testing.T) {
-	s := &Shard{id: 7, fault: newFault(), node: &Node{disk: newDisk(time.Minute)}}
-	d, w := s.node.disk, &s.timers.log
-	d.base = d.base.Add(-time.Hour) // before its first call
-	start := d.begin(w)
-	defer d.end(w)
-	if start == 0 {
-		t.Error("a call is under way, and counts as none")
-	}
-	d.base = d.base.Add(-time.Hour)
-	if reason, _ := d.look([]*Shard{s}); reason != "" {
-		t.Errorf("after the pause: %s", reason)
-	}
-	if elapsed := time.Duration(d.now() - start); elapsed > time.Minute/2 {
-		t.Errorf("the call has taken %v", elapsed)
 	}
 }
 

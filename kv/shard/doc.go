@@ -1,79 +1,46 @@
-// Package shard replicates one state machine: a shard is one Raft group whose
-// state lies in a kv.Store. It is the only importer of hashicorp/raft and
-// raft-boltdb.
+// Package shard replicates state machines with Raft. A Node hosts many shards. Each shard is one
+// Raft group whose statemachine.Machine keeps its state in a shared kv.Store. DESIGN.md explains
+// the design, and package internal/override lists every change to the behavior of hashicorp/raft.
 //
-// # The way of a command
+// # Durability
 //
-//	Propose → queue → gather (one log entry) → Raft → log (synced)
-//	        → ApplyBatch → Machine.Apply → Machine.Cut + applied row → Commit
-//	        → Machine.Publish → answer
+// The Raft log is the write-ahead log. It is synced before an entry commits, so the state is
+// written without a sync and replayed after a crash. The applied index is written in the same
+// batch as the data, so no entry takes effect twice. The indexes are ordered as follows, and the
+// log is truncated only below the durable index:
 //
-// or, from Machine.Apply on, → Shower.Show → answer, with a cut later.
+//	durable ≤ written ≤ applied ≤ commit ≤ last
 //
-// The Raft log is the write-ahead log. It is synced before an entry commits,
-// so the state is committed unsynced: what a crash takes from the state is
-// applied again from the log. The applied row lies in the same batch as the
-// data, so no entry is ever applied twice.
+//	durable  last entry in the flushed part of the state store
+//	written  last entry written to the state store
+//	applied  last entry applied to the machine
+//	commit   last entry known to be committed
+//	last     last entry in the log
 //
-// # Positions
+// A leader's term is open once it has applied its first entry of that term. Only then does it
+// accept proposals and linearizable reads.
 //
-//	durable ≤ cut ≤ applied ≤ commit ≤ last
+// # Formats
 //
-//	applied  last entry the machine has applied to its working set; readers see it
-//	cut      the applied row as the state store shows it
-//	durable  the applied row in the part of the state that loss of power leaves
-//	commit   last entry Raft calls committed
-//	last     last entry in the synced log
+// Sizes are in bytes, and fixed-size integers are big-endian. The state store holds these rows:
 //
-// Log entries are deleted by Node.Truncate alone, and only up to durable.
+//	FE 00              identity   version [1] | incarnation [8] | node ID
+//	FE 01 | shard [4]  replica    version [1] | origin [1] | replica number [8]
+//	FE 02 | shard [4]  applied    a snapshot.Position
+//	FE 03 | shard [4]  installed  version [1] | index [8] | term [8]
 //
-// # Rows in the state store (everything under the byte 0xFE is this package's)
+// The log store and the stable store each hold a copy of the identity. The payload of a Raft
+// command entry uses uvarints, with times in microseconds:
 //
-//	FE 00                 stamp        [1] version 1 | [8] incarnation | node id
-//	FE 01 | shard [4]     replica      [1] version 1 | [1] 1 founding, 2 founded, 3 joined | [8] replica number
-//	FE 02 | shard [4]     applied      [1] version 1 | [8] index | [8] term | [8] log time | [8] dedupe clock
-//	                                   | [8] dedupe clock when the term opened | [8] index of the configuration
-//	                                   | configuration as raft.EncodeConfiguration gives it
+//	version [1] | kind [1] | term | log time | time in term | n | n × (length | command)
 //
-//	FE 03 | shard [4]     installed    [1] version 1 | [8] index | [8] term
-//
-// What replicas say to each other is drawn in streams.go (the hello), ask.go (questions)
-// and transfer.go (the state).
-//
-// # Rows in the log store (all of it is this package's)
-//
-//	00                                            stamp, as above
-//	01 | shard [4] | replica number [8] | index [8]   [1] version 1 | [1] type | uvarint term
-//	                                              | uvarint n | [n] extensions | data
-//
-// # The stable store
-//
-// The bolt file holds one record:
-//
-//	"LIANARFT" | [1] version 1 | sorted (uvarint n | [n] key | uvarint n | [n] value) | [4] CRC-32C
-//
-// Its keys:
-//
-//	stamp; then, for each replica, "replica id/key of Raft": the term and the vote
-//
-// # Log entry (the data of a Raft command)
-//
-//	[1] version 1 | [1] kind | uvarint term of the stamp | uvarint wall stamp, µs
-//	| uvarint time in term, µs | uvarint n | n × (uvarint length | command)
-//
-// Numbers of fixed size are big-endian. Kinds: 1 commands (n ≥ 1), 2 the term
-// is open (n = 0), 3 only the clock moves (n = 0).
+// Kind 1 carries commands, kind 2 opens a term, and kind 3 only advances the clocks.
 //
 // # Lock order
 //
-//	Node.making -> Node.mu
-//	Node.making -> fsm.mu -> (locks of the Machine)
-//	lines.mu -> line.mu
-//	arrivals.mu -> streams.mu
-//	Shard.confirm.mu, queue.mu, logStore.mu, inflight.mu, streams.mu, greetings.mu,
-//	pins.mu, snapshots.mu, freshness.mu, line.mu: leaves, held for a few instructions and never while
-//	calling out of the package or into Raft.
+//	Node.replicaMu -> Node.mu
+//	Node.replicaMu -> fsm.mu -> locks of the machine
 //
-// A Machine is called under fsm.mu. It may call ProposeAsync, which never
-// blocks, but must not wait for a proposal, call Confirm or close the shard.
+// The machine is called with fsm.mu held. It may call ProposeAsync, but must not wait for a
+// proposal, call ReadIndex or close the shard.
 package shard

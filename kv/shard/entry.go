@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // These limits are part of the entry format. The decoder rejects entries that exceed them.
@@ -52,8 +53,7 @@ func (e logEntry) encode() []byte {
 	b = binary.AppendUvarint(b, uint64(e.inTerm))
 	b = binary.AppendUvarint(b, uint64(len(e.commands)))
 	for _, c := range e.commands {
-		b = binary.AppendUvarint(b, uint64(len(c)))
-		b = append(b, c...)
+		b = wire.AppendBytes(b, c)
 	}
 	return b
 }
@@ -64,13 +64,12 @@ func decodeEntry(b []byte) (logEntry, error) {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an unknown version", len(b))
 	}
 	e := logEntry{kind: entryKind(b[1])}
-	d := decoder{rest: b[2:]}
-	e.term = d.uvarint()
-	e.wall = d.microseconds()
-	e.inTerm = d.microseconds()
-	count := d.uvarint()
+	d := wire.Decoder{Rest: b[2:]}
+	e.term = d.Uvarint()
+	wall, inTerm, count := d.Uvarint(), d.Uvarint(), d.Uvarint()
+	e.wall, e.inTerm = int64(wall), int64(inTerm)
 	switch {
-	case d.bad:
+	case d.Err != nil || max(wall, inTerm) > maxMicroseconds:
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an invalid header", len(b))
 	case e.kind == kindCommands && (count < 1 || count > MaxEntryCommands),
 		(e.kind == kindOpenTerm || e.kind == kindTick) && count != 0,
@@ -81,63 +80,14 @@ func decodeEntry(b []byte) (logEntry, error) {
 		e.commands = make([][]byte, 0, count)
 	}
 	for range count {
-		e.commands = append(e.commands, d.bytes(MaxCommandBytes))
+		c := d.Bytes()
+		if len(c) > MaxCommandBytes {
+			return logEntry{}, kv.Corruptionf("log entry has an oversized command of %d bytes", len(c))
+		}
+		e.commands = append(e.commands, c)
 	}
-	if d.bad || len(d.rest) != 0 {
+	if d.Finish() != nil {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has invalid command lengths", len(b))
 	}
 	return e, nil
-}
-
-// decoder takes fields from the front of rest. After the first field that does
-// not fit it is bad and yields zeros.
-type decoder struct {
-	rest []byte
-	bad  bool
-}
-
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 || d.bad {
-		d.bad = true
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return v
-}
-
-func (d *decoder) microseconds() int64 {
-	v := d.uvarint()
-	if v > maxMicroseconds {
-		d.bad = true
-		return 0
-	}
-	return int64(v)
-}
-
-func (d *decoder) bytes(limit uint64) []byte {
-	n := d.uvarint()
-	if d.bad || n > limit || n > uint64(len(d.rest)) {
-		d.bad = true
-		return nil
-	}
-	b := d.rest[:n:n]
-	d.rest = d.rest[n:]
-	return b
-}
-
-func (d *decoder) flag() bool {
-	v := d.uvarint()
-	d.bad = d.bad || v > 1
-	return v == 1
-}
-
-func (d *decoder) uint64() uint64 {
-	if d.bad || len(d.rest) < 8 {
-		d.bad = true
-		return 0
-	}
-	v := binary.BigEndian.Uint64(d.rest)
-	d.rest = d.rest[8:]
-	return v
 }

@@ -1,13 +1,15 @@
 package shard
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
 // Errors returned for proposals. In both cases nothing was proposed.
@@ -39,7 +41,7 @@ var (
 	ErrLogLost = errors.New("the log has lost entries")
 	// ErrStableCorrupt means that the stable store is unreadable. Such errors also match
 	// kv.ErrCorruption.
-	ErrStableCorrupt = errors.New("the file of Raft terms and votes is corrupt")
+	ErrStableCorrupt = stablestore.ErrCorrupt
 	// ErrNoReplica means that Config.Join is set but this node has no such replica. A replica that
 	// lost its data must rejoin under a new ID.
 	ErrNoReplica = errors.New("this node has no replica of the shard")
@@ -49,7 +51,7 @@ var (
 // must be rebuilt from the leader. Rows written by a newer version do not count, because a rebuild
 // would receive them again.
 func IsCorrupt(err error) bool {
-	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, errUnknownRow) || errors.Is(err, ErrLogLost)
+	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, snapshot.ErrUnknownRow) || errors.Is(err, ErrLogLost)
 }
 
 // proposalError maps a Raft error to kv.ErrNotLeader if the entry was certainly not appended, and
@@ -71,14 +73,27 @@ func proposalError(err error) error {
 	}
 }
 
-// confirmError says what an error of VerifyLeader means to a reader.
-func confirmError(err error) error {
-	switch {
-	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return err
-	case errors.Is(err, raft.ErrRaftShutdown):
-		return kv.ErrStopped
+// fault holds the first error that stopped a replica.
+type fault struct {
+	once sync.Once
+	ch   chan struct{} // closed when the replica has failed
+	err  error         // set before ch is closed
+}
+
+func newFault() *fault { return &fault{ch: make(chan struct{})} }
+
+func (f *fault) set(err error) {
+	f.once.Do(func() {
+		f.err = err
+		close(f.ch)
+	})
+}
+
+func (f *fault) get() error {
+	select {
+	case <-f.ch:
+		return f.err
 	default:
-		return fmt.Errorf("%w: %w", kv.ErrNotLeader, err)
+		return nil
 	}
 }

@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -9,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
 // A command may be retried only if Raft certainly did not append it.
@@ -30,16 +30,10 @@ func TestProposalError(t *testing.T) {
 			t.Errorf("proposalError(%v) = %v, which matches both errors", c.in, got)
 		}
 	}
-	if proposalError(nil) != nil || confirmError(nil) != nil {
+	if proposalError(nil) != nil {
 		t.Error("proposalError(nil) is not nil")
 	}
-	for in, want := range map[error]error{
-		raft.ErrLeadershipLost: kv.ErrNotLeader, raft.ErrRaftShutdown: kv.ErrStopped, context.Canceled: context.Canceled,
-	} {
-		if got := confirmError(in); !errors.Is(got, want) {
-			t.Errorf("confirm: %v became %v", in, got)
-		}
-	}
+
 }
 
 func TestIsCorrupt(t *testing.T) {
@@ -50,13 +44,13 @@ func TestIsCorrupt(t *testing.T) {
 		{nil, false},
 		{fmt.Errorf("entry 7: %w", kv.ErrCorruption), true},
 		{fmt.Errorf("shard 1: %w", ErrLogLost), true},
-		{errUnknownRow, false},
+		{snapshot.ErrUnknownRow, false},
 		{fmt.Errorf("%w: %w", kv.ErrReplicaFailed, kv.Corruptionf("row")), true},
-		{fmt.Errorf("storing log entries takes longer than 10s"), false},
+		{fmt.Errorf("storing log entries timed out after 10s"), false},
 		{ErrForeignStore, false},
 	} {
 		if got := IsCorrupt(c.err); got != c.want {
-			t.Errorf("%v: %v", c.err, got)
+			t.Errorf("IsCorrupt(%v) = %v, want %v", c.err, got, c.want)
 		}
 	}
 }

@@ -1,16 +1,14 @@
 package shard
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"net"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 // withoutTimeouts makes Raft's timeouts longer than any test waits.
@@ -19,51 +17,31 @@ func withoutTimeouts(c *NodeConfig) { c.PeerHeartbeat = time.Minute }
 // withLongTimeouts prevents a busy machine from causing elections.
 func withLongTimeouts(c *NodeConfig) { c.PeerHeartbeat = time.Second }
 
-// sendHeartbeats waits until the leader's heartbeats have reached all others.
-func (tc *testCluster) sendHeartbeats(leader *Shard) {
-	tc.t.Helper()
-	for _, r := range tc.nodes {
-		if r.node == leader.node {
-			continue
-		}
-		here, there := net.Pipe()
-		tc.must(r.node.beats.serve(there))
-		from := leader.node.ID()
-		line := &beatLine{beats: leader.node.beats, to: r.node.ID(), wake: make(chan struct{}, 1), conn: link{here, tc, from, r.node.ID()}}
-		tc.mu.Lock()
-		tc.links = append(tc.links, link{here, tc, from, r.node.ID()})
-		tc.mu.Unlock()
-		one := &beat{
-			shard: 1, term: leader.raft().CurrentTerm(), replica: r.shards[1].replica, leader: leader.replica,
-			stands: leader.instance.Load().transport.stands, answered: make(chan beatAnswer, 1),
-		}
-		line.tell([]*beat{one})
-		if a := <-one.answered; a.err != nil || !a.success {
-			tc.t.Fatalf("a heartbeat to %s: %+v", r.node.ID(), a)
-		}
-	}
-}
+// waitForHeartbeats waits until every follower has received a heartbeat. It requires withFakeClock.
+func waitForHeartbeats(leader *Shard) { time.Sleep(leader.node.cfg.PeerHeartbeat / 2) }
 
 // Followers detect the exit of the leader's process from its closed connections and port.
 func TestKilledLeaderIsReplacedWithoutTimeout(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
-		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
+		withFakeClock(t, func(t *testing.T) {
 			tc := newCluster(t, nodes, withoutTimeouts).bootstrap()
 			if got := tc.add("a"); got != 1 {
 				t.Fatal(got)
 			}
 			tc.waitForConvergence()
 			old := tc.leader()
-			tc.sendHeartbeats(old)
+			waitForHeartbeats(old)
 			dead := tc.nodes[0]
 			if dead.shards[1] != old {
 				t.Fatal("setup: n1 is not the leader")
 			}
 			tc.kill(dead)
 			dead.shards[1] = nil
-			if got := tc.add("a"); got != 2 {
-				t.Errorf("a = %d after failover, want 2", got)
-			}
+			checkDuration(t, fmt.Sprintf("failover with %d nodes", nodes), 2*time.Second, func() {
+				if got := tc.add("a"); got != 2 {
+					t.Errorf("a = %d after failover, want 2", got)
+				}
+			})
 			tc.closeFollowers()
 		})
 	}
@@ -72,71 +50,135 @@ func TestKilledLeaderIsReplacedWithoutTimeout(t *testing.T) {
 // One follower wrongly concludes that the leader is down. The other rejects its pre-vote, so the
 // term does not change.
 func TestOneFollowerCannotDeposeReachableLeader(t *testing.T) {
-	refusing := func(c *NodeConfig) {
-		dial, from := c.Dial, c.NodeID
-		c.Dial = func(ctx context.Context, to string) (net.Conn, error) {
-			conn, err := dial(ctx, to)
-			if err != nil && from == "n3" && to == "n1" {
-				err = errors.Join(err, syscall.ECONNREFUSED)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withoutTimeouts).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()                         // Pending entries would remind the follower of the leader.
+		leader, partitioned := tc.leader(), tc.nodes[2] // n3 campaigns first.
+		waitForHeartbeats(leader)
+		term := leader.raft().CurrentTerm()
+		tc.setBlocked(true, 3, 1)
+		s := partitioned.shards[1]
+		eventually(t, "the follower to forget the leader", func() bool {
+			_, id := s.raft().LeaderWithID()
+			if id != "" { // A message that was in flight may restore the leader.
+				s.raft().NodeDown("n1")
 			}
-			return conn, err
+			return id == ""
+		})
+		last, id := tc.lastEntry(s), []byte(s.replica)
+		req := &raft.RequestPreVoteRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: id, Addr: id},
+			Term:      term + 1, LastLogIndex: last.Index, LastLogTerm: last.Term,
 		}
-	}
-	tc := newCluster(t, 3, func(c *NodeConfig) { withoutTimeouts(c); refusing(c) }).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()                         // Pending entries would remind the follower of the leader.
-	leader, partitioned := tc.leader(), tc.nodes[2] // n3 campaigns first.
-	tc.sendHeartbeats(leader)
-	term := leader.raft().CurrentTerm()
-	tc.setBlocked(true, 3, 1)
-	s := partitioned.shards[1]
-	eventually(t, "the follower to forget the leader", func() bool {
-		_, id := s.raft().LeaderWithID()
-		if id != "" { // A message that was in flight may restore the leader.
-			partitioned.node.beats.missed("n1")
+		for range 3 {
+			var resp raft.RequestPreVoteResponse
+			tc.must(tc.outsider().RequestPreVote("", raft.ServerAddress(tc.nodes[1].shards[1].replica), req, &resp))
+			if resp.Granted {
+				t.Error("a follower that knows the leader granted a pre-vote")
+			}
 		}
-		return id == ""
+		time.Sleep(time.Second)
+		for _, r := range tc.nodes {
+			if got := r.shards[1].raft().CurrentTerm(); got != term {
+				t.Errorf("%s: term %d, was %d", r.node.ID(), got, term)
+			}
+		}
+		if leader.raft().State() != raft.Leader {
+			t.Error("the leader was deposed")
+		}
 	})
-	others, need := s.voters()
-	voter := slices.DeleteFunc(others, func(r string) bool { return NodeOf(r) == "n1" })
-	for range 3 {
-		if s.instance.Load().transport.canvass(term+1, s.lastPosition(), voter, need) {
-			t.Error("a follower that knows the leader granted a pre-vote")
-		}
-	}
-	time.Sleep(5 * canvassAgain)
-	for _, r := range tc.nodes {
-		if got := r.shards[1].raft().CurrentTerm(); got != term {
-			t.Errorf("%s: term %d, was %d", r.node.ID(), got, term)
-		}
-	}
-	if leader.raft().State() != raft.Leader {
-		t.Error("the leader was deposed")
-	}
 }
 
 // A paused leader does not refuse connections. Its followers must not depend on the randomized
 // timers of Raft, which this test disables.
 func TestSilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
-	tc := newCluster(t, 3, withLongTimeouts).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()
-	old := tc.leader()
-	silent := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1] == old })
-	followers := slices.Delete(slices.Clone(tc.nodes), silent, silent+1)
-	for _, r := range followers {
-		conf := r.shards[1].raft().ReloadableConfig()
-		conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour
-		tc.must(r.shards[1].raft().ReloadConfig(conf))
-	}
-	term := old.raft().CurrentTerm()
-	tc.sendHeartbeats(old)
-	tc.isolate(true, silent+1)
-	eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
-	for _, r := range followers { // A split vote and the shutdown need the timers.
-		tc.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
-	}
-	tc.isolate(false, silent+1)
-	tc.add("a")
-	tc.closeFollowers()
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withLongTimeouts).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		old := tc.leader()
+		silent := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1] == old })
+		followers := slices.Delete(slices.Clone(tc.nodes), silent, silent+1)
+		for _, r := range followers {
+			conf := r.shards[1].raft().ReloadableConfig()
+			conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour
+			tc.must(r.shards[1].raft().ReloadConfig(conf))
+		}
+		term := old.raft().CurrentTerm()
+		waitForHeartbeats(old)
+		tc.isolate(true, silent+1)
+		eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
+		for _, r := range followers { // A split vote and the shutdown need the timers.
+			tc.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
+		}
+		tc.isolate(false, silent+1)
+		tc.add("a")
+		tc.closeFollowers()
+	})
+}
+
+func TestCloseTransfersLeadership(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) { c.PeerHeartbeat = 5 * time.Second }).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		checkDuration(t, "failover with a 5 s election timeout", 4*time.Second, func() {
+			tc.close(tc.nodes[0])
+			if got := tc.add("a"); got != 2 {
+				t.Errorf("a = %d, want 2", got)
+			}
+		})
+	})
+}
+
+// The successor may need a new connection to request the closing leader's vote. If that were
+// rejected, Close would wait until a heartbeat revealed the new term.
+func TestClosingLeaderAcceptsVoteRequest(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withoutTimeouts).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		time.Sleep(300 * time.Millisecond) // Let the group quiesce, so that no append reveals the new term.
+		checkDuration(t, "closing an idle leader", time.Second, tc.nodes[0].close)
+		tc.closeFollowers()
+	})
+}
+
+// Close must return, and the stalled leader must not prevent an election.
+func TestCloseLeaderWithStalledLog(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		hang, release := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}, make(chan struct{})
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			withLongTimeouts(c)
+			c.Limits.StoreTimeout = 2 * time.Second
+			if c.NodeID == "n1" {
+				hang.Store, c.Log = c.Log, hang
+			}
+		}).bootstrap()
+		tc.makeFirstLeader()
+		hang.set(func(h *faultyStore) { h.setWait = release })
+		s := tc.nodes[0].shards[1]
+		_, err := s.ProposeAsync([]byte("a"), Client)
+		tc.must(err)
+		eventually(t, "the log write to block", func() bool { return s.fsm.timers.Log.Running() })
+		closed := make(chan struct{})
+		go func() {
+			defer close(closed)
+			_ = s.Close()
+		}()
+		eventually(t, "another leader", func() bool {
+			return tc.nodes[1].shards[1].proposer.openTerm.Load()+tc.nodes[2].shards[1].proposer.openTerm.Load() != 0
+		})
+		select {
+		case <-closed:
+		case <-time.After(time.Minute):
+			t.Error("Close did not return")
+		}
+		hang.set(func(h *faultyStore) { h.setWait = nil })
+		close(release)
+		eventually(t, "the store call to return", func() bool { return !s.fsm.timers.Log.Running() })
+		tc.nodes[0].shards[1] = nil
+		tc.write("b")
+	})
 }

@@ -4,150 +4,14 @@ import (
 	"errors"
 	"os"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
-
-// keepOneEntry makes truncation delete as much as possible.
-func keepOneEntry(c *NodeConfig) { c.Limits.KeepEntries, c.Limits.KeepBytes = 1, 1<<30 }
-
-// After truncation, only the applied row holds the configuration.
-func TestRestartAfterConfigurationIsTruncated(t *testing.T) {
-	r := newMemNode(t, keepOneEntry).start(1)
-	for range 10 {
-		r.add(1, "a")
-	}
-	if err := r.node.Truncate(true); err != nil {
-		t.Fatal(err)
-	}
-	if first, _ := r.shards[1].log.bounds(); first < 5 {
-		t.Fatalf("log begins at %d: nothing was deleted", first)
-	}
-	r.close()
-	r.start(1)
-	if got := r.add(1, "a"); got != 11 {
-		t.Errorf("a = %d, want 11", got)
-	}
-}
-
-// Barriers and no-ops advance Raft's indexes but never reach the state machine. Truncating by those
-// indexes would leave a gap between the state and the log.
-func TestBarriersDoNotAdvanceTruncation(t *testing.T) {
-	r := newMemNode(t, keepOneEntry).start(1)
-	for range 10 {
-		r.add(1, "a")
-		if err := r.shards[1].raft().Barrier(time.Second).Error(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for range 5 {
-		if err := r.shards[1].raft().Barrier(time.Second).Error(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := r.node.Truncate(true); err != nil {
-		t.Fatal(err)
-	}
-	st := r.shards[1].Status()
-	if st.FirstLog > st.Durable+1 || st.FirstLog < 2 {
-		t.Fatalf("log begins at %d, state durable to %d", st.FirstLog, st.Durable)
-	}
-	r.crash(powerLoss)
-	r.start(1)
-	if got := r.add(1, "a"); got != 11 {
-		t.Errorf("a = %d, want 11", got)
-	}
-}
-
-// An applied index that has not been flushed can be lost in a power failure.
-func TestTruncationStopsAtDurableIndex(t *testing.T) {
-	r := newMemNode(t, keepOneEntry).start(1)
-	for range 10 {
-		r.add(1, "a")
-	}
-	if err := r.state.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	durable := r.shards[1].Status().Durable
-	for range 10 {
-		r.add(1, "a")
-	}
-	if err := r.node.Truncate(false); err != nil {
-		t.Fatal(err)
-	}
-	if st := r.shards[1].Status(); st.FirstLog != durable || st.Durable != durable || st.Written <= durable {
-		t.Fatalf("log starts at %d, durable %d (was %d), written %d", st.FirstLog, st.Durable, durable, st.Written)
-	}
-	r.crash(powerLoss)
-	r.start(1)
-	if got := r.add(1, "a"); got != 21 {
-		t.Errorf("a = %d after loss of power, want 21", got)
-	}
-}
-
-func TestOversizedLogForcesFlush(t *testing.T) {
-	r := newMemNode(t, func(c *NodeConfig) { keepOneEntry(c); c.Limits.LogBytes = 1 << 20 }).start(1)
-	big := "a " + strings.Repeat("x", 100<<10)
-	for range 30 {
-		r.add(1, big)
-	}
-	eventually(t, "the log to be truncated", func() bool { return r.shards[1].Status().LogBytes < 1<<20 })
-	if got := r.add(1, big); got != 31 {
-		t.Errorf("%d, want 31", got)
-	}
-}
-
-// The commit index can point to a no-op or barrier, which is never applied. A read must not wait
-// for it.
-func TestReadIndexOnIdleSoleVoter(t *testing.T) {
-	r := newMemNode(t, nil).start(1)
-	r.close()
-	r.start(1)
-	s := r.shards[1]
-	if err := s.raft().Barrier(time.Second).Error(); err != nil {
-		t.Fatal(err)
-	}
-	before := s.Status()
-	if before.Commit <= before.Applied {
-		t.Fatalf("setup: commit index %d is not above applied index %d", before.Commit, before.Applied)
-	}
-	if err := s.ReadIndex(ctx(t)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestReadIndexCallsShareNextRound(t *testing.T) {
-	var c readIndexer
-	var mu sync.Mutex
-	start := 0
-	gate := make(chan struct{})
-	verify := func() error {
-		mu.Lock()
-		start++
-		mu.Unlock()
-		<-gate
-		return nil
-	}
-	rounds := func() int { mu.Lock(); defer mu.Unlock(); return start }
-	first, _ := c.join(verify)
-	eventually(t, "the first round to start", func() bool { return rounds() == 1 })
-	second, _ := c.join(verify)
-	third, _ := c.join(verify)
-	if second == first || second != third {
-		t.Fatal("later calls must share a round that has not started yet")
-	}
-	close(gate)
-	<-third.done
-	c.wg.Wait()
-	if rounds() != 2 {
-		t.Errorf("%d rounds, want 2", rounds())
-	}
-}
 
 func TestCorruptLogAffectsOnlyItsShard(t *testing.T) {
 	r := newMemNode(t, nil).start(2)
@@ -159,7 +23,7 @@ func TestCorruptLogAffectsOnlyItsShard(t *testing.T) {
 	at := r.shards[2].Status().Applied
 	r.close()
 	b := r.log.NewBatch()
-	if err := errors.Join(b.Set(l.key(at), []byte("ruin")), b.Commit(kv.Sync), b.Close()); err != nil {
+	if err := errors.Join(b.Set(l.Key(at), []byte("garbage")), b.Commit(kv.Sync), b.Close()); err != nil {
 		t.Fatal(err)
 	}
 	r.open()
@@ -188,7 +52,7 @@ func TestCorruptUnappliedEntryFailsStart(t *testing.T) {
 	l, at := r.shards[1].log, r.shards[1].Status().Applied
 	r.crash(powerLoss)
 	b := r.log.NewBatch()
-	if err := errors.Join(b.Set(l.key(at-2), []byte("ruin")), b.Commit(kv.Sync), b.Close()); err != nil {
+	if err := errors.Join(b.Set(l.Key(at-2), []byte("garbage")), b.Commit(kv.Sync), b.Close()); err != nil {
 		t.Fatal(err)
 	}
 	r.open()
@@ -200,7 +64,7 @@ func TestCorruptUnappliedEntryFailsStart(t *testing.T) {
 // newFaultyNode starts a node with two shards whose log store can fail for shard 2.
 func newFaultyNode(t *testing.T, cfg func(*NodeConfig)) (*testNode, *faultyStore, chan error) {
 	t.Helper()
-	log := &faultyStore{Store: kv.NewMem(nil), prefix: logPrefix(2, 0)[:5]}
+	log := &faultyStore{Store: kv.NewMem(nil), prefix: raftlog.ShardPrefix(2)}
 	faults := make(chan error, 4)
 	r := newTestNode(t, kv.NewMem(nil), log, func(c *NodeConfig) {
 		c.OnFault = func(shard uint32, err error) {
@@ -250,46 +114,24 @@ func TestFailedAppendStopsReplica(t *testing.T) {
 }
 
 func TestStalledAppendStopsReplica(t *testing.T) {
-	// The timeout also applies to the healthy shard, so it must allow for a busy machine.
-	r, log, faults := newFaultyNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 5 * time.Second })
-	wait := make(chan struct{})
-	log.set(func(f *faultyStore) { f.setWait = wait })
-	p, err := r.shards[2].ProposeAsync([]byte("a"), Client)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
-		t.Errorf("in-flight command: unexpected error %v", err)
-	}
-	<-faults
-	if got := r.add(1, "a"); got != 1 {
-		t.Errorf("shard 1: %d", got)
-	}
-	close(wait)
-	log.set(func(f *faultyStore) { f.setWait = nil })
-}
-
-// A read of the log fails under a running Raft, on one of its goroutines.
-func TestRuleA9_AFailingReadEndsNoProcess(t *testing.T) {
-	r, log, faults := newFaultyNode(t, nil)
-	disk := errors.New("disk on fire")
-	log.set(func(f *faultyStore) { f.getErr = disk })
-	l := r.shards[2].log
-	l.mu.Lock()
-	l.cache = entryCache{} // Force a read from the store.
-	l.mu.Unlock()
-	g := guardedLog{logStore: l, guard: r.shards[2].instance.Load().guard, whole: func() bool { return true }}
-	done := make(chan bool)
-	go func() { // as a goroutine of Raft would
-		defer close(done)
-		var out raft.Log
-		err := g.GetLog(1, &out)
-		t.Errorf("the call returned %v", err)
-	}()
-	<-done
-	if err := <-faults; !errors.Is(err, disk) {
-		t.Errorf("OnFault: %v", err)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		r, log, faults := newFaultyNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 5 * time.Second })
+		wait := make(chan struct{})
+		log.set(func(f *faultyStore) { f.setWait = wait })
+		p, err := r.shards[2].ProposeAsync([]byte("a"), Client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
+			t.Errorf("in-flight command: unexpected error %v", err)
+		}
+		<-faults
+		if got := r.add(1, "a"); got != 1 {
+			t.Errorf("shard 1: %d", got)
+		}
+		close(wait)
+		log.set(func(f *faultyStore) { f.setWait = nil })
+	})
 }
 
 func TestMachineFailureAffectsOnlyItsShard(t *testing.T) {
@@ -324,8 +166,8 @@ func TestMismatchedStoresAreRejected(t *testing.T) {
 	a.close()
 	b.close()
 	for name, c := range map[string]struct {
-		change func(c *NodeConfig)
-		says   string
+		change   func(c *NodeConfig)
+		wantText string
 	}{
 		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store belongs to node"},
 		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store belongs to node"},
@@ -338,7 +180,7 @@ func TestMismatchedStoresAreRejected(t *testing.T) {
 		cfg := a.config()
 		c.change(&cfg)
 		n, err := OpenNode(cfg)
-		if !errors.Is(err, ErrForeignStore) || !strings.Contains(err.Error(), c.says) {
+		if !errors.Is(err, ErrForeignStore) || !strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if n != nil {
@@ -384,13 +226,15 @@ func TestInterruptedBootstrapStartsOver(t *testing.T) {
 }
 
 func TestLogWithLostEntriesIsRejected(t *testing.T) {
-	for name, corrupt := range map[string]func(b kv.Batch, l *logStore, applied uint64) error{
-		"all": func(b kv.Batch, l *logStore, _ uint64) error { return b.DeleteRange(kv.PrefixSpan(l.prefix)) },
-		"the tail": func(b kv.Batch, l *logStore, a uint64) error {
-			return b.DeleteRange(kv.Span{Lower: l.key(a), Upper: l.key(a + 9)})
+	for name, corrupt := range map[string]func(b kv.Batch, l *raftlog.Log, applied uint64) error{
+		"all": func(b kv.Batch, l *raftlog.Log, _ uint64) error {
+			return b.DeleteRange(kv.PrefixSpan(raftlog.ShardPrefix(1)))
 		},
-		"the term": func(b kv.Batch, l *logStore, a uint64) error {
-			return b.Set(l.key(a), appendLog(nil, &raft.Log{Type: raft.LogCommand, Term: 99}))
+		"the tail": func(b kv.Batch, l *raftlog.Log, a uint64) error {
+			return b.DeleteRange(kv.Span{Lower: l.Key(a), Upper: l.Key(a + 9)})
+		},
+		"the term": func(b kv.Batch, l *raftlog.Log, a uint64) error {
+			return l.StoreLog(&raft.Log{Index: a, Type: raft.LogCommand, Term: 99})
 		},
 	} {
 		r := newMemNode(t, nil).start(1)

@@ -18,3 +18,37 @@ func TestFreshnessFollowsAppliedIndex(t *testing.T) {
 		}
 	}
 }
+
+// A replica that receives heartbeats but does not apply entries must not appear fresh.
+func TestLaggingReplicaReportsStaleness(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, nil).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		r := tc.nodes[2]
+		s := r.shards[1]
+		age := func() time.Duration { _, age := s.Leader(); return age }
+		eventually(t, "a fresh follower", func() bool { return age() < 400*time.Millisecond })
+
+		block := make(chan struct{})
+		s.fsm.mu.Lock() // Synchronize with Apply.
+		r.machines[1].block = block
+		s.fsm.mu.Unlock()
+		tc.add("a")
+		written := time.Now()
+		eventually(t, "a heartbeat 0.7 s after the write", func() bool {
+			return s.raft().LastContact().Sub(written) > 700*time.Millisecond
+		})
+		if got := age(); got < 500*time.Millisecond {
+			t.Errorf("age = %v after lagging for 0.7 s", got)
+		}
+		close(block)
+		eventually(t, "a fresh follower again", func() bool { return age() < 400*time.Millisecond })
+		if got := r.machines[1].get("a"); got != 2 {
+			t.Errorf("a = %d", got)
+		}
+		if node, age := tc.leader().Leader(); node != tc.leader().node.ID() || age != 0 {
+			t.Errorf("Leader on the leader = %q, %v; want its own node and 0", node, age)
+		}
+	})
+}

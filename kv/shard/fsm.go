@@ -2,15 +2,19 @@ package shard
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
@@ -20,44 +24,41 @@ type writePolicy struct {
 	maxDeferred int // maximum number of entries that a DeferredWriter may leave unwritten
 }
 
-func (c writePolicy) due(pending int) bool { return pending >= c.minEntries }
-
 // maxDeferredEntries limits the replay after a restart, and the entries that MaySplit then reads.
-var cutEveryBatch = writePolicy{minEntries: 1, maxDeferred: 1024}
+const maxDeferredEntries = 1024
 
 // fsm adapts a statemachine.Machine to raft.BatchingFSM. It stores configuration entries itself,
 // because Raft does not call raft.ConfigurationStore on a batching FSM.
 type fsm struct {
-	shard                uint32
-	store                kv.Store
-	machine              statemachine.Machine
-	policy               writePolicy
-	fault                *fault
-	replica              string // ID of the local replica
-	applying, committing callTimer
+	shard   uint32
+	store   kv.Store
+	machine statemachine.Machine
+	policy  writePolicy
+	fault   *fault
+	replica string // ID of the local replica
+	timers  *diskmon.Timers
 	// onInstall is called with mu held after a snapshot was installed.
 	onInstall func(installedRow) error
 
 	mu sync.Mutex // held during calls to the machine
 	// applied is the position of the in-memory state. Invariant: durable ≤ written ≤ applied.
-	applied   position
+	applied   snapshot.Position
 	unwritten int // entries applied since the last write
 	isLeader  bool
 	children  []pendingChild // splits applied since the last write
-	// installed caches the installed row. It is zero once a later entry has been written.
+	// installedAt caches the installed row. It is zero once a later entry has been written.
 	installedAt installedRow
 
-	written      atomic.Pointer[position]
+	written      atomic.Pointer[snapshot.Position]
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
 	// installs counts installed snapshots. installsStarted is incremented before rows are replaced.
 	installs, installsStarted atomic.Uint64
-	receiver                  arrivals
+	receiver                  snapshot.Receiver
+	pins                      snapshot.Pins
 	wasSplit                  atomic.Bool
 }
-
-var _ raft.BatchingFSM = (*fsm)(nil)
 
 // applyResult is the value that Raft passes from ApplyBatch to the entry's future.
 type applyResult struct {
@@ -67,7 +68,7 @@ type applyResult struct {
 	err     error
 }
 
-func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault) (*fsm, error) {
+func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault, timers *diskmon.Timers) (*fsm, error) {
 	p, err := readPosition(store.Get, shard)
 	if err != nil {
 		return nil, err
@@ -77,12 +78,13 @@ func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault) (*fs
 		return nil, err
 	}
 	s := &fsm{
-		shard: shard, store: store, machine: m, policy: cutEveryBatch, fault: f,
+		shard: shard, store: store, machine: m, fault: f, timers: timers,
+		policy:  writePolicy{minEntries: 1, maxDeferred: maxDeferredEntries},
 		applied: p, installedAt: installed,
 	}
 	s.written.Store(&p)
-	s.appliedIndex.Store(p.index)
-	s.freshness.setApplied(p.index)
+	s.appliedIndex.Store(p.Index)
+	s.freshness.setApplied(p.Index)
 	s.updateWasSplit()
 	return s, nil
 }
@@ -90,15 +92,15 @@ func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault) (*fs
 // ApplyBatch applies, writes and publishes entries, skipping those that were applied before a
 // restart. After a failure it applies nothing more, so a restart resumes from the last write.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
-	s.applying.begin()
-	defer s.applying.end()
+	s.timers.Apply.Start()
+	defer s.timers.Apply.Stop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	responses := make([]any, len(logs))
 	if err := s.applyAll(logs, responses); err != nil {
 		s.fault.set(err)
 		s.applied, s.unwritten = *s.written.Load(), 0
-		s.appliedIndex.Store(s.applied.index)
+		s.appliedIndex.Store(s.applied.Index)
 		for i := range responses {
 			responses[i] = applyResult{err: fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, err)}
 		}
@@ -113,14 +115,14 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 	defer s.recoverPanic(&err)
 	configChanged := false // Startup reads the configuration from the store, so it is never deferred.
 	for i, log := range logs {
-		if log.Index <= s.applied.index {
+		if log.Index <= s.applied.Index {
 			continue
 		}
 		configChanged = configChanged || log.Type == raft.LogConfiguration
-		s.applying.begin() // A long batch that makes progress must not count as stalled.
+		s.timers.Apply.Start() // A long batch that makes progress must not count as stalled.
 		responses[i], err = s.applyLog(log)
 		if err != nil {
-			return fmt.Errorf("shard %d: entry %d: %w", s.shard, log.Index, err)
+			return fmt.Errorf("shard %v: entry %d: %w", ids.Shard(s.shard), log.Index, err)
 		}
 		s.unwritten++
 		s.entries.Add(1)
@@ -131,7 +133,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 			return err
 		}
 	}
-	if s.unwritten == 0 || !s.policy.due(s.unwritten) || !configChanged && s.publishUnwritten() {
+	if s.unwritten < s.policy.minEntries || !configChanged && s.publishUnwritten() {
 		return nil
 	}
 	return s.writeBatch()
@@ -140,10 +142,10 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 // publishUnwritten tries to publish the applied entries without writing them.
 func (s *fsm) publishUnwritten() bool {
 	m, ok := s.machine.(statemachine.DeferredWriter)
-	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.index) {
+	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.Index) {
 		return false
 	}
-	s.freshness.setApplied(s.applied.index)
+	s.freshness.setApplied(s.applied.Index)
 	return true
 }
 
@@ -178,29 +180,29 @@ func (s *fsm) flushLocked() (err error) {
 // recoverPanic turns a panic in the machine into an error, so that other shards keep running.
 func (s *fsm) recoverPanic(err *error) {
 	if p := recover(); p != nil {
-		*err = fmt.Errorf("shard %d: bug in the state machine: %v\n%s", s.shard, p, debug.Stack())
+		*err = fmt.Errorf("shard %v: bug in the state machine: %v\n%s", ids.Shard(s.shard), p, debug.Stack())
 	}
 }
 
 func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 	next := s.applied
-	next.index, next.term = log.Index, log.Term
+	next.Index, next.Term = log.Index, log.Term
 	var results []any
 	switch log.Type {
 	case raft.LogConfiguration:
-		if _, err := decodeConfiguration(log.Data); err != nil {
+		if _, err := raftlog.DecodeConfiguration(log.Data); err != nil {
 			return applyResult{}, err
 		}
 		// Clone the data, which Raft may share with other goroutines.
-		next.configuration, next.configurationIndex = bytes.Clone(log.Data), log.Index
+		next.Configuration, next.ConfigurationIndex = bytes.Clone(log.Data), log.Index
 	case raft.LogCommand:
 		e, err := decodeEntry(log.Data)
 		if err != nil {
 			return applyResult{}, err
 		}
-		next.advanceClocks(log.Term, e)
+		advanceClocks(&next, log.Term, e)
 		results, err = s.machine.Apply(statemachine.Entry{
-			Index: log.Index, Term: log.Term, Now: next.now, Elapsed: next.elapsed, Commands: e.commands,
+			Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed, Commands: e.commands,
 		})
 		if err != nil {
 			return applyResult{}, err
@@ -212,19 +214,19 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 		return applyResult{}, kv.Corruptionf("unexpected entry type %v", log.Type)
 	}
 	s.applied = next
-	s.appliedIndex.Store(next.index)
-	return applyResult{results: results, term: log.Term, now: next.now}, nil
+	s.appliedIndex.Store(next.Index)
+	return applyResult{results: results, term: log.Term, now: next.Now}, nil
 }
 
 // advanceClocks advances the log time and the deduplication clock of p to entry e. The latter
 // ignores an entry whose timestamp is from another term, because its inTerm has a different origin.
-func (p *position) advanceClocks(term uint64, e logEntry) {
-	p.now = max(p.now, e.wall)
+func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
+	p.Now = max(p.Now, e.wall)
 	switch {
 	case e.kind == kindOpenTerm:
-		p.termBase = p.elapsed
+		p.TermBase = p.Elapsed
 	case e.term == term:
-		p.elapsed = max(p.elapsed, min(p.termBase+e.inTerm, maxMicroseconds))
+		p.Elapsed = max(p.Elapsed, min(p.TermBase+e.inTerm, maxMicroseconds))
 	}
 }
 
@@ -234,16 +236,16 @@ func (s *fsm) writeBatch() error {
 	b := s.store.NewBatch()
 	defer b.Close()
 	if err := s.machine.WriteBatch(b); err != nil {
-		return fmt.Errorf("shard %d: write state at entry %d: %w", s.shard, s.applied.index, err)
+		return fmt.Errorf("shard %v: write state at entry %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
-	if err := b.Set(stateRowKey(stateApplied, s.shard), s.applied.encode()); err != nil {
-		return fmt.Errorf("shard %d: applied row %d: %w", s.shard, s.applied.index, err)
+	if err := b.Set(stateRowKey(stateApplied, s.shard), s.applied.Encode()); err != nil {
+		return fmt.Errorf("shard %v: applied row %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
 		// The log now continues from the snapshot. If the row stayed, a restart after truncation
 		// would mistake the log for a stale one and delete it.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
-			return fmt.Errorf("shard %d: installed row: %w", s.shard, err)
+			return fmt.Errorf("shard %v: installed row: %w", ids.Shard(s.shard), err)
 		}
 	}
 	for _, c := range s.children {
@@ -252,20 +254,20 @@ func (s *fsm) writeBatch() error {
 		}
 	}
 	if err := s.commit(b); err != nil {
-		return fmt.Errorf("shard %d: commit state at entry %d: %w", s.shard, s.applied.index, err)
+		return fmt.Errorf("shard %v: commit state at entry %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	s.unwritten, s.installedAt, s.children = 0, installedRow{}, nil
 	at := s.applied
 	s.updateWasSplit() // This must come first, because MaySplit ignores written entries.
 	s.written.Store(&at)
-	s.machine.Publish(at.index)
-	s.freshness.setApplied(at.index)
+	s.machine.Publish(at.Index)
+	s.freshness.setApplied(at.Index)
 	return nil
 }
 
 func (s *fsm) commit(b kv.Batch) error {
-	s.committing.begin()
-	defer s.committing.end()
+	s.timers.Commit.Start()
+	defer s.timers.Commit.Stop()
 	return b.Commit(kv.NoSync)
 }
 
@@ -290,27 +292,13 @@ func (s *fsm) setLeader(leading bool) {
 // Apply implements raft.FSM. Raft calls ApplyBatch instead.
 func (s *fsm) Apply(log *raft.Log) any { return s.ApplyBatch([]*raft.Log{log})[0] }
 
-// givesWay is replaces as things are now.
-func (s *fsm) givesWay(data kv.Span) (kv.SpanSet, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.partsToReplace(data)
-}
+// The following methods implement override.State.
 
-// open fixes a view of the state, between entries, and keeps the log behind it.
-func (s *fsm) open(p *pins) (*outgoing, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	o := &outgoing{of: s, pin: p.add(s.written.Load().index), parts: s.machine.Parts(), replaced: s.installsStarted.Load()}
-	var err error
-	if o.view, err = s.store.NewSnapshot(); err == nil {
-		o.position, err = readPosition(o.view.Get, s.shard)
-	}
-	if err != nil {
-		return nil, errors.Join(err, o.Close())
-	}
-	return o, nil
-}
+func (s *fsm) AppliedIndex() uint64       { return s.appliedIndex.Load() }
+func (s *fsm) Written() snapshot.Position { return *s.written.Load() }
+func (s *fsm) Fault() error               { return s.fault.get() }
+func (s *fsm) Fail(err error)             { s.fault.set(err) }
 
-// Snapshot has nothing to capture: the state is stored already.
-func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nothingToPersist{}, nil }
+func (s *fsm) ObserveLeader(applied uint64, before time.Time) {
+	s.freshness.addMark(freshnessMark{applied, before})
+}

@@ -7,16 +7,19 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 func testFSM(t testing.TB, store kv.Store) (*fsm, *counterMachine) {
 	t.Helper()
 	m := newCounterMachine(t, store, 1)
-	s, err := newFSM(1, store, m, newFault())
+	s, err := newFSM(1, store, m, newFault(), diskmon.New(time.Minute).NewTimers(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +54,7 @@ func TestFSMWritesPositionWithBatch(t *testing.T) {
 		t.Errorf("response %+v", r)
 	}
 	p, err := readPosition(store.Get, 1)
-	if err != nil || p.index != 4 || p.term != 2 || p.now != 4000 || p.configurationIndex != 1 || len(p.configuration) == 0 {
+	if err != nil || p.Index != 4 || p.Term != 2 || p.Now != 4000 || p.ConfigurationIndex != 1 || len(p.Configuration) == 0 {
 		t.Errorf("applied row %+v, %v", p, err)
 	}
 	if m.publishedIndex != 4 || m.get("a") != 2 {
@@ -67,21 +70,10 @@ func TestFSMPersistsConfiguration(t *testing.T) {
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
 	s.ApplyBatch([]*raft.Log{configLog(3, 2, "x", "y"), commandLog(4, 2, "a")})
 	s, _ = testFSM(t, store)
-	metas, err := snapshotsOf(s).List()
-	if err != nil || len(metas) != 1 {
-		t.Fatal(metas, err)
-	}
-	m := metas[0]
-	if m.Index != 4 || m.Term != 2 || m.ConfigurationIndex != 3 || len(m.Configuration.Servers) != 2 || m.Version != 1 {
-		t.Errorf("snapshot %+v", m)
-	}
-}
-
-// Raft does not bootstrap a group that has a snapshot, even one at index 0.
-func TestNoSnapshotBeforeFirstEntry(t *testing.T) {
-	s, _ := testFSM(t, kv.NewMem(nil))
-	if metas, err := snapshotsOf(s).List(); err != nil || len(metas) != 0 {
-		t.Errorf("%v, %v", metas, err)
+	p := s.Written()
+	members, err := raftlog.DecodeConfiguration(p.Configuration)
+	if err != nil || p.Index != 4 || p.Term != 2 || p.ConfigurationIndex != 3 || len(members.Servers) != 2 {
+		t.Errorf("position after a restart = %+v, %v; want index 4 with two members", p, err)
 	}
 }
 
@@ -117,8 +109,8 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}
-			if p, err := readPosition(store.Get, 1); err != nil || p.index != 1 || s.appliedIndex.Load() != 1 {
-				t.Errorf("written index %d, applied index %d, %v; want 1", p.index, s.appliedIndex.Load(), err)
+			if p, err := readPosition(store.Get, 1); err != nil || p.Index != 1 || s.appliedIndex.Load() != 1 {
+				t.Errorf("written index %d, applied index %d, %v; want 1", p.Index, s.appliedIndex.Load(), err)
 			}
 			if s.fault.get() == nil || m.get("a") != 1 {
 				t.Errorf("fault %v, a = %d", s.fault.get(), m.get("a"))
@@ -213,7 +205,7 @@ func TestStateDependsOnlyOnLog(t *testing.T) {
 			s, m = testFSM(t, store)
 			s.policy, m.deferWrite = policy, deferWrite
 			next = 0 // Raft may replay from any entry up to the applied index.
-			for logs[next].Index <= s.applied.index && rng.IntN(100) > 0 {
+			for logs[next].Index <= s.applied.Index && rng.IntN(100) > 0 {
 				next++
 			}
 		}

@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -290,19 +292,25 @@ func eventuallyIn(t testing.TB, within time.Duration, what string, ok func() boo
 	}
 }
 
-// quickly fails unless one of a few attempts takes no longer than most: a busy machine may
-// hold up some of them, and what waits by design holds up all.
-func quickly(t *testing.T, most time.Duration, what string, attempt func() time.Duration) {
+// withFakeClock runs test in a synctest bubble. Time advances only while all goroutines are blocked,
+// so durations do not depend on the speed of the machine. The test must not transfer leadership to a
+// replica with a slow log, because Raft busy-waits for that replica and the clock would stop.
+func withFakeClock(t *testing.T, test func(*testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // Let the remaining timeouts expire.
+		test(t)
+	})
+}
+
+// checkDuration fails the test if do takes longer than limit. It requires withFakeClock.
+func checkDuration(t *testing.T, what string, limit time.Duration, do func()) {
 	t.Helper()
-	var all []time.Duration
-	for range 4 {
-		elapsed := attempt()
-		if elapsed <= most {
-			return
-		}
-		all = append(all, elapsed)
+	synctest.Wait() // This panics on a real clock.
+	start := time.Now()
+	do()
+	if elapsed := time.Since(start); elapsed > limit {
+		t.Errorf("%s took %v, want at most %v", what, elapsed, limit)
 	}
-	t.Errorf("%s took %v, want %v at most", what, all, most)
 }
 
 // faultyStore injects errors and delays for the keys with a given prefix.
@@ -374,4 +382,11 @@ func names(n int) []string {
 
 func testContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), time.Minute)
+}
+
+func newPipe(t *testing.T) (a, b net.Conn) {
+	t.Helper()
+	x, y := net.Pipe()
+	t.Cleanup(func() { x.Close(); y.Close() })
+	return x, y
 }

@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
 // maxNodeID is the maximum length of a node ID in bytes.
@@ -20,9 +23,9 @@ const stableIdentityKey = "stamp"
 
 // loadIdentity returns the identity that the three stores share, or creates one if they are all
 // new. The stable store is written last, so its identity record marks a complete initialization.
-func loadIdentity(state, log kv.Store, stable *stableStore, wanted string) (identity, error) {
+func loadIdentity(state, log kv.Store, stable *stablestore.Store, wanted string) (identity, error) {
 	b, err := stable.Get([]byte(stableIdentityKey))
-	if errors.Is(err, errStableKeyNotFound) {
+	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return createIdentity(state, log, stable, wanted)
 	}
 	if err != nil {
@@ -64,7 +67,7 @@ func checkIdentity(name string, store kv.Store, key []byte, own identity) error 
 	return nil
 }
 
-func createIdentity(state, log kv.Store, stable *stableStore, nodeID string) (identity, error) {
+func createIdentity(state, log kv.Store, stable *stablestore.Store, nodeID string) (identity, error) {
 	for _, s := range []struct {
 		name  string
 		store kv.Store
@@ -93,12 +96,6 @@ func createIdentity(state, log kv.Store, stable *stableStore, nodeID string) (id
 		return identity{}, fmt.Errorf("stable store: node identity: %w", err)
 	}
 	return own, nil
-}
-
-// replicaID is Server.ID and Server.Address of a replica. A replica made anew
-// has another number, so nobody takes it for the one that was lost.
-func replicaID(nodeID string, number uint64) string {
-	return fmt.Sprintf("%s-%016x", nodeID, number)
 }
 
 func randomNumber() uint64 { return binary.BigEndian.Uint64(randomBytes()) }

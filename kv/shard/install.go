@@ -1,155 +1,139 @@
 package shard
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/statemachine"
 )
+
+// Snapshot implements raft.FSM. Raft never needs to take a snapshot, because the state is stored.
+func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
+
+// OpenSnapshot captures the written state for a transfer and pins the log after it.
+func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	installs := s.installsStarted.Load()
+	out := &snapshot.Outgoing{
+		Pin: s.pins.Add(s.written.Load().Index), Parts: s.machine.Parts(),
+		Replaced: func() bool { return s.installsStarted.Load() != installs },
+	}
+	if out.View, err = s.store.NewSnapshot(); err == nil {
+		out.Position, err = readPosition(out.View.Get, s.shard)
+	}
+	if err != nil {
+		return nil, errors.Join(err, out.Close())
+	}
+	return out, nil
+}
+
+// ReceiveSnapshot receives a snapshot for a later Restore. The replica keeps working meanwhile.
+func (s *fsm) ReceiveSnapshot(conn net.Conn, term func() uint64) error {
+	err := s.receiver.Receive(conn, s, term)
+	if errors.Is(err, snapshot.ErrUnknownRow) { // Every retry would fail in the same way.
+		s.Fail(fmt.Errorf("shard %v: %w", ids.Shard(s.shard), err))
+	}
+	return err
+}
+
+// StartReplacement implements snapshot.Target.
+func (s *fsm) StartReplacement(data kv.Span) (kv.Replacement, kv.SpanSet, error) {
+	s.mu.Lock()
+	parts, err := s.partsToReplace(data)
+	s.mu.Unlock()
+	if err != nil {
+		return nil, parts, err
+	}
+	rows, err := s.store.Replace(parts)
+	return rows, parts, err
+}
+
+// ValidateKey implements snapshot.Target.
+func (s *fsm) ValidateKey(key []byte) error {
+	if v, ok := s.machine.(statemachine.KeyValidator); ok {
+		return v.ValidateKey(key)
+	}
+	return nil
+}
 
 // Restore implements raft.FSM. r holds only the handle of a snapshot that was already received.
 // Restore rejects a snapshot older than the applied index and skips one at exactly that index.
 func (s *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
-	b, err := io.ReadAll(io.LimitReader(r, maxTicket))
+	b, err := io.ReadAll(io.LimitReader(r, snapshot.MaxHandleBytes))
 	if err != nil {
-		return fmt.Errorf("shard %d: restore: %w", s.shard, err)
+		return fmt.Errorf("shard %v: restore: %w", ids.Shard(s.shard), err)
 	}
-	h, err := decodeTicket(b)
+	h, err := snapshot.DecodeHandle(b)
 	if err != nil {
-		return fmt.Errorf("shard %d: restore: %w", s.shard, err)
+		return fmt.Errorf("shard %v: restore: %w", ids.Shard(s.shard), err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.fault.get(); err != nil {
 		return err
 	}
-	switch p := h.position; {
-	case p.index < s.applied.index:
-		return fmt.Errorf("shard %d: restore: snapshot index %d is below applied index %d", s.shard, p.index, s.applied.index)
-	case p.index == s.applied.index:
+	switch p := h.Position; {
+	case p.Index < s.applied.Index:
+		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d", ids.Shard(s.shard), p.Index, s.applied.Index)
+	case p.Index == s.applied.Index:
 		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}
 	if err := s.install(h); err != nil {
-		return fmt.Errorf("shard %d: install snapshot at index %d: %w", s.shard, h.position.index, err)
+		return fmt.Errorf("shard %v: install snapshot at index %d: %w", ids.Shard(s.shard), h.Position.Index, err)
 	}
-	return s.reload(h.position)
+	return s.reload(h.Position)
 }
 
 // install atomically replaces the stored state with a received snapshot.
-func (s *fsm) install(h ticket) error {
-	in := s.receiver.take(h.number)
+func (s *fsm) install(h snapshot.Handle) error {
+	in := s.receiver.Take(h.ID)
 	if in == nil {
-		return errNotArrived
+		return snapshot.ErrNotReceived
 	}
-	defer in.rows.Close()
-	parts, err := s.partsToReplace(in.data)
+	defer in.Rows.Close()
+	parts, err := s.partsToReplace(in.DataSpan())
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(in.position.encode(), h.position.encode()) || !sameParts(in.parts, parts) {
-		return errNotArrived // A split may have changed the spans during the transfer.
+	if !in.Matches(h, parts) {
+		return snapshot.ErrNotReceived // A split may have changed the spans during the transfer.
 	}
 	s.installsStarted.Add(1)
 	if v, ok := s.machine.(statemachine.ReplaceObserver); ok {
 		v.BeforeReplace()
 	}
-	return in.rows.Commit([]kv.Row{
-		{Key: stateRowKey(stateApplied, s.shard), Value: h.position.encode()},
-		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.position.index, h.position.term}.encode()},
+	return in.Rows.Commit([]kv.Row{
+		{Key: stateRowKey(stateApplied, s.shard), Value: h.Position.Encode()},
+		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.Position.Index, h.Position.Term}.encode()},
 	})
 }
 
 // reload resumes from an installed snapshot. Any error fails the replica, because the machine no
 // longer matches the store.
-func (s *fsm) reload(p position) error {
+func (s *fsm) reload(p snapshot.Position) error {
 	s.applied, s.unwritten = p, 0
-	s.installedAt = installedRow{p.index, p.term}
+	s.installedAt = installedRow{p.Index, p.Term}
 	s.written.Store(&p)
-	s.appliedIndex.Store(p.index)
+	s.appliedIndex.Store(p.Index)
 	s.installs.Add(1)
 	err := s.machine.Restore()
 	if err == nil {
-		s.machine.Publish(p.index)
+		s.machine.Publish(p.Index)
 		s.updateWasSplit()
-		s.freshness.setApplied(p.index)
+		s.freshness.setApplied(p.Index)
 		err = s.onInstall(s.installedAt)
 	}
 	if err != nil {
-		s.fault.set(fmt.Errorf("shard %d: load installed snapshot: %w", s.shard, err))
+		s.fault.set(fmt.Errorf("shard %v: load installed snapshot: %w", ids.Shard(s.shard), err))
 	}
 	return err
-}
-
-// installedRow records the last entry of an installed snapshot until a later entry is written.
-// While the row exists, the log may be empty or may conflict with the snapshot.
-type installedRow struct{ index, term uint64 }
-
-func (r installedRow) encode() []byte {
-	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, r.index)
-	return binary.BigEndian.AppendUint64(b, r.term)
-}
-
-func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
-	b, err := store.Get(nil, stateRowKey(stateInstalled, shard))
-	if errors.Is(err, kv.ErrNotFound) {
-		return installedRow{}, nil
-	}
-	if err != nil {
-		return installedRow{}, fmt.Errorf("shard %d: installed row: %w", shard, err)
-	}
-	r, err := decodeInstalled(b)
-	if err != nil {
-		return r, fmt.Errorf("shard %d: %w", shard, err)
-	}
-	return r, nil
-}
-
-func decodeInstalled(b []byte) (installedRow, error) {
-	if len(b) != 17 || b[0] != rowVersion {
-		return installedRow{}, kv.Corruptionf("installed row of %d bytes has an unknown format", len(b))
-	}
-	return installedRow{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:])}, nil
-}
-
-// DiscardStale deletes the log unless it contains or directly follows the last entry of an
-// installed snapshot. It also returns the last index before the deletion.
-func (l *logStore) discardStale(r installedRow) (discarded bool, last uint64, err error) {
-	first, last := l.bounds()
-	if r.index == 0 || last == 0 || first == r.index+1 {
-		return false, last, nil
-	}
-	if first <= r.index && r.index <= last {
-		var at raft.Log
-		if err := l.GetLog(r.index, &at); err != nil {
-			return false, last, err
-		}
-		if at.Term == r.term {
-			return false, last, nil
-		}
-	}
-	if err := l.DeleteRange(first, last); err != nil {
-		return false, last, err
-	}
-	return true, last, l.sync()
-}
-
-// sync makes deletions durable.
-func (l *logStore) sync() error {
-	b := l.store.NewBatch()
-	defer b.Close()
-	// An empty batch would not be synced.
-	if err := b.Delete(l.key(0)); err != nil {
-		return l.wrapError("sync", err)
-	}
-	if err := b.Commit(kv.Sync); err != nil {
-		return l.wrapError("sync", err)
-	}
-	return nil
 }

@@ -1,145 +1,35 @@
 package shard
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"maps"
 	"net"
-	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/override"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
+	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
-
-// NodeConfig holds the resources and settings that the shards of a node share.
-type NodeConfig struct {
-	// State holds the state of all shards. This package reserves the key prefix 0xFE in it. Log
-	// holds only the Raft logs. The caller opens both stores, calls Node.StateFlushed after each
-	// flush of State, and closes them after Node.Close.
-	State, Log kv.Store
-	// StablePath is the file for Raft terms and votes. It is created if it does not exist.
-	StablePath string
-	// NodeID consists of at most 64 letters, digits, '.', '_' and '-'. If it is empty, the stored
-	// ID is used, or a random one for a new node.
-	NodeID string
-	// ClusterID has at most 64 bytes. Connections from other clusters are rejected. It may be empty
-	// for a standalone node.
-	ClusterID string
-	// Dial connects to the peer port of a node, which must pass connections that start with
-	// HandshakeMagic to Node.Accept. An error that matches syscall.ECONNREFUSED means that the node
-	// is down. If Dial is nil, every group has a single voter.
-	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
-	// Logger receives shard and Raft events. By default they are discarded.
-	Logger *slog.Logger
-	// Clock provides entry timestamps. The default is SystemClock.
-	Clock Clock
-	// Heartbeat is Raft's heartbeat, election and lease timeout if Dial is nil. A replica then
-	// becomes leader one to two timeouts after it starts. The default is 50 ms and the minimum 10
-	// ms.
-	Heartbeat time.Duration
-	// PeerHeartbeat replaces Heartbeat if Dial is set, and must not be smaller. The default of 1 s
-	// tolerates GC and scheduler pauses. A leader whose process exits is replaced without this
-	// wait.
-	PeerHeartbeat time.Duration
-	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
-	// must not close the shard or the node.
-	OnFault func(shard uint32, err error)
-	Limits  Limits
-}
-
-// Limits holds the resource limits of a node. A zero field selects the default, given in
-// parentheses.
-type Limits struct {
-	// EntryCommands (4,096, also the maximum) and EntryBytes (1 MiB) limit one log entry. A larger
-	// command gets an entry of its own.
-	EntryCommands, EntryBytes int
-	// MaxInflight (2) limits the proposed but unapplied entries of a shard. With two, one entry is
-	// synced while the previous one is applied.
-	MaxInflight int
-	// QueueCommands (32,768) and QueueBytes (64 MiB) limit the pending proposals of a shard.
-	QueueCommands, QueueBytes int
-	// LogBytes (256 MiB) is the total log size at which the node flushes the state so that it can
-	// truncate the logs.
-	LogBytes int64
-	// KeepEntries (1,024) and KeepBytes (16 MiB) limit the applied entries that each log keeps for
-	// lagging followers. The last entry is always kept.
-	KeepEntries uint64
-	KeepBytes   int64
-	// PinBytes (4 GiB) is the size at which a log is truncated even if the recipient of a snapshot
-	// has not caught up. That replica then needs another snapshot.
-	PinBytes int64
-	// TransferBytes (unlimited) limits the combined rate of outgoing snapshots, in bytes per
-	// second.
-	TransferBytes int64
-	// StoreTimeout (10 s) is how long a write of log entries, a term or a vote may take before the
-	// replica fails. The thresholds for detecting a slow disk are derived from it.
-	StoreTimeout time.Duration
-}
-
-func setDefault[T comparable](p *T, value T) {
-	var zero T
-	if *p == zero {
-		*p = value
-	}
-}
-
-func (c *NodeConfig) setDefaults() {
-	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
-	if c.Clock == nil {
-		c.Clock = SystemClock()
-	}
-	if c.OnFault == nil {
-		c.OnFault = func(uint32, error) {}
-	}
-	setDefault(&c.Heartbeat, 50*time.Millisecond)
-	setDefault(&c.PeerHeartbeat, time.Second)
-	l := &c.Limits
-	setDefault(&l.EntryCommands, MaxEntryCommands)
-	setDefault(&l.EntryBytes, 1<<20)
-	setDefault(&l.MaxInflight, 2)
-	setDefault(&l.QueueCommands, 32<<10)
-	setDefault(&l.QueueBytes, 64<<20)
-	setDefault(&l.LogBytes, 256<<20)
-	setDefault(&l.KeepEntries, 1024)
-	setDefault(&l.KeepBytes, 16<<20)
-	setDefault(&l.PinBytes, 4<<30)
-	setDefault(&l.StoreTimeout, 10*time.Second)
-}
-
-func (c *NodeConfig) validate() error {
-	l := c.Limits
-	switch {
-	case c.State == nil || c.Log == nil || c.StablePath == "":
-		return errors.New("shard: State, Log and StablePath are required")
-	case len(c.NodeID) > maxNodeID || !regexp.MustCompile(`^[A-Za-z0-9._-]*$`).MatchString(c.NodeID):
-		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'", c.NodeID, maxNodeID)
-	case len(c.ClusterID) > maxClusterID:
-		return fmt.Errorf("shard: cluster ID has %d bytes; the maximum is %d", len(c.ClusterID), maxClusterID)
-	case c.Heartbeat < 10*time.Millisecond, c.PeerHeartbeat < c.Heartbeat:
-		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)", c.Heartbeat, c.PeerHeartbeat)
-	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
-		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d", l.EntryCommands, MaxEntryCommands)
-	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes) < 1,
-		l.LogBytes < 1, l.KeepBytes < 0, l.PinBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
-		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")
-	}
-	return nil
-}
 
 // Node owns the replicas of one process and the resources that they share.
 type Node struct {
-	cfg       NodeConfig
-	identity  identity
-	stable    *stableStore
-	greetings greetings
-	throttle  throttle
-	disk      *disk
-	committer *journal
-	beats     *beats
-	pauses    *pauseDetector
+	cfg         NodeConfig
+	identity    identity
+	stable      *stablestore.Store
+	host        *transport.Host
+	throttle    snapshot.Throttle
+	disk        *diskmon.Monitor
+	diskProblem atomic.Value // string
+	committer   *raftlog.Committer
+	pauses      *pauseDetector
 
 	flushes        atomic.Uint64 // number of state flushes observed
 	logBytes       atomic.Int64  // size of all logs
@@ -166,7 +56,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	stable, err := openStable(cfg.StablePath)
+	stable, err := stablestore.Open(cfg.StablePath)
 	if err != nil {
 		return nil, fmt.Errorf("stable store: %w", err)
 	}
@@ -175,10 +65,15 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		return nil, errors.Join(err, stable.Close())
 	}
 	n := &Node{
-		cfg: cfg, identity: own, stable: stable, disk: newDisk(cfg.Limits.StoreTimeout), committer: &journal{store: cfg.Log}, throttle: throttle{rate: cfg.Limits.TransferBytes},
+		cfg: cfg, identity: own, stable: stable, committer: raftlog.NewCommitter(cfg.Log),
+		disk: diskmon.New(cfg.Limits.StoreTimeout), throttle: snapshot.NewThrottle(cfg.Limits.TransferBytes),
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), shards: make(map[uint32]*Shard),
 	}
-	n.beats = newBeats(n)
+	n.host = transport.NewHost(transport.Config{
+		NodeID: own.nodeID, ClusterID: cfg.ClusterID, HeartbeatTimeout: cfg.raftTimeout(),
+		Logger: cfg.Logger, Clock: cfg.Clock, Dial: cfg.Dial, Lookup: n.lookupReplica,
+		OnNodeDown: n.notifyAll((*override.Raft).NodeDown), OnNodeSilent: n.notifyAll((*override.Raft).NodeSilent),
+	})
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)
 	n.flushThreshold.Store(cfg.Limits.LogBytes)
 	n.wg.Go(n.truncateLoop)
@@ -194,7 +89,7 @@ func (n *Node) ID() string { return n.identity.nodeID }
 func (n *Node) Close() error {
 	n.replicaMu.Lock()
 	n.mu.Lock()
-	closed, shards := n.closed, n.runningShards()
+	closed := n.closed
 	n.closed = true
 	n.mu.Unlock()
 	n.replicaMu.Unlock()
@@ -202,14 +97,14 @@ func (n *Node) Close() error {
 		return nil
 	}
 
+	shards := n.runningShards()
 	errs := make([]error, len(shards))
 	var wg sync.WaitGroup
 	for i, s := range shards {
 		wg.Go(func() { errs[i] = s.Close() })
 	}
 	wg.Wait()
-	n.greetings.close() // Close this after the shards, because a new leader may connect to request a vote.
-	n.beats.close()
+	n.host.Close() // Close this after the shards, because a new leader may connect to request a vote.
 	close(n.stop)
 	n.wg.Wait()
 	return errors.Join(append(errs, n.stable.Close())...)
@@ -230,9 +125,38 @@ func (n *Node) checkNotRunning(shard uint32) error {
 
 // runningShards returns the shards that have been started and not closed.
 func (n *Node) runningShards() []*Shard {
-	shards := make([]*Shard, 0, len(n.shards))
-	for _, s := range n.shards {
-		shards = append(shards, s)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Values(n.shards))
+}
+
+// HandshakeMagic starts every connection between replicas, so that the peer port can be shared.
+const HandshakeMagic = transport.Magic
+
+// Accept takes ownership of an incoming connection that starts with HandshakeMagic. It returns
+// after the handshake.
+func (n *Node) Accept(conn net.Conn) { n.host.Accept(conn) }
+
+func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch s := n.shards[shard]; {
+	case s == nil:
+		return nil, fmt.Errorf("no replica of shard %v is running on this node", ids.Shard(shard))
+	case s.replica != replica:
+		return nil, errors.New("another replica of the shard is running on this node")
+	case s.fault.get() != nil:
+		return nil, errors.New("the replica has failed")
+	default:
+		return s.raft(), nil
 	}
-	return shards
+}
+
+// notifyAll returns a function that reports an event about another node to all running replicas.
+func (n *Node) notifyAll(event func(r *override.Raft, node string)) func(node string) {
+	return func(node string) {
+		for _, s := range n.runningShards() {
+			event(s.raft(), node)
+		}
+	}
 }

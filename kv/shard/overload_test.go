@@ -49,27 +49,19 @@ func TestQueueRejectsClientsWhenLongAndSlow(t *testing.T) {
 	})
 }
 
-// advance moves the disk's clock forward in steps that it does not take for a pause.
-func (d *disk) advance(by time.Duration) {
-	for step := d.patience / watchPart; by > 0; by -= step {
-		d.mu.Lock()
-		d.base = d.base.Add(-step)
-		d.mu.Unlock()
-		d.now()
-	}
-}
-
 func TestSlowApplyIsNotASlowDisk(t *testing.T) {
-	const timeout = time.Hour
-	s, _ := newBlockedShard(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
-	eventually(t, "the apply to begin", func() bool { return s.timers.apply.began.Load() != 0 })
-	d := s.node.disk
-	d.advance(2 * timeout)
-	if reason, _ := d.look([]*Shard{s}); reason != "" {
-		t.Errorf("a slow apply is reported as a disk fault: %s", reason)
-	}
-	d.advance(2 * timeout)
-	if reason, stalled := d.look([]*Shard{s}); !stalled || !strings.Contains(reason, "applying") {
-		t.Errorf("an apply that hangs is reported as %q, stalled %v", reason, stalled)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		const timeout = 10 * time.Second
+		s, _ := newBlockedShard(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
+		eventually(t, "the apply to begin", s.fsm.timers.Apply.Running)
+		d := s.node.disk
+		time.Sleep(2 * timeout)
+		if reason, _ := d.Check(s.fsm.timers); reason != "" {
+			t.Errorf("a slow apply is reported as a disk fault: %s", reason)
+		}
+		time.Sleep(2 * timeout)
+		if reason, stalled := d.Check(s.fsm.timers); !stalled || !strings.Contains(reason, "applying") {
+			t.Errorf("an apply that hangs is reported as %q, stalled %v", reason, stalled)
+		}
+	})
 }

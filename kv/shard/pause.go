@@ -20,14 +20,6 @@ func newPauseDetector(limit time.Duration) *pauseDetector {
 
 func (p *pauseDetector) now() int64 { return int64(time.Since(p.start)) }
 
-// at returns the time of a mark that now gave; none for 0 and for what lies ahead.
-func (p *pauseDetector) at(mark uint64) time.Time {
-	if mark == 0 || mark > uint64(p.now()) {
-		return time.Time{}
-	}
-	return p.start.Add(time.Duration(mark))
-}
-
 func (p *pauseDetector) run(stop <-chan struct{}) {
 	t := time.NewTicker(p.limit / 5)
 	defer t.Stop()

@@ -11,6 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/override"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 // openTermRetryDelay is how long a leader waits after a failed attempt to open its term.
@@ -25,11 +28,12 @@ const minPipelinedCommands = 64
 type proposer struct {
 	shard     uint32
 	limits    Limits
-	raft      func() *raft.Raft // returns the current instance
+	raft      func() *override.Raft // returns the current instance
 	queue     *queue
 	fsm       *fsm
-	committer *journal
+	committer *raftlog.Committer
 	clock     Clock
+	wake      func() // queue.wakeProposer, bound once to avoid an allocation per entry
 
 	sampleClocks func() (int64, error)
 
@@ -235,7 +239,7 @@ func (p *proposer) dispatch() {
 		if p.queue.length() == 0 {
 			return
 		}
-		if p.committer.hold(p.queue, &p.awaitedSync) {
+		if p.committer.ShouldWait(p.wake, &p.awaitedSync) {
 			p.queue.setWakeOnPush(false) // The end of the sync wakes the proposer.
 			return
 		}
@@ -302,7 +306,7 @@ func (p *proposer) await(future raft.ApplyFuture, done func(r applyResult, err e
 func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 	p.queue.release(f.proposals)
 	if err != nil {
-		err = fmt.Errorf("shard %d: %w", p.shard, err)
+		err = fmt.Errorf("shard %v: %w", ids.Shard(p.shard), err)
 	}
 	next := 0
 	for _, c := range f.proposals {
@@ -346,7 +350,7 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 // entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
-		return nil, fmt.Errorf("shard %d: %w: got %d bytes, must be 1 to %d", s.id, ErrTooLarge, len(cmd), MaxCommandBytes)
+		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // A queue is congested, and rejects Client proposals, if more than congestedBytes are waiting and
@@ -64,7 +65,7 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	case <-p.done:
 		return p.result, p.err
 	default:
-		return nil, fmt.Errorf("shard %d: %w: %w", p.queue.shard, kv.ErrOutcomeUnknown, ctx.Err())
+		return nil, fmt.Errorf("shard %v: %w: %w", ids.Shard(p.queue.shard), kv.ErrOutcomeUnknown, ctx.Err())
 	}
 }
 
@@ -119,7 +120,7 @@ func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, e
 	}
 	if err != nil {
 		q.mu.Unlock()
-		return nil, fmt.Errorf("shard %d: %w", q.shard, err)
+		return nil, fmt.Errorf("shard %v: %w", ids.Shard(q.shard), err)
 	}
 	q.items = append(q.items, p)
 	q.queued++
@@ -201,7 +202,7 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	q.queuedBytes -= len(p.cmd)
 	q.pending--
 	q.pendingBytes -= len(p.cmd)
-	p.complete(nil, fmt.Errorf("shard %d: withdrawn before it was proposed: %w", q.shard, err))
+	p.complete(nil, fmt.Errorf("shard %v: withdrawn before it was proposed: %w", ids.Shard(q.shard), err))
 	return true
 }
 
@@ -239,7 +240,7 @@ func (q *queue) close(reason error) {
 			p.taken = true
 			q.pending--
 			q.pendingBytes -= len(p.cmd)
-			p.complete(nil, fmt.Errorf("shard %d: %w", q.shard, q.closed))
+			p.complete(nil, fmt.Errorf("shard %v: %w", ids.Shard(q.shard), q.closed))
 		}
 	}
 	q.items, q.queued, q.queuedBytes = nil, 0, 0

@@ -2,12 +2,12 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // readIndexer batches leadership checks into rounds. A round serves only calls that arrived before
@@ -42,7 +42,7 @@ func (s *Shard) ReadIndex(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("shard %d: read index: %w", s.id, err)
+		return fmt.Errorf("shard %v: read index: %w", ids.Shard(s.id), err)
 	}
 	for old := s.verifiedAt.Load(); old < called && !s.verifiedAt.CompareAndSwap(old, called); {
 		old = s.verifiedAt.Load()
@@ -104,49 +104,5 @@ func (s *Shard) checkLeadership() error {
 	if term == 0 {
 		return kv.ErrNotLeader
 	}
-	if err := s.majority(term); err != nil {
-		return err
-	}
-	// This replica is of the majority too.
-	if s.raft().CurrentTerm() != term {
-		return kv.ErrNotLeader
-	}
-	return nil
-}
-
-// majority asks the other voters until enough of them stand at term or before.
-func (s *Shard) majority(term uint64) error {
-	others, need := s.voters()
-	responses := s.lines.ask(others)
-	failed := errors.New("too few voters")
-	for left := len(others); need > 0; left-- {
-		if left < need {
-			return fmt.Errorf("%w: no majority answers: %w", kv.ErrNotLeader, failed)
-		}
-		switch a := <-responses; { // each line answers within its patience
-		case a.err != nil:
-			failed = a.err
-		case a.term > term:
-			return kv.ErrNotLeader
-		default:
-			need--
-		}
-	}
-	return nil
-}
-
-// voters returns the other voters of the newest configuration, and how many of them
-// make a majority together with this replica.
-func (s *Shard) voters() (others []string, need int) {
-	votes := 0
-	for _, m := range s.Members() {
-		switch {
-		case !m.Voter:
-		case m.Replica == s.replica:
-			votes++
-		default:
-			others = append(others, m.Replica)
-		}
-	}
-	return others, (len(others)+votes)/2 + 1 - votes
+	return s.raft().CheckLeadership(term)
 }

@@ -3,10 +3,15 @@ package shard
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/override"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
 // This file implements offline recovery for groups that have permanently lost their quorum. The
@@ -29,12 +34,12 @@ type StoredReplica struct {
 // StoredReplicas describes all replicas on the node, none of which may be running. It returns
 // ErrLogLost if a log has lost entries.
 func (n *Node) StoredReplicas() ([]StoredReplica, error) {
-	ids, err := n.Replicas()
+	shards, err := n.Replicas()
 	if err != nil {
 		return nil, err
 	}
 	var out []StoredReplica
-	for _, id := range ids {
+	for _, id := range shards {
 		r, err := n.openOffline(id)
 		if errors.Is(err, ErrNoReplica) {
 			continue // Its bootstrap was interrupted.
@@ -50,21 +55,32 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 // offlineReplica is a stopped replica whose log is open.
 type offlineReplica struct {
 	StoredReplica
-	log *logStore
+	log      *raftlog.Log
+	row      replicaRow
+	position snapshot.Position
 }
 
-func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
-	n.mu.Lock()
-	running := n.shards[id] != nil
-	n.mu.Unlock()
-	if running {
-		return nil, fmt.Errorf("shard %d: its replica runs", id)
-	}
-	row, err := n.replica(id, true)
+// readOffline opens a replica's log and reads its applied row. It changes nothing.
+func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineReplica, error) {
+	row, err := readUsableReplica(state, id)
 	if err != nil {
 		return nil, err
 	}
-	at, err := readPosition(n.cfg.State.Get, id)
+	at, err := readPosition(state.Get, id)
+	if err != nil {
+		return nil, err
+	}
+	log, err := raftlog.Open(logs, id, row.number, nil, nil)
+	stored := StoredReplica{Shard: id, Term: at.Term, LastIndex: at.Index, Applied: Applied{at.Index, at.Term, at.Now, at.Elapsed}}
+	return &offlineReplica{stored, log, row, at}, err
+}
+
+// openOffline is like readOffline, but also cleans up and checks the log as StartShard does.
+func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
+	if err := n.checkNotRunning(id); err != nil {
+		return nil, fmt.Errorf("shard %v: %w", ids.Shard(id), err)
+	}
+	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
 		return nil, err
 	}
@@ -72,26 +88,19 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &offlineReplica{}
-	if r.log, err = openLogStore(n.committer, id, row.number, new(atomic.Int64), func() {}); err != nil {
+	if _, _, err := r.log.DiscardStale(installed.index, installed.term); err != nil {
 		return nil, err
 	}
-	if _, _, err := r.log.discardStale(installed); err != nil { // StartShard does the same.
+	if err := checkLog(id, r.log, r.row.origin, r.position, installed); err != nil {
 		return nil, err
 	}
-	if err := checkLog(id, r.log, row.origin, at, installed); err != nil {
-		return nil, err
-	}
-	r.StoredReplica = StoredReplica{
-		Shard: id, Replica: replicaID(n.identity.nodeID, row.number), Term: at.term, LastIndex: at.index,
-		Applied: Applied{Index: at.index, Term: at.term, Now: at.now, Elapsed: at.elapsed},
-	}
-	return r, r.readLog(at)
+	r.Replica = ids.Replica(n.ID(), r.row.number)
+	return r, r.readLog()
 }
 
 // readLog finds the last entry and the latest configuration.
-func (r *offlineReplica) readLog(at position) error {
-	newest := at.configuration
+func (r *offlineReplica) readLog() error {
+	newest := r.position.Configuration
 	err := r.forEachEntry(func(entry *raft.Log) error {
 		r.Term, r.LastIndex = entry.Term, entry.Index
 		if entry.Type == raft.LogConfiguration {
@@ -102,14 +111,14 @@ func (r *offlineReplica) readLog(at position) error {
 	if err != nil {
 		return err
 	}
-	c, err := decodeConfiguration(newest)
+	c, err := raftlog.DecodeConfiguration(newest)
 	r.Members = membersOf(c)
 	return err
 }
 
 // forEachEntry calls do for each unapplied entry.
 func (r *offlineReplica) forEachEntry(do func(entry *raft.Log) error) error {
-	first, last := r.log.bounds()
+	first, last := r.log.Bounds()
 	for i := max(first, r.Applied.Index+1); i <= last && last > 0; i++ {
 		var entry raft.Log
 		if err := r.log.GetLog(i, &entry); err != nil {
@@ -128,6 +137,10 @@ func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error 
 	if err != nil {
 		return err
 	}
+	return r.forEachCommand(do)
+}
+
+func (r *offlineReplica) forEachCommand(do func(command []byte) error) error {
 	return r.forEachEntry(func(entry *raft.Log) error {
 		if entry.Type != raft.LogCommand {
 			return nil
@@ -151,7 +164,7 @@ func (n *Node) TruncateApplied(id uint32) error {
 	if err := n.cfg.State.Flush(); err != nil { // The state must be durable before its log is deleted.
 		return err
 	}
-	if _, err := r.log.truncate(max(r.Applied.Index, 1)-1, 0, 0); err != nil {
+	if _, err := r.log.Truncate(max(r.Applied.Index, 1)-1, 0, 0); err != nil {
 		return err
 	}
 	return n.cfg.Log.Flush()
@@ -169,7 +182,7 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		return false, nil
 	}
 	if r.LastIndex == 0 {
-		return false, fmt.Errorf("shard %d: replica %s has no data to recover from", id, r.Replica)
+		return false, fmt.Errorf("shard %v: replica %s has no data to recover from", ids.Shard(id), r.Replica)
 	}
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
@@ -198,11 +211,9 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return err
 	}
 	if !HasQuorum(r.Members, []string{n.ID()}) {
-		return fmt.Errorf("shard %d has other voters: this replica must be rebuilt from them", id)
+		return fmt.Errorf("shard %v has other voters: this replica must be rebuilt from them", ids.Shard(id))
 	}
-	key := []byte(r.Replica + "/" + currentTermKey)
-	term, _ := n.stable.GetUint64(key) // 0 if it was lost
-	if err := n.stable.SetUint64(key, max(term, r.Term)); err != nil {
+	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
 		return err
 	}
 	e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
@@ -212,48 +223,48 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 // adoptStateAsSnapshot treats a state that is ahead of its log like an installed snapshot, so
 // that the log is discarded and starts again after it. It leaves any other log alone.
 func (n *Node) adoptStateAsSnapshot(id uint32) error {
-	at, err := readPosition(n.cfg.State.Get, id)
+	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
 		return err
 	}
-	row, err := n.replica(id, true)
-	if err != nil {
-		return err
-	}
-	log, err := openLogStore(n.committer, id, row.number, new(atomic.Int64), func() {})
-	if err != nil {
-		return err
-	}
-	if _, last := log.bounds(); last >= at.index {
+	at := r.position
+	if _, last := r.log.Bounds(); last >= at.Index {
 		return nil
 	}
-	if err := setSync(n.cfg.State, stateRowKey(stateInstalled, id), installedRow{at.index, at.term}.encode()); err != nil {
+	if err := setSync(n.cfg.State, stateRowKey(stateInstalled, id), installedRow{at.Index, at.Term}.encode()); err != nil {
 		return err
 	}
 	return n.cfg.State.Flush()
 }
 
-func membersOf(c raft.Configuration) []Member {
-	var out []Member
-	for _, srv := range c.Servers {
-		out = append(out, Member{
-			Replica: string(srv.ID), Node: NodeOf(string(srv.ID)), Voter: srv.Suffrage == raft.Voter,
-		})
+// CountUnapplied returns the number of commands in the Raft logs of a stopped node that its state
+// has not applied. It only reads the stores.
+func CountUnapplied(state, log kv.Store) (count int, err error) {
+	shards, err := listReplicas(state)
+	if err != nil {
+		return 0, err
 	}
-	return out
+	for _, id := range shards {
+		r, err := readOffline(state, raftlog.NewCommitter(log), id)
+		if err == nil {
+			err = r.forEachCommand(func([]byte) error { count++; return nil })
+		}
+		if err != nil && !errors.Is(err, ErrNoReplica) {
+			return 0, err
+		}
+	}
+	return count, nil
 }
 
-// HasQuorum reports whether nodes host a majority of the voters in members.
-func HasQuorum(members []Member, nodes []string) bool {
-	voters, present := 0, 0
-	for _, m := range members {
-		if !m.Voter {
-			continue
-		}
-		voters++
-		if slices.Contains(nodes, m.Node) {
-			present++
-		}
+// VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
+func VerifyStable(path string) error { return stablestore.Verify(path) }
+
+// ResetStable replaces the stable store at path with one that belongs to state and has no terms
+// or votes. That is safe only for sole voters, and Node.RecoverLog must follow for each.
+func ResetStable(path string, state kv.Reader) error {
+	encoded, err := state.Get(nil, stateIdentityKey())
+	if err != nil {
+		return fmt.Errorf("state store: node identity: %w", err)
 	}
-	return present > voters/2
+	return stablestore.Reset(path, map[string]string{stableIdentityKey: string(encoded)})
 }

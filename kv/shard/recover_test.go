@@ -4,8 +4,9 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 // The only survivor of three keeps its data and accepts new members. A second recovery has no
@@ -84,11 +85,11 @@ func TestRecoverAppliesUncommittedEntries(t *testing.T) {
 			tc.close(r)
 		}
 	}
-	_, before := leader.shards[1].log.bounds()
+	_, before := leader.shards[1].log.Bounds()
 	_, err := leader.shards[1].ProposeAsync([]byte("lonely"), Client)
 	tc.must(err)
 	eventually(t, "the entry to be stored", func() bool {
-		_, last := leader.shards[1].log.bounds()
+		_, last := leader.shards[1].log.Bounds()
 		return last > before
 	})
 	tc.close(leader)
@@ -114,7 +115,7 @@ func TestRecoverAppliesUncommittedEntries(t *testing.T) {
 // A full disk interrupts the recovery of a replica that has a snapshot but no log yet.
 func TestInterruptedRecoveryCanBeRetried(t *testing.T) {
 	full := errors.New("no space left on device")
-	log := &faultyStore{prefix: []byte{logEntries}}
+	log := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
 	tc := newCluster(t, 2, func(c *NodeConfig) {
 		keepOneEntry(c)
 		if c.NodeID == "n2" {
@@ -146,7 +147,7 @@ func TestInterruptedRecoveryCanBeRetried(t *testing.T) {
 
 func TestRecoverRejectsRunningReplica(t *testing.T) {
 	r := newMemNode(t, nil).start(1)
-	if _, err := r.node.Recover(1, nil); err == nil || !strings.Contains(err.Error(), "runs") {
+	if _, err := r.node.Recover(1, nil); !errors.Is(err, ErrRunning) {
 		t.Errorf("%v", err)
 	}
 	if _, err := r.node.StoredReplicas(); err == nil {
@@ -169,7 +170,7 @@ func TestTruncateAppliedForcesSnapshot(t *testing.T) {
 	}
 	r, err := survivor.node.openOffline(1)
 	tc.must(err)
-	if first, _ := r.log.bounds(); first != r.Applied.Index {
+	if first, _ := r.log.Bounds(); first != r.Applied.Index {
 		t.Errorf("the log starts at %d, want the applied index %d", first, r.Applied.Index)
 	}
 	survivor.startShard(1)

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
 const rowVersion = 1
@@ -23,7 +23,6 @@ const (
 	stateInstalled = 0x03
 
 	logIdentity = 0x00
-	logEntries  = 0x01
 )
 
 func stateIdentityKey() []byte { return []byte{statePrefix, stateIdentity} }
@@ -37,65 +36,6 @@ func shardOfRow(key []byte) uint32 { return binary.BigEndian.Uint32(key[2:]) }
 
 func logIdentityKey() []byte { return []byte{logIdentity} }
 
-func logPrefix(shard uint32, replica uint64) []byte {
-	b := binary.BigEndian.AppendUint32([]byte{logEntries}, shard)
-	return binary.BigEndian.AppendUint64(b, replica)
-}
-
-// Position identifies the last entry applied to a state, and holds what Raft and the log clocks
-// need to continue from there. The zero value precedes the first entry.
-type position struct {
-	index, term uint64
-	now         int64 // log time, µs
-	elapsed     int64 // deduplication clock, µs
-	termBase    int64 // Elapsed when the current term opened
-
-	// Configuration is the latest applied configuration in the format of raft.EncodeConfiguration.
-	// It is empty before the first one.
-	configuration      []byte
-	configurationIndex uint64
-}
-
-func (p position) encode() []byte {
-	b := append(make([]byte, 0, 49+len(p.configuration)), rowVersion)
-	for _, v := range []uint64{
-		p.index, p.term, uint64(p.now), uint64(p.elapsed), uint64(p.termBase), p.configurationIndex,
-	} {
-		b = binary.BigEndian.AppendUint64(b, v)
-	}
-	return append(b, p.configuration...)
-}
-
-func decodePosition(b []byte) (position, error) {
-	if len(b) == 0 || b[0] != rowVersion {
-		return position{}, kv.Corruptionf("applied row of %d bytes has an unknown version", len(b))
-	}
-	d := decoder{rest: b[1:]}
-	p := position{index: d.uint64(), term: d.uint64()}
-	p.now, p.elapsed, p.termBase = int64(d.uint64()), int64(d.uint64()), int64(d.uint64())
-	p.configurationIndex = d.uint64()
-	if d.bad || min(p.now, p.elapsed, p.termBase) < 0 {
-		return position{}, kv.Corruptionf("applied row of %d bytes is truncated or has a negative time", len(b))
-	}
-	p.configuration = d.rest
-	_, err := decodeConfiguration(p.configuration)
-	return p, err
-}
-
-// DecodeConfiguration is like raft.DecodeConfiguration, but returns an error instead of panicking.
-// Empty input yields an empty configuration.
-func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
-	if len(b) == 0 {
-		return c, nil
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			err = kv.Corruptionf("invalid configuration of %d bytes: %v", len(b), p)
-		}
-	}()
-	return raft.DecodeConfiguration(b), nil
-}
-
 // Applied describes the last entry applied to a shard's state.
 type Applied struct {
 	Index, Term uint64
@@ -107,21 +47,21 @@ type Applied struct {
 // applied.
 func ReadApplied(r kv.Reader, shard uint32) (Applied, error) {
 	p, err := readPosition(r.Get, shard)
-	return Applied{Index: p.index, Term: p.term, Now: p.now, Elapsed: p.elapsed}, err
+	return Applied{Index: p.Index, Term: p.Term, Now: p.Now, Elapsed: p.Elapsed}, err
 }
 
 // readPosition reads the applied row using get, which is a store's Get or GetDurable.
-func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (position, error) {
+func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (snapshot.Position, error) {
 	b, err := get(nil, stateRowKey(stateApplied, shard))
 	if errors.Is(err, kv.ErrNotFound) {
-		return position{}, nil
+		return snapshot.Position{}, nil
 	}
 	if err != nil {
-		return position{}, fmt.Errorf("shard %d: applied row: %w", shard, err)
+		return snapshot.Position{}, fmt.Errorf("shard %v: applied row: %w", ids.Shard(shard), err)
 	}
-	p, err := decodePosition(b)
+	p, err := snapshot.DecodePosition(b)
 	if err != nil {
-		return position{}, fmt.Errorf("shard %d: %w", shard, err)
+		return snapshot.Position{}, fmt.Errorf("shard %v: %w", ids.Shard(shard), err)
 	}
 	return p, nil
 }
@@ -182,4 +122,35 @@ func holdsOnly(store kv.Store, key []byte) (bool, error) {
 		only = bytes.Equal(it.Key(), key)
 	}
 	return only, errors.Join(it.Error(), it.Close())
+}
+
+// installedRow records the last entry of an installed snapshot until a later entry is written.
+// While the row exists, the log may be empty or may conflict with the snapshot.
+type installedRow struct{ index, term uint64 }
+
+func (r installedRow) encode() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, r.index)
+	return binary.BigEndian.AppendUint64(b, r.term)
+}
+
+func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
+	b, err := store.Get(nil, stateRowKey(stateInstalled, shard))
+	if errors.Is(err, kv.ErrNotFound) {
+		return installedRow{}, nil
+	}
+	if err != nil {
+		return installedRow{}, fmt.Errorf("shard %v: installed row: %w", ids.Shard(shard), err)
+	}
+	r, err := decodeInstalled(b)
+	if err != nil {
+		return r, fmt.Errorf("shard %v: %w", ids.Shard(shard), err)
+	}
+	return r, nil
+}
+
+func decodeInstalled(b []byte) (installedRow, error) {
+	if len(b) != 17 || b[0] != rowVersion {
+		return installedRow{}, kv.Corruptionf("installed row of %d bytes has an unknown format", len(b))
+	}
+	return installedRow{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:])}, nil
 }

@@ -12,6 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/override"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
@@ -33,8 +37,8 @@ type Shard struct {
 	node    *Node
 	logger  *slog.Logger
 
-	instance  atomic.Pointer[instance]
-	log       *logStore
+	instance  atomic.Pointer[override.Raft] // replaced by restartRaft
+	log       *raftlog.Log
 	fsm       *fsm
 	queue     *queue
 	proposer  *proposer
@@ -44,14 +48,8 @@ type Shard struct {
 	caughtUp   atomic.Bool
 	verifiedAt atomic.Int64 // start of the last successful ReadIndex, from pauseDetector.now
 
-	lines *lines
-	pins  pins
-
-	durable   atomic.Pointer[cachedDurableIndex]
-	timers    works
-	givingWay atomic.Bool
-	gaveWay   atomic.Int64 // when it was last handed over for the disk
-	handovers atomic.Uint64
+	durable       atomic.Pointer[cachedDurableIndex]
+	diskTransfers diskTransfers
 
 	restartAt      chan uint64   // requests a Raft restart after the snapshot at this index
 	closing        chan struct{} // closed by Close
@@ -69,7 +67,7 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
 	if err := n.checkNotRunning(cfg.ID); err != nil {
-		return nil, fmt.Errorf("shard %d: start: %w", cfg.ID, err)
+		return nil, fmt.Errorf("shard %v: start: %w", ids.Shard(cfg.ID), err)
 	}
 	s := &Shard{
 		id: cfg.ID, node: n, fault: newFault(),
@@ -79,7 +77,7 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 	}
 	if err := s.open(cfg); err != nil {
 		if s.log != nil {
-			n.logBytes.Add(-s.log.bytes())
+			n.logBytes.Add(-s.log.Size())
 		}
 		return nil, err
 	}
@@ -90,23 +88,24 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 }
 
 func (s *Shard) open(cfg Config) error {
-	row, err := s.node.replica(s.id, cfg.Join)
+	row, err := readUsableReplica(s.node.cfg.State, s.id)
+	if errors.Is(err, ErrNoReplica) && !cfg.Join {
+		row, err = s.node.createReplica(s.id, replicaBootstrapping)
+	}
 	if err != nil {
 		return err
 	}
-	s.replica = replicaID(s.node.identity.nodeID, row.number)
-	s.logger = s.node.cfg.Logger.With("shard", s.id)
-	if s.fsm, err = newFSM(s.id, s.node.cfg.State, cfg.Machine, s.fault); err != nil {
+	s.replica = ids.Replica(s.node.identity.nodeID, row.number)
+	s.logger = s.node.cfg.Logger.With("shard", ids.Shard(s.id))
+	if s.fsm, err = newFSM(s.id, s.node.cfg.State, cfg.Machine, s.fault, s.node.disk.NewTimers(s.id)); err != nil {
 		return err
 	}
-	s.log, err = openLogStore(s.node.committer, s.id, row.number, &s.node.logBytes, s.node.checkLogSize)
+	s.log, err = raftlog.Open(s.node.committer, s.id, row.number, &s.node.logBytes, s.node.checkLogSize)
 	if err != nil {
 		return err
 	}
 	s.fsm.onInstall, s.fsm.replica = s.onInstall, s.replica
-	s.fsm.applying = callTimer{s.node.disk, &s.timers.apply}
-	s.fsm.committing = callTimer{s.node.disk, &s.timers.commit}
-	if _, _, err := s.log.discardStale(s.fsm.installedAt); err != nil {
+	if _, _, err := s.log.DiscardStale(s.fsm.installedAt.index, s.fsm.installedAt.term); err != nil {
 		return err
 	}
 	if err := checkLog(s.id, s.log, row.origin, s.fsm.applied, s.fsm.installedAt); err != nil {
@@ -115,76 +114,45 @@ func (s *Shard) open(cfg Config) error {
 	if s.fsm.installedAt != (installedRow{}) {
 		// A split creates a replica in an unsynced batch. Offline recovery does not replay the
 		// parent's log, so that batch must be durable before the replica acknowledges anything.
-		if err := setSync(s.node.cfg.State, stateRowKey(stateReplica, s.id), row.encode()); err != nil {
-			return fmt.Errorf("shard %d: replica row: %w", s.id, err)
+		if err := writeReplica(s.node.cfg.State, s.id, row); err != nil {
+			return err
 		}
 	}
 	return s.start(row)
 }
 
-// replica returns the row of this node's replica of a shard. A replica whose
-// founding was cut off is replaced by a new one, under a new number: nothing
-// it may have written is taken for the new one's. With join, none is founded.
-func (n *Node) replica(shard uint32, join bool) (replicaRow, error) {
-	key := stateRowKey(stateReplica, shard)
-	b, err := n.cfg.State.Get(nil, key)
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
-		return replicaRow{}, fmt.Errorf("shard %d: replica row: %w", shard, err)
-	}
-	if err == nil {
-		row, err := decodeReplicaRow(b)
-		if err != nil {
-			return row, fmt.Errorf("shard %d: %w", shard, err)
-		}
-		if row.origin != replicaBootstrapping {
-			return row, nil
-		}
-	}
-	if join {
-		return replicaRow{}, fmt.Errorf("shard %d: %w", shard, ErrNoReplica)
-	}
-	row := replicaRow{origin: replicaBootstrapping, number: randomNumber()}
-	if err := clearLogs(n.cfg.Log, shard); err != nil {
-		return row, err
-	}
-	if err := setSync(n.cfg.State, key, row.encode()); err != nil {
-		return row, fmt.Errorf("shard %d: replica row: %w", shard, err)
-	}
-	return row, nil
-}
-
 // checkLog verifies that the log is consistent with the applied state. A replica that lost entries
 // must not vote or lead, because it may have acknowledged them.
-func checkLog(id uint32, log *logStore, origin replicaOrigin, at position, installed installedRow) error {
-	first, last := log.bounds()
+func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Position, installed installedRow) error {
+	first, last := log.Bounds()
 	switch {
-	case origin == replicaBootstrapping, origin == replicaJoined && last == 0 && at.index == 0,
-		last == 0 && at.index == installed.index && at.index > 0: // No entry has followed the snapshot yet.
+	case origin == replicaBootstrapping, origin == replicaJoined && last == 0 && at.Index == 0,
+		last == 0 && at.Index == installed.index && at.Index > 0: // No entry has followed the snapshot yet.
 		return nil
-	case last == 0 || last < at.index || first > at.index+1:
-		return fmt.Errorf("shard %d: %w: it holds entries %d to %d, but the applied index is %d; "+
-			"restore the log, or remove this replica so that it is rebuilt", id, ErrLogLost, first, last, at.index)
-	case at.index < first:
+	case last == 0 || last < at.Index || first > at.Index+1:
+		return fmt.Errorf("shard %v: %w: it holds entries %d to %d, but the applied index is %d; "+
+			"restore the log, or remove this replica so that it is rebuilt", ids.Shard(id), ErrLogLost, first, last, at.Index)
+	case at.Index < first:
 		return nil
 	}
 	var entry raft.Log
-	if err := log.GetLog(at.index, &entry); err != nil {
+	if err := log.GetLog(at.Index, &entry); err != nil {
 		return err
 	}
-	if entry.Term != at.term {
-		return fmt.Errorf("shard %d: %w: entry %d has term %d, but the applied entry had term %d",
-			id, ErrLogLost, at.index, entry.Term, at.term)
+	if entry.Term != at.Term {
+		return fmt.Errorf("shard %v: %w: entry %d has term %d, but the applied entry had term %d",
+			ids.Shard(id), ErrLogLost, at.Index, entry.Term, at.Term)
 	}
 	return nil
 }
 
-// onInstall brings the log in line with a snapshot that was installed. Where Raft goes
-// on with the end of the log it knew, it has to begin anew.
+// onInstall discards a log that conflicts with an installed snapshot, and requests a restart of
+// Raft if that log reached the snapshot's index.
 func (s *Shard) onInstall(r installedRow) error {
-	discarded, last, err := s.log.discardStale(r)
+	discarded, last, err := s.log.DiscardStale(r.index, r.term)
 	if err == nil && discarded && last >= r.index {
-		s.instance.Load().guard.retire()
-		s.restartAt <- r.index // of capacity 1, and Raft installs one snapshot
+		s.raft().Retire()
+		s.restartAt <- r.index // The channel has room, because Raft installs one snapshot at a time.
 	}
 	return err
 }
@@ -215,11 +183,11 @@ func (s *Shard) unregister() {
 	s.node.mu.Lock()
 	defer s.node.mu.Unlock()
 	delete(s.node.shards, s.id)
-	s.node.logBytes.Add(-s.log.bytes())
+	s.node.logBytes.Add(-s.log.Size())
 }
 
 // Fail stops the replica with err. The caller uses it after finding corruption in the state.
-func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %d: %w", s.id, err)) }
+func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %v: %w", ids.Shard(s.id), err)) }
 
 // Flush writes all applied entries to the state store and calls do before anything else is applied.
 // do must not block. If the store is stuck, Flush returns kv.ErrStopped after Limits.StoreTimeout,
@@ -244,7 +212,7 @@ func (s *Shard) Flush(do func()) error {
 	if decided.Swap(true) {
 		return <-done
 	}
-	return fmt.Errorf("shard %d: %w: a store call has not returned for %v", s.id, kv.ErrStopped, s.storeTimeout())
+	return fmt.Errorf("shard %v: %w: a store call has not returned for %v", ids.Shard(s.id), kv.ErrStopped, s.storeTimeout())
 }
 
 // WaitForLeadership waits until this replica is the leader and accepts proposals.
@@ -255,11 +223,11 @@ func (s *Shard) WaitForLeadership(ctx context.Context) error {
 		select {
 		case <-t.C:
 		case <-s.fault.ch:
-			return fmt.Errorf("shard %d: %w: %w", s.id, kv.ErrReplicaFailed, s.fault.err)
+			return fmt.Errorf("shard %v: %w: %w", ids.Shard(s.id), kv.ErrReplicaFailed, s.fault.err)
 		case <-s.done:
-			return fmt.Errorf("shard %d: %w", s.id, kv.ErrStopped)
+			return fmt.Errorf("shard %v: %w", ids.Shard(s.id), kv.ErrStopped)
 		case <-ctx.Done():
-			return fmt.Errorf("shard %d: wait for leadership: %w", s.id, ctx.Err())
+			return fmt.Errorf("shard %v: wait for leadership: %w", ids.Shard(s.id), ctx.Err())
 		}
 	}
 	return nil

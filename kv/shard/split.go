@@ -7,19 +7,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // pendingChild is a child replica that the next batch creates.
 type pendingChild struct {
 	child uint32
-	at    position
+	at    snapshot.Position
 }
 
 // handleEffects performs the actions that the last applied entry requested.
@@ -38,38 +39,24 @@ func (s *fsm) handleEffects() error {
 	return s.writeBatch()
 }
 
-// wholeLog reports whether a replica that joins may be sent the log from its first entry.
-// Of a shard that was split it is sent the state: what the log says of slots which the
-// child has would be written over the child's rows, where the node has a replica of it.
-func (s *Shard) wholeLog() bool { return !s.fsm.wasSplit.Load() }
-
-// behindItsTerm reports whether this replica leads, has not applied all that the log held
-// when it was elected, and may find there that its shard was split. Until it knows, it
-// sends a replica that lacks the beginning neither log nor state. Where nothing in the log can
-// have split the shard it must: if the followers lack what its short log begins with, the term
-// does not open without them.
-func (s *Shard) behindItsTerm() bool {
-	i := s.instance.Load()
-	return i != nil && i.raft.State() == raft.Leader && s.proposer.openTerm.Load() == 0 && s.mayYetSplit()
-}
-
 // maxSplitScan limits the number of entries that MaySplit reads.
 const maxSplitScan = 4096
 
 // MaySplit reports whether log may hold a split that WasSplit does not reflect yet. It returns true
 // if it cannot tell.
-func (s *Shard) mayYetSplit() bool {
-	sp, ok := s.fsm.machine.(statemachine.Splitter)
+func (s *fsm) MaySplit(log *raftlog.Log) bool {
+	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
 		return false
 	}
-	cut, last := s.fsm.written.Load().index, s.lastEntry()
-	if last > cut+maxSplitScan {
+	written := s.written.Load().Index
+	_, last := log.Bounds()
+	if last > written+maxSplitScan {
 		return true
 	}
-	for index := cut + 1; index <= last; index++ {
+	for index := written + 1; index <= last; index++ {
 		var l raft.Log
-		if err := s.log.GetLog(index, &l); err != nil {
+		if err := log.GetLog(index, &l); err != nil {
 			return true
 		}
 		if l.Type != raft.LogCommand {
@@ -83,6 +70,9 @@ func (s *Shard) mayYetSplit() bool {
 	return false
 }
 
+// WasSplit implements override.State.
+func (s *fsm) WasSplit() bool { return s.wasSplit.Load() }
+
 func (s *fsm) updateWasSplit() {
 	if sp, ok := s.machine.(statemachine.Splitter); ok {
 		s.wasSplit.Store(sp.WasSplit())
@@ -93,30 +83,30 @@ func (s *fsm) updateWasSplit() {
 // starts at the parent's position, on the same nodes. It has no log yet, so it is marked as if it
 // had installed a snapshot.
 func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
-	number, err := numberOf(s.replica)
+	number, err := ids.Number(s.replica)
 	if err != nil {
-		return fmt.Errorf("shard %d: %w", s.shard, err)
+		return fmt.Errorf("shard %v: %w", ids.Shard(s.shard), err)
 	}
 	row := replicaRow{replicaJoined, childNumber(number, c.child)}.encode()
 	switch have, err := s.store.Get(nil, stateRowKey(stateReplica, c.child)); {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
-		return fmt.Errorf("shard %d: child %d: %w", s.shard, c.child, err)
+		return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
 		// This node lagged for so long that the child's group removed the replica and created a new
 		// one here. Keep the new one, which will receive a snapshot.
 		return nil
 	}
 	at := c.at
-	if at.configuration, err = childConfiguration(at.configuration, c.child); err != nil {
-		return fmt.Errorf("shard %d: child %d: %w", s.shard, c.child, err)
+	if at.Configuration, err = childConfiguration(at.Configuration, c.child); err != nil {
+		return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
 	}
 	for _, r := range []kv.Row{
 		{Key: stateRowKey(stateReplica, c.child), Value: row},
-		{Key: stateRowKey(stateApplied, c.child), Value: at.encode()},
-		{Key: stateRowKey(stateInstalled, c.child), Value: installedRow{at.index, at.term}.encode()},
+		{Key: stateRowKey(stateApplied, c.child), Value: at.Encode()},
+		{Key: stateRowKey(stateInstalled, c.child), Value: installedRow{at.Index, at.Term}.encode()},
 	} {
 		if err := b.Set(r.Key, r.Value); err != nil {
-			return fmt.Errorf("shard %d: child %d: %w", s.shard, c.child, err)
+			return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
 		}
 	}
 	return nil
@@ -133,43 +123,20 @@ func childNumber(parent uint64, child uint32) uint64 {
 // childConfiguration translates the replica IDs in the parent's encoded configuration to those of
 // the child.
 func childConfiguration(b []byte, child uint32) ([]byte, error) {
-	c, err := decodeConfiguration(b)
+	c, err := raftlog.DecodeConfiguration(b)
 	if err != nil {
 		return nil, err
 	}
 	out := raft.Configuration{Servers: make([]raft.Server, len(c.Servers))}
 	for i, s := range c.Servers {
-		number, err := numberOf(string(s.ID))
+		number, err := ids.Number(string(s.ID))
 		if err != nil {
 			return nil, err
 		}
-		id := replicaID(NodeOf(string(s.ID)), childNumber(number, child))
+		id := ids.Replica(NodeOf(string(s.ID)), childNumber(number, child))
 		out.Servers[i] = raft.Server{Suffrage: s.Suffrage, ID: raft.ServerID(id), Address: raft.ServerAddress(id)}
 	}
 	return raft.EncodeConfiguration(out), nil
-}
-
-// numberOf returns the number in a replica id.
-func numberOf(replica string) (uint64, error) {
-	n, err := strconv.ParseUint(replica[strings.LastIndexByte(replica, '-')+1:], 16, 64)
-	if err != nil {
-		return 0, kv.Corruptionf("replica id %q", replica)
-	}
-	return n, nil
-}
-
-// raiseTerm makes sure that a replica knows the term its state was made in before Raft
-// reads it. A child's first replica has it from its parent.
-func raiseTerm(stable raft.StableStore, term uint64) error {
-	key := []byte(currentTermKey)
-	now, err := stable.GetUint64(key)
-	if err != nil && err.Error() != "not found" {
-		return err
-	}
-	if now >= term {
-		return nil
-	}
-	return stable.SetUint64(key, term)
 }
 
 // partsToReplace returns the spans that a snapshot of the given data span replaces. The caller must

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
@@ -346,7 +347,7 @@ func TestReplicaAddedAfterSplitReceivesSnapshot(t *testing.T) {
 			tc.losePower(0, 1)
 		}
 		tc.propose(1, "a")
-		if first, _ := tc.leader().log.bounds(); first != 1 {
+		if first, _ := tc.leader().log.Bounds(); first != 1 {
 			t.Fatalf("setup: the log starts at %d, want 1", first)
 		}
 		r := tc.nodes[2]
@@ -406,7 +407,7 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 	})
 	tc.isolate(false, 3)
 	for range 40 { // Give the leader time to send something.
-		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
 			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -428,7 +429,7 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 // The replica that bootstrapped the shard has the whole log but loses its state in a crash. It is
 // elected before it has replayed the split, while a new replica is waiting for entry 1.
 func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
-	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{logEntries}}
+	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
 	tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
 		c.PeerHeartbeat = time.Second
 		if c.NodeID == "n2" {
@@ -449,16 +450,16 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	tc.propose(1, "split")
 	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
 	eventually(t, "n2 to have the whole log", func() bool {
-		return tc.nodes[1].shards[1].lastEntry() == tc.nodes[0].shards[1].lastEntry()
+		return tc.nodes[1].shards[1].raft().Status().LastIndex == tc.nodes[0].shards[1].raft().Status().LastIndex
 	})
 	hang.set(func(f *faultyStore) { f.setWait = release }) // Prevent commits.
 	tc.losePowerKeeping(func() int { return 0 }, 0, 1)
 	bootstrapper := tc.nodes[0].shards[1]
-	bootstrapper.instance.Load().transport.standNow()
+	bootstrapper.raft().ForceElection()
 	eventually(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
 	tc.isolate(false, 3)
 	for range 40 { // Give the leader time to send something.
-		if _, last := r.shards[1].log.bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
 			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -474,28 +475,23 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	}
 }
 
-// The child is led soon, where its parent is: nobody has to wait for the silence of a
-// leader that never was.
+// A new child has never had a leader, so it need not wait for an election timeout.
 func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
-	quickly(t, 2*time.Second, "the child's first write (an election by silence takes 3 s and more)", func() time.Duration {
-		tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
-		tc.propose(1, "a")
-		tc.propose(1, "split")
-		start := time.Now()
-		eventually(t, "the child is born", func() bool { return tc.startChildren() == 3 })
-		at := slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })
-		child := tc.nodes[at].shards[childShard]
-		child.Campaign(ctx(t))
-		tc.must(child.WaitForLeadership(ctx(t)))
-		_, err := child.Propose(ctx(t), []byte("b"))
-		tc.must(err)
-		elapsed := time.Since(start)
-		child.Campaign(ctx(t)) // of no use, and no harm
-		if !child.Status().IsLeader {
-			t.Error("it does not lead any more")
-		}
-		return elapsed
-	})
+	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = time.Hour })
+	tc.propose(1, "a")
+	tc.propose(1, "split")
+	eventually(t, "the child replicas to start", func() bool { return tc.startChildren() == 3 })
+	child := tc.nodes[0].shards[childShard]
+	child.Campaign(ctx(t))
+	tc.must(child.WaitForLeadership(ctx(t)))
+	_, err := child.Propose(ctx(t), []byte("b"))
+	tc.must(err)
+	child.Campaign(ctx(t))
+	if !child.Status().IsLeader {
+		t.Error("a second Campaign deposed the leader")
+	}
+	tc.close(tc.nodes[1]) // Close the followers first, so that no leadership transfer is attempted.
+	tc.close(tc.nodes[2])
 }
 
 // A replica must not increment its term for an election that it cannot win.
@@ -573,7 +569,7 @@ func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
 	tc.joinParent(tc.nodes[1])
 	at, err := readPosition(tc.nodes[0].state.Get, childShard)
 	tc.must(err)
-	if c, err := decodeConfiguration(at.configuration); err != nil || len(c.Servers) != 1 {
+	if c, err := raftlog.DecodeConfiguration(at.Configuration); err != nil || len(c.Servers) != 1 {
 		t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)
 	}
 }

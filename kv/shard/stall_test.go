@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 // A replica is closed while a store call is stuck. Until the call returns, it could overwrite the
@@ -17,7 +18,7 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 		prefix []byte
 		in     func(r *testNode, f *faultyStore)
 	}{
-		"log":   {[]byte{logEntries}, func(r *testNode, f *faultyStore) { f.Store, r.log = r.log, f }},
+		"log":   {[]byte{raftlog.KeyPrefix}, func(r *testNode, f *faultyStore) { f.Store, r.log = r.log, f }},
 		"state": {[]byte{1}, func(r *testNode, f *faultyStore) { f.Store, r.state = r.state, f }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -39,7 +40,7 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 				t.Fatal(err)
 			}
 			eventually(t, "the store call to start", func() bool {
-				return s.timers.log.began.Load()+s.timers.apply.began.Load() != 0
+				return s.fsm.timers.Log.Running() || s.fsm.timers.Apply.Running()
 			})
 			for range 3 { // These queue up behind the stuck call.
 				if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
@@ -112,15 +113,15 @@ func TestReplicaCreationDoesNotBlockHeartbeats(t *testing.T) {
 		}
 		return true
 	})
-	answered := make(chan string, 1)
+	found := make(chan error, 1)
 	go func() {
-		_, _, reason := n.meant(hello{forRaft, "one", 1, s.replica})
-		answered <- reason
+		_, err := n.lookupReplica(1, s.replica)
+		found <- err
 	}()
 	select {
-	case reason := <-answered:
-		if reason != "" {
-			t.Error(reason)
+	case err := <-found:
+		if err != nil {
+			t.Error(err)
 		}
 	case <-time.After(30 * time.Second):
 		t.Error("NewReplica blocks the replica lookup")
@@ -133,7 +134,7 @@ func TestReplicaCreationDoesNotBlockHeartbeats(t *testing.T) {
 // busy.
 func TestExpiredMembershipChangeIsNotStarted(t *testing.T) {
 	r := newMemNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = time.Minute })
-	log := &faultyStore{Store: r.log, prefix: []byte{logEntries}}
+	log := &faultyStore{Store: r.log, prefix: []byte{raftlog.KeyPrefix}}
 	r.log = log
 	r.start(1)
 	s, release := r.shards[1], make(chan struct{})
@@ -141,11 +142,11 @@ func TestExpiredMembershipChangeIsNotStarted(t *testing.T) {
 	if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "Raft to block in the log store", func() bool { return s.timers.log.began.Load() != 0 })
-	timer, cancel := context.WithDeadline(context.Background(), time.Now())
+	eventually(t, "Raft to block in the log store", func() bool { return s.fsm.timers.Log.Running() })
+	expired, cancel := context.WithDeadline(context.Background(), time.Now())
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- s.AddLearner(timer, "n2-0000000000000001") }()
+	go func() { done <- s.AddLearner(expired, "n2-0000000000000001") }()
 	select {
 	case err := <-done:
 		if !errors.Is(err, context.DeadlineExceeded) {

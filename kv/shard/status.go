@@ -1,10 +1,6 @@
 package shard
 
-import (
-	"time"
-
-	"github.com/hashicorp/raft"
-)
+import "time"
 
 // Status describes a replica for health checks and metrics. The fields are not read atomically, so
 // they may be slightly inconsistent under load.
@@ -20,6 +16,7 @@ type Status struct {
 	CaughtUp bool
 	Term     uint64
 
+	// The package comment defines these indexes.
 	Durable, Written, Applied, Commit uint64
 	FirstLog, LastLog                 uint64
 	LogBytes                          int64 // estimate
@@ -72,7 +69,7 @@ func (s *Shard) Status() Status {
 		CaughtUp:           s.CaughtUp(),
 		Term:               s.raft().CurrentTerm(),
 		Commit:             s.raft().CommitIndex(),
-		LogBytes:           s.log.bytes(),
+		LogBytes:           s.log.Size(),
 		Entries:            s.proposer.entriesProposed.Load(),
 		Commands:           s.proposer.commandsProposed.Load(),
 		Latency:            s.proposer.latency.histogram(),
@@ -80,17 +77,16 @@ func (s *Shard) Status() Status {
 		ReadIndexRounds:    s.readIndex.rounds.Load(),
 		SnapshotsInstalled: s.fsm.installs.Load(),
 		DiskProblem:        s.node.DiskProblem(),
-		SlowDiskTransfers:  s.handovers.Load(),
+		SlowDiskTransfers:  s.diskTransfers.count.Load(),
 		Fault:              s.fault.get(),
 	}
-	var leader raft.ServerID
-	_, leader = s.raft().LeaderWithID()
+	_, leader := s.raft().LeaderWithID()
 	st.Leader = string(leader)
 	_, st.Age = s.Leader()
 	written := s.fsm.written.Load()
-	st.Durable, st.Written, st.Now = s.durableIndex(), written.index, written.now
+	st.Durable, st.Written, st.Now = s.durableIndex(), written.Index, written.Now
 	st.Applied = s.fsm.appliedIndex.Load()
-	st.FirstLog, st.LastLog = s.log.bounds()
+	st.FirstLog, st.LastLog = s.log.Bounds()
 	s.queue.mu.Lock()
 	st.Queued, st.Pending, st.Rejected = s.queue.queued, s.queue.pending, s.queue.rejected
 	s.queue.mu.Unlock()
@@ -109,13 +105,22 @@ func (s *Shard) durableIndex() uint64 {
 	}
 	p, err := readPosition(s.node.cfg.State.GetDurable, s.id)
 	if err == nil { // Ignore errors. The next write will report them.
-		s.durable.Store(&cachedDurableIndex{flushes, p.index})
+		s.durable.Store(&cachedDurableIndex{flushes, p.Index})
 	}
-	return p.index
+	return p.Index
 }
 
-func (l *logStore) bytes() int64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.size.end - l.size.start
+// Leader returns the ID of the leader's node, or "" if it is unknown, and the staleness of this
+// replica: all writes acknowledged more than age ago are visible here. The age is 0 on the leader.
+// A partitioned leader may underestimate it by one heartbeat timeout. Leader is cheap enough to
+// call for every read.
+func (s *Shard) Leader() (node string, age time.Duration) {
+	_, id := s.raft().LeaderWithID()
+	switch {
+	case id == "":
+		return "", s.fsm.freshness.age()
+	case string(id) == s.replica && s.proposer.openTerm.Load() != 0:
+		return s.node.identity.nodeID, 0
+	}
+	return NodeOf(string(id)), s.fsm.freshness.age()
 }

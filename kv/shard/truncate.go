@@ -44,7 +44,7 @@ func (n *Node) truncateLoop() {
 		}
 		forced := n.flushNeeded.Load()
 		if err := n.Truncate(forced); err != nil {
-			n.cfg.Logger.Error("log truncation failed", "err", err)
+			n.cfg.Logger.Error("log truncation failed", "error", err)
 		}
 		left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
 		switch {
@@ -68,11 +68,8 @@ func (n *Node) truncateLoop() {
 
 // closeUnusedConns closes the connections to replicas that have left their groups.
 func (n *Node) closeUnusedConns() {
-	n.mu.Lock()
-	shards := n.runningShards()
-	n.mu.Unlock()
-	for _, s := range shards {
-		s.hangUp()
+	for _, s := range n.runningShards() {
+		s.raft().CloseUnusedConns()
 	}
 }
 
@@ -98,9 +95,7 @@ func (n *Node) ShrinkLogs() error {
 }
 
 func (n *Node) truncateLogs(keepBytes int64) error {
-	n.mu.Lock()
 	shards := n.runningShards()
-	n.mu.Unlock()
 	l := n.cfg.Limits
 	// Entries kept for followers may use at most half of LogBytes.
 	keep := min(keepBytes, l.LogBytes/2/int64(max(1, len(shards))))
@@ -119,16 +114,16 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 	if err != nil {
 		return err
 	}
-	to := max(p.index, 1) - 1 // Keep the last applied entry. Raft needs its term to send the next one.
-	if s.log.bytes() > s.node.cfg.Limits.PinBytes {
-		s.pins.clear()
+	to := max(p.Index, 1) - 1 // Keep the last applied entry. Raft needs its term to send the next one.
+	if s.log.Size() > s.node.cfg.Limits.PinBytes {
+		s.fsm.pins.Clear()
 	} else {
 		s.advancePins(keepEntries)
-		to = s.pins.limit(to, time.Now())
+		to = s.fsm.pins.Limit(to, time.Now())
 	}
-	deleted, err := s.log.truncate(to, keepEntries, keepBytes)
+	deleted, err := s.log.Truncate(to, keepEntries, keepBytes)
 	if deleted > 0 {
-		s.logger.Debug("log truncated", "durable", p.index, "pinned", to, "entries", deleted)
+		s.logger.Debug("log truncated", "durable", p.Index, "pinned", to, "entries", deleted)
 	}
 	return err
 }
@@ -143,10 +138,10 @@ const (
 // truncateForJoin truncates a long log to what the current members need, so that a new replica
 // receives a snapshot.
 func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
-	if s.log.bytes() < joinBytes {
+	if s.log.Size() < joinBytes {
 		return nil
 	}
-	_, last := s.log.bounds()
+	_, last := s.log.Bounds()
 	keep := uint64(joinEntries)
 	for _, m := range s.Progress(ctx) {
 		if m.Replica == joining {
@@ -157,7 +152,7 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 		}
 	}
 	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)
-	if err == nil && durable.index+keep < last { // Shards that move together can share one flush.
+	if err == nil && durable.Index+keep < last { // Shards that move together can share one flush.
 		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()
 		}
@@ -170,12 +165,12 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 
 // advancePins probes the recipients of snapshots and moves their pins forward.
 func (s *Shard) advancePins(kept uint64) {
-	replicas := s.pins.replicas()
-	responses := s.lines.ask(replicas)
+	replicas := s.fsm.pins.Recipients()
+	responses := s.raft().Probe(replicas...)
 	for range replicas {
-		if resp := <-responses; resp.err == nil {
-			_, end := s.log.bounds()
-			s.pins.follow(resp.replica, resp.last, end, kept/2)
+		if resp := <-responses; resp.Err == nil {
+			_, end := s.log.Bounds()
+			s.fsm.pins.Advance(resp.Replica, resp.LastIndex, end, kept/2)
 		}
 	}
 }

@@ -1,0 +1,158 @@
+// Package diskmon detects a slow or stalled disk by timing a node's store calls.
+//
+// Such a disk returns no errors, and heartbeats do not touch it, so a leader on it would keep its
+// group waiting indefinitely.
+package diskmon
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+)
+
+// These constants derive the thresholds from the store timeout.
+const (
+	// A write has stalled after timeout/stallDivisor. The node's other shards can then transfer
+	// leadership before the affected one fails.
+	stallDivisor = 2
+	// An apply has stalled after applyFactor*timeout. Applying is mostly CPU work, so this limit
+	// only catches a read that hangs.
+	applyFactor = 3
+	// The disk is slow if syncs have taken at least timeout/slowDivisor for a whole timeout.
+	slowDivisor = 10
+	// The disk no longer counts as slow after expiryFactor*timeout without a sync.
+	expiryFactor = 6
+)
+
+// Monitor tracks the health of one disk.
+type Monitor struct {
+	timeout time.Duration
+	start   time.Time
+
+	mu          sync.Mutex
+	lastReading time.Duration // since start
+	paused      time.Duration // total length of process pauses
+
+	slowSince    atomic.Int64 // a value of Now, or 0 if the disk is not slow
+	lastSync     atomic.Int64 // a value of Now
+	syncDuration atomic.Int64
+}
+
+// New returns a Monitor for the given store timeout.
+func New(timeout time.Duration) *Monitor { return &Monitor{timeout: timeout, start: time.Now()} }
+
+// CheckInterval returns how often the caller must call Check.
+func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
+
+// Now returns a positive time in nanoseconds that excludes process pauses, so that a suspended
+// machine does not wake up with failed shards. A long gap between calls counts as a pause.
+func (m *Monitor) Now() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Since(m.start)
+	if gap := now - m.lastReading; gap > m.timeout/stallDivisor {
+		m.paused += gap
+	}
+	m.lastReading = now
+	return max(1, int64(now-m.paused))
+}
+
+func (m *Monitor) recordSync(start int64) {
+	now := m.Now()
+	m.lastSync.Store(now)
+	m.syncDuration.Store(now - start)
+	switch slow := int64(m.timeout / slowDivisor); {
+	case now-start >= slow:
+		m.slowSince.CompareAndSwap(0, start)
+	case now-start < slow/2:
+		m.slowSince.Store(0)
+	}
+}
+
+// Check describes the disk's problem, or returns "" if it is healthy. stalled distinguishes a call
+// that hangs from calls that are slow.
+func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
+	now, longest := m.Now(), time.Duration(0)
+	for _, r := range replicas {
+		for _, t := range []*Timer{&r.Log, &r.Stable, &r.Commit, &r.Apply} {
+			if start := t.start.Load(); start > 0 && time.Duration(now-start) >= max(longest, t.limit) {
+				longest = time.Duration(now - start)
+				problem = fmt.Sprintf("%s has not returned for %v", t.name, longest.Round(time.Millisecond))
+			}
+		}
+	}
+	if problem != "" {
+		return problem, true
+	}
+	if now-m.lastSync.Load() > int64(expiryFactor*m.timeout) {
+		m.slowSince.Store(0)
+	}
+	if since := m.slowSince.Load(); since > 0 && now-since >= int64(m.timeout) {
+		return fmt.Sprintf("storing log entries takes %v, and has been slow for %v",
+			time.Duration(m.syncDuration.Load()).Round(time.Millisecond), time.Duration(now-since).Round(time.Second)), false
+	}
+	return "", false
+}
+
+// Timers times the store calls of one replica.
+type Timers struct {
+	Log, Stable, Commit, Apply Timer
+}
+
+// NewTimers returns the timers for a replica of shard.
+func (m *Monitor) NewTimers(shard uint32) *Timers {
+	limit, suffix := m.timeout/stallDivisor, " of shard "+ids.Shard(shard).String()
+	return &Timers{
+		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, samplesSyncs: true},
+		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},
+		Commit: Timer{monitor: m, limit: limit, name: "writing the state after applying entries" + suffix},
+		Apply:  Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying an entry" + suffix},
+	}
+}
+
+// Timer times one call at a time.
+type Timer struct {
+	monitor      *Monitor
+	name         string
+	limit        time.Duration
+	samplesSyncs bool         // whether its calls decide if the disk is slow
+	start        atomic.Int64 // a value of Monitor.Now, or 0 between calls
+}
+
+// Start marks the start of a call.
+func (t *Timer) Start() { t.start.Store(t.monitor.Now()) }
+
+// Stop marks the end of a call.
+func (t *Timer) Stop() { t.start.Store(0) }
+
+// Running reports whether a call is in progress.
+func (t *Timer) Running() bool { return t.start.Load() != 0 }
+
+// Do times call. If it exceeds the store timeout, onTimeout is called from another goroutine.
+func (t *Timer) Do(call func() error, onTimeout func(error)) error {
+	start := t.monitor.Now()
+	t.start.Store(start)
+	defer t.Stop()
+	defer t.watch(start, onTimeout).Stop()
+	err := call()
+	if err == nil && t.samplesSyncs {
+		t.monitor.recordSync(start)
+	}
+	return err
+}
+
+// watch polls instead of setting one deadline, so that process pauses do not count.
+func (t *Timer) watch(start int64, onTimeout func(error)) *time.Timer {
+	return time.AfterFunc(t.monitor.CheckInterval(), func() {
+		switch m := t.monitor; {
+		case t.start.Load() != start: // The call has returned.
+		case time.Duration(m.Now()-start) >= m.timeout:
+			onTimeout(fmt.Errorf("%s timed out after %v", t.name, m.timeout))
+		default:
+			t.watch(start, onTimeout)
+		}
+	})
+}

@@ -1,0 +1,48 @@
+package diskmon
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestStalledCallTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(20 * time.Millisecond)
+		timers, timedOut := m.NewTimers(7), make(chan error)
+		err := timers.Stable.Do(func() error {
+			err := <-timedOut
+			if problem, stalled := m.Check(timers); !stalled || !strings.Contains(problem, "of shard 7") {
+				t.Errorf("Check = %q, %v; want a stall of shard 7", problem, stalled)
+			}
+			return err
+		}, func(err error) { timedOut <- err })
+		if want := "storing a term or vote of shard 7 timed out after 20ms"; err.Error() != want {
+			t.Errorf("got %q, want %q", err, want)
+		}
+		if problem, _ := m.Check(timers); problem != "" {
+			t.Errorf("Check after the call = %q, want no problem", problem)
+		}
+	})
+}
+
+func TestProcessPauseIsNotADiskStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(time.Minute)
+		timers := m.NewTimers(7)
+		time.Sleep(time.Hour) // Nothing reads the clock, as in a suspended process.
+		timers.Log.Start()
+		if !timers.Log.Running() {
+			t.Error("Running = false after Start")
+		}
+		start := m.Now()
+		time.Sleep(time.Hour)
+		if problem, _ := m.Check(timers); problem != "" {
+			t.Errorf("Check after a pause = %q, want no problem", problem)
+		}
+		if elapsed := time.Duration(m.Now() - start); elapsed != 0 {
+			t.Errorf("the clock advanced by %v during a pause", elapsed)
+		}
+	})
+}

@@ -1,0 +1,126 @@
+package override
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+)
+
+const (
+	// preVoteInterval is the delay between pre-vote rounds. Other voters may notice a failure or
+	// apply a split later than this one.
+	preVoteInterval = 20 * time.Millisecond
+	// Voters campaign Config.Timeout/staggerDivisor apart, to avoid split votes.
+	staggerDivisor = 5
+)
+
+// Campaign starts an election as soon as a pre-vote shows that this replica can win. It returns
+// when the election starts, a leader is known, the term changes or ctx ends.
+//
+// Failover: the library campaigns only after one to three heartbeat timeouts, even if the leader's
+// process has exited or the group has never had a leader.
+func (r *Raft) Campaign(ctx context.Context) {
+	others, need := r.OtherVoters()
+	r.campaign(ctx, others, need, 0)
+}
+
+// campaign is Campaign with an initial delay. It reports whether it started an election.
+func (r *Raft) campaign(ctx context.Context, others []string, need int, delay time.Duration) bool {
+	term := r.CurrentTerm()
+	for ; sleep(ctx, delay) && r.cfg.State.Fault() == nil && r.transport.ctx.Err() == nil; delay = preVoteInterval {
+		if _, leader := r.LeaderWithID(); leader != "" || r.CurrentTerm() != term {
+			return false
+		}
+		if r.transport.preVote(term+1, others, need) {
+			r.ForceElection()
+			return true
+		}
+	}
+	return false
+}
+
+// ForceElection starts an election without a pre-vote by fabricating the TimeoutNow request of a
+// leadership transfer. The election follows the normal rules, so it is safe, but it deposes any
+// current leader. A sole voter calls it at startup.
+func (r *Raft) ForceElection() {
+	r.transport.spawn(func() {
+		r.transport.inject(r.transport.deliver, &raft.TimeoutNowRequest{RPCHeader: rpcHeader(r.cfg.Replica)})
+	})
+}
+
+// preVote reports whether at least need of the other voters would vote for this replica in term.
+func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
+	req := &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(t.cfg.Replica), Term: term}
+	req.LastLogIndex, req.LastLogTerm = t.lastEntry()
+	granted := make(chan bool, len(others))
+	for _, voter := range others {
+		started := t.spawn(func() {
+			var resp raft.RequestPreVoteResponse
+			err := t.RequestPreVote(raft.ServerID(voter), raft.ServerAddress(voter), req, &resp)
+			granted <- err == nil && resp.Granted
+		})
+		if !started {
+			return false
+		}
+	}
+	for left := len(others); need > 0 && left > 0; left-- {
+		if <-granted {
+			need--
+		}
+	}
+	return need <= 0
+}
+
+// NodeDown campaigns in the background if the leader is on a node whose process has exited. A
+// false report is harmless, because voters that still know the leader reject the pre-vote.
+func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeaderOn(node, 0) }) }
+
+// NodeSilent is like NodeDown for a node that may be paused or partitioned. It first waits for
+// longer than the lease, after which a running leader steps down anyway.
+func (r *Raft) NodeSilent(node string) {
+	r.transport.spawn(func() {
+		contact := r.LastContact()
+		if sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) && r.LastContact().Equal(contact) {
+			// The delay avoids a split vote with a voter that noticed the silence earlier.
+			r.replaceLeaderOn(node, r.cfg.Timeout/staggerDivisor/2)
+		}
+	})
+}
+
+func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
+	_, leader := r.LeaderWithID()
+	term := r.CurrentTerm()
+	if leader == "" || string(leader) == r.cfg.Replica || ids.Node(string(leader)) != node {
+		// Also continue if the library's own pre-vote came too early. It would not retry until
+		// the next election timeout.
+		if _, lastTerm := r.transport.lastEntry(); r.State() != raft.Candidate || lastTerm != term {
+			return
+		}
+	}
+	if !slices.Contains(voters(r.Raft), r.cfg.Replica) {
+		return
+	}
+	others, need := r.OtherVoters()
+	others = slices.DeleteFunc(others, func(replica string) bool { return ids.Node(replica) == node })
+	// The order differs by shard, which spreads the new leaders over the nodes.
+	rank, _ := slices.BinarySearch(slices.Sorted(slices.Values(others)), r.cfg.Replica)
+	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)
+
+	r.transport.forgetLeader(term)
+	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // The library's timers take over then.
+	defer cancel()
+	if r.campaign(ctx, others, need, delay+time.Duration(turn)*r.cfg.Timeout/staggerDivisor) {
+		r.cfg.Logger.Info("started an election because the leader's node is unreachable", "peer", node, "term", term+1)
+	}
+}
+
+// forgetLeader clears the known leader of term by fabricating a heartbeat that has no sender.
+//
+// Failover: a follower that knows a leader rejects all pre-votes until its own timer fires.
+func (t *raftTransport) forgetLeader(term uint64) {
+	t.inject(t.deliver, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(""), Term: term})
+}

@@ -1,0 +1,163 @@
+package override
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
+)
+
+// guard hides store errors from the library. A call that fails or times out fails the replica and
+// never returns. Its goroutine is parked until shutdown and then exits through runtime.Goexit,
+// which runs the library's deferred cleanup. During startup, errors are returned normally.
+//
+// Safety: after a failed append, the library continues with a last index that is not in its log.
+//
+// Liveness: the library panics if it cannot read an entry or save its term, which would stop every
+// shard in the process.
+type guard struct {
+	state            State
+	started, retired atomic.Bool
+	releaseOnce      sync.Once
+	released         chan struct{} // closed when parked goroutines may exit
+}
+
+// ReleaseFailedCalls lets goroutines that are parked after a store error exit. Their cleanup
+// completes the library's pending futures.
+func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
+
+// Retire prevents this instance from changing the log again. The caller must close it and start a
+// new one. This is needed after a snapshot has replaced a divergent log that extended past it.
+//
+// Liveness: the library caches the end of its log and does not reset it after a snapshot, so it
+// would reject every further append.
+func (r *Raft) Retire() {
+	r.guard.retired.Store(true)
+	r.guard.release()
+}
+
+func (g *guard) release() { g.releaseOnce.Do(func() { close(g.released) }) }
+
+func (g *guard) isReleased() bool {
+	select {
+	case <-g.released:
+		return true
+	default:
+		return false
+	}
+}
+
+// filter returns err if the library may see it. Otherwise it does not return. Not-found errors
+// pass unwrapped, because the library compares them by identity or by text.
+func (g *guard) filter(err error) error {
+	if !g.started.Load() {
+		return err
+	}
+	if !g.retired.Load() {
+		if errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, raftboltdb.ErrKeyNotFound) {
+			return err
+		}
+		if err != nil {
+			g.state.Fail(err)
+		}
+		if g.state.Fault() == nil {
+			return nil
+		}
+	}
+	<-g.released
+	runtime.Goexit()
+	return nil
+}
+
+func (g *guard) exitIfRetired() {
+	if g.retired.Load() {
+		runtime.Goexit()
+	}
+}
+
+// guardedLog is the raft.LogStore that the library sees.
+type guardedLog struct {
+	*raftlog.Log
+	guard    *guard
+	timer    *diskmon.Timer
+	fence    splitFence
+	onStored func(commands int)
+}
+
+func (l guardedLog) GetLog(index uint64, entry *raft.Log) error {
+	if l.fence.hides(index) {
+		return raft.ErrLogNotFound
+	}
+	if err := l.Log.GetLog(index, entry); err != nil {
+		return l.guard.filter(err)
+	}
+	// Return even if the replica has failed. A replication goroutine that exited here would leak
+	// the goroutine that reads its responses.
+	return nil
+}
+
+func (l guardedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+
+func (l guardedLog) StoreLogs(entries []*raft.Log) error {
+	l.guard.exitIfRetired()
+	err := l.timer.Do(func() error { return l.Log.StoreLogs(entries) }, l.guard.state.Fail)
+	if err := l.guard.filter(err); err != nil {
+		return err
+	}
+	commands := 0
+	for _, entry := range entries {
+		if entry.Type == raft.LogCommand {
+			commands++
+		}
+	}
+	l.onStored(commands)
+	return nil
+}
+
+func (l guardedLog) DeleteRange(min, max uint64) error {
+	l.guard.exitIfRetired()
+	return l.guard.filter(l.Log.DeleteRange(min, max))
+}
+
+// guardedStable is the raft.StableStore that the library sees. It holds the keys of one replica.
+type guardedStable struct {
+	store   raft.StableStore
+	replica string
+	guard   *guard
+	timer   *diskmon.Timer
+}
+
+func (s guardedStable) key(k []byte) []byte { return stablestore.ReplicaKey(s.replica, k) }
+
+func (s guardedStable) filter(k []byte, err error) error {
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		err = fmt.Errorf("stable store: %s: %w", k, err)
+	}
+	return s.guard.filter(err)
+}
+
+func (s guardedStable) Set(k, v []byte) error {
+	return s.filter(k, s.timer.Do(func() error { return s.store.Set(s.key(k), v) }, s.guard.state.Fail))
+}
+
+func (s guardedStable) Get(k []byte) ([]byte, error) {
+	v, err := s.store.Get(s.key(k))
+	return v, s.filter(k, err)
+}
+
+func (s guardedStable) SetUint64(k []byte, v uint64) error {
+	return s.filter(k, s.timer.Do(func() error { return s.store.SetUint64(s.key(k), v) }, s.guard.state.Fail))
+}
+
+func (s guardedStable) GetUint64(k []byte) (uint64, error) {
+	v, err := s.store.GetUint64(s.key(k))
+	return v, s.filter(k, err)
+}

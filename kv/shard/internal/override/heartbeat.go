@@ -1,0 +1,81 @@
+package override
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/transport"
+)
+
+// isHeartbeat recognizes a heartbeat the way the library does.
+func isHeartbeat(req *raft.AppendEntriesRequest) bool {
+	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.PrevLogTerm == 0 && req.LeaderCommitIndex == 0
+}
+
+// sendHeartbeat sends a heartbeat in the node's next coalesced message and rebuilds the response.
+//
+// Idle cost: the library sends each follower of each group 5 to 10 messages per heartbeat timeout.
+func (t *raftTransport) sendHeartbeat(
+	target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	if t.ctx.Err() != nil {
+		return kv.ErrStopped
+	}
+	hb := transport.Heartbeat{Shard: t.cfg.Shard, Term: req.Term, Target: string(target), Leader: t.cfg.Replica}
+	select {
+	case result := <-t.cfg.Host.SendHeartbeat(hb, t.leaderProgress):
+		if result.Term > req.Term {
+			t.quiescer.peerTerm.Store(result.Term)
+			t.quiescer.wake()
+		}
+		// A restarted follower has forgotten the commit index, and only a send detects a broken pipeline.
+		if result.Behind || result.Err != nil {
+			t.follower(target).needsAppend.Store(true)
+			t.quiescer.wake()
+		}
+		*resp = raft.AppendEntriesResponse{Term: result.Term, LastLog: result.LastIndex, Success: result.Success}
+		return result.Err
+	case <-t.ctx.Done():
+		return kv.ErrStopped
+	}
+}
+
+func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress) {
+	if r := t.raft.Load(); r != nil {
+		p.TermOpen, p.AppliedIndex, p.CommitIndex = t.cfg.OpenTerm() == term, t.cfg.State.AppliedIndex(), r.CommitIndex()
+	}
+	return p
+}
+
+// SetHeartbeatHandler implements raft.Transport.
+func (t *raftTransport) SetHeartbeatHandler(handler func(raft.RPC)) { t.heartbeatHandler = handler }
+
+// HandleHeartbeat implements transport.Replica. A heartbeat bypasses the library's main goroutine
+// only if it changes neither the term nor the role.
+//
+// Safety: the library handles every heartbeat concurrently with its main goroutine. A heartbeat
+// that waits for the disk can then overwrite a later term in which the replica has already voted.
+func (r *Raft) HandleHeartbeat(hb transport.Heartbeat, since time.Time, results chan<- transport.HeartbeatResult) {
+	if hb.Term <= r.CurrentTerm() && r.State() == raft.Follower {
+		results <- r.injectHeartbeat(r.transport.heartbeatHandler, hb, since)
+		return
+	}
+	go func() { results <- r.injectHeartbeat(r.transport.deliver, hb, since) }()
+}
+
+func (r *Raft) injectHeartbeat(handler func(raft.RPC), hb transport.Heartbeat, since time.Time) transport.HeartbeatResult {
+	rpc := r.transport.inject(handler, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(hb.Leader), Term: hb.Term})
+	result := transport.HeartbeatResult{Err: rpc.Error}
+	if resp, ok := rpc.Response.(*raft.AppendEntriesResponse); ok {
+		result.Term, result.LastIndex, result.Success = resp.Term, resp.LastLog, resp.Success
+	}
+	if result.Success && result.Term == hb.Term {
+		if hb.Progress.TermOpen && !since.IsZero() {
+			r.cfg.State.ObserveLeader(hb.Progress.AppliedIndex, since)
+		}
+		result.Behind = r.CommitIndex() < hb.Progress.CommitIndex
+	}
+	return result
+}

@@ -1,0 +1,93 @@
+package override
+
+import (
+	"io"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+)
+
+// deliver applies all rewrites to an incoming request and passes it to the library.
+func (t *raftTransport) deliver(rpc raft.RPC) {
+	switch req := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		capCommitIndex(req)
+		t.skipCompacted(req)
+	case *raft.RequestVoteRequest:
+		if t.admitCandidate(req.ID, req.LastLogIndex, req.LastLogTerm) != nil {
+			req.ID = nil // This skips the membership check. The vote is recorded by address.
+		}
+	case *raft.RequestPreVoteRequest:
+		if voter := t.admitCandidate(req.ID, req.LastLogIndex, req.LastLogTerm); voter != nil {
+			req.ID = voter // A pre-vote requires an ID, but records nothing.
+		}
+	case *raft.InstallSnapshotRequest:
+		rpc.Reader = stallReader{rpc.Reader, t.conns.AbortIncoming}
+	}
+	select {
+	case t.rpcs <- rpc:
+	case <-t.ctx.Done():
+	}
+}
+
+// capCommitIndex limits the commit index to the request's last entry, as Figure 2 of the Raft
+// paper requires.
+//
+// Safety: the library limits it to the follower's last entry instead, which may be an uncommitted
+// entry from a deposed leader. Such requests occur because the leader chooses the entries to send
+// before it reads its commit index.
+func capCommitIndex(req *raft.AppendEntriesRequest) {
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
+}
+
+// skipCompacted drops the entries that precede the local log, and disables the check of the
+// previous entry if that precedes the log too. All such entries were applied here, so they are
+// committed and match the leader's.
+//
+// Liveness: the library looks for the previous entry only in the log. If the first append after a
+// snapshot is resent, the follower rejects it and the leader falls back to another snapshot.
+func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
+	first, _ := t.cfg.Log.Bounds()
+	if first == 0 {
+		first = t.cfg.State.Written().Index + 1
+	}
+	if compacted := first - 1; compacted > 0 && req.PrevLogEntry <= compacted {
+		req.Entries = req.Entries[min(compacted-req.PrevLogEntry, uint64(len(req.Entries))):]
+		req.PrevLogEntry, req.PrevLogTerm = 0, 0
+	}
+}
+
+// admitCandidate returns the ID of a known voter if the candidate is not one but has a newer log
+// than this replica. Otherwise it returns nil.
+//
+// Liveness: the candidate may have been promoted by an entry that this replica missed. The library
+// denies the vote, which can leave a live majority without a leader. Section 4.1 of Ongaro's
+// dissertation allows such votes. A removed replica gains nothing, because its log is not newer
+// than the logs that record its removal.
+func (t *raftTransport) admitCandidate(candidate []byte, index, term uint64) (voter []byte) {
+	known := voters(t.raft.Load())
+	if len(candidate) == 0 || len(known) == 0 || slices.Contains(known, string(candidate)) {
+		return nil
+	}
+	if lastIndex, lastTerm := t.lastEntry(); term < lastTerm || term == lastTerm && index <= lastIndex {
+		return nil
+	}
+	return []byte(known[0])
+}
+
+// stallReader calls onStall if a read of an InstallSnapshot body blocks for too long.
+//
+// Liveness: the library reads the body on its main goroutine with no deadline, so a sender that
+// vanishes would block the replica forever.
+type stallReader struct {
+	io.Reader
+	onStall func()
+}
+
+func (r stallReader) Read(b []byte) (int, error) {
+	defer time.AfterFunc(snapshot.StallTimeout, r.onStall).Stop()
+	return r.Reader.Read(b)
+}

@@ -1,0 +1,116 @@
+package override
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// CheckLeadership returns nil if a majority of the voters, probed after the call started, has not
+// moved past term. No later leader can then have been elected before the call. This is the quorum
+// check of ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
+//
+// Safety: the library's VerifyLeader counts learners, and counts responses to heartbeats that were
+// sent before the call. Either lets a deposed leader serve a stale read.
+func (r *Raft) CheckLeadership(term uint64) error {
+	others, need := r.OtherVoters()
+	responses := r.Probe(others...)
+	lastErr := errors.New("too few voters")
+	for left := len(others); need > 0; left-- {
+		if left < need {
+			return fmt.Errorf("%w: cannot reach a majority of the voters: %w", kv.ErrNotLeader, lastErr)
+		}
+		switch resp := <-responses; { // Probes have their own timeout.
+		case resp.Err != nil:
+			lastErr = resp.Err
+		case resp.Term > term:
+			return kv.ErrNotLeader
+		default:
+			need--
+		}
+	}
+	if r.CurrentTerm() != term { // This replica is part of the majority.
+		return kv.ErrNotLeader
+	}
+	return nil
+}
+
+// Promote makes a learner a voter and appends a barrier after the change.
+//
+// Liveness: the library replicates the change before it starts to count the new voter. An
+// acknowledgment that arrives in between is lost. If the quorum needs it, the change commits only
+// when another entry follows.
+func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
+	future := r.AddVoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, timeout)
+	r.Barrier(timeout)
+	return future
+}
+
+// transferDrainSends is the number of iterations after which a replication goroutine has almost
+// certainly consumed a queued request. Each iteration selects randomly among its ready channels.
+const transferDrainSends = 16
+
+// CanTransferTo returns false after a failed TransferTo until replication to the replica has resumed.
+//
+// Liveness: a failed transfer can leave a request queued for the replication goroutine. While that
+// goroutine is stuck, the next transfer blocks behind the request without a timeout, and the
+// library rejects all writes, even in later terms.
+func (r *Raft) CanTransferTo(replica string) bool {
+	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
+}
+
+// TransferTo starts a leadership transfer. The future's Error method records a failure for CanTransferTo.
+func (r *Raft) TransferTo(replica string) raft.Future {
+	target := raft.ServerAddress(replica)
+	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), r.transport.follower(target)}
+}
+
+type transferFuture struct {
+	raft.Future
+	target *follower
+}
+
+func (f transferFuture) Error() error {
+	err := f.Future.Error()
+	if err != nil {
+		f.target.transferAfter.Store(f.target.sends.Load() + transferDrainSends)
+	}
+	return err
+}
+
+// TransferBeforeClose transfers leadership and reports whether this replica stepped down. It polls,
+// because the future never completes if the library is stuck in a store call and then shut down.
+func (r *Raft) TransferBeforeClose(replica string) bool {
+	failures, deadline := r.transport.failedTimeoutNows.Load(), time.Now().Add(2*r.cfg.Timeout)
+	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) || r.cfg.State.Fault() != nil || r.transport.failedTimeoutNows.Load() != failures {
+			return false
+		}
+	}
+	return true
+}
+
+// TimeoutNow implements raft.Transport. It gives up after one heartbeat timeout.
+//
+// Failover: the library rejects writes until this call returns, even after the transfer has timed
+// out. An unreachable target would block writes for the whole network timeout.
+func (t *raftTransport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) (err error) {
+	done, result := make(chan error, 1), new(raft.TimeoutNowResponse)
+	go func() { done <- t.NetworkTransport.TimeoutNow(id, target, req, result) }()
+	select {
+	case err = <-done:
+		*resp = *result
+	case <-time.After(t.cfg.Timeout):
+		err = fmt.Errorf("replica %s did not respond to the leadership transfer", target)
+	}
+	if err != nil {
+		t.failedTimeoutNows.Add(1)
+	}
+	return err
+}

@@ -1,0 +1,198 @@
+package override
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/shard/internal/transport"
+)
+
+// State is the replicated state of the local replica.
+type State interface {
+	raft.BatchingFSM
+	AppliedIndex() uint64
+	// Written returns the position of the state in the store.
+	Written() snapshot.Position
+	// WasSplit reports whether the written state is the result of a split. MaySplit reports
+	// whether the rest of the log may contain one.
+	WasSplit() bool
+	MaySplit(*raftlog.Log) bool
+	OpenSnapshot() (*snapshot.Outgoing, error)
+	ReceiveSnapshot(conn net.Conn, term func() uint64) error
+	// ObserveLeader records that the index applied covers all writes acknowledged before a time.
+	ObserveLeader(applied uint64, before time.Time)
+	// Fail stops the replica. Fault returns the first error that did so, or nil.
+	Fail(error)
+	Fault() error
+}
+
+// Config configures a Raft instance.
+type Config struct {
+	Shard   uint32
+	Replica string
+	Timeout time.Duration // heartbeat, election and lease timeout
+	Logger  *slog.Logger
+
+	State    State
+	Log      *raftlog.Log
+	Stable   raft.StableStore // shared by the node's replicas
+	Timers   *diskmon.Timers
+	Host     *transport.Host
+	Throttle snapshot.Throttle
+
+	// Notify receives leadership changes.
+	Notify chan<- bool
+	// OpenTerm returns the term in which this replica leads and has applied an entry, or 0.
+	OpenTerm func() uint64
+	// OnStored is called after each append with the number of command entries in it.
+	OnStored func(commands int)
+	// OnBootstrap, if non-nil, requests a new group with this replica as its only voter. It is
+	// called once the configuration is stored, before Raft starts.
+	OnBootstrap func() error
+}
+
+// Raft is a raft.Raft with all overrides installed. It implements transport.Replica.
+type Raft struct {
+	*raft.Raft
+	cfg       *Config
+	guard     *guard
+	transport *raftTransport
+	prober    *transport.Prober
+	closeOnce sync.Once
+}
+
+func libraryConfig(replica string, timeout time.Duration) *raft.Config {
+	conf := raft.DefaultConfig()
+	conf.LocalID = raft.ServerID(replica)
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
+	// Followers of an idle leader learn the commit index after one to two of these intervals.
+	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
+	conf.ShutdownOnRemove = false
+	// The state store is the snapshot, and the shard truncates the log itself.
+	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, math.MaxUint64
+	conf.SnapshotInterval = 24 * time.Hour
+	conf.NoSnapshotRestoreOnStart = true
+	return conf
+}
+
+// Start starts a Raft instance. The caller must stop it with Close.
+func Start(cfg Config) (_ *Raft, err error) {
+	g := &guard{state: cfg.State, released: make(chan struct{})}
+	conf := libraryConfig(cfg.Replica, cfg.Timeout)
+	conf.NotifyCh, conf.Logger = cfg.Notify, newLogger(cfg.Logger, g.isReleased)
+	t := newTransport(&cfg, conf.Logger)
+	log := guardedLog{Log: cfg.Log, guard: g, timer: &cfg.Timers.Log, fence: t.fence, onStored: func(commands int) {
+		cfg.OnStored(commands)
+		t.quiescer.wake()
+	}}
+	stable := guardedStable{store: cfg.Stable, replica: cfg.Replica, guard: g, timer: &cfg.Timers.Stable}
+	snapshots := &snapshotStore{state: cfg.State, canSend: func() bool { return t.fence.allowsSnapshot(t.raft.Load()) }}
+
+	defer func() {
+		if p := recover(); p != nil { // The library panics if it cannot read its log or save its term.
+			err = fmt.Errorf("%v", p)
+		}
+		if err != nil {
+			_ = t.Close()
+		}
+	}()
+	if cfg.OnBootstrap != nil {
+		members := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: t.LocalAddr()}}}
+		if err := raft.BootstrapCluster(conf, log, stable, snapshots, t, members); err != nil {
+			return nil, fmt.Errorf("bootstrap: %w", err)
+		}
+		if err := cfg.OnBootstrap(); err != nil {
+			return nil, err
+		}
+	}
+	if err := RaiseTerm(cfg.Stable, cfg.Replica, cfg.State.Written().Term); err != nil {
+		return nil, fmt.Errorf("store the term: %w", err)
+	}
+	lib, err := raft.NewRaft(conf, cfg.State, log, stable, snapshots, t)
+	if err != nil {
+		return nil, err
+	}
+	g.started.Store(true)
+	t.raft.Store(lib)
+	return &Raft{Raft: lib, cfg: &cfg, guard: g, transport: t, prober: transport.NewProber(t.conns)}, nil
+}
+
+// Close shuts the instance down and waits for its goroutines.
+func (r *Raft) Close() {
+	r.guard.release()
+	r.closeOnce.Do(func() { // Only the first call to Shutdown returns a future that waits.
+		done := r.Shutdown()
+		r.Disconnect() // Otherwise, Shutdown waits for pending RPCs.
+		_ = done.Error()
+		r.prober.Close()
+	})
+}
+
+// Disconnect permanently stops all communication. The heartbeats of a failed leader would
+// otherwise prevent an election.
+func (r *Raft) Disconnect() { _ = r.transport.conns.Close() }
+
+// CloseUnusedConns closes the connections to former members, which the library would pool forever.
+func (r *Raft) CloseUnusedConns() {
+	removed := func(replica string) bool { return !isMember(r.Raft, raft.ServerID(replica)) }
+	r.prober.Disconnect(removed)
+	if r.transport.conns.HasOutgoing(removed) {
+		r.transport.CloseStreams() // This closes all idle connections. They reopen on demand.
+	}
+}
+
+// Conns implements transport.Replica.
+func (r *Raft) Conns() *transport.Conns { return r.transport.conns }
+
+// Status implements transport.Replica.
+func (r *Raft) Status() transport.Status {
+	_, last := r.cfg.Log.Bounds()
+	applied := r.cfg.State.AppliedIndex() // The log is empty after a snapshot or split.
+	return transport.Status{Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied)}
+}
+
+// Probe requests the status of other replicas. See transport.Prober.Probe.
+func (r *Raft) Probe(replicas ...string) <-chan transport.Status { return r.prober.Probe(replicas) }
+
+// OtherVoters returns the voters other than this replica, and how many of them it needs for a quorum.
+func (r *Raft) OtherVoters() (others []string, need int) {
+	others = voters(r.Raft)
+	need = len(others)/2 + 1
+	if i := slices.Index(others, r.cfg.Replica); i >= 0 {
+		return slices.Delete(others, i, i+1), need - 1
+	}
+	return others, need
+}
+
+func voters(r *raft.Raft) (replicas []string) {
+	for _, s := range r.GetConfiguration().Configuration().Servers {
+		if s.Suffrage == raft.Voter {
+			replicas = append(replicas, string(s.ID))
+		}
+	}
+	return replicas
+}
+
+func isMember(r *raft.Raft, id raft.ServerID) bool {
+	return slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
+}
+
+// sleep waits for d. It returns false if ctx ends.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

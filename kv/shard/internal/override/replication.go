@@ -1,0 +1,171 @@
+package override
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/transport"
+)
+
+const (
+	maxAppendBytes = 4 << 20
+	minRetryDelay  = 10 * time.Millisecond
+	maxRetryDelay  = 200 * time.Millisecond
+	// maxQuiesce limits how long a replication goroutine is parked. While parked, it cannot see
+	// the library's request to stop.
+	maxQuiesce = 2 * time.Second
+	// pipelineTimeout closes a pipeline on which a send blocks for longer than any response takes.
+	//
+	// Liveness: the library stops reading responses after a rejection but may keep sending. It then
+	// blocks forever behind the unread responses.
+	pipelineTimeout = transport.Timeout + time.Second
+)
+
+// follower is the leader's record of one replication goroutine.
+type follower struct {
+	needsAppend   atomic.Bool   // whether a heartbeat failed or found the replica behind
+	sends         atomic.Uint64 // number of iterations of the goroutine
+	transferAfter atomic.Uint64 // value of sends at which a leadership transfer is allowed again
+}
+
+func (f *follower) canTransfer() bool { return f.sends.Load() >= f.transferAfter.Load() }
+
+func (t *raftTransport) follower(target raft.ServerAddress) *follower {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.followers[target] == nil {
+		t.followers[target] = new(follower)
+	}
+	return t.followers[target]
+}
+
+// AppendEntries implements raft.Transport. It retries a failed send for as long as the library
+// would. The library still learns of the outage from failed heartbeats.
+//
+// Failover: the library backs off for up to 10 s and does not notice that a follower is back. If
+// another voter failed during that time, writes would stop.
+func (t *raftTransport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	if isHeartbeat(req) {
+		return t.sendHeartbeat(target, req, resp)
+	}
+	if req.PrevLogEntry == 0 && len(req.Entries) > 0 && !t.fence.allowsReplay(req.Term) {
+		return errFenced
+	}
+	limitAppendSize(req)
+	t.follower(target).sends.Add(1)
+	delays := backoff.ExponentialBackOff{InitialInterval: minRetryDelay, Multiplier: 2, MaxInterval: maxRetryDelay}
+	for {
+		*resp = raft.AppendEntriesResponse{}
+		err := t.NetworkTransport.AppendEntries(id, target, req, resp)
+		if err == nil || !t.replicatesTo(id, req.Term) || !sleep(t.ctx, delays.NextBackOff()) {
+			return err
+		}
+	}
+}
+
+func (t *raftTransport) replicatesTo(id raft.ServerID, term uint64) bool {
+	r := t.raft.Load()
+	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && isMember(r, id)
+}
+
+// limitAppendSize shortens a request to maxAppendBytes, but keeps at least one entry. The library
+// reads the request afterward to see what was sent.
+//
+// Liveness: the library sends up to 64 entries of any size under a fixed timeout. On a slow link,
+// the same oversized request would time out forever.
+func limitAppendSize(req *raft.AppendEntriesRequest) {
+	size := 0
+	for i, e := range req.Entries {
+		if size += len(e.Data) + len(e.Extensions); size > maxAppendBytes && i > 0 {
+			req.Entries = req.Entries[:i]
+			return
+		}
+	}
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
+	if err != nil {
+		return nil, err
+	}
+	return &pipeline{AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer}, nil
+}
+
+// pipeline quiesces an idle group. It drops appends that carry no news and parks their goroutine.
+// A pipeline closes on its first failure, so the follower has received everything sent on it.
+//
+// Idle cost: the library resends the commit index to each follower 20 to 40 times per second.
+type pipeline struct {
+	raft.AppendPipeline
+	follower   *follower
+	quiescer   *quiescer
+	sentCommit uint64 // commit index that the follower has been sent
+}
+
+// AppendEntries returns a nil future for a dropped request. The library ignores the future.
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	limitAppendSize(req)
+	p.follower.sends.Add(1)
+	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.sentCommit && !p.mustSend(req.Term) {
+		p.quiescer.parkIf(func() bool {
+			_, last := p.quiescer.logBounds()
+			return req.PrevLogEntry == p.sentCommit && last == p.sentCommit && !p.mustSend(req.Term)
+		})
+		if !p.mustSend(req.Term) {
+			return nil, nil
+		}
+	}
+	p.follower.needsAppend.Store(false)
+	p.sentCommit = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
+	defer time.AfterFunc(pipelineTimeout, func() { _ = p.Close() }).Stop()
+	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// mustSend reports whether even a redundant append is needed. The library ignores the term in a
+// heartbeat response, so a deposed leader steps down only after an append.
+func (p *pipeline) mustSend(term uint64) bool {
+	return p.quiescer.peerTerm.Load() > term || p.follower.needsAppend.Load() || !p.follower.canTransfer()
+}
+
+// quiescer parks the replication goroutines of an idle group.
+type quiescer struct {
+	stop      <-chan struct{}
+	logBounds func() (first, last uint64)
+	peerTerm  atomic.Uint64 // a later term seen in a heartbeat response
+
+	mu    sync.Mutex
+	woken chan struct{} // closed by wake; created on demand
+}
+
+func (q *quiescer) wake() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.woken != nil {
+		close(q.woken)
+		q.woken = nil
+	}
+}
+
+// parkIf waits for the next wake if idle returns true.
+func (q *quiescer) parkIf(idle func() bool) {
+	q.mu.Lock()
+	if q.woken == nil {
+		q.woken = make(chan struct{})
+	}
+	woken := q.woken // Subscribe before calling idle, so that no wake is lost.
+	q.mu.Unlock()
+	if idle() {
+		select {
+		case <-time.After(maxQuiesce):
+		case <-woken:
+		case <-q.stop:
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package override
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/shard/internal/transport"
+)
+
+const (
+	// stateSnapshotID names the state store itself, and receivedSnapshotID the last received handle.
+	stateSnapshotID    = "state"
+	receivedSnapshotID = "received"
+	// The library allows one network timeout per snapshotTimeoutScale bytes. This value gives a
+	// handle more than a minute, because installing it may wait for a slow disk.
+	snapshotTimeoutScale = 4
+)
+
+// InstallSnapshot implements raft.Transport. It streams the rows on a separate connection and then
+// sends the library's request with a handle in place of the data.
+//
+// Liveness: the library receives the data on its main goroutine, so the replica could not vote for
+// the whole transfer. It also needs the size in advance, which would require a temporary copy.
+func (t *raftTransport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	out, ok := data.(outgoingReader)
+	if !ok {
+		return errNotReadable
+	}
+	out.Pin.SetRecipient(string(id))
+	conn, err := t.dialForSnapshot(string(target))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	handle, err := out.Send(conn, req.Term, t.cfg.Throttle)
+	if err != nil {
+		return fmt.Errorf("send snapshot: %w", err)
+	}
+	body := handle.Encode()
+	req.Size = int64(len(body))
+	return t.NetworkTransport.InstallSnapshot(id, target, req, resp, bytes.NewReader(body))
+}
+
+// dialForSnapshot retries for the same reason as AppendEntries.
+func (t *raftTransport) dialForSnapshot(target string) (net.Conn, error) {
+	for deadline := time.Now().Add(snapshot.StallTimeout); ; {
+		ctx, cancel := context.WithTimeout(t.ctx, transport.Timeout)
+		conn, err := t.conns.Dial(ctx, target, transport.ForSnapshot)
+		cancel()
+		if err == nil || time.Now().After(deadline) || !sleep(t.ctx, maxRetryDelay) {
+			return conn, err
+		}
+	}
+}
+
+// ReceiveSnapshot implements transport.Replica.
+func (r *Raft) ReceiveSnapshot(conn net.Conn) {
+	if err := r.cfg.State.ReceiveSnapshot(conn, r.CurrentTerm); err != nil {
+		r.cfg.Logger.Info("failed to receive a snapshot", "error", err)
+	}
+}
+
+var errNotReadable = errors.New("the Raft library must pass the snapshot to the transport unchanged")
+
+// outgoingReader carries a snapshot through the library from Open to InstallSnapshot.
+type outgoingReader struct{ *snapshot.Outgoing }
+
+func (outgoingReader) Read([]byte) (int, error) { return 0, errNotReadable }
+
+// snapshotStore is a raft.SnapshotStore that presents the state store as the only snapshot.
+type snapshotStore struct {
+	state    State
+	canSend  func() bool
+	received atomic.Pointer[handleSink] // The library installs one snapshot at a time.
+}
+
+// List returns the written position. It returns nothing before the first entry, because the
+// library does not bootstrap a group that has a snapshot.
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
+	written := s.state.Written()
+	if written.Index == 0 {
+		return nil, nil
+	}
+	meta, err := stateMeta(written)
+	return []*raft.SnapshotMeta{meta}, err
+}
+
+func stateMeta(p snapshot.Position) (*raft.SnapshotMeta, error) {
+	members, err := raftlog.DecodeConfiguration(p.Configuration)
+	return &raft.SnapshotMeta{
+		Version: raft.SnapshotVersionMax, ID: stateSnapshotID, Index: p.Index, Term: p.Term,
+		Configuration: members, ConfigurationIndex: p.ConfigurationIndex,
+	}, err
+}
+
+// Create returns a sink for an incoming handle.
+func (s *snapshotStore) Create(
+	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
+	sink := &handleSink{meta: raft.SnapshotMeta{
+		Version: version, ID: receivedSnapshotID, Index: index, Term: term, Configuration: members, ConfigurationIndex: membersIndex,
+	}}
+	s.received.Store(sink)
+	return sink, nil
+}
+
+// Open returns the received handle or the current state, which may be newer than List reported.
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if id == receivedSnapshotID {
+		if sink := s.received.Swap(nil); sink != nil {
+			return &sink.meta, io.NopCloser(&sink.handle), nil
+		}
+		return nil, nil, snapshot.ErrNotReceived
+	}
+	if !s.canSend() {
+		return nil, nil, errFenced
+	}
+	out, err := s.state.OpenSnapshot()
+	if err != nil {
+		return nil, nil, err
+	}
+	meta, err := stateMeta(out.Position)
+	if err != nil {
+		return nil, nil, errors.Join(err, out.Close())
+	}
+	return meta, outgoingReader{out}, nil
+}
+
+// handleSink is a raft.SnapshotSink that keeps a snapshot handle in memory.
+type handleSink struct {
+	meta   raft.SnapshotMeta
+	handle bytes.Buffer
+}
+
+func (s *handleSink) ID() string    { return s.meta.ID }
+func (s *handleSink) Cancel() error { return nil }
+func (s *handleSink) Close() error  { return nil }
+
+func (s *handleSink) Write(b []byte) (int, error) {
+	if s.meta.Size += int64(len(b)); s.meta.Size > snapshot.MaxHandleBytes {
+		return 0, kv.Corruptionf("snapshot handle exceeds %d bytes", snapshot.MaxHandleBytes)
+	}
+	return s.handle.Write(b)
+}

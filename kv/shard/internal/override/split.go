@@ -1,0 +1,56 @@
+package override
+
+import (
+	"errors"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/shard/internal/stablestore"
+)
+
+var errFenced = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
+
+// splitFence ensures that a replica added after a split starts from a snapshot taken after it.
+//
+// Safety: the library sends a new replica the log from entry 1 if it has that entry. Replaying it
+// would overwrite rows that now belong to the child, and create a child replica that is not a member.
+type splitFence struct {
+	state    State
+	log      *raftlog.Log
+	openTerm func() uint64
+}
+
+// hides reports whether an entry must appear truncated, which makes the library send a snapshot.
+func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
+
+// allowsReplay reports whether the leader of term may send the log from entry 1. Until its term is
+// open, it may have a split in its log that it has not applied. It cannot simply wait, because
+// opening the term may need this very follower.
+func (f splitFence) allowsReplay(term uint64) bool {
+	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
+}
+
+// allowsSnapshot returns false while r is a new leader whose state may predate a split in its log.
+func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
+	return r == nil || r.State() != raft.Leader || f.openTerm() != 0 || !f.state.MaySplit(f.log)
+}
+
+// RaiseTerm ensures that the stored term of a stopped replica is at least term. It writes a key
+// that is private to the library.
+//
+// Safety: a child shard starts with its parent's position but no stored term, and the library would
+// count from 0. New entries would then look older than the initial state, so a replica that lacks
+// committed entries could win an election.
+func RaiseTerm(store raft.StableStore, replica string, term uint64) error {
+	key := stablestore.ReplicaKey(replica, []byte("CurrentTerm"))
+	stored, err := store.GetUint64(key)
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return err
+	}
+	if stored >= term {
+		return nil
+	}
+	return store.SetUint64(key, term)
+}

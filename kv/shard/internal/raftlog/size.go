@@ -1,0 +1,75 @@
+package raftlog
+
+// sizeStep is the granularity of size estimates, in bytes.
+const sizeStep = 256 << 10
+
+// sizeEstimate tracks the approximate size of a log with one mark per sizeStep.
+type sizeEstimate struct {
+	end   int64 // bytes ever added
+	start int64 // bytes truncated from the front
+	marks []sizeMark
+}
+
+// sizeMark records the byte offset at which an entry ends.
+type sizeMark struct {
+	index uint64
+	end   int64
+}
+
+// add accounts for appended entries that end at index, and returns the change in size.
+func (s *sizeEstimate) add(index uint64, bytes int64) int64 {
+	s.end += bytes
+	last := s.start
+	if n := len(s.marks); n > 0 {
+		last = s.marks[n-1].end
+	}
+	if s.end-last >= sizeStep {
+		s.mark(index)
+	}
+	return bytes
+}
+
+func (s *sizeEstimate) mark(index uint64) { s.marks = append(s.marks, sizeMark{index, s.end}) }
+
+// dropTo removes the entries up to index and returns the change in size.
+func (s *sizeEstimate) dropTo(index uint64) int64 {
+	before := s.start
+	n := 0
+	for n < len(s.marks) && s.marks[n].index <= index {
+		s.start = s.marks[n].end
+		n++
+	}
+	s.marks = s.marks[n:]
+	return before - s.start
+}
+
+// dropMarks removes the marks after index. The bytes stay counted until the next truncation, which
+// is acceptable because a replaced suffix is small.
+func (s *sizeEstimate) dropMarks(index uint64) {
+	for n := len(s.marks); n > 0 && s.marks[n-1].index > index; n-- {
+		s.marks = s.marks[:n-1]
+	}
+}
+
+func (s *sizeEstimate) dropAll() int64 {
+	change := s.start - s.end
+	*s = sizeEstimate{}
+	return change
+}
+
+// boundary returns an index after which the entries occupy about keep bytes. It returns 0 if the
+// whole log fits.
+func (s *sizeEstimate) boundary(keep int64) uint64 {
+	for _, m := range s.marks {
+		if s.end-m.end <= keep {
+			if s.end-s.start <= keep {
+				return 0
+			}
+			return m.index
+		}
+	}
+	if n := len(s.marks); n > 0 {
+		return s.marks[n-1].index
+	}
+	return 0
+}

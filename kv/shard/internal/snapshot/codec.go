@@ -1,0 +1,214 @@
+package snapshot
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const (
+	handleVersion = 1
+	headerVersion = 2
+	blockBytes    = 256 << 10
+	maxBlockBytes = 64 << 20 // A single large row can exceed blockBytes.
+	// MaxHandleBytes limits an encoded handle or header. Both contain a Raft configuration.
+	MaxHandleBytes = 64 << 10
+	growBytes      = 1 << 20 // Read buffers grow in steps, because the length is untrusted.
+	// StallTimeout is how long a transfer may make no progress.
+	StallTimeout = 30 * time.Second
+)
+
+// responseCode is the receiver's response to a step of the transfer.
+type responseCode byte
+
+const (
+	codeSendRows responseCode = 1 // send the rows
+	codeUpToDate responseCode = 2 // the receiver is already at this index; send only the handle
+	codeReceived responseCode = 3 // all rows have arrived; send the handle
+	codeRejected responseCode = 4
+)
+
+var (
+	// ErrReplaced means that the sender installed a snapshot itself during the transfer.
+	ErrReplaced = errors.New("the sender's state was replaced during the transfer")
+	// ErrNotReceived means that no received snapshot matches a handle.
+	ErrNotReceived = errors.New("no matching snapshot has been received")
+	// ErrUnknownRow means that Target.ValidateKey rejected a row.
+	ErrUnknownRow = errors.New("the snapshot has rows from a newer version that this binary cannot read")
+	// ErrRejected means that the receiver rejected the snapshot.
+	ErrRejected = errors.New("snapshot rejected")
+)
+
+// header is the first block of a transfer.
+type header struct {
+	Handle
+	term uint64 // the sender's term
+	// data is the span of the machine's data, which changes when the shard splits.
+	data kv.Span
+}
+
+// Handle identifies a transferred snapshot.
+type Handle struct {
+	ID       uint64 // random
+	Position Position
+}
+
+func (h header) encode() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{headerVersion}, h.ID)
+	b = binary.BigEndian.AppendUint64(b, h.term)
+	for _, key := range [][]byte{h.data.Lower, h.data.Upper} {
+		b = append(append(b, byte(len(key))), key...) // Span bounds are shorter than 256 bytes.
+	}
+	return append(b, h.Position.Encode()...)
+}
+
+func decodeHeader(b []byte) (h header, err error) {
+	d := wire.Decoder{Rest: b}
+	if len(b) == 0 || b[0] != headerVersion {
+		return h, kv.Corruptionf("snapshot header of %d bytes has an unknown version", len(b))
+	}
+	d.Rest = b[1:]
+	h.ID, h.term = d.Fixed64(), d.Fixed64()
+	for _, key := range []*[]byte{&h.data.Lower, &h.data.Upper} {
+		if d.Err != nil || len(d.Rest) == 0 || len(d.Rest) <= int(d.Rest[0]) {
+			return h, kv.Corruptionf("snapshot header of %d bytes is truncated", len(b))
+		}
+		n := 1 + int(d.Rest[0])
+		*key, d.Rest = d.Rest[1:n], d.Rest[n:]
+	}
+	h.Position, err = DecodePosition(d.Rest)
+	return h, err
+}
+
+// Encode returns the encoding described in the package comment.
+func (h Handle) Encode() []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{handleVersion}, h.ID), h.Position.Encode()...)
+}
+
+// DecodeHandle decodes a handle. The result aliases b.
+func DecodeHandle(b []byte) (h Handle, err error) {
+	if len(b) == 0 || b[0] != handleVersion {
+		return h, kv.Corruptionf("snapshot handle of %d bytes has an unknown version", len(b))
+	}
+	d := wire.Decoder{Rest: b[1:]}
+	h.ID = d.Fixed64()
+	h.Position, err = DecodePosition(d.Rest)
+	return h, err
+}
+
+func (c responseCode) encode(reason string) []byte {
+	return wire.AppendShortString([]byte{byte(c)}, reason)
+}
+
+// readResponse reads a response and returns ErrRejected unless its code is one of wanted.
+func readResponse(r io.Reader, wanted ...responseCode) (responseCode, error) {
+	var code [1]byte
+	if _, err := io.ReadFull(r, code[:]); err != nil {
+		return 0, err
+	}
+	reason, err := wire.ReadShortString(r)
+	if err != nil {
+		return 0, err
+	}
+	c := responseCode(code[0])
+	switch {
+	case slices.Contains(wanted, c):
+		return c, nil
+	case c == codeRejected:
+		return 0, fmt.Errorf("%w: %s", ErrRejected, reason)
+	}
+	return 0, fmt.Errorf("%w: unexpected response code %d", ErrRejected, c)
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// blockPrefixBytes is the size of a block's length and checksum.
+const blockPrefixBytes = 8
+
+// blockWriter packs rows into blocks and writes them to a connection.
+type blockWriter struct {
+	conn        net.Conn
+	buf         []byte          // starts with space for the length and checksum
+	beforeWrite func(bytes int) // called for each block
+}
+
+func newBlockWriter(conn net.Conn, beforeWrite func(bytes int)) *blockWriter {
+	return &blockWriter{conn: conn, buf: make([]byte, blockPrefixBytes, blockPrefixBytes+blockBytes+4096), beforeWrite: beforeWrite}
+}
+
+func (b *blockWriter) writeRow(key, value []byte) error {
+	b.buf = wire.AppendBytes(wire.AppendBytes(b.buf, key), value)
+	if len(b.buf) < blockPrefixBytes+blockBytes {
+		return nil
+	}
+	return b.flush()
+}
+
+// flush writes the current block, even if it is empty.
+func (b *blockWriter) flush() error {
+	content := b.buf[blockPrefixBytes:]
+	binary.BigEndian.PutUint32(b.buf, uint32(len(content)))
+	binary.BigEndian.PutUint32(b.buf[4:], crc32.Checksum(content, castagnoli))
+	b.beforeWrite(len(b.buf))
+	if err := b.conn.SetWriteDeadline(time.Now().Add(StallTimeout)); err != nil {
+		return err
+	}
+	_, err := b.conn.Write(b.buf)
+	b.buf = b.buf[:blockPrefixBytes]
+	return err
+}
+
+// finish writes the remaining rows and the empty block that ends the stream.
+func (b *blockWriter) finish() error {
+	if len(b.buf) > blockPrefixBytes {
+		if err := b.flush(); err != nil {
+			return err
+		}
+	}
+	return b.flush()
+}
+
+func (b *blockWriter) writeSpan(r kv.Reader, span kv.Span) error {
+	it, err := r.NewIter(span)
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok && err == nil; ok = it.Next() {
+		var value []byte
+		if value, err = it.Value(); err == nil {
+			err = b.writeRow(it.Key(), value)
+		}
+	}
+	return errors.Join(err, it.Error(), it.Close())
+}
+
+// readBlock reads and verifies a block of at most limit bytes, reusing buf if possible.
+func readBlock(r io.Reader, buf []byte, limit int) ([]byte, error) {
+	var head [blockPrefixBytes]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return nil, fmt.Errorf("read snapshot block: %w", err)
+	}
+	n := int(binary.BigEndian.Uint32(head[:]))
+	if n > limit {
+		return nil, kv.Corruptionf("snapshot block of %d bytes is too large", n)
+	}
+	for buf = buf[:0]; len(buf) < n; {
+		at := len(buf)
+		buf = slices.Grow(buf, min(n-at, growBytes))[:at+min(n-at, growBytes)]
+		if _, err := io.ReadFull(r, buf[at:]); err != nil {
+			return nil, fmt.Errorf("read snapshot block: %w", err)
+		}
+	}
+	if crc32.Checksum(buf, castagnoli) != binary.BigEndian.Uint32(head[4:]) {
+		return nil, kv.Corruptionf("snapshot block has a checksum mismatch")
+	}
+	return buf, nil
+}

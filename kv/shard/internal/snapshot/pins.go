@@ -1,0 +1,113 @@
+package snapshot
+
+import (
+	"sync"
+	"time"
+)
+
+// pinTimeout is how long a pin lasts after a transfer if the recipient makes no progress.
+const pinTimeout = 60 * time.Second
+
+// Pins prevents log truncation from passing a snapshot until its recipient has caught up.
+// Otherwise, each slow transfer would make another one necessary. The zero value is ready to use.
+type Pins struct {
+	mu  sync.Mutex
+	set map[*Pin]struct{}
+}
+
+// Pin retains the log from one entry onward.
+type Pin struct {
+	pins *Pins
+
+	// The remaining fields are guarded by pins.mu.
+	index        uint64
+	replica      string // the recipient, or "" if it is not known yet
+	sending      bool   // whether the transfer is in progress
+	lastProgress time.Time
+}
+
+// Add pins the log from index onward.
+func (p *Pins) Add(index uint64) *Pin {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.set == nil {
+		p.set = make(map[*Pin]struct{})
+	}
+	pin := &Pin{pins: p, index: index, sending: true}
+	p.set[pin] = struct{}{}
+	return pin
+}
+
+// SetRecipient assigns the pin to a replica and removes any earlier pin for that replica.
+func (pin *Pin) SetRecipient(replica string) {
+	pin.pins.mu.Lock()
+	defer pin.pins.mu.Unlock()
+	for other := range pin.pins.set {
+		if other.replica == replica {
+			delete(pin.pins.set, other)
+		}
+	}
+	pin.replica = replica
+}
+
+// release records that the transfer has ended, successfully or not.
+func (pin *Pin) release() {
+	pin.pins.mu.Lock()
+	defer pin.pins.mu.Unlock()
+	pin.sending, pin.lastProgress = false, time.Now()
+	if pin.replica == "" {
+		delete(pin.pins.set, pin) // The snapshot was never sent.
+	}
+}
+
+// Clear removes all pins.
+func (p *Pins) Clear() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.set)
+}
+
+// Recipients returns the replicas for which the log is pinned.
+func (p *Pins) Recipients() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var out []string
+	for pin := range p.set {
+		if pin.replica != "" {
+			out = append(out, pin.replica)
+		}
+	}
+	return out
+}
+
+// Advance moves the pin of a replica to its last index. It removes the pin once the replica is
+// within kept entries of the end of the log.
+func (p *Pins) Advance(replica string, last, end, kept uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for pin := range p.set {
+		if pin.replica != replica || pin.sending || last <= pin.index {
+			continue
+		}
+		pin.index, pin.lastProgress = last, time.Now()
+		if last+kept >= end {
+			delete(p.set, pin)
+		}
+	}
+}
+
+// Limit returns the highest index, at most durable, up to which the log may be truncated.
+func (p *Pins) Limit(durable uint64, now time.Time) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for pin := range p.set {
+		if !pin.sending && now.Sub(pin.lastProgress) > pinTimeout {
+			delete(p.set, pin)
+			continue
+		}
+		// Keep the pinned entry itself. Raft needs its term to send the next entry, and would
+		// otherwise send snapshots forever.
+		durable = min(durable, max(pin.index, 1)-1)
+	}
+	return durable
+}

@@ -1,0 +1,53 @@
+package snapshot
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const positionVersion = 1
+
+// Position identifies the last entry applied to a state, and holds what Raft and the log clocks
+// need to continue from there. The zero value precedes the first entry.
+type Position struct {
+	Index, Term uint64
+	Now         int64 // log time, µs
+	Elapsed     int64 // deduplication clock, µs
+	TermBase    int64 // Elapsed when the current term opened
+
+	// Configuration is the latest applied configuration in the format of raft.EncodeConfiguration.
+	// It is empty before the first one.
+	Configuration      []byte
+	ConfigurationIndex uint64
+}
+
+// Encode returns the encoding described in the package comment.
+func (p Position) Encode() []byte {
+	b := append(make([]byte, 0, 49+len(p.Configuration)), positionVersion)
+	for _, v := range []uint64{
+		p.Index, p.Term, uint64(p.Now), uint64(p.Elapsed), uint64(p.TermBase), p.ConfigurationIndex,
+	} {
+		b = binary.BigEndian.AppendUint64(b, v)
+	}
+	return append(b, p.Configuration...)
+}
+
+// DecodePosition decodes a position. The result aliases b.
+func DecodePosition(b []byte) (Position, error) {
+	if len(b) == 0 || b[0] != positionVersion {
+		return Position{}, kv.Corruptionf("applied row of %d bytes has an unknown version", len(b))
+	}
+	d := wire.Decoder{Rest: b[1:]}
+	p := Position{Index: d.Fixed64(), Term: d.Fixed64()}
+	p.Now, p.Elapsed, p.TermBase = int64(d.Fixed64()), int64(d.Fixed64()), int64(d.Fixed64())
+	p.ConfigurationIndex = d.Fixed64()
+	if d.Err != nil || min(p.Now, p.Elapsed, p.TermBase) < 0 {
+		return Position{}, kv.Corruptionf("applied row of %d bytes is truncated or has a negative time", len(b))
+	}
+	p.Configuration = d.Rest
+	_, err := raftlog.DecodeConfiguration(p.Configuration)
+	return p, err
+}

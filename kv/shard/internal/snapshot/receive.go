@@ -1,0 +1,236 @@
+package snapshot
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// readAheadBlocks is the number of blocks buffered between the network and the table writer.
+const readAheadBlocks = 4
+
+const responseTimeout = 5 * time.Second
+
+// installTimeout is how long a received snapshot waits to be installed.
+const installTimeout = 5 * time.Minute
+
+// Incoming is a snapshot that is being received or is waiting to be installed.
+type Incoming struct {
+	header
+	parts       kv.SpanSet // the spans to replace, as of the start of the transfer
+	Rows        kv.Replacement
+	validateKey func(key []byte) error
+	conn        net.Conn
+	// These fields are guarded by Receiver.mu.
+	ready, taken bool
+}
+
+// Receiver receives the snapshots for one replica. It keeps only the latest attempt of the latest
+// leader. The zero value is ready to use.
+type Receiver struct {
+	mu     sync.Mutex
+	newest *Incoming
+}
+
+// start registers a snapshot and aborts the one that it supersedes.
+func (r *Receiver) start(in *Incoming) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if old := r.newest; old != nil {
+		if old.term > in.term {
+			return fmt.Errorf("the leader of term %d is already sending a snapshot", old.term)
+		}
+		_ = old.conn.Close()
+	}
+	r.newest = in
+	return nil
+}
+
+func (r *Receiver) markReady(in *Incoming) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in.ready = true
+}
+
+// Take returns the complete snapshot with the given ID, or nil. The caller must close its Rows.
+func (r *Receiver) Take(id uint64) *Incoming {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in := r.newest
+	if in == nil || !in.ready || in.ID != id {
+		return nil
+	}
+	r.newest, in.taken = nil, true
+	return in
+}
+
+// discard deletes a snapshot unless it was taken.
+func (r *Receiver) discard(in *Incoming) error {
+	r.mu.Lock()
+	if r.newest == in {
+		r.newest = nil
+	}
+	taken := in.taken
+	r.mu.Unlock()
+	if taken {
+		return nil
+	}
+	return in.Rows.Close()
+}
+
+// Target is the replica that receives a snapshot.
+type Target interface {
+	AppliedIndex() uint64
+	// StartReplacement prepares to replace the state with one that has the given data span. It
+	// also returns the spans that will be replaced.
+	StartReplacement(data kv.Span) (kv.Replacement, kv.SpanSet, error)
+	// ValidateKey returns an error for a row that the replica cannot read.
+	ValidateKey(key []byte) error
+}
+
+// Receive reads a snapshot and makes it available to Take until the sender closes conn. term
+// returns the replica's current term.
+func (r *Receiver) Receive(conn net.Conn, target Target, term func() uint64) error {
+	err := r.receive(conn, target, term)
+	if err != nil {
+		_ = respond(conn, codeRejected, err.Error()) // The sender may have disconnected.
+	}
+	return err
+}
+
+func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) error {
+	h, err := readHeader(conn)
+	if err != nil {
+		return err
+	}
+	applied := target.AppliedIndex()
+	switch now := term(); {
+	case h.term < now:
+		return fmt.Errorf("snapshot is from term %d, but the current term is %d", h.term, now)
+	case h.Position.Index < applied:
+		return fmt.Errorf("snapshot index %d is below applied index %d", h.Position.Index, applied)
+	case h.Position.Index == applied:
+		return respondAndWait(conn, codeUpToDate)
+	}
+	in := &Incoming{header: h, conn: conn, validateKey: target.ValidateKey}
+	if in.Rows, in.parts, err = target.StartReplacement(h.data); err != nil {
+		return err
+	}
+	err = r.start(in)
+	if err == nil {
+		err = in.receiveRows()
+	}
+	if err == nil {
+		r.markReady(in)
+		err = respondAndWait(conn, codeReceived)
+	}
+	return errors.Join(err, r.discard(in))
+}
+
+func readHeader(conn net.Conn) (h header, err error) {
+	if err := conn.SetReadDeadline(time.Now().Add(StallTimeout)); err != nil {
+		return h, err
+	}
+	b, err := readBlock(conn, nil, MaxHandleBytes)
+	if err != nil {
+		return h, err
+	}
+	return decodeHeader(b)
+}
+
+// respondAndWait sends a response and waits for the sender to close the connection.
+func respondAndWait(conn net.Conn, c responseCode) error {
+	if err := respond(conn, c, ""); err != nil {
+		return err
+	}
+	_ = conn.SetReadDeadline(time.Now().Add(installTimeout)) // If this fails, so does the read.
+	if n, _ := conn.Read(make([]byte, 1)); n > 0 {
+		return errors.New("unexpected data after the end of the snapshot")
+	}
+	return nil
+}
+
+func respond(conn net.Conn, c responseCode, reason string) error {
+	if err := conn.SetWriteDeadline(time.Now().Add(responseTimeout)); err != nil {
+		return err
+	}
+	_, err := conn.Write(c.encode(reason))
+	return err
+}
+
+// receiveRows writes the rows to tables while another goroutine reads ahead.
+func (in *Incoming) receiveRows() error {
+	if err := respond(in.conn, codeSendRows, ""); err != nil {
+		return err
+	}
+	full, empty := make(chan []byte, readAheadBlocks), make(chan []byte, readAheadBlocks)
+	for range readAheadBlocks {
+		empty <- nil
+	}
+	var readErr error // valid once full is closed
+	go func() {
+		defer close(full)
+		readErr = readBlocks(in.conn, full, empty)
+	}()
+	var err error
+	for block := range full {
+		if err == nil {
+			if err = in.addBlock(block); err != nil {
+				_ = in.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt the reader.
+			}
+		}
+		empty <- block
+	}
+	if err != nil {
+		return err
+	}
+	return readErr
+}
+
+// readBlocks reads until the empty block that ends the stream.
+func readBlocks(conn net.Conn, full chan<- []byte, empty <-chan []byte) error {
+	for {
+		block := <-empty
+		if err := conn.SetReadDeadline(time.Now().Add(StallTimeout)); err != nil {
+			return err
+		}
+		block, err := readBlock(conn, block, maxBlockBytes)
+		if err != nil || len(block) == 0 {
+			return err
+		}
+		full <- block
+	}
+}
+
+func (in *Incoming) addBlock(block []byte) error {
+	for d := (wire.Decoder{Rest: block}); len(d.Rest) > 0; {
+		key, value := d.Bytes(), d.Bytes()
+		if d.Err != nil || len(key) > kv.MaxKeySize {
+			return kv.Corruptionf("snapshot row has an invalid length")
+		}
+		if err := in.validateKey(key); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnknownRow, err)
+		}
+		if err := in.Rows.Set(key, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DataSpan returns the span of the machine's data in the snapshot.
+func (in *Incoming) DataSpan() kv.Span { return in.data }
+
+// Matches reports whether the snapshot has the given handle and was built to replace parts.
+func (in *Incoming) Matches(h Handle, parts kv.SpanSet) bool {
+	return bytes.Equal(in.Encode(), h.Encode()) && slices.EqualFunc(in.parts.Spans(), parts.Spans(), func(x, y kv.Span) bool {
+		return bytes.Equal(x.Lower, y.Lower) && bytes.Equal(x.Upper, y.Upper) && (x.Upper == nil) == (y.Upper == nil)
+	})
+}

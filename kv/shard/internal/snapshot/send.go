@@ -1,0 +1,69 @@
+package snapshot
+
+import (
+	"errors"
+	"math/rand/v2"
+	"net"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// Outgoing is a snapshot that is ready to be sent.
+type Outgoing struct {
+	View     kv.Snapshot // closed as soon as the rows have been sent
+	Parts    kv.SpanSet
+	Position Position
+	Pin      *Pin
+	// Replaced reports whether the sender has started to install a snapshot since View was opened.
+	// That removes rows from View.
+	Replaced func() bool
+}
+
+// Close releases the view. The pin remains until the recipient has caught up.
+func (o *Outgoing) Close() error {
+	o.Pin.release()
+	return o.closeView()
+}
+
+func (o *Outgoing) closeView() error {
+	v := o.View
+	if o.View = nil; v == nil {
+		return nil
+	}
+	return v.Close()
+}
+
+// Send transfers the snapshot on behalf of the leader of term. The returned handle is valid until
+// conn is closed.
+func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, error) {
+	h := header{Handle{rand.Uint64(), o.Position}, term, o.Parts.Data}
+	w := newBlockWriter(conn, throttle.wait)
+	w.buf = append(w.buf, h.encode()...)
+	if err := w.flush(); err != nil {
+		return Handle{}, err
+	}
+	if code, err := awaitResponse(conn, codeSendRows, codeUpToDate); err != nil || code == codeUpToDate {
+		return h.Handle, err
+	}
+	for _, span := range o.Parts.Spans() {
+		if err := w.writeSpan(o.View, span); err != nil {
+			return Handle{}, err
+		}
+	}
+	if err := errors.Join(w.finish(), o.closeView()); err != nil {
+		return Handle{}, err
+	}
+	if o.Replaced() {
+		return Handle{}, ErrReplaced
+	}
+	_, err := awaitResponse(conn, codeReceived)
+	return h.Handle, err
+}
+
+func awaitResponse(conn net.Conn, wanted ...responseCode) (responseCode, error) {
+	if err := conn.SetReadDeadline(time.Now().Add(StallTimeout)); err != nil {
+		return 0, err
+	}
+	return readResponse(conn, wanted...)
+}

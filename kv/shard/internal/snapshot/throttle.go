@@ -1,0 +1,36 @@
+package snapshot
+
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// maxDelay limits the wait for one block, so that a transfer stops promptly with its shard and
+// the receiver does not time out. A very large block therefore exceeds the rate.
+const maxDelay = 2 * time.Second
+
+// Throttle limits the combined rate of the transfers that share it. The zero value is unlimited.
+type Throttle struct{ limiter *rate.Limiter }
+
+// NewThrottle returns a Throttle that allows bursts of 100 ms. A rate of 0 is unlimited.
+func NewThrottle(bytesPerSecond int64) Throttle {
+	if bytesPerSecond == 0 {
+		return Throttle{}
+	}
+	return Throttle{rate.NewLimiter(rate.Limit(bytesPerSecond), int(max(1, bytesPerSecond/10)))}
+}
+
+// reserve returns how long to wait before sending n bytes.
+func (t Throttle) reserve(n int, now time.Time) (delay time.Duration) {
+	for ; t.limiter != nil && n > 0; n -= t.limiter.Burst() {
+		r := t.limiter.ReserveN(now, min(n, t.limiter.Burst()))
+		if delay = r.DelayFrom(now); delay > maxDelay {
+			r.CancelAt(now)
+			return maxDelay
+		}
+	}
+	return delay
+}
+
+func (t Throttle) wait(n int) { time.Sleep(t.reserve(n, time.Now())) }

@@ -1,0 +1,35 @@
+package snapshot
+
+import (
+	"testing"
+	"time"
+)
+
+func TestThrottle(t *testing.T) {
+	const ms = time.Millisecond
+	throttle, now := NewThrottle(1000), time.Unix(0, 0)
+	for i, c := range []struct {
+		after time.Duration
+		bytes int
+		want  time.Duration
+	}{
+		{0, 100, 0}, // The burst is free.
+		{0, 100, 100 * ms},
+		{0, 500, 600 * ms}, // Concurrent transfers share the rate.
+		{700 * ms, 50, 0},
+		{10 * time.Second, 9000, maxDelay},
+		{0, 1, maxDelay},
+		{maxDelay, 1, ms},           // Bytes beyond maxDelay are not charged later.
+		{time.Hour, 1000, 900 * ms}, // Idle time earns only one burst.
+		{0, 1000, 1900 * ms},
+		{500 * ms, 1, 1401 * ms},
+	} {
+		now = now.Add(c.after)
+		if got := throttle.reserve(c.bytes, now); got.Round(ms) != c.want {
+			t.Errorf("step %d: delay = %v, want %v", i, got, c.want)
+		}
+	}
+	if unlimited := NewThrottle(0); unlimited.reserve(1<<40, now) != 0 || unlimited.reserve(1, now) != 0 {
+		t.Error("an unlimited throttle imposed a delay")
+	}
+}

@@ -1,0 +1,96 @@
+package transport
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/kv/shard/internal/golden"
+)
+
+func testStatus() Status { return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, LastIndex: 4} }
+
+func testHeartbeats() []Heartbeat {
+	return []Heartbeat{
+		{Shard: 7, Term: 300, Target: "n2.1", Leader: "n1.9", Progress: LeaderProgress{true, 5, 300}},
+		{Shard: 1 << 31, Term: 1, Leader: "x"},
+	}
+}
+
+func testResults() []HeartbeatResult {
+	return []HeartbeatResult{{Term: 300, LastIndex: 5, Success: true}, {Err: errors.New("no")}, {Term: 1, Behind: true}}
+}
+
+func TestWireFormat(t *testing.T) {
+	golden.Check(t, "handshake", handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
+	golden.Check(t, "status", testStatus().encode(300, time.UnixMicro(1_700_000_000_000_000)))
+	for want, got := range map[string][]byte{
+		"800107ac02046e322e31046e312e390105ac02808080800801000178000000": encodeHeartbeats(128, testHeartbeats()),
+		"800100ac0205010001026e6f0001000001":                             encodeResults(128, testResults()),
+	} {
+		if hex.EncodeToString(got) != want {
+			t.Errorf("got %x, want %s", got, want)
+		}
+	}
+}
+
+func TestRoundTrip(t *testing.T) {
+	for _, want := range []handshake{{}, {ForRaft, strings.Repeat("c", 64), 1 << 31, strings.Repeat("r", 255)}} {
+		if got, err := readHandshake(bytes.NewReader(want.encode())); err != nil || got != want {
+			t.Errorf("readHandshake = %+v, %v; want %+v", got, err, want)
+		}
+	}
+	want, got := testStatus(), Status{}
+	if seq, wall := got.decode([statusBytes]byte(want.encode(5, time.UnixMicro(6)))); seq != 5 || wall != 6 || got != want {
+		t.Errorf("decode = %d, %d, %+v; want 5, 6, %+v", seq, wall, got, want)
+	}
+}
+
+func FuzzReadHandshake(f *testing.F) {
+	f.Add(handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if h, err := readHandshake(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b, h.encode()) {
+			t.Fatalf("%x does not round-trip: %+v", b, h)
+		}
+	})
+}
+
+func FuzzDecodeStatus(f *testing.F) {
+	f.Add(testStatus().encode(300, time.UnixMicro(5)))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if len(b) != statusBytes {
+			return
+		}
+		var s, s2 Status
+		seq, wall := s.decode([statusBytes]byte(b))
+		seq2, wall2 := s2.decode([statusBytes]byte(s.encode(seq, time.UnixMicro(wall))))
+		if wall < 0 || wall > MaxMicroseconds || s != s2 || seq != seq2 || wall != wall2 {
+			t.Fatalf("%x does not round-trip: %+v at %d", b, s, wall)
+		}
+	})
+}
+
+func FuzzDecodeHeartbeats(f *testing.F) {
+	f.Add(encodeHeartbeats(9, testHeartbeats()), 1)
+	f.Add(encodeResults(9, testResults()), 3)
+	f.Fuzz(func(t *testing.T, b []byte, n int) {
+		if ts, got, err := decodeHeartbeats(b); err == nil {
+			if ts2, got2, err := decodeHeartbeats(encodeHeartbeats(ts, got)); err != nil || ts != ts2 || !slices.Equal(got, got2) {
+				t.Fatalf("heartbeats %x do not round-trip: %v", b, err)
+			}
+		}
+		if n < 0 || n > maxHeartbeats {
+			return
+		}
+		if ts, got, err := decodeResults(b, n); err == nil {
+			if ts2, got2, err := decodeResults(encodeResults(ts, got), n); err != nil || ts != ts2 || !reflect.DeepEqual(got, got2) {
+				t.Fatalf("results %x do not round-trip: %v", b, err)
+			}
+		}
+	})
+}

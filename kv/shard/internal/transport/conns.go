@@ -1,0 +1,149 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+)
+
+// Conns tracks the incoming and outgoing connections of one replica, so that all of them can be
+// closed at once. It is also the net.Listener for the replica's Raft connections.
+type Conns struct {
+	cfg     *Config
+	shard   uint32
+	replica string
+
+	incoming chan net.Conn
+	ctx      context.Context
+	cancel   context.CancelFunc
+	serving  sync.WaitGroup // counts incoming connections
+
+	mu       sync.Mutex
+	open     map[*trackedConn]struct{} // nil after Close
+	accepted int
+}
+
+// NewConns returns an empty set of connections for a local replica.
+func (h *Host) NewConns(shard uint32, replica string) *Conns {
+	c := &Conns{cfg: &h.cfg, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{}}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c
+}
+
+type trackedConn struct {
+	net.Conn
+	target string // the dialed replica, or "" for an incoming connection
+	close  func() error
+}
+
+func (c *trackedConn) Close() error { return c.close() }
+
+// track registers conn, or closes it and returns an error.
+func (c *Conns) track(conn net.Conn, target string) (net.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.open == nil:
+		return nil, errors.Join(net.ErrClosed, conn.Close())
+	case target == "" && c.accepted >= maxAccepted:
+		return nil, errors.Join(errTooManyConns, conn.Close())
+	case target == "":
+		c.accepted++
+		c.serving.Add(1)
+	}
+	tracked := &trackedConn{Conn: conn, target: target}
+	tracked.close = sync.OnceValue(func() error {
+		defer c.untrack(tracked)
+		return conn.Close()
+	})
+	c.open[tracked] = struct{}{}
+	return tracked, nil
+}
+
+func (c *Conns) untrack(conn *trackedConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.open, conn)
+	if conn.target == "" {
+		c.accepted--
+		c.serving.Done()
+	}
+}
+
+// Dial connects to another replica of the shard. ctx must have a deadline.
+func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
+	conn, err := c.cfg.dial(ctx, ids.Node(target))
+	if err == nil {
+		conn, err = c.track(conn, target)
+	}
+	if err == nil {
+		if err = (handshake{purpose, c.cfg.ClusterID, c.shard, target}).send(ctx, conn); err == nil {
+			return conn, nil
+		}
+		_ = conn.Close()
+	}
+	return nil, fmt.Errorf("shard %v: connect to replica %s: %w", ids.Shard(c.shard), target, err)
+}
+
+// HasOutgoing reports whether a connection to a matching replica is open.
+func (c *Conns) HasOutgoing(match func(replica string) bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for conn := range c.open {
+		if conn.target != "" && match(conn.target) {
+			return true
+		}
+	}
+	return false
+}
+
+// AbortIncoming breaks the incoming connections that are currently open.
+func (c *Conns) AbortIncoming() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for conn := range c.open {
+		if conn.target == "" {
+			_ = conn.Conn.Close()
+		}
+	}
+}
+
+// Close breaks all connections and rejects new ones. It is idempotent.
+func (c *Conns) Close() error {
+	c.cancel()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for conn := range c.open {
+		_ = conn.Conn.Close()
+	}
+	c.open = nil
+	return nil
+}
+
+// Context returns a context that Close cancels.
+func (c *Conns) Context() context.Context { return c.ctx }
+
+// Wait waits for the handlers of all incoming connections. It must be called after Close.
+func (c *Conns) Wait() { c.serving.Wait() }
+
+// Accept implements net.Listener.
+func (c *Conns) Accept() (net.Conn, error) {
+	select {
+	case conn := <-c.incoming:
+		return conn, nil
+	case <-c.ctx.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+// Addr returns the replica ID as an address.
+func (c *Conns) Addr() net.Addr { return replicaAddr(c.replica) }
+
+type replicaAddr string
+
+func (replicaAddr) Network() string  { return "liana" }
+func (a replicaAddr) String() string { return string(a) }

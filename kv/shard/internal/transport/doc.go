@@ -1,0 +1,33 @@
+// Package transport manages the connections between replicas. It does not import Raft.
+//
+// A Host is the endpoint of a node, and Conns holds the connections of one replica. A connection
+// carries Raft RPCs, probes, one snapshot, or the heartbeats of all groups between two nodes.
+//
+// In the formats below, sizes are in bytes and fixed-size integers are big-endian.
+//
+// # Handshake
+//
+// Every connection starts with a handshake that names its target, so a replica never receives
+// messages for another cluster or for its predecessor on the same node. Strings have a one-byte
+// length.
+//
+//	request:   Magic | version [1] | purpose [1] | cluster ID | shard [4] | target ID
+//	response:  reason for rejection, or the empty string
+//
+// # Probes
+//
+//	request:   sequence [8]
+//	response:  sequence | term | open term | applied index | last index | wall time in µs [8 each]
+//
+// # Heartbeats
+//
+// Results are in the order of the heartbeats. Integers and string lengths are uvarints.
+//
+//	request:    length [4] | timestamp | heartbeat...
+//	heartbeat:  shard | term | target ID | leader ID | term is open [1] | applied index | commit index
+//	response:   length [4] | timestamp | result...
+//	result:     00 | term | last index | success [1] | behind [1], or 01 | error
+//
+// The timestamp is from the responder's clock, and the next request echoes it. This proves to the
+// responder that the request's indexes were read after that time, without synchronized clocks.
+package transport

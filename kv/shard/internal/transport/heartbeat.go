@@ -1,0 +1,241 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+)
+
+// Heartbeat is the heartbeat of one leader to one follower.
+type Heartbeat struct {
+	Shard          uint32
+	Term           uint64
+	Target, Leader string // replica IDs
+	Progress       LeaderProgress
+}
+
+// LeaderProgress lets a follower determine how far behind it is.
+type LeaderProgress struct {
+	TermOpen                  bool // whether AppliedIndex covers all acknowledged writes
+	AppliedIndex, CommitIndex uint64
+}
+
+// HeartbeatResult is a follower's response to a Heartbeat.
+type HeartbeatResult struct {
+	Term, LastIndex uint64
+	Success         bool
+	Behind          bool // whether the follower's commit index is below the leader's
+	Err             error
+}
+
+type pendingHeartbeat struct {
+	heartbeat Heartbeat
+	progress  func(term uint64) LeaderProgress
+	result    chan HeartbeatResult
+}
+
+// coalesceDelay is how long a heartbeat waits for others, and how long a response waits for a busy
+// replica. Together these use half of the heartbeat timeout. A longer delay would save idle CPU,
+// but would cause elections on an overloaded machine.
+func (c *Config) coalesceDelay() time.Duration { return c.HeartbeatTimeout / 4 }
+
+// SendHeartbeat queues hb for the next message to its node and returns a channel that always
+// receives a result. progress supplies hb.Progress just before the message is sent.
+func (h *Host) SendHeartbeat(hb Heartbeat, progress func(term uint64) LeaderProgress) <-chan HeartbeatResult {
+	result := make(chan HeartbeatResult, 1)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ctx.Err() != nil {
+		result <- HeartbeatResult{Err: kv.ErrStopped}
+		return result
+	}
+	node := ids.Node(hb.Target)
+	if h.senders[node] == nil {
+		s := &heartbeatSender{cfg: &h.cfg, node: node, queue: newMailbox[pendingHeartbeat]()}
+		h.senders[node] = s
+		h.wg.Go(func() { s.run(h.ctx) })
+	}
+	h.senders[node].queue.put(pendingHeartbeat{hb, progress, result})
+	return result
+}
+
+// heartbeatSender coalesces the heartbeats to one node.
+type heartbeatSender struct {
+	cfg   *Config
+	node  string
+	queue *mailbox[pendingHeartbeat]
+
+	// These fields are owned by the run goroutine.
+	conn      net.Conn
+	timestamp uint64 // from the last response on conn, or 0
+}
+
+func (s *heartbeatSender) run(ctx context.Context) {
+	for s.queue.wait(ctx) {
+		select {
+		case <-time.After(s.cfg.coalesceDelay()):
+			s.send(ctx, s.queue.take(maxHeartbeats))
+		case <-ctx.Done():
+		}
+	}
+	s.closeConn()
+	for _, p := range s.queue.take(math.MaxInt) {
+		p.result <- HeartbeatResult{Err: kv.ErrStopped}
+	}
+}
+
+func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
+	results, err := s.roundTrip(ctx, batch)
+	if err != nil {
+		s.closeConn()
+		results = slices.Repeat([]HeartbeatResult{{Err: fmt.Errorf("heartbeat to node %s: %w", s.node, err)}}, len(batch))
+	}
+	for i, p := range batch {
+		p.result <- results[i]
+	}
+}
+
+func (s *heartbeatSender) roundTrip(ctx context.Context, batch []pendingHeartbeat) (results []HeartbeatResult, err error) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	if s.conn == nil {
+		conn, err := s.cfg.dial(ctx, s.node)
+		if err != nil {
+			return nil, err
+		}
+		s.conn = conn
+		if err := (handshake{forHeartbeats, s.cfg.ClusterID, 0, s.node}).send(ctx, conn); err != nil {
+			return nil, err
+		}
+	}
+	defer interruptOnDone(ctx, s.conn)()
+	heartbeats := make([]Heartbeat, len(batch))
+	for i, p := range batch {
+		heartbeats[i] = p.heartbeat
+		heartbeats[i].Progress = p.progress(p.heartbeat.Term) // This must be newer than s.timestamp.
+	}
+	if err := writeFrame(s.conn, encodeHeartbeats(s.timestamp, heartbeats)); err != nil {
+		return nil, err
+	}
+	frame, err := readFrame(s.conn)
+	if err != nil {
+		return nil, err
+	}
+	s.timestamp, results, err = decodeResults(frame, len(batch))
+	return results, err
+}
+
+func (s *heartbeatSender) closeConn() {
+	if s.conn != nil {
+		_ = s.conn.Close()
+		s.conn, s.timestamp = nil, 0
+	}
+}
+
+// serveHeartbeats starts a goroutine that serves conn and then checks whether its node is down.
+func (h *Host) serveHeartbeats(conn net.Conn) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.ctx.Err() != nil:
+		return kv.ErrStopped
+	case !h.heartbeatConns.TryAcquire(1):
+		return errTooManyConns
+	}
+	h.wg.Go(func() {
+		node := h.heartbeatLoop(conn)
+		h.heartbeatConns.Release(1)
+		if node != "" && h.refusesConnections(node) {
+			h.cfg.OnNodeDown(node)
+		}
+	})
+	return nil
+}
+
+// heartbeatLoop serves conn until it fails, and returns the remote node if that is known.
+func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
+	defer conn.Close()
+	defer interruptOnDone(h.ctx, conn)()
+	var silence *time.Timer // It outlives the connection, which a partition may break.
+	for {
+		frame, err := readFrame(conn)
+		if err != nil {
+			return remote
+		}
+		timestamp, heartbeats, err := decodeHeartbeats(frame)
+		if err != nil {
+			return remote
+		}
+		results := h.dispatchHeartbeats(timestamp, heartbeats)
+		if err := writeFrame(conn, encodeResults(uint64(time.Since(h.start)), results)); err != nil {
+			return remote
+		}
+		if silence != nil {
+			silence.Reset(h.cfg.HeartbeatTimeout)
+		} else if len(heartbeats) > 0 {
+			node := ids.Node(heartbeats[0].Leader)
+			remote, silence = node, time.AfterFunc(h.cfg.HeartbeatTimeout, func() { h.cfg.OnNodeSilent(node) })
+		}
+	}
+}
+
+// dispatchHeartbeats passes heartbeats to their replicas. It waits only briefly, because a replica
+// that is saving a term to a stalled disk must not delay the heartbeats of all other groups.
+func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []HeartbeatResult {
+	var since time.Time
+	if timestamp > 0 && timestamp <= uint64(time.Since(h.start)) {
+		since = h.start.Add(time.Duration(timestamp))
+	}
+	pending := make([]chan HeartbeatResult, len(heartbeats))
+	for i, hb := range heartbeats {
+		pending[i] = make(chan HeartbeatResult, 1)
+		if replica, err := h.cfg.Lookup(hb.Shard, hb.Target); err != nil {
+			pending[i] <- HeartbeatResult{Err: err}
+		} else {
+			replica.HandleHeartbeat(hb, since, pending[i])
+		}
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.coalesceDelay())
+	defer cancel()
+	results := make([]HeartbeatResult, len(heartbeats))
+	for i, result := range pending {
+		select {
+		case results[i] = <-result:
+		case <-ctx.Done():
+			if results[i].Err = errors.New("the replica is busy"); len(result) > 0 {
+				results[i] = <-result
+			}
+		}
+	}
+	return results
+}
+
+// refusesConnections reports whether no process listens on a node's port. It tries several times,
+// because an exiting process may close its connections before its listener.
+func (h *Host) refusesConnections(node string) bool {
+	for _, delay := range []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond} {
+		select {
+		case <-time.After(delay):
+		case <-h.ctx.Done():
+			return false
+		}
+		ctx, cancel := context.WithTimeout(h.ctx, Timeout)
+		conn, err := h.cfg.dial(ctx, node)
+		cancel()
+		switch {
+		case err == nil:
+			_ = conn.Close()
+		case errors.Is(err, syscall.ECONNREFUSED):
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,118 @@
+package shard
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv"
+)
+
+// The commit index can point to a no-op or barrier, which is never applied. A read must not wait
+// for it.
+func TestReadIndexOnIdleSoleVoter(t *testing.T) {
+	r := newMemNode(t, nil).start(1)
+	r.close()
+	r.start(1)
+	s := r.shards[1]
+	if err := s.raft().Barrier(time.Second).Error(); err != nil {
+		t.Fatal(err)
+	}
+	before := s.Status()
+	if before.Commit <= before.Applied {
+		t.Fatalf("setup: commit index %d is not above applied index %d", before.Commit, before.Applied)
+	}
+	if err := s.ReadIndex(ctx(t)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReadIndexCallsShareNextRound(t *testing.T) {
+	var c readIndexer
+	var mu sync.Mutex
+	start := 0
+	gate := make(chan struct{})
+	verify := func() error {
+		mu.Lock()
+		start++
+		mu.Unlock()
+		<-gate
+		return nil
+	}
+	rounds := func() int { mu.Lock(); defer mu.Unlock(); return start }
+	first, _ := c.join(verify)
+	eventually(t, "the first round to start", func() bool { return rounds() == 1 })
+	second, _ := c.join(verify)
+	third, _ := c.join(verify)
+	if second == first || second != third {
+		t.Fatal("later calls must share a round that has not started yet")
+	}
+	close(gate)
+	<-third.done
+	c.wg.Wait()
+	if rounds() != 2 {
+		t.Errorf("%d rounds, want 2", rounds())
+	}
+}
+
+// ReadIndex must fail on a deposed leader, even if its lease is still valid and a learner still
+// responds.
+func TestReadIndexIgnoresLearners(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 4, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
+		for _, r := range tc.nodes {
+			tc.open(r)
+		}
+		tc.nodes[0].startShard(1)
+		tc.must(tc.nodes[0].shards[1].WaitForLeadership(ctx(t)))
+		for _, r := range tc.nodes[1:3] {
+			tc.join(r)
+		}
+		learner, err := tc.nodes[3].node.NewReplica(1)
+		tc.must(err)
+		tc.startJoined(tc.nodes[3])
+		old := tc.leader()
+		tc.must(old.AddLearner(ctx(t), learner))
+		tc.add("a")
+		tc.waitForConvergence()
+
+		for _, voter := range []int{2, 3} { // n1 and n4 on one side, n2 and n3 on the other
+			for _, lost := range []int{1, 4} {
+				tc.setBlocked(true, lost, voter)
+				tc.setBlocked(true, voter, lost)
+			}
+		}
+		next := tc.nodes[1].shards[1]
+		next.raft().ForceElection()
+		tc.must(next.WaitForLeadership(ctx(t)))
+		if v, err := next.Propose(ctx(t), []byte("a")); err != nil || v != int64(2) {
+			t.Fatal(v, err)
+		}
+		if old.raft().State() != raft.Leader {
+			t.Fatal("setup: the old leader has already stepped down")
+		}
+		if err := old.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
+			t.Errorf("ReadIndex on the old leader = %v with a = %d, want ErrNotLeader", err, tc.nodes[0].machines[1].get("a"))
+		}
+		if err := next.ReadIndex(ctx(t)); err != nil {
+			t.Errorf("ReadIndex on the new leader: %v", err)
+		}
+	})
+}
+
+func TestReadIndexOnIdleGroup(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withLongTimeouts).bootstrap()
+		tc.close(tc.nodes[0])
+		l := tc.leader()
+		tc.must(l.raft().Barrier(time.Second).Error())
+		st := l.Status()
+		if st.Commit <= st.Applied {
+			t.Fatalf("setup: commit index %d is not above applied index %d", st.Commit, st.Applied)
+		}
+		tc.must(l.ReadIndex(ctx(t)))
+	})
+}

@@ -1,0 +1,146 @@
+package shard
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+)
+
+// NewReplica creates an empty local replica that can join an existing group, and returns its ID. If
+// the replica already exists, it returns the existing ID.
+func (n *Node) NewReplica(shard uint32) (string, error) {
+	n.replicaMu.Lock()
+	defer n.replicaMu.Unlock()
+	row, err := readUsableReplica(n.cfg.State, shard)
+	if errors.Is(err, ErrNoReplica) {
+		row, err = n.createReplica(shard, replicaJoined)
+	}
+	if err != nil {
+		return "", err
+	}
+	return ids.Replica(n.identity.nodeID, row.number), nil
+}
+
+// createReplica creates a replica with a new number, so that it inherits no log or vote.
+func (n *Node) createReplica(shard uint32, origin replicaOrigin) (replicaRow, error) {
+	row := replicaRow{origin: origin, number: randomNumber()}
+	if err := raftlog.Clear(n.cfg.Log, shard); err != nil {
+		return row, err
+	}
+	return row, writeReplica(n.cfg.State, shard, row)
+}
+
+func writeReplica(state kv.Store, shard uint32, row replicaRow) error {
+	if err := setSync(state, stateRowKey(stateReplica, shard), row.encode()); err != nil {
+		return fmt.Errorf("shard %v: write replica row: %w", ids.Shard(shard), err)
+	}
+	return nil
+}
+
+func readReplica(state kv.Reader, shard uint32) (row replicaRow, err error) {
+	b, err := state.Get(nil, stateRowKey(stateReplica, shard))
+	if errors.Is(err, kv.ErrNotFound) {
+		return row, fmt.Errorf("shard %v: %w", ids.Shard(shard), ErrNoReplica)
+	}
+	if err == nil {
+		row, err = decodeReplicaRow(b)
+	}
+	if err != nil {
+		return row, fmt.Errorf("shard %v: read replica row: %w", ids.Shard(shard), err)
+	}
+	return row, nil
+}
+
+// readUsableReplica is like readReplica, but treats an interrupted bootstrap as ErrNoReplica. Raft
+// saves the term before the first entry, and can neither bootstrap nor elect after a crash in between.
+func readUsableReplica(state kv.Reader, shard uint32) (replicaRow, error) {
+	row, err := readReplica(state, shard)
+	if err == nil && row.origin == replicaBootstrapping {
+		err = fmt.Errorf("shard %v: %w", ids.Shard(shard), ErrNoReplica)
+	}
+	return row, err
+}
+
+// Replicas returns the IDs of the shards that have a replica on this node, in ascending order.
+func (n *Node) Replicas() ([]uint32, error) { return listReplicas(n.cfg.State) }
+
+func listReplicas(state kv.Reader) ([]uint32, error) {
+	it, err := state.NewIter(kv.PrefixSpan([]byte{statePrefix, stateReplica}))
+	if err != nil {
+		return nil, fmt.Errorf("replica rows: %w", err)
+	}
+	var out []uint32
+	for ok := it.First(); ok; ok = it.Next() {
+		out = append(out, shardOfRow(it.Key()))
+	}
+	if err := errors.Join(it.Error(), it.Close()); err != nil {
+		return nil, fmt.Errorf("replica rows: %w", err)
+	}
+	return out, nil
+}
+
+// ReplicaOf returns the ID of the local replica of a shard, running or not, or "" if there is none.
+func (n *Node) ReplicaOf(shard uint32) (string, error) {
+	row, err := readReplica(n.cfg.State, shard)
+	if errors.Is(err, ErrNoReplica) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	return ids.Replica(n.identity.nodeID, row.number), nil
+}
+
+// DestroyReplica deletes the state, metadata and log of a stopped replica. parts are the spans of
+// its state. It returns ErrRunning if the replica has not fully stopped.
+//
+// If corrupt is set, the spans are excised, so that not even compactions read them again. That
+// flushes the whole store, so healthy data is deleted normally.
+func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) error {
+	n.replicaMu.Lock()
+	defer n.replicaMu.Unlock()
+	if err := n.checkNotRunning(shard); err != nil {
+		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
+	}
+	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
+	// Delete the state first. Without the replica row, the rest is never used again.
+	parts.Local = slices.Clone(parts.Local)
+	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
+		key := stateRowKey(row, shard)
+		parts.Local = append(parts.Local, kv.Span{Lower: key, Upper: append(bytes.Clone(key), 0)})
+	}
+	remove := deleteParts
+	if corrupt {
+		remove = exciseParts
+	}
+	if err := remove(n.cfg.State, parts); err != nil {
+		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
+	}
+	n.stable.DropReplica(replica)
+	return raftlog.Clear(n.cfg.Log, shard)
+}
+
+func deleteParts(store kv.Store, parts kv.SpanSet) error {
+	b := store.NewBatch()
+	var err error
+	for _, span := range parts.Spans() {
+		err = errors.Join(err, b.DeleteRange(span))
+	}
+	if err == nil {
+		err = b.Commit(kv.Sync)
+	}
+	return errors.Join(err, b.Close())
+}
+
+func exciseParts(store kv.Store, parts kv.SpanSet) error {
+	r, err := store.Replace(parts)
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.Commit(nil), r.Close())
+}
