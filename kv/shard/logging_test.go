@@ -1,62 +1,72 @@
 package shard
 
 import (
-	"context"
+	"errors"
 	"log/slog"
-	"slices"
+	"math"
+	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
-// errorLog is a slog.Handler that records messages at level ERROR.
-type errorLog struct {
-	slog.Handler
-	mu   *sync.Mutex
-	seen *[]string
+// logBuffer collects log output from several goroutines.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
 }
 
-func newErrorLog() errorLog { return errorLog{slog.DiscardHandler, new(sync.Mutex), new([]string)} }
-
-func (e errorLog) Enabled(context.Context, slog.Level) bool { return true }
-func (e errorLog) WithAttrs([]slog.Attr) slog.Handler       { return e }
-func (e errorLog) WithGroup(string) slog.Handler            { return e }
-
-func (e errorLog) Handle(_ context.Context, r slog.Record) error {
-	if r.Level >= slog.LevelError {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		*e.seen = append(*e.seen, errorText(r))
-	}
-	return nil
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
 }
 
-func (e errorLog) texts() []string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return slices.Clone(*e.seen)
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
-// A node that is stopped logs no errors for the connections that end with it.
+func (b *logBuffer) capture(c *NodeConfig) { c.Logger = slog.New(slog.NewTextHandler(b, nil)) }
+
 func TestShutdownLogsNoErrors(t *testing.T) {
-	logs := map[string]errorLog{}
-	tc := newCluster(t, 3, func(c *NodeConfig) {
-		logs[c.NodeID] = newErrorLog()
-		c.Logger = slog.New(logs[c.NodeID])
-	}).bootstrap()
+	var logs logBuffer
+	tc := newCluster(t, 3, logs.capture).bootstrap()
 	tc.add("a")
 	tc.waitForConvergence()
-	stopped := logs[tc.nodes[0].node.ID()]
-	before := len(stopped.texts())
 	tc.close(tc.nodes[0])
-	if got := stopped.texts()[before:]; len(got) > 0 {
-		t.Errorf("errors logged in a stop: %q", got)
+	if got := logs.String(); strings.Contains(got, "level=ERROR") {
+		t.Errorf("got errors in the log:\n%s", got)
 	}
 }
 
-func errorText(r slog.Record) string {
-	text := r.Message
-	for a := range r.Attrs {
-		text += " " + a.String()
+func TestPeerOutageLogsOneWarning(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		var logs logBuffer
+		tc := newCluster(t, 3, logs.capture).bootstrap()
+		tc.close(tc.nodes[2])
+		tc.add("a")
+		time.Sleep(2 * time.Second)
+		tc.open(tc.nodes[2])
+		tc.startJoined(tc.nodes[2])
+		time.Sleep(time.Second)
+		for text, want := range map[string]int{"level=ERROR": 0, "level=WARN": 1, "is unreachable": 1, "is reachable again": 1} {
+			if got := strings.Count(logs.String(), text); got != want {
+				t.Errorf("got %q %d times, want %d:\n%s", text, got, want, &logs)
+			}
+		}
+	})
+}
+
+func TestCatalogIsLoggedByName(t *testing.T) {
+	var logs logBuffer
+	r := newMemNode(t, logs.capture)
+	r.open()
+	r.startShard(math.MaxUint32)
+	r.shards[math.MaxUint32].Fail(errors.New("test failure"))
+	<-r.shards[math.MaxUint32].done
+	if got := logs.String(); !strings.Contains(got, "shard=catalog") || strings.Contains(got, "4294967295") {
+		t.Errorf("want shard=catalog and no numeric ID in the log:\n%s", got)
 	}
-	return text
 }

@@ -46,8 +46,16 @@ func (s *slogSink) Accept(_ string, libraryLevel hclog.Level, msg string, args .
 // errorLevel returns the level for a message that the library logs as an error.
 func errorLevel(msg string) slog.Level {
 	switch msg {
-	case "failed to heartbeat to", "peer has newer term, stopping replication":
+	case "failed to heartbeat to", "failed to appendEntries to", "failed to pipeline appendEntries",
+		"failed to start pipeline replication to", "failed to accept connection",
+		"failed to decode incoming command", "failed to flush response":
+		return slog.LevelDebug // The transport reports an unreachable node once, not per shard and attempt.
+	case "failed to get log":
+		return slog.LevelDebug // A snapshot follows. The guard reports real read errors.
+	case "peer has newer term, stopping replication":
 		return slog.LevelInfo
+	case "failed to make requestVote RPC", "failed to send snapshot to", "failed to install snapshot":
+		return slog.LevelWarn
 	}
 	return slog.LevelError
 }

@@ -74,8 +74,9 @@ type heartbeatSender struct {
 	queue *mailbox[pendingHeartbeat]
 
 	// These fields are owned by the run goroutine.
-	conn      net.Conn
-	timestamp uint64 // from the last response on conn, or 0
+	conn        net.Conn
+	timestamp   uint64 // from the last response on conn, or 0
+	unreachable bool
 }
 
 func (s *heartbeatSender) run(ctx context.Context) {
@@ -98,6 +99,13 @@ func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
 		s.closeConn()
 		results = slices.Repeat([]HeartbeatResult{{Err: fmt.Errorf("heartbeat to node %s: %w", s.node, err)}}, len(batch))
 	}
+	switch {
+	case err != nil && !s.unreachable && ctx.Err() == nil:
+		s.cfg.Logger.Warn("peer node is unreachable", "peer", s.node, "error", err)
+	case err == nil && s.unreachable:
+		s.cfg.Logger.Info("peer node is reachable again", "peer", s.node)
+	}
+	s.unreachable = err != nil
 	for i, p := range batch {
 		p.result <- results[i]
 	}
