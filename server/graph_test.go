@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
@@ -37,7 +38,7 @@ func openGraph(t *testing.T) routedStore {
 		_ = state.Close()
 	})
 	replicas := func(uint32) []string { return nil }
-	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g}}
+	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g, store.NewChecker(g)}}
 }
 
 // routedStore has the methods of a router, and those of its store that the router lacks.
@@ -47,7 +48,10 @@ type routedStore struct {
 }
 
 // localStore embeds the store one level deeper, so that the router's methods take precedence.
-type localStore struct{ *store.Store }
+type localStore struct {
+	*store.Store
+	*check.Checker
+}
 
 // Negative and far-future times, such as those in nanoseconds, are rejected. All other times are
 // stored unchanged.
@@ -213,12 +217,12 @@ func TestServicesWithRealGraph(t *testing.T) {
 		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 6}, RequestId: "once",
 	})
 	wantError(t, err, codes.FailedPrecondition, "REQUEST_ID_REUSED", "")
-	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
+	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for {
-		m, err := check.Recv()
+		m, err := checkStream.Recv()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
@@ -44,20 +44,20 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	}
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
-		f.onCheck = func(context.Context, func(store.CheckProgress)) (store.CheckReport, error) { panic("injected") }
+		f.onCheck = func(context.Context, func(check.CheckProgress)) (check.CheckReport, error) { panic("injected") }
 	})
-	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
+	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = check.Recv()
+	_, err = checkStream.Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	r.fake.hook(func(f *fakeBackend) { f.onCheck = nil })
 	if _, err = r.graph.HasEdge(ctx, hasRequest); err != nil {
 		t.Errorf("after the panics: %v", err)
 	}
-	if check, err = r.admin.Check(ctx, &pb.CheckRequest{}); err == nil {
-		_, err = check.Recv()
+	if checkStream, err = r.admin.Check(ctx, &pb.CheckRequest{}); err == nil {
+		_, err = checkStream.Recv()
 	}
 	if err != nil {
 		t.Errorf("a check after the panics: %v", err)
@@ -153,18 +153,18 @@ func TestConcurrentScanLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release := make(chan struct{})
 	r.fake.hook(func(f *fakeBackend) {
-		f.onCheck = func(_ context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
-			progress(store.CheckProgress{})
+		f.onCheck = func(_ context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
+			progress(check.CheckProgress{})
 			<-release
-			return store.CheckReport{}, nil
+			return check.CheckReport{}, nil
 		}
 	})
 	for i := range maxScans + 1 {
-		check, err := r.admin.Check(ctx, &pb.CheckRequest{})
+		checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err = check.Recv(); i < maxScans && err != nil {
+		if _, err = checkStream.Recv(); i < maxScans && err != nil {
 			t.Fatal(err)
 		} else if i == maxScans {
 			wantError(t, err, codes.ResourceExhausted, "TOO_MANY_SCANS", "")

@@ -146,9 +146,9 @@ func TestSlowConsumerIsDisconnected(t *testing.T) {
 	addManyEdges(r.fake)
 	first, second := openStalledExport(t, r), openStalledExport(t, r)
 	waitFor(t, "a check to be admitted", func() bool {
-		check, err := r.admin.Check(testCtx(t), &pb.CheckRequest{})
+		checkStream, err := r.admin.Check(testCtx(t), &pb.CheckRequest{})
 		if err == nil {
-			_, err = check.Recv()
+			_, err = checkStream.Recv()
 		}
 		return err == nil
 	})

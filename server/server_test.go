@@ -310,15 +310,15 @@ func TestAdmin(t *testing.T) {
 	if err != nil || st.Version != "test" || st.ClusterId != "c" || len(st.Shards) != 2 || st.Shards[1].Fault != "injected" || st.Shards[1].FirstSlot != 2048 {
 		t.Fatalf("status: %v, %v", st, err)
 	}
-	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
+	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, err := check.Recv()
+	first, err := checkStream.Recv()
 	if err != nil || first.Done || first.ListsTotal != 2 {
 		t.Fatalf("first Check message = %v, %v; want progress", first, err)
 	}
-	if last, err := check.Recv(); err != nil || !last.Done || last.Edges != 6 {
+	if last, err := checkStream.Recv(); err != nil || !last.Done || last.Edges != 6 {
 		t.Fatalf("last Check message = %v, %v; want a report with 6 edges", last, err)
 	}
 	whole, err := r.admin.Check(ctx, &pb.CheckRequest{Cluster: true})

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -149,10 +149,10 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 			<-release
 			return []graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, nil
 		}
-		f.onCheck = func(ctx context.Context, _ func(store.CheckProgress)) (store.CheckReport, error) {
+		f.onCheck = func(ctx context.Context, _ func(check.CheckProgress)) (check.CheckReport, error) {
 			entered <- struct{}{}
 			<-ctx.Done()
-			return store.CheckReport{}, ctx.Err()
+			return check.CheckReport{}, ctx.Err()
 		}
 	})
 	var wg sync.WaitGroup
@@ -169,7 +169,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 	}
 	sendBatch(t, busy, 1, like(1, 1))
 	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
-	check, err := r.admin.Check(ctx, &pb.CheckRequest{})
+	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		_, err := s.Recv()
 		wantError(t, err, codes.Unavailable, "STOPPING", "")
 	}
-	_, err = check.Recv()
+	_, err = checkStream.Recv()
 	wantError(t, err, codes.Unavailable, "STOPPING", "")
 	_, err = reflect.Recv()
 	wantError(t, err, codes.Unavailable, "STOPPING", "")

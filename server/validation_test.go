@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -151,7 +151,7 @@ func TestInvalidRequestsReportField(t *testing.T) {
 					}
 				})
 			}
-			report, err := b.Check(testCtx(t), func(store.CheckProgress) {})
+			report, err := b.Check(testCtx(t), func(check.CheckProgress) {})
 			if err != nil || (name == "graph" && report.Edges+report.Counters != 0) {
 				t.Errorf("invalid requests changed data: %+v, %v", report, err)
 			}

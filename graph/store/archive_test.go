@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
@@ -22,7 +23,7 @@ import (
 
 // savedShard is a shard of a backup that lies in memory.
 type savedShard struct {
-	ArchivedShard
+	archive.ArchivedShard
 	blocks [][]byte
 }
 
@@ -77,7 +78,7 @@ func (w *world) save(name uint64) []savedShard {
 	states := w.freeze(name, CheckCut)
 	var out []savedShard
 	for _, c := range w.g.Owners() {
-		s := savedShard{ArchivedShard: ArchivedShard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
+		s := savedShard{ArchivedShard: archive.ArchivedShard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
 			b, err := w.g.ReadFrozen(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
 			graphtest.Must(w.t, err)
@@ -93,9 +94,10 @@ func (w *world) save(name uint64) []savedShard {
 }
 
 // unsettled loads a backup.
-func unsettled(t testing.TB, shards []savedShard) *Archive {
+func unsettled(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
-	a := NewArchive(kv.NewMem(graph.Merger()))
+	db := kv.NewMem(graph.Merger())
+	a := &testArchive{archive.NewArchive(db), db}
 	for _, s := range shards {
 		graphtest.Must(t, a.Load(s.ArchivedShard, func(add func(key, value []byte) error) error {
 			for _, b := range s.blocks {
@@ -110,7 +112,7 @@ func unsettled(t testing.TB, shards []savedShard) *Archive {
 }
 
 // archive loads a backup and proves it.
-func archive(t testing.TB, shards []savedShard) *Archive {
+func verifiedArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	a := unsettled(t, shards)
 	graphtest.Must(t, a.Settle(context.Background()))
@@ -210,7 +212,7 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 		func() {
 			rest.Lock()
 			defer rest.Unlock()
-			a := archive(t, saved)
+			a := verifiedArchive(t, saved)
 			for i, n := range before {
 				list, err := edgelist.Open(&codec.UncachedSource{Key: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: like, Dir: graph.Out}, Rows: a.store})
 				graphtest.Must(t, err)
@@ -240,7 +242,7 @@ func TestABackupSaysWhatTheStoreSays(t *testing.T) {
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 	}, "a request")
 	graphtest.Must(t, err)
-	a := archive(t, w.save(1))
+	a := verifiedArchive(t, w.save(1))
 	if got, want := saying(t, a.store), saying(t, w.state); got != want {
 		t.Fatalf("the backup says\n%.2000s\nand the store\n%.2000s", got, want)
 	}
@@ -256,4 +258,10 @@ func mustPropsOf(t testing.TB, props map[string]string) []byte {
 	b, err := graph.EncodeProps(props)
 	graphtest.Must(t, err)
 	return b
+}
+
+// testArchive is an archive with its underlying store.
+type testArchive struct {
+	*archive.Archive
+	store kv.Store
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
@@ -16,9 +17,9 @@ import (
 // sumsOfAll adds up what all shards of a graph say.
 func sumsOfAll(t *testing.T, g *Store, seed uint64) []uint64 {
 	t.Helper()
-	sums := make([]uint64, checkBuckets)
+	sums := make([]uint64, 1<<18)
 	for id := range g.cfg.Shards {
-		part, err := g.SumDerived(context.Background(), uint32(id), seed)
+		part, err := NewChecker(g).SumDerived(context.Background(), uint32(id), seed)
 		graphtest.Must(t, err)
 		for i := range sums {
 			sums[i] += part[i]
@@ -33,7 +34,7 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 	d := damagedStore(t)
 	d.w.open()
 	settleAll(t, d.w)
-	if bad := SuspectSums(sumsOfAll(t, d.w.g, 7)); len(bad) > 0 {
+	if bad := check.SuspectSums(sumsOfAll(t, d.w.g, 7)); len(bad) > 0 {
 		t.Fatalf("sums %v are not 0", bad)
 	}
 	d.w.close()
@@ -42,7 +43,7 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 	graphtest.Must(t, err)
 	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(key, row)) })
 	d.w.open()
-	bad := SuspectSums(sumsOfAll(t, d.w.g, 7))
+	bad := check.SuspectSums(sumsOfAll(t, d.w.g, 7))
 	if len(bad) != 1 {
 		t.Fatalf("sums %v are not 0, want one", bad)
 	}
@@ -53,14 +54,14 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 }
 
 // proveDerived asks all shards of a graph.
-func proveDerived(t *testing.T, g *Store, sums []uint32) []DerivedFault {
+func proveDerived(t *testing.T, g *Store, sums []uint32) []check.DerivedFault {
 	t.Helper()
 	var ids []uint32
 	for id := range g.cfg.Shards {
 		ids = append(ids, uint32(id))
 	}
-	wrong, settled, err := ProveDerived(context.Background(), ids, 7, sums, func(want DerivedWant) (*DerivedParts, error) {
-		return g.FindDerived(context.Background(), want)
+	wrong, settled, err := check.ProveDerived(context.Background(), ids, 7, sums, func(want check.DerivedWant) (*check.DerivedParts, error) {
+		return NewChecker(g).FindDerived(context.Background(), want)
 	})
 	graphtest.Must(t, err)
 	if !settled {
@@ -75,7 +76,7 @@ func TestDerivedCountersAreProvenUnderLoad(t *testing.T) {
 	w := newWorld(t, true, nil)
 	like, published := w.edgeType("like"), w.edgeType("published")
 	var all []uint32
-	for i := range uint32(checkBuckets) {
+	for i := range uint32(1 << 18) {
 		all = append(all, i)
 	}
 	for note := uint64(1); note <= 20; note++ {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
@@ -170,19 +171,19 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			t.Parallel()
 			d := damagedStore(t)
 			damage(d)
-			r, err := CheckStore(context.Background(), d.store, 4, nil)
+			r, err := check.CheckStore(context.Background(), d.store, nil)
 			graphtest.Must(t, err)
 			expectFinding(t, "store", r, want)
 
 			d.w.open()
-			r, err = d.w.g.Check(context.Background(), nil)
+			r, err = NewChecker(d.w.g).Check(context.Background(), nil)
 			graphtest.Must(t, err)
 			expectFinding(t, "graph", r, want)
 		})
 	}
 }
 
-func expectFinding(t *testing.T, where string, r CheckReport, want string) {
+func expectFinding(t *testing.T, where string, r check.CheckReport, want string) {
 	t.Helper()
 	if r.Faults == 0 || !strings.Contains(strings.Join(r.Findings, "\n"), want) {
 		t.Errorf("%s: %q was expected, found %d: %q", where, want, r.Faults, r.Findings)
@@ -196,7 +197,7 @@ func TestCheckTellsADamagedListOnce(t *testing.T) {
 	rows := d.rows(d.store, d.like.InverseList(1))
 	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[1][0], []byte("no page"))) })
 	d.lose(d.like.InverseList(3))
-	r, err := CheckStore(context.Background(), d.store, 4, nil)
+	r, err := check.CheckStore(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
 	expectFinding(t, "store", r, "list ")
 	expectFinding(t, "store", r, "peer 3: the other end lacks it")
@@ -212,7 +213,7 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 	w := newWorld(t, true, nil)
 	like := w.edgeType("like")
 	def, _ := w.g.Schema().EdgeTypeByID(like)
-	const notes = maxDoubts + 100
+	const notes = 1<<14 + 100
 	var batch []graph.Mutation
 	for i := uint64(1); i <= notes; i++ {
 		batch = append(batch, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1, Dst: i, Time: 1})
@@ -224,9 +225,9 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 	d := &damaged{t: t, store: w.state}
 	w.close()
 	d.lose(def.ForwardList(1))
-	r, err := CheckStore(context.Background(), d.store, 4, nil)
+	r, err := check.CheckStore(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
-	if r.Faults != notes+1 || len(r.Findings) != maxFindings { // each edge, and the shard's total
+	if r.Faults != notes+1 || len(r.Findings) != 1000 { // each edge, and the shard's total
 		t.Errorf("%d faults, %d told; %d edges lack an end", r.Faults, len(r.Findings), notes)
 	}
 }
@@ -256,7 +257,7 @@ func TestCheckBesideWrites(t *testing.T) {
 		})
 	}
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); {
-		r, err := w.g.Check(context.Background(), nil)
+		r, err := NewChecker(w.g).Check(context.Background(), nil)
 		graphtest.Must(t, err)
 		if r.Faults > 0 {
 			t.Errorf("beside writes: %d faults: %q", r.Faults, r.Findings)

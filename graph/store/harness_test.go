@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -130,9 +131,9 @@ func (w *world) reopen() {
 }
 
 // check fails the test unless the audit is clean.
-func (w *world) check() CheckReport {
+func (w *world) check() check.CheckReport {
 	w.t.Helper()
-	r, err := w.g.Check(context.Background(), nil)
+	r, err := NewChecker(w.g).Check(context.Background(), nil)
 	graphtest.Must(w.t, err)
 	for _, mb := range w.g.replicas() {
 		if n := mb.views.Mismatches.Load(); n > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -79,7 +80,7 @@ func recoverWorld(t *testing.T, w *world, had map[graph.ListKey][]edgelist.Edge,
 	node, err := shard.OpenNode(shard.NodeConfig{State: w.state, Log: w.log, StablePath: filepath.Join(w.dir, "raft.db")})
 	graphtest.Must(t, err)
 	defer node.Close()
-	lost, _, err := FindLostLists(t.Context(), w.state, node, 4)
+	lost, _, err := check.FindLostLists(t.Context(), w.state, node)
 	graphtest.Must(t, err)
 	if len(lost) != len(want) {
 		t.Fatalf("%d lists are lost, want %d", len(lost), len(want))
@@ -94,5 +95,5 @@ func recoverWorld(t *testing.T, w *world, had map[graph.ListKey][]edgelist.Edge,
 			t.Errorf("list %v: %+v, had %+v", l, got, before)
 		}
 	}
-	graphtest.Must(t, RecoverLists(w.state, node, 4, lost))
+	graphtest.Must(t, check.RecoverLists(w.state, node, lost))
 }

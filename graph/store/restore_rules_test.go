@@ -53,7 +53,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 func TestAWatchGoesOnAtAGatewayThatDoesNotKnowOfARestore(t *testing.T) {
 	w := newWorld(t, true, func(c *Config) { c.StaleReads = 10 * time.Millisecond })
 	founding := w.g.Timeline()
-	w.stage(5, archive(t, w.save(1)), 1<<20)
+	w.stage(5, verifiedArchive(t, w.save(1)), 1<<20)
 	graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
 	w.restored(5)
 	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv/backup"
 )
 
 // stage brings the rows of an archive to all shards, in parts of some size.
-func (w *world) stage(id uint64, a *Archive, size int) {
+func (w *world) stage(id uint64, a *testArchive, size int) {
 	w.t.Helper()
 	ctx := context.Background()
 	schema, position, err := a.Schema()
@@ -93,7 +94,7 @@ func filled(t *testing.T) *world {
 // A state comes to a cluster of another number of shards, which has one of its own and serves
 // it until all shards have the new one. Then the new one is all there is, on a new timeline.
 func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
-	a := archive(t, filled(t).save(1))
+	a := verifiedArchive(t, filled(t).save(1))
 	w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 3, 10*time.Millisecond })
 	like := w.edgeType("like")
 	var ms []graph.Mutation
@@ -133,7 +134,7 @@ func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	// Again, with a job at work: it goes on where it was.
 	_, err = w.g.VertexJob(context.Background(), graph.VertexHide, graph.Vertex{Type: 2, ID: 7})
 	graphtest.Must(t, err)
-	second := archive(t, w.save(2))
+	second := verifiedArchive(t, w.save(2))
 	w.stage(6, second, 1<<20)
 	graphtest.Must(t, w.g.CommitRestore(context.Background(), 6))
 	w.restored(6)
@@ -174,7 +175,7 @@ func (w *world) settleJobs() {
 
 // A restore that not all shards have goes nowhere, whoever wants it, and may be given up.
 func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
-	a := archive(t, filled(t).save(1))
+	a := verifiedArchive(t, filled(t).save(1))
 	w := newWorld(t, true, func(c *Config) { c.StaleReads = 10 * time.Millisecond })
 	ctx := context.Background()
 	schema, position, err := a.Schema()
@@ -273,7 +274,7 @@ func (s *shelf) read(name string) (out []savedShard, err error) {
 		return nil, err
 	}
 	for _, sh := range m.Shards {
-		saved := savedShard{ArchivedShard: ArchivedShard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
+		saved := savedShard{ArchivedShard: archive.ArchivedShard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
 		for _, b := range sh.Blocks {
 			content, err := s.dir.Read(&b)
 			if err != nil {
@@ -320,7 +321,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 		_, _, err := from.g.IncrBy(context.Background(), []graph.Increment{{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Delta: 1}}, "")
 		graphtest.Must(t, err)
 		id := uint64(round + 1)
-		a := archive(t, files.through(id, from.save(id)))
+		a := verifiedArchive(t, files.through(id, from.save(id)))
 		to.stage(id, a, 200<<10)
 		graphtest.Must(t, to.g.CommitRestore(context.Background(), id))
 		to.restored(id)
@@ -336,7 +337,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 
 // (CASES 24) Whenever the process is killed, there is the old state or the new one.
 func TestAKilledRestoreEndsAsOneState(t *testing.T) {
-	a := archive(t, filled(t).save(1))
+	a := verifiedArchive(t, filled(t).save(1))
 	want := saying(t, a.store)
 	seeds := int64(1)
 	if os.Getenv("LIANA_LONG") != "" {
@@ -378,7 +379,7 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 func TestAShardThatClosesLateIsOpenedAgain(t *testing.T) {
 	w := newWorld(t, true, nil)
 	ctx := context.Background()
-	w.stage(5, archive(t, w.save(1)), 1<<20)
+	w.stage(5, verifiedArchive(t, w.save(1)), 1<<20)
 	shards, err := w.g.LookAtRestore(ctx, 5)
 	graphtest.Must(t, err)
 	graphtest.Must(t, w.g.eachRestoring(ctx, 5, shards[1:2], codec.RestoreOpAbort))

@@ -9,6 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/state"
 )
 
 // Both destination shards of a batch split before they receive its inverse edges. Their streams are
@@ -47,4 +49,33 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 			}
 		}
 	})
+}
+
+// follower is a node of replicas that do not lead: they are put together from machines
+// that stand wherever a test left them.
+func follower(t *testing.T, machines ...*state.Machine) *Store {
+	t.Helper()
+	g := &Store{cfg: Config{Shards: len(machines)}}
+	for i, m := range machines {
+		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: outbox.New(m.Views(), nil)})
+	}
+	return g
+}
+
+// stubPeers responds to each delivery with the result for its destination shard.
+type stubPeers func(to uint32) codec.DeliverResult
+
+func (p stubPeers) Send(_ context.Context, to uint32, _ []byte) (outbox.Future, bool, error) {
+	return outbox.Completed{Value: p(to)}, false, nil
+}
+func (stubPeers) ProposeLocal(uint32, []byte) error { return nil }
+func (stubPeers) ObserveOwners(graph.Owners)        {}
+
+// startOutbox starts the outbox of shard 0 with the given streams.
+func startOutbox(t *testing.T, g *Store, p stubPeers, streams ...*codec.Stream) *outbox.Outbox {
+	mb := g.members[0].Load()
+	mb.outbox = outbox.New(mb.views, p)
+	mb.outbox.Start(0, streams)
+	t.Cleanup(mb.outbox.Stop)
+	return mb.outbox
 }

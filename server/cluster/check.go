@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -32,14 +32,14 @@ const (
 
 // Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. progress, if non-nil, reports on the local node.
-func (m *Member) Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error) {
+func (m *Member) Check(ctx context.Context, repair bool, progress func(check.CheckProgress)) (check.CheckReport, error) {
 	if repair {
 		if !m.repairing.TryLock() {
-			return store.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
+			return check.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
 		}
 		defer m.repairing.Unlock()
 	}
-	var repaired store.CheckReport
+	var repaired check.CheckReport
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
 		c := m.newCheck()
@@ -77,7 +77,7 @@ type pass struct {
 	node           func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
-	report  store.CheckReport
+	report  check.CheckReport
 	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
 }
 
@@ -85,7 +85,7 @@ func (m *Member) newCheck() *pass {
 	return &pass{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leaders: map[uint32]string{}, node: m.auditor}
 }
 
-func (c *pass) run(ctx context.Context, progress func(store.CheckProgress)) error {
+func (c *pass) run(ctx context.Context, progress func(check.CheckProgress)) error {
 	reports := c.m.poll(ctx, c.mp)
 	for _, n := range c.mp.Nodes {
 		if n.State != catalog.Removed && reports[n.ID] == nil {
@@ -130,7 +130,7 @@ func (c *pass) addFinding(format string, args ...any) {
 }
 
 // checkNodes runs the local check on all nodes concurrently.
-func (c *pass) checkNodes(ctx context.Context, progress func(store.CheckProgress)) error {
+func (c *pass) checkNodes(ctx context.Context, progress func(check.CheckProgress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
@@ -139,7 +139,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(store.CheckProgress
 		}
 		wg.Go(func() {
 			a, err := c.node(n.ID)
-			var r store.CheckReport
+			var r check.CheckReport
 			if err == nil {
 				r, err = a.Check(ctx, progress)
 			}
@@ -154,7 +154,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(store.CheckProgress
 	return errors.Join(errs...)
 }
 
-func (c *pass) mergeReport(node string, r store.CheckReport) {
+func (c *pass) mergeReport(node string, r check.CheckReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.Lists += r.Lists
@@ -200,7 +200,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	if err := c.m.replicas.shards.Seal(ctx, id, c.seed|1); err != nil {
 		return err
 	}
-	checksums := make([]store.Digest, len(nodes))
+	checksums := make([]check.Digest, len(nodes))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
@@ -234,10 +234,10 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 }
 
 // checksum returns the checksum of a node's replica. It waits for a lagging replica to catch up.
-func (c *pass) checksum(ctx context.Context, node string, id uint32) (store.Digest, error) {
+func (c *pass) checksum(ctx context.Context, node string, id uint32) (check.Digest, error) {
 	a, err := c.node(node)
 	if err != nil {
-		return store.Digest{}, err
+		return check.Digest{}, err
 	}
 	return a.Digest(ctx, id, c.seed|1)
 }

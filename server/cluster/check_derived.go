@@ -3,7 +3,7 @@ package cluster
 import (
 	"context"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -16,8 +16,8 @@ func (c *pass) checkDerivedCounters(ctx context.Context) error {
 	if err != nil || len(buckets) == 0 {
 		return err
 	}
-	wrong, verified, err := store.ProveDerived(ctx, c.shardIDs(), c.seed, buckets, func(want store.DerivedWant) (*store.DerivedParts, error) {
-		return callShard(c, want.Shard, func(a peer.Checker) (*store.DerivedParts, error) { return a.FindDerived(ctx, want) })
+	wrong, verified, err := check.ProveDerived(ctx, c.shardIDs(), c.seed, buckets, func(want check.DerivedWant) (*check.DerivedParts, error) {
+		return callShard(c, want.Shard, func(a peer.Checker) (*check.DerivedParts, error) { return a.FindDerived(ctx, want) })
 	})
 	if err == nil && !verified {
 		c.report.Skipped++

@@ -6,23 +6,23 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/server/peer"
 )
 
 // derivedStub is a shard that stores or contributes to one derived counter.
 type derivedStub struct {
 	peer.Checker
-	own      store.DerivedParts // the counters that the shard stores
-	others   store.DerivedParts // its contributions to other shards
-	requests []store.DerivedWant
+	own      check.DerivedParts // the counters that the shard stores
+	others   check.DerivedParts // its contributions to other shards
+	requests []check.DerivedWant
 }
 
 func (s *derivedStub) SumDerived(context.Context, uint32, uint64) ([]uint64, error) {
 	return []uint64{1}, nil
 }
 
-func (s *derivedStub) FindDerived(_ context.Context, want store.DerivedWant) (*store.DerivedParts, error) {
+func (s *derivedStub) FindDerived(_ context.Context, want check.DerivedWant) (*check.DerivedParts, error) {
 	s.requests = append(s.requests, want)
 	if want.Others {
 		return &s.others, nil
@@ -32,16 +32,16 @@ func (s *derivedStub) FindDerived(_ context.Context, want store.DerivedWant) (*s
 
 // Contributions must be read at the stream positions that the counter's shard has received.
 func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
-	part := func(sum, value int64) []store.DerivedPart {
-		return []store.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 1, Sum: sum, Value: value}}
+	part := func(sum, value int64) []check.DerivedPart {
+		return []check.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 1, Sum: sum, Value: value}}
 	}
 	for name, c := range map[string]struct {
 		notes, author   *derivedStub
 		faults, skipped uint64
 	}{
-		"right": {&derivedStub{others: store.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: store.DerivedParts{Parts: part(1, 6)}}, 0, 0},
-		"wrong": {&derivedStub{others: store.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: store.DerivedParts{Parts: part(0, 4)}}, 1, 0},
-		"late":  {&derivedStub{others: store.DerivedParts{Late: true}}, &derivedStub{own: store.DerivedParts{Parts: part(0, 4)}}, 0, 1},
+		"right": {&derivedStub{others: check.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: check.DerivedParts{Parts: part(1, 6)}}, 0, 0},
+		"wrong": {&derivedStub{others: check.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: check.DerivedParts{Parts: part(0, 4)}}, 1, 0},
+		"late":  {&derivedStub{others: check.DerivedParts{Late: true}}, &derivedStub{own: check.DerivedParts{Parts: part(0, 4)}}, 0, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

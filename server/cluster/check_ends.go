@@ -6,13 +6,13 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/server/peer"
 )
 
 // suspectEdge is an edge whose forward (index 0) and inverse (index 1) entries appear to differ.
 type suspectEdge struct {
-	ends   [2]store.EdgeEnd
+	ends   [2]check.EdgeEnd
 	shards [2]uint32
 }
 
@@ -50,7 +50,7 @@ func (c *pass) suspectBuckets(sum func(a peer.Checker, id uint32) ([]uint64, err
 			sums[i] += part[i]
 		}
 	}
-	return store.SuspectSums(sums), nil
+	return check.SuspectSums(sums), nil
 }
 
 // callShard calls the leader of a shard, and falls back to its other replicas on error.
@@ -75,11 +75,11 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 	seen := map[graph.EdgeName]*[2]uint64{}
 	var order []graph.EdgeName
 	for _, id := range c.shardIDs() {
-		ends, err := callShard(c, id, func(a peer.Checker) ([]store.EdgeEnd, error) { return a.FindEnds(ctx, id, c.seed, buckets) })
+		ends, err := callShard(c, id, func(a peer.Checker) ([]check.EdgeEnd, error) { return a.FindEnds(ctx, id, c.seed, buckets) })
 		if err != nil {
 			return nil, err
 		}
-		if len(ends) == store.MaxFoundEnds {
+		if len(ends) == check.MaxFoundEnds {
 			c.report.Skipped++ // The result may be truncated.
 		}
 		for _, e := range ends {
@@ -97,7 +97,7 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 		if both := seen[name]; both[0] == both[1] {
 			continue
 		}
-		d := suspectEdge{ends: [2]store.EdgeEnd{{EdgeName: name, AtSource: true}, {EdgeName: name}}}
+		d := suspectEdge{ends: [2]check.EdgeEnd{{EdgeName: name, AtSource: true}, {EdgeName: name}}}
 		for i := range d.ends {
 			v, err := d.ends[i].Vertex(c.m.replicas.shards.Schema())
 			if err != nil {
@@ -127,12 +127,12 @@ func (c *pass) shardOf(slot graph.Slot) uint32 {
 }
 
 // observedEdge is the state of a forward edge and its inverse.
-type observedEdge [2]store.SeenEnd
+type observedEdge [2]check.SeenEnd
 
 // observation is one reading of all suspect edges and of their shards' stream positions.
 type observation struct {
 	edges  []observedEdge
-	shards map[uint32]*store.SeenEnds
+	shards map[uint32]*check.SeenEnds
 }
 
 // recheck observes the edges until each one matches or its mismatch is confirmed.
@@ -183,7 +183,7 @@ func describeMismatch(e observedEdge) string {
 
 // observe reads the forward and inverse entries of the edges with one request per shard.
 func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, error) {
-	endsByShard := map[uint32][]store.EdgeEnd{}
+	endsByShard := map[uint32][]check.EdgeEnd{}
 	index := make([][2]int, len(edges))
 	for i := range edges {
 		for j, id := range edges[i].shards {
@@ -191,9 +191,9 @@ func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, 
 			endsByShard[id] = append(endsByShard[id], edges[i].ends[j])
 		}
 	}
-	out := &observation{edges: make([]observedEdge, len(edges)), shards: map[uint32]*store.SeenEnds{}}
+	out := &observation{edges: make([]observedEdge, len(edges)), shards: map[uint32]*check.SeenEnds{}}
 	for id, ends := range endsByShard { // any order: isConfirmed does not depend on the order of the reads
-		seen, err := callShard(c, id, func(a peer.Checker) (*store.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
+		seen, err := callShard(c, id, func(a peer.Checker) (*check.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
 		if err != nil {
 			return nil, err
 		}
@@ -216,6 +216,6 @@ func (d *suspectEdge) isConfirmed(prev, cur *observation, i int) bool {
 		}
 	}
 	a, b := d.shards[0], d.shards[1]
-	return store.Passed(a, b, prev.shards[a], prev.shards[b], cur.shards[a], cur.shards[b]) &&
-		store.Passed(b, a, prev.shards[b], prev.shards[a], cur.shards[b], cur.shards[a])
+	return check.Passed(a, b, prev.shards[a], prev.shards[b], cur.shards[a], cur.shards[b]) &&
+		check.Passed(b, a, prev.shards[b], prev.shards[a], cur.shards[b], cur.shards[a])
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -47,8 +47,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, store.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*store.SeenEnds, error) {
-		return callShard(c, id, func(a peer.Checker) (*store.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
+	return true, check.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*check.SeenEnds, error) {
+		return callShard(c, id, func(a peer.Checker) (*check.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
 	})
 }
 

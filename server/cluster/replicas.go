@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -28,7 +28,7 @@ type Shards interface {
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
 	Seal(ctx context.Context, id uint32, name uint64) error
-	Mend(ctx context.Context, r *store.CheckReport) (int, error)
+	Mend(ctx context.Context, r *check.CheckReport) (int, error)
 	peer.Checker
 	peer.BackupSource
 	Restorer

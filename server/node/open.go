@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/catalog"
@@ -171,6 +172,14 @@ func (n *Node) admitWrite(deleting bool) error {
 	return n.disk.Admit(deleting)
 }
 
+// localReplicas serves the requests that address the replicas on this node.
+type localReplicas struct {
+	*store.Store
+	*check.Checker
+}
+
+func (n *Node) local() localReplicas { return localReplicas{n.graph, store.NewChecker(n.graph)} }
+
 // nodeBackend sends data requests to the router or the cache, and admin requests to the local store.
 type nodeBackend struct {
 	server.DataBackend
@@ -181,7 +190,7 @@ type nodeBackend struct {
 func (n *Node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
-		Backend:       nodeBackend{n.router, n.graph},
+		Backend:       nodeBackend{n.router, n.local()},
 		Node:          server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
 		Stores:        []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
 		Disk:          n.disk,
@@ -193,7 +202,7 @@ func (n *Node) attachment() server.Attachment {
 	if n.cache != nil {
 		a.Cache = &n.cache.admin
 		if n.cache.reader != nil {
-			a.Backend = nodeBackend{n.cache.reader, n.graph}
+			a.Backend = nodeBackend{n.cache.reader, n.local()}
 		}
 	}
 	if n.sink != nil {
@@ -205,7 +214,7 @@ func (n *Node) attachment() server.Attachment {
 
 // servePeers starts the node's cluster duties and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
-	n.member.Start(n.graph, cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
+	n.member.Start(n.local(), cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Damaged(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)
@@ -215,7 +224,7 @@ func (n *Node) servePeers(a server.Attachment) {
 	}
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
-		NodeID: n.dir.Identity().NodeID, Local: n.graph, MaxReads: n.cfg.Limits.MaxCalls,
+		NodeID: n.dir.Identity().NodeID, Local: n.local(), MaxReads: n.cfg.Limits.MaxCalls,
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
 		Activity: n.server.Activity(), Tracer: n.server.Tracer(),
 	})

@@ -7,20 +7,20 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/background"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
 // Checker answers for this node where the cluster is checked. graph.Graph implements it
 // for this node, Client for another.
 type Checker interface {
-	Check(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
-	Digest(ctx context.Context, shard uint32, seal uint64) (store.Digest, error)
+	Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error)
+	Digest(ctx context.Context, shard uint32, seal uint64) (check.Digest, error)
 	SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]store.EdgeEnd, error)
-	LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []store.EdgeEnd) (*store.SeenEnds, error)
+	FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.EdgeEnd, error)
+	LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []check.EdgeEnd) (*check.SeenEnds, error)
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindDerived(ctx context.Context, want store.DerivedWant) (*store.DerivedParts, error)
+	FindDerived(ctx context.Context, want check.DerivedWant) (*check.DerivedParts, error)
 	Condemn(ctx context.Context, shard uint32, why string) error
 }
 
@@ -60,7 +60,7 @@ func (a *audit) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasReques
 	return &peerv1.CheckReplicasResponse{
 		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, Elsewhere: r.Elsewhere,
 		Faults: r.Faults, Findings: r.Findings,
-		MendEdges:   each(r.Mends.Edges, func(n graph.EdgeName) *peerv1.EdgeEnd { return wireEnd(store.EdgeEnd{EdgeName: n}) }),
+		MendEdges:   each(r.Mends.Edges, func(n graph.EdgeName) *peerv1.EdgeEnd { return wireEnd(check.EdgeEnd{EdgeName: n}) }),
 		MendDerived: each(r.Mends.Derived, wireFault), MendTotals: each(r.Mends.Totals, wireTotals), Damaged: r.Mends.Damaged,
 		DamagedLists: each(r.Mends.Lists, wireListKey),
 	}, nil
@@ -97,7 +97,7 @@ func (a *audit) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (
 	}
 	return &peerv1.LookAtEndsResponse{
 		Given: seen.Given, Received: seen.Received,
-		Ends: each(seen.Ends, func(e store.SeenEnd) *peerv1.SeenEnd {
+		Ends: each(seen.Ends, func(e check.SeenEnd) *peerv1.SeenEnd {
 			return &peerv1.SeenEnd{Content: e.Content, Before: e.Before, After: e.After, Away: e.Away}
 		}),
 	}, nil
@@ -112,7 +112,7 @@ func (a *audit) SumDerived(ctx context.Context, req *peerv1.SumEndsRequest) (*pe
 }
 
 func (a *audit) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest) (*peerv1.FindDerivedResponse, error) {
-	found, err := a.local.FindDerived(resting(ctx), store.DerivedWant{
+	found, err := a.local.FindDerived(resting(ctx), check.DerivedWant{
 		Shard: req.GetShard(), Seed: req.GetSeed(), Sums: req.GetSums(), Others: req.GetOthers(), Received: req.GetReceived(),
 	})
 	if err != nil {
@@ -129,12 +129,12 @@ func (a *audit) Condemn(ctx context.Context, req *peerv1.CondemnRequest) (*peerv
 }
 
 // Check implements Auditor; it tells no progress.
-func (c *Client) Check(ctx context.Context, _ func(store.CheckProgress)) (store.CheckReport, error) {
+func (c *Client) Check(ctx context.Context, _ func(check.CheckProgress)) (check.CheckReport, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.CheckReplicas, &peerv1.CheckReplicasRequest{})
-	return store.CheckReport{
+	return check.CheckReport{
 		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), Elsewhere: r.GetElsewhere(),
 		Faults: r.GetFaults(), Findings: r.GetFindings(),
-		Mends: store.Mends{
+		Mends: check.Mends{
 			Lists:   each(r.GetDamagedLists(), listKey),
 			Edges:   each(r.GetMendEdges(), func(e *peerv1.EdgeEnd) graph.EdgeName { return edgeEnd(e).EdgeName }),
 			Derived: each(r.GetMendDerived(), derivedFault), Totals: each(r.GetMendTotals(), totalsFault), Damaged: r.GetDamaged(),
@@ -143,9 +143,9 @@ func (c *Client) Check(ctx context.Context, _ func(store.CheckProgress)) (store.
 }
 
 // Digest implements Auditor.
-func (c *Client) Digest(ctx context.Context, shard uint32, seal uint64) (store.Digest, error) {
+func (c *Client) Digest(ctx context.Context, shard uint32, seal uint64) (check.Digest, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.Digest, &peerv1.DigestRequest{Shard: shard, Seal: seal})
-	return store.Digest{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
+	return check.Digest{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
 }
 
 // SumEnds implements Auditor.
@@ -155,21 +155,21 @@ func (c *Client) SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint
 }
 
 // FindEnds implements Auditor.
-func (c *Client) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]store.EdgeEnd, error) {
+func (c *Client) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.EdgeEnd, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.FindEnds, &peerv1.FindEndsRequest{Shard: shard, Seed: seed, Sums: sums})
 	return each(r.GetEnds(), edgeEnd), err
 }
 
 // LookAtEnds implements Auditor.
-func (c *Client) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []store.EdgeEnd) (*store.SeenEnds, error) {
+func (c *Client) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []check.EdgeEnd) (*check.SeenEnds, error) {
 	r, err := call(ctx, c, false, c.audit.LookAtEnds, &peerv1.LookAtEndsRequest{Shard: shard, Seed: seed, Ends: each(ends, wireEnd)})
 	if err != nil {
 		return nil, err
 	}
-	return &store.SeenEnds{
+	return &check.SeenEnds{
 		Given: r.GetGiven(), Received: r.GetReceived(),
-		Ends: each(r.GetEnds(), func(e *peerv1.SeenEnd) store.SeenEnd {
-			return store.SeenEnd{Content: e.GetContent(), Before: e.GetBefore(), After: e.GetAfter(), Away: e.GetAway()}
+		Ends: each(r.GetEnds(), func(e *peerv1.SeenEnd) check.SeenEnd {
+			return check.SeenEnd{Content: e.GetContent(), Before: e.GetBefore(), After: e.GetAfter(), Away: e.GetAway()}
 		}),
 	}, c.sized(len(r.GetEnds()), len(ends))
 }
@@ -181,14 +181,14 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 }
 
 // FindDerived implements Auditor.
-func (c *Client) FindDerived(ctx context.Context, want store.DerivedWant) (*store.DerivedParts, error) {
+func (c *Client) FindDerived(ctx context.Context, want check.DerivedWant) (*check.DerivedParts, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.FindDerived, &peerv1.FindDerivedRequest{
 		Shard: want.Shard, Seed: want.Seed, Sums: want.Sums, Others: want.Others, Received: want.Received,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &store.DerivedParts{Parts: each(r.GetParts(), derivedPart), Received: r.GetReceived(), Late: r.GetLate(), Slots: int(r.GetSlots())}, nil
+	return &check.DerivedParts{Parts: each(r.GetParts(), derivedPart), Received: r.GetReceived(), Late: r.GetLate(), Slots: int(r.GetSlots())}, nil
 }
 
 // Condemn implements Auditor.

@@ -2,27 +2,27 @@ package peer
 
 import (
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-func wireEnd(e store.EdgeEnd) *peerv1.EdgeEnd {
+func wireEnd(e check.EdgeEnd) *peerv1.EdgeEnd {
 	return &peerv1.EdgeEnd{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, AtSource: e.AtSource, Content: e.Content, Hidden: e.Hidden}
 }
 
-func edgeEnd(e *peerv1.EdgeEnd) store.EdgeEnd {
-	return store.EdgeEnd{
+func edgeEnd(e *peerv1.EdgeEnd) check.EdgeEnd {
+	return check.EdgeEnd{
 		EdgeName: graph.EdgeName{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Hidden: e.GetHidden()},
 		AtSource: e.GetAtSource(), Content: e.GetContent(),
 	}
 }
 
-func wirePart(p store.DerivedPart) *peerv1.DerivedPart {
+func wirePart(p check.DerivedPart) *peerv1.DerivedPart {
 	return &peerv1.DerivedPart{VertexType: uint32(p.Owner.Type), VertexId: p.Owner.ID, Metric: uint32(p.Metric), Sum: p.Sum, Value: p.Value}
 }
 
-func derivedPart(p *peerv1.DerivedPart) store.DerivedPart {
-	return store.DerivedPart{
+func derivedPart(p *peerv1.DerivedPart) check.DerivedPart {
+	return check.DerivedPart{
 		Owner:  graph.Vertex{Type: graph.VertexType(p.GetVertexType()), ID: p.GetVertexId()},
 		Metric: graph.Metric(p.GetMetric()), Sum: p.GetSum(), Value: p.GetValue(),
 	}
@@ -30,18 +30,18 @@ func derivedPart(p *peerv1.DerivedPart) store.DerivedPart {
 
 // A counter that is wrong is told as a part of one: both name it, its value and its sum.
 
-func wireFault(f store.DerivedFault) *peerv1.DerivedPart { return wirePart(store.DerivedPart(f)) }
+func wireFault(f check.DerivedFault) *peerv1.DerivedPart { return wirePart(check.DerivedPart(f)) }
 
-func derivedFault(p *peerv1.DerivedPart) store.DerivedFault {
-	return store.DerivedFault(derivedPart(p))
+func derivedFault(p *peerv1.DerivedPart) check.DerivedFault {
+	return check.DerivedFault(derivedPart(p))
 }
 
-func wireTotals(f store.TotalsFault) *peerv1.Totals {
+func wireTotals(f check.TotalsFault) *peerv1.Totals {
 	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Lacks: f.Lacks[:]}
 }
 
-func totalsFault(t *peerv1.Totals) store.TotalsFault {
-	f := store.TotalsFault{Shard: t.GetShard(), Type: graph.EdgeType(t.GetType())}
+func totalsFault(t *peerv1.Totals) check.TotalsFault {
+	f := check.TotalsFault{Shard: t.GetShard(), Type: graph.EdgeType(t.GetType())}
 	copy(f.Lacks[:], t.GetLacks())
 	return f
 }

@@ -9,12 +9,12 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -129,7 +129,7 @@ func TestTwoAddsOfAPeerWithinOneCut(t *testing.T) {
 func TestAMisfitLeavesReplicasEqual(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
-	var digests []store.Digest
+	var digests []check.Digest
 	for _, warm := range []bool{true, false} {
 		m := graphtest.NewMachine(t, 1, 2)
 		defer m.Close()

@@ -5,19 +5,19 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 )
 
 // digestOf hashes what a machine says now.
-func digestOf(t testing.TB, m *state.Machine) store.Digest {
+func digestOf(t testing.TB, m *state.Machine) check.Digest {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	d, err := store.ComputeDigest(context.Background(), v)
+	d, err := check.ComputeDigest(context.Background(), v)
 	graphtest.Must(t, err)
 	return d
 }
@@ -61,7 +61,7 @@ func TestDigestLeavesTheFormOut(t *testing.T) {
 	defer plain.Close()
 	defer tree.Close()
 	tree.Config().Lists.SplitEntries, tree.Config().Lists.MaxChildren, tree.Config().Lists.MaxDeltas = 6, 4, 3
-	var digests []store.Digest
+	var digests []check.Digest
 	for _, m := range []*state.Machine{plain, tree} {
 		for i := range int64(200) {
 			graphtest.MustApply(t, m, i+1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))

@@ -10,11 +10,11 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 )
 
 // lots are shards whose vertices are deleted, hidden and restored.
@@ -216,7 +216,7 @@ func (s *lots) prove() {
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := store.CheckStore(context.Background(), s.store, 4, nil)
+	r, err := check.CheckStore(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 || r.Edges != 2*uint64(len(s.model)) {
 		s.t.Fatalf("check: %+v, the model has %d edges", r, len(s.model))

@@ -16,7 +16,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/statemachine"
@@ -96,7 +95,7 @@ type recordingTransport chan []byte
 
 func (r recordingTransport) Send(_ context.Context, _ uint32, cmd []byte) (outbox.Future, bool, error) {
 	r <- cmd
-	return store.Completed{Value: codec.DeliverResult{Cursor: deliveryEnd(cmd)}}, false, nil
+	return outbox.Completed{Value: codec.DeliverResult{Cursor: deliveryEnd(cmd)}}, false, nil
 }
 func (recordingTransport) ProposeLocal(uint32, []byte) error { return nil }
 func (recordingTransport) ObserveOwners(graph.Owners)        {}

@@ -10,10 +10,10 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/statemachine"
 )
@@ -146,7 +146,7 @@ func loseAtRandom(t *testing.T, seed int64) {
 		b := s.store.NewBatch()
 		graphtest.Must(t, errors.Join(it.Close(), b.Set(pages[rng.Intn(len(pages))], []byte("no page")), b.Commit(kv.NoSync), b.Close()))
 	}
-	lost, _, err := store.FindLostLists(t.Context(), s.store, behind, 4)
+	lost, _, err := check.FindLostLists(t.Context(), s.store, behind)
 	graphtest.Must(t, err)
 	if len(lost) != len(damage) {
 		t.Fatalf("%d lists are told of %d", len(lost), len(damage))
@@ -166,7 +166,7 @@ func loseAtRandom(t *testing.T, seed int64) {
 			t.Errorf("list %v: %+v, had %+v", l, got, had[l])
 		}
 	}
-	graphtest.Must(t, store.RecoverLists(s.store, behind, 4, lost))
+	graphtest.Must(t, check.RecoverLists(s.store, behind, lost))
 	s.start(behind)
 	s.old = nil
 	for range 100 {

@@ -11,13 +11,13 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/statemachine"
 )
@@ -238,7 +238,7 @@ func (s *shards) check() {
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := store.CheckStore(context.Background(), s.store, 4, nil)
+	r, err := check.CheckStore(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 {
 		s.t.Fatalf("check: %+v", r)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
@@ -387,12 +388,12 @@ func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
 }
 
 // checked starts all shards anew and checks them.
-func (s *shards) checked() store.CheckReport {
+func (s *shards) checked() check.CheckReport {
 	s.settle()
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := store.CheckStore(s.t.Context(), s.store, 4, nil)
+	r, err := check.CheckStore(s.t.Context(), s.store, nil)
 	graphtest.Must(s.t, err)
 	return r
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -19,7 +20,7 @@ import (
 type replicaInspector interface {
 	Status() []store.ShardStatus
 	// Check verifies the data on this node. It calls progress from one goroutine.
-	Check(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error)
+	Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error)
 }
 
 // adminService implements liana.v1.Admin.
@@ -93,9 +94,9 @@ func (s *adminService) startScan() (end func(), err error) {
 const maxFindings = 1000
 
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {
-	check := s.backend.Check
+	runCheck := s.backend.Check
 	if req.GetCluster() || req.GetRepair() {
-		check = func(ctx context.Context, progress func(store.CheckProgress)) (store.CheckReport, error) {
+		runCheck = func(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
 			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}
 	}
@@ -106,7 +107,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	defer end()
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
-	report, err := check(ctx, func(p store.CheckProgress) {
+	report, err := runCheck(ctx, func(p check.CheckProgress) {
 		if err := stream.Send(&pb.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal}); err != nil {
 			cancel(err)
 		}

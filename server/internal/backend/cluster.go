@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -34,7 +34,7 @@ type Cluster interface {
 	SetReplication(ctx context.Context, replicas int) error
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
-	Check(ctx context.Context, repair bool, progress func(store.CheckProgress)) (store.CheckReport, error)
+	Check(ctx context.Context, repair bool, progress func(check.CheckProgress)) (check.CheckReport, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
 	// PutSchema applies a schema that extends the current one and returns the resulting schema.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv/catalog"
 )
 
@@ -23,8 +23,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 				"if they are permanently lost, run `lianad recover apply` first", r.Shard)
 		}
 	}
-	initialShards := d.dir.Identity().Shards
-	lost, lostInverse, err := store.FindLostLists(ctx, d.stores.State, d.stores.Shards, initialShards)
+	lost, lostInverse, err := check.FindLostLists(ctx, d.stores.State, d.stores.Shards)
 	if err != nil {
 		return err
 	}
@@ -47,17 +46,17 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		return fmt.Errorf("save the corrupt rows: %w", err)
 	}
 	fmt.Fprintf(d.out, "Saved the corrupt rows to %s\n", path)
-	if err := store.RecoverLists(d.stores.State, d.stores.Shards, initialShards, lost); err != nil {
+	if err := check.RecoverLists(d.stores.State, d.stores.Shards, lost); err != nil {
 		return err
 	}
 	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair` to correct the counts.")
 	return nil
 }
 
-func (d *Dir) saveRows(lost []store.LostList) (path string, err error) {
+func (d *Dir) saveRows(lost []check.LostList) (path string, err error) {
 	f, err := os.CreateTemp(d.dir.Path(), "lists-*.rows")
 	if err != nil {
 		return "", err
 	}
-	return f.Name(), errors.Join(store.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
+	return f.Name(), errors.Join(check.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
 }

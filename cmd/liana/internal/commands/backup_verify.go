@@ -11,7 +11,8 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
@@ -147,8 +148,8 @@ func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *back
 
 // unpackedBackup is a verified backup in a temporary store.
 type unpackedBackup struct {
-	*store.Archive
-	report store.CheckReport
+	*archive.Archive
+	report check.CheckReport
 	dir    string
 	store  kv.Store
 }
@@ -176,11 +177,11 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if a.store, err = openScratchStore(a.dir + "/rows"); err != nil {
 		return a, err
 	}
-	a.Archive = store.NewArchive(a.store)
+	a.Archive = archive.NewArchive(a.store)
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := store.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
+		shard := archive.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			for i := range s.Blocks {
 				if err := r.read(ctx, dir, &s.Blocks[i], add); err != nil {

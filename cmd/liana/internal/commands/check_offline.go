@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
@@ -43,7 +43,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 	} else if err != nil {
 		return nil, err
 	}
-	report, err := store.CheckStore(ctx, state, d.Identity().Shards, func(p store.CheckProgress) {
+	report, err := check.CheckStore(ctx, state, func(p check.CheckProgress) {
 		progress(&lianav1.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal})
 	})
 	if err != nil {

@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"context"
@@ -127,8 +127,8 @@ func (c *checker) loadPending() error {
 // undelivered calls do with the records of all outboxes that their receivers do not have.
 func (c *checker) undelivered(do func(*codec.Record)) error {
 	for _, from := range c.members {
-		v := from.views.Peek() // The store is offline, so the view stays open.
-		streams, err := codec.ReadStreams(v.Snapshot, from.id)
+		v := from.Views.Peek() // The store is offline, so the view stays open.
+		streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
 		if err != nil {
 			return err
 		}
@@ -143,11 +143,11 @@ func (c *checker) undelivered(do func(*codec.Record)) error {
 
 // received is how far a shard has come on the stream of another.
 func (c *checker) received(to, from uint32) uint64 {
-	at := slices.IndexFunc(c.members, func(mb *member) bool { return mb.id == to })
+	at := slices.IndexFunc(c.members, func(mb *Replica) bool { return mb.Views.Shard() == to })
 	if at < 0 { // it is on another node, and all of the outbox counts
 		return 0
 	}
-	return c.members[at].views.Received(from)
+	return c.members[at].Views.Received(from)
 }
 
 // readStream is undelivered for the outbox of one shard to another.

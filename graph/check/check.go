@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"bytes"
@@ -13,7 +13,9 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
@@ -51,52 +53,30 @@ const maxFindings = 1000
 // are the sums they stand for. It runs beside reads and writes: what looks
 // wrong is looked at again until it stands still. What lies on other nodes is
 // not looked at. A stuck outbox is a fault.
-func (g *Store) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
-	c := newChecker(g, progress)
+func (g *Checker) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
+	c := newChecker(g.host.Replicas(), progress)
 	report, err := c.run(ctx)
 	if len(c.members) == 0 {
 		// A node without replicas verifies nothing, so every shard counts as skipped.
-		report.Skipped += uint64(max(1, g.cfg.Shards))
+		report.Skipped += uint64(max(1, len(g.meta.Owners())))
 	}
 	return report, err
 }
 
 // CheckStore checks the shards in a store that no server has open. What is
 // undelivered in an outbox is not a fault.
-func CheckStore(ctx context.Context, store kv.Store, shards int, progress func(CheckProgress)) (CheckReport, error) {
-	g, err := openStored(store, shards)
+func CheckStore(ctx context.Context, store kv.Store, progress func(CheckProgress)) (CheckReport, error) {
+	g, err := openStored(store)
 	if err != nil {
 		return CheckReport{}, err
 	}
-	defer g.closeMachines()
+	defer closeStored(g)
 	c := newChecker(g, progress)
 	c.still = true
 	if err := c.loadPending(); err != nil {
 		return CheckReport{}, err
 	}
 	return c.run(ctx)
-}
-
-// openStored opens the machines of the shards in a store that no server has open.
-func openStored(store kv.Store, shards int) (*Store, error) {
-	if shards < 1 || shards > graph.MaxShards {
-		return nil, fmt.Errorf("check: %d shards: must be 1 to %d", shards, graph.MaxShards)
-	}
-	ids, err := storedShards(store)
-	if err != nil {
-		return nil, fmt.Errorf("check: %w", err)
-	}
-	founding := graph.InitialOwners(shards)
-	g := &Store{
-		cfg:   Config{Shards: shards, Replicas: ids, Store: store, Lists: edgelist.DefaultOptions()},
-		cache: pagecache.New(64 << 20),
-	}
-	g.Metadata = graph.NewMetadata(0, founding, nil, time.Now)
-	if err := g.openReplicas(func(_ uint32, err error) error { return err }); err != nil {
-		g.closeMachines()
-		return nil, err
-	}
-	return g, nil
 }
 
 // storedShards returns the shards that a store holds replicas of.
@@ -115,7 +95,7 @@ func storedShards(store kv.Store) ([]uint32, error) {
 }
 
 type checker struct {
-	members  []*member // the replicas of this node
+	members  []*Replica // the replicas of this node
 	progress func(CheckProgress)
 	still    bool // nothing changes: no server has the store open
 	// pending are the edges of lists that undelivered records will change.
@@ -134,9 +114,9 @@ type checker struct {
 	told     time.Time
 }
 
-func newChecker(g *Store, progress func(CheckProgress)) *checker {
+func newChecker(members []*Replica, progress func(CheckProgress)) *checker {
 	return &checker{
-		members: g.replicas(), progress: progress, ends: newEndSums(checkSeed()), derived: newDerivedBuckets(checkSeed()), broken: map[graph.ListKey]bool{},
+		members: members, progress: progress, ends: newEndSums(checkSeed()), derived: newDerivedBuckets(checkSeed()), broken: map[graph.ListKey]bool{},
 	}
 }
 
@@ -176,13 +156,13 @@ func (c *checker) proveDerived(ctx context.Context) error {
 		return nil
 	}
 	var ids []uint32
-	at := map[uint32]*member{}
+	at := map[uint32]*Replica{}
 	for _, mb := range c.members {
-		ids = append(ids, mb.id)
-		at[mb.id] = mb
+		ids = append(ids, mb.Views.Shard())
+		at[mb.Views.Shard()] = mb
 	}
 	wrong, settled, err := ProveDerived(ctx, ids, c.derived.seed, suspects, func(want DerivedWant) (*DerivedParts, error) {
-		v, err := at[want.Shard].settled()
+		v, err := at[want.Shard].Acquire()
 		if err != nil {
 			return nil, err
 		}
@@ -479,7 +459,7 @@ func (c *checker) sumDerived(ctx context.Context, v *view.View, r *view.StoredRo
 func (c *checker) checkOutboxes(ctx context.Context) error {
 	start := time.Now()
 	for _, mb := range c.members {
-		for _, s := range mb.outbox.SortedSenders() {
+		for _, s := range mb.Outbox.SortedSenders() {
 			waiting, stuck := s.Status(start)
 			for ; waiting && stuck == nil; waiting, stuck = s.Status(start) {
 				if err := wait.Sleep(ctx, settlePause); err != nil {
@@ -488,9 +468,69 @@ func (c *checker) checkOutboxes(ctx context.Context) error {
 				c.tell(0)
 			}
 			if stuck != nil {
-				c.fault("shard %d: %v", mb.id, stuck)
+				c.fault("shard %d: %v", mb.Views.Shard(), stuck)
 			}
 		}
 	}
 	return nil
+}
+
+// A Replica is a shard replica on this node.
+type Replica struct {
+	Views  *view.Publisher
+	Outbox *outbox.Outbox
+	// Acquire returns a view whose snapshot contains all applied writes. The caller releases it.
+	Acquire func() (*view.View, error)
+	// Fail stops the replica because it is corrupt. It returns false if the shard cannot spare it.
+	Fail func(error) bool
+
+	machine *state.Machine
+}
+
+// A Host is the node whose replicas are checked.
+type Host interface {
+	Replicas() []*Replica
+	Replica(shard uint32) (*Replica, error)
+	// Execute sends a command to the leader of a shard and waits until it is applied.
+	Execute(ctx context.Context, shard uint32, cmd []byte) error
+}
+
+// A Checker verifies and repairs the replicas of a running node.
+type Checker struct {
+	host Host
+	meta *graph.Metadata
+}
+
+// New returns a Checker for the replicas of host.
+func New(host Host, meta *graph.Metadata) *Checker { return &Checker{host, meta} }
+
+func (g *Checker) acquire(id uint32) (*view.View, error) {
+	r, err := g.host.Replica(id)
+	if err != nil {
+		return nil, err
+	}
+	return r.Acquire()
+}
+
+func openStored(store kv.Store) (out []*Replica, err error) {
+	ids, err := storedShards(store)
+	if err != nil {
+		return nil, err
+	}
+	cache := pagecache.New(64 << 20)
+	for _, id := range ids {
+		m, err := state.Open(state.Config{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, cache)
+		if err != nil {
+			closeStored(out)
+			return nil, err
+		}
+		out = append(out, &Replica{Views: m.Views(), Outbox: outbox.New(m.Views(), nil), Acquire: m.Views().Acquire, machine: m})
+	}
+	return out, nil
+}
+
+func closeStored(replicas []*Replica) {
+	for _, r := range replicas {
+		r.machine.Close()
+	}
 }

@@ -1,4 +1,4 @@
-package store
+package archive
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
@@ -186,7 +187,7 @@ func (s *settling) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future
 	if err != nil {
 		return nil, false, err
 	}
-	return Completed{res}, false, nil
+	return outbox.Completed{Value: res}, false, nil
 }
 
 // ProposeLocal implements peers. Who holds the machine may wait for the sender that calls: then
@@ -203,20 +204,9 @@ func (s *settling) ProposeLocal(_ uint32, cmd []byte) error {
 // ObserveOwners implements peers: the shards of a backup know who owns slots.
 func (s *settling) ObserveOwners(graph.Owners) {}
 
-// Completed is a delivery that was applied.
-type Completed struct{ Value any }
-
-func (Completed) Done() <-chan struct{} {
-	done := make(chan struct{})
-	close(done)
-	return done
-}
-
-func (a Completed) Result() (any, error) { return a.Value, nil }
-
 // Check proves what is in the archive.
-func (a *Archive) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
-	return CheckStore(ctx, a.store, 1, progress)
+func (a *Archive) Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
+	return check.CheckStore(ctx, a.store, progress)
 }
 
 // Schema returns the newest schema of the shards, as BeginRestore takes it, and the position

@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"context"
@@ -17,18 +17,18 @@ import (
 type scriptedPeers func(to uint32) codec.DeliverResult
 
 func (p scriptedPeers) Send(_ context.Context, to uint32, _ []byte) (outbox.Future, bool, error) {
-	return Completed{p(to)}, false, nil
+	return outbox.Completed{Value: p(to)}, false, nil
 }
 func (scriptedPeers) ProposeLocal(uint32, []byte) error { return nil }
 func (scriptedPeers) ObserveOwners(graph.Owners)        {}
 
-// startOutbox starts the outbox of shard 0 with the given streams.
-func startOutbox(t *testing.T, g *Store, p scriptedPeers, streams ...*codec.Stream) *outbox.Outbox {
-	mb := g.members[0].Load()
-	mb.outbox = outbox.New(mb.views, p)
-	mb.outbox.Start(0, streams)
-	t.Cleanup(mb.outbox.Stop)
-	return mb.outbox
+// startSenders starts the outbox of shard 0 with the given streams.
+func startSenders(t *testing.T, g fakeHost, p scriptedPeers, streams ...*codec.Stream) *outbox.Outbox {
+	mb := g[0]
+	mb.Outbox = outbox.New(mb.Views, p)
+	mb.Outbox.Start(0, streams)
+	t.Cleanup(mb.Outbox.Stop)
+	return mb.Outbox
 }
 
 func TestCheckReportsStuckOutbox(t *testing.T) {
@@ -36,8 +36,8 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := graphtest.NewMachine(t, 0, 2)
 			defer m.Close()
-			g, start := follower(t, m), time.Now()
-			startOutbox(t, g, func(uint32) codec.DeliverResult {
+			g, start := hostOf(m), time.Now()
+			startSenders(t, g, func(uint32) codec.DeliverResult {
 				if recovers && time.Since(start) >= 5*time.Second {
 					return codec.DeliverResult{Cursor: 1}
 				}

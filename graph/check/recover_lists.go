@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"bufio"
@@ -52,12 +52,12 @@ type LostList struct {
 // FindLostLists looks for the lists of facts that cannot be read, in a store that no server has
 // open and that has all shards. mirrors is the number of lists of other ends that cannot be read
 // either: what these knew is in none of the lists.
-func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs, shards int) (lost []LostList, mirrors int, err error) {
-	g, err := openStored(store, shards)
+func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost []LostList, mirrors int, err error) {
+	g, err := openStored(store)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer g.closeMachines()
+	defer closeStored(g)
 	c := newChecker(g, nil)
 	if err := c.views.take(c.members); err != nil {
 		return nil, 0, err
@@ -147,7 +147,7 @@ func (w *witnesses) readRecords(logs StoppedLogs) error {
 	}
 	err := w.c.undelivered(keep)
 	for _, mb := range w.c.members {
-		err = errors.Join(err, logs.ForEachUnapplied(mb.id, func(cmd []byte) error {
+		err = errors.Join(err, logs.ForEachUnapplied(mb.Views.Shard(), func(cmd []byte) error {
 			if len(cmd) == 0 || cmd[0] != codec.CmdDeliver {
 				return nil
 			}
@@ -287,7 +287,7 @@ func WriteRows(w io.Writer, store kv.Store, lost []LostList) error {
 
 // RecoverLists puts what is known of lost lists in their place, all in one step. Totals are left
 // as they are: a check mends them.
-func RecoverLists(store kv.Store, logs StoppedLogs, shards int, lost []LostList) (err error) {
+func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error) {
 	byShard := map[uint32][]LostList{}
 	for _, l := range lost {
 		byShard[l.Shard] = append(byShard[l.Shard], l)
@@ -316,7 +316,7 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 	if err != nil {
 		return err
 	}
-	if _, err := m.Apply(statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{RecoverCommand()}}); err != nil {
+	if _, err := m.Apply(statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{{codec.CmdRecover}}}); err != nil {
 		return err
 	}
 	for i := range lists {

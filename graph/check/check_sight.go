@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"bytes"
@@ -18,9 +18,9 @@ type sight struct {
 }
 
 // take fills s, which is released after use.
-func (s *sight) take(members []*member) error {
+func (s *sight) take(members []*Replica) error {
 	for _, mb := range members {
-		v, err := mb.serving()
+		v, err := mb.Acquire()
 		if err != nil {
 			s.release()
 			return err

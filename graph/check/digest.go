@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"bytes"
@@ -35,24 +35,24 @@ type Digest struct {
 const sealWait = 10 * time.Second
 
 // Seal has all replicas of a shard keep a view of the same entry, for Digest.
-func (g *Store) Seal(ctx context.Context, id uint32, name uint64) error {
-	_, err := g.askShard(ctx, id, codec.EncodeCheckpoint(name))
+func (g *Checker) Seal(ctx context.Context, id uint32, name uint64) error {
+	err := g.host.Execute(ctx, id, codec.EncodeCheckpoint(name))
 	return err
 }
 
 // Digest hashes the content of this node's replica of a shard as it was sealed under a name:
 // the edges of its lists, in whatever pages they lie, and every other row as it is. It waits
 // for the replica to come so far; one that is sent the state of another meanwhile never does.
-func (g *Store) Digest(ctx context.Context, id uint32, name uint64) (Digest, error) {
-	mb, err := g.memberAt(id)
+func (g *Checker) Digest(ctx context.Context, id uint32, name uint64) (Digest, error) {
+	mb, err := g.host.Replica(id)
 	if err != nil {
 		return Digest{}, err
 	}
 	late := time.NewTimer(sealWait)
 	defer late.Stop()
 	for {
-		moved := mb.views.Changed()
-		if v := mb.views.Checkpoint.Take(name); v != nil {
+		moved := mb.Views.Changed()
+		if v := mb.Views.Checkpoint.Take(name); v != nil {
 			defer v.Release()
 			d, err := ComputeDigest(ctx, v)
 			return d, errors.Join(err, v.Validate())

@@ -1,8 +1,10 @@
-package store
+package check
 
 import (
 	"context"
+	"errors"
 	"testing"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -14,20 +16,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// follower is a node of replicas that do not lead: they are put together from machines
-// that stand wherever a test left them.
-func follower(t *testing.T, machines ...*state.Machine) *Store {
+func checkOf(t *testing.T, g fakeHost) CheckReport {
 	t.Helper()
-	g := &Store{cfg: Config{Shards: len(machines)}}
-	for i, m := range machines {
-		g.members[i].Store(&member{id: m.Views().Shard(), machine: m, views: m.Views(), outbox: outbox.New(m.Views(), nil)})
-	}
-	return g
-}
-
-func checkOf(t *testing.T, g *Store) CheckReport {
-	t.Helper()
-	r, err := g.Check(context.Background(), nil)
+	r, err := g.checker().Check(context.Background(), nil)
 	graphtest.Must(t, err)
 	return r
 }
@@ -44,15 +35,15 @@ func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	add := graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5})
 	graphtest.MustApply(t, sender, 1, add)
-	if r := checkOf(t, follower(t, sender, receiver)); r.Faults != 0 || r.Skipped != 1 {
+	if r := checkOf(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 1 {
 		t.Errorf("an inverse on its way: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
 	}
 	d := codec.Delivery{From: 0, SchemaVersion: 1, Rows: graphtest.OutboxTo(t, sender, 1)}
 	graphtest.MustApply(t, receiver, 2, d.Encode())
-	if r := checkOf(t, follower(t, sender, receiver)); r.Faults != 0 || r.Skipped != 0 {
+	if r := checkOf(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 0 {
 		t.Errorf("all arrived: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
 	}
-	if r := checkOf(t, follower(t, behind, receiver)); r.Faults != 0 || r.Skipped != 1 {
+	if r := checkOf(t, hostOf(behind, receiver)); r.Faults != 0 || r.Skipped != 1 {
 		t.Errorf("a sender that lags: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
 	}
 	// The receiver that forgets an inverse, and says that it has all.
@@ -61,7 +52,7 @@ func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
 	graphtest.Must(t, b.Commit(kv.NoSync))
 	graphtest.Must(t, b.Close())
 	graphtest.Must(t, receiver.RenewView())
-	if r := checkOf(t, follower(t, sender, receiver)); r.Faults == 0 {
+	if r := checkOf(t, hostOf(sender, receiver)); r.Faults == 0 {
 		t.Error("a lost inverse was not found")
 	}
 }
@@ -87,5 +78,31 @@ func TestDigestTellsEdgesApart(t *testing.T) {
 	}
 	if len(seen) != 4 {
 		t.Errorf("%d digests of four lists", len(seen))
+	}
+}
+
+// fakeHost serves state machines that are not part of a Raft group.
+type fakeHost []*Replica
+
+func hostOf(machines ...*state.Machine) (h fakeHost) {
+	for _, m := range machines {
+		h = append(h, &Replica{Views: m.Views(), Outbox: outbox.New(m.Views(), nil), Acquire: m.Views().Acquire})
+	}
+	return h
+}
+
+func (h fakeHost) Replicas() []*Replica                        { return h }
+func (h fakeHost) Replica(id uint32) (*Replica, error)         { return h[id], nil }
+func (fakeHost) Execute(context.Context, uint32, []byte) error { return errors.ErrUnsupported }
+
+func (h fakeHost) checker() *Checker {
+	meta := graph.NewMetadata(0, graph.InitialOwners(2), nil, time.Now)
+	meta.ObserveSchema(graph.DefaultSchema())
+	return New(h, meta)
+}
+
+func TestCheckWithoutReplicasIsIncomplete(t *testing.T) {
+	if r := checkOf(t, hostOf()); r.Skipped == 0 {
+		t.Errorf("got %+v, want skipped items", r)
 	}
 }

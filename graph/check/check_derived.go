@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"context"
@@ -173,8 +173,8 @@ func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(Derived
 // SumDerived returns sums over what this node's replica of a shard knows of derived
 // counters. Those of all shards, by the same seed, add up to 0 but for counters that are
 // in question.
-func (g *Store) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
-	v, err := g.viewOf(id)
+func (g *Checker) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
+	v, err := g.acquire(id)
 	if err != nil {
 		return nil, err
 	}
@@ -185,8 +185,8 @@ func (g *Store) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint6
 
 // FindDerived returns what this node's replica of a shard knows of derived counters, of
 // MaxFoundEnds at most.
-func (g *Store) FindDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
-	v, err := g.viewOf(want.Shard)
+func (g *Checker) FindDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
+	v, err := g.acquire(want.Shard)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"context"
@@ -73,10 +73,10 @@ func (m *Mends) damaged(shard uint32) {
 // dealt with. Lists come first, then edges, then sums: see Mends. Writes may go on. The nodes of a
 // cluster, and two checks at once, find the same: what a sum lacks is its name, and is
 // added once in the time for which names are kept.
-func (g *Store) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
+func (g *Checker) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
 	m := &r.Mends
 	for _, l := range m.Lists {
-		if _, err := g.askShard(ctx, g.Owners().OfSlot(graph.SlotOf(l.Vertex)).Shard, codec.EncodeClearList(l)); err != nil {
+		if err := g.host.Execute(ctx, g.meta.Owners().OfSlot(graph.SlotOf(l.Vertex)).Shard, codec.EncodeClearList(l)); err != nil {
 			return done, fmt.Errorf("list %v: %w", l, err)
 		}
 		done++
@@ -94,7 +94,7 @@ func (g *Store) Mend(ctx context.Context, r *CheckReport) (done int, err error) 
 		a := codec.Adjustment{
 			ID: fmt.Sprintf("mend:%v:%d:%d", f.Owner, f.Metric, f.Sum-f.Value), Counter: graph.CounterRef{Vertex: f.Owner, Metric: f.Metric}, Delta: f.Sum - f.Value,
 		}
-		if err := g.amend(ctx, g.Owners().OfSlot(graph.SlotOf(f.Owner)).Shard, &a); err != nil {
+		if err := g.amend(ctx, g.meta.Owners().OfSlot(graph.SlotOf(f.Owner)).Shard, &a); err != nil {
 			return done, err
 		}
 		done++
@@ -109,27 +109,27 @@ func (g *Store) Mend(ctx context.Context, r *CheckReport) (done int, err error) 
 	return done, nil
 }
 
-func (g *Store) amend(ctx context.Context, shard uint32, a *codec.Adjustment) error {
-	if _, err := g.askShard(ctx, shard, a.Encode()); err != nil {
+func (g *Checker) amend(ctx context.Context, shard uint32, a *codec.Adjustment) error {
+	if err := g.host.Execute(ctx, shard, a.Encode()); err != nil {
 		return fmt.Errorf("shard %d: %w", shard, err)
 	}
 	return nil
 }
 
 // mendEdges has the shards of facts tell the other ends what they are.
-func (g *Store) mendEdges(ctx context.Context, edges []graph.EdgeName) (done int, err error) {
+func (g *Checker) mendEdges(ctx context.Context, edges []graph.EdgeName) (done int, err error) {
 	byShard := map[uint32][]graph.EdgeName{}
 	for _, e := range edges {
-		def, ok := g.Schema().EdgeTypeByID(e.Type)
+		def, ok := g.meta.Schema().EdgeTypeByID(e.Type)
 		if !ok {
 			continue
 		}
-		id := g.Owners().OfSlot(graph.SlotOf(def.ForwardList(e.Src).Vertex)).Shard
+		id := g.meta.Owners().OfSlot(graph.SlotOf(def.ForwardList(e.Src).Vertex)).Shard
 		byShard[id] = append(byShard[id], e)
 	}
 	for id, all := range byShard { // any order: each tells for itself
 		for part := range slices.Chunk(all, tellAtOnce) {
-			if _, err := g.askShard(ctx, id, codec.EncodeRepairInverse(part)); err != nil {
+			if err := g.host.Execute(ctx, id, codec.EncodeRepairInverse(part)); err != nil {
 				return done, fmt.Errorf("shard %d: %w", id, err)
 			}
 			done += len(part)
@@ -178,12 +178,12 @@ func received(then, now map[uint32]*SeenEnds) bool {
 // Condemn gives up this node's replica of a shard as damaged, for a check has found that it
 // says what the others do not. Another is made of these; where there are none, the replica
 // goes on.
-func (g *Store) Condemn(_ context.Context, shard uint32, why string) error {
-	mb, err := g.memberAt(shard)
+func (g *Checker) Condemn(_ context.Context, shard uint32, why string) error {
+	mb, err := g.host.Replica(shard)
 	if err != nil {
 		return err
 	}
-	if !g.damaged(mb, kv.Corruptionf("shard %d: %s", shard, why)) {
+	if !mb.Fail(kv.Corruptionf("shard %d: %s", shard, why)) {
 		return fmt.Errorf("shard %d: there is no other replica on another node", shard)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package store
+package check
 
 import (
 	"context"
@@ -81,7 +81,7 @@ const MaxFoundEnds = 50_000
 
 // SumEnds returns sums over the ends of all edges in the lists of this node's replica of
 // a shard. Those of all shards, by the same seed, add up to 0 but for edges that differ.
-func (g *Store) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
+func (g *Checker) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	sums := newEndSums(seed)
 	err := g.eachEnd(ctx, id, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
 		sums.add(def, l, e)
@@ -92,7 +92,7 @@ func (g *Store) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, 
 
 // FindEnds returns the ends of edges in the lists of this node's replica of a shard
 // whose sums are among the numbered ones: the first MaxFoundEnds.
-func (g *Store) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]EdgeEnd, error) {
+func (g *Checker) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]EdgeEnd, error) {
 	wanted := make([]bool, checkBuckets)
 	for _, n := range sums {
 		wanted[n%checkBuckets] = true
@@ -110,8 +110,8 @@ func (g *Store) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uin
 }
 
 // eachEnd calls do with the edges of all lists of a replica.
-func (g *Store) eachEnd(ctx context.Context, id uint32, do func(*graph.EdgeTypeDef, graph.ListKey, *edgelist.Edge) error) error {
-	v, err := g.viewOf(id)
+func (g *Checker) eachEnd(ctx context.Context, id uint32, do func(*graph.EdgeTypeDef, graph.ListKey, *edgelist.Edge) error) error {
+	v, err := g.acquire(id)
 	if err != nil {
 		return err
 	}
@@ -136,13 +136,13 @@ func (g *Store) eachEnd(ctx context.Context, id uint32, do func(*graph.EdgeTypeD
 }
 
 // LookAtEnds looks at ends in the lists of this node's replica of a shard.
-func (g *Store) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []EdgeEnd) (*SeenEnds, error) {
-	mb, err := g.memberAt(id)
+func (g *Checker) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []EdgeEnd) (*SeenEnds, error) {
+	mb, err := g.host.Replica(id)
 	if err != nil {
 		return nil, err
 	}
 	out := &SeenEnds{Ends: make([]SeenEnd, len(ends))}
-	schema, slots := g.Schema(), make([]graph.Slot, len(ends))
+	schema, slots := g.meta.Schema(), make([]graph.Slot, len(ends))
 	for i := range ends {
 		v, err := ends[i].Vertex(schema)
 		if err != nil {
@@ -152,11 +152,11 @@ func (g *Store) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 	}
 	highest := uint64(0)
 	for i, slot := range slots {
-		out.Ends[i].Before = mb.views.LastChange(slot)
+		out.Ends[i].Before = mb.Views.LastChange(slot)
 		highest = max(highest, out.Ends[i].Before)
 	}
 	// A change is told before the view that shows it is out.
-	v, err := mb.views.AcquireAt(ctx, g.cfg.FreshWait, view.Freshness{Pos: highest})
+	v, err := mb.Views.AcquireAt(ctx, sealWait, view.Freshness{Pos: highest})
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (g *Store) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []E
 		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Ends[i]); err != nil {
 			return nil, err
 		}
-		out.Ends[i].After = mb.views.LastChange(slots[i])
+		out.Ends[i].After = mb.Views.LastChange(slots[i])
 	}
 	return out, nil
 }

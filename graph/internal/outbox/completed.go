@@ -1,0 +1,12 @@
+package outbox
+
+// Completed is a delivery that was applied.
+type Completed struct{ Value any }
+
+func (Completed) Done() <-chan struct{} {
+	done := make(chan struct{})
+	close(done)
+	return done
+}
+
+func (a Completed) Result() (any, error) { return a.Value, nil }
