@@ -36,7 +36,7 @@ type fakeBackend struct {
 	// Tests may set these fields with hook.
 	onMutate func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
 	onRead   func(ctx context.Context) error // called before every read
-	onCheck  func(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error)
+	onCheck  func(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 	onEdit   func([]graph.CounterEdit) ([]graph.EditResult, error)
 	replicas []graph.ReplicaHealth
 	notReady error
@@ -301,15 +301,15 @@ func (f *fakeBackend) Ready() error {
 	return f.notReady
 }
 
-func (f *fakeBackend) Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
+func (f *fakeBackend) Check(ctx context.Context, progress func(check.Progress)) (check.Report, error) {
 	f.mu.Lock()
 	hook := f.onCheck
 	f.mu.Unlock()
 	if hook != nil {
 		return hook(ctx, progress)
 	}
-	progress(check.CheckProgress{Lists: 1, ListsTotal: 2, Edges: 3})
-	return check.CheckReport{Lists: 2, Edges: 6}, nil
+	progress(check.Progress{Lists: 1, ListsTotal: 2, Edges: 3})
+	return check.Report{Lists: 2, Edges: 6}, nil
 }
 
 // fakeExporter exports the contents of a fakeBackend.
@@ -377,8 +377,8 @@ func (fakeCluster) Overview(context.Context) (*pb.GetClusterResponse, *health.Cl
 	return &pb.GetClusterResponse{}, nil
 }
 
-func (fakeCluster) Check(context.Context, bool, func(check.CheckProgress)) (check.CheckReport, error) {
-	return check.CheckReport{Edges: 60}, nil
+func (fakeCluster) Check(context.Context, bool, func(check.Progress)) (check.Report, error) {
+	return check.Report{Edges: 60}, nil
 }
 
 func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {

@@ -44,7 +44,7 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	}
 	r.fake.hook(func(f *fakeBackend) {
 		f.onRead = nil
-		f.onCheck = func(context.Context, func(check.CheckProgress)) (check.CheckReport, error) { panic("injected") }
+		f.onCheck = func(context.Context, func(check.Progress)) (check.Report, error) { panic("injected") }
 	})
 	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
@@ -153,10 +153,10 @@ func TestConcurrentScanLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	release := make(chan struct{})
 	r.fake.hook(func(f *fakeBackend) {
-		f.onCheck = func(_ context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
-			progress(check.CheckProgress{})
+		f.onCheck = func(_ context.Context, progress func(check.Progress)) (check.Report, error) {
+			progress(check.Progress{})
 			<-release
-			return check.CheckReport{}, nil
+			return check.Report{}, nil
 		}
 	})
 	for i := range maxScans + 1 {

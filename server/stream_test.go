@@ -149,10 +149,10 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 			<-release
 			return []graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, nil
 		}
-		f.onCheck = func(ctx context.Context, _ func(check.CheckProgress)) (check.CheckReport, error) {
+		f.onCheck = func(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
 			entered <- struct{}{}
 			<-ctx.Done()
-			return check.CheckReport{}, ctx.Err()
+			return check.Report{}, ctx.Err()
 		}
 	})
 	var wg sync.WaitGroup

@@ -33,20 +33,20 @@ type Archive struct {
 	begun, ended atomic.Uint64
 }
 
-// NewArchive returns an archive in an empty store.
-func NewArchive(store kv.Store) *Archive {
+// New returns an archive in an empty store.
+func New(store kv.Store) *Archive {
 	return &Archive{store: store, cache: pagecache.New(64 << 20), shards: map[uint32]*settling{}}
 }
 
-// ArchivedShard is a shard of a backup.
-type ArchivedShard struct {
+// Shard is a shard of a backup.
+type Shard struct {
 	ID          uint32
 	First, Last graph.Slot
 	Time        int64 // log time, µs
 }
 
 // Load takes over a shard. next calls its argument with the rows, in the order of keys.
-func (a *Archive) Load(s ArchivedShard, rows func(add func(key, value []byte) error) error) (err error) {
+func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) error) (err error) {
 	if s.ID >= graph.MaxShards || s.First > s.Last || s.Last >= graph.NumSlots || a.shards[s.ID] != nil {
 		return kv.Corruptionf("backup: shard %d of slots %d to %d", s.ID, s.First, s.Last)
 	}
@@ -85,10 +85,10 @@ type settling struct {
 // settleStall is how long nothing may happen before the streams do not fit together.
 const settleStall = 30 * time.Second
 
-// Settle delivers what was on its way between the shards when the backup was made, by what
+// DrainOutboxes delivers what was on its way between the shards when the backup was made, by what
 // delivers it in a cluster: after it both ends of each edge are there, and each count is
 // complete.
-func (a *Archive) Settle(ctx context.Context) (err error) {
+func (a *Archive) DrainOutboxes(ctx context.Context) (err error) {
 	defer func() {
 		for _, s := range a.shards {
 			s.lead(false)
@@ -205,8 +205,8 @@ func (s *settling) ProposeLocal(_ uint32, cmd []byte) error {
 func (s *settling) ObserveOwners(graph.Owners) {}
 
 // Check proves what is in the archive.
-func (a *Archive) Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
-	return check.CheckStore(ctx, a.store, progress)
+func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (check.Report, error) {
+	return check.Offline(ctx, a.store, progress)
 }
 
 // Schema returns the newest schema of the shards, as BeginRestore takes it, and the position

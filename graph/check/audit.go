@@ -14,22 +14,22 @@ import (
 
 func internalEdgeName(n graph.EdgeName) edgeName { return edgeName{n.Type, n.Src, n.Dst, n.Hidden} }
 
-// EdgeEnd is one end of an edge. Content is a hash of all that the ends must agree on;
+// Entry is one end of an edge. Content is a hash of all that the ends must agree on;
 // 0: the edge is not there.
-type EdgeEnd struct {
+type Entry struct {
 	graph.EdgeName
-	AtSource bool
-	Content  uint64
+	Forward bool
+	Hash    uint64
 }
 
 // Vertex is the vertex at which the end lies.
-func (e *EdgeEnd) Vertex(s *graph.Schema) (graph.Vertex, error) {
+func (e *Entry) Vertex(s *graph.Schema) (graph.Vertex, error) {
 	_, l, err := e.list(s)
 	return l.Vertex, err
 }
 
 // list is the list that has the end, which names the edge's other vertex.
-func (e *EdgeEnd) list(s *graph.Schema) (def *graph.EdgeTypeDef, l graph.ListKey, err error) {
+func (e *Entry) list(s *graph.Schema) (def *graph.EdgeTypeDef, l graph.ListKey, err error) {
 	def, ok := s.EdgeTypeByID(e.Type)
 	if !ok {
 		return nil, l, fmt.Errorf("edge type %d is not in the schema", e.Type)
@@ -38,50 +38,50 @@ func (e *EdgeEnd) list(s *graph.Schema) (def *graph.EdgeTypeDef, l graph.ListKey
 	if e.Hidden {
 		l.Dir = graph.HiddenOut
 	}
-	if e.AtSource {
+	if e.Forward {
 		return def, l, nil
 	}
 	return def, def.OppositeList(l, e.Dst), nil
 }
 
-func (e *EdgeEnd) peer() uint64 {
-	if e.AtSource {
+func (e *Entry) peer() uint64 {
+	if e.Forward {
 		return e.Dst
 	}
 	return e.Src
 }
 
-// SeenEnd is an end as a look has found it. Before and After are positions of its
+// EntryState is an end as a look has found it. Before and After are positions of its
 // slot's last change: the content is no older than Before, and no newer than After. Away: it
 // does not lie in the shard that was asked.
-type SeenEnd struct {
-	Content       uint64
+type EntryState struct {
+	Hash          uint64
 	Before, After uint64
-	Away          bool
+	Moved         bool
 }
 
-// SeenEnds answers for the ends that were asked for, in their order. Given and Received
+// Observation answers for the ends that were asked for, in their order. Given and Received
 // say how far the shard's streams to and from others have come.
-type SeenEnds struct {
-	Ends            []SeenEnd
-	Given, Received map[uint32]uint64
+type Observation struct {
+	Entries        []EntryState
+	Sent, Received map[uint32]uint64
 }
 
 // Passed reports whether what was on its way from a shard to another at a look has
 // arrived at a later one, as these two see it.
-func Passed(from, to uint32, fromThen, toThen, fromNow, toNow *SeenEnds) bool {
+func Passed(from, to uint32, fromThen, toThen, fromNow, toNow *Observation) bool {
 	return passed(
-		map[uint32]streamEnds{from: {fromThen.Given, fromThen.Received}, to: {toThen.Given, toThen.Received}},
-		map[uint32]streamEnds{from: {fromNow.Given, fromNow.Received}, to: {toNow.Given, toNow.Received}},
+		map[uint32]streamEnds{from: {fromThen.Sent, fromThen.Received}, to: {toThen.Sent, toThen.Received}},
+		map[uint32]streamEnds{from: {fromNow.Sent, fromNow.Received}, to: {toNow.Sent, toNow.Received}},
 		from, to)
 }
 
-// MaxFoundEnds bounds the ends that FindEnds returns.
+// MaxFoundEnds bounds the ends that FindEdges returns.
 const MaxFoundEnds = 50_000
 
-// SumEnds returns sums over the ends of all edges in the lists of this node's replica of
+// SumEdges returns sums over the ends of all edges in the lists of this node's replica of
 // a shard. Those of all shards, by the same seed, add up to 0 but for edges that differ.
-func (g *Checker) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
+func (g *Checker) SumEdges(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	sums := newEndSums(seed)
 	err := g.eachEnd(ctx, id, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
 		sums.add(def, l, e)
@@ -90,19 +90,19 @@ func (g *Checker) SumEnds(ctx context.Context, id uint32, seed uint64) ([]uint64
 	return sums.sums, err
 }
 
-// FindEnds returns the ends of edges in the lists of this node's replica of a shard
+// FindEdges returns the ends of edges in the lists of this node's replica of a shard
 // whose sums are among the numbered ones: the first MaxFoundEnds.
-func (g *Checker) FindEnds(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]EdgeEnd, error) {
+func (g *Checker) FindEdges(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]Entry, error) {
 	wanted := make([]bool, checkBuckets)
 	for _, n := range sums {
 		wanted[n%checkBuckets] = true
 	}
-	var out []EdgeEnd
+	var out []Entry
 	err := g.eachEnd(ctx, id, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
 		name, source := nameOfEdge(def, l, e.Peer)
 		h := name.hash(seed)
 		if wanted[h%checkBuckets] && len(out) < MaxFoundEnds {
-			out = append(out, EdgeEnd{graph.EdgeName{Type: name.kind, Src: name.src, Dst: name.dst, Hidden: name.hidden}, source, contentHash(h, e, name.hidden)})
+			out = append(out, Entry{graph.EdgeName{Type: name.kind, Src: name.src, Dst: name.dst, Hidden: name.hidden}, source, contentHash(h, e, name.hidden)})
 		}
 		return nil
 	})
@@ -135,13 +135,13 @@ func (g *Checker) eachEnd(ctx context.Context, id uint32, do func(*graph.EdgeTyp
 	})
 }
 
-// LookAtEnds looks at ends in the lists of this node's replica of a shard.
-func (g *Checker) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends []EdgeEnd) (*SeenEnds, error) {
+// ObserveEdges looks at ends in the lists of this node's replica of a shard.
+func (g *Checker) ObserveEdges(ctx context.Context, id uint32, seed uint64, ends []Entry) (*Observation, error) {
 	mb, err := g.host.Replica(id)
 	if err != nil {
 		return nil, err
 	}
-	out := &SeenEnds{Ends: make([]SeenEnd, len(ends))}
+	out := &Observation{Entries: make([]EntryState, len(ends))}
 	schema, slots := g.meta.Schema(), make([]graph.Slot, len(ends))
 	for i := range ends {
 		v, err := ends[i].Vertex(schema)
@@ -152,8 +152,8 @@ func (g *Checker) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends [
 	}
 	highest := uint64(0)
 	for i, slot := range slots {
-		out.Ends[i].Before = mb.Views.LastChange(slot)
-		highest = max(highest, out.Ends[i].Before)
+		out.Entries[i].Before = mb.Views.LastChange(slot)
+		highest = max(highest, out.Entries[i].Before)
 	}
 	// A change is told before the view that shows it is out.
 	v, err := mb.Views.AcquireAt(ctx, sealWait, view.Freshness{Pos: highest})
@@ -165,19 +165,19 @@ func (g *Checker) LookAtEnds(ctx context.Context, id uint32, seed uint64, ends [
 	if err != nil {
 		return nil, err
 	}
-	out.Given, out.Received = streams.given, streams.received
+	out.Sent, out.Received = streams.given, streams.received
 	for i := range ends {
-		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Ends[i]); err != nil {
+		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Entries[i]); err != nil {
 			return nil, err
 		}
-		out.Ends[i].After = mb.Views.LastChange(slots[i])
+		out.Entries[i].After = mb.Views.LastChange(slots[i])
 	}
 	return out, nil
 }
 
-func lookAtEnd(v *view.View, e *EdgeEnd, slot graph.Slot, seed uint64, seen *SeenEnd) error {
+func lookAtEnd(v *view.View, e *Entry, slot graph.Slot, seed uint64, seen *EntryState) error {
 	if v.Descriptor == nil || v.Schema == nil || slot < v.Descriptor.First || slot > v.Descriptor.Last {
-		seen.Away = true
+		seen.Moved = true
 		return nil
 	}
 	_, l, err := e.list(v.Schema)
@@ -192,7 +192,7 @@ func lookAtEnd(v *view.View, e *EdgeEnd, slot graph.Slot, seed uint64, seen *See
 	if err != nil || !ok {
 		return err
 	}
-	seen.Content = contentHash(internalEdgeName(e.EdgeName).hash(seed), &found, e.Hidden)
+	seen.Hash = contentHash(internalEdgeName(e.EdgeName).hash(seed), &found, e.Hidden)
 	return nil
 }
 

@@ -22,28 +22,28 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// CheckProgress tells how far a check has come.
-type CheckProgress struct {
+// Progress tells how far a check has come.
+type Progress struct {
 	Lists, Edges uint64
 	ListsTotal   uint64 // an estimate
 }
 
-// CheckReport is what a check found.
-type CheckReport struct {
+// Report is what a check found.
+type Report struct {
 	Lists, Edges, Counters uint64
 	// Skipped counts what kept changing while it was looked at, is still on its way
 	// in an outbox, or has its other end on another node; it is not verified.
 	// Elsewhere are the last of these.
-	Skipped, Elsewhere uint64
+	Skipped, CrossNode uint64
 
 	Faults   uint64
 	Findings []string // the first maxFindings of them
 
-	// Mends are what puts faults right that can be. Mended are findings with which that was
-	// done, MendedFaults their number: they do not count as faults.
-	Mends        Mends
-	Mended       []string
-	MendedFaults uint64
+	// Repairs are what puts faults right that can be. Mended are findings with which that was
+	// done, RepairedFaults their number: they do not count as faults.
+	Repairs        Repairs
+	Repaired       []string
+	RepairedFaults uint64
 }
 
 const maxFindings = 1000
@@ -53,7 +53,7 @@ const maxFindings = 1000
 // are the sums they stand for. It runs beside reads and writes: what looks
 // wrong is looked at again until it stands still. What lies on other nodes is
 // not looked at. A stuck outbox is a fault.
-func (g *Checker) Check(ctx context.Context, progress func(CheckProgress)) (CheckReport, error) {
+func (g *Checker) Check(ctx context.Context, progress func(Progress)) (Report, error) {
 	c := newChecker(g.host.Replicas(), progress)
 	report, err := c.run(ctx)
 	if len(c.members) == 0 {
@@ -63,18 +63,18 @@ func (g *Checker) Check(ctx context.Context, progress func(CheckProgress)) (Chec
 	return report, err
 }
 
-// CheckStore checks the shards in a store that no server has open. What is
+// Offline checks the shards in a store that no server has open. What is
 // undelivered in an outbox is not a fault.
-func CheckStore(ctx context.Context, store kv.Store, progress func(CheckProgress)) (CheckReport, error) {
+func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Report, error) {
 	g, err := openStored(store)
 	if err != nil {
-		return CheckReport{}, err
+		return Report{}, err
 	}
 	defer closeStored(g)
 	c := newChecker(g, progress)
 	c.still = true
 	if err := c.loadPending(); err != nil {
-		return CheckReport{}, err
+		return Report{}, err
 	}
 	return c.run(ctx)
 }
@@ -96,7 +96,7 @@ func storedShards(store kv.Store) ([]uint32, error) {
 
 type checker struct {
 	members  []*Replica // the replicas of this node
-	progress func(CheckProgress)
+	progress func(Progress)
 	still    bool // nothing changes: no server has the store open
 	// pending are the edges of lists that undelivered records will change.
 	pending map[pendingKey]bool
@@ -109,12 +109,12 @@ type checker struct {
 	ends     *endSums
 	derived  *derivedBuckets        // nil: they cannot be compared, for a list is broken
 	broken   map[graph.ListKey]bool // lists that cannot be read, which were told
-	report   CheckReport
+	report   Report
 	doubts   []doubt
 	told     time.Time
 }
 
-func newChecker(members []*Replica, progress func(CheckProgress)) *checker {
+func newChecker(members []*Replica, progress func(Progress)) *checker {
 	return &checker{
 		members: members, progress: progress, ends: newEndSums(checkSeed()), derived: newDerivedBuckets(checkSeed()), broken: map[graph.ListKey]bool{},
 	}
@@ -125,7 +125,7 @@ type pendingKey struct {
 	peer uint64
 }
 
-func (c *checker) run(ctx context.Context) (CheckReport, error) {
+func (c *checker) run(ctx context.Context) (Report, error) {
 	if err := c.checkOutboxes(ctx); err != nil {
 		return c.report, err
 	}
@@ -148,7 +148,7 @@ func (c *checker) run(ctx context.Context) (CheckReport, error) {
 
 // proveDerived proves the derived counters, where this node has all that they sum.
 func (c *checker) proveDerived(ctx context.Context) error {
-	if c.derived == nil || c.report.Elsewhere > 0 {
+	if c.derived == nil || c.report.CrossNode > 0 {
 		return nil
 	}
 	suspects := SuspectSums(c.derived.sums)
@@ -161,7 +161,7 @@ func (c *checker) proveDerived(ctx context.Context) error {
 		ids = append(ids, mb.Views.Shard())
 		at[mb.Views.Shard()] = mb
 	}
-	wrong, settled, err := ProveDerived(ctx, ids, c.derived.seed, suspects, func(want DerivedWant) (*DerivedParts, error) {
+	wrong, settled, err := ProveDerived(ctx, ids, c.derived.seed, suspects, func(want DerivedRequest) (*DerivedParts, error) {
 		v, err := at[want.Shard].Acquire()
 		if err != nil {
 			return nil, err
@@ -175,7 +175,7 @@ func (c *checker) proveDerived(ctx context.Context) error {
 	for _, f := range wrong {
 		c.fault("%v", &f)
 	}
-	c.report.Mends.Derived = append(c.report.Mends.Derived, wrong...)
+	c.report.Repairs.Derived = append(c.report.Repairs.Derived, wrong...)
 	return err
 }
 
@@ -263,7 +263,7 @@ func (c *checker) tell(total uint64) {
 		return
 	}
 	c.told = time.Now()
-	c.progress(CheckProgress{Lists: c.report.Lists, Edges: c.report.Edges, ListsTotal: total})
+	c.progress(Progress{Lists: c.report.Lists, Edges: c.report.Edges, ListsTotal: total})
 }
 
 func (c *checker) fault(format string, args ...any) {
@@ -283,8 +283,8 @@ func (c *checker) compareTotals(v *view.View) {
 		if got := c.found.Of(want.Type); *got != want {
 			c.fault("shard %d: %d OUT and %d IN edges of type %d, counted %d and %d; hidden %d and %d, counted %d and %d",
 				v.Shard, want.Edges[graph.Out], want.Edges[graph.In], want.Type, got.Edges[graph.Out], got.Edges[graph.In], want.Edges[graph.HiddenOut], want.Edges[graph.HiddenIn], got.Edges[graph.HiddenOut], got.Edges[graph.HiddenIn])
-			if !slices.Contains(c.report.Mends.Damaged, v.Shard) { // else not all were counted
-				c.report.Mends.Totals = append(c.report.Mends.Totals, totalsFault(v.Shard, &want, got))
+			if !slices.Contains(c.report.Repairs.CorruptShards, v.Shard) { // else not all were counted
+				c.report.Repairs.Totals = append(c.report.Repairs.Totals, totalsFault(v.Shard, &want, got))
 			}
 		}
 	}
@@ -375,11 +375,11 @@ func (c *checker) list(ctx context.Context, v *view.View, r *view.StoredRow) err
 		c.broken[r.List] = true
 		if r.List.IsInverse() {
 			c.fault("list %v: %v", r.List, err)
-			c.report.Mends.Lists = append(c.report.Mends.Lists, r.List)
+			c.report.Repairs.Lists = append(c.report.Repairs.Lists, r.List)
 		} else {
 			c.fault("list %v: %v; it holds facts: where no other replica is sound, stop the node and see `lianad recover lists`", r.List, err)
 		}
-		c.report.Mends.damaged(v.Shard)
+		c.report.Repairs.damaged(v.Shard)
 		return nil
 	}
 	return err
@@ -413,7 +413,7 @@ func (c *checker) proveList(ctx context.Context, v *view.View, r *view.StoredRow
 		c.found.Of(r.List.Type).Edges[r.List.Dir]++
 		if c.views.of(def.OppositeList(r.List, e.Peer).Vertex) == nil {
 			c.report.Skipped++
-			c.report.Elsewhere++
+			c.report.CrossNode++
 			return nil
 		}
 		c.ends.add(def, r.List, e)

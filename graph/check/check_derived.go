@@ -37,14 +37,14 @@ type DerivedPart struct {
 	Value  int64 // of the counter, where that lies in the shard
 }
 
-// DerivedWant asks a shard for what it knows of derived counters.
-type DerivedWant struct {
-	Shard uint32
-	Seed  uint64
-	Sums  []uint32 // the counters are of sums with these numbers
-	// Others asks for what the shard gives to the counters of others, as each of these had
+// DerivedRequest asks a shard for what it knows of derived counters.
+type DerivedRequest struct {
+	Shard   uint32
+	Seed    uint64
+	Buckets []uint32 // the counters are of sums with these numbers
+	// Outgoing asks for what the shard gives to the counters of others, as each of these had
 	// received it: Received is how far, by shard. Else its own counters are asked for.
-	Others   bool
+	Outgoing bool
 	Received map[uint32]uint64
 }
 
@@ -53,9 +53,9 @@ type DerivedParts struct {
 	Parts    []DerivedPart
 	Received map[uint32]uint64 // how far the shard had received from others
 	Slots    int               // that the shard owned
-	// Late: what was sent since is not known any more, or not yet by this replica, and there
+	// Retry: what was sent since is not known any more, or not yet by this replica, and there
 	// are no parts. To be asked for anew, from the beginning.
-	Late bool
+	Retry bool
 }
 
 // DerivedFault is a derived counter that is not the sum it stands for.
@@ -83,7 +83,7 @@ const (
 // shard knows is asked for by ask. A counter is wrong where it lacks the same in two looks:
 // the first may have met slots on their way to another shard. settled is false where the
 // shards could not say.
-func ProveDerived(ctx context.Context, shards []uint32, seed uint64, sums []uint32, ask func(DerivedWant) (*DerivedParts, error)) (wrong []DerivedFault, settled bool, err error) {
+func ProveDerived(ctx context.Context, shards []uint32, seed uint64, sums []uint32, ask func(DerivedRequest) (*DerivedParts, error)) (wrong []DerivedFault, settled bool, err error) {
 	var last map[derivedRef]DerivedFault
 	sums = sums[:min(len(sums), maxSuspects)]
 	for range derivedTries {
@@ -126,7 +126,7 @@ func cmpVertex(a, b graph.Vertex, then int) int {
 
 // lookAtDerived returns the counters that differ from their sums. late: a shard could not
 // say.
-func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(DerivedWant) (*DerivedParts, error)) (map[derivedRef]DerivedFault, bool, error) {
+func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(DerivedRequest) (*DerivedParts, error)) (map[derivedRef]DerivedFault, bool, error) {
 	found := map[derivedRef]DerivedFault{}
 	add := func(parts []DerivedPart) {
 		for _, p := range parts {
@@ -138,8 +138,8 @@ func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(Derived
 	received := map[uint32]map[uint32]uint64{} // by sender and receiver
 	slots, given := 0, 0
 	for _, id := range shards {
-		own, err := ask(DerivedWant{Shard: id, Seed: seed, Sums: sums})
-		if err != nil || own.Late {
+		own, err := ask(DerivedRequest{Shard: id, Seed: seed, Buckets: sums})
+		if err != nil || own.Retry {
 			return nil, true, err
 		}
 		slots += own.Slots
@@ -152,8 +152,8 @@ func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(Derived
 		}
 	}
 	for _, id := range shards {
-		others, err := ask(DerivedWant{Shard: id, Seed: seed, Sums: sums, Others: true, Received: received[id]})
-		if err != nil || others.Late {
+		others, err := ask(DerivedRequest{Shard: id, Seed: seed, Buckets: sums, Outgoing: true, Received: received[id]})
+		if err != nil || others.Retry {
 			return nil, true, err
 		}
 		given += others.Slots
@@ -185,7 +185,7 @@ func (g *Checker) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uin
 
 // FindDerived returns what this node's replica of a shard knows of derived counters, of
 // MaxFoundEnds at most.
-func (g *Checker) FindDerived(ctx context.Context, want DerivedWant) (*DerivedParts, error) {
+func (g *Checker) FindDerived(ctx context.Context, want DerivedRequest) (*DerivedParts, error) {
 	v, err := g.acquire(want.Shard)
 	if err != nil {
 		return nil, err
@@ -194,28 +194,28 @@ func (g *Checker) FindDerived(ctx context.Context, want DerivedWant) (*DerivedPa
 	return findDerived(ctx, v, want)
 }
 
-func findDerived(ctx context.Context, v *view.View, want DerivedWant) (*DerivedParts, error) {
+func findDerived(ctx context.Context, v *view.View, want DerivedRequest) (*DerivedParts, error) {
 	out := &DerivedParts{}
 	var err error
 	if out.Received, err = readReceived(v); err != nil {
 		return nil, err
 	}
 	f := derivedFinder{want: want, v: v, wanted: make([]bool, checkBuckets), at: map[derivedRef]int{}}
-	for _, n := range want.Sums {
+	for _, n := range want.Buckets {
 		f.wanted[n%checkBuckets] = true
 	}
 	if v.Descriptor != nil {
 		out.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
 	}
-	if want.Others {
-		if out.Late, err = f.takeBack(); out.Late || err != nil {
+	if want.Outgoing {
+		if out.Retry, err = f.takeBack(); out.Retry || err != nil {
 			return out, err
 		}
 	}
 	if err := eachDerived(ctx, v, f.add); err != nil {
 		return nil, err
 	}
-	if out.Late = f.full; !out.Late {
+	if out.Retry = f.full; !out.Retry {
 		out.Parts = f.parts
 	}
 	return out, nil
@@ -223,7 +223,7 @@ func findDerived(ctx context.Context, v *view.View, want DerivedWant) (*DerivedP
 
 // derivedFinder gathers the parts that are asked for.
 type derivedFinder struct {
-	want   DerivedWant
+	want   DerivedRequest
 	v      *view.View
 	wanted []bool // by number of a sum
 	parts  []DerivedPart
@@ -238,7 +238,7 @@ type derivedRef struct {
 
 func (f *derivedFinder) add(p DerivedPart) {
 	ref := derivedRef{p.Owner, p.Metric}
-	if !f.wanted[p.hash(f.want.Seed)%checkBuckets] || f.v.Descriptor.Owns(graph.SlotOf(p.Owner)) == f.want.Others {
+	if !f.wanted[p.hash(f.want.Seed)%checkBuckets] || f.v.Descriptor.Owns(graph.SlotOf(p.Owner)) == f.want.Outgoing {
 		return
 	}
 	if f.at[ref] == 0 && len(f.parts) == MaxFoundEnds {

@@ -20,61 +20,61 @@ const tellAtOnce = 64
 // maxMends bounds the edges that one check has mended. A check after it finds the others.
 const maxMends = 1 << 16
 
-// Mends are what puts the findings of a check right.
+// Repairs are what puts the findings of a check right.
 //
 // Sums are only to be mended where no edge is, or is in doubt: the edges that are come back
 // into the lists, or leave them, which the sums know already.
-type Mends struct {
+type Repairs struct {
 	// Lists of mirrors that cannot be read, to be emptied. That is for shards with one replica.
 	Lists   []graph.ListKey
 	Edges   []graph.EdgeName // whose other ends are to be told what the facts are
 	Derived []DerivedFault
 	Totals  []TotalsFault
-	// Damaged are the shards of which the node that was checked holds a damaged replica.
-	Damaged []uint32
+	// CorruptShards are the shards of which the node that was checked holds a damaged replica.
+	CorruptShards []uint32
 }
 
 // TotalsFault is what a shard's numbers of edges of a type lack, by direction.
 type TotalsFault struct {
-	Shard uint32
-	Type  graph.EdgeType
-	Lacks [4]int64
+	Shard  uint32
+	Type   graph.EdgeType
+	Deltas [4]int64
 }
 
 func totalsFault(shard uint32, told, found *codec.Total) TotalsFault {
 	f := TotalsFault{Shard: shard, Type: told.Type}
-	for i := range f.Lacks {
-		f.Lacks[i] = int64(found.Edges[i]) - int64(told.Edges[i])
+	for i := range f.Deltas {
+		f.Deltas[i] = int64(found.Edges[i]) - int64(told.Edges[i])
 	}
 	return f
 }
 
 // Add adds what another node has found. Most it will have found, too.
-func (m *Mends) Add(other *Mends) {
+func (m *Repairs) Add(other *Repairs) {
 	m.Lists = append(m.Lists, other.Lists...)
 	m.Edges = append(m.Edges, other.Edges...)
 	m.Derived = append(m.Derived, other.Derived...)
 	m.Totals = append(m.Totals, other.Totals...)
 }
 
-func (m *Mends) edge(name edgeName) {
+func (m *Repairs) edge(name edgeName) {
 	if len(m.Edges) < maxMends {
 		m.Edges = append(m.Edges, graph.EdgeName{Type: name.kind, Src: name.src, Dst: name.dst})
 	}
 }
 
-func (m *Mends) damaged(shard uint32) {
-	if !slices.Contains(m.Damaged, shard) {
-		m.Damaged = append(m.Damaged, shard)
+func (m *Repairs) damaged(shard uint32) {
+	if !slices.Contains(m.CorruptShards, shard) {
+		m.CorruptShards = append(m.CorruptShards, shard)
 	}
 }
 
-// Mend puts right what a check has found, and returns how many of its findings it has
+// Repair puts right what a check has found, and returns how many of its findings it has
 // dealt with. Lists come first, then edges, then sums: see Mends. Writes may go on. The nodes of a
 // cluster, and two checks at once, find the same: what a sum lacks is its name, and is
 // added once in the time for which names are kept.
-func (g *Checker) Mend(ctx context.Context, r *CheckReport) (done int, err error) {
-	m := &r.Mends
+func (g *Checker) Repair(ctx context.Context, r *Report) (done int, err error) {
+	m := &r.Repairs
 	for _, l := range m.Lists {
 		if err := g.host.Execute(ctx, g.meta.Owners().OfSlot(graph.SlotOf(l.Vertex)).Shard, codec.EncodeClearList(l)); err != nil {
 			return done, fmt.Errorf("list %v: %w", l, err)
@@ -87,7 +87,7 @@ func (g *Checker) Mend(ctx context.Context, r *CheckReport) (done int, err error
 	if len(m.Edges) > 0 {
 		return g.mendEdges(ctx, m.Edges)
 	}
-	if r.Skipped > r.Elsewhere {
+	if r.Skipped > r.CrossNode {
 		return 0, nil // some may be edges to mend, which are written to too often to tell
 	}
 	for _, f := range m.Derived {
@@ -100,7 +100,7 @@ func (g *Checker) Mend(ctx context.Context, r *CheckReport) (done int, err error
 		done++
 	}
 	for _, f := range m.Totals {
-		a := codec.Adjustment{ID: fmt.Sprintf("mend:%d:%x", f.Type, xxhash.Sum64String(fmt.Sprint(f.Lacks))), Type: f.Type, TotalDeltas: f.Lacks}
+		a := codec.Adjustment{ID: fmt.Sprintf("mend:%d:%x", f.Type, xxhash.Sum64String(fmt.Sprint(f.Deltas))), Type: f.Type, TotalDeltas: f.Deltas}
 		if err := g.amend(ctx, f.Shard, &a); err != nil {
 			return done, err
 		}
@@ -140,10 +140,10 @@ func (g *Checker) mendEdges(ctx context.Context, edges []graph.EdgeName) (done i
 
 // AwaitStreams waits until all that was on its way between shards has arrived. look looks at
 // no ends of a shard, see LookAtEnds.
-func AwaitStreams(ctx context.Context, shards []uint32, look func(shard uint32) (*SeenEnds, error)) error {
-	var then map[uint32]*SeenEnds
+func AwaitStreams(ctx context.Context, shards []uint32, look func(shard uint32) (*Observation, error)) error {
+	var then map[uint32]*Observation
 	for {
-		now := map[uint32]*SeenEnds{}
+		now := map[uint32]*Observation{}
 		for _, id := range shards {
 			seen, err := look(id)
 			if err != nil {
@@ -164,9 +164,9 @@ func AwaitStreams(ctx context.Context, shards []uint32, look func(shard uint32) 
 }
 
 // received reports whether what shards had given then has arrived now.
-func received(then, now map[uint32]*SeenEnds) bool {
+func received(then, now map[uint32]*Observation) bool {
 	for from, a := range then { // any order: all count
-		for to, given := range a.Given {
+		for to, given := range a.Sent {
 			if b := now[to]; b != nil && b.Received[from] < given {
 				return false
 			}
@@ -175,10 +175,10 @@ func received(then, now map[uint32]*SeenEnds) bool {
 	return true
 }
 
-// Condemn gives up this node's replica of a shard as damaged, for a check has found that it
+// MarkCorrupt gives up this node's replica of a shard as damaged, for a check has found that it
 // says what the others do not. Another is made of these; where there are none, the replica
 // goes on.
-func (g *Checker) Condemn(_ context.Context, shard uint32, why string) error {
+func (g *Checker) MarkCorrupt(_ context.Context, shard uint32, why string) error {
 	mb, err := g.host.Replica(shard)
 	if err != nil {
 		return err

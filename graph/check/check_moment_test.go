@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func checkOf(t *testing.T, g fakeHost) CheckReport {
+func checkOf(t *testing.T, g fakeHost) Report {
 	t.Helper()
 	r, err := g.checker().Check(context.Background(), nil)
 	graphtest.Must(t, err)

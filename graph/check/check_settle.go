@@ -92,7 +92,7 @@ func (c *checker) again(ctx context.Context, last *moment) (*moment, error) {
 		case d.what == "":
 		case d.proven(&last.doubts[i], last.streams, now.streams):
 			c.fault("%s", d.String())
-			c.report.Mends.edge(d.edge)
+			c.report.Repairs.edge(d.edge)
 		default:
 			kept = append(kept, d)
 		}

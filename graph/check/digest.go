@@ -23,9 +23,9 @@ import (
 // seen at the same one. So a command seals a shard: each replica cuts its state at that
 // entry, and keeps the view until it was read.
 
-// Digest is the content of a replica as it was at one entry of its shard's log. At the
+// Checksum is the content of a replica as it was at one entry of its shard's log. At the
 // same entry all replicas of a shard have the same.
-type Digest struct {
+type Checksum struct {
 	Shard   uint32
 	Applied uint64 // the entry
 	Hash    uint64
@@ -34,19 +34,19 @@ type Digest struct {
 // sealWait is how long a replica may be behind the entry that sealed its shard.
 const sealWait = 10 * time.Second
 
-// Seal has all replicas of a shard keep a view of the same entry, for Digest.
-func (g *Checker) Seal(ctx context.Context, id uint32, name uint64) error {
+// Checkpoint has all replicas of a shard keep a view of the same entry, for Digest.
+func (g *Checker) Checkpoint(ctx context.Context, id uint32, name uint64) error {
 	err := g.host.Execute(ctx, id, codec.EncodeCheckpoint(name))
 	return err
 }
 
-// Digest hashes the content of this node's replica of a shard as it was sealed under a name:
+// Checksum hashes the content of this node's replica of a shard as it was sealed under a name:
 // the edges of its lists, in whatever pages they lie, and every other row as it is. It waits
 // for the replica to come so far; one that is sent the state of another meanwhile never does.
-func (g *Checker) Digest(ctx context.Context, id uint32, name uint64) (Digest, error) {
+func (g *Checker) Checksum(ctx context.Context, id uint32, name uint64) (Checksum, error) {
 	mb, err := g.host.Replica(id)
 	if err != nil {
-		return Digest{}, err
+		return Checksum{}, err
 	}
 	late := time.NewTimer(sealWait)
 	defer late.Stop()
@@ -54,33 +54,33 @@ func (g *Checker) Digest(ctx context.Context, id uint32, name uint64) (Digest, e
 		moved := mb.Views.Changed()
 		if v := mb.Views.Checkpoint.Take(name); v != nil {
 			defer v.Release()
-			d, err := ComputeDigest(ctx, v)
+			d, err := ComputeChecksum(ctx, v)
 			return d, errors.Join(err, v.Validate())
 		}
 		select {
 		case <-moved:
 		case <-late.C:
-			return Digest{}, fmt.Errorf("shard %d: %w", id, graph.ErrReplicaBehind)
+			return Checksum{}, fmt.Errorf("shard %d: %w", id, graph.ErrReplicaBehind)
 		case <-ctx.Done():
-			return Digest{}, fmt.Errorf("shard %d: the replica was not sealed: %w", id, ctx.Err())
+			return Checksum{}, fmt.Errorf("shard %d: the replica was not sealed: %w", id, ctx.Err())
 		}
 	}
 }
 
-func ComputeDigest(ctx context.Context, v *view.View) (Digest, error) {
+func ComputeChecksum(ctx context.Context, v *view.View) (Checksum, error) {
 	id := v.Shard
 	at, err := shard.ReadApplied(v.Snapshot, id)
 	if err != nil {
-		return Digest{}, err
+		return Checksum{}, err
 	}
 	d := &digester{v: v, hash: xxhash.New(), meta: codec.AppendLocalKey(nil, id, codec.LocalMeta)}
 	local := codec.AppendLocalKey(nil, id, 0)
 	for _, span := range []kv.Span{codec.DataSpan(v.Descriptor), kv.PrefixSpan(local[:len(local)-1])} {
 		if err := d.span(ctx, span); err != nil {
-			return Digest{}, fmt.Errorf("shard %d: digest: %w", id, err)
+			return Checksum{}, fmt.Errorf("shard %d: digest: %w", id, err)
 		}
 	}
-	return Digest{Shard: id, Applied: at.Index, Hash: d.hash.Sum64()}, nil
+	return Checksum{Shard: id, Applied: at.Index, Hash: d.hash.Sum64()}, nil
 }
 
 type digester struct {

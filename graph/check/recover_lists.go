@@ -262,9 +262,9 @@ func (w *witnesses) markOf(v graph.Vertex) codec.Mark {
 	return mk
 }
 
-// WriteRows writes what is stored of lost lists: a line a row, its key and value in hexadecimal
+// DumpRows writes what is stored of lost lists: a line a row, its key and value in hexadecimal
 // digits.
-func WriteRows(w io.Writer, store kv.Store, lost []LostList) error {
+func DumpRows(w io.Writer, store kv.Store, lost []LostList) error {
 	out := bufio.NewWriter(w)
 	for i := range lost {
 		it, err := store.NewIter(codec.ListSpan(lost[i].Key))

@@ -29,7 +29,7 @@ func mendAll(t *testing.T, g *Store) (done int) {
 		if r.Faults == 0 {
 			return done
 		}
-		n, err := NewChecker(g).Mend(ctx, &r)
+		n, err := NewChecker(g).Repair(ctx, &r)
 		graphtest.Must(t, err)
 		if n == 0 && r.Skipped == 0 {
 			t.Fatalf("nothing can be done about %q", r.Findings)
@@ -52,7 +52,7 @@ func awaitStreams(t *testing.T, g *Store) {
 		ids = append(ids, uint32(id))
 	}
 	ctx := context.Background()
-	graphtest.Must(t, check.AwaitStreams(ctx, ids, func(id uint32) (*check.SeenEnds, error) { return NewChecker(g).LookAtEnds(ctx, id, 1, nil) }))
+	graphtest.Must(t, check.AwaitStreams(ctx, ids, func(id uint32) (*check.Observation, error) { return NewChecker(g).ObserveEdges(ctx, id, 1, nil) }))
 }
 
 // Each kind of fault that a check finds is mended while writes go on, to the lists that are
@@ -201,26 +201,26 @@ func TestASealedShardIsReadAsItWas(t *testing.T) {
 	w.add(like, 1, 1, 1)
 	ctx := t.Context()
 	before := currentDigest(t, w.g.members[0].Load())
-	graphtest.Must(t, NewChecker(w.g).Seal(ctx, 0, 5))
+	graphtest.Must(t, NewChecker(w.g).Checkpoint(ctx, 0, 5))
 	w.add(like, 2, 1, 1)
-	d, err := NewChecker(w.g).Digest(ctx, 0, 5)
+	d, err := NewChecker(w.g).Checksum(ctx, 0, 5)
 	graphtest.Must(t, err)
 	if d.Hash != before.Hash {
 		t.Error("the digest is not of the entry that sealed the shard")
 	}
 	soon, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	if _, err := NewChecker(w.g).Digest(soon, 0, 6); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := NewChecker(w.g).Checksum(soon, 0, 6); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a shard that was not sealed under the name: %v", err)
 	}
-	graphtest.Must(t, NewChecker(w.g).Seal(ctx, 0, 7)) // and is closed unread
+	graphtest.Must(t, NewChecker(w.g).Checkpoint(ctx, 0, 7)) // and is closed unread
 }
 
-func currentDigest(t *testing.T, mb *member) check.Digest {
+func currentDigest(t *testing.T, mb *member) check.Checksum {
 	v, err := mb.views.Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	d, err := check.ComputeDigest(t.Context(), v)
+	d, err := check.ComputeChecksum(t.Context(), v)
 	graphtest.Must(t, err)
 	return d
 }

@@ -23,7 +23,7 @@ import (
 
 // savedShard is a shard of a backup that lies in memory.
 type savedShard struct {
-	archive.ArchivedShard
+	archive.Shard
 	blocks [][]byte
 }
 
@@ -78,7 +78,7 @@ func (w *world) save(name uint64) []savedShard {
 	states := w.freeze(name, CheckCut)
 	var out []savedShard
 	for _, c := range w.g.Owners() {
-		s := savedShard{ArchivedShard: archive.ArchivedShard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
+		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
 			b, err := w.g.ReadFrozen(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
 			graphtest.Must(w.t, err)
@@ -97,9 +97,9 @@ func (w *world) save(name uint64) []savedShard {
 func unsettled(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	db := kv.NewMem(graph.Merger())
-	a := &testArchive{archive.NewArchive(db), db}
+	a := &testArchive{archive.New(db), db}
 	for _, s := range shards {
-		graphtest.Must(t, a.Load(s.ArchivedShard, func(add func(key, value []byte) error) error {
+		graphtest.Must(t, a.Load(s.Shard, func(add func(key, value []byte) error) error {
 			for _, b := range s.blocks {
 				if err := backup.EachRow(b, add); err != nil {
 					return err
@@ -115,7 +115,7 @@ func unsettled(t testing.TB, shards []savedShard) *testArchive {
 func verifiedArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	a := unsettled(t, shards)
-	graphtest.Must(t, a.Settle(context.Background()))
+	graphtest.Must(t, a.DrainOutboxes(context.Background()))
 	r, err := a.Check(context.Background(), nil)
 	graphtest.Must(t, err)
 	if r.Faults+r.Skipped > 0 {

@@ -244,9 +244,9 @@ func TestAShardOfAnyNumberIsRefused(t *testing.T) {
 	for _, id := range []uint32{1, graph.MaxShards - 1, graph.MaxShards, 1<<32 - 1} {
 		_, changes := w.g.ReadChanges(ctx, id, 0, 1, func(*graph.Change) {})
 		_, bounds := w.g.ChangeBounds(id)
-		_, digest := NewChecker(w.g).Digest(ctx, id, 1)
-		_, sums := NewChecker(w.g).SumEnds(ctx, id, 1)
-		_, ends := NewChecker(w.g).LookAtEnds(ctx, id, 1, nil)
+		_, digest := NewChecker(w.g).Checksum(ctx, id, 1)
+		_, sums := NewChecker(w.g).SumEdges(ctx, id, 1)
+		_, ends := NewChecker(w.g).ObserveEdges(ctx, id, 1, nil)
 		_, point := w.g.SplitPoint(id)
 		for call, err := range map[string]error{"changes": changes, "bounds": bounds, "digest": digest, "sums": sums, "ends": ends, "split point": point} {
 			if !errors.Is(err, kv.ErrNotLeader) {

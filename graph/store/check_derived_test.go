@@ -60,7 +60,7 @@ func proveDerived(t *testing.T, g *Store, sums []uint32) []check.DerivedFault {
 	for id := range g.cfg.Shards {
 		ids = append(ids, uint32(id))
 	}
-	wrong, settled, err := check.ProveDerived(context.Background(), ids, 7, sums, func(want check.DerivedWant) (*check.DerivedParts, error) {
+	wrong, settled, err := check.ProveDerived(context.Background(), ids, 7, sums, func(want check.DerivedRequest) (*check.DerivedParts, error) {
 		return NewChecker(g).FindDerived(context.Background(), want)
 	})
 	graphtest.Must(t, err)

@@ -171,7 +171,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			t.Parallel()
 			d := damagedStore(t)
 			damage(d)
-			r, err := check.CheckStore(context.Background(), d.store, nil)
+			r, err := check.Offline(context.Background(), d.store, nil)
 			graphtest.Must(t, err)
 			expectFinding(t, "store", r, want)
 
@@ -183,7 +183,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 	}
 }
 
-func expectFinding(t *testing.T, where string, r check.CheckReport, want string) {
+func expectFinding(t *testing.T, where string, r check.Report, want string) {
 	t.Helper()
 	if r.Faults == 0 || !strings.Contains(strings.Join(r.Findings, "\n"), want) {
 		t.Errorf("%s: %q was expected, found %d: %q", where, want, r.Faults, r.Findings)
@@ -197,7 +197,7 @@ func TestCheckTellsADamagedListOnce(t *testing.T) {
 	rows := d.rows(d.store, d.like.InverseList(1))
 	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[1][0], []byte("no page"))) })
 	d.lose(d.like.InverseList(3))
-	r, err := check.CheckStore(context.Background(), d.store, nil)
+	r, err := check.Offline(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
 	expectFinding(t, "store", r, "list ")
 	expectFinding(t, "store", r, "peer 3: the other end lacks it")
@@ -225,7 +225,7 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 	d := &damaged{t: t, store: w.state}
 	w.close()
 	d.lose(def.ForwardList(1))
-	r, err := check.CheckStore(context.Background(), d.store, nil)
+	r, err := check.Offline(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
 	if r.Faults != notes+1 || len(r.Findings) != 1000 { // each edge, and the shard's total
 		t.Errorf("%d faults, %d told; %d edges lack an end", r.Faults, len(r.Findings), notes)

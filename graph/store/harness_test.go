@@ -131,7 +131,7 @@ func (w *world) reopen() {
 }
 
 // check fails the test unless the audit is clean.
-func (w *world) check() check.CheckReport {
+func (w *world) check() check.Report {
 	w.t.Helper()
 	r, err := NewChecker(w.g).Check(context.Background(), nil)
 	graphtest.Must(w.t, err)

@@ -41,7 +41,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 	for try := range 20 {
 		a := unsettled(t, saved)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(try)*time.Millisecond/2)
-		if err := a.Settle(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.DrainOutboxes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
 		cancel()

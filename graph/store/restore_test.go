@@ -274,7 +274,7 @@ func (s *shelf) read(name string) (out []savedShard, err error) {
 		return nil, err
 	}
 	for _, sh := range m.Shards {
-		saved := savedShard{ArchivedShard: archive.ArchivedShard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
+		saved := savedShard{Shard: archive.Shard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
 		for _, b := range sh.Blocks {
 			content, err := s.dir.Read(&b)
 			if err != nil {

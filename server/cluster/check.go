@@ -32,14 +32,14 @@ const (
 
 // Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. progress, if non-nil, reports on the local node.
-func (m *Member) Check(ctx context.Context, repair bool, progress func(check.CheckProgress)) (check.CheckReport, error) {
+func (m *Member) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	if repair {
 		if !m.repairing.TryLock() {
-			return check.CheckReport{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
+			return check.Report{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
 		}
 		defer m.repairing.Unlock()
 	}
-	var repaired check.CheckReport
+	var repaired check.Report
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
 		c := m.newCheck()
@@ -56,12 +56,12 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(check.Che
 				return c.report, fmt.Errorf("repair: %w", err)
 			}
 			if recheck {
-				repaired.MendedFaults += c.report.Faults
-				repaired.Mended = append(repaired.Mended, c.report.Findings...)
+				repaired.RepairedFaults += c.report.Faults
+				repaired.Repaired = append(repaired.Repaired, c.report.Findings...)
 				continue
 			}
 		}
-		c.report.Mended, c.report.MendedFaults = repaired.Mended[:min(len(repaired.Mended), maxFindings)], repaired.MendedFaults
+		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired), maxFindings)], repaired.RepairedFaults
 		return c.report, nil
 	}
 }
@@ -77,7 +77,7 @@ type pass struct {
 	node           func(node string) (peer.Checker, error)
 
 	mu      sync.Mutex
-	report  check.CheckReport
+	report  check.Report
 	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
 }
 
@@ -85,7 +85,7 @@ func (m *Member) newCheck() *pass {
 	return &pass{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leaders: map[uint32]string{}, node: m.auditor}
 }
 
-func (c *pass) run(ctx context.Context, progress func(check.CheckProgress)) error {
+func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	reports := c.m.poll(ctx, c.mp)
 	for _, n := range c.mp.Nodes {
 		if n.State != catalog.Removed && reports[n.ID] == nil {
@@ -130,7 +130,7 @@ func (c *pass) addFinding(format string, args ...any) {
 }
 
 // checkNodes runs the local check on all nodes concurrently.
-func (c *pass) checkNodes(ctx context.Context, progress func(check.CheckProgress)) error {
+func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
@@ -139,7 +139,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(check.CheckProgress
 		}
 		wg.Go(func() {
 			a, err := c.node(n.ID)
-			var r check.CheckReport
+			var r check.Report
 			if err == nil {
 				r, err = a.Check(ctx, progress)
 			}
@@ -154,19 +154,19 @@ func (c *pass) checkNodes(ctx context.Context, progress func(check.CheckProgress
 	return errors.Join(errs...)
 }
 
-func (c *pass) mergeReport(node string, r check.CheckReport) {
+func (c *pass) mergeReport(node string, r check.Report) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.Lists += r.Lists
 	c.report.Edges += r.Edges
 	c.report.Counters += r.Counters
-	c.report.Skipped += r.Skipped - min(r.Skipped, r.Elsewhere)
-	c.crossNodeEdges += r.Elsewhere
+	c.report.Skipped += r.Skipped - min(r.Skipped, r.CrossNode)
+	c.crossNodeEdges += r.CrossNode
 	for _, f := range r.Findings {
 		c.addFinding("node %s: %s", node, f)
 	}
-	c.report.Mends.Add(&r.Mends)
-	for _, id := range r.Mends.Damaged {
+	c.report.Repairs.Add(&r.Repairs)
+	for _, id := range r.Repairs.CorruptShards {
 		c.corrupt = append(c.corrupt, replicaLocation{id, node})
 	}
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
@@ -197,10 +197,10 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	if len(nodes) < 2 {
 		return nil
 	}
-	if err := c.m.replicas.shards.Seal(ctx, id, c.seed|1); err != nil {
+	if err := c.m.replicas.shards.Checkpoint(ctx, id, c.seed|1); err != nil {
 		return err
 	}
-	checksums := make([]check.Digest, len(nodes))
+	checksums := make([]check.Checksum, len(nodes))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
@@ -234,10 +234,10 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 }
 
 // checksum returns the checksum of a node's replica. It waits for a lagging replica to catch up.
-func (c *pass) checksum(ctx context.Context, node string, id uint32) (check.Digest, error) {
+func (c *pass) checksum(ctx context.Context, node string, id uint32) (check.Checksum, error) {
 	a, err := c.node(node)
 	if err != nil {
-		return check.Digest{}, err
+		return check.Checksum{}, err
 	}
-	return a.Digest(ctx, id, c.seed|1)
+	return a.Checksum(ctx, id, c.seed|1)
 }

@@ -16,7 +16,7 @@ func (c *pass) checkDerivedCounters(ctx context.Context) error {
 	if err != nil || len(buckets) == 0 {
 		return err
 	}
-	wrong, verified, err := check.ProveDerived(ctx, c.shardIDs(), c.seed, buckets, func(want check.DerivedWant) (*check.DerivedParts, error) {
+	wrong, verified, err := check.ProveDerived(ctx, c.shardIDs(), c.seed, buckets, func(want check.DerivedRequest) (*check.DerivedParts, error) {
 		return callShard(c, want.Shard, func(a peer.Checker) (*check.DerivedParts, error) { return a.FindDerived(ctx, want) })
 	})
 	if err == nil && !verified {
@@ -25,6 +25,6 @@ func (c *pass) checkDerivedCounters(ctx context.Context) error {
 	for i := range wrong {
 		c.addFinding("%v (summed over all shards)", &wrong[i])
 	}
-	c.report.Mends.Derived = append(c.report.Mends.Derived, wrong...)
+	c.report.Repairs.Derived = append(c.report.Repairs.Derived, wrong...)
 	return err
 }

@@ -15,16 +15,16 @@ type derivedStub struct {
 	peer.Checker
 	own      check.DerivedParts // the counters that the shard stores
 	others   check.DerivedParts // its contributions to other shards
-	requests []check.DerivedWant
+	requests []check.DerivedRequest
 }
 
 func (s *derivedStub) SumDerived(context.Context, uint32, uint64) ([]uint64, error) {
 	return []uint64{1}, nil
 }
 
-func (s *derivedStub) FindDerived(_ context.Context, want check.DerivedWant) (*check.DerivedParts, error) {
+func (s *derivedStub) FindDerived(_ context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
 	s.requests = append(s.requests, want)
-	if want.Others {
+	if want.Outgoing {
 		return &s.others, nil
 	}
 	return &s.own, nil
@@ -41,7 +41,7 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 	}{
 		"right": {&derivedStub{others: check.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: check.DerivedParts{Parts: part(1, 6)}}, 0, 0},
 		"wrong": {&derivedStub{others: check.DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: check.DerivedParts{Parts: part(0, 4)}}, 1, 0},
-		"late":  {&derivedStub{others: check.DerivedParts{Late: true}}, &derivedStub{own: check.DerivedParts{Parts: part(0, 4)}}, 0, 1},
+		"late":  {&derivedStub{others: check.DerivedParts{Retry: true}}, &derivedStub{own: check.DerivedParts{Parts: part(0, 4)}}, 0, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -55,7 +55,7 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 			if err := k.checkDerivedCounters(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || len(k.report.Mends.Derived) != int(c.faults) {
+			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || len(k.report.Repairs.Derived) != int(c.faults) {
 				t.Errorf("unexpected report: %d faults, %d skipped: %s", k.report.Faults, k.report.Skipped, fmt.Sprint(k.report.Findings))
 			}
 			if got := c.notes.requests[1].Received[2]; got != 77 {

@@ -12,7 +12,7 @@ import (
 
 // suspectEdge is an edge whose forward (index 0) and inverse (index 1) entries appear to differ.
 type suspectEdge struct {
-	ends   [2]check.EdgeEnd
+	ends   [2]check.Entry
 	shards [2]uint32
 }
 
@@ -21,7 +21,7 @@ func (c *pass) checkEdges(ctx context.Context) error {
 	if c.crossNodeEdges == 0 {
 		return nil
 	}
-	buckets, err := c.suspectBuckets(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumEnds(ctx, id, c.seed) })
+	buckets, err := c.suspectBuckets(func(a peer.Checker, id uint32) ([]uint64, error) { return a.SumEdges(ctx, id, c.seed) })
 	if err != nil || len(buckets) == 0 {
 		return err
 	}
@@ -75,7 +75,7 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 	seen := map[graph.EdgeName]*[2]uint64{}
 	var order []graph.EdgeName
 	for _, id := range c.shardIDs() {
-		ends, err := callShard(c, id, func(a peer.Checker) ([]check.EdgeEnd, error) { return a.FindEnds(ctx, id, c.seed, buckets) })
+		ends, err := callShard(c, id, func(a peer.Checker) ([]check.Entry, error) { return a.FindEdges(ctx, id, c.seed, buckets) })
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 				seen[e.EdgeName] = both
 				order = append(order, e.EdgeName)
 			}
-			both[endIndex(e.AtSource)] = e.Content
+			both[endIndex(e.Forward)] = e.Hash
 		}
 	}
 	var out []suspectEdge
@@ -97,7 +97,7 @@ func (c *pass) findSuspectEdges(ctx context.Context, buckets []uint32) ([]suspec
 		if both := seen[name]; both[0] == both[1] {
 			continue
 		}
-		d := suspectEdge{ends: [2]check.EdgeEnd{{EdgeName: name, AtSource: true}, {EdgeName: name}}}
+		d := suspectEdge{ends: [2]check.Entry{{EdgeName: name, Forward: true}, {EdgeName: name}}}
 		for i := range d.ends {
 			v, err := d.ends[i].Vertex(c.m.replicas.shards.Schema())
 			if err != nil {
@@ -127,12 +127,12 @@ func (c *pass) shardOf(slot graph.Slot) uint32 {
 }
 
 // observedEdge is the state of a forward edge and its inverse.
-type observedEdge [2]check.SeenEnd
+type observedEdge [2]check.EntryState
 
 // observation is one reading of all suspect edges and of their shards' stream positions.
 type observation struct {
 	edges  []observedEdge
-	shards map[uint32]*check.SeenEnds
+	shards map[uint32]*check.Observation
 }
 
 // recheck observes the edges until each one matches or its mismatch is confirmed.
@@ -151,13 +151,13 @@ func (c *pass) recheck(ctx context.Context, edges []suspectEdge) error {
 		rest := &observation{shards: cur.shards}
 		for i, d := range edges {
 			switch e := cur.edges[i]; {
-			case e[0].Away || e[1].Away:
+			case e[0].Moved || e[1].Moved:
 				c.report.Skipped++
-			case e[0].Content == e[1].Content:
+			case e[0].Hash == e[1].Hash:
 			case d.isConfirmed(prev, cur, i):
 				c.addFinding("edge type %d, %d -> %d (shards %d and %d): %s", d.ends[0].Type, d.ends[0].Src, d.ends[0].Dst,
 					d.shards[0], d.shards[1], describeMismatch(e))
-				c.report.Mends.Edges = append(c.report.Mends.Edges, d.ends[0].EdgeName)
+				c.report.Repairs.Edges = append(c.report.Repairs.Edges, d.ends[0].EdgeName)
 			default:
 				kept, rest.edges = append(kept, d), append(rest.edges, e)
 			}
@@ -173,9 +173,9 @@ func (c *pass) recheck(ctx context.Context, edges []suspectEdge) error {
 
 func describeMismatch(e observedEdge) string {
 	switch {
-	case e[0].Content == 0:
+	case e[0].Hash == 0:
 		return "the inverse edge has no forward edge"
-	case e[1].Content == 0:
+	case e[1].Hash == 0:
 		return "the inverse edge is missing"
 	}
 	return "the forward and inverse edges differ in time or properties"
@@ -183,7 +183,7 @@ func describeMismatch(e observedEdge) string {
 
 // observe reads the forward and inverse entries of the edges with one request per shard.
 func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, error) {
-	endsByShard := map[uint32][]check.EdgeEnd{}
+	endsByShard := map[uint32][]check.Entry{}
 	index := make([][2]int, len(edges))
 	for i := range edges {
 		for j, id := range edges[i].shards {
@@ -191,9 +191,9 @@ func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, 
 			endsByShard[id] = append(endsByShard[id], edges[i].ends[j])
 		}
 	}
-	out := &observation{edges: make([]observedEdge, len(edges)), shards: map[uint32]*check.SeenEnds{}}
+	out := &observation{edges: make([]observedEdge, len(edges)), shards: map[uint32]*check.Observation{}}
 	for id, ends := range endsByShard { // any order: isConfirmed does not depend on the order of the reads
-		seen, err := callShard(c, id, func(a peer.Checker) (*check.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, ends) })
+		seen, err := callShard(c, id, func(a peer.Checker) (*check.Observation, error) { return a.ObserveEdges(ctx, id, c.seed, ends) })
 		if err != nil {
 			return nil, err
 		}
@@ -201,7 +201,7 @@ func (c *pass) observe(ctx context.Context, edges []suspectEdge) (*observation, 
 	}
 	for i := range edges {
 		for j, id := range edges[i].shards {
-			out.edges[i][j] = out.shards[id].Ends[index[i][j]]
+			out.edges[i][j] = out.shards[id].Entries[index[i][j]]
 		}
 	}
 	return out, nil

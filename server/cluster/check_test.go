@@ -16,8 +16,8 @@ import (
 // scriptedNode returns its responses in order and then repeats the last one.
 type scriptedNode struct {
 	peer.Checker
-	checksums    []check.Digest
-	observations []check.SeenEnds
+	checksums    []check.Checksum
+	observations []check.Observation
 	calls        int
 }
 
@@ -27,7 +27,7 @@ func (s *scriptedNode) next(n int) int {
 	return i
 }
 
-func (s *scriptedNode) Digest(context.Context, uint32, uint64) (check.Digest, error) {
+func (s *scriptedNode) Checksum(context.Context, uint32, uint64) (check.Checksum, error) {
 	d := s.checksums[s.next(len(s.checksums))]
 	if d.Hash == 0 {
 		return d, kv.ErrStopped
@@ -35,7 +35,7 @@ func (s *scriptedNode) Digest(context.Context, uint32, uint64) (check.Digest, er
 	return d, nil
 }
 
-func (s *scriptedNode) LookAtEnds(context.Context, uint32, uint64, []check.EdgeEnd) (*check.SeenEnds, error) {
+func (s *scriptedNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
 	return &s.observations[s.next(len(s.observations))], nil
 }
 
@@ -49,7 +49,7 @@ type checkpointRecorder struct {
 	shards []uint32
 }
 
-func (s *checkpointRecorder) Seal(_ context.Context, id uint32, _ uint64) error {
+func (s *checkpointRecorder) Checkpoint(_ context.Context, id uint32, _ uint64) error {
 	s.shards = append(s.shards, id)
 	return nil
 }
@@ -72,7 +72,7 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 			t.Parallel()
 			nodes, names := map[string]*scriptedNode{}, []string{"a", "b", "c"}[:len(c.says)]
 			for i, hash := range c.says {
-				nodes[names[i]] = &scriptedNode{checksums: []check.Digest{{Applied: 5, Hash: hash}}}
+				nodes[names[i]] = &scriptedNode{checksums: []check.Checksum{{Applied: 5, Hash: hash}}}
 			}
 			k := newScriptedPass(nodes, map[uint32][]string{3: names})
 			s := &checkpointRecorder{}
@@ -89,37 +89,37 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 
 // endState returns a shard's response with one edge entry, its slot's position and the positions of
 // the streams to and from the other shard.
-func endState(content, slot, given, received uint64, other uint32) check.SeenEnds {
-	return check.SeenEnds{
-		Ends:  []check.SeenEnd{{Content: content, Before: slot, After: slot}},
-		Given: map[uint32]uint64{other: given}, Received: map[uint32]uint64{other: received},
+func endState(content, slot, given, received uint64, other uint32) check.Observation {
+	return check.Observation{
+		Entries: []check.EntryState{{Hash: content, Before: slot, After: slot}},
+		Sent:    map[uint32]uint64{other: given}, Received: map[uint32]uint64{other: received},
 	}
 }
 
 // A mismatch is a fault only if neither entry is changing and no delivery is in flight.
 func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 	moved := endState(0, 0, 0, 0, 1)
-	moved.Ends[0].Away = true
+	moved.Entries[0].Moved = true
 	for name, c := range map[string]struct {
-		src, dst        []check.SeenEnds
+		src, dst        []check.Observation
 		faults, skipped uint64
 		says            string
 	}{
-		"lost":             {[]check.SeenEnds{endState(7, 5, 5, 0, 2)}, []check.SeenEnds{endState(0, 9, 0, 5, 1)}, 1, 0, "inverse edge is missing"},
-		"orphaned inverse": {[]check.SeenEnds{endState(0, 5, 5, 0, 2)}, []check.SeenEnds{endState(7, 9, 0, 5, 1)}, 1, 0, "has no forward edge"},
-		"different time":   {[]check.SeenEnds{endState(7, 5, 5, 0, 2)}, []check.SeenEnds{endState(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
-		"in flight":        {[]check.SeenEnds{endState(7, 5, 5, 0, 2)}, []check.SeenEnds{endState(0, 9, 0, 4, 1), endState(0, 9, 0, 4, 1), endState(7, 10, 0, 5, 1)}, 0, 0, ""},
-		"lagging sender":   {[]check.SeenEnds{endState(0, 4, 4, 0, 2), endState(0, 4, 4, 0, 2), endState(7, 5, 5, 0, 2)}, []check.SeenEnds{endState(7, 9, 0, 5, 1)}, 0, 0, ""},
-		"never delivered":  {[]check.SeenEnds{endState(7, 5, 5, 0, 2)}, []check.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
-		"always changing":  {alwaysChanging(), []check.SeenEnds{endState(0, 9, 0, 100, 1)}, 0, 1, ""},
-		"slot moved":       {[]check.SeenEnds{moved}, []check.SeenEnds{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"lost":             {[]check.Observation{endState(7, 5, 5, 0, 2)}, []check.Observation{endState(0, 9, 0, 5, 1)}, 1, 0, "inverse edge is missing"},
+		"orphaned inverse": {[]check.Observation{endState(0, 5, 5, 0, 2)}, []check.Observation{endState(7, 9, 0, 5, 1)}, 1, 0, "has no forward edge"},
+		"different time":   {[]check.Observation{endState(7, 5, 5, 0, 2)}, []check.Observation{endState(8, 9, 0, 5, 1)}, 1, 0, "in time or properties"},
+		"in flight":        {[]check.Observation{endState(7, 5, 5, 0, 2)}, []check.Observation{endState(0, 9, 0, 4, 1), endState(0, 9, 0, 4, 1), endState(7, 10, 0, 5, 1)}, 0, 0, ""},
+		"lagging sender":   {[]check.Observation{endState(0, 4, 4, 0, 2), endState(0, 4, 4, 0, 2), endState(7, 5, 5, 0, 2)}, []check.Observation{endState(7, 9, 0, 5, 1)}, 0, 0, ""},
+		"never delivered":  {[]check.Observation{endState(7, 5, 5, 0, 2)}, []check.Observation{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"always changing":  {alwaysChanging(), []check.Observation{endState(0, 9, 0, 100, 1)}, 0, 1, ""},
+		"slot moved":       {[]check.Observation{moved}, []check.Observation{endState(0, 9, 0, 4, 1)}, 0, 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			k := newScriptedPass(map[string]*scriptedNode{"a": {observations: c.src}, "b": {observations: c.dst}}, map[uint32][]string{1: {"a"}, 2: {"b"}})
 			name := graph.EdgeName{Type: 1, Src: 3, Dst: 4}
 			err := k.recheck(context.Background(), []suspectEdge{{
-				ends: [2]check.EdgeEnd{{EdgeName: name, AtSource: true}, {EdgeName: name}}, shards: [2]uint32{1, 2},
+				ends: [2]check.Entry{{EdgeName: name, Forward: true}, {EdgeName: name}}, shards: [2]uint32{1, 2},
 			}})
 			if err != nil {
 				t.Fatal(err)
@@ -131,7 +131,7 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 	}
 }
 
-func alwaysChanging() (out []check.SeenEnds) {
+func alwaysChanging() (out []check.Observation) {
 	for i := range uint64(maxRechecks + 2) {
 		out = append(out, endState(7, i, i, 0, 2))
 	}

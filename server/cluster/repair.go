@@ -23,7 +23,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 		for _, p := range rebuild {
 			a, err := c.node(p.node)
 			if err == nil {
-				err = a.Condemn(ctx, p.shard, "a consistency check found the replica to be corrupt")
+				err = a.MarkCorrupt(ctx, p.shard, "a consistency check found the replica to be corrupt")
 			}
 			if err != nil {
 				return false, fmt.Errorf("shard %d on node %s: %w", p.shard, p.node, err)
@@ -38,17 +38,17 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	}
 	// An unreadable list is cleared and refilled only if its shard has a single replica. Otherwise
 	// the list is restored by rebuilding the replica.
-	c.report.Mends.Lists = slices.DeleteFunc(c.report.Mends.Lists, func(l graph.ListKey) bool {
+	c.report.Repairs.Lists = slices.DeleteFunc(c.report.Repairs.Lists, func(l graph.ListKey) bool {
 		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
 	})
-	done, err := c.m.replicas.shards.Mend(ctx, &c.report)
+	done, err := c.m.replicas.shards.Repair(ctx, &c.report)
 	if err != nil || done == 0 && c.report.Skipped == 0 {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, check.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*check.SeenEnds, error) {
-		return callShard(c, id, func(a peer.Checker) (*check.SeenEnds, error) { return a.LookAtEnds(ctx, id, c.seed, nil) })
+	return true, check.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*check.Observation, error) {
+		return callShard(c, id, func(a peer.Checker) (*check.Observation, error) { return a.ObserveEdges(ctx, id, c.seed, nil) })
 	})
 }
 

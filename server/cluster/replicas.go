@@ -27,8 +27,8 @@ type Shards interface {
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
-	Seal(ctx context.Context, id uint32, name uint64) error
-	Mend(ctx context.Context, r *check.CheckReport) (int, error)
+	Checkpoint(ctx context.Context, id uint32, name uint64) error
+	Repair(ctx context.Context, r *check.Report) (int, error)
 	peer.Checker
 	peer.BackupSource
 	Restorer

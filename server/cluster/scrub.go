@@ -56,16 +56,16 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 		return min(scrubRetryDelay, s.interval)
 	}
 	log := s.m.cfg.Log
-	for _, f := range r.Mended {
+	for _, f := range r.Repaired {
 		log.Warn("scrub repaired a fault", "finding", f)
 	}
 	for _, f := range r.Findings {
 		log.Error("scrub found a fault that it could not repair", "finding", f)
 	}
-	log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.MendedFaults, "took", time.Since(start).Round(time.Millisecond))
+	log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.RepairedFaults, "took", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = backend.ScrubStats{EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.MendedFaults}
+	s.last = backend.ScrubStats{EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.RepairedFaults}
 	return s.interval
 }
 

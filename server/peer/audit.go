@@ -14,14 +14,14 @@ import (
 // Checker answers for this node where the cluster is checked. graph.Graph implements it
 // for this node, Client for another.
 type Checker interface {
-	Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error)
-	Digest(ctx context.Context, shard uint32, seal uint64) (check.Digest, error)
-	SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.EdgeEnd, error)
-	LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []check.EdgeEnd) (*check.SeenEnds, error)
+	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
+	Checksum(ctx context.Context, shard uint32, seal uint64) (check.Checksum, error)
+	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
+	FindEdges(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.Entry, error)
+	ObserveEdges(ctx context.Context, shard uint32, seed uint64, ends []check.Entry) (*check.Observation, error)
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindDerived(ctx context.Context, want check.DerivedWant) (*check.DerivedParts, error)
-	Condemn(ctx context.Context, shard uint32, why string) error
+	FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error)
+	MarkCorrupt(ctx context.Context, shard uint32, why string) error
 }
 
 var _ Checker = (*Client)(nil)
@@ -58,16 +58,16 @@ func (a *audit) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasReques
 		return nil, ToStatus(err)
 	}
 	return &peerv1.CheckReplicasResponse{
-		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, Elsewhere: r.Elsewhere,
+		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, Elsewhere: r.CrossNode,
 		Faults: r.Faults, Findings: r.Findings,
-		MendEdges:   each(r.Mends.Edges, func(n graph.EdgeName) *peerv1.EdgeEnd { return wireEnd(check.EdgeEnd{EdgeName: n}) }),
-		MendDerived: each(r.Mends.Derived, wireFault), MendTotals: each(r.Mends.Totals, wireTotals), Damaged: r.Mends.Damaged,
-		DamagedLists: each(r.Mends.Lists, wireListKey),
+		MendEdges:   each(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEnd { return wireEnd(check.Entry{EdgeName: n}) }),
+		MendDerived: each(r.Repairs.Derived, wireFault), MendTotals: each(r.Repairs.Totals, wireTotals), Damaged: r.Repairs.CorruptShards,
+		DamagedLists: each(r.Repairs.Lists, wireListKey),
 	}, nil
 }
 
 func (a *audit) Digest(ctx context.Context, req *peerv1.DigestRequest) (*peerv1.DigestResponse, error) {
-	d, err := a.local.Digest(resting(ctx), req.GetShard(), req.GetSeal())
+	d, err := a.local.Checksum(resting(ctx), req.GetShard(), req.GetSeal())
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -75,7 +75,7 @@ func (a *audit) Digest(ctx context.Context, req *peerv1.DigestRequest) (*peerv1.
 }
 
 func (a *audit) SumEnds(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv1.SumEndsResponse, error) {
-	sums, err := a.local.SumEnds(resting(ctx), req.GetShard(), req.GetSeed())
+	sums, err := a.local.SumEdges(resting(ctx), req.GetShard(), req.GetSeed())
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -83,7 +83,7 @@ func (a *audit) SumEnds(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv
 }
 
 func (a *audit) FindEnds(ctx context.Context, req *peerv1.FindEndsRequest) (*peerv1.FindEndsResponse, error) {
-	ends, err := a.local.FindEnds(resting(ctx), req.GetShard(), req.GetSeed(), req.GetSums())
+	ends, err := a.local.FindEdges(resting(ctx), req.GetShard(), req.GetSeed(), req.GetSums())
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -91,14 +91,14 @@ func (a *audit) FindEnds(ctx context.Context, req *peerv1.FindEndsRequest) (*pee
 }
 
 func (a *audit) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (*peerv1.LookAtEndsResponse, error) {
-	seen, err := a.local.LookAtEnds(ctx, req.GetShard(), req.GetSeed(), each(req.GetEnds(), edgeEnd))
+	seen, err := a.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), each(req.GetEnds(), edgeEnd))
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.LookAtEndsResponse{
-		Given: seen.Given, Received: seen.Received,
-		Ends: each(seen.Ends, func(e check.SeenEnd) *peerv1.SeenEnd {
-			return &peerv1.SeenEnd{Content: e.Content, Before: e.Before, After: e.After, Away: e.Away}
+		Given: seen.Sent, Received: seen.Received,
+		Ends: each(seen.Entries, func(e check.EntryState) *peerv1.SeenEnd {
+			return &peerv1.SeenEnd{Content: e.Hash, Before: e.Before, After: e.After, Away: e.Moved}
 		}),
 	}, nil
 }
@@ -112,64 +112,64 @@ func (a *audit) SumDerived(ctx context.Context, req *peerv1.SumEndsRequest) (*pe
 }
 
 func (a *audit) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest) (*peerv1.FindDerivedResponse, error) {
-	found, err := a.local.FindDerived(resting(ctx), check.DerivedWant{
-		Shard: req.GetShard(), Seed: req.GetSeed(), Sums: req.GetSums(), Others: req.GetOthers(), Received: req.GetReceived(),
+	found, err := a.local.FindDerived(resting(ctx), check.DerivedRequest{
+		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetSums(), Outgoing: req.GetOthers(), Received: req.GetReceived(),
 	})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
-	return &peerv1.FindDerivedResponse{Parts: each(found.Parts, wirePart), Received: found.Received, Late: found.Late, Slots: uint32(found.Slots)}, nil
+	return &peerv1.FindDerivedResponse{Parts: each(found.Parts, wirePart), Received: found.Received, Late: found.Retry, Slots: uint32(found.Slots)}, nil
 }
 
 func (a *audit) Condemn(ctx context.Context, req *peerv1.CondemnRequest) (*peerv1.CondemnResponse, error) {
-	if err := a.local.Condemn(ctx, req.GetShard(), req.GetWhy()); err != nil {
+	if err := a.local.MarkCorrupt(ctx, req.GetShard(), req.GetWhy()); err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.CondemnResponse{}, nil
 }
 
 // Check implements Auditor; it tells no progress.
-func (c *Client) Check(ctx context.Context, _ func(check.CheckProgress)) (check.CheckReport, error) {
+func (c *Client) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.CheckReplicas, &peerv1.CheckReplicasRequest{})
-	return check.CheckReport{
-		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), Elsewhere: r.GetElsewhere(),
+	return check.Report{
+		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), CrossNode: r.GetElsewhere(),
 		Faults: r.GetFaults(), Findings: r.GetFindings(),
-		Mends: check.Mends{
+		Repairs: check.Repairs{
 			Lists:   each(r.GetDamagedLists(), listKey),
 			Edges:   each(r.GetMendEdges(), func(e *peerv1.EdgeEnd) graph.EdgeName { return edgeEnd(e).EdgeName }),
-			Derived: each(r.GetMendDerived(), derivedFault), Totals: each(r.GetMendTotals(), totalsFault), Damaged: r.GetDamaged(),
+			Derived: each(r.GetMendDerived(), derivedFault), Totals: each(r.GetMendTotals(), totalsFault), CorruptShards: r.GetDamaged(),
 		},
 	}, err
 }
 
-// Digest implements Auditor.
-func (c *Client) Digest(ctx context.Context, shard uint32, seal uint64) (check.Digest, error) {
+// Checksum implements Auditor.
+func (c *Client) Checksum(ctx context.Context, shard uint32, seal uint64) (check.Checksum, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.Digest, &peerv1.DigestRequest{Shard: shard, Seal: seal})
-	return check.Digest{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
+	return check.Checksum{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
 }
 
-// SumEnds implements Auditor.
-func (c *Client) SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+// SumEdges implements Auditor.
+func (c *Client) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.SumEnds, &peerv1.SumEndsRequest{Shard: shard, Seed: seed})
 	return r.GetSums(), err
 }
 
-// FindEnds implements Auditor.
-func (c *Client) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.EdgeEnd, error) {
+// FindEdges implements Auditor.
+func (c *Client) FindEdges(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.Entry, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.FindEnds, &peerv1.FindEndsRequest{Shard: shard, Seed: seed, Sums: sums})
 	return each(r.GetEnds(), edgeEnd), err
 }
 
-// LookAtEnds implements Auditor.
-func (c *Client) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []check.EdgeEnd) (*check.SeenEnds, error) {
+// ObserveEdges implements Auditor.
+func (c *Client) ObserveEdges(ctx context.Context, shard uint32, seed uint64, ends []check.Entry) (*check.Observation, error) {
 	r, err := call(ctx, c, false, c.audit.LookAtEnds, &peerv1.LookAtEndsRequest{Shard: shard, Seed: seed, Ends: each(ends, wireEnd)})
 	if err != nil {
 		return nil, err
 	}
-	return &check.SeenEnds{
-		Given: r.GetGiven(), Received: r.GetReceived(),
-		Ends: each(r.GetEnds(), func(e *peerv1.SeenEnd) check.SeenEnd {
-			return check.SeenEnd{Content: e.GetContent(), Before: e.GetBefore(), After: e.GetAfter(), Away: e.GetAway()}
+	return &check.Observation{
+		Sent: r.GetGiven(), Received: r.GetReceived(),
+		Entries: each(r.GetEnds(), func(e *peerv1.SeenEnd) check.EntryState {
+			return check.EntryState{Hash: e.GetContent(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetAway()}
 		}),
 	}, c.sized(len(r.GetEnds()), len(ends))
 }
@@ -181,18 +181,18 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 }
 
 // FindDerived implements Auditor.
-func (c *Client) FindDerived(ctx context.Context, want check.DerivedWant) (*check.DerivedParts, error) {
+func (c *Client) FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
 	r, err := call(c.resting(ctx), c, false, c.audit.FindDerived, &peerv1.FindDerivedRequest{
-		Shard: want.Shard, Seed: want.Seed, Sums: want.Sums, Others: want.Others, Received: want.Received,
+		Shard: want.Shard, Seed: want.Seed, Sums: want.Buckets, Others: want.Outgoing, Received: want.Received,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &check.DerivedParts{Parts: each(r.GetParts(), derivedPart), Received: r.GetReceived(), Late: r.GetLate(), Slots: int(r.GetSlots())}, nil
+	return &check.DerivedParts{Parts: each(r.GetParts(), derivedPart), Received: r.GetReceived(), Retry: r.GetLate(), Slots: int(r.GetSlots())}, nil
 }
 
-// Condemn implements Auditor.
-func (c *Client) Condemn(ctx context.Context, shard uint32, why string) error {
+// MarkCorrupt implements Auditor.
+func (c *Client) MarkCorrupt(ctx context.Context, shard uint32, why string) error {
 	_, err := call(ctx, c, true, c.audit.Condemn, &peerv1.CondemnRequest{Shard: shard, Why: why})
 	return err
 }

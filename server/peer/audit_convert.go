@@ -6,14 +6,14 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-func wireEnd(e check.EdgeEnd) *peerv1.EdgeEnd {
-	return &peerv1.EdgeEnd{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, AtSource: e.AtSource, Content: e.Content, Hidden: e.Hidden}
+func wireEnd(e check.Entry) *peerv1.EdgeEnd {
+	return &peerv1.EdgeEnd{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, AtSource: e.Forward, Content: e.Hash, Hidden: e.Hidden}
 }
 
-func edgeEnd(e *peerv1.EdgeEnd) check.EdgeEnd {
-	return check.EdgeEnd{
+func edgeEnd(e *peerv1.EdgeEnd) check.Entry {
+	return check.Entry{
 		EdgeName: graph.EdgeName{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Hidden: e.GetHidden()},
-		AtSource: e.GetAtSource(), Content: e.GetContent(),
+		Forward:  e.GetAtSource(), Hash: e.GetContent(),
 	}
 }
 
@@ -37,11 +37,11 @@ func derivedFault(p *peerv1.DerivedPart) check.DerivedFault {
 }
 
 func wireTotals(f check.TotalsFault) *peerv1.Totals {
-	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Lacks: f.Lacks[:]}
+	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Lacks: f.Deltas[:]}
 }
 
 func totalsFault(t *peerv1.Totals) check.TotalsFault {
 	f := check.TotalsFault{Shard: t.GetShard(), Type: graph.EdgeType(t.GetType())}
-	copy(f.Lacks[:], t.GetLacks())
+	copy(f.Deltas[:], t.GetLacks())
 	return f
 }

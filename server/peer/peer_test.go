@@ -567,23 +567,23 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	}
 }
 
-func (e *echo) Check(ctx context.Context, _ func(check.CheckProgress)) (check.CheckReport, error) {
+func (e *echo) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
 	return testReport(), e.answer(ctx, nil)
 }
 
-func (e *echo) Digest(ctx context.Context, shard uint32, seal uint64) (check.Digest, error) {
-	return check.Digest{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.answer(ctx, []any{shard, seal})
+func (e *echo) Checksum(ctx context.Context, shard uint32, seal uint64) (check.Checksum, error) {
+	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.answer(ctx, []any{shard, seal})
 }
 
-func (e *echo) SumEnds(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+func (e *echo) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	return []uint64{0, 7, 1 << 63}, e.answer(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindEnds(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.EdgeEnd, error) {
+func (e *echo) FindEdges(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.Entry, error) {
 	return testEnds(), e.answer(ctx, []any{shard, seed, sums})
 }
 
-func (e *echo) LookAtEnds(ctx context.Context, shard uint32, seed uint64, ends []check.EdgeEnd) (*check.SeenEnds, error) {
+func (e *echo) ObserveEdges(ctx context.Context, shard uint32, seed uint64, ends []check.Entry) (*check.Observation, error) {
 	return testSeen(), e.answer(ctx, []any{shard, seed, ends})
 }
 
@@ -591,50 +591,50 @@ func (e *echo) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uin
 	return []uint64{1 << 63, 3}, e.answer(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindDerived(ctx context.Context, want check.DerivedWant) (*check.DerivedParts, error) {
+func (e *echo) FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
 	return testParts(), e.answer(ctx, []any{want})
 }
 
-func (e *echo) Condemn(ctx context.Context, shard uint32, why string) error {
+func (e *echo) MarkCorrupt(ctx context.Context, shard uint32, why string) error {
 	return e.answer(ctx, []any{shard, why})
 }
 
-func testWant() check.DerivedWant {
-	return check.DerivedWant{Shard: 8, Seed: 6, Sums: []uint32{1, 2}, Others: true, Received: map[uint32]uint64{4: 5}}
+func testWant() check.DerivedRequest {
+	return check.DerivedRequest{Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]uint64{4: 5}}
 }
 
 func testParts() *check.DerivedParts {
 	return &check.DerivedParts{
 		Parts:    []check.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 1 << 63}, Metric: 2, Sum: -3, Value: 4}},
-		Received: map[uint32]uint64{4: 5, 6: 7}, Late: true, Slots: 9,
+		Received: map[uint32]uint64{4: 5, 6: 7}, Retry: true, Slots: 9,
 	}
 }
 
 // testReport has something of everything that a node finds.
-func testReport() check.CheckReport {
-	return check.CheckReport{
-		Lists: 1, Edges: 2, Counters: 3, Skipped: 4, Elsewhere: 5, Faults: 6, Findings: []string{"a", "b"},
-		Mends: check.Mends{
-			Lists:   []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: 1 << 63}, Type: 1, Dir: graph.In}},
-			Edges:   []graph.EdgeName{{Type: 3, Src: 1 << 63, Dst: 2}},
-			Derived: []check.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
-			Totals:  []check.TotalsFault{{Shard: 3, Type: 1, Lacks: [4]int64{1, -2, 3, -4}}},
-			Damaged: []uint32{7},
+func testReport() check.Report {
+	return check.Report{
+		Lists: 1, Edges: 2, Counters: 3, Skipped: 4, CrossNode: 5, Faults: 6, Findings: []string{"a", "b"},
+		Repairs: check.Repairs{
+			Lists:         []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: 1 << 63}, Type: 1, Dir: graph.In}},
+			Edges:         []graph.EdgeName{{Type: 3, Src: 1 << 63, Dst: 2}},
+			Derived:       []check.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
+			Totals:        []check.TotalsFault{{Shard: 3, Type: 1, Deltas: [4]int64{1, -2, 3, -4}}},
+			CorruptShards: []uint32{7},
 		},
 	}
 }
 
-func testEnds() []check.EdgeEnd {
-	return []check.EdgeEnd{
-		{EdgeName: graph.EdgeName{Type: 3, Src: 1 << 63, Dst: 2}, AtSource: true, Content: 9},
+func testEnds() []check.Entry {
+	return []check.Entry{
+		{EdgeName: graph.EdgeName{Type: 3, Src: 1 << 63, Dst: 2}, Forward: true, Hash: 9},
 		{EdgeName: graph.EdgeName{Type: 4, Src: 1, Dst: 1<<64 - 2, Hidden: true}},
 	}
 }
 
-func testSeen() *check.SeenEnds {
-	return &check.SeenEnds{
-		Ends:  []check.SeenEnd{{Content: 1 << 63, Before: 2, After: 3}, {Away: true}},
-		Given: map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
+func testSeen() *check.Observation {
+	return &check.Observation{
+		Entries: []check.EntryState{{Hash: 1 << 63, Before: 2, After: 3}, {Moved: true}},
+		Sent:    map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
 	}
 }
 
@@ -649,17 +649,17 @@ func TestAuditCallsArriveAsTheyWereMade(t *testing.T) {
 		want any
 	}{
 		"Check":   {func() (any, error) { return c.Check(ctx, nil) }, nil, testReport()},
-		"Condemn": {func() (any, error) { return nil, c.Condemn(ctx, 8, "it differs") }, []any{uint32(8), "it differs"}, nil},
-		"Digest": {func() (any, error) { return c.Digest(ctx, 8, 9) }, []any{uint32(8), uint64(9)},
-			check.Digest{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
-		"SumEnds": {func() (any, error) { return c.SumEnds(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
+		"Condemn": {func() (any, error) { return nil, c.MarkCorrupt(ctx, 8, "it differs") }, []any{uint32(8), "it differs"}, nil},
+		"Digest": {func() (any, error) { return c.Checksum(ctx, 8, 9) }, []any{uint32(8), uint64(9)},
+			check.Checksum{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
+		"SumEnds": {func() (any, error) { return c.SumEdges(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
-		"FindEnds": {func() (any, error) { return c.FindEnds(ctx, 8, 6, []uint32{1, 2}) }, []any{uint32(8), uint64(6), []uint32{1, 2}},
+		"FindEnds": {func() (any, error) { return c.FindEdges(ctx, 8, 6, []uint32{1, 2}) }, []any{uint32(8), uint64(6), []uint32{1, 2}},
 			testEnds()},
 		"SumDerived": {func() (any, error) { return c.SumDerived(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{1 << 63, 3}},
 		"FindDerived": {func() (any, error) { return c.FindDerived(ctx, testWant()) }, []any{testWant()}, testParts()},
-		"LookAtEnds": {func() (any, error) { return c.LookAtEnds(ctx, 8, 6, testEnds()) }, []any{uint32(8), uint64(6), testEnds()},
+		"LookAtEnds": {func() (any, error) { return c.ObserveEdges(ctx, 8, 6, testEnds()) }, []any{uint32(8), uint64(6), testEnds()},
 			testSeen()},
 	} {
 		got, err := call.make()

@@ -129,7 +129,7 @@ func TestTwoAddsOfAPeerWithinOneCut(t *testing.T) {
 func TestAMisfitLeavesReplicasEqual(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
-	var digests []check.Digest
+	var digests []check.Checksum
 	for _, warm := range []bool{true, false} {
 		m := graphtest.NewMachine(t, 1, 2)
 		defer m.Close()

@@ -12,12 +12,12 @@ import (
 )
 
 // digestOf hashes what a machine says now.
-func digestOf(t testing.TB, m *state.Machine) check.Digest {
+func digestOf(t testing.TB, m *state.Machine) check.Checksum {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	d, err := check.ComputeDigest(context.Background(), v)
+	d, err := check.ComputeChecksum(context.Background(), v)
 	graphtest.Must(t, err)
 	return d
 }
@@ -61,7 +61,7 @@ func TestDigestLeavesTheFormOut(t *testing.T) {
 	defer plain.Close()
 	defer tree.Close()
 	tree.Config().Lists.SplitEntries, tree.Config().Lists.MaxChildren, tree.Config().Lists.MaxDeltas = 6, 4, 3
-	var digests []check.Digest
+	var digests []check.Checksum
 	for _, m := range []*state.Machine{plain, tree} {
 		for i := range int64(200) {
 			graphtest.MustApply(t, m, i+1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))

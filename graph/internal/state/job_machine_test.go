@@ -216,7 +216,7 @@ func (s *lots) prove() {
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := check.CheckStore(context.Background(), s.store, nil)
+	r, err := check.Offline(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 || r.Edges != 2*uint64(len(s.model)) {
 		s.t.Fatalf("check: %+v, the model has %d edges", r, len(s.model))

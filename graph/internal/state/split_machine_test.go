@@ -238,7 +238,7 @@ func (s *shards) check() {
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := check.CheckStore(context.Background(), s.store, nil)
+	r, err := check.Offline(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 {
 		s.t.Fatalf("check: %+v", r)

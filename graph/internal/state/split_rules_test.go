@@ -368,12 +368,12 @@ func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
 		}
 	}
 	r := s.checked()
-	if uint64(len(r.Mends.Totals)) != r.Faults {
+	if uint64(len(r.Repairs.Totals)) != r.Faults {
 		t.Errorf("more is wrong than totals: %q", r.Findings)
 	}
-	of := r.Mends.Totals[0].Type
-	for _, f := range r.Mends.Totals { // of before the split
-		a := codec.Adjustment{ID: "mend", Type: f.Type, TotalDeltas: f.Lacks}
+	of := r.Repairs.Totals[0].Type
+	for _, f := range r.Repairs.Totals { // of before the split
+		a := codec.Adjustment{ID: "mend", Type: f.Type, TotalDeltas: f.Deltas}
 		s.apply(s.machines[f.Shard], false, a.Encode())
 	}
 	s.split(0, 3, graphtest.QuarterSlot/2)
@@ -388,12 +388,12 @@ func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
 }
 
 // checked starts all shards anew and checks them.
-func (s *shards) checked() check.CheckReport {
+func (s *shards) checked() check.Report {
 	s.settle()
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
-	r, err := check.CheckStore(s.t.Context(), s.store, nil)
+	r, err := check.Offline(s.t.Context(), s.store, nil)
 	graphtest.Must(s.t, err)
 	return r
 }

@@ -20,7 +20,7 @@ import (
 type replicaInspector interface {
 	Status() []store.ShardStatus
 	// Check verifies the data on this node. It calls progress from one goroutine.
-	Check(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error)
+	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 }
 
 // adminService implements liana.v1.Admin.
@@ -96,7 +96,7 @@ const maxFindings = 1000
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {
 	runCheck := s.backend.Check
 	if req.GetCluster() || req.GetRepair() {
-		runCheck = func(ctx context.Context, progress func(check.CheckProgress)) (check.CheckReport, error) {
+		runCheck = func(ctx context.Context, progress func(check.Progress)) (check.Report, error) {
 			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}
 	}
@@ -107,7 +107,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	defer end()
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
-	report, err := runCheck(ctx, func(p check.CheckProgress) {
+	report, err := runCheck(ctx, func(p check.Progress) {
 		if err := stream.Send(&pb.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal}); err != nil {
 			cancel(err)
 		}
@@ -119,7 +119,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists,
 		Counters: report.Counters, Skipped: report.Skipped,
 		Findings: encodeFindings(report.Findings), Faults: report.Faults, Done: true,
-		Repaired: encodeFindings(report.Mended), RepairedFaults: report.MendedFaults,
+		Repaired: encodeFindings(report.Repaired), RepairedFaults: report.RepairedFaults,
 	})
 }
 

@@ -34,7 +34,7 @@ type Cluster interface {
 	SetReplication(ctx context.Context, replicas int) error
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
-	Check(ctx context.Context, repair bool, progress func(check.CheckProgress)) (check.CheckReport, error)
+	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
 	// PutSchema applies a schema that extends the current one and returns the resulting schema.

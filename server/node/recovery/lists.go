@@ -58,5 +58,5 @@ func (d *Dir) saveRows(lost []check.LostList) (path string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return f.Name(), errors.Join(check.WriteRows(f, d.stores.State, lost), f.Sync(), f.Close())
+	return f.Name(), errors.Join(check.DumpRows(f, d.stores.State, lost), f.Sync(), f.Close())
 }

@@ -149,7 +149,7 @@ func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *back
 // unpackedBackup is a verified backup in a temporary store.
 type unpackedBackup struct {
 	*archive.Archive
-	report check.CheckReport
+	report check.Report
 	dir    string
 	store  kv.Store
 }
@@ -177,11 +177,11 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if a.store, err = openScratchStore(a.dir + "/rows"); err != nil {
 		return a, err
 	}
-	a.Archive = archive.NewArchive(a.store)
+	a.Archive = archive.New(a.store)
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := archive.ArchivedShard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
+		shard := archive.Shard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			for i := range s.Blocks {
 				if err := r.read(ctx, dir, &s.Blocks[i], add); err != nil {
@@ -194,7 +194,7 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 			return a, err
 		}
 	}
-	if err := a.Settle(ctx); err != nil {
+	if err := a.DrainOutboxes(ctx); err != nil {
 		return a, err
 	}
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {

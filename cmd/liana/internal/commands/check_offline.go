@@ -43,7 +43,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 	} else if err != nil {
 		return nil, err
 	}
-	report, err := check.CheckStore(ctx, state, func(p check.CheckProgress) {
+	report, err := check.Offline(ctx, state, func(p check.Progress) {
 		progress(&lianav1.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal})
 	})
 	if err != nil {
