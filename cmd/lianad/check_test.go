@@ -132,7 +132,7 @@ func TestClusterCheckComparesReplicas(t *testing.T) {
 	tc.restart(1)
 	tc.waitForStable()
 	r := tc.runFullCheck()
-	expectFindings(t, r, "says something else than others", "peer 3: the other end lacks it", "IN edges of type 1")
+	expectFindings(t, r, "differs from other replicas", "-> note:3: the inverse edge is missing", "total of incoming like edges")
 	tc.repairUnderLoad()
 }
 
@@ -162,7 +162,7 @@ func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 	tc.restart(victim)
 	tc.waitForStable()
 	r := tc.runFullCheck()
-	expectFindings(t, r, "-> 3: its ends in shards", "only the source's is there")
+	expectFindings(t, r, "-> note:3: the inverse edge is missing", "destination in shard")
 	tc.repairUnderLoad()
 }
 

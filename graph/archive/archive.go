@@ -1,3 +1,9 @@
+// Package archive prepares a backup for verification and restore.
+//
+// A backup contains each shard's state, including outbox records that were not delivered yet. An
+// [Archive] loads the shards into a scratch store and delivers those records with the state machine
+// and outbox code of a running cluster, but without Raft. The resulting rows are consistent and can
+// be restored into any number of shards.
 package archive
 
 import (
@@ -5,50 +11,35 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/outbox"
-	"github.com/lianadb/liana/graph/internal/pagecache"
-	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// Archive is the state that a backup holds, in a store of its own: no replicas, no log, but
-// the state machines of all its shards.
+// An Archive holds the shards of a backup in a scratch store. It is not safe for concurrent use.
 type Archive struct {
-	store kv.Store
-	cache *pagecache.Cache
-	// Of Settle.
-	shards map[uint32]*settling
-	// Entries of which the application was begun, and ended.
-	begun, ended atomic.Uint64
+	store  kv.Store
+	shards map[uint32]*Shard
 }
 
-// New returns an archive in an empty store.
+// New returns an Archive that uses store, which must be empty.
 func New(store kv.Store) *Archive {
-	return &Archive{store: store, cache: pagecache.New(64 << 20), shards: map[uint32]*settling{}}
+	return &Archive{store: store, shards: map[uint32]*Shard{}}
 }
 
-// Shard is a shard of a backup.
+// Shard describes one shard of a backup.
 type Shard struct {
 	ID          uint32
 	First, Last graph.Slot
-	Time        int64 // log time, µs
+	Time        int64 // log time in Unix microseconds
 }
 
-// Load takes over a shard. next calls its argument with the rows, in the order of keys.
+// Load adds a shard to the archive. rows must call add with each of the shard's rows in key order.
 func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) error) (err error) {
 	if s.ID >= graph.MaxShards || s.First > s.Last || s.Last >= graph.NumSlots || a.shards[s.ID] != nil {
-		return kv.Corruptionf("backup: shard %d of slots %d to %d", s.ID, s.First, s.Last)
+		return kv.Corruptionf("backup: shard %d with slots %d to %d is invalid or appears twice", s.ID, s.First, s.Last)
 	}
 	r, err := a.store.Replace(codec.ShardParts(s.ID, &graph.ShardDescriptor{First: s.First, Last: s.Last, Shard: s.ID}))
 	if err != nil {
@@ -57,7 +48,7 @@ func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) err
 	defer func() { err = errors.Join(err, r.Close()) }()
 	err = rows(func(key, value []byte) error {
 		if !codec.IsKnownKey(key) {
-			return kv.Corruptionf("row of an unknown kind: key %x", key)
+			return kv.Corruptionf("key %x has an unknown row type", key)
 		}
 		return r.Set(key, value)
 	})
@@ -67,163 +58,29 @@ func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) err
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", s.ID, err)
 	}
-	a.shards[s.ID] = &settling{of: a, now: s.Time}
+	a.shards[s.ID] = &s
 	return nil
 }
 
-// settling is a shard whose outbox is being emptied. It is the peers of its outbox: what is
-// delivered or proposed is applied at once.
-type settling struct {
-	of  *Archive
-	now int64
-
-	mu     sync.Mutex // held while the machine is called
-	m      *state.Machine
-	outbox *outbox.Outbox
-}
-
-// settleStall is how long nothing may happen before the streams do not fit together.
-const settleStall = 30 * time.Second
-
-// DrainOutboxes delivers what was on its way between the shards when the backup was made, by what
-// delivers it in a cluster: after it both ends of each edge are there, and each count is
-// complete.
-func (a *Archive) DrainOutboxes(ctx context.Context) (err error) {
-	defer func() {
-		for _, s := range a.shards {
-			s.lead(false)
-		}
-		for _, s := range a.shards { // once none sends another anything
-			s.close()
-		}
-	}()
-	for id, s := range a.shards {
-		s.m, err = state.Open(state.Config{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, a.cache)
-		if err != nil {
-			return err
-		}
-		if v := s.m.Views().Peek(); v.Schema == nil || v.Descriptor == nil {
-			return kv.Corruptionf("backup: shard %d has no schema, or no slots", id)
-		}
-		s.outbox = outbox.New(s.m.Views(), s)
-		s.m.SetOutboxListener(s.outbox)
-	}
-	for _, s := range a.shards { // once all are open
-		s.lead(true)
-	}
-	for last, since := a.begun.Load(), time.Now(); ; {
-		before := a.begun.Load()
-		// What is being applied may have more to deliver.
-		if a.ended.Load() == before && a.delivered() && a.begun.Load() == before {
-			return a.fault()
-		}
-		if err := errors.Join(a.fault(), ctx.Err()); err != nil {
-			return err
-		}
-		if before != last {
-			last, since = before, time.Now()
-		} else if time.Since(since) > settleStall {
-			return kv.Corruptionf("backup: its shards do not fit together: what one has sent another does not take")
-		}
-		time.Sleep(time.Millisecond)
-	}
-}
-
-// delivered reports whether all outboxes are empty as far as a look at each can tell.
-func (a *Archive) delivered() bool {
-	for _, s := range a.shards {
-		if !s.outbox.AckedUpTo(math.MaxUint64) {
-			return false
-		}
-	}
-	return true
-}
-
-func (a *Archive) fault() error {
-	for _, s := range a.shards {
-		if f := s.m.Views().Fault(); f != nil {
-			return f
-		}
-	}
-	return nil
-}
-
-func (s *settling) lead(leading bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.m != nil {
-		s.m.SetLeader(leading)
-	}
-}
-
-func (s *settling) close() {
-	if s.m == nil {
-		return
-	}
-	s.m.Close()
-	s.m = nil
-}
-
-// apply makes an entry of one command. s.mu is held.
-func (s *settling) apply(cmd []byte) (any, error) {
-	n := s.of.begun.Add(1)
-	defer s.of.ended.Add(1)
-	res, err := s.m.Apply(statemachine.Entry{Index: n, Term: 1, Now: s.now, Commands: [][]byte{cmd}})
-	if err != nil {
-		return nil, err
-	}
-	return res[0], s.m.Commit()
-}
-
-// Send implements peers.
-func (s *settling) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future, bool, error) {
-	other := s.of.shards[to]
-	if other == nil {
-		return nil, false, fmt.Errorf("shard %d is not in the backup", to)
-	}
-	other.mu.Lock()
-	defer other.mu.Unlock()
-	res, err := other.apply(cmd)
-	if err != nil {
-		return nil, false, err
-	}
-	return outbox.Completed{Value: res}, false, nil
-}
-
-// ProposeLocal implements peers. Who holds the machine may wait for the sender that calls: then
-// the proposal is lost, which the sender makes good.
-func (s *settling) ProposeLocal(_ uint32, cmd []byte) error {
-	if !s.mu.TryLock() {
-		return shard.ErrBusy
-	}
-	defer s.mu.Unlock()
-	_, err := s.apply(cmd)
-	return err
-}
-
-// ObserveOwners implements peers: the shards of a backup know who owns slots.
-func (s *settling) ObserveOwners(graph.Owners) {}
-
-// Check proves what is in the archive.
+// Check verifies the data in the archive. Call DrainOutboxes first.
 func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (check.Report, error) {
 	return check.Offline(ctx, a.store, progress)
 }
 
-// Schema returns the newest schema of the shards, as BeginRestore takes it, and the position
-// that none has passed.
+// Schema returns the newest encoded schema and the highest position of any shard.
 func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 	var s *graph.Schema
-	for id := range a.shards { // any order: the newest counts
-		text, err := codec.ReadLocal(a.store, id, codec.LocalSchema)
+	for id := range a.shards { // any order: computes maximums
+		encoded, err := codec.ReadLocal(a.store, id, codec.LocalSchema)
 		if err != nil {
 			return nil, 0, err
 		}
-		own, err := graph.DecodeSchema(text)
+		decoded, err := graph.DecodeSchema(encoded)
 		if err != nil {
 			return nil, 0, kv.Corruptionf("%w", err)
 		}
-		if s == nil || own.Version > s.Version {
-			s, schema = own, text
+		if s == nil || decoded.Version > s.Version {
+			s, schema = decoded, encoded
 		}
 		row, err := codec.ReadLocal(a.store, id, codec.LocalMeta)
 		if err != nil {
@@ -238,8 +95,8 @@ func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 	return schema, last, nil
 }
 
-// Rows calls do with the rows of a range of slots that a restored shard begins with.
-func (a *Archive) Rows(first, last graph.Slot, do func(key, value []byte) error) error {
+// Rows calls fn in key order with the rows to restore for the slots from first to last, inclusive.
+func (a *Archive) Rows(first, last graph.Slot, fn func(key, value []byte) error) error {
 	it, err := a.store.NewIter(codec.DataSpan(&graph.ShardDescriptor{First: first, Last: last}))
 	if err != nil {
 		return err
@@ -247,7 +104,7 @@ func (a *Archive) Rows(first, last graph.Slot, do func(key, value []byte) error)
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		var value []byte
 		if value, err = it.Value(); err == nil && codec.InBackup(it.Key()) {
-			err = do(it.Key(), value)
+			err = fn(it.Key(), value)
 		}
 	}
 	return errors.Join(err, it.Error(), it.Close())

@@ -19,80 +19,73 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Replicas apply the entries of a log at times of their own, and under load no two are ever
-// seen at the same one. So a command seals a shard: each replica cuts its state at that
-// entry, and keeps the view until it was read.
-
-// Checksum is the content of a replica as it was at one entry of its shard's log. At the
-// same entry all replicas of a shard have the same.
+// A Checksum is a hash of a replica's content at one log index. All healthy replicas of a shard
+// have the same hash at the same index.
 type Checksum struct {
 	Shard   uint32
-	Applied uint64 // the entry
+	Applied uint64 // log index
 	Hash    uint64
 }
 
-// sealWait is how long a replica may be behind the entry that sealed its shard.
-const sealWait = 10 * time.Second
-
-// Checkpoint has all replicas of a shard keep a view of the same entry, for Digest.
-func (g *Checker) Checkpoint(ctx context.Context, id uint32, name uint64) error {
-	err := g.host.Execute(ctx, id, codec.EncodeCheckpoint(name))
-	return err
+// Checkpoint makes all replicas of a shard pin a view at the same log index, under a nonzero ID.
+// Under load, replicas could not otherwise be read at the same index.
+func (c *Checker) Checkpoint(ctx context.Context, id uint32, checkpoint uint64) error {
+	return c.host.Execute(ctx, id, codec.EncodeCheckpoint(checkpoint))
 }
 
-// Checksum hashes the content of this node's replica of a shard as it was sealed under a name:
-// the edges of its lists, in whatever pages they lie, and every other row as it is. It waits
-// for the replica to come so far; one that is sent the state of another meanwhile never does.
-func (g *Checker) Checksum(ctx context.Context, id uint32, name uint64) (Checksum, error) {
-	mb, err := g.host.Replica(id)
+// Checksum waits for the local replica of a shard to reach a checkpoint, and then hashes and
+// releases the pinned view. It returns graph.ErrReplicaBehind if the replica is too slow or skips
+// the checkpoint by installing a snapshot.
+func (c *Checker) Checksum(ctx context.Context, id uint32, checkpoint uint64) (Checksum, error) {
+	r, err := c.host.Replica(id)
 	if err != nil {
 		return Checksum{}, err
 	}
-	late := time.NewTimer(sealWait)
-	defer late.Stop()
+	timeout := time.NewTimer(catchUpTimeout)
+	defer timeout.Stop()
 	for {
-		moved := mb.Views.Changed()
-		if v := mb.Views.Checkpoint.Take(name); v != nil {
+		changed := r.Views.Changed()
+		if v := r.Views.Checkpoint.Take(checkpoint); v != nil {
 			defer v.Release()
-			d, err := ComputeChecksum(ctx, v)
-			return d, errors.Join(err, v.Validate())
+			sum, err := ComputeChecksum(ctx, v)
+			return sum, errors.Join(err, v.Validate())
 		}
 		select {
-		case <-moved:
-		case <-late.C:
+		case <-changed:
+		case <-timeout.C:
 			return Checksum{}, fmt.Errorf("shard %d: %w", id, graph.ErrReplicaBehind)
 		case <-ctx.Done():
-			return Checksum{}, fmt.Errorf("shard %d: the replica was not sealed: %w", id, ctx.Err())
+			return Checksum{}, fmt.Errorf("shard %d: waiting for the checksum checkpoint: %w", id, ctx.Err())
 		}
 	}
 }
 
+// ComputeChecksum hashes the edges of all lists in a view, and its other rows as they are stored.
 func ComputeChecksum(ctx context.Context, v *view.View) (Checksum, error) {
 	id := v.Shard
 	at, err := shard.ReadApplied(v.Snapshot, id)
 	if err != nil {
 		return Checksum{}, err
 	}
-	d := &digester{v: v, hash: xxhash.New(), meta: codec.AppendLocalKey(nil, id, codec.LocalMeta)}
+	h := &hasher{v: v, hash: xxhash.New(), metaKey: codec.AppendLocalKey(nil, id, codec.LocalMeta)}
 	local := codec.AppendLocalKey(nil, id, 0)
 	for _, span := range []kv.Span{codec.DataSpan(v.Descriptor), kv.PrefixSpan(local[:len(local)-1])} {
-		if err := d.span(ctx, span); err != nil {
-			return Checksum{}, fmt.Errorf("shard %d: digest: %w", id, err)
+		if err := h.addSpan(ctx, span); err != nil {
+			return Checksum{}, fmt.Errorf("shard %d: compute checksum: %w", id, err)
 		}
 	}
-	return Checksum{Shard: id, Applied: at.Index, Hash: d.hash.Sum64()}, nil
+	return Checksum{Shard: id, Applied: at.Index, Hash: h.hash.Sum64()}, nil
 }
 
-type digester struct {
-	v    *view.View
-	meta []byte // key of the shard's meta row
-	hash *xxhash.Digest
-	buf  []byte
+type hasher struct {
+	v       *view.View
+	metaKey []byte
+	hash    *xxhash.Digest
+	buf     []byte
 }
 
-// span adds the rows of a span.
-func (d *digester) span(ctx context.Context, span kv.Span) (err error) {
-	it, err := d.v.Snapshot.NewIter(span)
+func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
+	it, err := h.v.Snapshot.NewIter(span)
 	if err != nil {
 		return err
 	}
@@ -106,12 +99,12 @@ func (d *digester) span(ctx context.Context, span kv.Span) (err error) {
 		case codec.IsListKey(key):
 			row := view.StoredRow{Key: append([]byte(nil), key...)}
 			ok = row.ConsumeList(it)
-			if err := d.list(ctx, row.List); err != nil {
+			if err := h.addList(ctx, row.List); err != nil {
 				return err
 			}
 			continue
-		case d.ofForm(key): // says in what pages lists lie, or how much is kept of the past
-		case len(key) == len(d.meta) && bytes.Equal(key, d.meta):
+		case mayDiffer(key):
+		case bytes.Equal(key, h.metaKey):
 			value, err := it.Value()
 			if err != nil {
 				return err
@@ -120,24 +113,24 @@ func (d *digester) span(ctx context.Context, span kv.Span) (err error) {
 			if err != nil {
 				return err
 			}
-			d.number(meta.Timeline)
-			d.number(meta.Position)
+			h.addUint64(meta.Timeline)
+			h.addUint64(meta.Position)
 		default:
 			value, err := it.Value()
 			if err != nil {
 				return err
 			}
-			d.add(key)
-			d.add(value)
+			h.addBytes(key)
+			h.addBytes(value)
 		}
 		ok = it.Next()
 	}
 	return it.Error()
 }
 
-// ofForm reports whether key is of a row that may differ between replicas. Change logs may
-// begin at different places, since nodes trimmed them by their own configuration once.
-func (d *digester) ofForm(key []byte) bool {
+// mayDiffer reports whether a row is excluded from the checksum because it describes page layout or
+// change history and not the current data.
+func mayDiffer(key []byte) bool {
 	if len(key) <= 6 || binary.BigEndian.Uint16(key) != codec.LocalPrefix {
 		return false
 	}
@@ -148,30 +141,30 @@ func (d *digester) ofForm(key []byte) bool {
 	return false
 }
 
-// add adds bytes, so that they cannot be taken for others beside them.
-func (d *digester) add(b []byte) {
-	d.number(uint64(len(b)))
-	_, _ = d.hash.Write(b) // it never fails
+// addBytes hashes b with a length prefix, which keeps adjacent values distinct.
+func (h *hasher) addBytes(b []byte) {
+	h.addUint64(uint64(len(b)))
+	_, _ = h.hash.Write(b) // Write never fails.
 }
 
-func (d *digester) number(n uint64) {
-	d.buf = binary.BigEndian.AppendUint64(d.buf[:0], n)
-	_, _ = d.hash.Write(d.buf)
+func (h *hasher) addUint64(n uint64) {
+	h.buf = binary.BigEndian.AppendUint64(h.buf[:0], n)
+	_, _ = h.hash.Write(h.buf)
 }
 
-// list adds what a list says, by whatever pages.
-func (d *digester) list(ctx context.Context, l graph.ListKey) error {
-	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: d.v.Snapshot})
+// addList hashes the content of a list, regardless of its page layout.
+func (h *hasher) addList(ctx context.Context, l graph.ListKey) error {
+	list, err := openList(h.v, l)
 	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
+		return err
 	}
-	d.add(codec.AppendHeadKey(nil, l))
-	d.number(list.Count())
-	d.number(list.Version())
+	h.addBytes(codec.AppendHeadKey(nil, l))
+	h.addUint64(list.Count())
+	h.addUint64(list.Version())
 	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
-		d.number(e.Peer)
-		d.number(uint64(e.Time))
-		d.add(e.Props)
+		h.addUint64(e.Peer)
+		h.addUint64(uint64(e.Time))
+		h.addBytes(e.Props)
 		return nil
 	})
 }

@@ -1,350 +1,253 @@
 package check
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/internal/wait"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// What a derived counter sums lies in many shards and comes to it by the streams between
-// them, so some of it is always on its way. Whether the counter is right can be said all the
-// same, beside any load. Its shard tells the value and, of the same view, how far it has
-// received from each of the others. Views of these that are taken later tell what their
-// lists give to the counter now, and take back what they have sent since.
-//
-// To find the counters that are in question, each shard adds what its vertices give to each
-// counter, and takes away the counters that it has. Together that is nothing, but for those
-// that are wrong or on the way.
+const (
+	maxDerivedAttempts = 20
+	// maxDerivedBuckets limits the buckets that one check examines. The next check has a different
+	// seed and therefore examines different counters.
+	maxDerivedBuckets = 4096
+	// slowDerivedAttempt is the duration above which an inconclusive attempt is not repeated. The
+	// outboxes would be trimmed during the next attempt too.
+	slowDerivedAttempt = 2 * time.Second
+)
 
-// DerivedPart is what a shard knows of a derived counter.
+// A DerivedPart is one shard's share of a derived counter.
 type DerivedPart struct {
 	Owner  graph.Vertex
 	Metric graph.Metric
-	Sum    int64 // of what lies in the shard
-	Value  int64 // of the counter, where that lies in the shard
+	Sum    int64 // the contribution of the shard's edges
+	Value  int64 // the stored value, if the shard owns the counter
 }
 
-// DerivedRequest asks a shard for what it knows of derived counters.
+func (p *DerivedPart) hash(seed uint64) uint64 {
+	return hashWords(seed, uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
+}
+
+// A DerivedFault is a derived counter whose Value differs from the Sum over all shards.
+type DerivedFault DerivedPart
+
+// A DerivedRequest selects a shard's parts of derived counters.
 type DerivedRequest struct {
 	Shard   uint32
 	Seed    uint64
-	Buckets []uint32 // the counters are of sums with these numbers
-	// Outgoing asks for what the shard gives to the counters of others, as each of these had
-	// received it: Received is how far, by shard. Else its own counters are asked for.
+	Buckets []uint32
+	// Outgoing selects the counters of other shards instead of the shard's own. Contributions are
+	// computed as of the stream positions in Received, which is keyed by the receiving shard.
 	Outgoing bool
 	Received map[uint32]uint64
 }
 
-// DerivedParts are parts as one view shows them.
+// DerivedParts is the response to a DerivedRequest. It is read from one view.
 type DerivedParts struct {
 	Parts    []DerivedPart
-	Received map[uint32]uint64 // how far the shard had received from others
-	Slots    int               // that the shard owned
-	// Retry: what was sent since is not known any more, or not yet by this replica, and there
-	// are no parts. To be asked for anew, from the beginning.
+	Received map[uint32]uint64 // stream cursors, by sending shard
+	Slots    int               // number of slots that the shard owns
+	// Retry reports that the comparison must start over, because a requested position is trimmed or
+	// not yet applied, or because there are too many parts. Parts is then empty.
 	Retry bool
 }
 
-// DerivedFault is a derived counter that is not the sum it stands for.
-type DerivedFault struct {
-	Owner      graph.Vertex
-	Metric     graph.Metric
-	Sum, Value int64
+type derivedKey struct {
+	owner  graph.Vertex
+	metric graph.Metric
 }
 
-func (f *DerivedFault) String() string {
-	return fmt.Sprintf("vertex %v, metric %d: derived counter is %d, the sum %d", f.Owner, f.Metric, f.Value, f.Sum)
+// derivedSums adds up parts by counter.
+type derivedSums map[derivedKey]DerivedPart
+
+func (s derivedSums) add(parts ...DerivedPart) {
+	for _, p := range parts {
+		key := derivedKey{p.Owner, p.Metric}
+		old := s[key]
+		s[key] = DerivedPart{p.Owner, p.Metric, old.Sum + p.Sum, old.Value + p.Value}
+	}
 }
 
-const (
-	derivedTries = 20 // looks at derived counters
-	derivedPause = 20 * time.Millisecond
-	// maxSuspects bounds the sums that one check looks into. The next has others, as its seed
-	// is another.
-	maxSuspects = 4096
-	// derivedSlow is how long a look may take whose answers are out of date when it ends.
-	derivedSlow = 2 * time.Second
-)
+func (s derivedSums) sorted() []DerivedPart {
+	return slices.SortedFunc(maps.Values(s), func(a, b DerivedPart) int {
+		return cmp.Or(cmp.Compare(a.Owner.Type, b.Owner.Type), cmp.Compare(a.Owner.ID, b.Owner.ID), cmp.Compare(a.Metric, b.Metric))
+	})
+}
 
-// ProveDerived returns the derived counters of the numbered sums that are wrong. What a
-// shard knows is asked for by ask. A counter is wrong where it lacks the same in two looks:
-// the first may have met slots on their way to another shard. settled is false where the
-// shards could not say.
-func ProveDerived(ctx context.Context, shards []uint32, seed uint64, sums []uint32, ask func(DerivedRequest) (*DerivedParts, error)) (wrong []DerivedFault, settled bool, err error) {
-	var last map[derivedRef]DerivedFault
-	sums = sums[:min(len(sums), maxSuspects)]
-	for range derivedTries {
-		begun := time.Now()
-		now, late, err := lookAtDerived(shards, seed, sums, ask)
+// CheckDerived compares all derived counters with the edges that they count.
+func (c *Comparison) CheckDerived(ctx context.Context) error {
+	buckets, err := c.suspectBuckets(ctx, c.Source.SumDerived)
+	if err != nil {
+		return err
+	}
+	return c.confirmDerived(ctx, buckets)
+}
+
+// confirmDerived reports the wrong counters in the given buckets.
+func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error {
+	if len(buckets) == 0 {
+		return nil
+	}
+	wrong, conclusive, err := c.findWrongDerived(ctx, buckets[:min(len(buckets), maxDerivedBuckets)])
+	if err != nil {
+		return err
+	}
+	// Unexamined buckets must not yield a clean report. They are not counted if there are faults,
+	// because skipped items postpone the repair of counters.
+	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
+		c.Report.Skipped++
+	}
+	for _, p := range wrong.sorted() {
+		c.Report.Faultf("%s %s: the derived counter is %d, but its edges add up to %d",
+			vertexName(c.Schema, p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
+		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, DerivedFault(p))
+	}
+	return nil
+}
+
+// findWrongDerived returns the counters that are off by the same amount in two attempts. One attempt
+// is not enough, because it may overlap with slots moving to another shard.
+func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wrong derivedSums, conclusive bool, err error) {
+	var prev derivedSums
+	for range maxDerivedAttempts {
+		start := time.Now()
+		cur, ok, err := c.diffDerived(ctx, buckets)
 		switch {
 		case err != nil:
 			return nil, false, err
-		case !late && len(now) == 0:
-			return nil, true, nil
-		case !late && last != nil:
-			for ref, f := range now { // any order: sorted below
-				if was, ok := last[ref]; ok && was.Value-was.Sum == f.Value-f.Sum {
-					wrong = append(wrong, f)
-				}
-			}
-			slices.SortFunc(wrong, func(a, b DerivedFault) int {
-				return cmpVertex(a.Owner, b.Owner, int(a.Metric)-int(b.Metric))
-			})
-			return wrong, true, nil
-		case !late:
-			last = now
-		case time.Since(begun) > derivedSlow:
-			return nil, false, nil // the others will not be quicker
+		case ok && (len(cur) == 0 || prev != nil):
+			maps.DeleteFunc(cur, func(k derivedKey, p DerivedPart) bool { return prev[k].Value-prev[k].Sum != p.Value-p.Sum })
+			return cur, true, nil
+		case ok:
+			prev = cur
+		case time.Since(start) > slowDerivedAttempt:
+			return nil, false, nil
 		}
-		if err := wait.Sleep(ctx, derivedPause); err != nil {
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return nil, false, err
 		}
 	}
 	return nil, false, nil
 }
 
-// cmpVertex orders vertices as their keys are, and the same by then.
-func cmpVertex(a, b graph.Vertex, then int) int {
-	if c := codec.PrefixOf(a).Compare(codec.PrefixOf(b)); c != 0 {
-		return c
-	}
-	return then
-}
-
-// lookAtDerived returns the counters that differ from their sums. late: a shard could not
-// say.
-func lookAtDerived(shards []uint32, seed uint64, sums []uint32, ask func(DerivedRequest) (*DerivedParts, error)) (map[derivedRef]DerivedFault, bool, error) {
-	found := map[derivedRef]DerivedFault{}
-	add := func(parts []DerivedPart) {
-		for _, p := range parts {
-			ref := derivedRef{p.Owner, p.Metric}
-			f := found[ref]
-			found[ref] = DerivedFault{p.Owner, p.Metric, f.Sum + p.Sum, f.Value + p.Value}
-		}
-	}
-	received := map[uint32]map[uint32]uint64{} // by sender and receiver
-	slots, given := 0, 0
-	for _, id := range shards {
-		own, err := ask(DerivedRequest{Shard: id, Seed: seed, Buckets: sums})
-		if err != nil || own.Retry {
-			return nil, true, err
-		}
-		slots += own.Slots
-		add(own.Parts)
-		for _, from := range shards {
-			if received[from] == nil {
-				received[from] = map[uint32]uint64{}
+// diffDerived makes one attempt to find the counters that differ from their sums.
+func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff derivedSums, conclusive bool, err error) {
+	diff = derivedSums{}
+	cursors := map[uint32]map[uint32]uint64{} // by receiver, then sender
+	for _, outgoing := range []bool{false, true} {
+		slots := 0
+		for _, id := range c.Shards {
+			req := DerivedRequest{Shard: id, Seed: c.Seed, Buckets: buckets, Outgoing: outgoing}
+			if outgoing {
+				req.Received = map[uint32]uint64{}
+				for _, to := range c.Shards {
+					req.Received[to] = cursors[to][id]
+				}
 			}
-			received[from][id] = own.Received[from]
+			resp, err := c.Source.FindDerived(ctx, req)
+			if err != nil || resp.Retry {
+				return nil, false, err
+			}
+			if !outgoing {
+				cursors[id] = resp.Received
+			}
+			slots += resp.Slots
+			diff.add(resp.Parts...)
+		}
+		if slots != graph.NumSlots {
+			return nil, false, nil // A shard was split, and its child is not in c.Shards.
 		}
 	}
-	for _, id := range shards {
-		others, err := ask(DerivedRequest{Shard: id, Seed: seed, Buckets: sums, Outgoing: true, Received: received[id]})
-		if err != nil || others.Retry {
-			return nil, true, err
-		}
-		given += others.Slots
-		add(others.Parts)
-	}
-	if slots != graph.NumSlots || given != graph.NumSlots {
-		return nil, true, nil // a shard was split meanwhile, and its child not asked
-	}
-	for ref, f := range found {
-		if f.Value == f.Sum {
-			delete(found, ref)
-		}
-	}
-	return found, false, nil
+	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool { return p.Value == p.Sum })
+	return diff, true, nil
 }
 
-// SumDerived returns sums over what this node's replica of a shard knows of derived
-// counters. Those of all shards, by the same seed, add up to 0 but for counters that are
-// in question.
-func (g *Checker) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
-	v, err := g.acquire(id)
+// SumDerived implements [Source].
+func (c *Checker) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	b := newBuckets(seed)
+	return b.sums, c.withView(shard, func(v *view.View) error { return forEachPart(ctx, v, b.addDerived) })
+}
+
+// FindDerived implements [Source].
+func (c *Checker) FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error) {
+	resp := &DerivedParts{}
+	return resp, c.withView(req.Shard, func(v *view.View) error { return resp.read(ctx, v, req) })
+}
+
+func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedRequest) error {
+	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("shard %d: %w", v.Shard, err)
 	}
-	defer v.Release()
-	sums := newDerivedBuckets(seed)
-	return sums.sums, eachDerived(ctx, v, sums.add)
-}
-
-// FindDerived returns what this node's replica of a shard knows of derived counters, of
-// MaxFoundEnds at most.
-func (g *Checker) FindDerived(ctx context.Context, want DerivedRequest) (*DerivedParts, error) {
-	v, err := g.acquire(want.Shard)
-	if err != nil {
-		return nil, err
-	}
-	defer v.Release()
-	return findDerived(ctx, v, want)
-}
-
-func findDerived(ctx context.Context, v *view.View, want DerivedRequest) (*DerivedParts, error) {
-	out := &DerivedParts{}
-	var err error
-	if out.Received, err = readReceived(v); err != nil {
-		return nil, err
-	}
-	f := derivedFinder{want: want, v: v, wanted: make([]bool, checkBuckets), at: map[derivedRef]int{}}
-	for _, n := range want.Buckets {
-		f.wanted[n%checkBuckets] = true
-	}
+	_, r.Received = streamPositions(streams)
 	if v.Descriptor != nil {
-		out.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
+		r.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
 	}
-	if want.Outgoing {
-		if out.Retry, err = f.takeBack(); out.Retry || err != nil {
-			return out, err
+	wanted, sums := bucketSet(req.Buckets), derivedSums{}
+	add := func(p DerivedPart) {
+		if !r.Retry && wanted[p.hash(req.Seed)%numBuckets] && v.Descriptor.Owns(graph.SlotOf(p.Owner)) != req.Outgoing {
+			sums.add(p)
+			r.Retry = len(sums) > maxResults
 		}
 	}
-	if err := eachDerived(ctx, v, f.add); err != nil {
-		return nil, err
-	}
-	if out.Retry = f.full; !out.Retry {
-		out.Parts = f.parts
-	}
-	return out, nil
-}
-
-// derivedFinder gathers the parts that are asked for.
-type derivedFinder struct {
-	want   DerivedRequest
-	v      *view.View
-	wanted []bool // by number of a sum
-	parts  []DerivedPart
-	at     map[derivedRef]int // 1 + its place in parts
-	full   bool               // there were more
-}
-
-type derivedRef struct {
-	owner  graph.Vertex
-	metric graph.Metric
-}
-
-func (f *derivedFinder) add(p DerivedPart) {
-	ref := derivedRef{p.Owner, p.Metric}
-	if !f.wanted[p.hash(f.want.Seed)%checkBuckets] || f.v.Descriptor.Owns(graph.SlotOf(p.Owner)) == f.want.Outgoing {
-		return
-	}
-	if f.at[ref] == 0 && len(f.parts) == MaxFoundEnds {
-		f.full = true
-		return
-	}
-	if f.at[ref] == 0 {
-		f.parts = append(f.parts, DerivedPart{Owner: p.Owner, Metric: p.Metric})
-		f.at[ref] = len(f.parts)
-	}
-	known := &f.parts[f.at[ref]-1]
-	known.Sum, known.Value = known.Sum+p.Sum, known.Value+p.Value
-}
-
-// takeBack takes away what was sent to other shards past what they had received.
-func (f *derivedFinder) takeBack() (late bool, err error) {
-	trimmed, err := streamRows(f.v, codec.LocalStreamOut, func(s *codec.Stream, row []byte) (uint64, error) { err := s.DecodeOutgoing(row); return s.Trimmed, err })
-	if err != nil {
-		return false, err
-	}
-	for to, past := range f.want.Received { // any order: a sum
-		if past < trimmed[to] || past > f.v.Position {
-			return true, nil
+	// Subtract the contributions that the other shards had not received.
+	for to, cursor := range req.Received { // any order: addition commutes
+		if s := streams[to]; s != nil && cursor < s.Trimmed || cursor > v.Position {
+			r.Retry = true
+			return nil
 		}
-		if err := f.takeBackFrom(to, past); err != nil {
-			return false, fmt.Errorf("shard %d: outbox to %d: %w", f.want.Shard, to, err)
-		}
-	}
-	return false, nil
-}
-
-func (f *derivedFinder) takeBackFrom(to uint32, past uint64) (err error) {
-	it, err := f.v.Snapshot.NewIter(kv.Span{Lower: codec.OutboxKey(nil, f.want.Shard, to, past+1), Upper: codec.OutboxKey(nil, f.want.Shard, to+1, 0)})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	for ok := it.First(); ok; ok = it.Next() {
-		row, err := it.Value()
+		err := forEachOutboxRecord(v, to, cursor, func(rec *codec.Record) {
+			if rec.Kind == codec.RecDerived {
+				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Sum: -rec.Value})
+			}
+		})
 		if err != nil {
 			return err
 		}
-		r := codec.ReadRow(row)
-		for r.Next() {
-			if r.Rec.Kind == codec.RecDerived && r.Rec.Pos > past {
-				f.add(DerivedPart{Owner: r.Rec.List.Vertex, Metric: r.Rec.Metric, Sum: -r.Rec.Value})
-			}
-		}
-		if err := r.Err(); err != nil {
-			return err
-		}
 	}
-	return it.Error()
+	if err := forEachPart(ctx, v, add); err != nil || r.Retry {
+		return err
+	}
+	r.Parts = sums.sorted()
+	return nil
 }
 
-// derivedBuckets are sums over parts of derived counters, by a hash of their names.
-type derivedBuckets struct {
-	seed uint64
-	sums []uint64
-}
-
-func newDerivedBuckets(seed uint64) *derivedBuckets {
-	return &derivedBuckets{seed: seed, sums: make([]uint64, checkBuckets)}
-}
-
-func (s *derivedBuckets) add(p DerivedPart) {
-	h := p.hash(s.seed)
-	s.sums[h%checkBuckets] += (h | 1) * uint64(p.Sum-p.Value)
-}
-
-func (p *DerivedPart) hash(seed uint64) uint64 {
-	var b [8 + 8 + 8]byte
-	binary.LittleEndian.PutUint64(b[:], seed)
-	binary.LittleEndian.PutUint64(b[8:], uint64(p.Owner.Type)<<16|uint64(p.Metric))
-	binary.LittleEndian.PutUint64(b[16:], p.Owner.ID)
-	return xxhash.Sum64(b[:])
-}
-
-// eachDerived calls do with what the lists and counters of the view's shard say of
-// derived counters, each by itself.
-func eachDerived(ctx context.Context, v *view.View, do func(DerivedPart)) error {
+// forEachPart calls fn with every derived counter value and every contribution in a view.
+func forEachPart(ctx context.Context, v *view.View, fn func(DerivedPart)) error {
 	if v.Schema == nil || v.Descriptor == nil {
 		return nil
 	}
-	return v.Scan(ctx, func(r *view.StoredRow) error { return derivedOf(ctx, v, r, do) })
+	return v.Scan(ctx, func(row *view.StoredRow) error { return forEachPartInRow(ctx, v, row, fn) })
 }
 
-// derivedOf tells what a row says of derived counters.
-func derivedOf(ctx context.Context, v *view.View, r *view.StoredRow, do func(DerivedPart)) error {
+func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn func(DerivedPart)) error {
 	switch {
-	case r.Kind == codec.FamilyCounter && r.Owner.Type <= graph.MaxTypeID:
-		row, err := counter.ParseRow(r.Value)
+	case row.Kind == codec.FamilyCounter && row.Owner.Type <= graph.MaxTypeID:
+		values, err := counter.ParseRow(row.Value)
 		if err != nil {
-			return nil // the check of the row tells
+			return nil // verifyRow reports malformed rows.
 		}
 		for _, d := range v.Schema.DerivedCounters() {
-			if d.Vertex != r.Owner.Type {
+			if d.Vertex != row.Owner.Type {
 				continue
 			}
-			if n := row.Get(uint16(d.Metric)-1, v.Now).Value; n != 0 {
-				do(DerivedPart{Owner: r.Owner, Metric: d.Metric, Value: n})
+			if n := values.Get(uint16(d.Metric)-1, v.Now).Value; n != 0 {
+				fn(DerivedPart{Owner: row.Owner, Metric: d.Metric, Value: n})
 			}
 		}
-	case r.Kind == codec.FamilyList && r.List.Dir == graph.In:
-		for _, d := range v.Schema.DerivedByOver(r.List.Type) {
-			if err := derivedPartsOf(ctx, v, r.List, d, do); err != nil {
+	case row.Kind == codec.FamilyList && row.List.Dir == graph.In:
+		for _, d := range v.Schema.DerivedByOver(row.List.Type) {
+			if err := forEachContribution(ctx, v, row.List, d, fn); err != nil {
 				return err
 			}
 		}
@@ -352,26 +255,18 @@ func derivedOf(ctx context.Context, v *view.View, r *view.StoredRow, do func(Der
 	return nil
 }
 
-// derivedPartsOf tells what the vertex of a list of owners gives to each of these.
-func derivedPartsOf(ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, do func(DerivedPart)) error {
+// forEachContribution calls fn with what a vertex contributes to the counter of each owner in a
+// list. For example, a note contributes its number of likes to each of its authors.
+func forEachContribution(ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart)) error {
 	if !v.Backfills.Includes(d, owners.Vertex) {
 		return nil
 	}
-	counted := owners
-	counted.Type = d.Sum
-	sum, err := edgelist.Open(&codec.UncachedSource{Key: counted, Rows: v.Snapshot})
-	if err != nil {
-		return fmt.Errorf("list %v: %w", counted, err)
+	counted, err := openList(v, graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In})
+	if err != nil || counted.Count() == 0 {
+		return err
 	}
-	if sum.Count() == 0 {
-		return nil
-	}
-	list, err := edgelist.Open(&codec.UncachedSource{Key: owners, Rows: v.Snapshot})
-	if err != nil {
-		return fmt.Errorf("list %v: %w", owners, err)
-	}
-	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
-		do(DerivedPart{Owner: graph.Vertex{Type: d.Vertex, ID: e.Peer}, Metric: d.Metric, Sum: int64(sum.Count())})
+	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
+		fn(DerivedPart{Owner: graph.Vertex{Type: d.Vertex, ID: e.Peer}, Metric: d.Metric, Sum: int64(counted.Count())})
 		return nil
 	})
 }

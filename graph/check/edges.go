@@ -3,206 +3,167 @@ package check
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/kv"
 )
 
-func internalEdgeName(n graph.EdgeName) edgeName { return edgeName{n.Type, n.Src, n.Dst, n.Hidden} }
+// maxResults limits the entries or counters in one response.
+const maxResults = 50_000
 
-// Entry is one end of an edge. Content is a hash of all that the ends must agree on;
-// 0: the edge is not there.
+// An Entry is the forward or the inverse copy of an edge.
 type Entry struct {
 	graph.EdgeName
 	Forward bool
-	Hash    uint64
+	Hash    uint64 // of the edge's name, time and properties
 }
 
-// Vertex is the vertex at which the end lies.
-func (e *Entry) Vertex(s *graph.Schema) (graph.Vertex, error) {
-	_, l, err := e.list(s)
-	return l.Vertex, err
-}
-
-// list is the list that has the end, which names the edge's other vertex.
-func (e *Entry) list(s *graph.Schema) (def *graph.EdgeTypeDef, l graph.ListKey, err error) {
-	def, ok := s.EdgeTypeByID(e.Type)
-	if !ok {
-		return nil, l, fmt.Errorf("edge type %d is not in the schema", e.Type)
+// newEntry describes the element e of list l. The source of a symmetric edge is the vertex with the
+// smaller ID. paired is false for a symmetric self-loop, which has no opposite entry.
+func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (entry Entry, bucket uint64, paired bool) {
+	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Peer, Hidden: l.Dir >= graph.HiddenOut}
+	entry.Forward = !l.IsInverse()
+	if def.Symmetric {
+		entry.Forward = l.Vertex.ID <= e.Peer
 	}
-	l = def.ForwardList(e.Src)
-	if e.Hidden {
+	if !entry.Forward {
+		entry.Src, entry.Dst = entry.Dst, entry.Src
+	}
+	h := hashName(seed, entry.EdgeName)
+	entry.Hash = hashContent(h, e, entry.Hidden)
+	return entry, h % numBuckets, !def.Symmetric || entry.Src != entry.Dst
+}
+
+// A location is the place of an entry in a list.
+type location struct {
+	list graph.ListKey
+	peer uint64
+}
+
+// Indexes into arrays that have one element per entry of an edge.
+const (
+	forward = iota
+	inverse
+)
+
+func (e *Entry) side() int {
+	if e.Forward {
+		return forward
+	}
+	return inverse
+}
+
+// locate returns the locations of the forward and inverse entries of an edge.
+func locate(s *graph.Schema, n graph.EdgeName) ([2]location, error) {
+	def, ok := s.EdgeTypeByID(n.Type)
+	if !ok {
+		return [2]location{}, fmt.Errorf("edge type %d is not in the schema", n.Type)
+	}
+	l := def.ForwardList(n.Src)
+	if n.Hidden {
 		l.Dir = graph.HiddenOut
 	}
-	if e.Forward {
-		return def, l, nil
-	}
-	return def, def.OppositeList(l, e.Dst), nil
+	return [2]location{{l, n.Dst}, {def.OppositeList(l, n.Dst), n.Src}}, nil
 }
 
-func (e *Entry) peer() uint64 {
-	if e.Forward {
-		return e.Dst
-	}
-	return e.Src
-}
-
-// EntryState is an end as a look has found it. Before and After are positions of its
-// slot's last change: the content is no older than Before, and no newer than After. Away: it
-// does not lie in the shard that was asked.
+// EntryState is the result of reading an entry.
 type EntryState struct {
-	Hash          uint64
+	Hash uint64 // as in Entry, or 0 if the entry does not exist
+	Time int64  // the edge's time in Unix microseconds
+	// Before and After are the positions of the slot's last change before and after the read.
 	Before, After uint64
-	Moved         bool
+	// Moved reports that the shard does not serve the entry's slot.
+	Moved bool
 }
 
-// Observation answers for the ends that were asked for, in their order. Given and Received
-// say how far the shard's streams to and from others have come.
+// An Observation holds entries and stream positions that were read from one view of a shard.
 type Observation struct {
-	Entries        []EntryState
-	Sent, Received map[uint32]uint64
+	Entries        []EntryState      // in request order
+	Sent, Received map[uint32]uint64 // last position, by peer shard
 }
 
-// Passed reports whether what was on its way from a shard to another at a look has
-// arrived at a later one, as these two see it.
-func Passed(from, to uint32, fromThen, toThen, fromNow, toNow *Observation) bool {
-	return passed(
-		map[uint32]streamEnds{from: {fromThen.Sent, fromThen.Received}, to: {toThen.Sent, toThen.Received}},
-		map[uint32]streamEnds{from: {fromNow.Sent, fromNow.Received}, to: {toNow.Sent, toNow.Received}},
-		from, to)
-}
-
-// MaxFoundEnds bounds the ends that FindEdges returns.
-const MaxFoundEnds = 50_000
-
-// SumEdges returns sums over the ends of all edges in the lists of this node's replica of
-// a shard. Those of all shards, by the same seed, add up to 0 but for edges that differ.
-func (g *Checker) SumEdges(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
-	sums := newEndSums(seed)
-	err := g.eachEnd(ctx, id, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-		sums.add(def, l, e)
-		return nil
-	})
-	return sums.sums, err
-}
-
-// FindEdges returns the ends of edges in the lists of this node's replica of a shard
-// whose sums are among the numbered ones: the first MaxFoundEnds.
-func (g *Checker) FindEdges(ctx context.Context, id uint32, seed uint64, sums []uint32) ([]Entry, error) {
-	wanted := make([]bool, checkBuckets)
-	for _, n := range sums {
-		wanted[n%checkBuckets] = true
-	}
-	var out []Entry
-	err := g.eachEnd(ctx, id, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-		name, source := nameOfEdge(def, l, e.Peer)
-		h := name.hash(seed)
-		if wanted[h%checkBuckets] && len(out) < MaxFoundEnds {
-			out = append(out, Entry{graph.EdgeName{Type: name.kind, Src: name.src, Dst: name.dst, Hidden: name.hidden}, source, contentHash(h, e, name.hidden)})
-		}
-		return nil
-	})
-	return out, err
-}
-
-// eachEnd calls do with the edges of all lists of a replica.
-func (g *Checker) eachEnd(ctx context.Context, id uint32, do func(*graph.EdgeTypeDef, graph.ListKey, *edgelist.Edge) error) error {
-	v, err := g.acquire(id)
-	if err != nil {
-		return err
-	}
-	defer v.Release()
-	if v.Schema == nil {
-		return nil
-	}
-	return v.Scan(ctx, func(r *view.StoredRow) error {
-		if r.Kind != codec.FamilyList {
+// SumEdges implements [Source].
+func (c *Checker) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	b := newBuckets(seed)
+	return b.sums, c.withView(shard, func(v *view.View) error {
+		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+			b.addEdge(def, l, e)
 			return nil
-		}
-		def, ok := v.Schema.EdgeTypeByID(r.List.Type)
-		if !ok {
-			return kv.Corruptionf("list %v of an unknown edge type", r.List)
-		}
-		list, err := edgelist.Open(&codec.UncachedSource{Key: r.List, Rows: v.Snapshot})
-		if err != nil {
-			return fmt.Errorf("list %v: %w", r.List, err)
-		}
-		return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error { return do(def, r.List, e) })
+		})
 	})
 }
 
-// ObserveEdges looks at ends in the lists of this node's replica of a shard.
-func (g *Checker) ObserveEdges(ctx context.Context, id uint32, seed uint64, ends []Entry) (*Observation, error) {
-	mb, err := g.host.Replica(id)
+// FindEdges implements [Source].
+func (c *Checker) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) (found []Entry, err error) {
+	wanted := bucketSet(buckets)
+	err = c.withView(shard, func(v *view.View) error {
+		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+			if entry, bucket, paired := newEntry(seed, def, l, e); paired && wanted[bucket] && len(found) < maxResults {
+				found = append(found, entry)
+			}
+			return nil
+		})
+	})
+	return found, err
+}
+
+// ObserveEdges implements [Source].
+func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []Entry) (*Observation, error) {
+	r, err := c.host.Replica(shard)
 	if err != nil {
 		return nil, err
 	}
-	out := &Observation{Entries: make([]EntryState, len(ends))}
-	schema, slots := g.meta.Schema(), make([]graph.Slot, len(ends))
-	for i := range ends {
-		v, err := ends[i].Vertex(schema)
+	schema := c.meta.Schema()
+	if v := r.Views.Peek(); v != nil {
+		schema = newerSchema(schema, v.Schema)
+	}
+	obs := &Observation{Entries: make([]EntryState, len(entries))}
+	locations := make([]location, len(entries))
+	var latest uint64
+	for i, e := range entries {
+		both, err := locate(schema, e.EdgeName)
 		if err != nil {
 			return nil, err
 		}
-		slots[i] = graph.SlotOf(v)
+		locations[i] = both[e.side()]
+		obs.Entries[i].Before = r.Views.LastChange(graph.SlotOf(locations[i].list.Vertex))
+		latest = max(latest, obs.Entries[i].Before)
 	}
-	highest := uint64(0)
-	for i, slot := range slots {
-		out.Entries[i].Before = mb.Views.LastChange(slot)
-		highest = max(highest, out.Entries[i].Before)
-	}
-	// A change is told before the view that shows it is out.
-	v, err := mb.Views.AcquireAt(ctx, sealWait, view.Freshness{Pos: highest})
+	// LastChange advances before the view that contains the change is published.
+	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Pos: latest})
 	if err != nil {
 		return nil, err
 	}
 	defer v.Release()
-	streams, err := readStreamEnds(v)
+	streams, err := codec.ReadStreams(v.Snapshot, shard)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("shard %d: %w", shard, err)
 	}
-	out.Sent, out.Received = streams.given, streams.received
-	for i := range ends {
-		if err := lookAtEnd(v, &ends[i], slots[i], seed, &out.Entries[i]); err != nil {
+	obs.Sent, obs.Received = streamPositions(streams)
+	for i, at := range locations {
+		entry, slot := &obs.Entries[i], graph.SlotOf(at.list.Vertex)
+		if entry.Moved = v.Schema == nil || !v.Serves(slot); entry.Moved {
+			continue
+		}
+		if err := entry.read(v, seed, entries[i].EdgeName, at); err != nil {
 			return nil, err
 		}
-		out.Entries[i].After = mb.Views.LastChange(slots[i])
+		entry.After = r.Views.LastChange(slot)
 	}
-	return out, nil
+	return obs, nil
 }
 
-func lookAtEnd(v *view.View, e *Entry, slot graph.Slot, seed uint64, seen *EntryState) error {
-	if v.Descriptor == nil || v.Schema == nil || slot < v.Descriptor.First || slot > v.Descriptor.Last {
-		seen.Moved = true
-		return nil
-	}
-	_, l, err := e.list(v.Schema)
+// read sets Hash and Time if the entry exists.
+func (s *EntryState) read(v *view.View, seed uint64, name graph.EdgeName, at location) error {
+	list, err := openList(v, at.list)
 	if err != nil {
 		return err
 	}
-	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot})
-	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
+	e, ok, err := list.Get(at.peer)
+	if ok {
+		s.Hash, s.Time = hashContent(hashName(seed, name), &e, name.Hidden), e.Time
 	}
-	found, ok, err := list.Get(e.peer())
-	if err != nil || !ok {
-		return err
-	}
-	seen.Hash = contentHash(internalEdgeName(e.EdgeName).hash(seed), &found, e.Hidden)
-	return nil
-}
-
-// SuspectSums returns the numbers of those sums of all shards together that are not 0.
-func SuspectSums(sums []uint64) []uint32 {
-	var out []uint32
-	for i, s := range sums {
-		if s != 0 {
-			out = append(out, uint32(i))
-		}
-	}
-	return slices.Clip(out)
+	return err
 }

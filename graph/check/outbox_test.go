@@ -22,13 +22,12 @@ func (p scriptedPeers) Send(_ context.Context, to uint32, _ []byte) (outbox.Futu
 func (scriptedPeers) ProposeLocal(uint32, []byte) error { return nil }
 func (scriptedPeers) ObserveOwners(graph.Owners)        {}
 
-// startSenders starts the outbox of shard 0 with the given streams.
-func startSenders(t *testing.T, g fakeHost, p scriptedPeers, streams ...*codec.Stream) *outbox.Outbox {
-	mb := g[0]
-	mb.Outbox = outbox.New(mb.Views, p)
-	mb.Outbox.Start(0, streams)
-	t.Cleanup(mb.Outbox.Stop)
-	return mb.Outbox
+// startOutbox starts the outbox of shard 0 with the given streams.
+func startOutbox(t *testing.T, host fakeHost, p scriptedPeers, streams ...*codec.Stream) {
+	r := host[0]
+	r.Outbox = outbox.New(r.Views, p)
+	r.Outbox.Start(0, streams)
+	t.Cleanup(r.Outbox.Stop)
 }
 
 func TestCheckReportsStuckOutbox(t *testing.T) {
@@ -36,14 +35,14 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := graphtest.NewMachine(t, 0, 2)
 			defer m.Close()
-			g, start := hostOf(m), time.Now()
-			startSenders(t, g, func(uint32) codec.DeliverResult {
+			host, start := hostOf(m), time.Now()
+			startOutbox(t, host, func(uint32) codec.DeliverResult {
 				if recovers && time.Since(start) >= 5*time.Second {
 					return codec.DeliverResult{Cursor: 1}
 				}
 				return codec.DeliverResult{Rejected: "another epoch"}
 			}, &codec.Stream{Peer: 1, Last: 1, Reach: 1})
-			r := checkOf(t, g)
+			r := mustCheck(t, host)
 			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 refused: another epoch")
 			if found == recovers || (r.Faults == 0) != recovers {
 				t.Errorf("recovers %v: %d faults: %q", recovers, r.Faults, r.Findings)

@@ -16,159 +16,137 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// Lists of facts that cannot be read. Where no other replica has such a list, the next write to
-// it stops the shard, and each start after that: the log leads through it. So it is put together
-// beside the log, while the node is stopped, from the other ends of its edges. What is on its way
-// to these counts as if it were there: it lies in an outbox or, where the sender has trimmed that,
-// in the log of the shard that it went to.
+// A write to an unreadable forward list stops the replica, and log replay stops it again at every
+// restart. If there is no other replica, the list must be rebuilt offline from its inverse edges.
+// Undelivered records count as applied. They are in the sender's outbox or, if that was trimmed, in
+// the receiver's Raft log.
 //
-// Other shards may have more of the shard than its state has, which its log would tell them again.
-// With a list that has these changes already it would come to other numbers for them. So the shard
-// goes on as one that has lost its majority does (recover.go), and what its log tells again is
-// applied to lists that have it. A check puts right what that counts twice.
+// Other shards may have received changes that the shard's stored state does not contain yet. The
+// rebuilt list includes those changes, so log replay would assign different positions than it did
+// originally. The shard therefore skips ahead as it does after the loss of a quorum. Replay can
+// count some changes twice, which a later repair corrects.
 
-// StoppedLogs are the logs of a node's shards, none of which runs. *shard.Node implements it.
+// StoppedLogs gives access to the Raft logs of a stopped node. *shard.Node implements it.
 type StoppedLogs interface {
-	// ForEachUnapplied calls do with the commands that the state of a shard does not have yet.
-	ForEachUnapplied(shard uint32, do func(command []byte) error) error
-	// TruncateApplied makes the state of a shard one that its log does not lead to.
+	// ForEachUnapplied calls fn with each command that the shard's stored state does not contain.
+	ForEachUnapplied(shard uint32, fn func(command []byte) error) error
+	// TruncateApplied discards the applied log entries, which no longer reproduce the shard's
+	// state.
 	TruncateApplied(shard uint32) error
 }
 
-// LostList is a list of facts that cannot be read.
+// A LostList is an unreadable list of forward edges.
 type LostList struct {
 	Shard uint32
 	Name  string
-	Edges []edgelist.Edge // that other lists tell of
+	Edges []edgelist.Edge // reconstructed from the inverse edges
 	Key   graph.ListKey
 }
 
-// FindLostLists looks for the lists of facts that cannot be read, in a store that no server has
-// open and that has all shards. mirrors is the number of lists of other ends that cannot be read
-// either: what these knew is in none of the lists.
-func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost []LostList, mirrors int, err error) {
-	g, err := openStored(store)
-	if err != nil {
+// FindLostLists finds and reconstructs unreadable forward lists without modifying the store. The
+// store must contain all shards, and no server may have it open. lostInverse is the number of
+// unreadable inverse lists, whose edges are missing from the result.
+func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost []LostList, lostInverse int, err error) {
+	s := newScan(nil)
+	host := offlineHost{}
+	defer host.close()
+	defer s.views.release()
+	if err := host.open(store, &s.views); err != nil {
 		return nil, 0, err
 	}
-	defer closeStored(g)
-	c := newChecker(g, nil)
-	if err := c.views.take(c.members); err != nil {
+	if slices.Contains(s.views.bySlot[:], nil) {
+		return nil, 0, errors.New("cannot rebuild lists because some shards and their inverse edges are on other nodes; restore a backup instead")
+	}
+	if err := s.verifyRows(ctx); err != nil {
 		return nil, 0, err
 	}
-	defer c.views.release()
-	if slices.Contains(c.views.at[:], nil) {
-		return nil, 0, errors.New("not all shards are on this node, and with them other ends of edges: restore a backup")
-	}
-	if err := c.proveLists(ctx); err != nil {
-		return nil, 0, err
-	}
-	w := witnesses{c: c, of: map[graph.ListKey]map[uint64]witness{}}
-	for l := range c.broken { // any order: a set
+	b := listRebuilder{views: &s.views, corrupt: s.corrupt, edges: map[graph.ListKey]map[uint64]recoveredEdge{}}
+	for l := range s.corrupt { // any order: a set
 		if l.IsInverse() {
-			mirrors++
-		} else if _, known := c.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type); known {
-			w.of[l.WithDir(graph.Out)] = map[uint64]witness{}
+			lostInverse++
+		} else if _, known := s.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type); known {
+			b.edges[l.WithDir(graph.Out)] = map[uint64]recoveredEdge{}
 		}
 	}
-	if len(w.of) == 0 {
-		return nil, mirrors, nil
+	if len(b.edges) == 0 {
+		return nil, lostInverse, nil
 	}
-	if err := errors.Join(w.readMirrors(ctx), w.readRecords(logs)); err != nil {
+	if err := errors.Join(b.readInverseEdges(ctx), b.applyUndelivered(host, logs)); err != nil {
 		return nil, 0, err
 	}
-	lost, err = w.lists()
-	return lost, mirrors, err
+	lost, err = b.lostLists()
+	return lost, lostInverse, err
 }
 
-// witness is an edge as its other end has it, or will.
-type witness struct {
+// A recoveredEdge is a forward edge that was reconstructed from its inverse.
+type recoveredEdge struct {
 	edgelist.Edge
 	hidden bool
 }
 
-// witnesses are the other ends of edges whose facts are lost, by the OUT list of the source and
-// by destination.
-type witnesses struct {
-	c  *checker
-	of map[graph.ListKey]map[uint64]witness
+// A listRebuilder collects the edges of lost lists.
+type listRebuilder struct {
+	views   *viewSet
+	corrupt map[graph.ListKey]bool
+	edges   map[graph.ListKey]map[uint64]recoveredEdge // by visible forward list, then destination
 }
 
-// readMirrors reads all lists that mirror facts.
-func (w *witnesses) readMirrors(ctx context.Context) error {
-	for _, v := range w.c.views.views {
-		if v.Schema == nil {
-			continue
+func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
+	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+		// A symmetric list holds both forward and inverse entries, and either restores its opposite.
+		if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
+			return nil
 		}
-		err := v.Scan(ctx, func(r *view.StoredRow) error {
-			if r.Kind != codec.FamilyList || w.c.broken[r.List] {
-				return nil
-			}
-			return w.readMirror(ctx, v, r.List)
-		})
-		if err != nil {
+		if edges, ok := b.edges[def.ForwardList(e.Peer)]; ok {
+			edge := edgelist.Edge{Peer: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}
+			edges[edge.Peer] = recoveredEdge{edge, l.Dir == graph.HiddenIn}
+		}
+		return nil
+	}
+	for _, v := range b.views.all {
+		if err := forEachEntry(ctx, v, b.corrupt, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *witnesses) readMirror(ctx context.Context, v *view.View, l graph.ListKey) error {
-	def, _ := v.Schema.EdgeTypeByID(l.Type)
-	if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
-		return nil
-	}
-	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot})
-	if err != nil {
-		return err
-	}
-	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
-		// The list of a symmetric type lacks mirrors, too: their facts tell of these.
-		if edges, ok := w.of[def.ForwardList(e.Peer)]; ok {
-			edges[l.Vertex.ID] = witness{edgelist.Edge{Peer: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}, l.Dir == graph.HiddenIn}
-		}
-		return nil
-	})
-}
-
-// readRecords has the mirrors follow what is on its way to them.
-func (w *witnesses) readRecords(logs StoppedLogs) error {
-	var late []codec.Record
-	keep := func(rec *codec.Record) {
+// applyUndelivered applies the records that have not reached the inverse lists yet.
+func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) error {
+	var records []codec.Record
+	collect := func(rec *codec.Record) {
 		r := *rec
 		r.Props = bytes.Clone(r.Props)
-		late = append(late, r)
+		records = append(records, r)
 	}
-	err := w.c.undelivered(keep)
-	for _, mb := range w.c.members {
-		err = errors.Join(err, logs.ForEachUnapplied(mb.Views.Shard(), func(cmd []byte) error {
+	err := host.forEachUndelivered(collect)
+	for _, v := range b.views.all {
+		err = errors.Join(err, logs.ForEachUnapplied(v.Shard, func(cmd []byte) error {
 			if len(cmd) == 0 || cmd[0] != codec.CmdDeliver {
 				return nil
 			}
-			return mb.machine.ForEachUnappliedRecord(cmd, keep)
+			return host[v.Shard].ForEachUnappliedRecord(cmd, collect)
 		}))
 	}
-	// All that is told of an edge is numbered by one counter, also where its shard was split.
-	slices.SortStableFunc(late, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
-	for i := range late {
-		w.hear(&late[i])
+	// Positions order all records of an edge, even across a split of its shard.
+	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
+	for i := range records {
+		b.applyRecord(&records[i])
 	}
 	return err
 }
 
-// hear takes what a record tells of a fact.
-func (w *witnesses) hear(rec *codec.Record) {
-	def, ok := w.c.views.of(rec.List.Vertex).Schema.EdgeTypeByID(rec.List.Type)
+func (b *listRebuilder) applyRecord(rec *codec.Record) {
+	def, ok := b.views.of(rec.List.Vertex).Schema.EdgeTypeByID(rec.List.Type)
 	if !ok {
-		return // of a counter
+		return // The record is for a counter.
 	}
-	edges, ok := w.of[def.ForwardList(rec.Peer)]
+	edges, ok := b.edges[def.ForwardList(rec.Peer)]
 	if !ok {
 		return
 	}
@@ -177,37 +155,37 @@ func (w *witnesses) hear(rec *codec.Record) {
 	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden, rec.Kind == codec.RecSync && rec.Bits == codec.SyncAbsent:
 		delete(edges, dst)
 	case rec.Kind == codec.RecHide, rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden:
-		edges[dst] = witness{edgelist.Edge{Peer: dst, Time: rec.Time, Props: edges[dst].Props}, true}
+		edges[dst] = recoveredEdge{edgelist.Edge{Peer: dst, Time: rec.Time, Props: edges[dst].Props}, true}
 	case rec.Kind == codec.RecAdd, rec.Kind == codec.RecUpdate, rec.Kind == codec.RecShow, rec.Kind == codec.RecSync:
-		edges[dst] = witness{edgelist.Edge{Peer: dst, Time: rec.Time, Props: rec.Props}, false}
+		edges[dst] = recoveredEdge{edgelist.Edge{Peer: dst, Time: rec.Time, Props: rec.Props}, false}
 	}
 }
 
-// lists puts the lost lists together.
-func (w *witnesses) lists() ([]LostList, error) {
+// lostLists returns the reconstructed lists in key order.
+func (b *listRebuilder) lostLists() ([]LostList, error) {
 	var out []LostList
-	for source, edges := range w.of {
+	for source, edges := range b.edges {
 		for _, l := range []graph.ListKey{source, source.WithDir(graph.HiddenOut)} {
-			if !w.c.broken[l] {
+			if !b.corrupt[l] {
 				continue
 			}
-			v := w.c.views.of(l.Vertex)
+			v := b.views.of(l.Vertex)
 			def, _ := v.Schema.EdgeTypeByID(l.Type)
-			lost := LostList{Shard: v.Shard, Name: fmt.Sprintf("%s:%d %s", v.Schema.VertexTypeName(l.Vertex.Type), l.Vertex.ID, def.Name), Key: l}
+			lost := LostList{Shard: v.Shard, Name: vertexName(v.Schema, l.Vertex) + " " + def.Name, Key: l}
 			if l.Dir == graph.HiddenOut {
 				lost.Name += " (hidden)"
 			}
 			for _, dst := range slices.Sorted(maps.Keys(edges)) {
 				e := edges[dst]
-				is, err := w.belongs(l, &e)
+				belongs, err := b.belongsIn(l, &e)
 				if err != nil {
 					return nil, err
 				}
-				if !is {
+				if !belongs {
 					continue
 				}
 				if l.Dir == graph.HiddenOut {
-					e.Props = append([]byte{w.bits(def, l, dst)}, e.Props...)
+					e.Props = append([]byte{b.hiddenBits(def, l, dst)}, e.Props...)
 				}
 				lost.Edges = append(lost.Edges, e.Edge)
 			}
@@ -218,30 +196,30 @@ func (w *witnesses) lists() ([]LostList, error) {
 	return out, nil
 }
 
-// belongs reports whether an edge is to be in the list l, and not in that of the source's other
-// edges, seen or hidden. That one knows better, where it can be read: the other end may have come
-// further than both.
-func (w *witnesses) belongs(l graph.ListKey, e *witness) (bool, error) {
-	side := l.WithDir(graph.HiddenOut)
+// belongsIn reports whether an edge belongs in l and not in its sibling, the source's other list of
+// visible or hidden edges. A readable sibling takes precedence, because the inverse edge may be
+// newer than both lists.
+func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, error) {
+	sibling := l.WithDir(graph.HiddenOut)
 	if l.Dir == graph.HiddenOut {
-		side = l.WithDir(graph.Out)
+		sibling = l.WithDir(graph.Out)
 	}
-	if w.c.broken[side] {
+	if b.corrupt[sibling] {
 		return e.hidden == (l.Dir == graph.HiddenOut), nil
 	}
-	list, err := w.c.views.list(side)
+	list, err := openList(b.views.of(sibling.Vertex), sibling)
 	if err != nil {
 		return false, err
 	}
-	_, there, err := list.Get(e.Peer)
-	return !there, err
+	_, inSibling, err := list.Get(e.Peer)
+	return !inSibling, err
 }
 
-// bits are those of a hidden fact of list l, which its mirror does not have. An end that hides its
-// edges is why. Where neither does, one is being restored: the source, if its job has yet to come to
-// the fact, or else the destination, whose ask is on its way.
-func (w *witnesses) bits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits byte) {
-	source, dest := w.markOf(l.Vertex), w.markOf(def.InverseList(dst).Vertex)
+// hiddenBits infers which endpoints hide an edge, which the inverse entry does not store. If
+// neither endpoint is hidden, one is being restored. That is the source if its job has not reached
+// the edge yet. Otherwise it is the destination, whose request is still in flight.
+func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits byte) {
+	source, dest := b.markOf(l.Vertex), b.markOf(def.InverseList(dst).Vertex)
 	if source.State.HidesEdges() {
 		bits |= codec.HiddenBySource
 	}
@@ -257,13 +235,12 @@ func (w *witnesses) bits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (b
 	return codec.HiddenByDestination
 }
 
-func (w *witnesses) markOf(v graph.Vertex) codec.Mark {
-	mk, _ := w.c.views.of(v).Mark(v) // Opening the state machine has verified all marks.
-	return mk
+func (b *listRebuilder) markOf(v graph.Vertex) codec.Mark {
+	mark, _ := b.views.of(v).Mark(v) // Opening the state machine has verified all marks.
+	return mark
 }
 
-// DumpRows writes what is stored of lost lists: a line a row, its key and value in hexadecimal
-// digits.
+// DumpRows writes the stored rows of lost lists to w, one per line, as a hexadecimal key and value.
 func DumpRows(w io.Writer, store kv.Store, lost []LostList) error {
 	out := bufio.NewWriter(w)
 	for i := range lost {
@@ -285,8 +262,8 @@ func DumpRows(w io.Writer, store kv.Store, lost []LostList) error {
 	return out.Flush()
 }
 
-// RecoverLists puts what is known of lost lists in their place, all in one step. Totals are left
-// as they are: a check mends them.
+// RecoverLists atomically replaces the lost lists with their reconstructed edges. It does not
+// update edge totals, so a repair must follow.
 func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error) {
 	byShard := map[uint32][]LostList{}
 	for _, l := range lost {
@@ -294,7 +271,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error)
 	}
 	b := store.NewBatch()
 	defer func() { err = errors.Join(err, b.Close()) }()
-	for id, lists := range byShard { // any order: each for itself
+	for id, lists := range byShard { // any order: the shards are independent
 		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
@@ -316,7 +293,8 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 	if err != nil {
 		return err
 	}
-	if _, err := m.Apply(statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{{codec.CmdRecover}}}); err != nil {
+	entry := statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{{codec.CmdRecover}}}
+	if _, err := m.Apply(entry); err != nil {
 		return err
 	}
 	for i := range lists {

@@ -16,49 +16,48 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func checkOf(t *testing.T, g fakeHost) Report {
+func mustCheck(t *testing.T, host fakeHost) Report {
 	t.Helper()
-	r, err := g.checker().Check(context.Background(), nil)
+	r, err := host.checker().Check(context.Background(), nil)
 	graphtest.Must(t, err)
 	return r
 }
 
-// On a node that follows, the replicas of two shards stand at entries of different
-// times. Neither what is on its way, nor what a replica that lags does not know of yet, is
-// a fault; what is wrong while all has arrived is one.
-func TestCheckOfReplicasAtDifferentEntries(t *testing.T) {
+// Follower replicas of different shards apply their logs independently. A mismatch is not a fault
+// while a delivery is in flight or the sender's replica lags.
+func TestCheckToleratesLaggingReplicas(t *testing.T) {
 	rows := kv.NewMem(graph.Merger())
-	sender, behind, receiver := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, rows, 1, 2)
-	for _, m := range []*state.Machine{sender, behind, receiver} {
+	sender, lagging, receiver := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, rows, 1, 2)
+	for _, m := range []*state.Machine{sender, lagging, receiver} {
 		defer m.Close()
 	}
 	src, dst := graphtest.CrossShardPair()
 	add := graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5})
 	graphtest.MustApply(t, sender, 1, add)
-	if r := checkOf(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 1 {
-		t.Errorf("an inverse on its way: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
+	if r := mustCheck(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 1 {
+		t.Errorf("delivery in flight: got %d faults and %d skipped, want 0 and 1: %q", r.Faults, r.Skipped, r.Findings)
 	}
 	d := codec.Delivery{From: 0, SchemaVersion: 1, Rows: graphtest.OutboxTo(t, sender, 1)}
 	graphtest.MustApply(t, receiver, 2, d.Encode())
-	if r := checkOf(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 0 {
-		t.Errorf("all arrived: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
+	if r := mustCheck(t, hostOf(sender, receiver)); r.Faults != 0 || r.Skipped != 0 {
+		t.Errorf("after delivery: got %d faults and %d skipped, want none: %q", r.Faults, r.Skipped, r.Findings)
 	}
-	if r := checkOf(t, hostOf(behind, receiver)); r.Faults != 0 || r.Skipped != 1 {
-		t.Errorf("a sender that lags: %d faults, %d passed over: %q", r.Faults, r.Skipped, r.Findings)
+	if r := mustCheck(t, hostOf(lagging, receiver)); r.Faults != 0 || r.Skipped != 1 {
+		t.Errorf("lagging sender: got %d faults and %d skipped, want 0 and 1: %q", r.Faults, r.Skipped, r.Findings)
 	}
-	// The receiver that forgets an inverse, and says that it has all.
+	// Delete the inverse edge without moving the receiver's cursor back.
 	b := rows.NewBatch()
 	graphtest.Must(t, b.Delete(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In})))
 	graphtest.Must(t, b.Commit(kv.NoSync))
 	graphtest.Must(t, b.Close())
 	graphtest.Must(t, receiver.RenewView())
-	if r := checkOf(t, hostOf(sender, receiver)); r.Faults == 0 {
-		t.Error("a lost inverse was not found")
+	if r := mustCheck(t, hostOf(sender, receiver)); r.Faults == 0 {
+		t.Error("the missing inverse edge was not reported")
 	}
 }
 
-// What differs in one word only: the lists have the same version, and no other row tells.
-func TestDigestTellsEdgesApart(t *testing.T) {
+// The lists have the same version and length, and differ in one field of one edge.
+func TestChecksumCoversAllEdgeFields(t *testing.T) {
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
 	seen := map[uint64]bool{}
@@ -70,14 +69,14 @@ func TestDigestTellsEdgesApart(t *testing.T) {
 		graphtest.MustApply(t, m, 1, graphtest.MutateCommand(mu))
 		v, err := m.Views().Acquire()
 		graphtest.Must(t, err)
-		d := &digester{v: v, hash: xxhash.New()}
-		graphtest.Must(t, d.list(context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}))
+		d := &hasher{v: v, hash: xxhash.New()}
+		graphtest.Must(t, d.addList(context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}))
 		seen[d.hash.Sum64()] = true
 		v.Release()
 		m.Close()
 	}
 	if len(seen) != 4 {
-		t.Errorf("%d digests of four lists", len(seen))
+		t.Errorf("got %d distinct checksums, want 4", len(seen))
 	}
 }
 
@@ -102,7 +101,7 @@ func (h fakeHost) checker() *Checker {
 }
 
 func TestCheckWithoutReplicasIsIncomplete(t *testing.T) {
-	if r := checkOf(t, hostOf()); r.Skipped == 0 {
+	if r := mustCheck(t, hostOf()); r.Skipped == 0 {
 		t.Errorf("got %+v, want skipped items", r)
 	}
 }

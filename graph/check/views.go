@@ -1,79 +1,125 @@
 package check
 
 import (
-	"bytes"
+	"context"
+	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 )
 
-// sight is what a check sees: a view of each shard of this node, each of its own
-// moment.
-type sight struct {
-	views []*view.View
-	at    [graph.NumSlots]*view.View // by the slots that they own; nil: on another node
+// A viewSet holds one view of each local replica. The views do not form a consistent cut.
+type viewSet struct {
+	all    []*view.View
+	bySlot [graph.NumSlots]*view.View
+	schema *graph.Schema // the newest in any view
 }
 
-// take fills s, which is released after use.
-func (s *sight) take(members []*Replica) error {
-	for _, mb := range members {
-		v, err := mb.Acquire()
-		if err != nil {
-			s.release()
-			return err
-		}
-		s.views = append(s.views, v)
-		if v.Descriptor == nil {
-			continue
-		}
-		for slot := v.Descriptor.First; slot <= v.Descriptor.Last; slot++ {
-			// In the middle of a split a parent's view may be from before it.
-			if old := s.at[slot]; old == nil || old.Descriptor.Gen < v.Descriptor.Gen {
-				s.at[slot] = v
-			}
+// add takes ownership of a newly acquired view, or returns the error from acquiring it.
+func (s *viewSet) add(v *view.View, err error) error {
+	if err != nil {
+		return err
+	}
+	s.all = append(s.all, v)
+	if v.Restoring {
+		return fmt.Errorf("shard %d is being restored: %w", v.Shard, kv.ErrNotLeader)
+	}
+	s.schema = newerSchema(s.schema, v.Schema)
+	if v.Descriptor == nil {
+		return nil
+	}
+	for slot := v.Descriptor.First; slot <= v.Descriptor.Last; slot++ {
+		// During a split, the parent's view may still include the child's slots.
+		if old := s.bySlot[slot]; old == nil || old.Descriptor.Gen < v.Descriptor.Gen {
+			s.bySlot[slot] = v
 		}
 	}
 	return nil
 }
 
-func (s *sight) release() {
-	for _, v := range s.views {
+func (s *viewSet) release() {
+	for _, v := range s.all {
 		v.Release()
 	}
-	s.views = nil
+	s.all = nil
 }
 
-// of is the view that has the lists of v; nil: they are on another node.
-func (s *sight) of(v graph.Vertex) *view.View { return s.at[graph.SlotOf(v)] }
+// of returns the view that stores a vertex, or nil if the vertex is on another node.
+func (s *viewSet) of(v graph.Vertex) *view.View { return s.bySlot[graph.SlotOf(v)] }
 
-// list opens a list that is on this node.
-func (s *sight) list(l graph.ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: s.of(l.Vertex).Snapshot})
+func newerSchema(a, b *graph.Schema) *graph.Schema {
+	if a == nil || b != nil && b.Version > a.Version {
+		return b
+	}
+	return a
+}
+
+// openList bypasses the page cache, so that a check sees what is stored and evicts nothing.
+func openList(v *view.View, l graph.ListKey) (*edgelist.List, error) {
+	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot})
 	if err != nil {
-		return nil, fmt.Errorf("list %v: %w", l, err)
+		return nil, fmt.Errorf("%s: %w", listName(v.Schema, l), err)
 	}
 	return list, nil
 }
 
-// disagree says how the list other differs from the edge e that its peer has.
-func (s *sight) disagree(other graph.ListKey, peer uint64, e *edgelist.Edge) (string, error) {
-	list, err := s.list(other)
+func forEachInList(ctx context.Context, v *view.View, l graph.ListKey, fn func(*edgelist.Edge) error) error {
+	list, err := openList(v, l)
 	if err != nil {
-		return "", err
+		return err
 	}
-	got, ok, err := list.Get(peer)
-	switch {
-	case err != nil:
-		return "", err
-	case !ok:
-		return "the other end lacks it", nil
-	case got.Time != e.Time:
-		return fmt.Sprintf("time %d here, %d at the other end", e.Time, got.Time), nil
-	case other.Dir < graph.HiddenOut && !bytes.Equal(got.Props, e.Props):
-		return "other properties at the other end", nil
+	return view.ForEachEdge(ctx, list, fn)
+}
+
+type entryVisitor func(*graph.EdgeTypeDef, graph.ListKey, *edgelist.Edge) error
+
+// forEachEntry calls fn with the entries of all lists of a view, except the lists in skip.
+func forEachEntry(ctx context.Context, v *view.View, skip map[graph.ListKey]bool, fn entryVisitor) error {
+	if v.Schema == nil {
+		return nil
 	}
-	return "", nil
+	return v.Scan(ctx, func(row *view.StoredRow) error {
+		if row.Kind != codec.FamilyList || skip[row.List] {
+			return nil
+		}
+		def, ok := v.Schema.EdgeTypeByID(row.List.Type)
+		if !ok {
+			return kv.Corruptionf("%s: the edge type is not in the schema", listName(v.Schema, row.List))
+		}
+		return forEachInList(ctx, v, row.List, func(e *edgelist.Edge) error { return fn(def, row.List, e) })
+	})
+}
+
+// forEachOutboxRecord calls fn with the records after a position in the outbox to another shard.
+func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.Record)) error {
+	it, err := v.Snapshot.NewIter(kv.Span{
+		Lower: codec.OutboxKey(nil, v.Shard, to, after+1),
+		Upper: codec.OutboxKey(nil, v.Shard, to+1, 0),
+	})
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok && err == nil; ok = it.Next() {
+		var row []byte
+		if row, err = it.Value(); err == nil {
+			err = codec.ForEachRecordAfter(after, row, fn)
+		}
+	}
+	if err = errors.Join(err, it.Error(), it.Close()); err != nil {
+		return fmt.Errorf("shard %d: outbox to shard %d: %w", v.Shard, to, err)
+	}
+	return nil
+}
+
+// streamPositions returns the last position sent to and received from each peer shard.
+func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]uint64) {
+	sent, received = map[uint32]uint64{}, map[uint32]uint64{}
+	for peer, s := range streams { // any order: fills maps
+		sent[peer], received[peer] = s.Last, s.Cursor
+	}
+	return sent, received
 }

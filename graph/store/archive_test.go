@@ -21,15 +21,15 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// savedShard is a shard of a backup that lies in memory.
+// savedShard is one shard of an in-memory backup.
 type savedShard struct {
 	archive.Shard
 	blocks [][]byte
 }
 
-// freeze keeps a state of all shards as a cluster does: while writes and deliveries rest. fit
-// says whether the shards fit together.
-func (w *world) freeze(name uint64, fit func(map[uint32]Frozen) error) (states map[uint32]Frozen) {
+// pinSnapshots takes a backup snapshot of every shard behind a write barrier. It retries until
+// validate accepts the snapshots.
+func (w *world) pinSnapshots(name uint64, validate func(map[uint32]Frozen) error) (states map[uint32]Frozen) {
 	w.t.Helper()
 	ctx := context.Background()
 	for try := 0; ; try++ {
@@ -41,24 +41,25 @@ func (w *world) freeze(name uint64, fit func(map[uint32]Frozen) error) (states m
 			graphtest.Must(w.t, err)
 			states[c.Shard] = f
 		}
-		late := time.Since(began) >= maxRest
+		expired := time.Since(began) >= maxRest
 		graphtest.Must(w.t, w.g.Rest(ctx, name, 0))
-		err := fit(states)
-		if err == nil && !late {
+		err := validate(states)
+		if err == nil && !expired {
 			return states
 		}
 		if try == 20 {
-			w.t.Fatal(err, late)
+			w.t.Fatal(err, expired)
 		}
 	}
 }
 
-// export reads the whole export of a state that was kept.
+// export takes a backup snapshot and exports all of it.
 func (w *world) export(name uint64, q ExportQuery) (all Exported) {
 	w.t.Helper()
 	ctx := context.Background()
-	// Shards that were just split may not have heard of each other yet; edges do not need that.
-	w.freeze(name, func(map[uint32]Frozen) error { return nil })
+	// Shards may disagree about slot ownership right after a split, which does not affect an
+	// export.
+	w.pinSnapshots(name, func(map[uint32]Frozen) error { return nil })
 	for _, c := range w.g.Owners() {
 		for part := (Exported{}); !part.Done; {
 			var err error
@@ -75,7 +76,7 @@ func (w *world) export(name uint64, q ExportQuery) (all Exported) {
 func (w *world) save(name uint64) []savedShard {
 	w.t.Helper()
 	ctx := context.Background()
-	states := w.freeze(name, CheckCut)
+	states := w.pinSnapshots(name, CheckCut)
 	var out []savedShard
 	for _, c := range w.g.Owners() {
 		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
@@ -93,8 +94,8 @@ func (w *world) save(name uint64) []savedShard {
 	return out
 }
 
-// unsettled loads a backup.
-func unsettled(t testing.TB, shards []savedShard) *testArchive {
+// loadArchive loads a backup without draining its outboxes.
+func loadArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	db := kv.NewMem(graph.Merger())
 	a := &testArchive{archive.New(db), db}
@@ -111,10 +112,10 @@ func unsettled(t testing.TB, shards []savedShard) *testArchive {
 	return a
 }
 
-// archive loads a backup and proves it.
+// verifiedArchive loads a backup, drains its outboxes and checks it.
 func verifiedArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
-	a := unsettled(t, shards)
+	a := loadArchive(t, shards)
 	graphtest.Must(t, a.DrainOutboxes(context.Background()))
 	r, err := a.Check(context.Background(), nil)
 	graphtest.Must(t, err)
@@ -124,18 +125,17 @@ func verifiedArchive(t testing.TB, shards []savedShard) *testArchive {
 	return a
 }
 
-// saying is what the data in a store says: lists by their edges, and all else that backups
-// keep.
-func saying(t testing.TB, store kv.Reader) string {
+// dumpContent formats the data that a backup preserves, independent of page layout.
+func dumpContent(t testing.TB, store kv.Reader) string {
 	t.Helper()
 	var out bytes.Buffer
 	it, err := store.NewIter(codec.DataSpan(&graph.ShardDescriptor{Last: graph.NumSlots - 1}))
 	graphtest.Must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
-		l, page, is := codec.ParseListKey(it.Key())
+		l, page, isList := codec.ParseListKey(it.Key())
 		switch {
-		case is && len(page) == 0:
+		case isList && len(page) == 0:
 			value, err := it.Value()
 			graphtest.Must(t, err)
 			head, err := edgelist.DecodePage(value)
@@ -150,7 +150,7 @@ func saying(t testing.TB, store kv.Reader) string {
 				fmt.Fprintf(&out, " %+v", i.Edge())
 			}
 			out.WriteByte('\n')
-		case !is && codec.InBackup(it.Key()):
+		case !isList && codec.InBackup(it.Key()):
 			value, err := it.Value()
 			graphtest.Must(t, err)
 			fmt.Fprintf(&out, "%x = %x\n", it.Key(), value)
@@ -160,10 +160,9 @@ func saying(t testing.TB, store kv.Reader) string {
 	return out.String()
 }
 
-// (RULES 17, B6; CASES 25) Backups taken under load hold what was acknowledged before, with
-// both ends of each edge and exact counts, although each shard stands at another moment. Five in a
-// short run, a hundred in a long one.
-func TestBackupsUnderLoadAreWhole(t *testing.T) {
+// A backup taken under load contains every earlier acknowledged write, with its inverse edge and
+// exact counters, although the shards are captured at different times.
+func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 	rounds := uint64(5)
 	if os.Getenv("LIANA_LONG") != "" {
 		rounds = 100
@@ -174,8 +173,8 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 	stop := make(chan struct{})
 	var load sync.WaitGroup
 	defer func() { close(stop); load.Wait() }()
-	// The load rests while a backup that was taken is looked at: else there would be more in each.
-	var rest sync.RWMutex
+	// Writers pause during verification to keep the backups small.
+	var pause sync.RWMutex
 	for i := range acked {
 		load.Go(func() {
 			r := rand.New(rand.NewSource(int64(i)))
@@ -191,9 +190,9 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 					{Op: graph.OpAdd, Type: published, Src: 1 + r.Uint64()%9, Dst: 1 + r.Uint64()%50},
 					{Op: graph.OpDelete, Type: published, Src: 1 + r.Uint64()%9, Dst: 1 + r.Uint64()%50},
 				}
-				rest.RLock()
+				pause.RLock()
 				_, _, err := w.g.Mutate(context.Background(), ms, graph.Wait(r.Intn(2)))
-				rest.RUnlock()
+				pause.RUnlock()
 				if err != nil {
 					t.Errorf("writing: %v", err)
 					return
@@ -210,25 +209,24 @@ func TestBackupsUnderLoadAreWhole(t *testing.T) {
 		}
 		saved := w.save(name)
 		func() {
-			rest.Lock()
-			defer rest.Unlock()
+			pause.Lock()
+			defer pause.Unlock()
 			a := verifiedArchive(t, saved)
 			for i, n := range before {
 				list, err := edgelist.Open(&codec.UncachedSource{Key: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: like, Dir: graph.Out}, Rows: a.store})
 				graphtest.Must(t, err)
 				if list.Count() < n {
-					t.Fatalf("backup %d: %d edges of writer %d, of which %d were acknowledged before", name, list.Count(), i, n)
+					t.Fatalf("backup %d: got %d edges of writer %d, want at least the %d acknowledged ones", name, list.Count(), i, n)
 				}
 			}
 			if name == rounds-1 {
-				t.Logf("%d backups, the last one after %d likes of one of four writers", rounds, before[0])
+				t.Logf("took %d backups; the first writer had added %d likes before the last one", rounds, before[0])
 			}
 		}()
 	}
 }
 
-// A backup of a store at rest says what the store says.
-func TestABackupSaysWhatTheStoreSays(t *testing.T) {
+func TestBackupMatchesIdleStore(t *testing.T) {
 	w := newWorld(t, false, nil)
 	like, follow := w.edgeType("like"), w.edgeType("follow")
 	var ms []graph.Mutation
@@ -243,11 +241,11 @@ func TestABackupSaysWhatTheStoreSays(t *testing.T) {
 	}, "a request")
 	graphtest.Must(t, err)
 	a := verifiedArchive(t, w.save(1))
-	if got, want := saying(t, a.store), saying(t, w.state); got != want {
-		t.Fatalf("the backup says\n%.2000s\nand the store\n%.2000s", got, want)
+	if got, want := dumpContent(t, a.store), dumpContent(t, w.state); got != want {
+		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
 	if _, err := w.g.ReadFrozen(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
-		t.Fatalf("a state that was let go: %v", err)
+		t.Fatalf("read of a released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }
 

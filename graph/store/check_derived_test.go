@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,8 +15,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// sumsOfAll adds up what all shards of a graph say.
-func sumsOfAll(t *testing.T, g *Store, seed uint64) []uint64 {
+// nonzeroBuckets returns the derived counter sums that do not cancel out over all shards.
+func nonzeroBuckets(t *testing.T, g *Store, seed uint64) []uint64 {
 	t.Helper()
 	sums := make([]uint64, 1<<18)
 	for id := range g.cfg.Shards {
@@ -25,17 +26,15 @@ func sumsOfAll(t *testing.T, g *Store, seed uint64) []uint64 {
 			sums[i] += part[i]
 		}
 	}
-	return sums
+	return slices.DeleteFunc(sums, func(sum uint64) bool { return sum == 0 })
 }
 
-// What the shards know of derived counters adds up to nothing; of one that is wrong it
-// does not, and that one is found.
-func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
-	d := damagedStore(t)
+func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
+	d := newFaultFixture(t)
 	d.w.open()
 	settleAll(t, d.w)
-	if bad := check.SuspectSums(sumsOfAll(t, d.w.g, 7)); len(bad) > 0 {
-		t.Fatalf("sums %v are not 0", bad)
+	if bad := nonzeroBuckets(t, d.w.g, 7); len(bad) > 0 {
+		t.Fatalf("got nonzero buckets %v, want none", bad)
 	}
 	d.w.close()
 	key := d.counterKey()
@@ -43,42 +42,38 @@ func TestDerivedSumsOfAllShardsAddUp(t *testing.T) {
 	graphtest.Must(t, err)
 	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(key, row)) })
 	d.w.open()
-	bad := check.SuspectSums(sumsOfAll(t, d.w.g, 7))
+	bad := nonzeroBuckets(t, d.w.g, 7)
 	if len(bad) != 1 {
-		t.Fatalf("sums %v are not 0, want one", bad)
+		t.Fatalf("got nonzero buckets %v, want one", bad)
 	}
-	wrong := proveDerived(t, d.w.g, bad)
+	wrong := wrongDerived(t, d.w.g)
 	if got := fmt.Sprint(wrong); got != "[{1:900 1 101 102}]" {
-		t.Errorf("found %s", got)
+		t.Errorf("got faults %s, want user 900 with sum 101 and value 102", got)
 	}
 }
 
-// proveDerived asks all shards of a graph.
-func proveDerived(t *testing.T, g *Store, sums []uint32) []check.DerivedFault {
-	t.Helper()
-	var ids []uint32
+func newComparison(g *Store) *check.Comparison {
+	c := &check.Comparison{Source: NewChecker(g), ShardOf: g.ShardOf, Schema: g.Schema(), Seed: 7, Report: &check.Report{}}
 	for id := range g.cfg.Shards {
-		ids = append(ids, uint32(id))
+		c.Shards = append(c.Shards, uint32(id))
 	}
-	wrong, settled, err := check.ProveDerived(context.Background(), ids, 7, sums, func(want check.DerivedRequest) (*check.DerivedParts, error) {
-		return NewChecker(g).FindDerived(context.Background(), want)
-	})
-	graphtest.Must(t, err)
-	if !settled {
-		t.Error("the shards could not say")
-	}
-	return wrong
+	return c
 }
 
-// Whether a derived counter is right is told while all that it sums changes, and so is
-// what it lacks.
-func TestDerivedCountersAreProvenUnderLoad(t *testing.T) {
+// wrongDerived returns the wrong derived counters. It fails the test if any cannot be verified.
+func wrongDerived(t *testing.T, g *Store) []check.DerivedFault {
+	t.Helper()
+	c := newComparison(g)
+	graphtest.Must(t, c.CheckDerived(t.Context()))
+	if c.Report.Skipped > 0 {
+		t.Error("the comparison was inconclusive")
+	}
+	return c.Report.Repairs.Derived
+}
+
+func TestDerivedCountersAreVerifiedUnderLoad(t *testing.T) {
 	w := newWorld(t, true, nil)
 	like, published := w.edgeType("like"), w.edgeType("published")
-	var all []uint32
-	for i := range uint32(1 << 18) {
-		all = append(all, i)
-	}
 	for note := uint64(1); note <= 20; note++ {
 		w.add(published, author, note, 1)
 	}
@@ -103,8 +98,8 @@ func TestDerivedCountersAreProvenUnderLoad(t *testing.T) {
 		})
 	}
 	for range 20 {
-		if wrong := proveDerived(t, w.g, all); len(wrong) > 0 {
-			t.Errorf("beside writes: %v", wrong)
+		if wrong := wrongDerived(t, w.g); len(wrong) > 0 {
+			t.Errorf("got faults during concurrent writes: %v", wrong)
 			break
 		}
 	}

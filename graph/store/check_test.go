@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"math/rand"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,17 +19,17 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// damaged is a store whose graph is closed, and another like it that differs in
-// what a test puts from there into the first.
-type damaged struct {
+// A faultFixture is a closed store that a test can corrupt. Its twin holds slightly different data
+// and supplies rows that are well formed but wrong.
+type faultFixture struct {
 	t           *testing.T
-	w           *world // whose state is store
+	w           *world
 	store, twin kv.Store
 	like        *graph.EdgeTypeDef
 	follow      graph.EdgeType
 }
 
-func (d *damaged) rows(from kv.Store, l graph.ListKey) [][2][]byte {
+func (d *faultFixture) rows(from kv.Store, l graph.ListKey) [][2][]byte {
 	it, err := from.NewIter(codec.ListSpan(l))
 	graphtest.Must(d.t, err)
 	defer it.Close()
@@ -41,18 +42,17 @@ func (d *damaged) rows(from kv.Store, l graph.ListKey) [][2][]byte {
 	return rows
 }
 
-func (d *damaged) write(change func(b kv.Batch)) {
+func (d *faultFixture) write(change func(b kv.Batch)) {
 	b := d.store.NewBatch()
 	change(b)
 	graphtest.Must(d.t, b.Commit(false))
 	graphtest.Must(d.t, b.Close())
 }
 
-// lose removes a list.
-func (d *damaged) lose(l graph.ListKey) {
+func (d *faultFixture) deleteList(l graph.ListKey) {
 	rows := d.rows(d.store, l)
 	if len(rows) == 0 {
-		d.t.Fatalf("list %v is not there", l)
+		d.t.Fatalf("list %v does not exist", l)
 	}
 	d.write(func(b kv.Batch) {
 		for _, r := range rows {
@@ -61,9 +61,8 @@ func (d *damaged) lose(l graph.ListKey) {
 	})
 }
 
-// exchange puts a list as the twin has it.
-func (d *damaged) exchange(l graph.ListKey) {
-	d.lose(l)
+func (d *faultFixture) copyListFromTwin(l graph.ListKey) {
+	d.deleteList(l)
 	d.write(func(b kv.Batch) {
 		for _, r := range d.rows(d.twin, l) {
 			graphtest.Must(d.t, b.Set(r[0], r[1]))
@@ -71,47 +70,47 @@ func (d *damaged) exchange(l graph.ListKey) {
 	})
 }
 
-func (d *damaged) counterKey() []byte {
+func (d *faultFixture) counterKey() []byte {
 	return codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: graph.Vertex{Type: d.like.From, ID: author}, Metric: 1})
 }
 
-// answersIn has a slot count answers to requests that it does not have.
-func (d *damaged) answersIn(slot uint16) {
-	const answers = 4 // the kind of the row
-	key := append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, slot), codec.TypeDedupe), answers)
+// corruptDedupeCount stores a nonzero count of dedupe records in a slot that has none.
+func (d *faultFixture) corruptDedupeCount(slot uint16) {
+	const dedupeCountRow = 4
+	key := append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, slot), codec.TypeDedupe), dedupeCountRow)
 	d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, []byte{7})) })
 }
 
 const (
-	fan    = 100 // of note 1, whose list is a tree
-	author = 900
+	popularLikes = 100 // enough to turn the list of note 1 into a tree
+	author       = 900
 )
 
-func damagedStore(t *testing.T) *damaged {
+func newFaultFixture(t *testing.T) *faultFixture {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
-	d := &damaged{t: t}
-	build := func(late int64, props string) *world {
+	d := &faultFixture{t: t}
+	build := func(variant int64, props string) *world {
 		w := newWorld(t, true, func(c *Config) { c.Lists = small })
 		like := w.edgeType("like")
 		d.like, _ = w.g.Schema().EdgeTypeByID(like)
 		d.follow = w.edgeType("follow")
-		for i := uint64(1); i <= fan; i++ {
+		for i := uint64(1); i <= popularLikes; i++ {
 			w.add(like, i, 1, int64(i))
 		}
-		w.add(like, 7, 2, 100+late)
+		w.add(like, 7, 2, 100+variant)
 		encoded, err := graph.EncodeProps(map[string]string{"k": props})
 		graphtest.Must(t, err)
 		w.mutate(graph.Mutation{Op: graph.OpAdd, Type: like, Src: 7, Dst: 3, Time: 100, Props: encoded})
-		for i := range late + 1 {
+		for i := range variant + 1 {
 			w.add(like, 8, 4+uint64(i), 100)
 		}
 		for _, note := range []uint64{1, 3, 5} {
 			w.add(w.edgeType("published"), author, note, 100)
 		}
 		w.add(d.follow, 5, 5, 100)
-		awaitStreams(t, w.g)
-		w.check() // and all is cut
+		waitForDeliveries(t, w.g)
+		w.check() // This also flushes all writes.
 		w.close()
 		return w
 	}
@@ -120,45 +119,44 @@ func damagedStore(t *testing.T) *damaged {
 	return d
 }
 
-// TestCheckFindsWhatIsWrong plants each kind of fault, and looks for it in a store
-// and in the graph that runs on it.
-func TestCheckFindsWhatIsWrong(t *testing.T) {
-	for want, damage := range map[string]func(d *damaged){
-		"2:2 (in), peer 7: the other end lacks it":  func(d *damaged) { d.lose(d.like.ForwardList(7)) },
-		"1:7 (out), peer 2: the other end lacks it": func(d *damaged) { d.lose(d.like.InverseList(2)) },
-		"time 100 here, 101 at the other end":       func(d *damaged) { d.exchange(d.like.InverseList(2)) },
-		"other properties at the other end":         func(d *damaged) { d.exchange(d.like.InverseList(3)) },
-		"peer 5: the other end lacks it":            func(d *damaged) { d.exchange(d.like.ForwardList(8)) },
-		"derived counter is 102, the sum 101": func(d *damaged) {
+// Both the offline and the online check must find each kind of fault.
+func TestCheckFindsEachKindOfFault(t *testing.T) {
+	for want, corrupt := range map[string]func(d *faultFixture){
+		"like edge user:7 -> note:2: the inverse edge has no forward edge": func(d *faultFixture) { d.deleteList(d.like.ForwardList(7)) },
+		"like edge user:7 -> note:2: the inverse edge is missing":          func(d *faultFixture) { d.deleteList(d.like.InverseList(2)) },
+		"has time 100, but the inverse edge has time 101":                  func(d *faultFixture) { d.copyListFromTwin(d.like.InverseList(2)) },
+		"have different properties":                                        func(d *faultFixture) { d.copyListFromTwin(d.like.InverseList(3)) },
+		"note:5: the inverse edge is missing":                              func(d *faultFixture) { d.copyListFromTwin(d.like.ForwardList(8)) },
+		"derived counter is 102, but its edges add up to 101": func(d *faultFixture) {
 			key := d.counterKey()
 			row, err := d.twin.Get(nil, key)
 			graphtest.Must(d.t, err)
 			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, row)) })
 		},
-		"counter row": func(d *damaged) {
+		"counter row": func(d *faultFixture) {
 			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(d.counterKey(), []byte("no row"))) })
 		},
-		"slot 4095: found 0 dedupe records, but the stored count is 07": func(d *damaged) { d.answersIn(graph.NumSlots - 1) }, // no other data is there
-		"slot 0: found 0 dedupe records, but the stored count is 07":    func(d *damaged) { d.answersIn(0) },
-		"is missing": func(d *damaged) {
+		"slot 4095: found 0 dedupe records, but the stored count is 07": func(d *faultFixture) { d.corruptDedupeCount(graph.NumSlots - 1) }, // The slot has no other data.
+		"slot 0: found 0 dedupe records, but the stored count is 07":    func(d *faultFixture) { d.corruptDedupeCount(0) },
+		`page .* is missing`: func(d *faultFixture) {
 			rows := d.rows(d.store, d.like.InverseList(1))
 			if len(rows) < 4 {
-				d.t.Fatalf("note 1 has %d rows, not a tree", len(rows))
+				d.t.Fatalf("note 1 has %d rows, want a tree with at least 4", len(rows))
 			}
 			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Delete(rows[1][0])) })
 		},
-		"is orphaned": func(d *damaged) {
+		"is orphaned": func(d *faultFixture) {
 			key := codec.AppendPageKey(nil, d.like.InverseList(1), edgelist.PageID{Order: edgelist.ByTime, Num: 999})
 			rows := d.rows(d.store, d.like.InverseList(1))
 			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Set(key, rows[len(rows)-1][1])) })
 		},
-		"pages without a head": func(d *damaged) {
+		"pages without a head": func(d *faultFixture) {
 			d.write(func(b kv.Batch) { graphtest.Must(d.t, b.Delete(codec.AppendHeadKey(nil, d.like.InverseList(1)))) })
 		},
-		"OUT and": func(d *damaged) {
-			d.lose(graph.ListKey{Vertex: graph.Vertex{Type: d.like.From, ID: 5}, Type: d.follow, Dir: graph.Out})
+		"total of outgoing follow edges is too high by 1": func(d *faultFixture) {
+			d.deleteList(graph.ListKey{Vertex: graph.Vertex{Type: d.like.From, ID: 5}, Type: d.follow, Dir: graph.Out})
 		},
-		"noted as such": func(d *damaged) {
+		"marked as a tree": func(d *faultFixture) {
 			l := d.like.InverseList(2)
 			for shard := range uint32(4) {
 				d.write(func(b kv.Batch) {
@@ -169,8 +167,8 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
-			d := damagedStore(t)
-			damage(d)
+			d := newFaultFixture(t)
+			corrupt(d)
 			r, err := check.Offline(context.Background(), d.store, nil)
 			graphtest.Must(t, err)
 			expectFinding(t, "store", r, want)
@@ -185,31 +183,30 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 
 func expectFinding(t *testing.T, where string, r check.Report, want string) {
 	t.Helper()
-	if r.Faults == 0 || !strings.Contains(strings.Join(r.Findings, "\n"), want) {
-		t.Errorf("%s: %q was expected, found %d: %q", where, want, r.Faults, r.Findings)
+	if r.Faults == 0 || !regexp.MustCompile(want).MatchString(strings.Join(r.Findings, "\n")) {
+		t.Errorf("%s: want a finding that matches %q, got %d faults: %q", where, want, r.Faults, r.Findings)
 	}
 }
 
-// TestCheckTellsADamagedListOnce: the edges of a list that cannot be read are not
-// told one by one, and the check goes on to its end.
-func TestCheckTellsADamagedListOnce(t *testing.T) {
-	d := damagedStore(t)
+// The check continues after an unreadable list and does not report its edges individually.
+func TestCheckReportsCorruptListOnce(t *testing.T) {
+	d := newFaultFixture(t)
 	rows := d.rows(d.store, d.like.InverseList(1))
 	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[1][0], []byte("no page"))) })
-	d.lose(d.like.InverseList(3))
+	d.deleteList(d.like.InverseList(3))
 	r, err := check.Offline(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
-	expectFinding(t, "store", r, "list ")
-	expectFinding(t, "store", r, "peer 3: the other end lacks it")
+	expectFinding(t, "store", r, "list of incoming like edges of note:1")
+	expectFinding(t, "store", r, "note:3: the inverse edge is missing")
 	for _, finding := range r.Findings {
-		if strings.Contains(finding, "peer 1:") {
-			t.Errorf("an edge of the damaged list is told: %s", finding)
+		if strings.Contains(finding, "-> note:1:") {
+			t.Errorf("unexpected finding for an edge of the corrupt list: %s", finding)
 		}
 	}
 }
 
-// TestCheckOfAStoreInWhichNothingAgrees has more doubts than wait at once.
-func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
+// The number of mismatches exceeds the checker's batch size.
+func TestCheckCountsAllMismatches(t *testing.T) {
 	w := newWorld(t, true, nil)
 	like := w.edgeType("like")
 	def, _ := w.g.Schema().EdgeTypeByID(like)
@@ -222,18 +219,18 @@ func TestCheckOfAStoreInWhichNothingAgrees(t *testing.T) {
 			batch = nil
 		}
 	}
-	d := &damaged{t: t, store: w.state}
+	d := &faultFixture{t: t, store: w.state}
 	w.close()
-	d.lose(def.ForwardList(1))
+	d.deleteList(def.ForwardList(1))
 	r, err := check.Offline(context.Background(), d.store, nil)
 	graphtest.Must(t, err)
-	if r.Faults != notes+1 || len(r.Findings) != 1000 { // each edge, and the shard's total
-		t.Errorf("%d faults, %d told; %d edges lack an end", r.Faults, len(r.Findings), notes)
+	if r.Faults != notes+1 || len(r.Findings) != 1000 { // One fault is for the shard's total.
+		t.Errorf("got %d faults and %d findings, want %d+1 and 1000", r.Faults, len(r.Findings), notes)
 	}
 }
 
-// TestCheckBesideWrites: nothing that is merely on its way is a fault.
-func TestCheckBesideWrites(t *testing.T) {
+// Deliveries in flight must not be reported as faults.
+func TestCheckDuringWrites(t *testing.T) {
 	w := newWorld(t, true, nil)
 	like, published := w.edgeType("like"), w.edgeType("published")
 	var stop atomic.Bool
@@ -260,7 +257,7 @@ func TestCheckBesideWrites(t *testing.T) {
 		r, err := NewChecker(w.g).Check(context.Background(), nil)
 		graphtest.Must(t, err)
 		if r.Faults > 0 {
-			t.Errorf("beside writes: %d faults: %q", r.Faults, r.Findings)
+			t.Errorf("got %d faults during concurrent writes: %q", r.Faults, r.Findings)
 			break
 		}
 	}

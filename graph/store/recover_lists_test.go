@@ -15,9 +15,9 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// With real logs: a write to a list that cannot be read stops the only replica of its shard, now
-// and at each start. With the lists put together anew it goes on, and that write is made.
-func TestAShardGoesOnWithListsPutTogether(t *testing.T) {
+// A write to an unreadable list stops the shard's only replica, and does so again at every restart.
+// After the lists are rebuilt, the shard starts and applies that write.
+func TestShardRestartsAfterListRecovery(t *testing.T) {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	w := newWorld(t, true, func(c *Config) { c.Lists, c.Schema = small, graphtest.WithFriends() })
@@ -33,49 +33,49 @@ func TestAShardGoesOnWithListsPutTogether(t *testing.T) {
 	}
 	w.change(graph.VertexHide, graph.Vertex{Type: 2, ID: hiddenNote})
 	w.become(t, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexHidden)
-	awaitStreams(t, w.g)
+	waitForDeliveries(t, w.g)
 	w.check()
 	w.close()
 
-	d := damaged{t: t, w: w, store: w.state}
+	d := faultFixture{t: t, w: w, store: w.state}
 	friends := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: user}, Type: graphtest.FriendType, Dir: graph.Out}
 	lists := []graph.ListKey{like.ForwardList(user), like.ForwardList(user).WithDir(graph.HiddenOut), friends}
-	_, had := graphtest.FactLists(t, w.state)
+	_, original := graphtest.FactLists(t, w.state)
 	for _, l := range lists {
 		rows := d.rows(w.state, l)
 		d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[0][0], []byte("no head"))) })
 	}
 	w.open()
-	soon, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	writeCtx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if r, _, err := w.g.Mutate(soon, []graph.Mutation{{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101}}, graph.WaitBoth); err != nil || r[0].Err == nil {
-		t.Fatalf("a write to a list that cannot be read: %v, %v", r, err)
+	if r, _, err := w.g.Mutate(writeCtx, []graph.Mutation{{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101}}, graph.WaitBoth); err != nil || r[0].Err == nil {
+		t.Fatalf("write to an unreadable list: got %v, %v; want a failed mutation", r, err)
 	}
 	w.close()
 	if err := w.tryOpen(); err == nil {
 		waitFor(t, "the shard to stop again", func() bool { return w.g.Fault(w.g.ShardOf(graph.SlotOf(friends.Vertex))) != nil })
 		w.close()
 	}
-	recoverWorld(t, w, had, lists)
-	recoverWorld(t, w, had, nil)
+	recoverAndCompare(t, w, original, lists)
+	recoverAndCompare(t, w, original, nil)
 
 	w.open()
-	mendAll(t, w.g)
+	repairAll(t, w.g)
 	w.change(graph.VertexRestore, graph.Vertex{Type: 2, ID: hiddenNote})
 	w.become(t, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexActive)
 	for i := uint64(1); i <= 101; i++ {
 		if !w.has(like.ID, user, i) {
-			t.Errorf("note %d is not liked any more", i)
+			t.Errorf("the like of note %d is missing", i)
 		}
 	}
 	if got := w.count(friends, graph.AllTime()); got != 99 {
-		t.Errorf("%d friends are left of 99", got)
+		t.Errorf("got %d friends, want 99", got)
 	}
 	w.check()
 }
 
-// recoverWorld recovers the lists that are lost, and wants them to be as they were.
-func recoverWorld(t *testing.T, w *world, had map[graph.ListKey][]edgelist.Edge, want []graph.ListKey) {
+// recoverAndCompare rebuilds the lost lists and compares them with their original edges.
+func recoverAndCompare(t *testing.T, w *world, original map[graph.ListKey][]edgelist.Edge, want []graph.ListKey) {
 	t.Helper()
 	node, err := shard.OpenNode(shard.NodeConfig{State: w.state, Log: w.log, StablePath: filepath.Join(w.dir, "raft.db")})
 	graphtest.Must(t, err)
@@ -83,16 +83,16 @@ func recoverWorld(t *testing.T, w *world, had map[graph.ListKey][]edgelist.Edge,
 	lost, _, err := check.FindLostLists(t.Context(), w.state, node)
 	graphtest.Must(t, err)
 	if len(lost) != len(want) {
-		t.Fatalf("%d lists are lost, want %d", len(lost), len(want))
+		t.Fatalf("got %d lost lists, want %d", len(lost), len(want))
 	}
 	for i := range lost {
 		l, got := lost[i].Key, lost[i].Edges
-		before := had[l]
+		before := original[l]
 		if l.Dir == graph.HiddenOut {
 			got, before = graphtest.Bare(got), graphtest.Bare(before)
 		}
 		if !slices.Contains(want, l) || !graphtest.SameEdges(got, before) {
-			t.Errorf("list %v: %+v, had %+v", l, got, before)
+			t.Errorf("list %v: got %+v, want %+v", l, got, before)
 		}
 	}
 	graphtest.Must(t, check.RecoverLists(w.state, node, lost))

@@ -39,7 +39,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 	late.collect(context.Background())
 	saved := w.save(1)
 	for try := range 20 {
-		a := unsettled(t, saved)
+		a := loadArchive(t, saved)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(try)*time.Millisecond/2)
 		if err := a.DrainOutboxes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)

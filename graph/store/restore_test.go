@@ -104,16 +104,16 @@ func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	w.mutate(ms...)
 	_, token, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
 	graphtest.Must(t, err)
-	before, timeline := saying(t, w.state), w.g.Timeline()
+	before, timeline := dumpContent(t, w.state), w.g.Timeline()
 
 	w.stage(5, a, 20<<10)
 	w.reopen()
-	if saying(t, w.state) != before {
+	if dumpContent(t, w.state) != before {
 		t.Fatal("the state changed before the restore was committed")
 	}
 	graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
 	w.restored(5)
-	if got, want := saying(t, w.state), saying(t, a.store); got != want {
+	if got, want := dumpContent(t, w.state), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
 	}
 	if now := w.g.Timeline(); now != graph.NextTimeline(timeline) {
@@ -182,7 +182,7 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	graphtest.Must(t, err)
 	like := w.edgeType("like")
 	w.add(like, 1, 2, 5)
-	before := saying(t, w.state)
+	before := dumpContent(t, w.state)
 	_, err = w.g.BeginRestore(ctx, 5, position, schema)
 	graphtest.Must(t, err)
 	graphtest.Must(t, w.g.StageRestore(ctx, 5, 0, 0, true, nil))
@@ -207,7 +207,7 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	}
 	w.add(like, 1, 3, 5)
 	w.delete(like, 1, 3)
-	if saying(t, w.state) != before {
+	if dumpContent(t, w.state) != before {
 		t.Fatal("a restore that was given up has changed something")
 	}
 	w.check()
@@ -325,7 +325,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 		to.stage(id, a, 200<<10)
 		graphtest.Must(t, to.g.CommitRestore(context.Background(), id))
 		to.restored(id)
-		if got, want := saying(t, to.state), saying(t, from.state); got != want {
+		if got, want := dumpContent(t, to.state), dumpContent(t, from.state); got != want {
 			t.Fatalf("backup %d: %d bytes of text were restored, %d were there", round, len(got), len(want))
 		}
 		if (round+1)%25 == 0 {
@@ -338,7 +338,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 // (CASES 24) Whenever the process is killed, there is the old state or the new one.
 func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 	a := verifiedArchive(t, filled(t).save(1))
-	want := saying(t, a.store)
+	want := dumpContent(t, a.store)
 	seeds := int64(1)
 	if os.Getenv("LIANA_LONG") != "" {
 		seeds = 40
@@ -347,11 +347,11 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 		r := rand.New(rand.NewSource(seed))
 		w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 5, 10*time.Millisecond })
 		w.add(w.edgeType("like"), 1, 2, 5)
-		before := saying(t, w.state)
+		before := dumpContent(t, w.state)
 		w.stage(5, a, 50<<10)
 		if seed == 0 {
 			w.reopen()
-			if saying(t, w.state) != before {
+			if dumpContent(t, w.state) != before {
 				t.Fatal("a restore that was not committed has changed something")
 			}
 		}
@@ -367,7 +367,7 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 		}
 		graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
 		w.restored(5)
-		if saying(t, w.state) != want {
+		if dumpContent(t, w.state) != want {
 			t.Fatalf("seed %d: another state than the backup's", seed)
 		}
 		w.close()

@@ -20,10 +20,7 @@ import (
 )
 
 const (
-	maxRechecks           = 50 // for a mismatched edge that keeps changing
-	recheckInterval       = 50 * time.Millisecond
 	repairDeliveryTimeout = 30 * time.Second
-	maxFindings           = 1000
 	// maxPasses limits the passes of a repair that make no progress. Normally one pass repairs
 	// edges, one repairs counters and one verifies the result. Concurrent writes can require
 	// another.
@@ -61,7 +58,7 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(check.Pro
 				continue
 			}
 		}
-		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired), maxFindings)], repaired.RepairedFaults
+		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired), check.MaxFindings)], repaired.RepairedFaults
 		return c.report, nil
 	}
 }
@@ -105,7 +102,7 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 		}
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return c.checkNodes(ctx, progress) }, c.checkReplicas, c.checkEdges, c.checkDerivedCounters,
+		func(ctx context.Context) error { return c.checkNodes(ctx, progress) }, c.checkReplicas, c.checkAcrossNodes,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -120,13 +117,6 @@ func (m *Member) auditor(node string) (peer.Checker, error) {
 		return m.replicas.shards, nil
 	}
 	return m.cfg.Pool.Client(node)
-}
-
-func (c *pass) addFinding(format string, args ...any) {
-	c.report.Faults++
-	if len(c.report.Findings) < maxFindings {
-		c.report.Findings = append(c.report.Findings, fmt.Sprintf(format, args...))
-	}
 }
 
 // checkNodes runs the local check on all nodes concurrently.
@@ -163,7 +153,7 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	c.report.Skipped += r.Skipped - min(r.Skipped, r.CrossNode)
 	c.crossNodeEdges += r.CrossNode
 	for _, f := range r.Findings {
-		c.addFinding("node %s: %s", node, f)
+		c.report.Faultf("node %s: %s", node, f)
 	}
 	c.report.Repairs.Add(&r.Repairs)
 	for _, id := range r.Repairs.CorruptShards {
@@ -225,7 +215,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(nodes) {
 			continue
 		}
-		c.addFinding("shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas", id, checksums[i].Applied, node)
+		c.report.Faultf("shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas", id, checksums[i].Applied, node)
 		if 2*slices.Max(slices.Collect(maps.Values(votes))) > len(nodes) {
 			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}

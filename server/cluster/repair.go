@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/server/peer"
 )
 
 // rebuildTimeout limits how long a repair waits for a replica to be rebuilt. The rebuild continues
@@ -47,9 +46,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, check.AwaitStreams(ctx, c.shardIDs(), func(id uint32) (*check.Observation, error) {
-		return callShard(c, id, func(a peer.Checker) (*check.Observation, error) { return a.ObserveEdges(ctx, id, c.seed, nil) })
-	})
+	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
 }
 
 // replicasToRebuild returns the corrupt replicas of one node. It skips shards that lack a healthy

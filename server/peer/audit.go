@@ -16,11 +16,7 @@ import (
 type Checker interface {
 	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 	Checksum(ctx context.Context, shard uint32, seal uint64) (check.Checksum, error)
-	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindEdges(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.Entry, error)
-	ObserveEdges(ctx context.Context, shard uint32, seed uint64, ends []check.Entry) (*check.Observation, error)
-	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error)
+	check.Source
 	MarkCorrupt(ctx context.Context, shard uint32, why string) error
 }
 
@@ -98,7 +94,7 @@ func (a *audit) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (
 	return &peerv1.LookAtEndsResponse{
 		Given: seen.Sent, Received: seen.Received,
 		Ends: each(seen.Entries, func(e check.EntryState) *peerv1.SeenEnd {
-			return &peerv1.SeenEnd{Content: e.Hash, Before: e.Before, After: e.After, Away: e.Moved}
+			return &peerv1.SeenEnd{Content: e.Hash, Time: e.Time, Before: e.Before, After: e.After, Away: e.Moved}
 		}),
 	}, nil
 }
@@ -169,7 +165,7 @@ func (c *Client) ObserveEdges(ctx context.Context, shard uint32, seed uint64, en
 	return &check.Observation{
 		Sent: r.GetGiven(), Received: r.GetReceived(),
 		Entries: each(r.GetEnds(), func(e *peerv1.SeenEnd) check.EntryState {
-			return check.EntryState{Hash: e.GetContent(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetAway()}
+			return check.EntryState{Hash: e.GetContent(), Time: e.GetTime(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetAway()}
 		}),
 	}, c.sized(len(r.GetEnds()), len(ends))
 }

@@ -633,7 +633,7 @@ func testEnds() []check.Entry {
 
 func testSeen() *check.Observation {
 	return &check.Observation{
-		Entries: []check.EntryState{{Hash: 1 << 63, Before: 2, After: 3}, {Moved: true}},
+		Entries: []check.EntryState{{Hash: 1 << 63, Time: 9, Before: 2, After: 3}, {Moved: true}},
 		Sent:    map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
 	}
 }

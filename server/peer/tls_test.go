@@ -195,11 +195,11 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 	mustConfig(t, good)
 	client := a.files("client", "some-client", time.Now().Add(time.Hour))
 	for want, f := range map[string]auth.TLSFiles{
-		"absent.pem":              {Cert: filepath.Join(a.dir, "absent.pem"), Key: good.Key, CA: good.CA},
-		"private key does not":    {Cert: good.Cert, Key: client.Key, CA: good.CA},
+		"absent.pem":                 {Cert: filepath.Join(a.dir, "absent.pem"), Key: good.Key, CA: good.CA},
+		"private key does not":       {Cert: good.Cert, Key: client.Key, CA: good.CA},
 		"would be rejected by peers": client,
-		"good.key holds no":       {Cert: good.Cert, Key: good.Key, CA: good.Key},
-		"nothing: no such file":   {Cert: good.Cert, Key: good.Key, CA: "nothing"},
+		"good.key holds no":          {Cert: good.Cert, Key: good.Key, CA: good.Key},
+		"nothing: no such file":      {Cert: good.Cert, Key: good.Key, CA: "nothing"},
 	} {
 		if _, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)

@@ -775,7 +775,9 @@ type SeenEnd struct {
 	Before uint64 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`
 	After  uint64 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
 	// It does not lie in the shard that was asked.
-	Away          bool `protobuf:"varint,4,opt,name=away,proto3" json:"away,omitempty"`
+	Away bool `protobuf:"varint,4,opt,name=away,proto3" json:"away,omitempty"`
+	// The time of the edge in Unix microseconds.
+	Time          int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -836,6 +838,13 @@ func (x *SeenEnd) GetAway() bool {
 		return x.Away
 	}
 	return false
+}
+
+func (x *SeenEnd) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
 }
 
 type FindDerivedRequest struct {
@@ -1217,12 +1226,13 @@ const file_peer_v1_audit_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rReceivedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"e\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"y\n" +
 	"\aSeenEnd\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x06R\acontent\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\x04R\x06before\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x12\n" +
-	"\x04away\x18\x04 \x01(\bR\x04away\"\xee\x01\n" +
+	"\x04away\x18\x04 \x01(\bR\x04away\x12\x12\n" +
+	"\x04time\x18\x05 \x01(\x03R\x04time\"\xee\x01\n" +
 	"\x12FindDerivedRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\x06R\x04seed\x12\x12\n" +

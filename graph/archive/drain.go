@@ -1,0 +1,141 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/statemachine"
+)
+
+// stallTimeout is how long deliveries may make no progress before the backup counts as corrupt.
+const stallTimeout = 30 * time.Second
+
+// DrainOutboxes applies the deliveries that were in flight when the backup was taken. Afterward,
+// every edge has its inverse and all derived counters are exact.
+func (a *Archive) DrainOutboxes(ctx context.Context) error {
+	n := &network{replicas: map[uint32]*replica{}}
+	defer n.close()
+	cache := pagecache.New(64 << 20)
+	for id, s := range a.shards {
+		m, err := state.Open(state.Config{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, cache)
+		if err != nil {
+			return err
+		}
+		r := &replica{now: s.Time, machine: m, outbox: outbox.New(m.Views(), n)}
+		m.SetOutboxListener(r.outbox)
+		n.replicas[id] = r
+		if v := m.Views().Peek(); v.Schema == nil || v.Descriptor == nil {
+			return kv.Corruptionf("backup: shard %d has no schema or no slot range", id)
+		}
+	}
+	n.setLeader(true)
+	return n.waitUntilDrained(ctx)
+}
+
+type replica struct {
+	now    int64 // log time of the backup
+	outbox *outbox.Outbox
+
+	mu      sync.Mutex // serializes calls to machine
+	machine *state.Machine
+}
+
+// A network connects the outboxes of an archive's shards. It applies commands synchronously.
+type network struct {
+	replicas          map[uint32]*replica
+	started, finished atomic.Uint64 // numbers of commands
+}
+
+// setLeader starts or stops all outboxes.
+func (n *network) setLeader(leader bool) {
+	for _, r := range n.replicas {
+		r.mu.Lock()
+		r.machine.SetLeader(leader)
+		r.mu.Unlock()
+	}
+}
+
+func (n *network) close() {
+	n.setLeader(false) // No outbox may deliver to a closed state machine.
+	for _, r := range n.replicas {
+		r.machine.Close()
+	}
+}
+
+func (n *network) waitUntilDrained(ctx context.Context) error {
+	for last, lastProgress := n.started.Load(), time.Now(); ; {
+		// A command can add outbox records, so none may run while the outboxes are inspected.
+		started := n.started.Load()
+		drained := n.finished.Load() == started
+		for _, r := range n.replicas {
+			if err := r.machine.Views().Fault(); err != nil {
+				return err
+			}
+			drained = drained && r.outbox.AckedUpTo(math.MaxUint64)
+		}
+		switch {
+		case drained && n.started.Load() == started:
+			return nil
+		case started != last:
+			last, lastProgress = started, time.Now()
+		case time.Since(lastProgress) > stallTimeout:
+			return kv.Corruptionf("backup: the shards are inconsistent: pending deliveries made no progress for %v", stallTimeout)
+		}
+		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// apply applies and commits one command. r.mu must be held.
+func (n *network) apply(r *replica, cmd []byte) (any, error) {
+	index := n.started.Add(1)
+	defer n.finished.Add(1)
+	results, err := r.machine.Apply(statemachine.Entry{Index: index, Term: 1, Now: r.now, Commands: [][]byte{cmd}})
+	if err != nil {
+		return nil, err
+	}
+	return results[0], r.machine.Commit()
+}
+
+// Send applies a delivery to the receiving shard.
+func (n *network) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future, bool, error) {
+	r := n.replicas[to]
+	if r == nil {
+		return nil, false, fmt.Errorf("shard %d is not in the backup", to)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	result, err := n.apply(r, cmd)
+	if err != nil {
+		return nil, false, err
+	}
+	return outbox.Completed{Value: result}, false, nil
+}
+
+// ProposeLocal applies a command to the sender's own shard. It must not block, because the holder of
+// the lock may be waiting for the sender to stop. The sender retries later.
+func (n *network) ProposeLocal(id uint32, cmd []byte) error {
+	r := n.replicas[id]
+	if !r.mu.TryLock() {
+		return shard.ErrBusy
+	}
+	defer r.mu.Unlock()
+	_, err := n.apply(r, cmd)
+	return err
+}
+
+// ObserveOwners does nothing, because an archive has no router to update.
+func (*network) ObserveOwners(graph.Owners) {}

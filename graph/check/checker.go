@@ -1,0 +1,104 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/internal/wait"
+)
+
+const (
+	pollInterval = 20 * time.Millisecond
+	// catchUpTimeout limits the wait for a replica to publish the view that a check needs.
+	catchUpTimeout = 10 * time.Second
+)
+
+// A Replica is a shard replica on this node.
+type Replica struct {
+	Views  *view.Publisher
+	Outbox *outbox.Outbox
+	// Acquire returns a view whose snapshot contains all applied writes. The caller releases it.
+	Acquire func() (*view.View, error)
+	// Fail stops the replica because it is corrupt. It returns false if the shard cannot spare it.
+	Fail func(error) bool
+}
+
+// A Host is the node whose replicas are checked.
+type Host interface {
+	Replicas() []*Replica
+	Replica(shard uint32) (*Replica, error)
+	// Execute sends a command to the leader of a shard and waits until it is applied.
+	Execute(ctx context.Context, shard uint32, cmd []byte) error
+}
+
+// A Checker verifies and repairs the replicas of a running node. It is safe for concurrent use.
+type Checker struct {
+	host Host
+	meta *graph.Metadata
+}
+
+// New returns a Checker for the replicas of host.
+func New(host Host, meta *graph.Metadata) *Checker { return &Checker{host, meta} }
+
+// Check verifies the data on this node, concurrently with reads and writes. A stuck outbox counts as
+// a fault. progress, if non-nil, is called periodically.
+func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, error) {
+	replicas := c.host.Replicas()
+	if len(replicas) == 0 {
+		// A node without replicas verifies nothing, so every shard counts as skipped.
+		return Report{Skipped: uint64(len(c.meta.Owners()))}, nil
+	}
+	s := newScan(progress)
+	if err := s.checkOutboxes(ctx, replicas); err != nil {
+		return s.report, err
+	}
+	defer s.views.release()
+	for _, r := range replicas {
+		if err := s.views.add(r.Acquire()); err != nil {
+			return s.report, err
+		}
+	}
+	comparison := s.comparison(c)
+	err := s.run(ctx, comparison, comparison.confirmEdges)
+	return s.report, err
+}
+
+// checkOutboxes reports every stuck stream of the shards that this node leads as a fault. It waits
+// until each stream with pending changes either advances or counts as stuck, so that a check right
+// after a restart reaches the same verdict as a later one.
+func (s *scan) checkOutboxes(ctx context.Context, replicas []*Replica) error {
+	start := time.Now()
+	for _, r := range replicas {
+		for _, sender := range r.Outbox.SortedSenders() {
+			waiting, stuck := sender.Status(start)
+			for ; waiting && stuck == nil; waiting, stuck = sender.Status(start) {
+				if err := wait.Sleep(ctx, pollInterval); err != nil {
+					return err
+				}
+				s.reportProgress(0)
+			}
+			if stuck != nil {
+				s.report.Faultf("shard %d: %v", r.Views.Shard(), stuck)
+			}
+		}
+	}
+	return nil
+}
+
+// withView calls fn with the current view of the local replica of a shard.
+func (c *Checker) withView(shard uint32, fn func(*view.View) error) error {
+	r, err := c.host.Replica(shard)
+	if err != nil {
+		return err
+	}
+	v, err := r.Acquire()
+	if err != nil {
+		return fmt.Errorf("shard %d: %w", shard, err)
+	}
+	defer v.Release()
+	return fn(v)
+}

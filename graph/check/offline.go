@@ -1,0 +1,122 @@
+package check
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/kv"
+)
+
+// Offline checks the shards in a store that no server has open. A mismatched edge with an undelivered
+// outbox record counts as skipped. progress, if non-nil, is called periodically.
+func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Report, error) {
+	s := newScan(progress)
+	host := offlineHost{}
+	defer host.close()
+	defer s.views.release()
+	if err := host.open(store, &s.views); err != nil {
+		return Report{}, err
+	}
+	pending := map[location]bool{}
+	err := host.forEachUndelivered(func(rec *codec.Record) {
+		pending[location{rec.List, rec.Peer}] = true
+		if rec.Kind >= codec.RecHide {
+			pending[location{rec.List.WithDir(graph.HiddenIn), rec.Peer}] = true
+		}
+	})
+	if err != nil {
+		return Report{}, err
+	}
+	// The Checker only reads derived counters here, which needs no metadata.
+	c := s.comparison(New(host, nil))
+	err = s.run(ctx, c, func(_ context.Context, edges []suspect) error {
+		for _, e := range edges {
+			if pending[e.at[forward]] || pending[e.at[inverse]] {
+				s.report.Skipped++
+			} else {
+				c.reportEdge(e)
+			}
+		}
+		return nil
+	})
+	return s.report, err
+}
+
+// offlineHost is a read-only Host. It holds the state machines of a stopped node by shard.
+type offlineHost map[uint32]*state.Machine
+
+// open opens every shard in the store and adds its view to views.
+func (h offlineHost) open(store kv.Store, views *viewSet) (err error) {
+	it, err := store.NewIter(kv.PrefixSpan(binary.BigEndian.AppendUint16(nil, codec.LocalPrefix)))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	cache := pagecache.New(64 << 20)
+	for ok := it.First(); ok; {
+		id := binary.BigEndian.Uint32(it.Key()[2:])
+		if id >= graph.MaxShards {
+			return kv.Corruptionf("the store contains shard %d, but shard IDs must be below %d", id, graph.MaxShards)
+		}
+		m, err := state.Open(state.Config{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, cache)
+		if err != nil {
+			return err
+		}
+		h[id] = m
+		if err := views.add(m.Views().Acquire()); err != nil {
+			return err
+		}
+		ok = it.SeekGE(codec.AppendLocalKey(nil, id+1, 0))
+	}
+	return it.Error()
+}
+
+func (h offlineHost) close() {
+	for _, m := range h { // any order: the machines are independent
+		m.Close()
+	}
+}
+
+func (h offlineHost) Replicas() (all []*Replica) {
+	for _, id := range slices.Sorted(maps.Keys(h)) {
+		r, _ := h.Replica(id)
+		all = append(all, r)
+	}
+	return all
+}
+
+func (h offlineHost) Replica(id uint32) (*Replica, error) {
+	return &Replica{Views: h[id].Views(), Acquire: h[id].Views().Acquire}, nil
+}
+
+func (offlineHost) Execute(context.Context, uint32, []byte) error { return errors.ErrUnsupported }
+
+// forEachUndelivered calls fn with the outbox records that their receivers have not applied. All
+// records for a shard on another node count as undelivered.
+func (h offlineHost) forEachUndelivered(fn func(*codec.Record)) error {
+	for _, r := range h.Replicas() {
+		v := r.Views.Peek() // The store is offline, so the view stays open.
+		streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
+		if err != nil {
+			return err
+		}
+		for _, to := range slices.Sorted(maps.Keys(streams)) {
+			var cursor uint64
+			if receiver := h[to]; receiver != nil {
+				cursor = receiver.Views().Received(v.Shard)
+			}
+			if err := forEachOutboxRecord(v, to, cursor, fn); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package check
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// MaxFindings limits the findings that a Report describes.
+const MaxFindings = 1000
+
+// Progress is the amount of data that a check has read so far.
+type Progress struct {
+	Lists, Edges uint64
+	ListsTotal   uint64 // estimated
+}
+
+// A Report is the result of a check.
+type Report struct {
+	// Lists, Edges and Counters count what was read. Forward and inverse edges count separately.
+	Lists, Edges, Counters uint64
+	// Skipped counts the items that could not be verified because they kept changing, have a pending
+	// delivery, or depend on another node.
+	Skipped uint64
+	// CrossNode counts the skipped edges whose opposite entry is stored on another node.
+	CrossNode uint64
+
+	Faults   uint64
+	Findings []string // descriptions of the first MaxFindings faults
+	Repairs  Repairs
+
+	// RepairedFaults counts the faults that were repaired, and Repaired describes them. They are not
+	// included in Faults.
+	RepairedFaults uint64
+	Repaired       []string
+}
+
+// Faultf records a fault with a formatted description.
+func (r *Report) Faultf(format string, args ...any) {
+	r.Faults++
+	if len(r.Findings) < MaxFindings {
+		r.Findings = append(r.Findings, fmt.Sprintf(format, args...))
+	}
+}
+
+func vertexName(s *graph.Schema, v graph.Vertex) string {
+	return fmt.Sprintf("%s:%d", s.VertexTypeName(v.Type), v.ID)
+}
+
+func edgeTypeName(s *graph.Schema, t graph.EdgeType) string {
+	if def, ok := s.EdgeTypeByID(t); ok {
+		return def.Name
+	}
+	return fmt.Sprintf("#%d", t)
+}
+
+func metricName(s *graph.Schema, t graph.VertexType, m graph.Metric) string {
+	if def, ok := s.MetricByID(t, m); ok {
+		return def.Name
+	}
+	return fmt.Sprintf("#%d", m)
+}
+
+func directionName(d graph.Direction) string {
+	return [...]string{"outgoing", "incoming", "hidden outgoing", "hidden incoming"}[min(d, graph.HiddenIn)]
+}
+
+func listName(s *graph.Schema, l graph.ListKey) string {
+	return fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), vertexName(s, l.Vertex))
+}
+
+// describeTotals lists the directions in which the stored edge total is wrong. deltas holds the
+// counted edges minus the stored total.
+func describeTotals(s *graph.Schema, t graph.EdgeType, deltas [4]int64) string {
+	var parts []string
+	for dir, delta := range deltas {
+		if delta == 0 {
+			continue
+		}
+		how := "low"
+		if delta < 0 {
+			how, delta = "high", -delta
+		}
+		parts = append(parts, fmt.Sprintf("the stored total of %s %s edges is too %s by %d",
+			directionName(graph.Direction(dir)), edgeTypeName(s, t), how, delta))
+	}
+	return strings.Join(parts, "; ")
+}

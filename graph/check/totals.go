@@ -1,0 +1,86 @@
+package check
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// totalsCheck compares the stored edge totals of shards with the edges that a scan counted.
+type totalsCheck struct {
+	report   *Report
+	schema   *graph.Schema
+	families []*splitFamily
+}
+
+// A splitFamily is the set of shards that were split from one ancestor. A split does not recount
+// edges, so only the sum of their totals is exact.
+type splitFamily struct {
+	lineage *codec.Lineage
+	slots   int // owned by the shards added so far
+	deltas  totalDeltas
+}
+
+// totalDeltas holds counted edges minus stored totals, by edge type and direction.
+type totalDeltas map[graph.EdgeType][4]int64
+
+func (d totalDeltas) add(totals codec.Totals, sign int64) {
+	for _, t := range totals {
+		deltas := d[t.Type]
+		for dir := range deltas {
+			deltas[dir] += sign * int64(t.Edges[dir])
+		}
+		if d[t.Type] = deltas; deltas == [4]int64{} {
+			delete(d, t.Type)
+		}
+	}
+}
+
+func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
+	if v.Lineage != nil {
+		f := c.family(v.Lineage)
+		f.slots += int(v.Descriptor.Last-v.Descriptor.First) + 1
+		f.deltas.add(counted, 1)
+		f.deltas.add(v.Totals, -1)
+		f.deltas.add(v.Lineage.Base, 1)
+		return
+	}
+	deltas, repairs := totalDeltas{}, &c.report.Repairs
+	deltas.add(counted, 1)
+	deltas.add(v.Totals, -1)
+	for _, t := range slices.Sorted(maps.Keys(deltas)) {
+		c.report.Faultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
+		// The count is incomplete if the shard has a corrupt list.
+		if !slices.Contains(repairs.CorruptShards, v.Shard) {
+			repairs.Totals = append(repairs.Totals, TotalsFault{Shard: v.Shard, Type: t, Deltas: deltas[t]})
+		}
+	}
+}
+
+// family finds or creates a family. The slot range is part of its identity, because a shard that
+// lost a split in a quorum recovery can become the ancestor of a second family.
+func (c *totalsCheck) family(l *codec.Lineage) *splitFamily {
+	for _, f := range c.families {
+		if f.lineage.Root == l.Root && f.lineage.First == l.First && f.lineage.Last == l.Last {
+			return f
+		}
+	}
+	f := &splitFamily{lineage: l, deltas: totalDeltas{}}
+	c.families = append(c.families, f)
+	return f
+}
+
+// finish verifies the families whose shards are all on this node.
+func (c *totalsCheck) finish() {
+	for _, f := range c.families {
+		if f.slots != int(f.lineage.Last-f.lineage.First)+1 {
+			continue
+		}
+		for _, t := range slices.Sorted(maps.Keys(f.deltas)) {
+			c.report.Faultf("shard %d and the shards split from it: %s", f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
+		}
+	}
+}
