@@ -181,7 +181,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	}
 
 	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is damaged, another is made in its place") })
+	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is corrupt and will be rebuilt") })
 	t.Logf("warnings: %q", a.GetWarnings())
 	p.mu.Lock()
 	p.d, p.up = node.daemon(), true

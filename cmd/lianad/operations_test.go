@@ -59,10 +59,10 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	}
 	lost := tc.id(2)
 	tc.nodes[2].destroy()
-	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "its copies are made elsewhere") })
+	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "its replicas will be rebuilt") })
 	fourth := tc.join().daemon()
 	start := time.Now()
-	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is taken for dead") })
+	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is considered dead") })
 	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, lost) && isStable(a) })
 	t.Logf("the replicas were rebuilt %v after the spare node joined", time.Since(start))
 	// The dead node is still in the map, but must not count as a destination for replicas.

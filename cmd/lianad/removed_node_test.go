@@ -69,10 +69,10 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	if changes > 1 {
 		t.Errorf("got %d leader changes in %v, want at most one", changes, watched)
 	}
-	d.wantExit(exitFailed, "does not come back under its id")
+	d.wantExit(exitFailed, "cannot be reused")
 	// The removed node cannot restart with its old data.
 	launchWith(t, tc.proxy.env("3"), startArgs(tc.nodes[out].dir, "--peer-addr", tc.nodes[out].peer)...).
-		wantExit(exitFailed, "does not come back under its id")
+		wantExit(exitFailed, "cannot be reused")
 	if err := os.RemoveAll(tc.nodes[out].dir); err != nil {
 		t.Fatal(err)
 	}
