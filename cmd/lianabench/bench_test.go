@@ -13,10 +13,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
-	"github.com/lianadb/liana/cmd/lianabench/report"
-	"github.com/lianadb/liana/cmd/lianabench/target"
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/server/testenv"
 )
 

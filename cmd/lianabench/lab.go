@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
-	"github.com/lianadb/liana/cmd/lianabench/report"
-	"github.com/lianadb/liana/cmd/lianabench/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
 // lab is a run of the benchmark: the directory that its servers live in, the

@@ -14,10 +14,10 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
-	"github.com/lianadb/liana/cmd/lianabench/report"
-	"github.com/lianadb/liana/cmd/lianabench/target"
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
 func TestOverloadVerdicts(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
 // progress tells on standard error what is going on: a line that is redrawn on

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
-	"github.com/lianadb/liana/cmd/lianabench/report"
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
 )

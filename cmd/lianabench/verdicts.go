@@ -5,8 +5,8 @@ import (
 	"math"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
-	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
 // verdicts fills in the table of targets.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/lianabench/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
 // CASES 38: one watcher has stopped reading, and a hundred follow 5,000 writes a second for ten

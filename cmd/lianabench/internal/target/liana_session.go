@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

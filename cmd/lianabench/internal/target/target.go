@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // Server is a system under test that runs.

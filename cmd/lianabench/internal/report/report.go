@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
 // Report is everything that one run found. Rates are in units a second,

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/workload"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // Keys: s:USER set of notes, c:NOTE count of likes, b:NOTE bitmap of users,

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
 // sample is a report with something in every part, and with characters that

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/lianadb/liana/cmd/lianabench/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
 // WriteTable writes the report for a terminal.
